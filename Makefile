@@ -15,6 +15,9 @@ export TIDEGATE_SHARED ?= $(abspath ..)/shared
 # An environment with the Python tools of tests/requirements.txt, which some tests start.
 PYTHON_TOOLS := $(TOOLS)/python/installed
 
+# A registry of container images, which some tests start.
+REGISTRY := $(TOOLS)/bin/docker-registry
+
 # Where `make install` puts the program, and which one.
 PREFIX ?= /usr/local
 PROGRAM ?= $(TARGET)/release/tidegate
@@ -42,7 +45,7 @@ demo: ## Show the main features with real runs on a local cluster (two minutes a
 
 # The quickest checks come first. All steps use one build profile, so code is compiled once to check it and once to run
 # it.
-test: needs $(TOOLS)/nextest $(PYTHON_TOOLS) ## Run all checks: format, lints, docs and tests; prints how long each took
+test: needs $(TOOLS)/nextest $(PYTHON_TOOLS) $(REGISTRY) ## Run all checks: format, lints, docs and tests; prints how long each took
 	.ci/phases lint test-build test-doc test-run test-seeds
 
 test-build:
@@ -103,7 +106,7 @@ deb: $(PROGRAM) ## Make a Debian package, in target/
 	.ci/needs deb
 	packaging/deb.sh '$(PROGRAM)' '$(TARGET)'
 
-bench: ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
+bench: $(REGISTRY) ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
 	.ci/needs venv
 	cargo build --release --locked -p tidegate -p tidegate-bench
 	$(TARGET)/release/tidegate-bench $(ONLY)
@@ -161,6 +164,16 @@ $(PYTHON_TOOLS): tests/requirements.txt
 		touch $@; \
 	else \
 		echo "the tools of tests/requirements.txt cannot be installed; tests that need them are skipped" >&2; \
+	fi
+
+# The package is only unpacked: installing it would start a registry for the whole network.
+$(REGISTRY):
+	mkdir -p $(TOOLS)/bin $(TOOLS)/registry
+	cd $(TOOLS)/registry && if { apt-get download -qq docker-registry || { apt-get update -qq && apt-get download -qq docker-registry; }; } && \
+		dpkg-deb --extract docker-registry_*.deb .; then \
+		cp usr/bin/docker-registry $@; \
+	else \
+		echo "Debian's docker-registry cannot be fetched; tests that need it are skipped" >&2; \
 	fi
 
 $(TOOLS)/deny:

@@ -4,7 +4,9 @@
 //!
 //! `SOAK_MINUTES` sets the duration (20 by default), and `TIDEGATE_SEED` repeats a sequence of faults.
 
+mod azure_jobs;
 mod fault;
+mod language_model;
 mod ray;
 mod torch;
 mod virtual_machine;

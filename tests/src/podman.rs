@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result};
 use tempfile::TempDir;
 
-use crate::faults::requirements;
+use crate::{ServerOptions, faults::requirements};
 
 /// What some machines need: podman asks for more open files than their root may have, and for cgroups of systemd.
 const SETTINGS: &str = r#"
@@ -40,14 +40,25 @@ impl Podman {
         let folder = TempDir::new()?;
         let place = |name: &str| folder.path().join(name).display().to_string();
         fs::write(place("containers.conf"), SETTINGS)?;
-        let storage = format!(
-            "[storage]\ndriver = \"vfs\"\ngraphroot = \"{}\"\nrunroot = \"{}\"\n",
-            place("images"),
-            place("state")
-        );
-        fs::write(place("storage.conf"), storage)?;
         fs::write(place("registries.conf"), "unqualified-search-registries = []\n")?;
-        Ok(Some(Podman { folder }))
+        let podman = Podman { folder };
+        podman.keep_images_in(podman.folder())?;
+        Ok(Some(podman))
+    }
+
+    /// Lets podman begin anew, without images, in this folder.
+    pub fn keep_images_in(&self, folder: &Path) -> Result<()> {
+        let (images, state) = (folder.join("images"), folder.join("state"));
+        let storage = format!("[storage]\ndriver = \"vfs\"\ngraphroot = {images:?}\nrunroot = {state:?}\n");
+        fs::write(self.folder().join("storage.conf"), storage).context("cannot name the folder of images")
+    }
+
+    /// Writes a server's file, and returns the options of a server that reads it and uses this podman.
+    pub fn server(&self, config: &str) -> Result<ServerOptions> {
+        let file = self.folder().join("server.toml");
+        fs::write(&file, config)?;
+        let options = ServerOptions::default().argument("--config").argument(file);
+        Ok(self.variables().into_iter().fold(options, |all, (name, value)| all.variable(name, value)))
     }
 
     /// Lets podman use a registry of this machine without encryption.
@@ -66,7 +77,8 @@ impl Podman {
         ]
     }
 
-    fn execute(&self, arguments: &[&str]) -> Result<String> {
+    /// Returns what podman prints.
+    pub fn execute(&self, arguments: &[&str]) -> Result<String> {
         requirements::succeed(Command::new("podman").args(arguments).envs(self.variables()), "")
     }
 
@@ -88,6 +100,14 @@ impl Podman {
             "FROM scratch\nCOPY root /\nENV FROM_IMAGE=\"a b\" PATH=/bin\nENTRYPOINT [\"/bin/true\"]\n";
         fs::write(context.join("Dockerfile"), file)?;
         self.execute(&["build", "--tag", name, &context.display().to_string()]).map(drop)
+    }
+
+    /// Makes such an image with a copy of this Python, which must have pip.
+    pub fn make_python_image(&self, name: &str, python: &Path) -> Result<()> {
+        let mut copy = Command::new(python);
+        copy.arg("-").arg(self.folder().join("context/root"));
+        requirements::succeed(&mut copy, include_str!("podman/python_root.py"))?;
+        self.make_image(name, "python")
     }
 
     /// The folder in which images can be built.

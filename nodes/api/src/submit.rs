@@ -39,6 +39,9 @@ pub struct SubmitAnswer {
     pub known: bool,
     /// Path of the run in the REST API.
     pub url: String,
+    /// What the submitter should know about the run, in words for people.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// Several runs to submit.

@@ -142,7 +142,7 @@ impl Cli {
             CliCommand::Size(size) => size.run(format, &client()?),
             CliCommand::Quota(quota) => quota.run(format, &client()?),
             CliCommand::Workspace(workspace) => workspace.run(format, &client()?),
-            CliCommand::Environment(environment) => environment.run(format, &client()?),
+            CliCommand::Environment(environment) => environment.run(format, &global),
             CliCommand::Secret(secret) => secret.run(format, &client()?),
             CliCommand::User(user) => user.run(format, &client()?),
             CliCommand::Usage(usage) => usage.run(format, &client()?),

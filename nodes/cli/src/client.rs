@@ -8,7 +8,6 @@ mod server_time;
 mod servers;
 #[cfg(test)]
 mod tests;
-mod tls_connector;
 mod trust;
 mod websocket;
 

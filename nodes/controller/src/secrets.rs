@@ -14,12 +14,12 @@ use tidegate_transport::error::SealError;
 use tidegate_transport::tls::SealingKey;
 use tidegate_wire::bulk::{BulkReply, GANG_KEY, MAX_SECRETS, SecretText};
 
-/// Why a secret was not stored.
+/// Why a secret was not stored or read.
 #[derive(Debug, Error)]
 pub enum SecretError {
     #[error(transparent)]
     Refused(#[from] Refusal),
-    #[error("the secret cannot be encrypted: {0}")]
+    #[error("the secret cannot be encrypted or decrypted: {0}")]
     Seal(#[from] SealError),
     #[error(transparent)]
     Stopping(#[from] Stopping),
@@ -59,6 +59,23 @@ impl Controller {
         self.ask_leader(Some(key), set.requested_by(requester)).await?;
         Ok(())
     }
+
+    /// The value of a secret, for a request that the controller makes for a run of its workspace. `None` if there is no such secret.
+    pub async fn secret(&self, workspace: &str, name: &str) -> Result<Option<SecretText>, SecretError> {
+        // Read before the state, which then has the key for this authority.
+        let ca = self.authority();
+        let (id, of, named) = (id_of(&ca), workspace.to_owned(), name.to_owned());
+        let stored = self.read(move |core| {
+            let state = core.state();
+            Some((state.secrets().get(&of, &named)?.value.clone(), state.secrets_key(id)?.to_vec()))
+        });
+        let Some((value, key)) = stored.await? else { return Ok(None) };
+        Ok(Some(open(&ca.unwrap_key(&key)?, &context(workspace, name), &value)?))
+    }
+}
+
+fn open(key: &SealingKey, context: &[u8], value: &[u8]) -> Result<SecretText, SealError> {
+    String::from_utf8(key.open(context, value)?).map(SecretText).map_err(|_| SealError::Unreadable)
 }
 
 /// Answers a node that needs secrets for one of its attempts.
@@ -85,15 +102,12 @@ pub(crate) async fn answer(
     let gang = gang.map(|start| SecretText(authority.gang_key(start.as_bytes()).to_text()));
     let key = key.map(|key| authority.unwrap_key(&key)).transpose();
     let opened = key.and_then(|key| {
-        let open = |(name, value): (&String, Option<Vec<u8>>)| match (&key, value) {
+        let value_of = |(name, value): (&String, Option<Vec<u8>>)| match (&key, value) {
             _ if name == GANG_KEY => Ok(gang.clone()),
-            (Some(key), Some(value)) => {
-                let text = String::from_utf8(key.open(&context(&workspace, name), &value)?);
-                text.map(|text| Some(SecretText(text))).map_err(|_| SealError::Unreadable)
-            }
+            (Some(key), Some(value)) => open(key, &context(&workspace, name), &value).map(Some),
             (None, _) | (_, None) => Ok(None),
         };
-        names.iter().zip(values).map(open).collect()
+        names.iter().zip(values).map(value_of).collect()
     });
     match opened {
         Ok(values) => BulkReply::Secrets { values },

@@ -1,7 +1,9 @@
 //! Converts a submitted job into the command that the core queues.
 
 mod environment;
+mod image_digest;
 pub(crate) mod local_inputs;
+mod registry;
 mod serverless;
 mod this_machine;
 
@@ -21,6 +23,7 @@ use tidegate_spec::{CommandJob, DataPath, JobInput, Tier, unsupported};
 use tidegate_store::Digest;
 
 pub(crate) use environment::{EnvironmentDefinition, define_environment, read_definition};
+pub(crate) use image_digest::ImageDigests;
 pub(crate) use serverless::choices;
 pub(crate) use this_machine::choose_this_machine;
 

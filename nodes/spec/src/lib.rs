@@ -21,6 +21,7 @@ mod expand;
 mod fields;
 mod fuzz;
 mod ignored;
+mod image_name;
 mod job;
 mod kind;
 mod likely_cause;
@@ -49,6 +50,7 @@ pub use error::{ErrorLocation, SpecError, SpecProblem};
 pub use expand::{CommandReference, Template};
 pub use fuzz::fuzz_read;
 pub use ignored::ignored;
+pub use image_name::ImageName;
 pub use job::{
     After, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind, DependsOn, Distribution,
     DistributionKind, DockerArgs, EnvironmentRef, GpuAmount, InlineEnvironment, InputMode, JobIdentity,

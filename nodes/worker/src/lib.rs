@@ -51,6 +51,7 @@ mod unix_user;
 pub use config::{Capacity, Environment, MachineGpus, PreparationSettings, WorkerConfig};
 pub use containers::run_contained;
 pub use contract::progress;
+pub use environments::HOST_PROGRAMS;
 pub use error::WorkerError;
 pub use link::own_address;
 pub use machine::Machine;

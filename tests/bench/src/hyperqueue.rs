@@ -22,7 +22,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.title(
         "10,000 runs of /bin/true with HyperQueue 0.27 (one process with its client, nothing durable)",
     );
-    let python = match python::install(PACKAGE, "hyperqueue") {
+    let python = match python::install(&[PACKAGE], "hyperqueue") {
         Ok(python) => python,
         Err(error) => {
             report.skipped("hyperqueue", &format!("{error:#}"));

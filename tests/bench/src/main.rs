@@ -11,6 +11,7 @@ mod connection;
 mod cpu;
 mod cpu_cgroup;
 mod durable;
+mod environments;
 mod failover;
 mod hyperqueue;
 mod job;
@@ -41,7 +42,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 21] = [
+const MEASUREMENTS: [(&str, Measure); 22] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -62,6 +63,7 @@ const MEASUREMENTS: [(&str, Measure); 21] = [
     ("memory_queued_array", memory::array),
     ("run_lists", run_lists::measure),
     ("small_files", small_files::measure),
+    ("environments", environments::measure),
     ("ratios", report::ratios),
 ];
 

@@ -7,9 +7,9 @@ use anyhow::{Context, Result, ensure};
 
 use crate::report::target_folder;
 
-/// Installs a package into a virtual environment in cargo's target folder, or reuses it, and returns its interpreter.
-/// `module` is what the package is imported as.
-pub(crate) fn install(package: &str, module: &str) -> Result<PathBuf> {
+/// Installs packages into a virtual environment in cargo's target folder, or reuses it, and returns its interpreter.
+/// `module` is what the first one is imported as.
+pub(crate) fn install(packages: &[&str], module: &str) -> Result<PathBuf> {
     let folder = target_folder()?.join(module);
     let python = folder.join("bin/python");
     let is_installed = || {
@@ -19,9 +19,10 @@ pub(crate) fn install(package: &str, module: &str) -> Result<PathBuf> {
     if is_installed() {
         return Ok(python);
     }
+    let package = &packages.join(" and ");
     succeed(Command::new("python3").args(["-m", "venv"]).arg(&folder), package)?;
-    let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", package];
-    succeed(Command::new(&python).args(install), package)?;
+    let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check"];
+    succeed(Command::new(&python).args(install).args(packages), package)?;
     ensure!(is_installed(), "{package} was installed but cannot be imported");
     Ok(python)
 }

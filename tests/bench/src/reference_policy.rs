@@ -75,7 +75,7 @@ fn rate(jobs: usize, work: impl Fn() -> Result<()>) -> Result<f64> {
 
 /// The same for AccaSim, which writes no results here. Its own reader is part of the time.
 fn accasim(jobs: &[Job]) -> Result<f64> {
-    let python = python::install(PACKAGE, "accasim")?;
+    let python = python::install(&[PACKAGE], "accasim")?;
     let folder = tempfile::Builder::new().prefix("tidegate-bench-").tempdir()?;
     let mut text = String::new();
     for (at, job) in jobs.iter().enumerate() {

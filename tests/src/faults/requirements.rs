@@ -19,7 +19,7 @@ pub(crate) fn skipped(test: &str, why: &str) -> Result<()> {
 }
 
 /// Whether this process is root and these programs exist; if not, reports the test as skipped.
-pub(crate) fn has(test: &str, programs: &[&str], packages: &str) -> Result<bool> {
+pub fn has(test: &str, programs: &[&str], packages: &str) -> Result<bool> {
     let absent: Vec<&str> = programs.iter().filter(|program| !is_there(program)).copied().collect();
     let root = rustix::process::geteuid().is_root();
     if root && absent.is_empty() {

@@ -5,9 +5,11 @@
 
 mod acceptor;
 mod client;
+mod http_connector;
 
 pub use acceptor::{Accepted, WebAcceptor, WebServerStream};
 pub use client::{WebClient, WebClientDuplex, WebClientStream, WebTrust, presented_authority};
+pub use http_connector::{HttpsConnector, HttpsTransport, LearnAuthority};
 
 use std::{
     fmt,

@@ -1,12 +1,13 @@
 //! Which HTTPS servers a client accepts. Without more, they are those whose certificate this machine trusts.
 
-use super::tls_connector::TlsConnector;
 use super::{CONNECT_TIMEOUT, Client, RequestSender};
 use crate::error::CliError;
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use tidegate_transport::error::WebError;
-use tidegate_transport::tls::web::{WebClient, WebTrust, presented_authority};
+use tidegate_transport::tls::web::{
+    HttpsConnector, LearnAuthority, WebClient, WebTrust, presented_authority,
+};
 use tidegate_transport::tls::{CaCert, Fingerprint};
 use ureq::Agent;
 use ureq::http::Uri;
@@ -20,9 +21,6 @@ pub(crate) enum ServerTrust {
     /// SHA-256 of its certificate.
     Fingerprint([u8; 32]),
 }
-
-/// Stores the fingerprint of the authority that has replaced the known one.
-pub(super) type LearnAuthority = Arc<dyn Fn(Fingerprint) + Send + Sync>;
 
 impl Client {
     /// The same client, which accepts only the HTTPS servers of this cluster.
@@ -55,7 +53,7 @@ pub(super) fn agent(trust: WebTrust, learn: LearnAuthority) -> Agent {
         .proxy(None)
         .max_redirects(0)
         .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
-    let connector = ().chain(TcpConnector::default()).chain(TlsConnector::new(trust, learn));
+    let connector = ().chain(TcpConnector::default()).chain(HttpsConnector::new(trust, learn));
     Agent::with_parts(config.build(), connector, DefaultResolver::default())
 }
 

@@ -1,7 +1,9 @@
 //! `tidegate environment` registers environments, so that jobs can name them.
 
+use super::submit::EnvironmentBuildArgs;
 use crate::client::{Client, segment};
 use crate::error::CliError;
+use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::table::table;
 use crate::upload::upload;
@@ -29,17 +31,21 @@ pub(crate) enum EnvironmentCommand {
     List,
     /// Show what an environment is
     Show(EnvironmentShowArgs),
+    /// Make an environment on nodes now, and print the log, so that later runs start at once
+    Build(EnvironmentBuildArgs),
     /// Delete versions of environments; runs that were submitted with them keep them
     Delete(EnvironmentDeleteArgs),
 }
 
 impl EnvironmentCommand {
-    pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let client = || Client::new(global);
         match self {
-            EnvironmentCommand::Apply(apply) => apply.run(format, client),
-            EnvironmentCommand::List => list(format, client),
-            EnvironmentCommand::Show(show) => show.run(format, client),
-            EnvironmentCommand::Delete(delete) => delete.run(client),
+            EnvironmentCommand::Apply(apply) => apply.run(format, &client()?),
+            EnvironmentCommand::List => list(format, &client()?),
+            EnvironmentCommand::Show(show) => show.run(format, &client()?),
+            EnvironmentCommand::Build(build) => build.run(format, global),
+            EnvironmentCommand::Delete(delete) => delete.run(&client()?),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! `tidegate submit` submits runs.
 
 mod after;
+mod build;
 mod change;
 mod command_line;
 mod dry_run;
@@ -10,6 +11,7 @@ mod run_warnings;
 mod source;
 
 use after::AfterArg;
+pub(super) use build::EnvironmentBuildArgs;
 pub(super) use change::{scalar, set};
 use change::{with_changes, with_labels, with_variables};
 use source::JobSource;
@@ -62,7 +64,7 @@ The instances of a distributed run start together, and know each other's address
 The file is an Azure ML command job. Its `code` and local inputs are uploaded, except for content
 that the server already has. With --wait or --stream, Ctrl-C does not stop the run.";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct SubmitArgs {
     /// Job file to submit; `-` reads the job from standard input
@@ -137,7 +139,15 @@ impl SubmitArgs {
             format.require_text("--stream prints the output of the run as it is; use --wait for JSON")?;
         }
         let file = self.file.as_deref().or(self.file_option.as_deref());
-        let source = JobSource::of(file, &self.words);
+        self.submit(JobSource::of(file, &self.words), format, global)
+    }
+
+    fn submit(
+        &self,
+        source: Option<JobSource<'_>>,
+        format: OutputFormat,
+        global: &GlobalOptions,
+    ) -> Result<(), CliError> {
         // Errors in the job are reported without a server.
         let job = source.map(|source| source.read().and_then(|job| self.with_options(job))).transpose()?;
         let given = job.as_ref().map(|checked| &checked.job);
@@ -183,6 +193,7 @@ impl SubmitArgs {
         if answer.known {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
+        answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         self.finish(format, &client, &answer, &job.environment)
     }
 

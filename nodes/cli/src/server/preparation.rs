@@ -23,6 +23,8 @@ pub(crate) struct PreparationTable {
     container_program: Option<PathBuf>,
     /// MiB that environments, images and fetched contents may take together on a machine.
     limit_mib: Option<u64>,
+    /// A folder that all machines have at this path, for downloaded packages and images.
+    shared_folder: Option<PathBuf>,
 }
 
 /// Programs of which one is needed, and what it is for.
@@ -58,8 +60,8 @@ impl ServerConfig {
             }
         }
         let table = &mut self.preparation;
-        for program in [&mut table.conda_program, &mut table.container_program] {
-            *program = program.take().map(|program| folder.join(program));
+        for path in [&mut table.conda_program, &mut table.container_program, &mut table.shared_folder] {
+            *path = path.take().map(|path| folder.join(path));
         }
     }
 
@@ -69,14 +71,21 @@ impl ServerConfig {
 
     /// The settings for local nodes.
     pub(crate) fn preparation(&self) -> PreparationSettings {
-        let PreparationTable { conda, containers, conda_program, container_program, limit_mib } =
-            self.preparation.clone();
+        let PreparationTable {
+            conda,
+            containers,
+            conda_program,
+            container_program,
+            limit_mib,
+            shared_folder,
+        } = self.preparation.clone();
         PreparationSettings {
             conda: conda.unwrap_or_default(),
             containers: containers.unwrap_or_default(),
             conda_program,
             container_program,
             limit_mib,
+            shared_folder,
             outside: self.outside(),
         }
     }
@@ -142,6 +151,7 @@ pub(crate) struct MachinePreparation {
     conda: bool,
     containers: bool,
     limit_mib: Option<u64>,
+    shared_folder: Option<PathBuf>,
     outside: Option<bool>,
     mirrors: BTreeMap<String, String>,
 }
@@ -152,6 +162,7 @@ impl MachinePreparation {
             conda: config.preparation.conda.unwrap_or_default(),
             containers: config.preparation.containers.unwrap_or_default(),
             limit_mib: config.preparation.limit_mib,
+            shared_folder: config.preparation.shared_folder.clone(),
             outside: config.outside,
             mirrors: config.mirrors.clone(),
         }
@@ -159,7 +170,8 @@ impl MachinePreparation {
 
     /// Changes the settings of a machine's node, which keeps its programs.
     pub(crate) fn apply_to(self, settings: &mut PreparationSettings) {
-        let MachinePreparation { conda, containers, limit_mib, outside, mirrors } = self;
+        let MachinePreparation { conda, containers, limit_mib, shared_folder, outside, mirrors } = self;
+        settings.shared_folder = shared_folder;
         (settings.conda, settings.containers, settings.limit_mib) = (conda, containers, limit_mib);
         settings.outside = OutsideAccess { allowed: outside.unwrap_or(true), mirrors };
     }

@@ -7,6 +7,7 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::NamedFields;
 use crate::problem::{self, ApiResult, bad_json};
+use crate::submission::ImageDigests;
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tidegate_api::{BatchAnswer, BatchItem, BatchSubmit};
@@ -49,9 +50,9 @@ pub(crate) async fn submit_batch(
         );
         return Err(problem::too_large(detail).at("runs"));
     }
-    let (app, caller, scope) = (&app, &caller, &scope);
+    let (app, caller, scope, images) = (&app, &caller, &scope, &ImageDigests::default());
     let submissions = batch.runs.into_iter().enumerate().map(|(position, run)| async move {
-        match submit::submit_one(app, caller, key, position, scope.of_run(run)).await {
+        match submit::submit_one(app, caller, key, position, scope.of_run(run), images).await {
             Ok(answer) => Ok(BatchItem::Accepted(answer)),
             // The whole batch goes to the next leader, which recognises the runs that were already accepted.
             Err(problem) if problem::needs_next_leader(&problem) => Err(problem),

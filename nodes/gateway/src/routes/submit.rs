@@ -7,7 +7,7 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult};
-use crate::submission::{self, ContentReference, ParsedSubmission, local_inputs};
+use crate::submission::{self, ContentReference, ImageDigests, ParsedSubmission, local_inputs};
 use actix_web::{HttpResponse, post, web};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
 use tidegate_controller::ReplicatedBlobs;
@@ -33,7 +33,8 @@ pub(crate) async fn submit_run(
     scope: web::Query<WorkspaceQuery>,
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
-    let answer = submit_one(&app, &caller, key, 0, scope.of_run(request.into_inner().0)).await?;
+    let request = scope.of_run(request.into_inner().0);
+    let answer = submit_one(&app, &caller, key, 0, request, &ImageDigests::default()).await?;
     let mut response = if answer.known { HttpResponse::Ok() } else { HttpResponse::Created() };
     Ok(response.insert_header(("Location", answer.url.clone())).json(answer))
 }
@@ -45,9 +46,12 @@ pub(crate) async fn submit_one(
     key: IdempotencyKey,
     position: usize,
     mut request: SubmitRequest,
+    images: &ImageDigests,
 ) -> Result<SubmitAnswer, ApiError> {
     local_inputs::fill(app, &mut request.job).await?;
     submission::define_environment(app, &mut request).await?;
+    let warnings =
+        images.pin(app, caller, &mut request, || key.run_name(position)).await?.into_iter().collect();
     let choices = |job: &_, tier, need: &_| submission::choices(&app.controller, job, tier, need);
     let ParsedSubmission { mut submit, mut settings, references, secrets } =
         submission::read(request, || key.run_name(position), choices)?;
@@ -60,7 +64,7 @@ pub(crate) async fn submit_one(
     let outcome = app.ask(caller, key, ClientCommand::SubmitJob(Box::new(job))).await?;
     let known = matches!(outcome, Outcome::Submitted { known: true, .. });
     let url = format!("/api/v1/runs/{name}?workspace={workspace}");
-    Ok(SubmitAnswer { name, workspace, known, url })
+    Ok(SubmitAnswer { name, workspace, known, url, warnings })
 }
 
 /// Checks that content is stored completely, and protects it until the change that refers to it is made.

@@ -3,10 +3,11 @@
 
 use super::{ContentReference, reference};
 use crate::app::App;
+use crate::history_view;
 use crate::problem::{self, ApiError};
 use serde_json::{Value, json};
 use tidegate_api::SubmitRequest;
-use tidegate_scheduler::ids::ContentId;
+use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::environments::{Environment, LATEST};
 use tidegate_scheduler::{Refusal, State};
@@ -69,7 +70,7 @@ pub(crate) async fn define_environment(app: &App, request: &mut SubmitRequest) -
             workspace: workspace.clone(),
             name: format!("{name}:{version}"),
         });
-        Some((defined, submitted.map(|(_, run)| run.digest)))
+        Some((defined, submitted.map(|(run, _)| run)))
     };
     match app.read(move |core| find(core.state())).await? {
         None => {}
@@ -78,7 +79,7 @@ pub(crate) async fn define_environment(app: &App, request: &mut SubmitRequest) -
         Some((Err(refusal), _)) => return Err(ApiError::from(refusal).at("job.environment")),
         Some((Ok(definition), submitted)) => {
             let earlier = match submitted {
-                Some(body) => submitted_environment(app, body, &wanted).await?,
+                Some(run) => submitted_environment(app, run).await?.filter(|known| known["name"] == wanted),
                 None => None,
             };
             request.job["environment"] = earlier.unwrap_or(definition);
@@ -99,13 +100,14 @@ fn define(known: &Environment, name: &str, version: &str) -> Result<Value, ()> {
     Ok(definition)
 }
 
-/// The environment of a run that was submitted before with the same name: a request that is sent again means the version that was
-/// the latest one then.
-async fn submitted_environment(app: &App, body: ContentId, name: &str) -> Result<Option<Value>, ApiError> {
-    let Some(body) = app.controller.blobs().get(body.into()).await? else { return Ok(None) };
+/// The environment of a run that was submitted before with the same name. A request that is sent again means the version and the
+/// image that were the latest ones then.
+pub(super) async fn submitted_environment(app: &App, run: RunId) -> Result<Option<Value>, ApiError> {
+    let Some(body) = history_view::query(app, move |history| Ok(history.body(run)?)).await? else {
+        return Ok(None);
+    };
     let mut job: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let environment = job["environment"].take();
-    Ok((environment["name"] == name).then_some(environment))
+    Ok(job.get_mut("environment").map(Value::take))
 }
 
 #[cfg(test)]

@@ -23,6 +23,9 @@ pub struct PreparationSettings {
     /// MiB that environments, images and fetched contents may take together on a machine.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit_mib: Option<u64>,
+    /// A folder that all machines have at this path, for downloaded packages and images.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_folder: Option<PathBuf>,
     pub outside: OutsideAccess,
 }
 

@@ -7,57 +7,64 @@ use std::{
 };
 
 use tidegate_scheduler::message::End;
-use tidegate_spec::{Build, DataPath, OutsideAccess};
-use tidegate_store::Digest;
+use tidegate_spec::{Build, DataPath, ImageName, OutsideAccess};
 
-use super::{engine::Engine, names};
-use crate::environments::PreparationLog;
+use super::{
+    cannot_start,
+    engine::Engine,
+    fetch::{EngineImage, take_turn},
+    login::LoginFile,
+    short_digest,
+};
+use crate::environments::Requester;
 
-/// Builds the image, unless the engine has it, and returns its name. The last part of `build.path` tells folders with other files
-/// apart.
+/// Builds the image, unless the engine has it, and returns it with its name. The last part of `build.path` tells folders with other
+/// files apart.
 pub(super) async fn build(
     engine: &Engine,
     build: Option<&Build>,
     outside: &OutsideAccess,
     folder: &Path,
-    log: &PreparationLog,
-) -> Result<String, End> {
-    let refuse = |reason: String| End::CannotStart { reason };
-    let build =
-        build.ok_or_else(|| refuse("the environment names neither an image nor a build".to_owned()))?;
+    Requester { log, logins, .. }: Requester<'_>,
+) -> Result<(String, EngineImage), End> {
+    let build = build.ok_or_else(|| cannot_start("the environment names neither an image nor a build"))?;
     let Some(DataPath::Local(context)) = &build.path else {
-        return Err(refuse("`build.path` must be a folder with a Dockerfile".to_owned()));
+        return Err(cannot_start("`build.path` must be a folder with a Dockerfile"));
     };
     let context = PathBuf::from(context);
     let wanted = context.join(build.dockerfile_path.as_deref().unwrap_or("Dockerfile"));
     let text = fs::read_to_string(&wanted)
-        .map_err(|error| refuse(format!("cannot read the Dockerfile {}: {error}", wanted.display())))?;
-    let text = with_local_images(&text, outside).map_err(refuse)?;
+        .map_err(|error| cannot_start(format!("cannot read the Dockerfile {}: {error}", wanted.display())))?;
+    let (text, bases) = with_local_images(&text, outside).map_err(cannot_start)?;
     let files = context.file_name().unwrap_or_default().display();
-    let digest = Digest::of(format!("{files}\n{text}").as_bytes());
-    let digits: String = digest.as_bytes()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = short_digest(format!("{files}\n{text}").as_bytes());
     let name = format!("localhost/tidegate-build:{digits}");
-    if engine.inspect(&name).await.map_err(refuse)?.is_some() {
-        return Ok(name);
+    let _turn = take_turn(folder, &ImageName::parse(&name), log).await?;
+    if engine.inspect(&name).await.map_err(cannot_start)?.is_none() {
+        let file = folder.join(format!("{digits}.Dockerfile"));
+        fs::write(&file, text)
+            .map_err(|error| End::System { reason: format!("cannot write {}: {error}", file.display()) })?;
+        log.line("building the image");
+        let login = LoginFile::fetch(logins, &bases).await?;
+        let (file, context) = (file.display().to_string(), context.display().to_string());
+        let arguments = ["build", "--tag", &name, "--file", &file, &context];
+        let built = engine.execute(&arguments, login.as_ref(), log).await;
+        built.map_err(|printed| cannot_start(format!("the image cannot be built: {printed}")))?;
     }
-    let file = folder.join(format!("{digits}.Dockerfile"));
-    let written = fs::create_dir_all(folder).and_then(|()| fs::write(&file, text));
-    written.map_err(|error| End::System { reason: format!("cannot write {}: {error}", file.display()) })?;
-    log.line("building the image");
-    let (file, context) = (file.display().to_string(), context.display().to_string());
-    let built = engine.execute(&["build", "--tag", &name, "--file", &file, &context], log).await;
-    built.map_err(|printed| refuse(format!("the image cannot be built: {printed}")))?;
-    Ok(name)
+    let facts = engine.inspect(&name).await.map_err(cannot_start)?;
+    let facts =
+        facts.ok_or_else(|| cannot_start(format!("{} does not know the image {name}", engine.name())))?;
+    Ok((name.clone(), EngineImage { facts, own_names: vec![name] }))
 }
 
-/// The Dockerfile with the local images in place of those from outside.
+/// The Dockerfile with the local images in place of those from outside, and these images.
 ///
 /// # Errors
 ///
 /// An image is outside of the cluster, has no local one, and nothing outside may be asked.
-fn with_local_images(dockerfile: &str, outside: &OutsideAccess) -> Result<String, String> {
+fn with_local_images(dockerfile: &str, outside: &OutsideAccess) -> Result<(String, Vec<ImageName>), String> {
     let mut stages = BTreeSet::from(["scratch".to_owned()]);
-    let mut lines = Vec::new();
+    let (mut lines, mut bases) = (Vec::new(), Vec::new());
     for line in dockerfile.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         let is_from = words.first().is_some_and(|word| word.eq_ignore_ascii_case("from"));
@@ -75,8 +82,10 @@ fn with_local_images(dockerfile: &str, outside: &OutsideAccess) -> Result<String
         lines.push(match is_known {
             true => line.to_owned(),
             false => {
-                let local = names::resolve(image, outside).map_err(|error| error.to_string())?;
-                line.replacen(image, &local, 1)
+                let local = ImageName::resolve(image, outside).map_err(|error| error.to_string())?;
+                let line = line.replacen(image, &local.to_string(), 1);
+                bases.push(local);
+                line
             }
         });
         if let [.., word, stage] = words[..]
@@ -85,7 +94,7 @@ fn with_local_images(dockerfile: &str, outside: &OutsideAccess) -> Result<String
             stages.insert(stage.to_lowercase());
         }
     }
-    Ok(lines.join("\n") + "\n")
+    Ok((lines.join("\n") + "\n", bases))
 }
 
 #[cfg(test)]
@@ -98,7 +107,8 @@ mod tests {
         let closed = OutsideAccess { allowed: false, mirrors };
         let text = "FROM --platform=linux/amd64 python:3 AS base\nRUN echo from x\nfrom base\nFROM scratch";
         let expected = text.replace("python:3", "localhost:5000/python:3") + "\n";
-        assert_eq!(with_local_images(text, &closed).unwrap(), expected);
+        let bases = vec![ImageName::parse("localhost:5000/python:3")];
+        assert_eq!(with_local_images(text, &closed).unwrap(), (expected, bases));
         assert!(with_local_images("FROM quay.io/x", &closed).unwrap_err().contains("quay.io/x"));
         assert!(with_local_images("ARG V\nFROM python:$V", &closed).is_err());
     }

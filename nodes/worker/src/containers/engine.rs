@@ -14,6 +14,7 @@ use tokio::{
     process::Command,
 };
 
+use super::{login::LoginFile, short_digest};
 use crate::environments::PreparationLog;
 
 const PROGRAMS: [&str; 2] = ["podman", "docker"];
@@ -129,8 +130,14 @@ impl Engine {
     /// # Errors
     ///
     /// The end of what it has printed.
-    pub(super) async fn execute(&self, arguments: &[&str], log: &PreparationLog) -> Result<(), String> {
+    pub(super) async fn execute(
+        &self,
+        arguments: &[&str],
+        login: Option<&LoginFile>,
+        log: &PreparationLog,
+    ) -> Result<(), String> {
         let mut command = self.command(arguments);
+        command.envs(login.into_iter().flat_map(LoginFile::variables));
         let unwritable = |error: io::Error| format!("cannot write the run's log: {error}");
         let mut log = log.open().map_err(unwritable)?;
         command.stdout(log.try_clone().map_err(unwritable)?);
@@ -154,11 +161,18 @@ impl Engine {
         }
     }
 
+    /// Deletes a name of an image, and the image with its last name. Blocks.
+    pub(super) fn remove(&self, image: &str) {
+        match self.command(&["rmi", image]).into_std().output() {
+            Ok(removed) if removed.status.success() => {}
+            Ok(removed) => tracing::warn!(image, why = end_of(&removed), "cannot delete an image"),
+            Err(error) => tracing::warn!(image, %error, "cannot delete an image"),
+        }
+    }
+
     /// Writes the files of an image into `root`, which exists.
     pub(super) async fn unpack(&self, image: &str, root: &Path) -> Result<(), String> {
-        let digest = tidegate_store::Digest::of(root.as_os_str().as_encoded_bytes());
-        let digits: String = digest.as_bytes().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
-        let container = format!("tidegate-{digits}");
+        let container = format!("tidegate-{}", short_digest(root.as_os_str().as_encoded_bytes()));
         // An unpacking that was cut may have left it. There is none otherwise, which some engines call an error.
         let remove = async || self.command(&["rm", "--force", &container]).output().await;
         drop(remove().await);

@@ -2,27 +2,25 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, DirBuilder, File, OpenOptions},
+    fs::{self, DirBuilder},
     io,
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     process::Stdio,
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use rustix::fs::{FlockOperation, flock};
 use tidegate_scheduler::message::End;
-use tidegate_spec::InlineEnvironment;
-use tidegate_store::Digest;
+use tidegate_spec::{ImageName, InlineEnvironment};
 
 use super::{
-    PreparedImage, build,
+    PreparedImage, build, cannot_start,
     engine::{Engine, ImageFacts},
-    names,
+    fetch::{EngineImage, ImageFetch},
 };
 use crate::{
     config::PreparationSettings,
-    environments::{BuildError, PreparationLog, make_once},
+    environments::{BuildError, MadeFolder, PreparationLog, Requester, made_folders, make_once},
     folder::DiskSpace,
 };
 
@@ -33,7 +31,7 @@ pub(crate) struct Images {
     /// Each image is unpacked into a folder in here.
     folder: PathBuf,
     /// Images by names with a digest, which never mean another image.
-    known: Mutex<BTreeMap<String, PreparedImage>>,
+    known: Mutex<BTreeMap<ImageName, PreparedImage>>,
 }
 
 impl Images {
@@ -50,76 +48,69 @@ impl Images {
     pub(crate) async fn prepare(
         &self,
         environment: &InlineEnvironment,
-        log: &PreparationLog,
+        requester: Requester<'_>,
     ) -> Result<PreparedImage, End> {
-        let outside = &self.settings.outside;
+        let (outside, folder) = (&self.settings.outside, self.folder.as_path());
         let Some(image) = &environment.image else {
-            let engine = Engine::find(self.settings.container_program.as_deref())?;
-            let name = build::build(&engine, environment.build.as_ref(), outside, &self.folder, log).await?;
-            return self.unpacked(&engine, &name, None, log).await;
+            let engine = self.engine()?;
+            let (name, built) =
+                build::build(&engine, environment.build.as_ref(), outside, folder, requester).await?;
+            return self.unpacked(&engine, &name, built, requester.log).await;
         };
-        let name = names::resolve(image, outside).map_err(|error| cannot_start(error.to_string()))?;
+        let name = ImageName::resolve(image, outside).map_err(|error| cannot_start(error.to_string()))?;
         if let Some(known) = self.known().get(&name).filter(|image| is_complete(&image.root)) {
             return Ok(known.clone());
         }
-        let engine = Engine::find(self.settings.container_program.as_deref())?;
-        let fetched = self.fetch(&engine, &name, log).await?;
-        let image = self.unpacked(&engine, &name, Some(fetched), log).await?;
-        if name.contains('@') {
+        let (engine, shared_folder) = (self.engine()?, self.settings.shared_folder.as_deref());
+        let fetched =
+            ImageFetch { engine: &engine, name: &name, requester, folder, shared_folder }.run().await?;
+        let image = self.unpacked(&engine, &name.to_string(), fetched, requester.log).await?;
+        if name.digest.is_some() {
             self.known().insert(name, image.clone());
         }
         Ok(image)
     }
 
-    fn known(&self) -> MutexGuard<'_, BTreeMap<String, PreparedImage>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The unpacked images. One that the engine has only for runs takes about as much space there again. Blocks.
+    pub(crate) fn unpacked_folders(&self) -> io::Result<Vec<MadeFolder>> {
+        let mut folders = made_folders(&self.folder)?;
+        for folder in folders.iter_mut().filter(|folder| own_names_file(&folder.path).exists()) {
+            folder.bytes *= 2;
+        }
+        Ok(folders)
     }
 
-    /// What the engine says about the image, which it fetches first if it does not have it. There is no time limit: a large image may
-    /// take hours, and podman and docker give up by themselves when a registry does not answer.
-    async fn fetch(&self, engine: &Engine, name: &str, log: &PreparationLog) -> Result<ImageFacts, End> {
-        if let Some(found) = engine.inspect(name).await.map_err(cannot_start)? {
-            return Ok(found);
-        }
-        if names::is_only_here(name) {
-            let reason = format!(
-                "this node has no image {name}, and no registry is named: make it on the node with `{0} build` or `{0} load`, or \
-                 write the name of a registry before it",
-                engine.name()
-            );
-            return Err(cannot_start(reason));
-        }
-        let _turn = take_turn(&self.folder, name, log).await?;
-        if let Some(found) = engine.inspect(name).await.map_err(cannot_start)? {
-            return Ok(found);
-        }
-        log.line(&format!("fetching the image {name}"));
-        let pulled = engine.execute(&["pull", name], log).await;
-        pulled
-            .map_err(|printed| cannot_start(why_not_fetched(name, &engine.name(), &printed, &self.folder)))?;
-        let found = engine.inspect(name).await.map_err(cannot_start)?;
-        found.ok_or_else(|| {
-            cannot_start(format!("{} has fetched {name}, but does not know it", engine.name()))
-        })
+    /// Deletes the engine's copy of an image whose unpacked files were deleted, unless the engine had it before. Blocks.
+    pub(crate) fn remove_from_engine(&self, folder: &Path) -> io::Result<()> {
+        let file = own_names_file(folder);
+        let (Ok(names), Ok(engine)) = (fs::read_to_string(&file), self.engine()) else { return Ok(()) };
+        names.lines().for_each(|name| engine.remove(name));
+        fs::remove_file(file)
+    }
+
+    fn engine(&self) -> Result<Engine, End> {
+        Engine::find(self.settings.container_program.as_deref())
+    }
+
+    fn known(&self) -> MutexGuard<'_, BTreeMap<ImageName, PreparedImage>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn unpacked(
         &self,
         engine: &Engine,
         name: &str,
-        facts: Option<ImageFacts>,
+        EngineImage { facts, own_names }: EngineImage,
         log: &PreparationLog,
     ) -> Result<PreparedImage, End> {
-        let facts =
-            match facts {
-                Some(facts) => facts,
-                None => engine.inspect(name).await.map_err(cannot_start)?.ok_or_else(|| {
-                    cannot_start(format!("{} does not know the image {name}", engine.name()))
-                })?,
-            };
         check_architecture(name, &facts)?;
         let place = self.folder.join(facts.id_digits());
         let root = place.join("root");
+        if !own_names.is_empty() {
+            let file = own_names_file(&place);
+            fs::write(&file, own_names.join("\n"))
+                .map_err(|error| cannot_start(format!("cannot write {}: {error}", file.display())))?;
+        }
         let build = async {
             log.line(&format!("unpacking the image {name}"));
             let unpacked = unpack(engine, &facts.id, &place, &root).await;
@@ -151,8 +142,9 @@ fn is_complete(root: &Path) -> bool {
     root.with_file_name(".ready").exists()
 }
 
-fn cannot_start(reason: impl Into<String>) -> End {
-    End::CannotStart { reason: reason.into() }
+/// The file with [`EngineImage::own_names`] of an unpacked image.
+fn own_names_file(folder: &Path) -> PathBuf {
+    folder.with_extension("names")
 }
 
 /// Programs for another kind of processor fail with messages that say nothing.
@@ -191,70 +183,9 @@ async fn unpack(engine: &Engine, image: &str, place: &Path, root: &Path) -> Resu
     unpacked
 }
 
-/// Waits until no other process of this machine fetches the same image. The turn ends with the file.
-async fn take_turn(folder: &Path, image: &str, log: &PreparationLog) -> Result<File, End> {
-    let digits: String =
-        Digest::of(image.as_bytes()).as_bytes()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-    let (folder, log) = (folder.to_owned(), log.clone());
-    let wait = move || {
-        DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(false).mode(0o600);
-        let file = options.open(folder.join(format!("{digits}.fetching")))?;
-        if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
-            log.line("waiting for another run on this machine that fetches the same image");
-            flock(&file, FlockOperation::LockExclusive)?;
-        }
-        Ok::<_, io::Error>(file)
-    };
-    let taken = tokio::task::spawn_blocking(wait).await.map_err(io::Error::other).flatten();
-    taken.map_err(|error| End::System { reason: format!("cannot lock the folder of images: {error}") })
-}
-
-/// Explains why an image could not be fetched, from what the engine has printed.
-fn why_not_fetched(name: &str, engine: &str, printed: &str, folder: &Path) -> String {
-    let lower = printed.to_lowercase();
-    let says = |texts: &[&str]| texts.iter().any(|text| lower.contains(text));
-    let registry = names::registry(name);
-    if says(&["no space left"]) {
-        let space = DiskSpace::of(folder).map(|space| format!(" ({space})")).unwrap_or_default();
-        return format!(
-            "the disk of the node is full{space}, so the image {name} cannot be fetched: `{engine} image prune --all` on the node \
-             deletes images that nothing uses"
-        );
-    }
-    if says(&[
-        "unauthorized",
-        "authentication required",
-        "access denied",
-        "access to the resource is denied",
-        "forbidden",
-    ]) {
-        return format!(
-            "the registry {registry} refuses to give the image {name}. Either it does not exist, or the node must log in: execute \
-             `{engine} login {registry}` there, as the user of Tidegate's agent. The registry says: {printed}"
-        );
-    }
-    if says(&["manifest unknown", "not found", "name unknown", "repository name not known"]) {
-        return format!(
-            "the registry {registry} has no image {name}: check its name and tag. {engine} says: {printed}"
-        );
-    }
-    format!("{engine} cannot fetch the image {name}: {printed}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_failed_fetch_says_what_to_do() {
-        let why = |printed: &str| why_not_fetched("r.io/x:1", "podman", printed, Path::new("/"));
-        assert!(why("Error: unauthorized: authentication required").contains("`podman login r.io`"));
-        assert!(why("reading manifest 1 in r.io/x: manifest unknown").contains("r.io has no image r.io/x:1"));
-        assert!(why("write /var/x: no space left on device").contains("image prune"));
-        assert!(why("connection refused").ends_with("connection refused"));
-    }
 
     #[tokio::test]
     async fn an_image_from_outside_is_refused_before_anything_is_asked() {
@@ -267,7 +198,10 @@ mod tests {
         let prepare = async |image: &str| {
             let environment =
                 InlineEnvironment { image: Some(image.to_owned()), ..InlineEnvironment::default() };
-            let Err(End::CannotStart { reason }) = images.prepare(&environment, &log).await else { panic!() };
+            let requester = Requester { log: &log, account: None, logins: None };
+            let Err(End::CannotStart { reason }) = images.prepare(&environment, requester).await else {
+                panic!()
+            };
             reason
         };
         assert!(prepare("python:3.11").await.contains("outside of the cluster"));

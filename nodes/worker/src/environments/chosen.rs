@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use crate::containers::PreparedImage;
 
 /// The name that users are shown for a run without an environment.
-const HOST: &str = "the host's own programs";
+pub const HOST_PROGRAMS: &str = "the host's own programs";
 
 /// The environment that a command runs in.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(crate) struct ChosenEnvironment {
 
 impl ChosenEnvironment {
     pub(super) fn host(note: Option<String>) -> Self {
-        Self { name: HOST.to_owned(), note, ..Self::default() }
+        Self { name: HOST_PROGRAMS.to_owned(), note, ..Self::default() }
     }
 
     /// A virtual environment of the node's table.

@@ -52,7 +52,7 @@ impl Environments {
             python => python,
         };
         let prepared = match runs_in_image {
-            true => Some(self.images.prepare(environment, requester.log).await?),
+            true => Some(self.images.prepare(environment, requester).await?),
             false => None,
         };
         let mut chosen = match (python, image) {

@@ -43,7 +43,7 @@ impl Environments {
     pub(crate) fn shrink(&self, contents: Option<&BlobStore>) -> io::Result<()> {
         let Some(limit) = self.settings.limit_mib.map(|limit| limit << 20) else { return Ok(()) };
         let mut made = made_folders(&self.folder)?;
-        made.extend(made_folders(&self.folder.join("images"))?);
+        made.extend(self.images.unpacked_folders()?);
         let usage = contents.map(BlobStore::usage).transpose().map_err(io::Error::other)?.unwrap_or_default();
         let of_contents = usage.small_bytes + usage.file_bytes;
         let all = made.iter().map(|folder| folder.bytes).sum::<u64>() + of_contents;
@@ -68,7 +68,8 @@ impl Environments {
                 None => dropped += bytes,
                 Some(folder) if !remove_unused(&folder)? => continue,
                 Some(folder) => {
-                    tracing::info!(folder = %folder.display(), bytes, "deleted, since the disk limit is reached")
+                    self.images.remove_from_engine(&folder)?;
+                    tracing::info!(folder = %folder.display(), bytes, "deleted, since the disk limit is reached");
                 }
             }
             excess = excess.saturating_sub(bytes);

@@ -1,6 +1,11 @@
 //! Prepares the programs that make environments: for jobs, or for the node's own table.
 
-use std::path::PathBuf;
+use std::{
+    fs::DirBuilder,
+    io,
+    os::unix::fs::{DirBuilderExt, chown},
+    path::{Path, PathBuf},
+};
 
 use super::{Environments, PreparationLog, Requester, programs::Programs, steps::Maker, variables};
 
@@ -12,9 +17,14 @@ impl Environments {
                 .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))),
         );
         variables.extend(requester.account.into_iter().flat_map(|account| account.variables()));
-        let is_limited = self.settings.limit_mib.is_some() && requester.account.is_none();
+        let shared = self.shared_downloads(requester);
+        let is_limited = self.settings.limit_mib.is_some() && requester.account.is_none() && shared.is_none();
         let downloads = is_limited.then(|| self.folder.join("downloads"));
-        if let Some(downloads) = &downloads {
+        if shared.is_some() {
+            // The folder is on another disk, so uv would warn that it cannot link.
+            variables.push(("UV_LINK_MODE".to_owned(), "copy".to_owned()));
+        }
+        if let Some(downloads) = shared.as_ref().or(downloads.as_ref()) {
             for (name, place) in
                 [("UV_CACHE_DIR", "uv"), ("CONDA_PKGS_DIRS", "conda"), ("PIP_CACHE_DIR", "pip")]
             {
@@ -34,6 +44,20 @@ impl Environments {
         Maker { programs, program, downloads }
     }
 
+    /// The folder in which machines share downloaded packages. Each Unix user has one, since its packages could be changed there.
+    fn shared_downloads(&self, requester: Requester<'_>) -> Option<PathBuf> {
+        let shared = self.settings.shared_folder.as_ref()?;
+        let owner = requester.account.map(|account| (account.rights.user, account.rights.group));
+        let folder = shared.join(owner.map_or("packages".to_owned(), |(user, _)| format!("packages-{user}")));
+        let unusable = |error: &io::Error| {
+            requester
+                .log
+                .line(&format!("cannot share packages with other machines in {}: {error}", folder.display()));
+        };
+        make_private(&folder, owner).inspect_err(unusable).ok()?;
+        Some(folder)
+    }
+
     /// Starts programs for an environment of the node's table, with all variables of the agent.
     pub(super) fn trusted_maker<'a>(&'a self, program: PathBuf, log: &'a PreparationLog) -> Maker<'a> {
         let variables = self.common_variables().collect();
@@ -44,5 +68,15 @@ impl Environments {
     fn common_variables(&self) -> impl Iterator<Item = (String, String)> {
         let pythons = variables::for_pythons(&self.settings.outside);
         pythons.into_iter().chain(self.passed.iter().cloned())
+    }
+}
+
+/// Makes a folder for one user. Its parent is not made: if that is missing, the shared disk is not mounted.
+pub(crate) fn make_private(folder: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
+    match DirBuilder::new().mode(0o700).create(folder) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        made => {
+            made.and_then(|()| owner.map_or(Ok(()), |(user, group)| chown(folder, Some(user), Some(group))))
+        }
     }
 }

@@ -28,13 +28,15 @@ use tokio::sync::OnceCell;
 
 use crate::{
     config::{Environment, PreparationSettings, WorkerConfig},
-    containers::Images,
+    containers::{Images, LoginSource},
     unix_user::Account,
 };
 
 pub(crate) use chosen::ChosenEnvironment;
+pub use chosen::HOST_PROGRAMS;
 pub(crate) use log::PreparationLog;
-pub(crate) use once::{MadeFolder, make_once};
+pub(crate) use makers::make_private;
+pub(crate) use once::{MadeFolder, made_folders, make_once};
 
 use recipe::{Recipe, table_key};
 
@@ -63,6 +65,7 @@ pub(crate) struct Requester<'a> {
     pub(crate) log: &'a PreparationLog,
     /// The Unix user of the run; `None`: that of the agent.
     pub(crate) account: Option<&'a Account>,
+    pub(crate) logins: Option<LoginSource<'a>>,
 }
 
 impl Environments {

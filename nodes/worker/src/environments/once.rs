@@ -1,6 +1,6 @@
 //! Makes a folder once for all that need it, on the whole machine.
 //!
-//! Beside the folder lies its lock file. Who makes or deletes the folder has the lock, and its lines name the attempts that use the
+//! Beside the folder lies its lock file. The process that makes or deletes the folder has the lock, and its lines name the attempts that use the
 //! folder. The mark in the folder says that it is complete; its time is that of the last use, and its text the folder's size.
 
 use std::{
@@ -176,7 +176,7 @@ pub(crate) struct MadeFolder {
 }
 
 /// All complete folders in a place. Blocks.
-pub(super) fn made_folders(place: &Path) -> io::Result<Vec<MadeFolder>> {
+pub(crate) fn made_folders(place: &Path) -> io::Result<Vec<MadeFolder>> {
     let entries = match fs::read_dir(place) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,

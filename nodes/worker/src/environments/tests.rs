@@ -31,7 +31,7 @@ impl TestNode {
 
     async fn choose(&self, wanted: &EnvironmentRef) -> Result<ChosenEnvironment, String> {
         let log = PreparationLog::new(self.temp.path().join("run/stdout"));
-        let chosen = self.all.choose(wanted, Requester { log: &log, account: None }).await;
+        let chosen = self.all.choose(wanted, Requester { log: &log, account: None, logins: None }).await;
         chosen.map_err(|end| match end {
             End::CannotStart { reason } => reason,
             end => panic!("{end:?}"),
@@ -191,7 +191,7 @@ async fn packages_are_installed_with_the_rights_of_the_runs_user() {
     let node = TestNode::with_conda(&format!(r#"echo "user $(id -u), home $HOME"; {CONDA}"#));
     fs::set_permissions(node.temp.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let log = PreparationLog::new(node.temp.path().join("run/stdout"));
-    let requester = Requester { log: &log, account: Some(&account) };
+    let requester = Requester { log: &log, account: Some(&account), logins: None };
     let wanted = with_packages(r#"{"dependencies":["r-base"]}"#);
     let chosen = node.all.choose(&wanted, requester).await.unwrap();
     let user = account.rights.user;

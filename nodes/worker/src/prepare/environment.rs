@@ -8,6 +8,7 @@ use tidegate_store::Digest;
 
 use super::{Preparer, contents};
 use crate::{
+    containers::LoginSource,
     environments::{ChosenEnvironment, PreparationLog, Requester},
     job::InputContent,
 };
@@ -36,7 +37,9 @@ impl Preparer {
         let wanted = with_files.as_ref().unwrap_or(wanted);
         let with_lock = self.with_lock_file(wanted).await?;
         let wanted = with_lock.as_ref().unwrap_or(wanted);
-        self.environments.choose(wanted, Requester { log: &log, account: account.as_deref() }).await
+        let logins =
+            Some(LoginSource { remote: &self.remote, fence: assignment.fence, folder: folder.root() });
+        self.environments.choose(wanted, Requester { log: &log, account: account.as_deref(), logins }).await
     }
 
     /// The environment with the text of its `uv.lock`, if the job only has the address of that. Every preparation of such an

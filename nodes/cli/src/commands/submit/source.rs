@@ -14,6 +14,8 @@ pub(super) enum JobSource<'a> {
     StandardInput,
     /// The words of a command, which runs in a copy of the current folder.
     Words(&'a [String]),
+    /// A command that does nothing: its nodes only make its environment.
+    Build,
 }
 
 impl<'a> JobSource<'a> {
@@ -46,6 +48,10 @@ impl<'a> JobSource<'a> {
                 let job = json!({ "command": command_line(words), "code": "." });
                 let name = "the command";
                 (read_str(&job.to_string(), name, ".")?, name.to_owned())
+            }
+            JobSource::Build => {
+                let job = json!({ "command": "true", "experiment_name": "environments" });
+                (read_str(&job.to_string(), "the build", ".")?, String::new())
             }
         };
         match document {

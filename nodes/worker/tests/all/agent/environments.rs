@@ -9,6 +9,7 @@ use std::{
 };
 
 use tidegate_scheduler::message::End;
+use tidegate_tests::make_packages;
 use tidegate_wire::bulk::{BulkReply, LogStream};
 use tidegate_worker::Environment;
 
@@ -115,19 +116,13 @@ fn program(test: &str, name: &str) -> Option<PathBuf> {
     found
 }
 
-/// Makes a conda channel and a folder of wheels.
-fn make_packages(place: &Path) {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/all/agent/make_packages.py");
-    assert!(Command::new("python3").arg(script).arg(place).status().unwrap().success());
-}
-
 #[actix_rt::test]
 async fn micromamba_makes_an_environment_from_a_local_channel() {
     let test = "micromamba_makes_an_environment_from_a_local_channel";
     let Some(micromamba) = program(test, "micromamba") else { return };
     let mut node = AgentNode::with(|config| {
         let place = config.folder.parent().unwrap();
-        make_packages(place);
+        make_packages(place).unwrap();
         config.preparation.conda = true;
         config.preparation.conda_program = Some(micromamba);
         config.preparation.limit_mib = Some(1000);
@@ -152,7 +147,7 @@ async fn micromamba_makes_an_environment_from_a_local_channel() {
 async fn uv_makes_an_environment_once_for_all_runs_that_need_it() {
     let Some(uv) = program("uv_makes_an_environment_once_for_all_runs_that_need_it", "uv") else { return };
     let mut node = AgentNode::with(|config| {
-        make_packages(config.folder.parent().unwrap());
+        make_packages(config.folder.parent().unwrap()).unwrap();
         config.preparation.conda = true;
         config.uv = Some(uv);
         let packages = vec!["/no-such-wheel-1.0-py3-none-any.whl".to_owned()];
@@ -213,7 +208,7 @@ async fn a_project_gets_its_locked_packages_from_the_local_address_of_their_inde
     let test = "a_project_gets_its_locked_packages_from_the_local_address_of_their_index";
     let Some(uv) = program(test, "uv") else { return };
     let packages = tempfile::tempdir().unwrap();
-    make_packages(packages.path());
+    make_packages(packages.path()).unwrap();
     let index = PackageIndex::start(&packages.path().join("wheels"));
     let mut node = AgentNode::with(|config| {
         config.preparation.conda = true;

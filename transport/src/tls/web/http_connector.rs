@@ -1,27 +1,29 @@
-//! Connects the HTTP client over TLS. Its own TLS support accepts a server only under the names in the certificate, and a
+//! Connects the HTTP client `ureq` over TLS. Its own TLS support accepts a server only under the names in the certificate, and a
 //! controller has more addresses than those.
 
-use super::trust::LearnAuthority;
+use super::{WebClient, WebClientStream, WebTrust};
+use crate::error::WebError;
+use crate::tls::Fingerprint;
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::sync::{Mutex, PoisonError};
-use tidegate_transport::error::WebError;
-use tidegate_transport::tls::Fingerprint;
-use tidegate_transport::tls::web::{WebClient, WebClientStream, WebTrust};
+use std::sync::{Arc, Mutex, PoisonError};
 use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport, TransportAdapter,
 };
 
+/// Stores the fingerprint of the authority that has replaced the known one.
+pub type LearnAuthority = Arc<dyn Fn(Fingerprint) + Send + Sync>;
+
 /// Encrypts connections to `https` URLs, and passes others on.
-pub(super) struct TlsConnector {
+pub struct HttpsConnector {
     /// Made for the first connection: most commands use plain HTTP on loopback.
     state: Mutex<(WebTrust, Option<WebClient>)>,
     learn: LearnAuthority,
 }
 
-impl TlsConnector {
-    pub(super) fn new(trust: WebTrust, learn: LearnAuthority) -> TlsConnector {
-        TlsConnector { state: Mutex::new((trust, None)), learn }
+impl HttpsConnector {
+    pub fn new(trust: WebTrust, learn: LearnAuthority) -> HttpsConnector {
+        HttpsConnector { state: Mutex::new((trust, None)), learn }
     }
 
     fn client(&self) -> Result<WebClient, WebError> {
@@ -40,8 +42,8 @@ impl TlsConnector {
     }
 }
 
-impl<In: Transport> Connector<In> for TlsConnector {
-    type Out = Either<In, TlsTransport>;
+impl<In: Transport> Connector<In> for HttpsConnector {
+    type Out = Either<In, HttpsTransport>;
 
     fn connect(
         &self,
@@ -61,7 +63,7 @@ impl<In: Transport> Connector<In> for TlsConnector {
             self.trust_only(successor);
         }
         let (input, output) = (details.config.input_buffer_size(), details.config.output_buffer_size());
-        Ok(Some(Either::B(TlsTransport { stream, buffers: LazyBuffers::new(input, output) })))
+        Ok(Some(Either::B(HttpsTransport { stream, buffers: LazyBuffers::new(input, output) })))
     }
 }
 
@@ -75,20 +77,20 @@ fn to_ureq(error: WebError) -> ureq::Error {
     }
 }
 
-impl fmt::Debug for TlsConnector {
+impl fmt::Debug for HttpsConnector {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("TlsConnector").finish_non_exhaustive()
+        out.debug_struct("HttpsConnector").finish_non_exhaustive()
     }
 }
 
 /// An encrypted connection of the HTTP client.
 #[derive(Debug)]
-pub(super) struct TlsTransport {
+pub struct HttpsTransport {
     stream: WebClientStream<TransportAdapter>,
     buffers: LazyBuffers,
 }
 
-impl Transport for TlsTransport {
+impl Transport for HttpsTransport {
     fn buffers(&mut self) -> &mut dyn Buffers {
         &mut self.buffers
     }

@@ -1,13 +1,11 @@
 //! Runs in container images that podman makes on the spot.
 
-use std::{
-    fs,
-    io::{Read, Write},
-    net::TcpListener,
-};
+use std::fs;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use tidegate_tests::{CommandResult, Podman, TestCluster, UnixUser, wait};
+
+use super::{job, run, show};
 
 const IMAGE: &str = "localhost/small:1";
 /// Nothing outside may be asked, and a name from outside stands for the image.
@@ -19,35 +17,11 @@ outside = false
 containers = true
 ";
 
-fn start(podman: &Podman) -> Result<TestCluster> {
-    let config = podman.folder().join("server.toml");
-    fs::write(&config, CONFIG)?;
-    let options = TestCluster::options().argument("--config").argument(config);
-    let options =
-        podman.variables().into_iter().fold(options, |all, (name, value)| all.variable(name, value));
-    options.up()
-}
-
-fn job(image: &str, command: &str, more: &str) -> String {
-    let lines: String = command.lines().map(|line| format!("  {line}\n")).collect();
-    format!("command: |\n{lines}environment: {{image: '{image}'}}\n{more}")
-}
-
-/// Runs a job to its end, and returns what the command line prints.
-fn run(cluster: &TestCluster, name: &str, job: &str) -> Result<CommandResult> {
-    let file = cluster.job(job)?;
-    cluster.tidegate(["submit", &file, "--name", name, "--stream"])
-}
-
-fn show(cluster: &TestCluster, name: &str) -> Result<String> {
-    Ok(cluster.tidegate(["run", "show", name])?.succeeded()?.stdout)
-}
-
 #[test]
 fn a_run_in_an_image_is_like_any_other() -> Result<()> {
     let Some(podman) = Podman::new("a_run_in_an_image_is_like_any_other")? else { return Ok(()) };
     podman.make_image(IMAGE, "first")?;
-    let cluster = start(&podman)?;
+    let cluster = podman.server(CONFIG)?.up()?;
 
     let command = "cat /marker; id -un; echo $FROM_IMAGE, $MODEL; ls /usr 2>/dev/null\n\
                    echo changed > /marker; echo weights > outputs/model; cp=$(command -v tidegate); tidegate progress 0.5 half\n\
@@ -68,7 +42,7 @@ fn a_run_in_an_image_is_like_any_other() -> Result<()> {
     let pair = "distribution: {type: pytorch, process_count_per_instance: 2}\n";
     run(&cluster, "pair", &job(IMAGE, "echo rank $RANK of $WORLD_SIZE $(cat /marker)", pair))?.succeeded()?;
     let rank = cluster.tidegate(["run", "logs", "pair", "--rank", "1"])?.succeeded()?;
-    assert_eq!(rank.stdout, "1 rank 1 of 2 first\n".trim_start_matches("1 "));
+    assert_eq!(rank.stdout, "rank 1 of 2 first\n");
 
     let told = "trap 'echo told; exit 0' TERM; echo ready; while :; do sleep 0.1; done";
     run(&cluster, "slow", &job(IMAGE, told, "limits: {timeout: 2}\n"))?.ended_with(1)?;
@@ -101,7 +75,7 @@ fn files_of_a_run_in_an_image_belong_to_its_unix_user() -> Result<()> {
     let Some(podman) = Podman::new(test)? else { return Ok(()) };
     let Some(unix) = UnixUser::new(test, "tidegate-cat", 777)? else { return Ok(()) };
     podman.make_image(IMAGE, "first")?;
-    let cluster = start(&podman)?;
+    let cluster = podman.server(CONFIG)?.up()?;
     let create = ["user", "create", "cat", "--unix-user", unix.name()];
     let token = cluster.tidegate(create)?.succeeded()?.stdout.trim().to_owned();
     // The image's files belong to root, and the run may change them.
@@ -113,47 +87,5 @@ fn files_of_a_run_in_an_image_belong_to_its_unix_user() -> Result<()> {
     let ran = CommandResult::run(&mut submit)?.succeeded()?;
     let name = unix.name();
     ensure!(ran.stdout.ends_with(&format!("{name}\nchanged\n{name}\nremoved\n")), "{ran}");
-    Ok(())
-}
-
-/// A registry that refuses everything in the same way.
-fn registry(status: &'static str, code: &'static str) -> Result<String> {
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let address = listener.local_addr()?;
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let mut request = [0; 4096];
-            let count = stream.read(&mut request).unwrap_or_default();
-            let is_greeting = request[..count].starts_with(b"GET /v2/ ");
-            let body = format!(r#"{{"errors":[{{"code":"{code}","message":"refused"}}]}}"#);
-            let status = if is_greeting { "200 OK" } else { status };
-            let head =
-                format!("HTTP/1.1 {status}\r\nContent-Type: application/json\r\nConnection: close\r\n");
-            // A client that has gone needs no answer.
-            drop(write!(stream, "{head}Content-Length: {}\r\n\r\n{body}", body.len()));
-        }
-    });
-    Ok(format!("localhost:{}", address.port()))
-}
-
-#[test]
-fn a_run_whose_image_cannot_be_had_ends_once_and_says_what_to_do() -> Result<()> {
-    let test = "a_run_whose_image_cannot_be_had_ends_once_and_says_what_to_do";
-    let Some(podman) = Podman::new(test)? else { return Ok(()) };
-    let cluster = start(&podman)?;
-    let absent = registry("404 Not Found", "MANIFEST_UNKNOWN")?;
-    let closed = registry("401 Unauthorized", "UNAUTHORIZED")?;
-    for (name, image, expected) in [
-        ("outside", "debian:12".to_owned(), "outside of the cluster"),
-        ("not-built", "localhost/none:1".to_owned(), "podman build"),
-        ("absent", format!("{absent}/x:1"), "check its name and tag"),
-        ("closed", format!("{closed}/x:1"), "podman login"),
-    ] {
-        let registry = image.split('/').next().context("an image has a registry")?;
-        podman.trust(registry)?;
-        run(&cluster, name, &job(&image, "true", ""))?.ended_with(1)?;
-        let shown = show(&cluster, name)?;
-        ensure!(shown.contains(expected), "{name}: {shown}");
-    }
     Ok(())
 }

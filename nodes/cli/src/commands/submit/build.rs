@@ -1,0 +1,62 @@
+//! `tidegate environment build` submits a run that does nothing but need the environment.
+
+use super::{JobSource, SubmitArgs};
+use crate::client::{Client, segment};
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use crate::output::{OutputFormat, note};
+use clap::Args;
+use tidegate_api::{RunDetails, friendly_name};
+use tidegate_worker::HOST_PROGRAMS;
+
+const EXAMPLES: &str = "\
+Examples:
+  tidegate environment build train                         the latest version, on one node
+  tidegate environment build train:2 --pool lab --nodes 6  on six nodes of a pool, once all of them are free
+  tidegate environment build requirements.txt              find out whether the packages can be installed
+
+The build is a run of the experiment `environments`. The exit code is 0 if the environment is ready.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct EnvironmentBuildArgs {
+    /// Registered environment, or a file such as `requirements.txt`, `pyproject.toml` or a conda file
+    #[arg(value_name = "NAME[:VERSION]|FILE")]
+    environment: String,
+    /// Pool whose nodes make it [default: that of runs without `compute`]
+    #[arg(long)]
+    pool: Option<String>,
+    /// Number of nodes that make it at the same time
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    nodes: u32,
+}
+
+impl EnvironmentBuildArgs {
+    pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let name = format!("build-{}", friendly_name());
+        let pool = self.pool.map(|pool| format!("compute=azureml:{pool}"));
+        let nodes = (self.nodes > 1).then(|| format!("resources.instance_count={}", self.nodes));
+        let submit = SubmitArgs {
+            name: Some(name.clone()),
+            environment: Some(self.environment),
+            set: pool.into_iter().chain(nodes).collect(),
+            stream: format == OutputFormat::Table,
+            wait: format != OutputFormat::Table,
+            ..SubmitArgs::default()
+        };
+        submit.submit(Some(JobSource::Build), format, global)?;
+        let run: RunDetails = Client::new(global)?.get(&format!("/runs/{}", segment(&name)), &[])?;
+        match run.attempts.last().and_then(|attempt| attempt.environment.as_deref()) {
+            Some(made) if made != HOST_PROGRAMS => {
+                note(format_args!("the environment is ready: {made}"));
+                Ok(())
+            }
+            _ => {
+                note(
+                    "nothing was made: set `conda` or `containers` below `[preparation]` in the server's file, or in that of the pool",
+                );
+                Err(CliError::RunFailed)
+            }
+        }
+    }
+}

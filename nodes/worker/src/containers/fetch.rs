@@ -1,0 +1,154 @@
+//! Gets an image into podman or docker: from the folder that machines share, or from its registry.
+
+use std::{
+    fs::{self, DirBuilder, File, OpenOptions},
+    io,
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+};
+
+use rustix::fs::{FlockOperation, flock};
+use tidegate_scheduler::message::End;
+use tidegate_spec::ImageName;
+
+use super::{
+    cannot_start,
+    engine::{Engine, ImageFacts},
+    fetch_failure,
+    login::LoginFile,
+    short_digest,
+};
+use crate::environments::{PreparationLog, Requester, make_private};
+
+/// An image that the engine has.
+#[derive(Debug)]
+pub(super) struct EngineImage {
+    pub(super) facts: ImageFacts,
+    /// The names that the engine has only because a run needed the image. They are deleted with the unpacked files.
+    pub(super) own_names: Vec<String>,
+}
+
+/// Fetches one image for an attempt.
+pub(super) struct ImageFetch<'a> {
+    pub(super) engine: &'a Engine,
+    pub(super) name: &'a ImageName,
+    pub(super) requester: Requester<'a>,
+    /// Where the machine unpacks images.
+    pub(super) folder: &'a Path,
+    pub(super) shared_folder: Option<&'a Path>,
+}
+
+impl ImageFetch<'_> {
+    /// There is no time limit: a large image may take hours, and podman and docker give up by themselves when a registry does not
+    /// answer.
+    pub(super) async fn run(&self) -> Result<EngineImage, End> {
+        let (name, engine) = (self.name, self.engine.name());
+        if let Some(facts) = self.find().await? {
+            return Ok(EngineImage { facts, own_names: Vec::new() });
+        }
+        if name.has_no_registry() {
+            return Err(cannot_start(format!(
+                "this node has no image {name}, and no registry is named: make it on the node with `{engine} build` or `{engine} \
+                 load`, or write the name of a registry before it"
+            )));
+        }
+        let _turn = take_turn(self.folder, name, self.requester.log).await?;
+        if let Some(facts) = self.find().await? {
+            return Ok(EngineImage { facts, own_names: Vec::new() });
+        }
+        let is_pulled = !self.load_shared().await;
+        if is_pulled {
+            self.pull().await?;
+            self.share().await;
+        }
+        let facts = self.find().await?;
+        let facts = facts
+            .ok_or_else(|| cannot_start(format!("{engine} has fetched {name}, but does not know it")))?;
+        let shared_name = self.shared_file().map(|_| self.shared_name());
+        Ok(EngineImage {
+            facts,
+            own_names: shared_name.into_iter().chain(is_pulled.then(|| name.to_string())).collect(),
+        })
+    }
+
+    async fn find(&self) -> Result<Option<ImageFacts>, End> {
+        match self.engine.inspect(&self.name.to_string()).await.map_err(cannot_start)? {
+            None if self.shared_file().is_some() => {
+                self.engine.inspect(&self.shared_name()).await.map_err(cannot_start)
+            }
+            found => Ok(found),
+        }
+    }
+
+    async fn pull(&self) -> Result<(), End> {
+        let Requester { log, logins, .. } = self.requester;
+        log.line(&format!("fetching the image {}", self.name));
+        let login = LoginFile::fetch(logins, std::slice::from_ref(self.name)).await?;
+        let pulled = self.engine.execute(&["pull", &self.name.to_string()], login.as_ref(), log).await;
+        pulled.map_err(|printed| {
+            let engine = self.engine.name();
+            cannot_start(fetch_failure::explain(self.name, &engine, &printed, login.is_some(), self.folder))
+        })
+    }
+
+    /// Only a name with a digest means the same image on all machines.
+    fn shared_file(&self) -> Option<PathBuf> {
+        let folder = self.shared_folder.filter(|_| self.name.digest.is_some())?;
+        Some(folder.join("images").join(self.shared_key()).with_extension("tar"))
+    }
+
+    /// An engine forgets the digest of an image that it saves, but keeps a tag.
+    fn shared_name(&self) -> String {
+        format!("localhost/tidegate-shared:{}", self.shared_key())
+    }
+
+    fn shared_key(&self) -> String {
+        short_digest(format!("{} {}", self.name, std::env::consts::ARCH).as_bytes())
+    }
+
+    /// Returns whether another machine has shared the image, and the engine has it now.
+    async fn load_shared(&self) -> bool {
+        let Some(file) = self.shared_file().filter(|file| file.is_file()) else { return false };
+        let (log, file) = (self.requester.log, file.display().to_string());
+        log.line(&format!("loading the image {}, which another machine has fetched", self.name));
+        let loaded = self.engine.execute(&["load", "--input", &file], None, log).await;
+        loaded.inspect_err(|_printed| log.line(&format!("{file} cannot be loaded"))).is_ok()
+    }
+
+    /// The run does not need the shared copy, so a failure is only logged.
+    async fn share(&self) {
+        let Some(file) = self.shared_file() else { return };
+        let (log, tag) = (self.requester.log, self.shared_name());
+        let partial = file.with_extension(format!("{:016x}", rand::random::<u64>()));
+        let save = async {
+            self.engine.execute(&["tag", &self.name.to_string(), &tag], None, log).await?;
+            make_private(file.parent().unwrap_or(&file), None).map_err(|error| error.to_string())?;
+            self.engine
+                .execute(&["save", "--output", &partial.display().to_string(), &tag], None, log)
+                .await?;
+            fs::rename(&partial, &file).map_err(|error| error.to_string())
+        };
+        if let Err(why) = save.await {
+            log.line(&format!("cannot share the image with other machines as {}: {why}", file.display()));
+            // It may never have been made.
+            let _deleted = fs::remove_file(partial);
+        }
+    }
+}
+
+/// Waits until no other process of this machine fetches or builds the same image. The turn ends with the file.
+pub(super) async fn take_turn(folder: &Path, image: &ImageName, log: &PreparationLog) -> Result<File, End> {
+    let lock = folder.join(short_digest(image.to_string().as_bytes())).with_extension("fetching");
+    let (folder, log) = (folder.to_owned(), log.clone());
+    let wait = move || {
+        DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(lock)?;
+        if flock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
+            log.line("waiting for another run on this machine that fetches or builds the same image");
+            flock(&file, FlockOperation::LockExclusive)?;
+        }
+        Ok::<_, io::Error>(file)
+    };
+    let taken = tokio::task::spawn_blocking(wait).await.map_err(io::Error::other).flatten();
+    taken.map_err(|error| End::System { reason: format!("cannot lock the folder of images: {error}") })
+}

@@ -1,0 +1,71 @@
+//! Explains why an image could not be fetched, from what podman or docker has printed.
+
+use std::path::Path;
+
+use tidegate_spec::ImageName;
+
+use crate::folder::DiskSpace;
+
+const REFUSALS: [&str; 6] = [
+    "unauthorized",
+    "authentication required",
+    "invalid username/password",
+    "access denied",
+    "access to the resource is denied",
+    "forbidden",
+];
+const ABSENCES: [&str; 4] = ["manifest unknown", "not found", "name unknown", "repository name not known"];
+
+/// `had_login`: the workspace has a secret for the registry. `folder` is where images are unpacked.
+pub(super) fn explain(
+    name: &ImageName,
+    engine: &str,
+    printed: &str,
+    had_login: bool,
+    folder: &Path,
+) -> String {
+    let lower = printed.to_lowercase();
+    let says = |texts: &[&str]| texts.iter().any(|text| lower.contains(text));
+    let (registry, secret) = (&name.registry, name.login_secret());
+    if says(&["no space left"]) {
+        let space = DiskSpace::of(folder).map(|space| format!(" ({space})")).unwrap_or_default();
+        return format!(
+            "the disk of the node is full{space}, so the image {name} cannot be fetched: `{engine} image prune --all` on the node \
+             deletes images that nothing uses, and `preparation.limit_mib` limits those of runs"
+        );
+    }
+    if says(&REFUSALS) {
+        let advice = match had_login {
+            true => format!(
+                "the login in the secret {secret} is wrong: `tidegate secret set {secret}` replaces it"
+            ),
+            false => format!("it needs a login: store USER:PASSWORD with `tidegate secret set {secret}`"),
+        };
+        return format!(
+            "the registry {registry} refuses to give the image {name}. Either it does not exist, or {advice}. {engine} says: {printed}"
+        );
+    }
+    if says(&ABSENCES) {
+        return format!(
+            "the registry {registry} has no image {name}: check its name and tag. {engine} says: {printed}"
+        );
+    }
+    format!("{engine} cannot fetch the image {name}: {printed}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_fetch_says_what_to_do() {
+        let name = ImageName::parse("r.io/x:1");
+        let why = |printed: &str, had_login| explain(&name, "podman", printed, had_login, Path::new("/"));
+        let refused = "Error: unauthorized: authentication required";
+        assert!(why(refused, false).contains("USER:PASSWORD with `tidegate secret set registry.r.io`"));
+        assert!(why(refused, true).contains("the secret registry.r.io is wrong"));
+        assert!(why("reading manifest 1: manifest unknown", false).contains("r.io has no image r.io/x:1"));
+        assert!(why("write /var/x: no space left on device", false).contains("image prune"));
+        assert!(why("connection refused", false).ends_with("connection refused"));
+    }
+}

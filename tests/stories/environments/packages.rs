@@ -1,0 +1,91 @@
+//! Python packages that `uv` installs for runs, from an index of the test's own.
+
+use std::{
+    fs,
+    io::{BufRead, BufReader, Write},
+    net::TcpListener,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use anyhow::{Context, Result, ensure};
+use tidegate_tests::{TestCluster, make_packages, python_tool};
+
+/// Serves the files of a folder, which may be cached. Returns its address, and how many files it has sent.
+fn index(folder: &Path) -> Result<(String, Arc<AtomicUsize>)> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let (address, sent) = (format!("http://{}/", listener.local_addr()?), Arc::new(AtomicUsize::new(0)));
+    let (folder, count) = (folder.to_owned(), sent.clone());
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let request: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let words: Vec<&str> = request.iter().take(1).flat_map(|line| line.split(' ')).collect();
+            let [method, path, _] = words[..] else { continue };
+            let file = fs::read(folder.join(&path[1..])).unwrap_or_default();
+            let head = "HTTP/1.1 200 OK\r\nConnection: close\r\nCache-Control: max-age=3600, immutable";
+            let body = if method == "GET" { file.as_slice() } else { &[] };
+            count.fetch_add(usize::from(!body.is_empty()), Ordering::SeqCst);
+            // A client that has gone needs no answer.
+            drop(
+                write!(stream, "{head}\r\nContent-Length: {}\r\n\r\n", file.len())
+                    .and_then(|()| stream.write_all(body)),
+            );
+        }
+    });
+    Ok((address, sent))
+}
+
+#[test]
+fn machines_share_the_packages_of_an_environment_that_is_built_ahead() -> Result<()> {
+    let test = "machines_share_the_packages_of_an_environment_that_is_built_ahead";
+    let Some(uv) = python_tool(test, "uv")? else { return Ok(()) };
+    let shared = tempfile::tempdir()?;
+    make_packages(shared.path())?;
+    let (address, sent) = index(&shared.path().join("wheels"))?;
+    let config = shared.path().join("server.toml");
+    let text = format!(
+        "outside = false\nworkers.uv = {uv:?}\nmirrors.\"https://packages.example/\" = {address:?}\n\
+         [preparation]\nconda = true\nshared_folder = \".\"\n"
+    );
+    fs::write(&config, text)?;
+    // Every environment has the first three, and nothing else may be asked for them.
+    let wheels = ["pip-99", "setuptools-99", "wheel-99", "greeting-1.0"];
+    let lines = wheels.map(|wheel| {
+        let name = wheel.split('-').next().unwrap_or_default();
+        format!("{name} @ https://packages.example/{wheel}-py3-none-any.whl\n")
+    });
+    let list = format!("--no-index\n{}", lines.concat());
+    let mut downloads = Vec::new();
+    for _machine in 0..2 {
+        let cluster = TestCluster::options().argument("--config").argument(&config).up()?;
+        let file = cluster.home().write("requirements.txt", &list)?;
+        let file = file.to_str().context("the path is no text")?;
+        cluster.tidegate(["environment", "apply", file, "--name", "greet"])?.succeeded()?;
+        let built = cluster.tidegate(["environment", "build", "greet"])?.succeeded()?;
+        ensure!(
+            built.stdout.contains("+ greeting==1.0") && built.stderr.contains("is ready: greet"),
+            "{built}"
+        );
+        let job = cluster.job("command: python -c 'import greeting'\nenvironment: azureml:greet\n")?;
+        assert_eq!(
+            cluster.tidegate(["submit", &job, "--stream"])?.succeeded()?.stdout,
+            "hello from a wheel\n"
+        );
+        downloads.push(sent.swap(0, Ordering::SeqCst));
+    }
+    ensure!(downloads[0] > 0 && downloads[1] == 0, "{downloads:?}");
+    Ok(())
+}
+
+#[test]
+fn a_build_fails_while_nodes_make_no_environments() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let file = cluster.home().write("requirements.txt", "rich\n")?.display().to_string();
+    let built = cluster.tidegate(["environment", "build", &file])?.ended_with(1)?;
+    ensure!(built.stderr.contains("nothing was made"), "{built}");
+    Ok(())
+}
