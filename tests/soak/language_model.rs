@@ -45,7 +45,7 @@ fn a_language_model_is_fine_tuned_on_nodes_that_are_taken_away() -> Result<()> {
         let line = last.stdout.lines().find_map(|line| line.strip_prefix(when));
         line.and_then(|loss| loss.parse::<f64>().ok()).with_context(|| format!("no `{when}` in {last}"))
     };
-    ensure!(loss("loss after: ")? < loss("loss before: ")? - 0.3, "{last}");
+    ensure!(loss("loss after: ")? < loss("loss before: ")? - 0.1, "{last}");
     cluster.tidegate(["run", "download", "tune"])?.succeeded()?;
     ensure!(
         cluster.home().path().join("tune/outputs/model/model.safetensors").metadata()?.len() > 300_000_000

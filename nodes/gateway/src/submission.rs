@@ -3,6 +3,7 @@
 mod environment;
 mod image_digest;
 pub(crate) mod local_inputs;
+mod provided;
 mod registry;
 mod serverless;
 mod this_machine;
@@ -22,7 +23,7 @@ use tidegate_scheduler::time::Millis;
 use tidegate_spec::{CommandJob, DataPath, JobInput, Tier, unsupported};
 use tidegate_store::Digest;
 
-pub(crate) use environment::{EnvironmentDefinition, define_environment, read_definition};
+pub(crate) use environment::{EnvironmentDefinition, complete_environment, read_definition};
 pub(crate) use image_digest::ImageDigests;
 pub(crate) use serverless::choices;
 pub(crate) use this_machine::choose_this_machine;

@@ -57,6 +57,19 @@ impl ImageName {
         }
     }
 
+    /// Whether registries accept such a name.
+    pub fn is_valid(&self) -> bool {
+        let has_only = |text: &str, more: &str| {
+            !text.is_empty()
+                && text.chars().all(|letter| letter.is_ascii_alphanumeric() || more.contains(letter))
+        };
+        has_only(&self.registry, ".-:[]")
+            && self.repository.split('/').all(|part| has_only(part, "._-") && !part.starts_with(['.', '-']))
+            && !self.repository.contains(|letter: char| letter.is_ascii_uppercase())
+            && has_only(&self.tag, "._-")
+            && self.digest.as_deref().is_none_or(|digest| has_only(digest, ":"))
+    }
+
     /// Whether the image is on the machine that reads the name, or in a registry there.
     pub fn is_on_loopback(&self) -> bool {
         let host = self.registry.rsplit_once(':').map_or(self.registry.as_str(), |(host, _)| host);

@@ -138,6 +138,12 @@ pub(crate) const SCHEMA: MapSchema = MapSchema {
     read_only: &["id", "status", "creation_context", "log_files", "parameters"],
 };
 
+/// The name in the value of `compute`, which may be a reference or a resource id.
+pub fn compute_name(written: &str) -> &str {
+    let name = written.strip_prefix("azureml:").unwrap_or(written);
+    name.rsplit_once('/').map_or(name, |(_, last)| last)
+}
+
 impl CommandJob {
     /// Reads a command job. Relative paths start at `folder`; a request body has none.
     pub(crate) fn read(root: &Field<'_>, folder: Option<&Path>) -> Result<CommandJob, SpecError> {
@@ -215,9 +221,7 @@ impl CommandJob {
     }
 
     fn compute_name(&self) -> Option<&str> {
-        let written = self.compute.as_deref()?;
-        let name = written.strip_prefix("azureml:").unwrap_or(written);
-        name.rsplit('/').next()
+        self.compute.as_deref().map(compute_name)
     }
 
     /// The run's priority, 0 to 100: `tidegate.priority`, else that of `queue_settings.priority`, else 50.

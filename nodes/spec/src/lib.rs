@@ -56,7 +56,7 @@ pub use job::{
     DistributionKind, DockerArgs, EnvironmentRef, GpuAmount, InlineEnvironment, InputMode, JobIdentity,
     JobIdentityKind, JobInput, JobLimits, JobOutput, JobResources, JobTier, OnDisconnect, OutputMode,
     Priority, PythonProject, QueueSettings, Service, ServiceKind, TidegateSettings, UnknownContainerOption,
-    read_environment,
+    compute_name, read_environment,
 };
 pub use literal::Literal;
 pub use load::FILE_LIMIT;

@@ -71,6 +71,9 @@ fn try_open_writer(path: &Path, format: &DatabaseFormat) -> rusqlite::Result<Con
     }
     transaction.execute_batch(format.indexes)?;
     transaction.commit()?;
+    // SQLite copies each page that a statement changes, to undo it. Once that has gone to a file, all of a transaction's do. Not
+    // earlier: new indexes are sorted there too.
+    db.pragma_update(None, "temp_store", "MEMORY")?;
     // A killed process may have left commits in the write-ahead log that were never synced.
     checkpoint(&db, "TRUNCATE")?;
     Ok(db)

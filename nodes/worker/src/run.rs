@@ -118,6 +118,7 @@ async fn run_agent(
     let settings = Settings {
         incarnation,
         preparing_max: PREPARING_MAX,
+        cores: std::thread::available_parallelism().map_or(1, usize::from),
         lease: millis(LEASE),
         leave_after: Millis::seconds(config.leave_after),
     };

@@ -21,7 +21,7 @@ shift 2
   set -e
   if [ -n "${BASH_VERSION-}" ]; then
     set -E
-    trap 'printf %s "$BASH_COMMAND" >"$tidegate_outcome"' ERR
+    trap 'case $BASH_COMMAND in *tidegate_script*) ;; *) printf %s "$BASH_COMMAND" >"$tidegate_outcome" ;; esac' ERR
   fi
   eval "$tidegate_script"
 )
@@ -120,8 +120,10 @@ mod tests {
                 assert!(said.contains(&format!("failed at `{failed}` (exit code {code})")), "{said}");
             }
         }
-        let (output, state) = run("exit 3", &[]);
-        assert_eq!((output.status.code(), state), (Some(3), ScriptState::Incomplete { failed: None }));
+        for (script, code) in [("exit 3", 3), ("test -f nope && echo x", 1)] {
+            let (output, state) = run(script, &[]);
+            assert_eq!((output.status.code(), state), (Some(code), ScriptState::Incomplete { failed: None }));
+        }
     }
 
     #[test]

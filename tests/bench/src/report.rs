@@ -134,7 +134,7 @@ pub(crate) fn target_folder() -> Result<PathBuf> {
 pub(crate) fn ratios(report: &mut BenchReport) -> Result<()> {
     const PAIRS: [(&str, &str, &str, Option<Target>); 7] = [
         ("array_vs_bare_loop", "array_10000", "bare_loop", Some(Target::AtLeast(0.6))),
-        ("array_vs_bare_loop_reusing", "array_10000", "bare_loop_reusing", Some(Target::AtLeast(0.6))),
+        ("array_vs_bare_loop_reusing", "array_10000", "bare_loop_reusing", Some(Target::AtLeast(0.85))),
         ("array_vs_bare_spawn_2_threads", "array_10000", "bare_spawn_2_threads", None),
         ("array_vs_hyperqueue", "array_10000", "hyperqueue", None),
         ("singles_vs_hyperqueue", "singles_10000_batched", "hyperqueue", None),

@@ -53,5 +53,8 @@ pub(crate) fn figures(name: &str, elapsed: Duration, used: CpuUsage, has_target:
     ];
     let parts =
         parts.map(|(part, micros)| Figure::new(format!("{name}_cpu_{part}"), each(micros), "us of CPU/run"));
-    [rate, cpu].into_iter().chain(parts).collect()
+    let beyond = used.all.saturating_sub(used.commands) as f64 / used.commands as f64;
+    let beyond = Figure::new(format!("{name}_cpu_beyond_command"), beyond, "ratio");
+    let beyond = if has_target { beyond.target(Target::Below(0.65)) } else { beyond };
+    [rate, cpu].into_iter().chain(parts).chain([beyond]).collect()
 }

@@ -53,7 +53,7 @@ impl EnvironmentCommand {
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES, disable_version_flag = true)]
 pub(crate) struct EnvironmentApplyArgs {
-    /// Environment file of Azure ML, conda file, `requirements.txt` or `pyproject.toml`
+    /// Environment file of Azure ML, conda file, `requirements.txt`, `pyproject.toml` or Dockerfile
     file: PathBuf,
     /// Name of the environment; overrides the name in the file
     #[arg(short, long)]
@@ -67,7 +67,8 @@ impl EnvironmentApplyArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut environment = read_environment(&self.file)?;
         let (name, version) = (environment.name.take(), environment.version.take());
-        let Some(name) = self.name.clone().or(name) else {
+        let of_conda = || json!(environment.conda_file)["name"].as_str().map(str::to_owned);
+        let Some(name) = self.name.clone().or(name).or_else(of_conda) else {
             return Err(CliError::Usage(format!(
                 "{} has no `name`; give one with `--name NAME`",
                 self.file.display()

@@ -117,9 +117,8 @@ impl PoolApplyArgs {
                 ));
             }
         };
-        for change in &self.set {
-            pool = with_change(&pool, change)
-                .map_err(|what| CliError::Usage(format!("--set {change}: {what}")))?;
+        if !self.set.is_empty() {
+            pool = with_changes(&pool, &self.set).map_err(CliError::Usage)?;
         }
         let wrong = unsupported_pool(&pool);
         if !wrong.is_empty() {
@@ -175,11 +174,15 @@ fn spec_of(pool: &PoolView) -> Result<PoolSpec, CliError> {
     PoolSpec::from_json(&file).map_err(|error| CliError::Spec(vec![error]))
 }
 
-fn with_change(pool: &PoolSpec, change: &str) -> Result<PoolSpec, String> {
-    let (key, new) = change.split_once('=').ok_or("give KEY=VALUE")?;
+/// The pool is checked after the last change, since some keys belong together.
+fn with_changes(pool: &PoolSpec, changes: &[String]) -> Result<PoolSpec, String> {
     let mut value = serde_json::to_value(pool).map_err(|error| error.to_string())?;
-    set(&mut value, key, scalar(new))?;
-    PoolSpec::from_json(&value).map_err(|error| error.to_string())
+    for change in changes {
+        let pair = change.split_once('=').ok_or_else(|| "give KEY=VALUE".to_owned());
+        pair.and_then(|(key, new)| set(&mut value, key, scalar(new)))
+            .map_err(|what| format!("--set {change}: {what}"))?;
+    }
+    PoolSpec::from_json(&value).map_err(|error| format!("--set {}: {error}", changes.join(" --set ")))
 }
 
 impl PoolShowArgs {
@@ -262,6 +265,7 @@ fn pool_table(pool: &PoolView) -> String {
         1 => error.clone(),
         failures => format!("{failures} times in a row: {error}"),
     });
+    let on_or_off = |is_on| if is_on { "on" } else { "off" }.to_owned();
     let of_vms = |text: String| (!has_machines(pool)).then_some(text);
     pairs([
         ("name", Some(pool.name.clone())),
@@ -276,6 +280,8 @@ fn pool_table(pool: &PoolView) -> String {
         ("preemption", Some(preemption(pool))),
         ("headroom", (pool.headroom > 0).then(|| format!("{} more than in use", pool.headroom))),
         ("fallbacks", Some(pool.fallbacks.join(", "))),
+        ("conda", pool.tidegate["conda"].as_bool().map(on_or_off)),
+        ("containers", pool.tidegate["containers"].as_bool().map(on_or_off)),
         ("location", of_vms(pool.location.clone())),
         ("instances", of_vms(format!("{} to {}", pool.min_instances, pool.max_instances))),
         ("scale-down", of_vms(format!("after {} idle", span(pool.idle_time_before_scale_down)))),
@@ -339,7 +345,7 @@ mod tests {
             "tidegate": {"provider": "static", "setup": "apt-get install -y git"},
         });
         let pool: PoolView = serde_json::from_value(pool).unwrap();
-        let file = with_change(&spec_of(&pool).unwrap(), "tidegate.preemption=bands").unwrap();
+        let file = with_changes(&spec_of(&pool).unwrap(), &["tidegate.preemption=bands".to_owned()]).unwrap();
         assert!(unsupported_pool(&file).is_empty());
         let setup = file.machines().and_then(|machines| machines.setup.as_deref());
         assert_eq!(setup, Some("apt-get install -y git"));

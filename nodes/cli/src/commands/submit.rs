@@ -31,9 +31,7 @@ use clap::Args;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use tidegate_api::{RunDetails, SubmitAnswer, SubmitRequest, friendly_name};
-use tidegate_spec::{
-    CommandJob, EnvironmentRef, MemorySize, SpecError, ignored, inputs_from_addresses, unsupported,
-};
+use tidegate_spec::{CommandJob, MemorySize, SpecError, ignored, inputs_from_addresses, unsupported};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -100,8 +98,8 @@ pub(crate) struct SubmitArgs {
     /// Environment variable of the command, such as `SEED=1`, or `'KEY=${{secrets.NAME}}'` for a secret; can be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// Environment of the command: a reference such as `azureml:torch:2`, or a file such as `requirements.txt`, `pyproject.toml`
-    /// or a conda file; overrides the one in the file
+    /// Environment of the command: a registered one such as `torch:2`, an image such as `library/python:3.12`, or a file such as
+    /// `requirements.txt`, `pyproject.toml`, a conda file or a Dockerfile; overrides the one in the file
     #[arg(long, value_name = "FILE|NAME")]
     environment: Option<String>,
     /// Name of the experiment; overrides the one in the file
@@ -166,7 +164,7 @@ impl SubmitArgs {
             }
         };
         outside_inputs::check(&client, &job)?;
-        run_warnings::warn_about_keys(&client, without_effect);
+        run_warnings::warn_about_keys(&client, &job, without_effect);
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let earlier_job = if self.dry_run {
             note_ignored_files(&job, folder);
@@ -186,7 +184,7 @@ impl SubmitArgs {
         };
         if self.dry_run {
             dry_run::run(format, &client, &request)?;
-            run_warnings::warn(&client, &environment::defined(&client, &job.environment));
+            run_warnings::warn(&client, &job);
             return Ok(());
         }
         let answer = send(&client, request, earlier_job)?;
@@ -194,7 +192,7 @@ impl SubmitArgs {
             note(format_args!("run {name} was accepted before; no new run was submitted"));
         }
         answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
-        self.finish(format, &client, &answer, &job.environment)
+        self.finish(format, &client, &answer, &job)
     }
 
     /// Applies the options to the job.
@@ -235,8 +233,8 @@ impl SubmitArgs {
         CommandJob::from_json(&value).map_err(|error| CliError::Spec(vec![error]))
     }
 
-    fn warn(&self, client: &Client, environment: &EnvironmentRef) {
-        run_warnings::warn(client, &environment::defined(client, environment));
+    fn warn(&self, client: &Client, job: &CommandJob) {
+        run_warnings::warn(client, job);
         if let Some(team) = &self.team {
             ClusterNames::warn(client, |known| known.about_team(team).into_iter().collect());
         }
@@ -247,18 +245,18 @@ impl SubmitArgs {
         format: OutputFormat,
         client: &Client,
         answer: &SubmitAnswer,
-        environment: &EnvironmentRef,
+        job: &CommandJob,
     ) -> Result<(), CliError> {
         let name = &answer.name;
         if !self.wait && !self.stream {
             format.print(answer, |answer| answer.name.clone())?;
-            self.warn(client, environment);
+            self.warn(client, job);
             return Ok(());
         }
         if !self.stream && format == OutputFormat::Table {
             output::line(name)?;
         }
-        self.warn(client, environment);
+        self.warn(client, job);
         let workspace_option = client.workspace_option();
         interrupt::detach_with(format!(
             "the run continues; follow it with `tidegate run logs -f {name}{workspace_option}`, or cancel it with \

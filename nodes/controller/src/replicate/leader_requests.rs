@@ -24,7 +24,7 @@ impl Controller {
     pub async fn ask_leader(&self, key: Option<RequestKey>, command: ClientCommand) -> CommandReply {
         let key = key.unwrap_or_else(|| RequestKey(rand::random()));
         let keyed: (Option<RequestKey>, &ClientCommand) = (Some(key), &command);
-        let request = PeerRequest::Command { command: BlobData(stored::write(&keyed)) };
+        let request = || PeerRequest::Command { command: BlobData(stored::write(&keyed)) };
         let read = |reply: PeerReply| match reply {
             PeerReply::Replied(BlobData(reply)) => {
                 let reply: Result<CommandReply, _> = stored::read(&reply);
@@ -33,7 +33,7 @@ impl Controller {
             _ => Err(Refusal::Uncertain),
         };
         let outcome =
-            self.on_leader(&request, async || self.ask(Some(key), command.clone()).await, read).await?;
+            self.on_leader(request, async || self.ask(Some(key), command.clone()).await, read).await?;
         if !self.leadership().borrow().leading {
             // The change is made in any case. If no leader confirms the latest entry in time, only a read after it is stale.
             let _in_time = timeout(LEADER_TIMEOUT, self.readable()).await;
@@ -48,14 +48,14 @@ impl Controller {
             _ => Err(Refusal::Uncertain),
         };
         let here = async || carry_out(order, &self.0.handles).await.ok_or(Refusal::NotLeader);
-        self.on_leader(&PeerRequest::Order(order), here, read).await
+        self.on_leader(|| PeerRequest::Order(order), here, read).await
     }
 
     /// Calls `here` if this controller leads, and otherwise sends the request to the leader. Does so again while the leader
     /// changes.
     async fn on_leader<T>(
         &self,
-        request: &PeerRequest,
+        request: impl Fn() -> PeerRequest,
         here: impl AsyncFn() -> Result<T, Refusal>,
         read: impl Fn(PeerReply) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
@@ -65,7 +65,8 @@ impl Controller {
             let now = watch.current();
             let reply = match now.leader {
                 Some(leader) if leader != now.own => {
-                    let reply = watch.while_leading(leader, self.send_to(leader, request)).await;
+                    // In a box, since its size would count for each of the thousand commands of a batch.
+                    let reply = Box::pin(watch.while_leading(leader, self.send_to(leader, &request()))).await;
                     reply.unwrap_or(Err(Refusal::Uncertain)).and_then(&read)
                 }
                 Some(_) => here().await,

@@ -34,8 +34,8 @@ pub(crate) async fn dry_run(
     let choices = |job: &_, tier, need: &_| submission::choices(&app.controller, job, tier, need);
     let mut request = scope.of_run(request.into_inner().0);
     local_inputs::fill_for_dry_run(&app, &mut request.job);
-    submission::define_environment(&app, &mut request).await?;
-    submission::ImageDigests::default().pin(&app, &caller, &mut request, || key.run_name(0)).await?;
+    let images = submission::ImageDigests::default();
+    submission::complete_environment(&app, &caller, &mut request, &images, || key.run_name(0)).await?;
     let ParsedSubmission { mut submit, settings, secrets, .. } =
         submission::read_for_dry_run(request, || key.run_name(0), choices)?;
     app.require(&caller, AccessRole::Contributor, &submit.workspace)?;

@@ -48,10 +48,13 @@ pub(crate) async fn submit_one(
     mut request: SubmitRequest,
     images: &ImageDigests,
 ) -> Result<SubmitAnswer, ApiError> {
-    local_inputs::fill(app, &mut request.job).await?;
-    submission::define_environment(app, &mut request).await?;
-    let warnings =
-        images.pin(app, caller, &mut request, || key.run_name(position)).await?.into_iter().collect();
+    // Rare steps are in boxes, since their size would count for each run of a batch.
+    if !app.config.outside.mirrors.is_empty() {
+        Box::pin(local_inputs::fill(app, &mut request.job)).await?;
+    }
+    let warning =
+        submission::complete_environment(app, caller, &mut request, images, || key.run_name(position))
+            .await?;
     let choices = |job: &_, tier, need: &_| submission::choices(&app.controller, job, tier, need);
     let ParsedSubmission { mut submit, mut settings, references, secrets } =
         submission::read(request, || key.run_name(position), choices)?;
@@ -64,13 +67,15 @@ pub(crate) async fn submit_one(
     let outcome = app.ask(caller, key, ClientCommand::SubmitJob(Box::new(job))).await?;
     let known = matches!(outcome, Outcome::Submitted { known: true, .. });
     let url = format!("/api/v1/runs/{name}?workspace={workspace}");
-    Ok(SubmitAnswer { name, workspace, known, url, warnings })
+    Ok(SubmitAnswer { name, workspace, known, url, warnings: warning.into_iter().collect() })
 }
 
 /// Checks that content is stored completely, and protects it until the change that refers to it is made.
 pub(crate) async fn check_contents(app: &App, references: &[ContentReference]) -> Result<(), ApiError> {
     for reference in references {
-        check(app.controller.blobs(), reference).await.map_err(|problem| problem.at(&reference.key))?;
+        Box::pin(check(app.controller.blobs(), reference))
+            .await
+            .map_err(|problem| problem.at(&reference.key))?;
     }
     Ok(())
 }

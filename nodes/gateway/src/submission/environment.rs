@@ -1,17 +1,21 @@
 //! The environments of submitted jobs: a reference to one of the workspace is replaced by its definition, so that the run keeps
 //! what it was submitted with.
 
+use super::image_digest::{ImageDigests, keep_digest};
+use super::provided::{self, PoolPreparation};
 use super::{ContentReference, reference};
 use crate::app::App;
+use crate::caller::Caller;
 use crate::history_view;
 use crate::problem::{self, ApiError};
 use serde_json::{Value, json};
 use tidegate_api::SubmitRequest;
+use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::environments::{Environment, LATEST};
 use tidegate_scheduler::{Refusal, State};
-use tidegate_spec::{CommandJob, CondaFile, DataPath, EnvironmentRef, InlineEnvironment};
+use tidegate_spec::{CommandJob, CondaFile, DataPath, EnvironmentRef, InlineEnvironment, compute_name};
 
 /// A checked definition of an environment.
 pub(crate) struct EnvironmentDefinition {
@@ -53,39 +57,88 @@ pub(super) fn contents(job: &CommandJob, prefix: &str) -> Vec<(String, DataPath)
     build.into_iter().chain(lock.map(|path| (format!("{prefix}.project.lock"), path))).collect()
 }
 
-/// Replaces the reference of a job by the definition, if the workspace has an environment of this name.
-pub(crate) async fn define_environment(app: &App, request: &mut SubmitRequest) -> Result<(), ApiError> {
-    let Some(written) = request.job.get("environment").and_then(Value::as_str) else { return Ok(()) };
-    let written = EnvironmentRef::Reference(written.to_owned());
-    let Some((name, version)) = written.in_workspace() else { return Ok(()) };
-    let is_in_table = written.lookup_keys().iter().any(|key| app.config.environments.contains(key));
-    let workspace = request.workspace.clone().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
-    let run = request.name.as_deref().or_else(|| request.job.get("name")?.as_str()).map(str::to_owned);
-    let (name, version) = (name.to_owned(), version.to_owned());
-    let wanted = name.clone();
-    let find = move |state: &State| {
-        let known = state.environments().get(&workspace, &name)?;
-        let submitted = run.filter(|_| version == LATEST).and_then(|run| state.find_run(&workspace, &run));
-        let defined = define(known, &name, &version).map_err(|_missing| Refusal::UnknownEnvironment {
-            workspace: workspace.clone(),
-            name: format!("{name}:{version}"),
-        });
-        Some((defined, submitted.map(|(run, _)| run)))
+/// What the state says about the environment of a submission.
+struct KnownEnvironment {
+    /// The definition that the job's reference means, if the workspace has an environment of this name.
+    defined: Option<Result<Value, Refusal>>,
+    /// The run that has the job's name already.
+    submitted: Option<RunId>,
+    pool: PoolPreparation,
+}
+
+/// Replaces the reference of a job by its definition. If nodes will make the environment, checks that they can, and adds the digest
+/// of its image. Returns a warning, if there is one.
+pub(crate) async fn complete_environment(
+    app: &App,
+    caller: &Caller,
+    request: &mut SubmitRequest,
+    images: &ImageDigests,
+    default_name: impl FnOnce() -> String,
+) -> Result<Option<String>, ApiError> {
+    let written = match &request.job["environment"] {
+        Value::String(written) => Some(EnvironmentRef::Reference(written.clone())),
+        Value::Object(_) => None,
+        _ => return Ok(None),
     };
-    match app.read(move |core| find(core.state())).await? {
+    if written.as_ref().is_some_and(EnvironmentRef::is_host) {
+        return Ok(None);
+    }
+    let workspace = request.workspace.clone().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
+    let run = request
+        .name
+        .as_deref()
+        .or_else(|| request.job["name"].as_str())
+        .map_or_else(default_name, str::to_owned);
+    let pool = request.job["compute"].as_str().map(|compute| compute_name(compute).to_owned());
+    let named = written.as_ref().and_then(EnvironmentRef::in_workspace);
+    let (of, named) = (workspace.clone(), named.map(|(name, version)| (name.to_owned(), version.to_owned())));
+    let is_latest = named.as_ref().is_some_and(|(_, version)| version == LATEST);
+    let KnownEnvironment { defined, submitted, pool } = app
+        .read(move |core| KnownEnvironment {
+            defined: named.and_then(|(name, version)| find(core.state(), &of, &name, &version)),
+            submitted: core.state().find_run(&of, &run).map(|(run, _)| run),
+            pool: PoolPreparation::of(core.state(), &of, pool.as_deref()),
+        })
+        .await?;
+    let is_in_table = |environment: &EnvironmentRef| {
+        environment.lookup_keys().iter().any(|key| app.config.environments.contains(key))
+    };
+    match defined {
         None => {}
-        // The server's table may have an entry for it.
-        Some((Err(_), _)) if is_in_table => {}
-        Some((Err(refusal), _)) => return Err(ApiError::from(refusal).at("job.environment")),
-        Some((Ok(definition), submitted)) => {
-            let earlier = match submitted {
-                Some(run) => submitted_environment(app, run).await?.filter(|known| known["name"] == wanted),
-                None => None,
-            };
-            request.job["environment"] = earlier.unwrap_or(definition);
+        Some(Err(_)) if written.as_ref().is_some_and(is_in_table) => {}
+        Some(Err(refusal)) => return Err(ApiError::from(refusal).at("job.environment")),
+        Some(Ok(definition)) => {
+            let earlier = Box::pin(submitted_environment(app, submitted.filter(|_| is_latest))).await?;
+            request.job["environment"] =
+                if earlier["name"] == definition["name"] { earlier } else { definition };
         }
     }
-    Ok(())
+    let containers = pool.containers.unwrap_or(app.config.containers);
+    if !containers && !pool.conda.unwrap_or(app.config.conda) {
+        return Ok(None);
+    }
+    app.require(caller, AccessRole::Contributor, &workspace)?;
+    // An invalid job is refused later.
+    let Ok(job) = CommandJob::from_json(&request.job) else { return Ok(None) };
+    if is_in_table(&job.environment) {
+        return Ok(None);
+    }
+    let environment = &mut request.job["environment"];
+    if submitted.is_some() {
+        keep_digest(environment, Box::pin(submitted_environment(app, submitted)).await?);
+        return Ok(None);
+    }
+    provided::check(&job.environment, &workspace, containers)?;
+    if containers { Box::pin(images.pin(app, workspace, environment)).await } else { Ok(None) }
+}
+
+fn find(state: &State, workspace: &str, name: &str, version: &str) -> Option<Result<Value, Refusal>> {
+    let known = state.environments().get(workspace, name)?;
+    let unknown = |()| Refusal::UnknownEnvironment {
+        workspace: workspace.to_owned(),
+        name: format!("{name}:{version}"),
+    };
+    Some(define(known, name, version).map_err(unknown))
 }
 
 /// The definition with name and version.
@@ -102,12 +155,11 @@ fn define(known: &Environment, name: &str, version: &str) -> Result<Value, ()> {
 
 /// The environment of a run that was submitted before with the same name. A request that is sent again means the version and the
 /// image that were the latest ones then.
-pub(super) async fn submitted_environment(app: &App, run: RunId) -> Result<Option<Value>, ApiError> {
-    let Some(body) = history_view::query(app, move |history| Ok(history.body(run)?)).await? else {
-        return Ok(None);
-    };
-    let mut job: Value = serde_json::from_slice(&body).unwrap_or_default();
-    Ok(job.get_mut("environment").map(Value::take))
+async fn submitted_environment(app: &App, run: Option<RunId>) -> Result<Value, ApiError> {
+    let Some(run) = run else { return Ok(Value::Null) };
+    let body = history_view::query(app, move |history| Ok(history.body(run)?)).await?;
+    let mut job: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
+    Ok(job.get_mut("environment").map(Value::take).unwrap_or_default())
 }
 
 #[cfg(test)]

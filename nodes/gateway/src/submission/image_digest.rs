@@ -1,16 +1,11 @@
 //! Adds the digest to the tag of a job's image, so that all nodes and attempts of the run have the same image.
 
-use super::environment::submitted_environment;
 use super::registry::{TagAnswer, TagQuestion};
 use crate::app::{App, blocking};
-use crate::caller::Caller;
 use crate::problem::ApiError;
+use serde_json::Value;
 use std::collections::BTreeMap;
-use tidegate_api::SubmitRequest;
-use tidegate_scheduler::State;
-use tidegate_scheduler::access::AccessRole;
-use tidegate_scheduler::state::DEFAULT_WORKSPACE;
-use tidegate_spec::{CommandJob, ImageName};
+use tidegate_spec::ImageName;
 use tokio::sync::Mutex;
 
 const KEY: &str = "job.environment.image";
@@ -22,43 +17,15 @@ pub(crate) struct ImageDigests {
 }
 
 impl ImageDigests {
-    /// Adds the digest, if the run will be executed in its image. Returns a warning if the registry does not name the digest; the
-    /// nodes may get the image all the same.
-    pub(crate) async fn pin(
+    /// Adds the digest to the image of an environment. Returns a warning if the registry does not name the digest; the nodes may get
+    /// the image all the same.
+    pub(super) async fn pin(
         &self,
         app: &App,
-        caller: &Caller,
-        request: &mut SubmitRequest,
-        default_name: impl FnOnce() -> String,
+        workspace: String,
+        environment: &mut Value,
     ) -> Result<Option<String>, ApiError> {
-        let Some(written) = request.job["environment"]["image"].as_str().map(str::to_owned) else {
-            return Ok(None);
-        };
-        // An invalid job is refused later.
-        let Ok(job) = CommandJob::from_json(&request.job) else { return Ok(None) };
-        if job.environment.lookup_keys().iter().any(|key| app.config.environments.contains(key)) {
-            return Ok(None);
-        }
-        let workspace = request.workspace.clone().unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned());
-        let (of, pool) = (workspace.clone(), job.pool().map(str::to_owned));
-        let run = request.name.clone().or(job.name).unwrap_or_else(default_name);
-        let (of_pool, submitted) = app
-            .read(move |core| {
-                let submitted = core.state().find_run(&of, &run).map(|(run, _)| run);
-                (pool.and_then(|pool| runs_containers(core.state(), &of, &pool)), submitted)
-            })
-            .await?;
-        if !of_pool.unwrap_or(app.config.containers) {
-            return Ok(None);
-        }
-        app.require(caller, AccessRole::Contributor, &workspace)?;
-        if let Some(run) = submitted {
-            let earlier = submitted_environment(app, run).await?.unwrap_or_default();
-            if earlier["image"].as_str().is_some_and(|image| image.starts_with(&format!("{written}@"))) {
-                request.job["environment"]["image"] = earlier["image"].clone();
-            }
-            return Ok(None);
-        }
+        let Some(written) = environment["image"].as_str().map(str::to_owned) else { return Ok(None) };
         let image =
             ImageName::resolve(&written, &app.config.outside).map_err(|error| no_image(error.to_string()))?;
         if image.digest.is_some() || image.has_no_registry() {
@@ -67,7 +34,7 @@ impl ImageDigests {
         let (registry, secret) = (&image.registry, image.login_secret());
         let why = match self.ask(app, workspace, &image).await? {
             (TagAnswer::Digest(digest), _) => {
-                request.job["environment"]["image"] = format!("{written}@{digest}").into();
+                environment["image"] = format!("{written}@{digest}").into();
                 return Ok(None);
             }
             (TagAnswer::Absent, _) => {
@@ -112,10 +79,12 @@ impl ImageDigests {
     }
 }
 
-/// What a pool's file says about containers. All providers store it under the same key.
-fn runs_containers(state: &State, workspace: &str, pool: &str) -> Option<bool> {
-    let (_, pool) = state.find_pool(state.workspace(workspace)?, pool)?;
-    serde_json::from_slice::<serde_json::Value>(&pool.settings.provider).ok()?["containers"].as_bool()
+/// Gives the image of a request that is sent again the digest that it got at first.
+pub(super) fn keep_digest(environment: &mut Value, mut earlier: Value) {
+    let tagged = earlier["image"].as_str().and_then(|image| image.split_once('@'));
+    if tagged.is_some_and(|(tagged, _)| environment["image"] == tagged) {
+        environment["image"] = earlier["image"].take();
+    }
 }
 
 fn no_image(detail: String) -> ApiError {

@@ -177,7 +177,11 @@ impl RunHistory {
             _ => None,
         });
         let (mut bodies, mut expected) = (Vec::new(), Vec::new());
-        for submit in submits {
+        // The runs of a batch often have the same specification.
+        let mut previous = None;
+        for submit in submits.filter(|submit| {
+            previous.replace((submit.digest, &submit.body)) != Some((submit.digest, &submit.body))
+        }) {
             bodies.push(submit.body.clone());
             expected.push((&submit.name, submit.digest));
         }

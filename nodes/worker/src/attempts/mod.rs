@@ -25,6 +25,7 @@ use tidegate_scheduler::{
 use crate::keeper::protocol::{Cause, Lease, ToKeeper};
 
 mod action;
+mod held_ends;
 mod keeper;
 mod leader;
 mod lease;
@@ -51,6 +52,8 @@ pub(crate) struct Settings {
     pub(crate) incarnation: u64,
     /// How many attempts are prepared at the same time.
     pub(crate) preparing_max: usize,
+    /// The processors of the machine.
+    pub(crate) cores: usize,
     /// After this time without a leader, attempts with `on_disconnect: stop` are stopped.
     pub(crate) lease: Millis,
     /// After this time without a leader and without a live attempt, the node leaves the cluster.
@@ -81,6 +84,8 @@ pub(crate) struct Attempts {
     leaving: bool,
     /// Attempts whose phase is still to be reported to the leader.
     unreported: BTreeSet<Fence>,
+    /// Ends that go to the leader together with later ones.
+    held_ends: Vec<Parcel>,
     actions: Vec<Action>,
 }
 
@@ -100,6 +105,7 @@ impl Attempts {
             evicted_at: None,
             leaving: false,
             unreported: BTreeSet::new(),
+            held_ends: Vec::new(),
             actions: Vec::new(),
         }
     }
@@ -132,6 +138,7 @@ impl Attempts {
             LeaderClaim::Again => {}
         }
         self.unreported.clear();
+        self.held_ends.clear();
         let phase =
             |(fence, attempt): (&Fence, &AgentAttempt)| Some((*fence, attempt.stage.phase()?, attempt.since));
         let attempts = self.known.iter().filter_map(phase).collect();
@@ -314,7 +321,7 @@ impl Attempts {
             false => ReportLocation::Memory(parcel.clone()),
         });
         if self.leader.current().is_some() {
-            self.actions.push(Action::Deliver(parcel));
+            self.deliver(parcel);
         }
     }
 
@@ -322,6 +329,7 @@ impl Attempts {
     /// short run costs one message and not four.
     pub(crate) fn on_report_phases(&mut self, now: Moment) {
         self.now = now;
+        self.deliver_held_ends();
         for fence in std::mem::take(&mut self.unreported) {
             let Some(attempt) = self.known.get(&fence).filter(|_| self.leader.current().is_some()) else {
                 continue;

@@ -12,6 +12,8 @@ use crate::keeper::protocol::{
     AttemptStatus, CgroupLimits, CommandOutcome, Exit, FromKeeper, KeeperPhase, StartRequest,
 };
 
+#[path = "held_ends_tests.rs"]
+mod held_ends;
 #[path = "lease_tests.rs"]
 mod leases;
 #[path = "stop_tests.rs"]
@@ -38,6 +40,7 @@ impl AttemptsBench {
         let settings = Settings {
             incarnation: 7,
             preparing_max: 2,
+            cores: 2,
             lease: Millis::seconds(3),
             leave_after: Millis::seconds(600),
         };

@@ -16,6 +16,9 @@ use super::{
 };
 use crate::folder::let_pass;
 
+/// What users are shown for an environment without a name.
+pub(super) const NAMELESS: &str = "the packages of the job";
+
 /// What a job's environment contains beside an image.
 pub(super) enum Described {
     Conda(CondaFileContent),
@@ -191,7 +194,7 @@ fn name_of(wanted: &EnvironmentRef) -> String {
             !has_packages || inline.name.is_some() || key.starts_with("conda:")
         }
     };
-    wanted.lookup_keys().pop().filter(is_named).unwrap_or_else(|| "the packages of the job".to_owned())
+    wanted.lookup_keys().pop().filter(is_named).unwrap_or_else(|| NAMELESS.to_owned())
 }
 
 pub(super) fn refuse(reason: String) -> End {

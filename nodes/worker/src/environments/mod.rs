@@ -183,22 +183,27 @@ pub(crate) enum BuildError {
 }
 
 impl BuildError {
-    fn into_end(self, key: &str) -> End {
+    fn into_end(self, name: &str) -> End {
+        let what = if name == described::NAMELESS {
+            "its environment".to_owned()
+        } else {
+            format!("environment {name}")
+        };
         match self {
             BuildError::NoProgram { program, error } => {
                 let name = program.file_name().unwrap_or_default().display();
                 let reason = format!(
-                    "environment {key} must be made, but {} cannot be started ({error}): install {name} on this node, or set \
+                    "{what} must be made, but {} cannot be started ({error}): install {name} on this node, or set \
                      its path in the server's file (`workers.uv` or `preparation.conda_program`)",
                     program.display()
                 );
                 End::CannotStart { reason }
             }
-            BuildError::Refused { step, last_lines } => End::CannotStart {
-                reason: format!("environment {key} cannot be made: {step} failed: {last_lines}"),
-            },
-            BuildError::Io { what, error } => {
-                End::System { reason: format!("environment {key} cannot be made: cannot {what}: {error}") }
+            BuildError::Refused { step, last_lines } => {
+                End::CannotStart { reason: format!("{what} cannot be made: {step} failed: {last_lines}") }
+            }
+            BuildError::Io { what: step, error } => {
+                End::System { reason: format!("{what} cannot be made: cannot {step}: {error}") }
             }
         }
     }

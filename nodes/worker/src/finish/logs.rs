@@ -31,9 +31,11 @@ pub(super) fn collect(
     most: u64,
     contents: &mut UploadContents,
 ) -> io::Result<Option<StoredLog>> {
-    let file = match open(path) {
+    // Most logs of short runs are empty, which one system call tells.
+    let file = match path.symlink_metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        file => file?,
+        Ok(found) if found.is_file() && found.len() == 0 => return Ok(None),
+        _ => open(path)?,
     };
     let metadata = file.metadata()?;
     if !metadata.is_file() {

@@ -6,7 +6,7 @@ use tidegate_store::{Digest, FolderTree, leave_out_code_files};
 
 use super::tree_collector::TreeCollector;
 use crate::{
-    folder::{AttemptFolder, KEPT_FOLDERS, is_empty},
+    folder::{AttemptFolder, KEPT_FOLDERS},
     link::{ContentSource, UploadContents},
 };
 
@@ -14,7 +14,7 @@ use crate::{
 pub(super) fn not_empty(folder: &AttemptFolder, notes: &mut Vec<String>) -> Vec<&'static str> {
     let mut rest = Vec::new();
     for kept in KEPT_FOLDERS {
-        match is_empty(&folder.work().join(kept)) {
+        match folder.is_empty(kept) {
             Ok(true) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) if error.kind() == io::ErrorKind::NotADirectory => {

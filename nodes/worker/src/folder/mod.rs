@@ -35,12 +35,12 @@ mod plain;
 mod read;
 mod remove;
 mod spare;
+mod untouched;
 
 pub(crate) use access::{closed_folder, let_pass};
 pub(crate) use disk_space::{DiskSpace, is_full};
 pub(crate) use plain::plain_name;
 pub(crate) use read::{StoredReport, read_report};
-pub(crate) use spare::is_empty;
 
 use crate::unix_user::{ActingThread, FileUser};
 
@@ -105,6 +105,10 @@ impl WorkerFolder {
     /// The folder of one attempt.
     pub(crate) fn attempt(&self, fence: Fence) -> AttemptFolder {
         let folder = self.new_attempt(fence, false);
+        // A spare folder is never given to another user.
+        if self.spares.stamps(&folder).is_some() {
+            return folder;
+        }
         let own = folder.root.join(OWN);
         // Only root can have made it for another user.
         match rustix::process::geteuid().is_root() && own.is_dir() {
@@ -258,11 +262,6 @@ impl AttemptFolder {
         self.root.join("assignment")
     }
 
-    /// `assignment` is written here first, and then renamed.
-    fn draft(&self) -> PathBuf {
-        self.root.join("draft")
-    }
-
     pub(crate) fn report(&self) -> PathBuf {
         self.root.join("report")
     }
@@ -313,6 +312,17 @@ impl AttemptFolder {
         Ok(())
     }
 
+    /// Whether `outputs` or `logs` has no entries.
+    ///
+    /// # Errors
+    ///
+    /// `NotADirectory` if it is no folder, or a link to one.
+    pub(crate) fn is_empty(&self, kept: &str) -> io::Result<bool> {
+        let path = self.work().join(kept);
+        Ok(self.spares.stamps(self).is_some_and(|stamps| stamps.vouch_for(&self.root, &path))
+            || untouched::is_empty(&path)?)
+    }
+
     /// Opens a log for reading, even while its command writes to it.
     pub(crate) fn open_log(&self, log: &Path) -> io::Result<File> {
         self.spares.open_log(self, log)
@@ -350,14 +360,6 @@ pub(crate) fn write_whole(path: &Path, content: &[u8]) -> io::Result<()> {
 fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all(content)
-}
-
-/// Overwrites a file without truncating it first: some file systems write a file to disk at once when it was truncated.
-fn write_over(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    let mut file = options.write(true).create(true).truncate(false).mode(0o600).open(path)?;
-    file.write_all(content)?;
-    file.set_len(content.len() as u64)
 }
 
 #[cfg(test)]

@@ -1,6 +1,11 @@
 //! Writes and reads the records and reports of attempts.
 
-use std::{fs, io, path::Path};
+use std::{
+    fs,
+    io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+};
 
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::{ids::Fence, message::Assignment};
@@ -18,10 +23,11 @@ pub(crate) struct StoredReport {
 impl AttemptFolder {
     /// Writes what a later agent needs. The command may start only after that.
     pub(crate) fn write_record(&self, record: &AttemptRecord) -> io::Result<()> {
-        // If this is interrupted, there is no record, and the attempt was not started.
-        let draft = self.draft();
-        super::write_over(&draft, &encode(record)?)?;
-        fs::rename(draft, self.assignment())
+        // If this is interrupted, the file is no record of this attempt, which was not started. The end of a longer record of a spare
+        // folder stays and is never read: some file systems write a file to disk at once when it was truncated.
+        let mut options = fs::OpenOptions::new();
+        options.write(true).create(true).truncate(false).mode(0o600);
+        options.open(self.assignment())?.write_all(&encode(record)?)
     }
 
     /// Writes the report to disk, before it is sent.
@@ -50,7 +56,7 @@ impl WorkerFolder {
                 continue;
             };
             let folder = self.attempt(fence);
-            match recover(&folder) {
+            match recover(&folder, fence) {
                 Ok(Some(recovered)) => found.push((fence, recovered)),
                 Ok(None) => folder.remove()?,
                 Err(error) => {
@@ -64,13 +70,14 @@ impl WorkerFolder {
     }
 }
 
-fn recover(folder: &AttemptFolder) -> io::Result<Option<RecoveredAttempt>> {
+fn recover(folder: &AttemptFolder, fence: Fence) -> io::Result<Option<RecoveredAttempt>> {
     if folder.report().try_exists()? {
         let StoredReport { assignment, .. } = read_report(folder)?;
         return Ok(Some(RecoveredAttempt::Reported(Box::new(assignment))));
     }
     if folder.assignment().try_exists()? {
-        return Ok(Some(RecoveredAttempt::Prepared(decode(&folder.assignment())?)));
+        let record: Box<AttemptRecord> = decode(&folder.assignment())?;
+        return Ok((record.assignment.fence == fence).then_some(RecoveredAttempt::Prepared(record)));
     }
     Ok(None)
 }

@@ -5,10 +5,11 @@
 //! its run has changed it, or if one of its logs was opened for reading.
 
 use std::{
-    collections::HashSet,
-    fs::{self, File},
+    collections::{HashMap, HashSet},
+    ffi::OsString,
+    fs::{self, File, OpenOptions},
     io,
-    os::unix::fs::MetadataExt,
+    os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     sync::{
         Mutex, MutexGuard, PoisonError,
@@ -16,9 +17,10 @@ use std::{
     },
 };
 
-use rustix::fs::{Mode, OFlags};
-
-use super::{AttemptFolder, KEPT_FOLDERS};
+use super::{
+    AttemptFolder,
+    untouched::{FolderStamps, UntouchedFolder},
+};
 
 /// At most this many spare folders are kept.
 const MOST: usize = 256;
@@ -26,51 +28,63 @@ const MOST: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct SpareFolders {
     /// The numbers of the spare folders.
-    free: Mutex<Vec<u64>>,
+    free: Mutex<Vec<(u64, FolderStamps)>>,
     next: AtomicU64,
+    /// The folders of attempts that were spare ones. The key is the bytes of the path, which are faster to hash.
+    taken: Mutex<HashMap<OsString, FolderStamps>>,
     /// The folders of attempts whose logs were opened. Locked while a log is opened, and while a folder becomes a spare one.
     read: Mutex<HashSet<PathBuf>>,
 }
 
 impl SpareFolders {
     /// Turns a spare folder into that of an attempt, with all that [`AttemptFolder::make`] and [`AttemptFolder::make_kept`]
-    /// make, and with empty logs. Returns whether there was one.
+    /// make, with empty logs, and with the record of an earlier attempt. Returns whether there was one.
     pub(super) fn take(&self, place: &Path, folder: &AttemptFolder) -> bool {
-        let Some(number) = locked(&self.free).pop() else { return false };
+        let Some((number, stamps)) = locked(&self.free).pop() else { return false };
         match fs::rename(numbered(place, number), folder.root()) {
-            Ok(()) => true,
+            Ok(()) => {
+                locked(&self.taken).insert(folder.root().into(), stamps);
+                true
+            }
             // Something else is at its path. Making a new folder handles that.
             Err(error) => {
                 tracing::debug!(%error, "cannot use a spare folder");
                 if error.kind() == io::ErrorKind::DirectoryNotEmpty {
-                    locked(&self.free).push(number);
+                    locked(&self.free).push((number, stamps));
                 }
                 false
             }
         }
     }
 
+    /// The stamps of an attempt's folder, if that was a spare one.
+    pub(super) fn stamps(&self, folder: &AttemptFolder) -> Option<FolderStamps> {
+        locked(&self.taken).get(folder.root().as_os_str()).copied()
+    }
+
     /// Turns an attempt's folder into a spare one, if its run has not changed it and there are not too many. Returns
     /// whether it did; otherwise the folder is still where it was.
     pub(super) fn put(&self, place: &Path, folder: &AttemptFolder) -> io::Result<bool> {
-        if locked(&self.free).len() >= MOST || !is_untouched(folder)? {
+        let stamps = locked(&self.taken).remove(folder.root().as_os_str()).unwrap_or_default();
+        if locked(&self.free).len() >= MOST {
             return Ok(false);
         }
+        let Some(untouched) = UntouchedFolder::check(folder.root(), stamps)? else { return Ok(false) };
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let spare = AttemptFolder::new(numbered(place, number), folder.spares.clone());
+        let spare = numbered(place, number);
         {
             let mut read = locked(&self.read);
             if read.remove(folder.root()) {
                 return Ok(false);
             }
             // From here on neither a later agent nor a reader of logs can find the attempt.
-            fs::rename(folder.root(), spare.root())?;
+            fs::rename(folder.root(), &spare)?;
         }
-        match empty(&spare) {
-            Ok(()) => locked(&self.free).push(number),
+        match untouched.written_logs.iter().try_for_each(|log| empty(&spare.join(log))) {
+            Ok(()) => locked(&self.free).push((number, untouched.stamps)),
             Err(error) => {
                 tracing::debug!(%error, "cannot keep a folder for another attempt");
-                fs::remove_dir_all(spare.root())?;
+                fs::remove_dir_all(spare)?;
             }
         }
         Ok(true)
@@ -84,8 +98,9 @@ impl SpareFolders {
         Ok(file)
     }
 
-    /// Removes a folder that is being deleted from those whose logs were opened.
+    /// Forgets a folder that is being deleted.
     pub(super) fn forget(&self, folder: &AttemptFolder) {
+        locked(&self.taken).remove(folder.root().as_os_str());
         locked(&self.read).remove(folder.root());
     }
 }
@@ -94,116 +109,19 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Empties the logs, and turns the record into a draft.
-fn empty(spare: &AttemptFolder) -> io::Result<()> {
-    for log in [spare.stdout(), spare.stderr()] {
-        if fs::symlink_metadata(&log)?.len() > 0 {
-            open(&log, OFlags::WRONLY)?.set_len(0)?;
-        }
-    }
-    fs::rename(spare.assignment(), spare.draft())
+fn empty(log: &Path) -> io::Result<()> {
+    OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(log)?.set_len(0)
 }
 
 fn numbered(place: &Path, number: u64) -> PathBuf {
     place.join(number.to_string())
 }
 
-/// Whether a folder contains exactly what was made for the run, all of it unchanged.
-fn is_untouched(folder: &AttemptFolder) -> io::Result<bool> {
-    let work = folder.work();
-    let [outputs, logs] = KEPT_FOLDERS.map(|kept| work.join(kept));
-    Ok(is_unchanged_folder(folder.root(), &["assignment", "checkpoint", "stderr", "stdout", "tmp", "wd"])?
-        && is_unchanged_file(&folder.assignment())?
-        && is_unchanged_file(&folder.stdout())?
-        && is_unchanged_file(&folder.stderr())?
-        && is_unchanged_folder(&work, &KEPT_FOLDERS)?
-        && is_unchanged_folder(&folder.temporary(), &[])?
-        && is_unchanged_folder(&folder.checkpoint(), &[])?
-        && is_unchanged_folder(&outputs, &[])?
-        && is_unchanged_folder(&logs, &[])?)
-}
-
-/// Whether a path is our folder with exactly these entries, and with its original mode and attributes.
-fn is_unchanged_folder(path: &Path, names: &[&str]) -> io::Result<bool> {
-    let folder = match open_folder(path) {
-        Ok(folder) => folder,
-        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
-            return Ok(false);
-        }
-        Err(error) => return Err(error),
-    };
-    let found = folder.metadata()?;
-    // A privileged command may have changed the owner.
-    if found.mode() & 0o7777 != 0o700
-        || found.uid() != rustix::process::geteuid().as_raw()
-        || has_attributes(&folder)?
-    {
-        return Ok(false);
-    }
-    let mut left = names.len();
-    for entry in rustix::fs::Dir::read_from(&folder)? {
-        let entry = entry?;
-        match entry.file_name().to_bytes() {
-            b"." | b".." => {}
-            name if names.iter().any(|known| known.as_bytes() == name) => left -= 1,
-            _ => return Ok(false),
-        }
-    }
-    Ok(left == 0)
-}
-
-/// Whether a path is our file, with no other hard link to it.
-fn is_unchanged_file(path: &Path) -> io::Result<bool> {
-    let found = fs::symlink_metadata(path)?;
-    Ok(found.is_file() && found.nlink() == 1 && is_ours(&found, 0o600))
-}
-
-/// Whether a file has this mode and still belongs to us: a privileged command may have changed its owner.
-fn is_ours(found: &fs::Metadata, mode: u32) -> bool {
-    found.mode() & 0o7777 == mode && found.uid() == rustix::process::geteuid().as_raw()
-}
-
-/// Whether a file has attributes that a run may have set, such as an access list.
-fn has_attributes(file: &File) -> io::Result<bool> {
-    let mut names = [0; 256];
-    match rustix::fs::flistxattr(file, &mut names[..]) {
-        // The system puts its own labels on every file.
-        Ok(len) => Ok(names[..len]
-            .split(|byte| *byte == 0)
-            .any(|name| !name.is_empty() && !name.starts_with(b"security."))),
-        Err(rustix::io::Errno::RANGE) => Ok(true),
-        Err(rustix::io::Errno::NOTSUP) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Whether a folder has no entries.
-///
-/// # Errors
-///
-/// `NotADirectory` if it is no folder, or a link to one.
-pub(crate) fn is_empty(path: &Path) -> io::Result<bool> {
-    let mut entries = rustix::fs::Dir::read_from(open_folder(path)?)?;
-    let is_entry = |entry: &rustix::io::Result<rustix::fs::DirEntry>| {
-        entry.as_ref().map_or(true, |entry| !matches!(entry.file_name().to_bytes(), b"." | b".."))
-    };
-    entries.find(is_entry).transpose().map(|found| found.is_none()).map_err(io::Error::from)
-}
-
-/// Opens a folder, but not through a link that a run has put in its place.
-fn open_folder(path: &Path) -> io::Result<File> {
-    open(path, OFlags::RDONLY | OFlags::DIRECTORY)
-}
-
-fn open(path: &Path, flags: OFlags) -> io::Result<File> {
-    Ok(rustix::fs::open(path, flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?.into())
-}
-
 #[cfg(test)]
 mod tests {
     use std::{
         io::{Read, Write},
-        os::unix::fs::{OpenOptionsExt, PermissionsExt, symlink},
+        os::unix::fs::{MetadataExt, PermissionsExt, symlink},
     };
 
     use tidegate_scheduler::ids::Fence;
@@ -224,11 +142,30 @@ mod tests {
         node.make(&folder).unwrap();
         folder.write_record(&record(fence)).unwrap();
         for log in [folder.stdout(), folder.stderr()] {
-            let mut options = fs::OpenOptions::new();
+            let mut options = OpenOptions::new();
             let mut log = options.append(true).create(true).mode(0o600).open(log).unwrap();
             log.write_all(printed.as_bytes()).unwrap();
         }
         folder
+    }
+
+    /// Uses a spare folder until all of its parts have stamps.
+    fn stamp_a_spare_folder(node: &WorkerFolder) {
+        let is_stamped = || {
+            node.release(&made(node, 9, ""))?;
+            Ok(locked(&node.spares.free)[0].1.are_complete().then_some(()))
+        };
+        tidegate_tests::wait::until("the folder to be old enough for stamps", is_stamped).unwrap();
+    }
+
+    #[test]
+    fn a_later_agent_does_not_take_the_old_record_of_a_spare_folder_for_that_of_its_attempt() {
+        let temp = tempfile::tempdir().unwrap();
+        let node = WorkerFolder::open(temp.path()).unwrap();
+        node.release(&made(&node, 1, "")).unwrap();
+        let second = node.attempt(Fence(2));
+        node.make(&second).unwrap();
+        assert!(node.recover().unwrap().is_empty() && !second.root().exists());
     }
 
     #[test]
@@ -303,9 +240,17 @@ mod tests {
         ];
         let temp = tempfile::tempdir().unwrap();
         let node = WorkerFolder::open(temp.path()).unwrap();
-        for (what, touch) in touches {
+        for (is_stamped, (what, touch)) in
+            [false, true].into_iter().flat_map(|first| touches.map(|touch| (first, touch)))
+        {
+            if is_stamped {
+                stamp_a_spare_folder(&node);
+            }
             let folder = made(&node, 1, "");
             touch(&folder).unwrap();
+            if what == "an output" {
+                assert!(!folder.is_empty("outputs").unwrap() && folder.is_empty("logs").unwrap());
+            }
             node.release(&folder).unwrap();
             assert!(!folder.root().exists(), "{what}");
             assert!(locked(&node.spares.free).is_empty(), "{what}");

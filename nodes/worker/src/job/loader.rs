@@ -52,7 +52,7 @@ fn check_deep(place: &Path, depth: u32) -> Loading {
 }
 
 fn head(place: &Path) -> Option<Vec<u8>> {
-    let mut head = Vec::new();
+    let mut head = Vec::with_capacity(HEAD_BYTES as usize);
     File::open(place).ok()?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
     Some(head)
 }

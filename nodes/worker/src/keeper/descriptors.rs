@@ -5,7 +5,7 @@
 
 use std::{fs, io, sync::OnceLock};
 
-use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The keeper asks for no more than this, which is enough for any node.
 const KEEPER_LIMIT: u64 = 65_536;
@@ -45,12 +45,7 @@ pub(super) fn keep_from_runs() -> io::Result<()> {
     Ok(())
 }
 
-/// Gives a new command the original limit.
-pub(super) fn limit(command: Pid) {
-    if let Some(original) = ORIGINAL_LIMIT.get()
-        && let Err(error) = prlimit(Some(command), Resource::Nofile, *original)
-    {
-        // The command has already ended, or now belongs to another user.
-        tracing::debug!(%error, "cannot give a command the usual limit on open files");
-    }
+/// The limit on open files that commands get, if the keeper has raised its own.
+pub(super) fn original_limit() -> Option<Rlimit> {
+    ORIGINAL_LIMIT.get().copied()
 }

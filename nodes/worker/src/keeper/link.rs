@@ -111,6 +111,14 @@ impl KeeperAgentLink {
         self.write_unless_another_does(out);
     }
 
+    /// Adds messages to the next that are sent. The agent is then woken once for the start and the end of a short command.
+    pub(super) fn send_later(&self, messages: impl IntoIterator<Item = FromKeeper>) {
+        let mut out = self.out();
+        if out.agent.is_some() {
+            out.add(messages);
+        }
+    }
+
     fn write_unless_another_does<'a>(self: &'a Arc<Self>, out: MutexGuard<'a, AgentOutbox>) {
         if !out.writing {
             self.write(out);

@@ -27,7 +27,9 @@ use std::{
 
 mod accept;
 mod cgroup;
+mod child;
 pub mod client;
+mod clone;
 mod deadlines;
 mod descriptors;
 mod folder;
@@ -48,11 +50,9 @@ mod run;
 mod slot;
 mod slots;
 mod spawn;
-mod spawn_into;
 mod stop_signals;
 #[cfg(test)]
 mod tests;
-mod working_folder;
 
 pub use cgroup::Confinement;
 pub(crate) use cgroup::join_command;

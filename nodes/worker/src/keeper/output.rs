@@ -9,6 +9,7 @@
 use std::{
     fs::{File, OpenOptions},
     io::{self, Write},
+    mem::MaybeUninit,
     os::{
         fd::{AsFd, AsRawFd, OwnedFd},
         unix::fs::OpenOptionsExt,
@@ -36,6 +37,8 @@ const LAST_PIECES: usize = 1024;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How often a full disk is tried again, and the command checked where the system cannot signal its end.
 const POLL: Duration = Duration::from_millis(50);
+/// A command counts as short for this time.
+const SHORT: Duration = Duration::from_millis(20);
 
 /// The pipe ends that a command writes to.
 #[derive(Debug)]
@@ -58,7 +61,11 @@ impl PipeEnds {
 
 /// The pipe ends that the keeper reads from, and the logs. Empty if the command writes to the files directly.
 #[derive(Debug, Default)]
-pub(super) struct CommandOutput(Vec<OutputStream>);
+pub(super) struct CommandOutput {
+    streams: Vec<OutputStream>,
+    /// While the command's own ends are open here too, its end wakes the thread once, and not once more for each pipe.
+    ends: Option<PipeEnds>,
+}
 
 #[derive(Debug)]
 struct OutputStream {
@@ -93,21 +100,40 @@ impl CommandOutput {
             streams.push(OutputStream::new(from, log));
             ends.stderr = Some(end);
         }
-        Ok((CommandOutput(streams), Some(ends)))
+        Ok((CommandOutput { streams, ends: None }, Some(ends)))
     }
 
-    /// Copies what a command prints until the command has ended. It is not reaped, so its process id cannot be reused.
-    pub(super) fn copy_until_exit(&mut self, command: Pid) -> io::Result<()> {
-        if self.0.is_empty() {
+    /// Keeps the ends of a command that has started, for as long as it counts as short.
+    pub(super) fn keep_open(&mut self, ends: Option<PipeEnds>) {
+        self.ends = ends;
+    }
+
+    /// Copies what a command prints until the command has ended. It is not reaped, so its process id cannot be reused. `is_long` is
+    /// called once if the command does not end soon.
+    pub(super) fn copy_until_exit(&mut self, command: Pid, is_long: impl FnOnce()) -> io::Result<()> {
+        if self.streams.is_empty() {
+            is_long();
             let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             rustix::io::retry_on_intr(|| waitid(WaitId::Pid(command), options))?;
             return Ok(());
         }
         let process = pidfd_open(command, PidfdFlags::empty()).ok();
+        let short_until = Instant::now() + SHORT;
+        while let Some(left) =
+            short_until.checked_duration_since(Instant::now()).filter(|_| process.is_some())
+        {
+            if self.wait(process.as_ref(), Some(left))? {
+                return Ok(());
+            }
+            self.copy_some();
+        }
+        self.ends = None;
+        is_long();
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
         while rustix::io::retry_on_intr(|| waitid(WaitId::Pid(command), options))?.is_none() {
             if !self.copy_some() {
-                self.wait(process.as_ref())?;
+                let polls = process.is_none() || self.streams.iter().any(|stream| stream.blocked.is_some());
+                self.wait(process.as_ref(), polls.then_some(POLL))?;
             }
         }
         Ok(())
@@ -115,7 +141,7 @@ impl CommandOutput {
 
     /// Copies one piece from each pipe. Returns whether any of them had one.
     pub(super) fn copy_some(&mut self) -> bool {
-        self.0.iter_mut().fold(false, |any, stream| stream.copy_some() | any)
+        self.streams.iter_mut().fold(false, |any, stream| stream.copy_some() | any)
     }
 
     /// Copies what is left in the pipes. No process of the run writes any more.
@@ -127,16 +153,22 @@ impl CommandOutput {
         }
     }
 
-    /// Waits until there is something to copy, or the command has ended.
-    fn wait(&self, process: Option<&OwnedFd>) -> io::Result<()> {
-        let open =
-            self.0.iter().filter(|stream| stream.blocked.is_none()).filter_map(|stream| stream.from.as_ref());
-        let mut fds: Vec<PollFd<'_>> =
-            open.chain(process).map(|fd| PollFd::from_borrowed_fd(fd.as_fd(), PollFlags::IN)).collect();
-        let polls = process.is_none() || self.0.iter().any(|stream| stream.blocked.is_some());
-        let poll_interval = Timespec { tv_sec: 0, tv_nsec: i64::from(POLL.subsec_nanos()) };
-        match poll(&mut fds, polls.then_some(&poll_interval)) {
-            Ok(_) | Err(Errno::INTR) => Ok(()),
+    /// Waits until there is something to copy, or the command has ended. Returns whether it has ended.
+    fn wait(&self, process: Option<&OwnedFd>, most: Option<Duration>) -> io::Result<bool> {
+        let open = self
+            .streams
+            .iter()
+            .filter(|stream| stream.blocked.is_none())
+            .filter_map(|stream| stream.from.as_ref());
+        let mut fds: Vec<PollFd<'_>> = process
+            .into_iter()
+            .chain(open)
+            .map(|fd| PollFd::from_borrowed_fd(fd.as_fd(), PollFlags::IN))
+            .collect();
+        let most = most.map(|most| Timespec { tv_sec: 0, tv_nsec: i64::from(most.subsec_nanos()) });
+        match poll(&mut fds, most.as_ref()) {
+            Ok(_) => Ok(process.is_some() && !fds[0].revents().is_empty()),
+            Err(Errno::INTR) => Ok(false),
             Err(error) => Err(error.into()),
         }
     }
@@ -152,11 +184,11 @@ impl OutputStream {
             self.write(&piece, since);
         }
         let Some(from) = self.from.as_ref().filter(|_| self.blocked.is_none()) else { return false };
-        let mut piece = [0; PIECE_BYTES];
+        let mut piece = [MaybeUninit::uninit(); PIECE_BYTES];
         match rustix::io::read(from, &mut piece) {
-            Ok(0) => self.from = None,
-            Ok(count) => {
-                self.write(&piece[..count], Instant::now());
+            Ok(([], _)) => self.from = None,
+            Ok((read, _)) => {
+                self.write(read, Instant::now());
                 return true;
             }
             Err(Errno::AGAIN | Errno::INTR) => {}

@@ -12,7 +12,6 @@ use rustix::process::Pid;
 use super::{
     KeeperState,
     deadlines::{DeadlineKind, after},
-    descriptors,
     journal::JournalRecord,
     ledger::cut_error,
     orphans,
@@ -77,7 +76,7 @@ fn start(keeper: &Arc<KeeperState>, slot: &KeeperSlot, run: &RunProcess) -> Resu
     slot.group.limit(&request.limits).map_err(|error| format!("cannot set a resource limit: {error}"))?;
     let mark = (!keeper.root.contains_processes()).then(|| orphans::mark(&keeper.id, request.fence));
     let command = SpawnCommand::new(request, mark.as_deref().map(|mark| (orphans::RUN_MARK, mark)))?;
-    let (output, ends) = CommandOutput::open(request)?;
+    let (mut output, ends) = CommandOutput::open(request)?;
     if let (Some(ends), Some(user)) = (&ends, &run.user) {
         ends.give_to(user).map_err(|error| format!("cannot give its output to the run's user: {error}"))?;
     }
@@ -94,9 +93,7 @@ fn start(keeper: &Arc<KeeperState>, slot: &KeeperSlot, run: &RunProcess) -> Resu
         tracing::error!(fence = request.fence, %error, "cannot send SIGTERM to a run that was stopped before it started");
     }
     let process = Pid::from_raw(pid).ok_or("the system gave no process id")?;
-    if run.user.is_none() {
-        descriptors::limit(process);
-    }
+    output.keep_open(command.into_ends());
     let started = StartedCommand { pid: process, unix_us: unix_us(), output };
     let spawned = JournalRecord::Spawned {
         fence: request.fence,
@@ -105,7 +102,7 @@ fn start(keeper: &Arc<KeeperState>, slot: &KeeperSlot, run: &RunProcess) -> Resu
         started_unix_us: started.unix_us,
     };
     keeper.ledger().write_or_keep(spawned);
-    keeper.link.send([FromKeeper::Started {
+    keeper.link.send_later([FromKeeper::Started {
         fence: request.fence,
         pid: pid as u32,
         started_unix_us: started.unix_us,
@@ -128,7 +125,7 @@ fn wait_for_end(
     usable: &mut bool,
 ) -> Exit {
     let fence = run.request.fence;
-    if let Err(error) = started.output.copy_until_exit(started.pid) {
+    if let Err(error) = started.output.copy_until_exit(started.pid, || keeper.link.send([])) {
         // This needs a bug: another part of this process reaped the command. `reap` reports that the exit status is lost.
         tracing::error!(fence, %error, "cannot wait for a command");
     }

@@ -1,10 +1,8 @@
-//! Starts one command with `posix_spawn`. Unlike `fork` it copies no page tables: the child uses our memory until it runs
-//! its program. The command has a session of its own, and gets nothing from us but what the request names.
+//! Starts one command. It has a session of its own, and gets nothing from the keeper but what the request names.
 
 use std::{
     ffi::{CString, OsStr, c_char},
     io,
-    mem::MaybeUninit,
     os::{
         fd::{AsRawFd, BorrowedFd},
         unix::ffi::OsStrExt,
@@ -13,7 +11,12 @@ use std::{
     ptr,
 };
 
-use super::{output::PipeEnds, protocol::StartRequest, spawn_into::ForkedCommand, working_folder};
+use super::{
+    child::{ChildSteps, IGNORED_SIGNALS},
+    clone, descriptors,
+    output::PipeEnds,
+    protocol::StartRequest,
+};
 use crate::unix_user::RunUser;
 
 /// A request in the form that the system calls need.
@@ -38,7 +41,7 @@ impl SpawnCommand {
         let program = super::program::resolve(request)?;
         let env = request.env.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let env =
-            env.chain(mark).map(|(name, value)| text(format!("{name}={value}"), "environment variable"));
+            env.chain(mark).map(|(name, value)| text([name, "=", value].concat(), "environment variable"));
         Ok(Self {
             program: path(&program, "program")?,
             argv: request
@@ -68,42 +71,15 @@ impl SpawnCommand {
         Self { user, ..self }
     }
 
-    /// Starts the command. Returns its process id, which is also the id of its session and process group.
-    pub(super) fn spawn(&self) -> io::Result<i32> {
-        // `posix_spawn` cannot change the user.
-        if self.user.is_some() {
-            return self.fork(None);
-        }
-        let mut actions = SpawnFileActions::new()?;
-        let mut attributes = SpawnAttributes::new()?;
-        self.fill(&mut actions)?;
-        // SAFETY: `actions` is initialised.
-        let _entered = unsafe { working_folder::set(actions.0.as_mut_ptr(), &self.cwd) }?;
-        attributes.fill()?;
-        let argv = pointers(&self.argv);
-        let env = pointers(&self.env);
-        let mut pid = 0;
-        // SAFETY: every pointer is to a value that lives to the end of this call; both arrays end with null.
-        check(unsafe {
-            libc::posix_spawn(
-                &mut pid,
-                self.program.as_ptr(),
-                actions.0.as_ptr(),
-                attributes.0.as_ptr(),
-                argv.as_ptr().cast(),
-                env.as_ptr().cast(),
-            )
-        })?;
-        Ok(pid)
+    /// The pipes that the command writes to.
+    pub(super) fn into_ends(self) -> Option<PipeEnds> {
+        self.ends
     }
 
-    /// Like [`SpawnCommand::spawn`], but the command starts in the v2 cgroup whose folder is open as `group`.
-    pub(super) fn spawn_into(&self, group: BorrowedFd<'_>) -> io::Result<i32> {
-        self.fork(Some(group))
-    }
-
-    fn fork(&self, group: Option<BorrowedFd<'_>>) -> io::Result<i32> {
-        let command = ForkedCommand {
+    /// Starts the command, in the v2 cgroup whose folder is open as `group`, or else in the cgroup of the calling thread. Returns its
+    /// process id, which is also the id of its session and process group.
+    pub(super) fn spawn(&self, group: Option<BorrowedFd<'_>>) -> io::Result<i32> {
+        let steps = ChildSteps {
             program: &self.program,
             argv: &pointers(&self.argv),
             env: &pointers(&self.env),
@@ -113,105 +89,16 @@ impl SpawnCommand {
             ends: self.ends(),
             dies_with_keeper: self.is_leased,
             user: self.user.as_ref(),
+            ignored_signals: &IGNORED_SIGNALS,
+            open_files: descriptors::original_limit(),
         };
-        command.spawn(group)
+        clone::start(&steps, group)
     }
 
     /// The descriptors of stdout and stderr, if they are pipes.
     fn ends(&self) -> Option<(i32, i32)> {
         let PipeEnds { stdout, stderr } = self.ends.as_ref()?;
         Some((stdout.as_raw_fd(), stderr.as_ref().unwrap_or(stdout).as_raw_fd()))
-    }
-
-    fn fill(&self, actions: &mut SpawnFileActions) -> io::Result<()> {
-        let actions = actions.0.as_mut_ptr();
-        let write = libc::O_WRONLY | libc::O_APPEND | libc::O_CREAT | libc::O_NOCTTY;
-        // SAFETY: `actions` is initialised, and copies the paths given to it.
-        unsafe {
-            check(libc::posix_spawn_file_actions_addopen(
-                actions,
-                0,
-                c"/dev/null".as_ptr(),
-                libc::O_RDONLY,
-                0,
-            ))?;
-            if let Some((stdout, stderr)) = self.ends() {
-                check(libc::posix_spawn_file_actions_adddup2(actions, stdout, 1))?;
-                check(libc::posix_spawn_file_actions_adddup2(actions, stderr, 2))?;
-            } else {
-                let stdout = self.stdout.as_ptr();
-                check(libc::posix_spawn_file_actions_addopen(actions, 1, stdout, write, 0o600))?;
-                check(match &self.stderr {
-                    Some(stderr) => {
-                        libc::posix_spawn_file_actions_addopen(actions, 2, stderr.as_ptr(), write, 0o600)
-                    }
-                    None => libc::posix_spawn_file_actions_adddup2(actions, 1, 2),
-                })?;
-            }
-        }
-        Ok(())
-    }
-}
-
-struct SpawnFileActions(MaybeUninit<libc::posix_spawn_file_actions_t>);
-
-impl SpawnFileActions {
-    fn new() -> io::Result<Self> {
-        let mut actions = MaybeUninit::uninit();
-        // SAFETY: the call initialises what it is given, or fails.
-        check(unsafe { libc::posix_spawn_file_actions_init(actions.as_mut_ptr()) })?;
-        Ok(Self(actions))
-    }
-}
-
-impl Drop for SpawnFileActions {
-    fn drop(&mut self) {
-        // SAFETY: initialised by `new`, destroyed once. It cannot fail on an initialised value.
-        unsafe { libc::posix_spawn_file_actions_destroy(self.0.as_mut_ptr()) };
-    }
-}
-
-struct SpawnAttributes(MaybeUninit<libc::posix_spawnattr_t>);
-
-impl SpawnAttributes {
-    fn new() -> io::Result<Self> {
-        let mut attributes = MaybeUninit::uninit();
-        // SAFETY: the call initialises what it is given, or fails.
-        check(unsafe { libc::posix_spawnattr_init(attributes.as_mut_ptr()) })?;
-        Ok(Self(attributes))
-    }
-
-    /// A new session, in which no signal is blocked or ignored.
-    fn fill(&mut self) -> io::Result<()> {
-        let attributes = self.0.as_mut_ptr();
-        let signals = libc::POSIX_SPAWN_SETSIGMASK | libc::POSIX_SPAWN_SETSIGDEF;
-        let flags = libc::POSIX_SPAWN_SETSID as libc::c_short | signals as libc::c_short;
-        let mut set = MaybeUninit::<libc::sigset_t>::uninit();
-        // SAFETY: `attributes` is initialised and copies the sets; `set` is initialised before each use.
-        unsafe {
-            libc::sigemptyset(set.as_mut_ptr());
-            check(libc::posix_spawnattr_setsigmask(attributes, set.as_ptr()))?;
-            libc::sigfillset(set.as_mut_ptr());
-            // The system refuses to set these two.
-            libc::sigdelset(set.as_mut_ptr(), libc::SIGKILL);
-            libc::sigdelset(set.as_mut_ptr(), libc::SIGSTOP);
-            check(libc::posix_spawnattr_setsigdefault(attributes, set.as_ptr()))?;
-            check(libc::posix_spawnattr_setflags(attributes, flags))
-        }
-    }
-}
-
-impl Drop for SpawnAttributes {
-    fn drop(&mut self) {
-        // SAFETY: initialised by `new`, destroyed once. It cannot fail on an initialised value.
-        unsafe { libc::posix_spawnattr_destroy(self.0.as_mut_ptr()) };
-    }
-}
-
-fn check(code: i32) -> io::Result<()> {
-    match code {
-        0 => Ok(()),
-        code => Err(io::Error::from_raw_os_error(code)),
     }
 }
 

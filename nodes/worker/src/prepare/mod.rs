@@ -144,7 +144,9 @@ impl Preparer {
 
     /// Explains exit codes by which shells say that a program could not be started. Empty if the reason is unknown.
     pub(crate) fn why_not_started(&self, finish: &Finish) -> Vec<String> {
-        if let (End::Exited { .. }, Some(note)) = (&finish.ending.end, self.failed_preparation(finish)) {
+        if matches!(finish.ending.end, End::Exited { .. })
+            && let Some(note) = self.failed_preparation(finish)
+        {
             return vec![note];
         }
         if !matches!(finish.ending.end, End::Exited { code: 126 | 127 }) {
@@ -173,7 +175,12 @@ impl Preparer {
 
     /// Adds what the launchers of containers and of distributed runs have reported.
     pub(crate) fn add_launchers_reports(&self, finish: &mut Finish) {
-        if finish.assignment.gang.is_none() && finish.record.is_none() {
+        let may_have_ranks = || {
+            let parsed = self.bodies().get(&finish.assignment.body);
+            parsed.is_none_or(|job| job.as_ref().as_ref().is_ok_and(|job| job.spec.distribution.is_some()))
+        };
+        let may_have_report = finish.ending.end != End::Succeeded || may_have_ranks();
+        if finish.assignment.gang.is_none() && (finish.record.is_none() || !may_have_report) {
             return;
         }
         let folder = self.node.attempt(finish.assignment.fence);

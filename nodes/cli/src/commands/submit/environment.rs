@@ -5,7 +5,7 @@ use crate::error::CliError;
 use serde_json::json;
 use std::path::Path;
 use tidegate_api::{EnvironmentView, Problem};
-use tidegate_spec::{CommandJob, Document, EnvironmentRef, read_str};
+use tidegate_spec::{CommandJob, Document, EnvironmentRef, ImageName, read_str};
 
 /// Endings of the files that describe environments. A word with another ending is the name of a registered environment, unless
 /// there is such a file.
@@ -17,12 +17,14 @@ pub(super) fn named(written: &str) -> Result<EnvironmentRef, CliError> {
     let is_file =
         Path::new(path).extension().is_some_and(|ending| ENDINGS.iter().any(|known| ending == *known));
     let reference = match written.strip_prefix("azureml:") {
-        Some(_) => written.to_owned(),
+        Some(_) => json!(written),
         // Paths in the file start at its own folder, and not at that of the job.
         None if is_file || path != written || Path::new(path).is_file() => {
-            format!("file:{}", std::path::absolute(path).map_err(anyhow::Error::from)?.display())
+            json!(format!("file:{}", std::path::absolute(path).map_err(anyhow::Error::from)?.display()))
         }
-        None => format!("azureml:{written}"),
+        // No registered environment has a slash in its name.
+        None if written.contains('/') && ImageName::parse(written).is_valid() => json!({"image": written}),
+        None => json!(format!("azureml:{written}")),
     };
     let job = json!({"command": "true", "environment": reference}).to_string();
     match read_str(&job, "--environment", ".")? {
@@ -78,6 +80,11 @@ mod tests {
         assert_eq!(named("azureml:torch").unwrap(), EnvironmentRef::Reference("azureml:torch".to_owned()));
         let read = json!(named(&list.display().to_string()).unwrap());
         assert_eq!(read["conda_file"]["dependencies"][2], json!({"pip": ["numpy"]}));
+        assert_eq!(json!(named("library/python:3").unwrap()), json!({"image": "library/python:3"}));
+        let dockerfile = folder.path().join("Dockerfile");
+        std::fs::write(&dockerfile, "FROM scratch\n").unwrap();
+        let build = json!(named(&dockerfile.display().to_string()).unwrap())["build"].take();
+        assert_eq!(build["path"].as_str().map(Path::new), Some(folder.path()));
         let missing = named("none/requirements.txt").unwrap_err().to_string();
         assert!(missing.contains("none/requirements.txt` cannot be read"), "{missing}");
     }

@@ -1,16 +1,31 @@
 //! Warns about a run that will not run as its user may expect.
 
-use crate::client::Client;
+use super::environment;
+use crate::client::{Client, segment};
 use crate::output::note;
-use tidegate_api::{PreparationView, StatusView};
+use tidegate_api::{PoolView, PreparationView, StatusView};
 use tidegate_spec::{CommandJob, EnvironmentRef, SpecError, azure_environment, ignored};
 
-/// Prints warnings about a run with this environment.
-pub(super) fn warn(client: &Client, environment: &EnvironmentRef) {
-    // The run was accepted, so a server that does not answer now is no error.
-    if let Ok(status) = client.clone().without_retries().get::<StatusView>("/status", &[]) {
-        warnings(&status, environment).into_iter().for_each(note);
+/// Prints warnings about the run of a job.
+pub(super) fn warn(client: &Client, job: &CommandJob) {
+    if let Some(status) = status_for(client, job) {
+        warnings(&status, &environment::defined(client, &job.environment)).into_iter().for_each(note);
     }
+}
+
+/// The server's status, with what the nodes of the job's pool make. A server that does not answer is reported elsewhere, or has
+/// accepted the run already.
+fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView> {
+    let client = client.clone().without_retries();
+    let mut status: StatusView = client.get("/status", &[]).ok()?;
+    if let Some(pool) = job.pool().filter(|_| !job.environment.is_host())
+        && let Ok(pool) = client.get::<PoolView>(&format!("/pools/{}", segment(pool)), &[])
+    {
+        let made = status.preparation.get_or_insert_default();
+        made.conda = pool.tidegate["conda"].as_bool().unwrap_or(made.conda);
+        made.containers = pool.tidegate["containers"].as_bool().unwrap_or(made.containers);
+    }
+    Some(status)
 }
 
 /// Keys of the job that have no effect. `as_read` are those of the job before it was changed by options, which loses the
@@ -24,13 +39,11 @@ pub(super) fn keys_without_effect(as_read: &[SpecError], job: &CommandJob) -> Ve
 }
 
 /// Prints warnings about keys that have no effect on this server.
-pub(super) fn warn_about_keys(client: &Client, keys: Vec<SpecError>) {
+pub(super) fn warn_about_keys(client: &Client, job: &CommandJob, keys: Vec<SpecError>) {
     if keys.is_empty() {
         return;
     }
-    // A server that cannot be reached is reported when the job is sent.
-    let status = client.clone().without_retries().get::<StatusView>("/status", &[]);
-    let made = status.ok().and_then(|status| status.preparation).unwrap_or_default();
+    let made = status_for(client, job).and_then(|status| status.preparation).unwrap_or_default();
     let has_effect = |key: &SpecError| match key.place().key.as_deref() {
         Some("environment.conda_file") => made.conda,
         Some("environment.build") => made.containers,
@@ -67,8 +80,8 @@ fn unknown_environment(
         // Such a run never uses the host's own programs: it fails.
         let key = missing?;
         return Some(format!(
-            "warning: the server's nodes cannot make the environment {name}, so the run fails unless its pool can; set \
-             `preparation.{key} = true` in the server's configuration"
+            "warning: the run's nodes cannot make the environment {name}, so it will fail; set `preparation.{key} = true` in the \
+             server's configuration, or `tidegate.{key}` in that of the pool"
         ));
     }
     let advice = match (similar, missing) {
@@ -82,8 +95,9 @@ fn unknown_environment(
                 .to_owned()
         }
     };
+    let what = if missing.is_some() { "does not make" } else { "does not know" };
     Some(format!(
-        "warning: the server does not know the environment {name}, so the run uses the host's own programs; {advice}"
+        "warning: the server {what} the environment {name}, so the run uses the host's own programs; {advice}"
     ))
 }
 
@@ -161,7 +175,7 @@ mod tests {
                     && warning.contains(&format!("`preparation.{key} = true`"))
             );
         }
-        assert!(warning(true, false, image).contains("the run fails unless its pool can"));
+        assert!(warning(true, false, image).contains("so it will fail"));
         let made = [
             (true, false, azures),
             (true, false, packages),

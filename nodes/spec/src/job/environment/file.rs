@@ -1,10 +1,12 @@
-//! Reads an environment from a file: a definition as in Azure ML, a conda file, a list of Python packages, or a project.
+//! Reads an environment from a file: a definition as in Azure ML, a conda file, a list of Python packages, a project, or a
+//! Dockerfile.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use super::requirements::Requirements;
-use super::{CondaFile, InlineEnvironment, conda, project};
+use super::{Build, CondaFile, InlineEnvironment, conda, project};
+use crate::data_path::DataPath;
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields};
 use crate::load::read_source;
@@ -44,6 +46,11 @@ fn read(source: &Arc<SourceText>, path: &Path, folder: &Path) -> Result<InlineEn
     let ending = path.extension().and_then(|ending| ending.to_str());
     match path.file_name().and_then(|name| name.to_str()) {
         Some("pyproject.toml" | "uv.lock") => return project::read(beside),
+        Some(name) if name.starts_with("Dockerfile") || name.starts_with("Containerfile") => {
+            let path = Some(DataPath::parse(".").rebased(folder));
+            let build = Some(Build { path, dockerfile_path: Some(name.to_owned()) });
+            return Ok(InlineEnvironment { build, ..InlineEnvironment::default() });
+        }
         // `requirements.txt`, and `requirements.in` of pip-tools.
         _ if matches!(ending, Some("txt" | "in")) => {
             let mut packages = Requirements::default();
@@ -61,10 +68,11 @@ fn read(source: &Arc<SourceText>, path: &Path, folder: &Path) -> Result<InlineEn
     Ok(InlineEnvironment { conda_file: Some(CondaFile::Inline(content)), ..InlineEnvironment::default() })
 }
 
-/// A conda file has `dependencies`, which a definition does not have.
+/// A conda file has `dependencies` or `channels`, which a definition does not have.
 fn is_conda_file(root: &Field<'_>) -> bool {
     matches!(root.node.value, Value::Map(_))
-        && Fields::of(root).is_ok_and(|fields| fields.get("dependencies").is_some())
+        && Fields::of(root)
+            .is_ok_and(|fields| fields.get("dependencies").or(fields.get("channels")).is_some())
 }
 
 #[cfg(test)]

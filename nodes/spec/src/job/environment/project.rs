@@ -1,5 +1,6 @@
 //! Reads a Python project: its `pyproject.toml`, with the `uv.lock` beside it if there is one.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -17,14 +18,50 @@ const LOCK: &str = "run `uv lock` beside it, and submit again";
 /// The environment of the project in `folder`.
 pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
     let project = read_source(&folder.join("pyproject.toml"))?;
+    let whole = table(&project)?;
+    let dependencies = whole.get("project").and_then(|project| project.get("dependencies")?.as_array());
+    if dependencies.is_none() && whole.get("tool").is_some_and(|tool| tool.get("poetry").is_some()) {
+        let what = "its packages are in Poetry's own table; run `poetry export -o requirements.txt`, and name that file";
+        return Err(refuse(&project, what.to_owned()));
+    }
     let lock = folder.join("uv.lock");
     if !lock.exists() {
         return unlocked(&project, folder);
     }
     let lock = read_source(&lock)?;
     check_sources(&lock)?;
+    let locked = table(&lock)?;
+    if let Some(line) =
+        dependencies.into_iter().flatten().filter_map(Value::as_str).find(|line| !is_locked(line, &locked))
+    {
+        return Err(refuse(&project, format!("`{line}` is not in uv.lock, which is older; {LOCK}")));
+    }
     let project = PythonProject { pyproject: project.text.clone(), lock: lock.text.clone() };
     Ok(InlineEnvironment { project: Some(project), ..InlineEnvironment::default() })
+}
+
+/// Whether the lock file was made for a dependency, as far as its name and plain version limits tell. Nodes install the lock file
+/// without asking an index whether it still fits.
+fn is_locked(dependency: &str, lock: &Table) -> bool {
+    let plain = |name: &str| name.to_lowercase().replace(['_', '.'], "-");
+    let limits = |text: &str| text.replace(' ', "").split(',').map(str::to_owned).collect::<BTreeSet<_>>();
+    let end = dependency.find(|letter: char| !letter.is_alphanumeric() && !"-_.".contains(letter));
+    let (name, rest) = dependency.split_at(end.unwrap_or(dependency.len()));
+    let is_plain = rest.chars().all(|letter| letter.is_ascii_digit() || " .,<>=!~*".contains(letter));
+    let mut packages = lock.get("package").and_then(Value::as_array).into_iter().flatten();
+    let is_project = |package: &&Value| {
+        let source = package.get("source").and_then(Value::as_table);
+        source.is_some_and(|source| source.values().any(|place| place.as_str() == Some(".")))
+    };
+    let Some(project) = packages.find(is_project) else { return true };
+    let asked = project.get("metadata").and_then(|metadata| metadata.get("requires-dist")?.as_array());
+    asked.into_iter().flatten().any(|asked| {
+        let text = |key: &str| asked.get(key).and_then(Value::as_str).unwrap_or_default();
+        // A package from a source of its own has no limits there.
+        let has_source = ["git", "url", "path"].iter().any(|key| asked.get(key).is_some());
+        plain(text("name")) == plain(name)
+            && (!is_plain || has_source || limits(text("specifier")) == limits(rest))
+    })
 }
 
 /// Refuses packages in other local folders, which a node does not have. The project itself is not installed: its files come
@@ -84,4 +121,27 @@ fn table(source: &Arc<SourceText>) -> Result<Table, SpecError> {
 
 fn refuse(source: &SourceText, what: String) -> SpecError {
     SpecError::new(SpecProblem::Contradiction { what }, ErrorLocation::in_file(&source.name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_project_whose_packages_would_be_missing_is_refused() {
+        let lock = "[[package]]\nname = \"p\"\nsource = { virtual = \".\" }\n\
+                    metadata.requires-dist = [{ name = \"a-b\", specifier = \">=1,<3\" }, { name = \"c\", extras = [\"x\"] }]\n";
+        for (pyproject, expected) in [
+            ("project.dependencies = ['A_b <3, >=1', 'c[x]']", "accepted"),
+            ("project.dependencies = ['a-b>=1,<3', 'idna']", "`idna` is not in uv.lock"),
+            ("project.dependencies = ['a-b>=2']", "run `uv lock`"),
+            ("tool.poetry.dependencies.idna = '*'", "poetry export"),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            std::fs::write(folder.path().join("pyproject.toml"), pyproject).unwrap();
+            std::fs::write(folder.path().join("uv.lock"), lock).unwrap();
+            let said = read(folder.path()).map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
+            assert!(said.contains(expected), "{pyproject}: {said}");
+        }
+    }
 }

@@ -157,7 +157,7 @@ impl Cgroup {
     /// Starts a command in the cgroup. Call this from the slot's own thread.
     pub(super) fn spawn(&self, command: &SpawnCommand) -> io::Result<i32> {
         match self {
-            Self::V1(_) | Self::None(_) => command.spawn(),
+            Self::V1(_) | Self::None(_) => command.spawn(None),
             Self::V2(group) => group.spawn(command),
         }
     }

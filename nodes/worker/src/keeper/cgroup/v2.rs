@@ -220,7 +220,7 @@ impl Cgroup {
     }
 
     pub(super) fn spawn(&self, command: &SpawnCommand) -> io::Result<i32> {
-        command.spawn_into(self.directory.as_fd())
+        command.spawn(Some(self.directory.as_fd()))
     }
 
     pub(super) fn leftovers(&self) -> io::Result<bool> {

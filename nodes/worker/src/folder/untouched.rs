@@ -1,0 +1,167 @@
+//! Finds out whether a run has left its folder as it was made.
+//!
+//! Listing five empty folders costs more than a short command. So each gets a stamp when it was found unchanged: its inode and the
+//! time of its last change, which the system sets for every new entry, mode, owner and attribute, and which no program can set back.
+
+use std::{
+    io,
+    mem::MaybeUninit,
+    os::fd::{AsFd, BorrowedFd, OwnedFd},
+    path::Path,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use rustix::{
+    fs::{AtFlags, CWD, FileType, Mode, OFlags, RawDir, Stat, flistxattr, fstat, openat, statat},
+    io::Errno,
+};
+
+use super::KEPT_FOLDERS;
+
+const FILES: [&str; 3] = ["assignment", "stdout", "stderr"];
+const ENTRIES: [&str; 6] = ["assignment", "checkpoint", "stderr", "stdout", "tmp", "wd"];
+/// The folders in an attempt's folder, with their entries. Each comes before those in it.
+const FOLDERS: [(&str, &[&str]); 5] =
+    [("wd", &KEPT_FOLDERS), ("tmp", &[]), ("checkpoint", &[]), ("wd/outputs", &[]), ("wd/logs", &[])];
+/// Two changes within one tick of the system's clock get the same time, so only an older time is a stamp.
+const TICK: Duration = Duration::from_millis(50);
+/// The same on file systems that store whole seconds.
+const COARSE_TICK: Duration = Duration::from_secs(3);
+
+/// The stamps of [`FOLDERS`], as far as they have one.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct FolderStamps([Option<FolderStamp>; FOLDERS.len()]);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct FolderStamp {
+    inode: u64,
+    changed: Duration,
+}
+
+impl FolderStamp {
+    fn of(found: &Stat) -> Self {
+        let changed = Duration::new(found.st_ctime as u64, found.st_ctime_nsec as u32);
+        Self { inode: found.st_ino, changed }
+    }
+
+    /// Whether any change from `now` on gives another stamp.
+    fn is_settled(&self, now: Duration) -> bool {
+        self.changed + if self.changed.subsec_nanos() == 0 { COARSE_TICK } else { TICK } < now
+    }
+}
+
+impl FolderStamps {
+    /// Whether a folder such as `wd/logs` still has its stamp, and so is as it was made.
+    pub(super) fn vouch_for(&self, root: &Path, folder: &Path) -> bool {
+        let mut all = FOLDERS.iter().zip(self.0);
+        let known = all
+            .find(|((name, _), _)| folder.strip_prefix(root) == Ok(Path::new(name)))
+            .and_then(|(_, stamp)| stamp);
+        known.is_some()
+            && statat(CWD, folder, AtFlags::SYMLINK_NOFOLLOW).ok().as_ref().map(FolderStamp::of) == known
+    }
+}
+
+/// An attempt's folder that contains exactly what was made for the run, all of it unchanged but for the content of its files.
+pub(super) struct UntouchedFolder {
+    pub(super) stamps: FolderStamps,
+    /// The logs that are not empty.
+    pub(super) written_logs: Vec<&'static str>,
+}
+
+impl UntouchedFolder {
+    /// `None` if the run has changed the folder. `stamps` are those from before the run.
+    pub(super) fn check(root: &Path, mut stamps: FolderStamps) -> io::Result<Option<Self>> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let owner = rustix::process::geteuid().as_raw();
+        // A privileged command may have changed the owner.
+        let is_ours = |found: &Stat, kind, mode| {
+            FileType::from_raw_mode(found.st_mode) == kind
+                && found.st_mode & 0o7777 == mode
+                && found.st_uid == owner
+        };
+        let root = match open_folder(CWD, root) {
+            Err(Errno::NOENT | Errno::NOTDIR) => return Ok(None),
+            root => root?,
+        };
+        if !is_ours(&fstat(&root)?, FileType::Directory, 0o700) || !has_only(&root, &ENTRIES)? {
+            return Ok(None);
+        }
+        let mut written_logs = Vec::new();
+        for name in FILES {
+            let found = statat(&root, name, AtFlags::SYMLINK_NOFOLLOW)?;
+            if !is_ours(&found, FileType::RegularFile, 0o600) || found.st_nlink != 1 {
+                return Ok(None);
+            }
+            written_logs.extend((found.st_size > 0 && name != FILES[0]).then_some(name));
+        }
+        for ((name, entries), known) in FOLDERS.iter().zip(&mut stamps.0) {
+            let found = statat(&root, *name, AtFlags::SYMLINK_NOFOLLOW)?;
+            let stamp = FolderStamp::of(&found);
+            if *known == Some(stamp) {
+                continue;
+            }
+            if !is_ours(&found, FileType::Directory, 0o700)
+                || !has_only(&open_folder(root.as_fd(), Path::new(name))?, entries)?
+            {
+                return Ok(None);
+            }
+            *known = Some(stamp).filter(|stamp| stamp.is_settled(now));
+        }
+        Ok(Some(Self { stamps, written_logs }))
+    }
+}
+
+/// Whether a folder has exactly these entries, and no attributes that a run may have set, such as an access list.
+fn has_only(folder: &OwnedFd, names: &[&str]) -> io::Result<bool> {
+    let mut attributes = [0; 256];
+    let has_attributes = match flistxattr(folder, &mut attributes[..]) {
+        // The system puts its own labels on every file.
+        Ok(len) => attributes[..len]
+            .split(|byte| *byte == 0)
+            .any(|name| !name.is_empty() && !name.starts_with(b"security.")),
+        Err(Errno::RANGE) => true,
+        Err(Errno::NOTSUP) => false,
+        Err(error) => return Err(error.into()),
+    };
+    Ok(!has_attributes && lists_only(folder, names)?)
+}
+
+fn lists_only(folder: &OwnedFd, names: &[&str]) -> io::Result<bool> {
+    let mut buffer = [MaybeUninit::uninit(); 1024];
+    let (mut entries, mut left) = (RawDir::new(folder, &mut buffer), names.len());
+    while let Some(entry) = entries.next() {
+        match entry?.file_name().to_bytes() {
+            b"." | b".." => {}
+            name if names.iter().any(|known| known.as_bytes() == name) => left -= 1,
+            _ => return Ok(false),
+        }
+    }
+    Ok(left == 0)
+}
+
+/// Whether a folder has no entries.
+///
+/// # Errors
+///
+/// `NotADirectory` if it is no folder, or a link to one.
+pub(super) fn is_empty(path: &Path) -> io::Result<bool> {
+    lists_only(&open_folder(CWD, path)?, &[])
+}
+
+/// Opens a folder, but not through a link that a run has put in its place.
+fn open_folder(parent: BorrowedFd<'_>, path: &Path) -> rustix::io::Result<OwnedFd> {
+    openat(
+        parent,
+        path,
+        OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC,
+        Mode::empty(),
+    )
+}
+
+#[cfg(test)]
+impl FolderStamps {
+    pub(super) fn are_complete(&self) -> bool {
+        self.0.iter().all(Option::is_some)
+    }
+}
