@@ -51,14 +51,18 @@ pub(crate) async fn submit_batch(
         return Err(problem::too_large(detail).at("runs"));
     }
     let (app, caller, scope, images) = (&app, &caller, &scope, &ImageDigests::default());
-    let submissions = batch.runs.into_iter().enumerate().map(|(position, run)| async move {
-        match submit::submit_one(app, caller, key, position, scope.of_run(run), images).await {
+    let checks = batch.runs.into_iter().enumerate();
+    let checks = checks
+        .map(|(position, run)| submit::check_run(app, caller, key, position, scope.of_run(run), images));
+    // Some checks take longer than others, but the core gets the runs in the order of the request.
+    let submissions = stream::iter(checks).buffered(CONCURRENT_RUNS).map(|checked| async move {
+        match async { submit::queue_run(app, caller, key, checked?).await }.await {
             Ok(answer) => Ok(BatchItem::Accepted(answer)),
             // The whole batch goes to the next leader, which recognises the runs that were already accepted.
             Err(problem) if problem::needs_next_leader(&problem) => Err(problem),
             Err(problem) => Ok(BatchItem::Refused { problem: problem.0 }),
         }
     });
-    let runs = stream::iter(submissions).buffered(CONCURRENT_RUNS).try_collect().await?;
+    let runs = submissions.buffered(CONCURRENT_RUNS).try_collect().await?;
     Ok(HttpResponse::Ok().json(BatchAnswer { runs }))
 }

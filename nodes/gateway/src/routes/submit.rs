@@ -34,20 +34,29 @@ pub(crate) async fn submit_run(
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
     let request = scope.of_run(request.into_inner().0);
-    let answer = submit_one(&app, &caller, key, 0, request, &ImageDigests::default()).await?;
+    let checked = check_run(&app, &caller, key, 0, request, &ImageDigests::default()).await?;
+    let answer = queue_run(&app, &caller, key, checked).await?;
     let mut response = if answer.known { HttpResponse::Ok() } else { HttpResponse::Created() };
     Ok(response.insert_header(("Location", answer.url.clone())).json(answer))
 }
 
-/// Checks and queues one run. `position` is its index in the request.
-pub(crate) async fn submit_one(
+/// A run that only the core can still refuse.
+pub(crate) struct CheckedRun {
+    job: Box<Job>,
+    name: String,
+    workspace: String,
+    warning: Option<String>,
+}
+
+/// Checks one run, and completes its job. `position` is its index in the request.
+pub(crate) async fn check_run(
     app: &App,
     caller: &Caller,
     key: IdempotencyKey,
     position: usize,
     mut request: SubmitRequest,
     images: &ImageDigests,
-) -> Result<SubmitAnswer, ApiError> {
+) -> Result<CheckedRun, ApiError> {
     // Rare steps are in boxes, since their size would count for each run of a batch.
     if !app.config.outside.mirrors.is_empty() {
         Box::pin(local_inputs::fill(app, &mut request.job)).await?;
@@ -63,8 +72,17 @@ pub(crate) async fn submit_one(
     check_contents(app, &references).await?;
     let (name, workspace) = (submit.name.clone(), submit.workspace.clone());
     settings.owner = Some(caller.user().to_owned());
-    let job = Job::new(submit, settings);
-    let outcome = app.ask(caller, key, ClientCommand::SubmitJob(Box::new(job))).await?;
+    Ok(CheckedRun { job: Box::new(Job::new(submit, settings)), name, workspace, warning })
+}
+
+pub(crate) async fn queue_run(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    run: CheckedRun,
+) -> Result<SubmitAnswer, ApiError> {
+    let CheckedRun { job, name, workspace, warning } = run;
+    let outcome = app.ask(caller, key, ClientCommand::SubmitJob(job)).await?;
     let known = matches!(outcome, Outcome::Submitted { known: true, .. });
     let url = format!("/api/v1/runs/{name}?workspace={workspace}");
     Ok(SubmitAnswer { name, workspace, known, url, warnings: warning.into_iter().collect() })

@@ -1,6 +1,9 @@
 //! Writes the rows of one event.
 //!
 //! Existing rows are replaced. History must accept every event of the log, or no controller could start again.
+//!
+//! For a statement that can be aborted, SQLite first copies each page that it changes. An error ends the whole transaction here, so the
+//! frequent statements say `OR FAIL` or `OR IGNORE`, which need no copy.
 
 use rusqlite::{Connection, OptionalExtension, params};
 use tidegate_scheduler::command::Submit;
@@ -14,6 +17,16 @@ use super::removed::{self, RemovedRows};
 use super::rows::{ending_name, pack};
 
 type SqlResult = rusqlite::Result<()>;
+
+/// Inserts a row, or replaces one with the same key, which is rare.
+macro_rules! put_row {
+    ($db:expr, $into:literal, $values:expr) => {{
+        let values = $values;
+        if $db.prepare_cached(concat!("INSERT OR IGNORE ", $into))?.execute(values)? == 0 {
+            $db.prepare_cached(concat!("INSERT OR REPLACE ", $into))?.execute(values)?;
+        }
+    }};
+}
 
 /// Writes an event. `position` is its number within its log entry.
 pub(super) fn write(db: &Connection, position: u64, event: &Event) -> SqlResult {
@@ -38,7 +51,9 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> SqlResult 
         What::CancelRequested { run, element } => {
             if element.is_none() {
                 at.db
-                    .prepare_cached("UPDATE runs SET cancel_requested = 1, changed = ?2 WHERE run = ?1")?
+                    .prepare_cached(
+                        "UPDATE OR FAIL runs SET cancel_requested = 1, changed = ?2 WHERE run = ?1",
+                    )?
                     .execute((run.0, at.index))?;
             }
             at.event(Some(*run), None, event)
@@ -86,24 +101,14 @@ impl EventWriter<'_> {
             body: Vec::new(),
             ..*submit
         };
-        self.db
-            .prepare_cached(
-                "INSERT OR REPLACE INTO runs (run, log_index, workspace, name, experiment, pool, display_name, elements,
-                     submit, submitted, changed)
-                 VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?2)",
-            )?
-            .execute(params![
-                run.0,
-                self.index,
-                submit.workspace,
-                submit.name,
-                submit.experiment,
-                pool,
-                display_name,
-                submit.count,
-                pack(&bare)?,
-                self.wall,
-            ])?;
+        let (name, workspace, experiment, bare) =
+            (&submit.name, &submit.workspace, &submit.experiment, pack(&bare)?);
+        put_row!(
+            self.db,
+            "INTO runs (run, log_index, workspace, name, experiment, pool, display_name, elements, submit, submitted, changed)
+             VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?2)",
+            (run.0, self.index, workspace, name, experiment, pool, &display_name, submit.count, &bare, self.wall)
+        );
         for (key, value) in tags {
             self.db
                 .prepare_cached("INSERT OR REPLACE INTO tags (run, key, value) VALUES (?1, ?2, ?3)")?
@@ -113,12 +118,11 @@ impl EventWriter<'_> {
     }
 
     fn started(&self, slot: Slot, fence: Fence, node: NodeId, attempt: u32) -> SqlResult {
-        self.db
-            .prepare_cached(
-                "INSERT OR REPLACE INTO attempts (fence, log_index, run, element, attempt, node, placed, changed)
-                 VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?2)",
-            )?
-            .execute((fence.0, self.index, slot.run.0, slot.element, attempt, node.0, self.wall))?;
+        put_row!(
+            self.db,
+            "INTO attempts (fence, log_index, run, element, attempt, node, placed, changed) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?2)",
+            (fence.0, self.index, slot.run.0, slot.element, attempt, node.0, self.wall)
+        );
         Ok(())
     }
 
@@ -135,7 +139,7 @@ impl EventWriter<'_> {
 
     fn moved(&self, run: RunId, pool: &str) -> SqlResult {
         self.db
-            .prepare_cached("UPDATE runs SET pool = ?2, changed = ?3 WHERE run = ?1")?
+            .prepare_cached("UPDATE OR FAIL runs SET pool = ?2, changed = ?3 WHERE run = ?1")?
             .execute((run.0, pool, self.index))?;
         Ok(())
     }
@@ -156,14 +160,14 @@ impl EventWriter<'_> {
         let packed = report.map(pack).transpose()?;
         self.db
             .prepare_cached(
-                "UPDATE attempts SET ended = ?2, reason = ?3, report = ?4, changed = ?5 WHERE fence = ?1",
+                "UPDATE OR FAIL attempts SET ended = ?2, reason = ?3, report = ?4, changed = ?5 WHERE fence = ?1",
             )?
             .execute((fence.0, self.wall, reason, packed, self.index))?;
         let started = report.map(|report| report.started.0).filter(|started| *started > 0);
         if let Some(started) = started {
             self.db
                 .prepare_cached(
-                    "UPDATE runs SET started = ?2, changed = ?3
+                    "UPDATE OR FAIL runs SET started = ?2, changed = ?3
                      WHERE run = ?1 AND (started IS NULL OR started > ?2)",
                 )?
                 .execute((slot.run.0, started, self.index))?;
@@ -178,24 +182,27 @@ impl EventWriter<'_> {
         fence: Option<Fence>,
         reason: Option<&str>,
     ) -> SqlResult {
-        self.db
-            .prepare_cached(
-                "INSERT OR REPLACE INTO elements (run, element, log_index, ended, ending, fence, reason)
-                 VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)",
-            )?
-            .execute(params![
+        put_row!(
+            self.db,
+            "INTO elements (run, element, log_index, ended, ending, fence, reason) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7)",
+            (
                 slot.run.0,
                 slot.element,
                 self.index,
                 self.wall,
                 ending_name(ending),
                 fence.map(|fence| fence.0),
-                reason,
-            ])?;
+                reason
+            )
+        );
         let count = match ending {
-            Ending::Completed => "UPDATE runs SET completed = completed + 1, changed = ?2 WHERE run = ?1",
-            Ending::Failed => "UPDATE runs SET failed = failed + 1, changed = ?2 WHERE run = ?1",
-            Ending::Canceled => "UPDATE runs SET canceled = canceled + 1, changed = ?2 WHERE run = ?1",
+            Ending::Completed => {
+                "UPDATE OR FAIL runs SET completed = completed + 1, changed = ?2 WHERE run = ?1"
+            }
+            Ending::Failed => "UPDATE OR FAIL runs SET failed = failed + 1, changed = ?2 WHERE run = ?1",
+            Ending::Canceled => {
+                "UPDATE OR FAIL runs SET canceled = canceled + 1, changed = ?2 WHERE run = ?1"
+            }
         };
         self.db.prepare_cached(count)?.execute((slot.run.0, self.index))?;
         Ok(())
@@ -250,7 +257,7 @@ impl EventWriter<'_> {
     fn lose_attempt(&self, slot: Slot, reason: &str) -> SqlResult {
         self.db
             .prepare_cached(
-                "UPDATE attempts SET ended = ?3, reason = ?4, changed = ?5
+                "UPDATE OR FAIL attempts SET ended = ?3, reason = ?4, changed = ?5
                  WHERE run = ?1 AND element = ?2 AND ended IS NULL",
             )?
             .execute((slot.run.0, slot.element, self.wall, reason, self.index))?;
@@ -259,7 +266,7 @@ impl EventWriter<'_> {
 
     fn run_ended(&self, run: RunId, ending: Ending) -> SqlResult {
         self.db
-            .prepare_cached("UPDATE runs SET ended = ?2, ending = ?3, changed = ?4 WHERE run = ?1")?
+            .prepare_cached("UPDATE OR FAIL runs SET ended = ?2, ending = ?3, changed = ?4 WHERE run = ?1")?
             .execute((run.0, self.wall, ending_name(ending), self.index))?;
         Ok(())
     }
@@ -287,7 +294,7 @@ impl EventWriter<'_> {
         }
         self.db
             .prepare_cached(
-                "UPDATE runs SET ended = NULL, ending = NULL, cancel_requested = 0, changed = ?2 WHERE run = ?1",
+                "UPDATE OR FAIL runs SET ended = NULL, ending = NULL, cancel_requested = 0, changed = ?2 WHERE run = ?1",
             )?
             .execute((run.0, self.index))?;
         self.recount(run)
@@ -312,7 +319,7 @@ impl EventWriter<'_> {
     fn recount(&self, run: RunId) -> SqlResult {
         self.db
             .prepare_cached(
-                "UPDATE runs SET
+                "UPDATE OR FAIL runs SET
                      completed = (SELECT count(*) FROM elements e WHERE e.run = ?1 AND e.ending = 'Completed'),
                      failed = (SELECT count(*) FROM elements e WHERE e.run = ?1 AND e.ending = 'Failed'),
                      canceled = (SELECT count(*) FROM elements e WHERE e.run = ?1 AND e.ending = 'Canceled')

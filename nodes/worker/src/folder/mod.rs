@@ -319,7 +319,7 @@ impl AttemptFolder {
     /// `NotADirectory` if it is no folder, or a link to one.
     pub(crate) fn is_empty(&self, kept: &str) -> io::Result<bool> {
         let path = self.work().join(kept);
-        Ok(self.spares.stamps(self).is_some_and(|stamps| stamps.vouch_for(&self.root, &path))
+        Ok(self.spares.stamps(self).is_some_and(|stamps| stamps.vouch_for(kept, &path))
             || untouched::is_empty(&path)?)
     }
 

@@ -225,7 +225,12 @@ mod tests {
                 fs::remove_dir(folder.work().join("logs"))?;
                 symlink("/", folder.work().join("logs"))
             }),
-            ("a second name", |folder| fs::hard_link(folder.stdout(), folder.root().join("../../again"))),
+            ("a second name", |folder| {
+                fs::hard_link(
+                    folder.stdout(),
+                    folder.root().join(format!("../../again-{}", rand::random::<u64>())),
+                )
+            }),
             ("no log", |folder| fs::remove_file(folder.stderr())),
             ("a mode", |folder| fs::set_permissions(folder.work(), fs::Permissions::from_mode(0o755))),
             ("an attribute", |folder| {

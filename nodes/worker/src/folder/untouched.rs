@@ -51,14 +51,13 @@ impl FolderStamp {
 }
 
 impl FolderStamps {
-    /// Whether a folder such as `wd/logs` still has its stamp, and so is as it was made.
-    pub(super) fn vouch_for(&self, root: &Path, folder: &Path) -> bool {
+    /// Whether `outputs` or `logs`, which is at this path, still has its stamp, and so is as it was made.
+    pub(super) fn vouch_for(&self, kept: &str, path: &Path) -> bool {
         let mut all = FOLDERS.iter().zip(self.0);
-        let known = all
-            .find(|((name, _), _)| folder.strip_prefix(root) == Ok(Path::new(name)))
-            .and_then(|(_, stamp)| stamp);
+        let known =
+            all.find(|((name, _), _)| name.strip_prefix("wd/") == Some(kept)).and_then(|(_, stamp)| stamp);
         known.is_some()
-            && statat(CWD, folder, AtFlags::SYMLINK_NOFOLLOW).ok().as_ref().map(FolderStamp::of) == known
+            && statat(CWD, path, AtFlags::SYMLINK_NOFOLLOW).ok().as_ref().map(FolderStamp::of) == known
     }
 }
 

@@ -37,6 +37,7 @@ mod journal;
 mod lease;
 mod ledger;
 mod link;
+mod log_file;
 mod log_limit;
 mod main_loop;
 mod orders;

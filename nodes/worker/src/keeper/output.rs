@@ -7,14 +7,9 @@
 //! The pipes take some descriptors per run. When few are left, a command writes to its log files directly.
 
 use std::{
-    fs::{File, OpenOptions},
-    io::{self, Write},
+    io,
     mem::MaybeUninit,
-    os::{
-        fd::{AsFd, AsRawFd, OwnedFd},
-        unix::fs::OpenOptionsExt,
-    },
-    path::Path,
+    os::fd::{AsFd, AsRawFd, OwnedFd},
     time::{Duration, Instant},
 };
 
@@ -26,7 +21,7 @@ use rustix::{
     process::{Pid, PidfdFlags, Resource, WaitId, WaitIdOptions, getrlimit, pidfd_open, waitid},
 };
 
-use super::protocol::StartRequest;
+use super::{log_file::LogFile, protocol::StartRequest};
 use crate::unix_user::RunUser;
 
 /// Most bytes copied at once. They lie on the stack of a thread that has a small one.
@@ -71,7 +66,7 @@ pub(super) struct CommandOutput {
 struct OutputStream {
     /// `None` once no more output can come.
     from: Option<OwnedFd>,
-    log: File,
+    log: LogFile,
     /// A piece that the disk had no space for, and since when it waits.
     blocked: Option<(Vec<u8>, Instant)>,
 }
@@ -84,8 +79,8 @@ impl CommandOutput {
     /// A message that names the log file that cannot be opened.
     pub(super) fn open(request: &StartRequest) -> Result<(CommandOutput, Option<PipeEnds>), String> {
         let (stdout, stderr) = (&request.stdout, &request.stderr);
-        let out = open_log(stdout)?;
-        let err = (stderr != stdout).then(|| open_log(stderr)).transpose()?;
+        let out = LogFile::new(stdout)?;
+        let err = (stderr != stdout).then(|| LogFile::new(stderr)).transpose()?;
         let made = make_pipe().and_then(|out| Ok((out, err.as_ref().map(|_| make_pipe()).transpose()?)));
         let ((from_out, stdout), from_err) = match made {
             Ok(pipes) => pipes,
@@ -175,7 +170,7 @@ impl CommandOutput {
 }
 
 impl OutputStream {
-    fn new(from: OwnedFd, log: File) -> OutputStream {
+    fn new(from: OwnedFd, log: LogFile) -> OutputStream {
         OutputStream { from: Some(from), log, blocked: None }
     }
 
@@ -219,12 +214,6 @@ impl OutputStream {
             }
         }
     }
-}
-
-fn open_log(path: &Path) -> Result<File, String> {
-    let mut options = OpenOptions::new();
-    let opened = options.append(true).create(true).mode(0o600).custom_flags(libc::O_NOCTTY).open(path);
-    opened.map_err(|error| format!("cannot open the log file {}: {error}", path.display()))
 }
 
 /// The end that the keeper reads from, which never blocks, and the end for the command.

@@ -41,7 +41,7 @@ pub(super) fn resolve(request: &StartRequest) -> Result<PathBuf, String> {
     found.ok_or_else(not_found)
 }
 
-/// Explains why `posix_spawn` failed: its error does not say which of its steps failed.
+/// Explains why a command could not be started: the error does not say which of its steps failed.
 pub(super) fn diagnose(request: &StartRequest, refused: &io::Error) -> String {
     if let Err(error) = fs::read_dir(&request.cwd).map(drop)
         && error.kind() != ErrorKind::PermissionDenied

@@ -141,7 +141,8 @@ mod tests {
     fn a_project_is_read_with_its_lock_file() {
         let project =
             "[project]\nname = \"train\"\nrequires-python = \">=3.10, <4\"\ndependencies = [\"numpy>=2\"]\n";
-        let lock = "version = 1\n[[package]]\nname = \"train\"\nsource = { virtual = \".\" }\n";
+        let lock = "version = 1\n[[package]]\nname = \"train\"\nsource = { virtual = \".\" }\n\
+                    metadata.requires-dist = [{ name = \"numpy\", specifier = \">=2\" }]\n";
         let expected = json!({"project": {"pyproject": project, "lock": lock}});
         for first in ["pyproject.toml", "uv.lock"] {
             let mut files = [("pyproject.toml", project), ("uv.lock", lock)];
@@ -161,7 +162,7 @@ mod tests {
         let expected = json!({"conda_file": {"dependencies": dependencies}});
         assert_eq!(environment(&[("pyproject.toml", project)]), Ok(expected));
         for other in
-            ["[tool.poetry]\nname = \"x\"\n", "[project]\nname = \"x\"\ndynamic = [\"dependencies\"]\n"]
+            ["[tool.other]\nname = \"x\"\n", "[project]\nname = \"x\"\ndynamic = [\"dependencies\"]\n"]
         {
             let refused = environment(&[("pyproject.toml", other)]).unwrap_err();
             assert!(refused.contains("`uv lock`"), "{refused}");
