@@ -111,7 +111,7 @@ bench: $(REGISTRY) ## Measure a real server; results also go to target/bench/NAM
 	cargo build --release --locked -p tidegate -p tidegate-bench
 	$(TARGET)/release/tidegate-bench $(ONLY)
 
-mutants: ## Switch on known bugs one by one; the simulator must find each; prints after how many seeds
+mutants: ## Switch on known bugs one by one; the simulator must find each; prints by which seed
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
 
 soak: build $(TOOLS)/nextest $(PYTHON_TOOLS) ## Search for bugs for an hour (SOAK_MINUTES): in the simulator, by crashing real processes, by random requests

@@ -37,7 +37,6 @@ mod journal;
 mod lease;
 mod ledger;
 mod link;
-mod log_file;
 mod log_limit;
 mod main_loop;
 mod orders;

@@ -7,9 +7,14 @@
 //! The pipes take some descriptors per run. When few are left, a command writes to its log files directly.
 
 use std::{
-    io,
+    fs::{File, OpenOptions},
+    io::{self, Write},
     mem::MaybeUninit,
-    os::fd::{AsFd, AsRawFd, OwnedFd},
+    os::{
+        fd::{AsFd, AsRawFd, OwnedFd},
+        unix::fs::OpenOptionsExt,
+    },
+    path::Path,
     time::{Duration, Instant},
 };
 
@@ -21,7 +26,7 @@ use rustix::{
     process::{Pid, PidfdFlags, Resource, WaitId, WaitIdOptions, getrlimit, pidfd_open, waitid},
 };
 
-use super::{log_file::LogFile, protocol::StartRequest};
+use super::protocol::StartRequest;
 use crate::unix_user::RunUser;
 
 /// Most bytes copied at once. They lie on the stack of a thread that has a small one.
@@ -66,7 +71,7 @@ pub(super) struct CommandOutput {
 struct OutputStream {
     /// `None` once no more output can come.
     from: Option<OwnedFd>,
-    log: LogFile,
+    log: File,
     /// A piece that the disk had no space for, and since when it waits.
     blocked: Option<(Vec<u8>, Instant)>,
 }
@@ -79,8 +84,8 @@ impl CommandOutput {
     /// A message that names the log file that cannot be opened.
     pub(super) fn open(request: &StartRequest) -> Result<(CommandOutput, Option<PipeEnds>), String> {
         let (stdout, stderr) = (&request.stdout, &request.stderr);
-        let out = LogFile::new(stdout)?;
-        let err = (stderr != stdout).then(|| LogFile::new(stderr)).transpose()?;
+        let out = open_log(stdout)?;
+        let err = (stderr != stdout).then(|| open_log(stderr)).transpose()?;
         let made = make_pipe().and_then(|out| Ok((out, err.as_ref().map(|_| make_pipe()).transpose()?)));
         let ((from_out, stdout), from_err) = match made {
             Ok(pipes) => pipes,
@@ -170,7 +175,7 @@ impl CommandOutput {
 }
 
 impl OutputStream {
-    fn new(from: OwnedFd, log: LogFile) -> OutputStream {
+    fn new(from: OwnedFd, log: File) -> OutputStream {
         OutputStream { from: Some(from), log, blocked: None }
     }
 
@@ -214,6 +219,12 @@ impl OutputStream {
             }
         }
     }
+}
+
+fn open_log(path: &Path) -> Result<File, String> {
+    let mut options = OpenOptions::new();
+    let opened = options.append(true).create(true).mode(0o600).custom_flags(libc::O_NOCTTY).open(path);
+    opened.map_err(|error| format!("cannot open the log file {}: {error}", path.display()))
 }
 
 /// The end that the keeper reads from, which never blocks, and the end for the command.
