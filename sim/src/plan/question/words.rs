@@ -49,7 +49,10 @@ impl Choice {
     fn row(&self, name: &str) -> [String; 5] {
         let figures = &self.figures;
         let cost = figures.cost.map_or("unknown".to_owned(), |cost| band(Unit::Dollars, &cost));
-        let kept = format!("{} of {}", figures.met, figures.seeds);
+        let kept = match figures.never_start {
+            0 => format!("{} of {}", figures.met, figures.seeds),
+            jobs => format!("{} of {}; jobs that can never start: {jobs}", figures.met, figures.seeds),
+        };
         [
             format!("{name}: {}", self.what),
             band(Unit::Seconds, &figures.p90_wait),
@@ -95,7 +98,9 @@ impl fmt::Display for Answer {
         }
         if !self.targets.is_empty() {
             let targets: Vec<String> = self.targets.iter().map(ToString::to_string).collect();
-            writeln!(f, "A seed keeps it if {}.", targets.join(", "))?;
+            let has_wait = self.targets.iter().any(|target| !target.is_cost());
+            let each = if has_wait { " Times count for each pool by itself." } else { "" };
+            writeln!(f, "A seed keeps it if {}.{each}", targets.join(", "))?;
         }
         self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))
     }
