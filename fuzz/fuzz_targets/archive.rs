@@ -12,7 +12,7 @@ const LIMIT: u64 = 1 << 20;
 
 /// The size of each stored file.
 #[derive(Default)]
-struct Sizes(HashMap<Digest, u64>);
+struct StoredSizes(HashMap<Digest, u64>);
 
 fn read_all(from: &mut dyn Read) -> Result<Vec<u8>, StoreError> {
     let mut bytes = Vec::new();
@@ -20,7 +20,7 @@ fn read_all(from: &mut dyn Read) -> Result<Vec<u8>, StoreError> {
     Ok(bytes)
 }
 
-impl ArchiveStore for Sizes {
+impl ArchiveStore for StoredSizes {
     fn put(&mut self, content: &mut dyn Read) -> Result<(Digest, u64), StoreError> {
         let bytes = read_all(content)?;
         assert!(bytes.len() as u64 <= LIMIT + 1, "more is read than allowed");
@@ -35,7 +35,7 @@ impl ArchiveStore for Sizes {
 }
 
 fuzz_target!(|bytes: &[u8]| {
-    let mut sizes = Sizes::default();
+    let mut sizes = StoredSizes::default();
     let Ok(tree) = read_archive(bytes, LIMIT, &mut sizes) else { return };
     assert!(tree.total_bytes() <= LIMIT);
     assert!(tree.files().all(|(_, digest, size)| sizes.0.get(&digest) == Some(&size)));

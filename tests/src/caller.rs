@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[derive(Debug, Clone)]
-pub struct Caller {
+pub struct TestCaller {
     address: SocketAddr,
     token: String,
     patience: Duration,
@@ -21,24 +21,24 @@ pub struct Caller {
 
 impl TestCluster {
     /// An HTTP client for this server, which stays valid when the server restarts.
-    pub fn caller(&self) -> Result<Caller> {
-        Ok(Caller::new(self.address(), &self.token()?))
+    pub fn caller(&self) -> Result<TestCaller> {
+        Ok(TestCaller::new(self.address(), &self.token()?))
     }
 }
 
-impl Caller {
-    pub fn new(address: SocketAddr, token: &str) -> Caller {
-        Caller { address, token: token.to_owned(), patience: http::PATIENCE, namespace: None }
+impl TestCaller {
+    pub fn new(address: SocketAddr, token: &str) -> TestCaller {
+        TestCaller { address, token: token.to_owned(), patience: http::PATIENCE, namespace: None }
     }
 
     /// Connects from inside this host, for example to a server on the host's loopback.
-    pub fn inside(mut self, host: &NetworkHost) -> Caller {
+    pub fn inside(mut self, host: &NetworkHost) -> TestCaller {
         self.namespace = Some(host.namespace.clone());
         self
     }
 
     /// Sets the timeout for connecting and for each part of the response; 30 s by default.
-    pub fn patience(mut self, patience: Duration) -> Caller {
+    pub fn patience(mut self, patience: Duration) -> TestCaller {
         self.patience = patience;
         self
     }
@@ -52,7 +52,7 @@ impl Caller {
         self.send_with(line, &[], body)
     }
 
-    /// As [`Caller::send`], with additional headers.
+    /// As [`TestCaller::send`], with additional headers.
     pub fn send_with(&self, line: &str, more: &[(&str, &str)], body: &[u8]) -> Result<ApiResponse> {
         let host = self.address.to_string();
         let bearer = format!("Bearer {}", self.token);

@@ -50,7 +50,7 @@ pub mod wait;
 
 pub use attempt_journal::{AttemptJournal, JournaledAttempt};
 pub use binary::tidegate_binary;
-pub use caller::Caller;
+pub use caller::TestCaller;
 pub use cluster::TestCluster;
 pub use command_result::CommandResult;
 pub use faults::requirements::has as has_programs;

@@ -34,7 +34,7 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 
 use crate::{
-    Caller, CommandResult, NodeProcess, NodeProcessRole, TestHome,
+    CommandResult, NodeProcess, NodeProcessRole, TestCaller, TestHome,
     binary::tidegate_binary,
     faults::{NetworkHosts, SmallDisk},
     nodes, processes, wait,
@@ -240,12 +240,12 @@ impl Replicas {
     }
 
     /// An HTTP client for one controller. If controllers run in hosts, the client connects from the same host.
-    pub fn caller(&self, at: usize) -> Caller {
+    pub fn caller(&self, at: usize) -> TestCaller {
         self.network.caller(at, &self.token)
     }
 
     /// HTTP clients for all controllers that were not removed.
-    pub fn callers(&self) -> Vec<Caller> {
+    pub fn callers(&self) -> Vec<TestCaller> {
         (0..self.count()).filter(|at| !self.members[*at].removed).map(|at| self.caller(at)).collect()
     }
 

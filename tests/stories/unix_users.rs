@@ -12,16 +12,16 @@ const POOL: &str = "{name: small, type: amlcompute, size: Standard_D4s_v3, max_i
 const LOGIN: &str = "id; echo $HOME $USER $LOGNAME $SHELL; ulimit -a";
 
 /// A person with a token and a Unix user.
-struct Person {
+struct UnixPerson {
     token: String,
     unix: UnixUser,
 }
 
-impl Person {
-    fn join(cluster: &TestCluster, unix: UnixUser) -> Result<Person> {
+impl UnixPerson {
+    fn join(cluster: &TestCluster, unix: UnixUser) -> Result<UnixPerson> {
         let create = ["user", "create", unix.name(), "--unix-user", unix.name()];
         let token = cluster.tidegate(create)?.succeeded()?.stdout.trim().to_owned();
-        Ok(Person { token, unix })
+        Ok(UnixPerson { token, unix })
     }
 
     /// Runs a command with the person's token.
@@ -46,7 +46,7 @@ impl Person {
 }
 
 /// Opens the folders above the node's, as the reasons of runs that could not start say.
-fn open_as_told(cluster: &TestCluster, person: &Person) -> Result<()> {
+fn open_as_told(cluster: &TestCluster, person: &UnixPerson) -> Result<()> {
     for (at, closed) in [cluster.home().path(), cluster.data()].into_iter().enumerate() {
         let name = format!("closed-{at}");
         person.submit(cluster, &name, "true", "")?.succeeded()?;
@@ -65,7 +65,7 @@ fn two_people_share_a_node_as_their_own_unix_users() -> Result<()> {
     let Some(ben) = UnixUser::new(test, "tidegate-ben", 888)? else { return Ok(()) };
     let cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
-    let (ann, ben) = (Person::join(&cluster, ann)?, Person::join(&cluster, ben)?);
+    let (ann, ben) = (UnixPerson::join(&cluster, ann)?, UnixPerson::join(&cluster, ben)?);
     open_as_told(&cluster, &ann)?;
 
     for (name, person) in [("login-ann", &ann), ("login-ben", &ben)] {
@@ -130,7 +130,7 @@ fn two_people_share_a_node_as_their_own_unix_users() -> Result<()> {
 }
 
 /// Starts a run of Ann that fails once, continues from its checkpoint, and waits for a file. Returns its working folder.
-fn begin_private_run(cluster: &TestCluster, ann: &Person) -> Result<PathBuf> {
+fn begin_private_run(cluster: &TestCluster, ann: &UnixPerson) -> Result<PathBuf> {
     ann.tidegate(cluster, &["secret", "set", "KEY", "--from-file", &secret(cluster)?])?.succeeded()?;
     let command = "if [ ! -e $TIDEGATE_CHECKPOINT_DIR/step ]; then\n\
                    echo 1 > $TIDEGATE_CHECKPOINT_DIR/step; exit 3\n\
@@ -162,7 +162,7 @@ fn private_process(cluster: &TestCluster, folder: &std::path::Path) -> Result<i3
 }
 
 /// A run that is cancelled can read why it must stop.
-fn is_told_to_stop(cluster: &TestCluster, person: &Person) -> Result<()> {
+fn is_told_to_stop(cluster: &TestCluster, person: &UnixPerson) -> Result<()> {
     let command = "trap 'cat $TIDEGATE_NOTICE_FILE; exit' TERM; echo begun\nwhile true; do sleep 0.05; done";
     person.submit(cluster, "stopped", command, "")?.succeeded()?;
     let log = || Ok(cluster.tidegate(["run", "logs", "stopped"])?.stdout);

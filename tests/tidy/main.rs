@@ -10,6 +10,7 @@ mod packages;
 mod promised_words;
 mod purity;
 mod tree;
+mod type_names;
 mod words;
 
 /// Fails if there are offenders, and lists them with the remedy.

@@ -29,7 +29,7 @@ use ureq::{Body, BodyReader};
 pub(crate) use self::request::{new_key, segment};
 pub(crate) use self::servers::Servers;
 pub(crate) use self::trust::{ServerTrust, parse_fingerprint, untrusted_authority};
-pub(crate) use self::websocket::{ServerMessage, SocketReader, SocketWriter};
+pub(crate) use self::websocket::{ClientSocketReader, ServerMessage, SocketWriter};
 
 /// Used if neither an option nor a context names a server.
 pub(crate) const DEFAULT_SERVER: &str = "http://127.0.0.1:8770";

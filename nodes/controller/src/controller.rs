@@ -11,7 +11,7 @@ use crate::membership::Membership;
 use crate::messages::{CoreMessage, FlushHistory, SettleHistory};
 use crate::replicate::blobs::ReplicatedBlobs;
 use crate::replicate::forward::{ForwardError, ForwardHandler, OutgoingRequest};
-use crate::replicate::leader_view::LeaderQuestions;
+use crate::replicate::leader_questions::LeaderQuestions;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,6 @@
 //! Reads runs and attempts from run history, on threads that may block.
 
 use crate::app::{App, blocking};
-use crate::live_view::LiveRun;
 use crate::problem::{ApiError, history_behind, internal, not_found, stopping};
 use tidegate_api::{RunState, format_wall};
 use tidegate_scheduler::event::What;
@@ -167,13 +166,14 @@ pub(crate) async fn attempts(app: &App, slot: Slot) -> Result<Vec<HistoryAttempt
 /// How these elements of a run ended, in the same order.
 pub(crate) async fn results(
     app: &App,
-    run: LiveRun,
+    run: RunId,
     elements: Vec<u32>,
+    in_words: impl Fn(&End) -> String + Send + 'static,
 ) -> Result<Vec<Option<String>>, ApiError> {
     query(app, move |history| {
         let result = |element| {
-            let last = history.attempts(Slot { run: run.id, element })?.pop();
-            Ok(last.map(HistoryAttempt::read).transpose()?.and_then(|attempt| attempt.result_in(&run)))
+            let last = history.attempts(Slot { run, element })?.pop();
+            Ok(last.map(HistoryAttempt::read).transpose()?.and_then(|attempt| attempt.result_by(&in_words)))
         };
         elements.into_iter().map(result).collect()
     })
@@ -229,9 +229,9 @@ impl HistoryAttempt {
         self.reason.clone().or_else(|| self.end.as_ref().map(End::to_string))
     }
 
-    /// How the attempt ended, with the limits of its run.
-    pub(crate) fn result_in(&self, run: &LiveRun) -> Option<String> {
-        self.reason.clone().or_else(|| self.end.as_ref().map(|end| run.result(end)))
+    /// How the attempt ended. `in_words` knows the limits of its run.
+    pub(crate) fn result_by(&self, in_words: impl Fn(&End) -> String) -> Option<String> {
+        self.reason.clone().or_else(|| self.end.as_ref().map(in_words))
     }
 
     /// The state according to history. The core knows the exact state of an attempt that still runs.

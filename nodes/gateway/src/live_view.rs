@@ -236,7 +236,7 @@ pub(crate) async fn status(
         let attempts = history_view::attempts(app, Slot { run: run.id, element: 0 }).await?;
         if let Some(last) = attempts.last() {
             status.exit_code = last.exit_code();
-            status.result = last.result_in(&run);
+            status.result = last.result_by(|end| run.result(end));
         }
     }
     Ok((run.id, status))

@@ -11,12 +11,12 @@ pub(crate) type AttemptOffset = (Fence, u64);
 /// Up to where a client has both outputs of a run. The text form is opaque to clients, for example `17.3400,17.0` for stdout
 /// and stderr, with `-` for an output without an attempt yet, and `,end` after the last event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LogPosition {
+pub(crate) struct OutputPosition {
     outputs: [Option<AttemptOffset>; 2],
     pub(crate) ended: bool,
 }
 
-impl LogPosition {
+impl OutputPosition {
     pub(crate) fn of(&self, stream: LogStream) -> Option<AttemptOffset> {
         self.outputs[stream as usize]
     }
@@ -26,7 +26,7 @@ impl LogPosition {
     }
 }
 
-impl fmt::Display for LogPosition {
+impl fmt::Display for OutputPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (before, output) in ["", ","].into_iter().zip(self.outputs) {
             match output {
@@ -38,10 +38,10 @@ impl fmt::Display for LogPosition {
     }
 }
 
-impl FromStr for LogPosition {
+impl FromStr for OutputPosition {
     type Err = ();
 
-    fn from_str(text: &str) -> Result<LogPosition, ()> {
+    fn from_str(text: &str) -> Result<OutputPosition, ()> {
         let mut parts = text.split(',');
         let mut output = || match parts.next().ok_or(())? {
             "-" => Ok(None),
@@ -56,7 +56,7 @@ impl FromStr for LogPosition {
             Some("end") if parts.next().is_none() => true,
             Some(_) => return Err(()),
         };
-        Ok(LogPosition { outputs, ended })
+        Ok(OutputPosition { outputs, ended })
     }
 }
 
@@ -66,14 +66,14 @@ mod tests {
 
     #[test]
     fn positions_come_back_from_their_text() {
-        let mut position = LogPosition::default();
+        let mut position = OutputPosition::default();
         assert_eq!(position.to_string(), "-,-");
         position.set(LogStream::Stderr, (Fence(u64::MAX), 7));
         position.ended = true;
         assert_eq!(position.to_string(), format!("-,{}.7,end", u64::MAX));
         assert_eq!(position.to_string().parse(), Ok(position));
         for wrong in ["", "1.2", "1.2,", "1,2", "-,-,", "-,-,end,", "1.-2,-", "99999999999999999999.0,-"] {
-            assert_eq!(wrong.parse::<LogPosition>(), Err(()), "{wrong}");
+            assert_eq!(wrong.parse::<OutputPosition>(), Err(()), "{wrong}");
         }
     }
 }

@@ -49,16 +49,16 @@ pub(crate) async fn relay(request: HttpRequest, body: web::Payload, app: web::Da
     let body = body.into_inner();
     // The client of a command inside a run may send nothing for long.
     let body = if routes::exec::is_exec(request.path()) { body } else { paced(body) };
-    ClientRequest { app: &app, routes: &local, request: &request }.run(body).await
+    RelayedRequest { app: &app, routes: &local, request: &request }.run(body).await
 }
 
-struct ClientRequest<'a> {
+struct RelayedRequest<'a> {
     app: &'a App,
     routes: &'a LocalRoutes,
     request: &'a RequestHead,
 }
 
-impl ClientRequest<'_> {
+impl RelayedRequest<'_> {
     async fn run(&self, mut body: Payload) -> HttpResponse {
         let mut leader_watch = LeaderWatch::new(&self.app.controller);
         loop {

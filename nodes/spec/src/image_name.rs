@@ -43,8 +43,8 @@ impl ImageName {
     pub fn resolve(image: &str, outside: &OutsideAccess) -> Result<Self, OutsideForbidden> {
         let name = Self::parse(image);
         // The table may have the name as people write it.
-        if let Some(local) = outside.mirror(image).filter(|_| name.digest.is_some()) {
-            return Ok(Self::parse(&local));
+        if let Some(local) = outside.mirrors.get(image) {
+            return Ok(Self::parse(local));
         }
         let tagged = Self { digest: None, ..name.clone() }.to_string();
         match outside.mirror(split_digest(image).0).or_else(|| outside.mirror(&tagged)) {
@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn an_image_from_outside_needs_a_local_one_if_nothing_outside_may_be_asked() {
-        let mirrors = [("docker.io/library/", "localhost:5000/library/"), ("r:4.3", "lab:5000/r:1")];
+        let mirrors =
+            [("docker.io/library/", "localhost:5000/library/"), ("docker.io/library/r:4.3", "lab:5000/r:1")];
         let mirrors = mirrors.map(|(key, local)| (key.to_owned(), local.to_owned())).into();
         let closed = OutsideAccess { allowed: false, mirrors };
         let resolved = |image: &str| ImageName::resolve(image, &closed).map(|name| name.to_string());
@@ -136,7 +137,7 @@ mod tests {
             ("python:3.11", "localhost:5000/library/python:3.11"),
             ("python:3.11@sha256:ab", "localhost:5000/library/python@sha256:ab"),
             ("r:4.3", "lab:5000/r:1"),
-            ("r:4.3@sha256:ab", "lab:5000/r@sha256:ab"),
+            ("docker.io/library/r:4.3@sha256:ab", "lab:5000/r@sha256:ab"),
             ("localhost/own", "localhost/own:latest"),
         ] {
             assert_eq!(resolved(image).as_deref(), Ok(local), "{image}");

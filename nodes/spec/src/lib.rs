@@ -69,7 +69,7 @@ pub use plan::{
     PlanRunTimes, PlanSize, PlanSpec, PlanStockOuts, PlanWorkload, read_plan, read_plan_str, read_prices,
 };
 pub use pool::{
-    DEFAULT_IDLE_TIME, DEFAULT_MAX_INSTANCES, DEFAULT_SIZE, MachineNode, MachinePool, NetworkSettings,
+    DEFAULT_IDLE_TIME, DEFAULT_MAX_INSTANCES, DEFAULT_SIZE, MachineNodeSize, MachinePool, NetworkSettings,
     POOL_SETTINGS, PoolIdentity, PoolIdentityKind, PoolSpec, SshSettings, Tier, UserAssignedIdentity,
     pool_setting_like,
 };

@@ -23,7 +23,7 @@ pub use identity::{PoolIdentity, PoolIdentityKind, UserAssignedIdentity};
 #[cfg(test)]
 pub(crate) use identity::{SCHEMA as IDENTITY, USER_ASSIGNED};
 use machines::PoolProvider;
-pub use machines::{MachineNode, MachinePool};
+pub use machines::{MachineNodeSize, MachinePool};
 use sharing::PoolSharing;
 pub use sharing::{POOL_SETTINGS, pool_setting_like};
 

@@ -25,7 +25,7 @@ use tidegate_worker::keeper::{
     protocol::{CgroupLimits, CommandOutcome, FromKeeper, StartRequest, ToKeeper},
 };
 
-struct Figures {
+struct KeeperRate {
     per_second: f64,
     cpu_us: f64,
 }
@@ -51,7 +51,7 @@ fn main() {
     }
 }
 
-fn show(name: &str, figures: &Figures, ceiling: Option<&Figures>) {
+fn show(name: &str, figures: &KeeperRate, ceiling: Option<&KeeperRate>) {
     print!("{name:24} {:6.0}/s  {:5.0} us of CPU a run", figures.per_second, figures.cpu_us);
     if let Some(ceiling) = ceiling {
         let rate = figures.per_second / ceiling.per_second;
@@ -62,7 +62,7 @@ fn show(name: &str, figures: &Figures, ceiling: Option<&Figures>) {
 }
 
 /// Measures a loop of `posix_spawn` without a keeper.
-fn bare(threads: u64, runs: u64) -> Figures {
+fn bare(threads: u64, runs: u64) -> KeeperRate {
     let (began, cpu) = (Instant::now(), children_us() + own_us());
     std::thread::scope(|scope| {
         for _ in 0..threads {
@@ -94,7 +94,7 @@ fn spawn_true() {
 }
 
 /// Measures a keeper in a process of its own, with an agent that keeps it busy.
-fn keeper(how: &str, runs: u64, in_flight: u64) -> Figures {
+fn keeper(how: &str, runs: u64, in_flight: u64) -> KeeperRate {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let launch = KeeperLaunch {
         program: std::env::current_exe().expect("our own program"),
@@ -170,8 +170,8 @@ fn request(fence: u64, folder: &Path) -> StartRequest {
     }
 }
 
-fn figures(runs: u64, elapsed: Duration, cpu_us: u64) -> Figures {
-    Figures { per_second: runs as f64 / elapsed.as_secs_f64(), cpu_us: cpu_us as f64 / runs as f64 }
+fn figures(runs: u64, elapsed: Duration, cpu_us: u64) -> KeeperRate {
+    KeeperRate { per_second: runs as f64 / elapsed.as_secs_f64(), cpu_us: cpu_us as f64 / runs as f64 }
 }
 
 fn own_us() -> u64 {

@@ -76,7 +76,7 @@ pub struct WorkerConfig {
     pub pass_environment: Vec<String>,
     /// The environments of this node, by the names or images that jobs use for them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub environments: BTreeMap<String, Environment>,
+    pub environments: BTreeMap<String, MappedEnvironment>,
     /// Which environments the node makes for jobs that describe one.
     #[serde(default, skip_serializing_if = "PreparationSettings::is_default")]
     pub preparation: PreparationSettings,
@@ -107,7 +107,7 @@ pub struct MachineGpus {
 /// The environment that a name or an image stands for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
-pub enum Environment {
+pub enum MappedEnvironment {
     /// A virtual environment that exists.
     Existing { venv: PathBuf },
     /// A virtual environment that `uv` builds when it is first needed.
@@ -213,8 +213,8 @@ impl WorkerConfig {
         let maybe = [&mut self.keeper_program, &mut self.cache, &mut self.environments_folder, &mut self.uv];
         let PreparationSettings { conda_program, container_program, .. } = &mut self.preparation;
         let venvs = self.environments.values_mut().filter_map(|environment| match environment {
-            Environment::Existing { venv } => Some(venv),
-            Environment::Built { .. } => None,
+            MappedEnvironment::Existing { venv } => Some(venv),
+            MappedEnvironment::Built { .. } => None,
         });
         let maybe = maybe.into_iter().chain([conda_program, container_program]).flatten();
         for path in paths.into_iter().chain(maybe).chain(venvs) {
@@ -257,7 +257,7 @@ mod tests {
         let config = load(&text).unwrap();
         assert_eq!((config.leave_after, config.log_limit_mib), (600, 256));
         assert!(config.identity.is_absolute() && config.identity.ends_with("id.pem"));
-        assert_eq!(config.environments["py"], Environment::Existing { venv: "/v".into() });
+        assert_eq!(config.environments["py"], MappedEnvironment::Existing { venv: "/v".into() });
         assert_eq!(load(&config.to_toml().unwrap()).unwrap(), config);
     }
 

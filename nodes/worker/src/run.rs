@@ -28,7 +28,7 @@ use crate::{
     actors::{AgentActor, AgentParts, ControllerLinksActor, DialSettings, KeeperLocation, Terminate},
     attempts::{Attempts, Settings},
     clock::AgentClock,
-    environments::Environments,
+    environments::NodeEnvironments,
     folder::WorkerFolder,
     gpus::NodeGpus,
     health::HealthChecks,
@@ -163,7 +163,7 @@ fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient) -> P
     let gpus = NodeGpus::claim(node.root(), offered, config.machine_gpus.as_ref());
     Preparer {
         base: NodeVariables::read(config.node, config.passed_variables(), &node.programs(), gpus),
-        environments: Environments::new(&config, environments),
+        environments: NodeEnvironments::new(&config, environments),
         accounts: Arc::new(Accounts::new(std::env::var(UNIX_USER).ok().filter(|name| !name.is_empty()))),
         bodies: Mutex::new(JobCache::default()),
         cache: Cache::new(cache, leaves, config.store_limit_mib << 20),

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::io::{IsTerminal, stderr};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use study::{Fill, JUDGED_AT, Pods, Policy, PolicyResult, PublishedResults, TraceCluster, order_is_kept};
+use study::{Fill, JUDGED_AT, PodPolicy, Pods, PolicyResult, PublishedResults, TraceCluster, order_is_kept};
 
 const USAGE: &str = "usage: fgd NODES PODS EXPECTED [--seeds N] [--policies P,...] [--workload NAME]
 
@@ -32,7 +32,7 @@ struct StudyOptions {
     expected: PathBuf,
     seeds: u64,
     /// `None` for all published policies and the scheduler's own.
-    policies: Option<BTreeSet<Policy>>,
+    policies: Option<BTreeSet<PodPolicy>>,
     workload: Option<String>,
 }
 
@@ -76,16 +76,17 @@ fn options(words: Vec<String>) -> Result<StudyOptions, String> {
     Ok(StudyOptions { nodes, pods, expected, seeds, policies, workload })
 }
 
-fn policy(name: &str) -> Result<Policy, String> {
-    let known = Policy::ALL.into_iter().find(|policy| policy.to_string().eq_ignore_ascii_case(name.trim()));
+fn policy(name: &str) -> Result<PodPolicy, String> {
+    let known =
+        PodPolicy::ALL.into_iter().find(|policy| policy.to_string().eq_ignore_ascii_case(name.trim()));
     known.ok_or(format!("--policies {name}: give some of Random, BestFit, FGD, own"))
 }
 
 /// The policies to play. Each requested one must have been published, and without a request at least one must be.
-fn policies(options: &StudyOptions, expected: &PublishedResults) -> Result<BTreeSet<Policy>, String> {
-    let published = |policy: &Policy| expected.at(*policy, JUDGED_AT).is_some();
-    let own = |policy: &Policy| policy.tolerance().is_none();
-    let known = || Policy::ALL.into_iter().filter(|policy| own(policy) || published(policy)).collect();
+fn policies(options: &StudyOptions, expected: &PublishedResults) -> Result<BTreeSet<PodPolicy>, String> {
+    let published = |policy: &PodPolicy| expected.at(*policy, JUDGED_AT).is_some();
+    let own = |policy: &PodPolicy| policy.tolerance().is_none();
+    let known = || PodPolicy::ALL.into_iter().filter(|policy| own(policy) || published(policy)).collect();
     let policies = options.policies.clone().unwrap_or_else(known);
     let (file, workload) = (options.expected.display(), &expected.workload);
     if let Some(policy) = policies.iter().find(|policy| !own(policy) && !published(policy)) {

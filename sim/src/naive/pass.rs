@@ -17,13 +17,13 @@ use tidegate_scheduler::time::Millis;
 
 /// What a team has of a pool, and its weight. A team without weight comes after all that have some.
 #[derive(Clone, Copy, Debug)]
-struct TeamShare {
+struct NaiveTeamShare {
     has: u128,
     weight: u128,
 }
 
-impl TeamShare {
-    fn is_less_than(self, other: TeamShare) -> bool {
+impl NaiveTeamShare {
+    fn is_less_than(self, other: NaiveTeamShare) -> bool {
         match (self.has, other.has) {
             (0, has) => has > 0,
             (_, 0) => false,
@@ -34,7 +34,7 @@ impl TeamShare {
     }
 }
 
-fn share(state: &State, pool: &Pool, team: &str, now: Millis) -> TeamShare {
+fn share(state: &State, pool: &Pool, team: &str, now: Millis) -> NaiveTeamShare {
     let of = &pool.settings;
     let key = QuotaKey {
         region: of.region.clone(),
@@ -44,14 +44,14 @@ fn share(state: &State, pool: &Pool, team: &str, now: Millis) -> TeamShare {
         team: Some(team.to_owned()),
     };
     let history = pool.teams.get(team).copied().unwrap_or_default();
-    TeamShare {
+    NaiveTeamShare {
         has: u128::from(history.rate()) * 1000 + u128::from(history.average_milli(now)),
         weight: state.quota().allowance(&key).map_or(1, |allowance| allowance.weight.into()),
     }
 }
 
 /// A waiting run, and how many of its elements may still start in this pass.
-struct WaitingRun<'a> {
+struct NaiveWaitingRun<'a> {
     id: RunId,
     run: &'a Run,
     demand: NaiveDemand,
@@ -79,8 +79,8 @@ pub(crate) struct NaivePass<'a> {
     now: Millis,
     patience: Millis,
     pub(crate) capacity: NaivePoolCapacity<'a>,
-    waiting: Vec<WaitingRun<'a>>,
-    shares: BTreeMap<&'a str, TeamShare>,
+    waiting: Vec<NaiveWaitingRun<'a>>,
+    shares: BTreeMap<&'a str, NaiveTeamShare>,
     reservations: NaiveReservations,
     /// How many more elements the workspace may run.
     running_limit: NaiveRunningLimit,
@@ -88,12 +88,12 @@ pub(crate) struct NaivePass<'a> {
     pub(crate) first: Option<(RunId, NaiveDemand)>,
 }
 
-fn waiting(state: &State, id: PoolId) -> Vec<WaitingRun<'_>> {
+fn waiting(state: &State, id: PoolId) -> Vec<NaiveWaitingRun<'_>> {
     let entry = |(id, run)| match runs::startable(run) {
         0 => None,
         left => {
             let elements = run.elements.waiting().collect();
-            Some(WaitingRun { id, run, demand: NaiveDemand::of(run), left, elements })
+            Some(NaiveWaitingRun { id, run, demand: NaiveDemand::of(run), left, elements })
         }
     };
     state.runs().iter().filter(|(_, run)| run.pool == id).filter_map(entry).collect()
@@ -103,9 +103,9 @@ fn waiting(state: &State, id: PoolId) -> Vec<WaitingRun<'_>> {
 /// its own position.
 fn goes_before(
     pool: &PoolSettings,
-    shares: &BTreeMap<&str, TeamShare>,
-    one: &WaitingRun<'_>,
-    other: &WaitingRun<'_>,
+    shares: &BTreeMap<&str, NaiveTeamShare>,
+    one: &NaiveWaitingRun<'_>,
+    other: &NaiveWaitingRun<'_>,
 ) -> bool {
     let places =
         (runs::queue_position(pool, one.id, one.run), runs::queue_position(pool, other.id, other.run));
@@ -185,7 +185,7 @@ impl<'a> NaivePass<'a> {
     pub(crate) fn next(&mut self) -> Option<NextStart> {
         while self.running_limit.all > 0 {
             let at = self.next_waiting()?;
-            let WaitingRun { id, demand, ref elements, .. } = self.waiting[at];
+            let NaiveWaitingRun { id, demand, ref elements, .. } = self.waiting[at];
             if demand.members > self.running_limit.for_run(id, self.waiting[at].run) {
                 self.skip_demand(at);
                 continue;
@@ -202,7 +202,7 @@ impl<'a> NaivePass<'a> {
     }
 
     fn next_waiting(&self) -> Option<usize> {
-        let mut next: Option<(usize, &WaitingRun<'_>)> = None;
+        let mut next: Option<(usize, &NaiveWaitingRun<'_>)> = None;
         for (at, entry) in self.waiting.iter().enumerate().filter(|(_, entry)| entry.left > 0) {
             if next.is_none_or(|(_, first)| goes_before(&self.pool.settings, &self.shares, entry, first)) {
                 next = Some((at, entry));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::cluster::ClusterOutcome;
-use super::workload::{Job, Workload};
+use super::workload::{Workload, WorkloadJob};
 
 /// Predicted starts are right if they are this near, in seconds.
 const NEAR: f64 = 2.0;
@@ -51,7 +51,7 @@ impl ComparedWaits {
 
 /// `None` if the workload does not say how long any job had waited, or none of them has started in the play.
 pub fn back_test(workload: &Workload, outcome: &ClusterOutcome) -> Option<BackTest> {
-    let waits = |(job, played): (&Job, &super::cluster::PlayedJob)| {
+    let waits = |(job, played): (&WorkloadJob, &super::cluster::PlayedJob)| {
         let predicted = played.outcome.started?.since(job.submitted).0 as f64 / 1e6;
         Some((job.pool.clone(), job.waited?.0 as f64 / 1e6, predicted))
     };

@@ -36,7 +36,7 @@ pub use costs::ByReason;
 pub use gauge::QUANTITIES;
 pub use identities::BrokenIdentity;
 pub use outcome::{ClusterOutcome, Fate, Misfit, PlayedJob, PoolOutcome, TeamOutcome};
-pub use play::{PlayError, Progress, Watch, play};
+pub use play::{PlayError, PlayProgress, Watch, play};
 pub use seeds::play_seeds;
 pub use series::LoadSeries;
 pub use waits::{Limit, WaitsByLimit};

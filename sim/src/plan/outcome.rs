@@ -6,7 +6,7 @@ pub mod usage;
 
 pub use figures::{Figures, Measured, Waits};
 pub use sample::{Sample, Span};
-pub use usage::Usage;
+pub use usage::AmountOverTime;
 
 use crate::clock::Micros;
 

@@ -16,9 +16,9 @@ pub mod request;
 pub mod scheduler;
 pub mod waiting;
 
-pub use machine::Machine;
+pub use machine::ReferenceMachine;
 pub use replay::{PolicyOptions, PolicyReplay, replay};
-pub use request::{Ranking, Request};
+pub use request::{JobOrder, Request};
 pub use scheduler::{Scheduler, play};
 
 use std::fmt;

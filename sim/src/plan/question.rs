@@ -46,7 +46,7 @@ pub use plays::{SearchProgress, SearchWatch};
 pub use reply::{AnswerError, answer};
 pub use target::{JobsOf, Statistic, Target, TargetLimit};
 
-pub use super::summary::Band;
+pub use super::summary::SeedBand;
 
 /// How many weeks a period has.
 fn weeks_in(period: Period) -> f64 {

@@ -18,7 +18,7 @@ use super::question::Answer;
 
 /// All results of a plan. The same input and seeds give the same report.
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
+pub struct PlanReport {
     pub title: String,
     /// `false` if the plays were stopped early.
     pub is_complete: bool,

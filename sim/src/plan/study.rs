@@ -11,7 +11,7 @@ use std::thread;
 
 use thiserror::Error;
 
-use super::cluster::{ClusterOutcome, PlayError, Progress, play};
+use super::cluster::{ClusterOutcome, PlayError, PlayProgress, play};
 use super::policies::Policy;
 use super::scenario::{Scenario, Seeds};
 use super::summary::{PlayFigures, of_cluster};
@@ -57,13 +57,13 @@ impl fmt::Display for PlayedBy {
 /// Where the jobs of a case come from.
 #[derive(Clone, Debug)]
 pub struct Jobs {
-    pub source: JobSource,
+    pub source: StudyWorkload,
     /// Load in percent of the source.
     pub load: u32,
 }
 
 #[derive(Clone, Debug)]
-pub enum JobSource {
+pub enum StudyWorkload {
     /// The same jobs for each seed.
     Trace(Arc<Workload>),
     /// Each seed draws other jobs.
@@ -74,8 +74,8 @@ impl Jobs {
     /// The jobs that this seed plays.
     pub fn of_seed(&self, seed: u64) -> Result<Cow<'_, Workload>, GeneratorError> {
         let jobs = match &self.source {
-            JobSource::Trace(workload) => Cow::Borrowed(&**workload),
-            JobSource::Drawn(generator) => Cow::Owned(generator.draw(seed)?),
+            StudyWorkload::Trace(workload) => Cow::Borrowed(&**workload),
+            StudyWorkload::Drawn(generator) => Cow::Owned(generator.draw(seed)?),
         };
         Ok(if self.load == 100 { jobs } else { Cow::Owned(scale::scale(&jobs, self.load, seed).0) })
     }
@@ -141,7 +141,8 @@ pub fn play_cases(
             let number = next.fetch_add(1, Ordering::Relaxed);
             let Some(seed) = seeds.get(number / cases.len()) else { return };
             let case = &cases[number % cases.len()];
-            let watch = |progress: Progress| tell(number, progress.done * 1_000_000 / progress.jobs.max(1));
+            let watch =
+                |progress: PlayProgress| tell(number, progress.done * 1_000_000 / progress.jobs.max(1));
             let played = case.play(*seed, number < cases.len(), &watch);
             is_stopped.fetch_or(played.is_err(), Ordering::Relaxed);
             // The last play to end is told too, so that the caller sees the whole as done.
@@ -195,7 +196,7 @@ impl Case {
         &self,
         seed: u64,
         with_supply: bool,
-        watch: &(dyn Fn(Progress) -> ControlFlow<()> + Sync),
+        watch: &(dyn Fn(PlayProgress) -> ControlFlow<()> + Sync),
     ) -> Result<OnePlay, StudyError> {
         let workload = self.jobs.of_seed(seed)?;
         let PlayedBy::Tidegate = self.by else {

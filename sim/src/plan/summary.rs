@@ -8,8 +8,8 @@ mod of_cluster;
 mod of_policy;
 pub mod words;
 
-pub use band::Band;
-pub use change::Change;
+pub use band::SeedBand;
+pub use change::FigureChange;
 pub use figure::{Figure, Unit};
 pub use group::Group;
 pub use of_cluster::of_cluster;
@@ -23,7 +23,7 @@ use super::outcome::Measured;
 pub type PlayFigures = BTreeMap<Group, BTreeMap<Figure, Measured<f64>>>;
 
 /// Figures by group, over seeds.
-pub type Bands = BTreeMap<Group, BTreeMap<Figure, Band>>;
+pub type Bands = BTreeMap<Group, BTreeMap<Figure, SeedBand>>;
 
 /// The band of each figure over several plays. A figure that a play lacks has no band: the others would not stand for all.
 pub fn bands(plays: &[PlayFigures]) -> Bands {
@@ -31,7 +31,7 @@ pub fn bands(plays: &[PlayFigures]) -> Bands {
     let band = |group: &Group, figure: Figure| {
         let values: Option<Vec<Measured<f64>>> =
             plays.iter().map(|play| play.get(group)?.get(&figure).copied()).collect();
-        Band::of(values?)
+        SeedBand::of(values?)
     };
     let of_group = |(group, figures): (&Group, &BTreeMap<Figure, Measured<f64>>)| {
         let figures = figures.keys().filter_map(|figure| Some((*figure, band(group, *figure)?)));

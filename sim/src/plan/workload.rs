@@ -16,14 +16,14 @@ pub mod trace;
 
 pub use generate::Generator;
 pub use reactions::{Reaction, reactions};
-pub use rows::{Reason, RowCounts};
+pub use rows::{RowCounts, RowRule};
 pub use spot::{SpotTraces, read_spot};
 pub use trace::{DateOrder, SwfRules, TraceError, TraceFormat, TraceOptions, read, read_swf_rows};
 
 /// Jobs in the order of their submission.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Workload {
-    pub jobs: Vec<Job>,
+    pub jobs: Vec<WorkloadJob>,
     /// The date of moment 0, if the trace has dates.
     pub begins: Option<WallMicros>,
     /// Number of processors of the machine that the trace was recorded on, if the trace says it.
@@ -36,7 +36,7 @@ pub struct Workload {
 
 /// A job as it was submitted, and how long it then really ran.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Job {
+pub struct WorkloadJob {
     /// The job's name or number in the trace.
     pub name: Arc<str>,
     /// Since the begin of the workload.
@@ -63,7 +63,7 @@ pub struct Job {
     pub waited: Option<Micros>,
 }
 
-impl Job {
+impl WorkloadJob {
     /// Processors, if each instance needs one and nothing else matters. A node of its own counts as one.
     pub fn processors(&self) -> u32 {
         let each = if self.whole_node { 1 } else { self.needs.vcpu };

@@ -4,7 +4,7 @@
 mod study;
 
 use std::path::PathBuf;
-use study::{Fill, JUDGED_AT, Pods, Policy, PolicyResult, PublishedResults, TraceCluster, order_is_kept};
+use study::{Fill, JUDGED_AT, PodPolicy, Pods, PolicyResult, PublishedResults, TraceCluster, order_is_kept};
 
 /// The published lists, if they are available next to the repository.
 fn lists() -> Option<PathBuf> {
@@ -32,7 +32,7 @@ fn packing_is_as_good_as_published() {
     assert_eq!(expected.workload, "default");
     let looks = expected.arrived();
     assert!(looks.contains(&JUDGED_AT), "{looks:?}");
-    let outcomes = Policy::ALL.map(|policy| {
+    let outcomes = PodPolicy::ALL.map(|policy| {
         let fills = vec![Fill::play(&cluster, &pods, policy, 1, &looks)];
         PolicyResult { policy, fills }
     });

@@ -17,7 +17,7 @@ use anyhow::Result;
 use crate::{
     cpu,
     machine::MachineSpeed,
-    report::{BenchReport, Figure},
+    report::{BenchFigure, BenchReport},
 };
 
 /// Number of commands in each measurement.
@@ -44,13 +44,13 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     Ok(())
 }
 
-fn timed(name: &str, work: impl FnOnce() -> io::Result<()>) -> Result<Vec<Figure>> {
+fn timed(name: &str, work: impl FnOnce() -> io::Result<()>) -> Result<Vec<BenchFigure>> {
     let (began, cpu) = (Instant::now(), cpu::own_micros() + cpu::children_micros());
     work()?;
     let (elapsed, cpu) = (began.elapsed(), cpu::own_micros() + cpu::children_micros() - cpu);
     Ok(vec![
-        Figure::new(name, RUNS as f64 / elapsed.as_secs_f64(), "runs/s"),
-        Figure::new(format!("{name}_cpu"), cpu as f64 / RUNS as f64, "us of CPU/run"),
+        BenchFigure::new(name, RUNS as f64 / elapsed.as_secs_f64(), "runs/s"),
+        BenchFigure::new(format!("{name}_cpu"), cpu as f64 / RUNS as f64, "us of CPU/run"),
     ])
 }
 

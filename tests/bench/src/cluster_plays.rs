@@ -9,10 +9,10 @@ use anyhow::Result;
 use tidegate_sim::plan::cluster::{Fate, play};
 
 use crate::cpu::{own_micros, resident_bytes};
-use crate::report::{BenchReport, Figure, Target};
+use crate::report::{BenchFigure, BenchReport, FigureBound};
 
 /// What is played: jobs, nodes, and the load in percent of all GPUs.
-struct Play {
+struct RegionPlay {
     name: &'static str,
     jobs: usize,
     nodes: u32,
@@ -20,12 +20,12 @@ struct Play {
 }
 
 /// The first play is the one that the others differ from.
-const PLAYS: [Play; 5] = [
-    Play { name: "plan_100000_jobs", jobs: 100_000, nodes: 1_000, percent: 70 },
-    Play { name: "plan_100000_jobs_queue", jobs: 100_000, nodes: 1_000, percent: 100 },
-    Play { name: "plan_100000_jobs_10000_nodes", jobs: 100_000, nodes: 10_000, percent: 70 },
-    Play { name: "plan_400000_jobs", jobs: 400_000, nodes: 1_000, percent: 70 },
-    Play { name: "plan_1000000_jobs_10000_nodes", jobs: 1_000_000, nodes: 10_000, percent: 70 },
+const PLAYS: [RegionPlay; 5] = [
+    RegionPlay { name: "plan_100000_jobs", jobs: 100_000, nodes: 1_000, percent: 70 },
+    RegionPlay { name: "plan_100000_jobs_queue", jobs: 100_000, nodes: 1_000, percent: 100 },
+    RegionPlay { name: "plan_100000_jobs_10000_nodes", jobs: 100_000, nodes: 10_000, percent: 70 },
+    RegionPlay { name: "plan_400000_jobs", jobs: 400_000, nodes: 1_000, percent: 70 },
+    RegionPlay { name: "plan_1000000_jobs_10000_nodes", jobs: 1_000_000, nodes: 10_000, percent: 70 },
 ];
 /// Targets of the last play.
 const SECONDS: f64 = 600.0;
@@ -34,7 +34,7 @@ const GIB: f64 = 2.0;
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.title("Plays of a region by the capacity planner, on one processor");
     let mut first = None;
-    for Play { name, jobs, nodes, percent } in PLAYS {
+    for RegionPlay { name, jobs, nodes, percent } in PLAYS {
         let workload = region::workload(jobs, nodes, percent);
         let scenario = region::scenario(nodes);
         let (before, most) = (own_micros(), std::sync::atomic::AtomicU64::new(0));
@@ -47,19 +47,19 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let ended = |fate| outcome.jobs.iter().filter(|job| job.fate == fate).count();
         let rate = jobs as f64 / seconds;
         let first = *first.get_or_insert(rate);
-        let took = Figure::new(format!("{name}_cpu"), seconds, "s");
+        let took = BenchFigure::new(format!("{name}_cpu"), seconds, "s");
         let memory =
-            Figure::new(format!("{name}_memory"), most.into_inner() as f64 / (1u64 << 30) as f64, "GiB");
+            BenchFigure::new(format!("{name}_memory"), most.into_inner() as f64 / (1u64 << 30) as f64, "GiB");
         let (took, memory) = match jobs {
-            1_000_000 => (took.target(Target::Below(SECONDS)), memory.target(Target::Below(GIB))),
+            1_000_000 => (took.target(FigureBound::Below(SECONDS)), memory.target(FigureBound::Below(GIB))),
             _ => (took, memory),
         };
-        let rate = Figure::new(name, rate, "jobs/s")
+        let rate = BenchFigure::new(name, rate, "jobs/s")
             .with("nodes", nodes)
             .with("load_percent", percent)
             .with("completed", ended(Fate::Completed));
         let relative =
-            Figure::new(format!("{name}_relative"), jobs as f64 / seconds / first, "x of the first");
+            BenchFigure::new(format!("{name}_relative"), jobs as f64 / seconds / first, "x of the first");
         report.add(name, vec![rate, relative, took, memory], None)?;
     }
     Ok(())

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::{
     job, latency,
-    report::{BenchReport, Figure, Target},
+    report::{BenchFigure, BenchReport, FigureBound},
     server::MeasuredServer,
     syscalls::{TracedCall, Tracer},
 };
@@ -64,15 +64,15 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         .fold((f64::MAX, 0.0_f64), |(first, last), (from, to)| (first.min(*from), last.max(*to)));
     let syncs = between(first, last);
     let figures = vec![
-        Figure::new("durable_unsynced_acknowledgements", unsynced as f64, "submissions")
-            .target(Target::Below(1.0))
+        BenchFigure::new("durable_unsynced_acknowledgements", unsynced as f64, "submissions")
+            .target(FigureBound::Below(1.0))
             .with("seen", acknowledged.len() + at_once.len()),
-        Figure::new("durable_unsynced_results", lost as f64, "results")
-            .target(Target::Below(1.0))
+        BenchFigure::new("durable_unsynced_results", lost as f64, "results")
+            .target(FigureBound::Below(1.0))
             .with("seen", results.len()),
-        Figure::new("durable_submissions_per_sync", at_once.len() as f64 / syncs, "submissions/sync")
+        BenchFigure::new("durable_submissions_per_sync", at_once.len() as f64 / syncs, "submissions/sync")
             .with("connections", CONNECTIONS),
-        Figure::new("durable_syncs_per_second", syncs / (last - first), "syncs/s")
+        BenchFigure::new("durable_syncs_per_second", syncs / (last - first), "syncs/s")
             .with("slowed_by", "strace"),
     ];
     report.add("durable", figures, None)

@@ -14,7 +14,7 @@ use tidegate_tests::{Podman, TestCluster, TestRegistry, make_packages};
 
 use crate::{
     python,
-    report::{BenchReport, Figure},
+    report::{BenchFigure, BenchReport},
 };
 
 const NAME: &str = "environments";
@@ -55,7 +55,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         for (kind, command, environment) in &jobs {
             for case in cases {
                 let seconds = submit(&cluster, &json!({"command": command, "environment": environment}))?;
-                figures.push(Figure::new(format!("{kind}_{case}"), seconds, "s"));
+                figures.push(BenchFigure::new(format!("{kind}_{case}"), seconds, "s"));
             }
         }
     }
@@ -68,7 +68,7 @@ fn submit(cluster: &TestCluster, job: &Value) -> Result<f64> {
 }
 
 /// The same commands without Tidegate.
-fn by_hand(author: &Podman, registry: &TestRegistry, image: &str, python: &Path) -> Result<Vec<Figure>> {
+fn by_hand(author: &Podman, registry: &TestRegistry, image: &str, python: &Path) -> Result<Vec<BenchFigure>> {
     let folder = author.folder();
     let mut uv = Command::new(python.with_file_name("uv"));
     uv.args(["run", "--no-project", "--with", PACKAGE, "python", "-c", FIRST_LINE])
@@ -92,7 +92,7 @@ fn by_hand(author: &Podman, registry: &TestRegistry, image: &str, python: &Path)
     let mut figures = Vec::new();
     for (name, mut command) in [("uv_run", uv), ("rattler", rattler), ("podman_run", run)] {
         for case in ["new", "known"] {
-            figures.push(Figure::new(format!("{name}_{case}"), seconds_to_hello(&mut command)?, "s"));
+            figures.push(BenchFigure::new(format!("{name}_{case}"), seconds_to_hello(&mut command)?, "s"));
         }
     }
     Ok(figures)

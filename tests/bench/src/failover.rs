@@ -12,7 +12,7 @@ use tidegate_tests::{
 
 use crate::{
     machine::MachineSpeed,
-    report::{BenchReport, Figure, Target},
+    report::{BenchFigure, BenchReport, FigureBound},
 };
 
 const CONTROLLERS: usize = 3;
@@ -59,21 +59,21 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.add("failover", all, last.as_ref())
 }
 
-fn figures(fault: LeaderFault, took: &[FailoverTimes]) -> Vec<Figure> {
+fn figures(fault: LeaderFault, took: &[FailoverTimes]) -> Vec<BenchFigure> {
     let name = match fault {
         LeaderFault::Kill => "sigkill",
         LeaderFault::Stop => "sigstop",
         LeaderFault::Cut => "cut",
     };
     let figure = |part: &str, value: Duration| {
-        Figure::new(format!("failover_{name}_{part}"), value.as_secs_f64() * 1e3, "ms")
+        BenchFigure::new(format!("failover_{name}_{part}"), value.as_secs_f64() * 1e3, "ms")
             .with("samples", took.len())
     };
     let started = DurationPercentiles::of(took.iter().map(|one| one.started));
     let leads = DurationPercentiles::of(took.iter().map(|one| one.leads));
     vec![
         figure("p50", started.p50),
-        figure("p99", started.p99).target(Target::Below(TARGET)),
+        figure("p99", started.p99).target(FigureBound::Below(TARGET)),
         figure("max", started.max),
         figure("leads_p50", leads.p50),
         figure("leads_p99", leads.p99),

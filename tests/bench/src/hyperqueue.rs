@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use crate::{
     machine::MachineSpeed,
     python,
-    report::{BenchReport, Figure},
+    report::{BenchFigure, BenchReport},
     throughput::RUNS,
 };
 
@@ -34,10 +34,10 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     fs::write(&script, include_str!("hyperqueue.py"))?;
     let ((seconds, cpu), machine) = MachineSpeed::around(|| run(&python, &script, work.path()))?;
     let figures = vec![
-        Figure::new("hyperqueue", RUNS as f64 / seconds, "runs/s")
+        BenchFigure::new("hyperqueue", RUNS as f64 / seconds, "runs/s")
             .with("version", PACKAGE)
             .with("cores", CORES),
-        Figure::new("hyperqueue_cpu", cpu * 1e6 / RUNS as f64, "us of CPU/run")
+        BenchFigure::new("hyperqueue_cpu", cpu * 1e6 / RUNS as f64, "us of CPU/run")
             .with("of", "server, worker and client, which are one process, and the commands"),
     ];
     report.add("hyperqueue", figures, Some(&machine))

@@ -7,7 +7,7 @@
 
 use crate::cpu::own_micros;
 use crate::placements::single_core::{SingleCore, pool, run};
-use crate::report::{BenchReport, Figure, Target};
+use crate::report::{BenchFigure, BenchReport, FigureBound};
 use anyhow::Result;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -94,10 +94,14 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let before = own_micros();
         let took = makespan(load);
         let cpu = (own_micros() - before) as f64 / 1e6;
-        let took = Figure::new(load.name, took, "virtual s").with("kueue_s", load.kueue);
-        let least = Figure::new(format!("{}_bound", load.name), load.bound(), "virtual s");
-        let cpu = Figure::new(format!("{}_cpu", load.name), cpu, "s of CPU");
-        report.add(load.name, vec![took.target(Target::Below(load.bound() * 1.25)), least, cpu], None)?;
+        let took = BenchFigure::new(load.name, took, "virtual s").with("kueue_s", load.kueue);
+        let least = BenchFigure::new(format!("{}_bound", load.name), load.bound(), "virtual s");
+        let cpu = BenchFigure::new(format!("{}_cpu", load.name), cpu, "s of CPU");
+        report.add(
+            load.name,
+            vec![took.target(FigureBound::Below(load.bound() * 1.25)), least, cpu],
+            None,
+        )?;
     }
     Ok(())
 }

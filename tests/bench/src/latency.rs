@@ -18,7 +18,7 @@ use crate::{
     connection::Connection,
     job,
     machine::MachineSpeed,
-    report::{BenchReport, Figure, Target},
+    report::{BenchFigure, BenchReport, FigureBound},
     server::MeasuredServer,
 };
 
@@ -115,14 +115,14 @@ fn spawn(stamp: &Path, stamps: &Path) -> Result<u64> {
     Ok(began)
 }
 
-fn figures(name: &str, mut samples: Vec<f64>, target: Option<f64>) -> Vec<Figure> {
+fn figures(name: &str, mut samples: Vec<f64>, target: Option<f64>) -> Vec<BenchFigure> {
     let figure = |share: usize, samples: &mut [f64]| {
-        Figure::new(format!("{name}_p{share}"), percentile(samples, share), "ms")
+        BenchFigure::new(format!("{name}_p{share}"), percentile(samples, share), "ms")
             .with("samples", samples.len())
     };
     let (median, tail) = (figure(50, &mut samples), figure(99, &mut samples));
     let median = match target {
-        Some(most) => median.target(Target::Below(most)),
+        Some(most) => median.target(FigureBound::Below(most)),
         None => median,
     };
     vec![median, tail]

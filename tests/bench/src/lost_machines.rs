@@ -13,7 +13,7 @@ use tidegate_tests::{
 
 use crate::{
     machine::MachineSpeed,
-    report::{BenchReport, Figure, Target},
+    report::{BenchFigure, BenchReport, FigureBound},
 };
 
 const LOST_AFTER: u64 = 5;
@@ -61,14 +61,15 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
 
     let DurationPercentiles { p50, p99, max } = DurationPercentiles::of(took.iter().copied());
     let figure = |part: &str, value: Duration| {
-        Figure::new(format!("lost_machine_{part}"), value.as_secs_f64() * 1e3, "ms")
+        BenchFigure::new(format!("lost_machine_{part}"), value.as_secs_f64() * 1e3, "ms")
             .with("samples", took.len())
     };
     let figures = vec![
         figure("p50", p50),
-        figure("p99", p99).target(Target::Below(TARGET)),
+        figure("p99", p99).target(FigureBound::Below(TARGET)),
         figure("max", max),
-        Figure::new("machines_falsely_lost", falsely_lost as f64, "machines").target(Target::Below(1.0)),
+        BenchFigure::new("machines_falsely_lost", falsely_lost as f64, "machines")
+            .target(FigureBound::Below(1.0)),
     ];
     report.add("lost_machines", figures, Some(&machine))
 }

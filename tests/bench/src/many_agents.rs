@@ -15,7 +15,7 @@ use tidegate_tests::{
 use crate::{
     cpu::{ProcessCpu, resident_bytes},
     machine::MachineSpeed,
-    report::{BenchReport, Figure, Target},
+    report::{BenchFigure, BenchReport, FigureBound},
     server::MeasuredServer,
 };
 
@@ -61,17 +61,19 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         wait_for_ready(&server, "running")?;
         let repeated = agents.attempts() - AGENTS;
 
-        let figure = |name: &str, value: f64, unit| Figure::new(format!("agents_5000_{name}"), value, unit);
+        let figure =
+            |name: &str, value: f64, unit| BenchFigure::new(format!("agents_5000_{name}"), value, unit);
         let each = |bytes: u64| bytes as f64 / 1024.0 / AGENTS as f64;
         Ok(vec![
-            figure("memory", each(resident - before.min(resident)), "KiB/agent").target(Target::Below(200.0)),
+            figure("memory", each(resident - before.min(resident)), "KiB/agent")
+                .target(FigureBound::Below(200.0)),
             figure("cpu", idle, "% of a core")
-                .target(Target::Below(100.0))
+                .target(FigureBound::Below(100.0))
                 .with("heartbeats_per_second", AGENTS),
-            figure("cpu_with_runs", busy, "% of a core").target(Target::Below(100.0)),
+            figure("cpu_with_runs", busy, "% of a core").target(FigureBound::Below(100.0)),
             figure("connected", connected.as_secs_f64() * 1e3, "ms"),
             figure("connected_after_restart", again.as_secs_f64() * 1e3, "ms"),
-            figure("falsely_lost", repeated as f64, "agents").target(Target::Below(1.0)),
+            figure("falsely_lost", repeated as f64, "agents").target(FigureBound::Below(1.0)),
         ])
     })?;
     report.add("agents_5000", figures, Some(&machine))

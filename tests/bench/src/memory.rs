@@ -12,7 +12,7 @@ use crate::{
     cpu::resident_bytes,
     job,
     machine::MachineSpeed,
-    report::{BenchReport, Figure, Target},
+    report::{BenchFigure, BenchReport, FigureBound},
     server::MeasuredServer,
 };
 
@@ -51,19 +51,19 @@ pub(crate) fn singles(report: &mut BenchReport) -> Result<()> {
     ensure!(queued == SINGLES, "{queued} runs are queued instead of {SINGLES}");
     let each = (after - before.min(after)) as f64 / SINGLES as f64;
     let figures = vec![
-        Figure::new("memory_queued_single", each, "bytes/run")
-            .target(Target::Below(1024.0))
+        BenchFigure::new("memory_queued_single", each, "bytes/run")
+            .target(FigureBound::Below(1024.0))
             .with("resident_before", before)
             .with("resident_after", after)
             .with("job_bytes", bytes / SINGLES),
-        Figure::new("accepted_batched", rate, "submissions/s").with("batch", BATCH),
+        BenchFigure::new("accepted_batched", rate, "submissions/s").with("batch", BATCH),
     ];
     report.add("memory_queued_single", figures, None)?;
     let (restart, machine) = MachineSpeed::around(|| restart(&mut server))?;
     let queued = server.connect().get("/status")?["queued_elements"].clone();
     ensure!(queued == SINGLES, "{queued} runs are queued after the restart instead of {SINGLES}");
     let resident = settled(&server)?;
-    let figure = Figure::new("restart_100000", restart.as_secs_f64() * 1000.0, "ms")
+    let figure = BenchFigure::new("restart_100000", restart.as_secs_f64() * 1000.0, "ms")
         .with("measured", "from the restart after a SIGKILL until /readyz returns 200")
         .with("resident_after", resident);
     report.add("restart_100000", vec![figure], Some(&machine))
@@ -87,12 +87,12 @@ pub(crate) fn array(report: &mut BenchReport) -> Result<()> {
     ensure!(queued == ELEMENTS + 1, "{queued} elements are queued instead of {}", ELEMENTS + 1);
     let more = after as f64 - before as f64;
     let figures = vec![
-        Figure::new("memory_queued_array", more / ELEMENTS as f64, "bytes/element")
-            .target(Target::Below(1.0))
+        BenchFigure::new("memory_queued_array", more / ELEMENTS as f64, "bytes/element")
+            .target(FigureBound::Below(1.0))
             .with("resident_before", before)
             .with("resident_after", after),
-        Figure::new("memory_queued_array_whole", more / 1024.0, "KiB"),
-        Figure::new("array_1000000_accepted", took.as_secs_f64() * 1000.0, "ms"),
+        BenchFigure::new("memory_queued_array_whole", more / 1024.0, "KiB"),
+        BenchFigure::new("array_1000000_accepted", took.as_secs_f64() * 1000.0, "ms"),
     ];
     report.add("memory_queued_array", figures, None)
 }

@@ -5,7 +5,7 @@ mod cluster;
 mod shapes;
 pub(crate) mod single_core;
 
-use crate::report::{BenchReport, Figure, Target};
+use crate::report::{BenchFigure, BenchReport, FigureBound};
 use anyhow::Result;
 use cluster::ChurningCluster;
 use shapes::Shapes;
@@ -63,8 +63,8 @@ fn measure(report: &mut BenchReport, name: &str, shapes: Shapes) -> Result<()> {
             let is_longest = measurement.queued == 1_000_000;
             let mut ratios: Vec<f64> =
                 measurement.rates.iter().zip(&shortest).map(|(rate, shortest)| rate / shortest).collect();
-            let flat = Figure::new(format!("{whole}_flat"), percentile(&mut ratios, 50), "x of 1,000")
-                .target(Target::AtLeast(FLAT));
+            let flat = BenchFigure::new(format!("{whole}_flat"), percentile(&mut ratios, 50), "x of 1,000")
+                .target(FigureBound::AtLeast(FLAT));
             let mut figures = figures_of(&whole, measurement, nodes == 10_000 && is_longest);
             figures.extend(is_longest.then_some(flat));
             report.add(&whole, figures, None)?;
@@ -74,22 +74,23 @@ fn measure(report: &mut BenchReport, name: &str, shapes: Shapes) -> Result<()> {
 }
 
 /// The figures of one cluster. Only the largest one with the longest queue has targets.
-fn figures_of(name: &str, mut measurement: ChurnMeasurement, largest: bool) -> Vec<Figure> {
+fn figures_of(name: &str, mut measurement: ChurnMeasurement, largest: bool) -> Vec<BenchFigure> {
     let mut passes: Vec<f64> =
         measurement.cluster.into_passes().iter().map(|pass| pass.as_secs_f64() * 1e6).collect();
     let mut pass =
-        |share| Figure::new(format!("{name}_p{share}"), percentile(&mut passes, share), "us a pass");
+        |share| BenchFigure::new(format!("{name}_p{share}"), percentile(&mut passes, share), "us a pass");
     let (p50, p99) = (pass(50), pass(99));
     let rate = percentile(&mut measurement.rates, 50);
-    let rate = Figure::new(name, rate, "placements/s").with("completions_before_a_sync", AT_ONCE);
+    let rate = BenchFigure::new(name, rate, "placements/s").with("completions_before_a_sync", AT_ONCE);
     let bound = LONGEST_PASS.as_secs_f64() * 1e6;
     let (rate, p99) = match largest {
-        true => (rate.target(Target::AtLeast(TARGET)), p99.target(Target::Below(bound))),
+        true => (rate.target(FigureBound::AtLeast(TARGET)), p99.target(FigureBound::Below(bound))),
         false => (rate, p99),
     };
-    let run =
-        measurement.bytes_per_run.map(|bytes| Figure::new(format!("{name}_memory"), bytes, "B a queued run"));
-    let node = Figure::new(format!("{name}_node_memory"), measurement.bytes_per_node, "B a full node");
+    let run = measurement
+        .bytes_per_run
+        .map(|bytes| BenchFigure::new(format!("{name}_memory"), bytes, "B a queued run"));
+    let node = BenchFigure::new(format!("{name}_node_memory"), measurement.bytes_per_node, "B a full node");
     [rate, p50, p99, node].into_iter().chain(run).collect()
 }
 

@@ -20,7 +20,7 @@ use crate::{
     connection::Connection,
     job,
     machine::MachineSpeed,
-    report::{BenchReport, Figure},
+    report::{BenchFigure, BenchReport},
     server::POOL,
 };
 
@@ -83,10 +83,14 @@ impl LeaderUnderTest {
         Ok(LeaderUnderTest { connection, server, token, pid: replicas.pid(at)?, data })
     }
 
-    fn figures(&self, size: usize, home: &Path) -> Result<Vec<Figure>> {
+    fn figures(&self, size: usize, home: &Path) -> Result<Vec<BenchFigure>> {
         let rate = |way: &str, count: u64, took: Duration| {
-            Figure::new(format!("quorum_{size}_{way}"), count as f64 / took.as_secs_f64(), "submissions/s")
-                .with("controllers", size)
+            BenchFigure::new(
+                format!("quorum_{size}_{way}"),
+                count as f64 / took.as_secs_f64(),
+                "submissions/s",
+            )
+            .with("controllers", size)
         };
         let disk = syncs_per_second(home)?;
         let one = timed(|| self.one_at_a_time(0..ONE_AT_A_TIME))?;
@@ -95,11 +99,11 @@ impl LeaderUnderTest {
         let batched = timed(|| self.batched())?;
         let entries = self.applied()? - before;
         Ok(vec![
-            Figure::new(format!("quorum_{size}_disk_fdatasync"), disk, "syncs/s").with("bytes", ENTRY),
+            BenchFigure::new(format!("quorum_{size}_disk_fdatasync"), disk, "syncs/s").with("bytes", ENTRY),
             rate("one_at_a_time", ONE_AT_A_TIME, one),
             rate("at_once", CONNECTIONS * EACH, many).with("connections", CONNECTIONS),
             rate("batched", BATCHES * BATCH, batched).with("batch", BATCH),
-            Figure::new(
+            BenchFigure::new(
                 format!("quorum_{size}_batched_submissions_per_entry"),
                 (BATCHES * BATCH) as f64 / entries as f64,
                 "submissions/entry",
@@ -108,7 +112,12 @@ impl LeaderUnderTest {
     }
 
     /// The number of submissions for each sync of the leader's log. Uses a trace, which slows the leader down.
-    fn per_sync(&self, report: &BenchReport, size: usize, replicas: &Replicas) -> Result<Option<Figure>> {
+    fn per_sync(
+        &self,
+        report: &BenchReport,
+        size: usize,
+        replicas: &Replicas,
+    ) -> Result<Option<BenchFigure>> {
         let trace = replicas.home().path().join("trace");
         let tracer = match trace_syncs(self.pid, &trace) {
             Ok(tracer) => tracer,
@@ -125,7 +134,7 @@ impl LeaderUnderTest {
         let log = format!("{}/log/", self.data);
         let syncs = text.lines().filter(|line| line.contains("sync(") && line.contains(&log)).count();
         ensure!(syncs > 0, "the trace has no sync of {log}");
-        let figure = Figure::new(
+        let figure = BenchFigure::new(
             format!("quorum_{size}_submissions_per_sync"),
             (CONNECTIONS * EACH) as f64 / syncs as f64,
             "submissions/sync",

@@ -8,12 +8,12 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::policies::{Policy, PolicyOptions, replay};
-use tidegate_sim::plan::workload::{Job, TraceOptions, Workload, read};
+use tidegate_sim::plan::workload::{TraceOptions, Workload, WorkloadJob, read};
 use tidegate_tests::shared_folder;
 
 use crate::cpu::own_micros;
 use crate::python;
-use crate::report::{BenchReport, Figure, Target};
+use crate::report::{BenchFigure, BenchReport, FigureBound};
 
 const PACKAGE: &str = "accasim==1.1.3";
 const PROCESSORS: u32 = 100;
@@ -30,8 +30,9 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         play(&read_log(&log)?.jobs, Policy::Easy);
         Ok(())
     })?;
-    let mut figures =
-        vec![Figure::new(name, whole, "jobs/s").with("of", "reading the log, the replay and its figures")];
+    let mut figures = vec![
+        BenchFigure::new(name, whole, "jobs/s").with("of", "reading the log, the replay and its figures"),
+    ];
     for (name, policy) in [
         ("policy_easy_replay", Policy::Easy),
         ("policy_easy_by_shortest_replay", Policy::EasyByShortest),
@@ -41,13 +42,13 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
             play(jobs, policy);
             Ok(())
         })?;
-        figures.push(Figure::new(name, rate, "jobs/s"));
+        figures.push(BenchFigure::new(name, rate, "jobs/s"));
     }
     match accasim(jobs) {
         Ok(other) => {
-            figures.push(Figure::new("accasim_easy", other, "jobs/s").with("version", PACKAGE));
-            let ratio = Figure::new("policy_easy_vs_accasim", whole / other, "ratio");
-            figures.push(ratio.target(Target::AtLeast(100.0)));
+            figures.push(BenchFigure::new("accasim_easy", other, "jobs/s").with("version", PACKAGE));
+            let ratio = BenchFigure::new("policy_easy_vs_accasim", whole / other, "ratio");
+            figures.push(ratio.target(FigureBound::AtLeast(100.0)));
         }
         Err(error) => report.skipped("accasim_easy", &format!("{error:#}")),
     }
@@ -59,7 +60,7 @@ fn read_log(path: &Path) -> Result<Workload> {
     Ok(read(BufReader::new(file), &TraceOptions::default())?)
 }
 
-fn play(jobs: &[Job], policy: Policy) {
+fn play(jobs: &[WorkloadJob], policy: Policy) {
     let options = PolicyOptions { processors: PROCESSORS, warm_up: Micros(0), until: None };
     std::hint::black_box(replay(jobs, policy, &options).figures(jobs));
 }
@@ -74,7 +75,7 @@ fn rate(jobs: usize, work: impl Fn() -> Result<()>) -> Result<f64> {
 }
 
 /// The same for AccaSim, which writes no results here. Its own reader is part of the time.
-fn accasim(jobs: &[Job]) -> Result<f64> {
+fn accasim(jobs: &[WorkloadJob]) -> Result<f64> {
     let python = python::install(&[PACKAGE], "accasim")?;
     let folder = tempfile::Builder::new().prefix("tidegate-bench-").tempdir()?;
     let mut text = String::new();

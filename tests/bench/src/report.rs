@@ -8,44 +8,44 @@ use serde_json::{Value, json};
 use crate::machine::MachineSpeed;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Figure {
+pub(crate) struct BenchFigure {
     name: String,
     value: f64,
     unit: &'static str,
     context: Value,
-    target: Option<Target>,
+    target: Option<FigureBound>,
 }
 
 /// The target value of a figure.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Target {
+pub(crate) enum FigureBound {
     AtLeast(f64),
     Below(f64),
 }
 
-impl Target {
+impl FigureBound {
     fn verdict(self, value: f64) -> String {
         let (met, words, bound) = match self {
-            Target::AtLeast(least) => (value >= least, "at least", least),
-            Target::Below(most) => (value < most, "below", most),
+            FigureBound::AtLeast(least) => (value >= least, "at least", least),
+            FigureBound::Below(most) => (value < most, "below", most),
         };
         format!("{} (target: {words} {bound})", if met { "met" } else { "MISSED" })
     }
 }
 
-impl Figure {
-    pub(crate) fn new(name: impl Into<String>, value: f64, unit: &'static str) -> Figure {
-        Figure { name: name.into(), value, unit, context: json!({}), target: None }
+impl BenchFigure {
+    pub(crate) fn new(name: impl Into<String>, value: f64, unit: &'static str) -> BenchFigure {
+        BenchFigure { name: name.into(), value, unit, context: json!({}), target: None }
     }
 
     /// Sets the target value.
-    pub(crate) fn target(mut self, target: Target) -> Figure {
+    pub(crate) fn target(mut self, target: FigureBound) -> BenchFigure {
         self.target = Some(target);
         self
     }
 
     /// Adds a detail to the figure's `context`.
-    pub(crate) fn with(mut self, key: &str, value: impl Into<Value>) -> Figure {
+    pub(crate) fn with(mut self, key: &str, value: impl Into<Value>) -> BenchFigure {
         self.context[key] = value.into();
         self
     }
@@ -84,7 +84,7 @@ impl BenchReport {
     pub(crate) fn add(
         &mut self,
         name: &str,
-        figures: Vec<Figure>,
+        figures: Vec<BenchFigure>,
         machine: Option<&MachineSpeed>,
     ) -> Result<()> {
         for figure in &figures {
@@ -132,9 +132,9 @@ pub(crate) fn target_folder() -> Result<PathBuf> {
 
 /// Compares Tidegate with the other measurements of this run.
 pub(crate) fn ratios(report: &mut BenchReport) -> Result<()> {
-    const PAIRS: [(&str, &str, &str, Option<Target>); 7] = [
-        ("array_vs_bare_loop", "array_10000", "bare_loop", Some(Target::AtLeast(0.6))),
-        ("array_vs_bare_loop_reusing", "array_10000", "bare_loop_reusing", Some(Target::AtLeast(0.85))),
+    const PAIRS: [(&str, &str, &str, Option<FigureBound>); 7] = [
+        ("array_vs_bare_loop", "array_10000", "bare_loop", Some(FigureBound::AtLeast(0.6))),
+        ("array_vs_bare_loop_reusing", "array_10000", "bare_loop_reusing", Some(FigureBound::AtLeast(0.85))),
         ("array_vs_bare_spawn_2_threads", "array_10000", "bare_spawn_2_threads", None),
         ("array_vs_hyperqueue", "array_10000", "hyperqueue", None),
         ("singles_vs_hyperqueue", "singles_10000_batched", "hyperqueue", None),
@@ -146,8 +146,8 @@ pub(crate) fn ratios(report: &mut BenchReport) -> Result<()> {
     for (name, ours, theirs, target) in PAIRS {
         match (report.known(ours), report.known(theirs)) {
             (Some(a), Some(b)) => {
-                let figure = Figure::new(name, a / b, "ratio").with("of", ours).with("to", theirs);
-                figures.push(Figure { target, ..figure });
+                let figure = BenchFigure::new(name, a / b, "ratio").with("of", ours).with("to", theirs);
+                figures.push(BenchFigure { target, ..figure });
             }
             (_, None) => report.skipped(name, &format!("{theirs} was not measured in this run")),
             (None, _) => report.skipped(name, &format!("{ours} was not measured in this run")),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     job,
-    report::{BenchReport, Figure, Target},
+    report::{BenchFigure, BenchReport, FigureBound},
     server::MeasuredServer,
 };
 
@@ -49,7 +49,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
             let found = page["items"].as_array().map_or(0, Vec::len);
             ensure!(found == expected, "{query} returned {found} runs instead of {expected}");
         }
-        let figure = Figure::new(format!("run_list_{name}"), fastest, "ms").target(Target::Below(target));
+        let figure =
+            BenchFigure::new(format!("run_list_{name}"), fastest, "ms").target(FigureBound::Below(target));
         figures.push(figure.with("query", query).with("runs", RUNS));
     }
     report.add("run_lists", figures, None)

@@ -47,7 +47,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let name = format!("singles_10000_{way}");
         let mut figures = figures(&name, elapsed, used, true);
         let rate = RUNS as f64 / accepted.as_secs_f64();
-        figures.push(crate::report::Figure::new(format!("{name}_accepted"), rate, "submissions/s"));
+        figures.push(crate::report::BenchFigure::new(format!("{name}_accepted"), rate, "submissions/s"));
         for figure in &mut figures {
             *figure = figure.clone().with("machine", machine.context());
         }

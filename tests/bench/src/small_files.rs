@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use crate::{
     machine::MachineSpeed,
-    report::{BenchReport, Figure, Target},
+    report::{BenchFigure, BenchReport, FigureBound},
     server::{MeasuredServer, POOL},
 };
 
@@ -34,8 +34,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     };
     let (new, machine) = MachineSpeed::around(|| submit("new"))?;
     let figures = vec![
-        Figure::new("submit_100000_new_files", new, "s").target(Target::Below(15.0)),
-        Figure::new("submit_100000_known_files", submit("known")?, "s"),
+        BenchFigure::new("submit_100000_new_files", new, "s").target(FigureBound::Below(15.0)),
+        BenchFigure::new("submit_100000_known_files", submit("known")?, "s"),
     ];
     report.add("small_files", figures, Some(&machine))
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::{
     job,
     machine::MachineSpeed,
-    report::{BenchReport, Figure, Target},
+    report::{BenchFigure, BenchReport, FigureBound},
     server::{CpuUsage, MeasuredServer},
 };
 
@@ -34,15 +34,15 @@ pub(crate) fn array(report: &mut BenchReport) -> Result<()> {
 }
 
 /// The figures for a load of [`RUNS`] runs.
-pub(crate) fn figures(name: &str, elapsed: Duration, used: CpuUsage, has_target: bool) -> Vec<Figure> {
+pub(crate) fn figures(name: &str, elapsed: Duration, used: CpuUsage, has_target: bool) -> Vec<BenchFigure> {
     let each = |micros: u64| micros as f64 / RUNS as f64;
-    let rate = Figure::new(name, RUNS as f64 / elapsed.as_secs_f64(), "runs/s")
+    let rate = BenchFigure::new(name, RUNS as f64 / elapsed.as_secs_f64(), "runs/s")
         .with("measured", "from before the submission until the client knows that the last run has ended");
-    let cpu = Figure::new(format!("{name}_cpu"), each(used.all), "us of CPU/run")
+    let cpu = BenchFigure::new(format!("{name}_cpu"), each(used.all), "us of CPU/run")
         .with("of", "the server, the node's agent and keeper, and the commands")
         .with("counted_by", if used.by_cgroup { "cgroup" } else { "processes" });
     let (rate, cpu) = match has_target {
-        true => (rate.target(Target::AtLeast(1_000.0)), cpu.target(Target::Below(1_100.0))),
+        true => (rate.target(FigureBound::AtLeast(1_000.0)), cpu.target(FigureBound::Below(1_100.0))),
         false => (rate, cpu),
     };
     let parts = [
@@ -51,10 +51,10 @@ pub(crate) fn figures(name: &str, elapsed: Duration, used: CpuUsage, has_target:
         ("keeper", used.keepers),
         ("commands", used.commands),
     ];
-    let parts =
-        parts.map(|(part, micros)| Figure::new(format!("{name}_cpu_{part}"), each(micros), "us of CPU/run"));
+    let parts = parts
+        .map(|(part, micros)| BenchFigure::new(format!("{name}_cpu_{part}"), each(micros), "us of CPU/run"));
     let beyond = used.all.saturating_sub(used.commands) as f64 / used.commands as f64;
-    let beyond = Figure::new(format!("{name}_cpu_beyond_command"), beyond, "ratio");
-    let beyond = if has_target { beyond.target(Target::Below(0.65)) } else { beyond };
+    let beyond = BenchFigure::new(format!("{name}_cpu_beyond_command"), beyond, "ratio");
+    let beyond = if has_target { beyond.target(FigureBound::Below(0.65)) } else { beyond };
     [rate, cpu].into_iter().chain(parts).chain([beyond]).collect()
 }

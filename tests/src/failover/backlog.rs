@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use super::start_records::StartRecords;
-use crate::{Caller, Replicas};
+use crate::{Replicas, TestCaller};
 
 const POOL: &str = "backlog";
 /// Number of runs in one request.
@@ -62,7 +62,7 @@ impl Backlog {
     /// Checks that all runs exist, that no attempt was executed twice, and that each completed run was executed once,
     /// in one attempt whose result counts. Reads the record of only every `one_in`-th completed run. Returns the number
     /// of completed runs.
-    pub fn demand(&mut self, caller: &Caller, one_in: usize) -> Result<usize> {
+    pub fn demand(&mut self, caller: &TestCaller, one_in: usize) -> Result<usize> {
         let listed = caller.list("/runs")?;
         // Read after the list, so that all runs that are completed in the list have written their start record.
         self.stamps.take()?;
@@ -113,7 +113,7 @@ fn name(at: usize) -> String {
 }
 
 /// The problem with the recorded attempts of a completed run, if there is one.
-fn wrong_record(caller: &Caller, name: &str) -> Result<Option<String>> {
+fn wrong_record(caller: &TestCaller, name: &str) -> Result<Option<String>> {
     let attempts = caller.attempts(name, 0)?;
     let is_right = attempts.len() == 1 && attempts[0]["state"] == "Completed";
     Ok((!is_right).then(|| format!("{name} is completed but its attempts are {}", Value::from(attempts))))

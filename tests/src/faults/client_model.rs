@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use crate::{Caller, ExecutionTally, wait};
+use crate::{ExecutionTally, TestCaller, wait};
 
 /// Pause before a submission is repeated after no response or a temporary refusal.
 const RETRY: Duration = Duration::from_millis(20);
@@ -21,7 +21,7 @@ const RETRY: Duration = Duration::from_millis(20);
 /// A group of clients. Their runs are named `PREFIX-NUMBER`, and a [`ExecutionTally`] counts the executions.
 #[derive(Debug)]
 pub struct ClientModel {
-    servers: Vec<Caller>,
+    servers: Vec<TestCaller>,
     tally: ExecutionTally,
     prefix: String,
     job: Value,
@@ -93,7 +93,7 @@ impl ClientModel {
     /// asks another server.
     ///
     /// By default each run is a single one on the pool `busy`, needs one CPU, and only prints its name.
-    pub fn new(servers: Vec<Caller>, tally: ExecutionTally, prefix: &str) -> ClientModel {
+    pub fn new(servers: Vec<TestCaller>, tally: ExecutionTally, prefix: &str) -> ClientModel {
         let job = json!({
             "command": ExecutionTally::counted("echo $TIDEGATE_RUN"),
             "environment": "azureml:any",

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use serde_json::Value;
 
 use super::client_model::{ClientModel, ClientSubmission};
-use crate::{Caller, Executions, wait};
+use crate::{Executions, TestCaller, wait};
 
 const COMPLETED: &str = "Completed";
 
@@ -59,7 +59,7 @@ impl ClientVerdict {
 
 impl ClientModel {
     /// Waits until every acknowledged run has ended in any state. If it takes too long, the error lists the open runs.
-    pub fn wait_for_all(&self, caller: &Caller, within: Duration) -> Result<()> {
+    pub fn wait_for_all(&self, caller: &TestCaller, within: Duration) -> Result<()> {
         let names: Vec<String> = self.acknowledged_runs().into_iter().map(|run| run.name).collect();
         let mut open = Vec::new();
         let ended = wait::until_within(within, "all acknowledged runs to end", || {
@@ -74,7 +74,7 @@ impl ClientModel {
 
     /// Compares the clients' memory with this server's records and with the executions. Call it when all faults are
     /// healed and all runs have ended; see [`ClientModel::wait_for_all`]. Problems are part of the verdict, not errors.
-    pub fn verdict(&self, caller: &Caller, demand: ExpectedExecutions) -> Result<ClientVerdict> {
+    pub fn verdict(&self, caller: &TestCaller, demand: ExpectedExecutions) -> Result<ClientVerdict> {
         let submissions = self.submissions();
         let states = states(caller)?;
         let mut wrong = self.found_wrong();
@@ -173,7 +173,7 @@ fn wrong_element(
 }
 
 /// The state of every run that a server knows.
-fn states(caller: &Caller) -> Result<BTreeMap<String, String>> {
+fn states(caller: &TestCaller) -> Result<BTreeMap<String, String>> {
     let runs = caller.list("/runs")?;
     let of = |run: &Value| Some((run["name"].as_str()?.to_owned(), run["state"].as_str()?.to_owned()));
     runs.iter().map(|run| of(run).with_context(|| format!("a run without name or state: {run}"))).collect()

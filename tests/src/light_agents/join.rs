@@ -9,7 +9,7 @@ use tidegate_api::{CreatedToken, JoinAnswer, JoinTokenText, write_secret};
 use tidegate_transport::tls::{CaCert, MachineKey};
 
 use super::LightNode;
-use crate::{Caller, TestCluster};
+use crate::{TestCaller, TestCluster};
 
 /// The scheduler allows a few more.
 const NODES_PER_MACHINE: usize = 50;
@@ -71,7 +71,7 @@ impl JoinedMachines {
 }
 
 /// Posts a request that must succeed.
-fn post<T: DeserializeOwned>(caller: &Caller, path: &str, body: &Value) -> Result<T> {
+fn post<T: DeserializeOwned>(caller: &TestCaller, path: &str, body: &Value) -> Result<T> {
     let answer = caller.post(path, body)?;
     ensure!(matches!(answer.status, 200 | 201), "POST {path}: {answer:?}");
     answer.json()

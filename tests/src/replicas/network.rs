@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{Caller, faults::NetworkHosts, wait};
+use crate::{TestCaller, faults::NetworkHosts, wait};
 
 /// The first port. On loopback each controller has its own: UDP for controllers and agents, TCP for clients.
 const PORT: u16 = 8771;
@@ -79,8 +79,8 @@ impl ReplicaNetwork {
         }
     }
 
-    pub(super) fn caller(&self, at: usize, token: &str) -> Caller {
-        let caller = Caller::new(self.http(at), token);
+    pub(super) fn caller(&self, at: usize, token: &str) -> TestCaller {
+        let caller = TestCaller::new(self.http(at), token);
         match self {
             ReplicaNetwork::Loopback(_) => caller,
             ReplicaNetwork::NetworkHosts { hosts, .. } => caller.inside(hosts.host(at)),

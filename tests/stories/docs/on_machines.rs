@@ -27,7 +27,7 @@ const COPIED: [(&str, WordForm); 3] = [
 const PRELUDE: &str =
     r#"set -Eeo pipefail; exec 2>&1; trap 'echo "line $LINENO fails: $BASH_COMMAND"' ERR; cd /root;"#;
 
-struct Block<'a> {
+struct ManualBlock<'a> {
     /// The line number of its first line.
     line: usize,
     kind: &'a str,
@@ -36,7 +36,7 @@ struct Block<'a> {
 }
 
 /// The blocks of commands and files that are not left out.
-fn blocks(page: &str) -> Result<Vec<Block<'_>>> {
+fn blocks(page: &str) -> Result<Vec<ManualBlock<'_>>> {
     let lines: Vec<&str> = page.lines().collect();
     let mut found = Vec::new();
     let mut at = 1;
@@ -53,7 +53,7 @@ fn blocks(page: &str) -> Result<Vec<Block<'_>>> {
             let machines = machines.with_context(|| {
                 format!("line {}: the line above must be `<!-- on MACHINE... -->`", at + 1)
             })?;
-            found.push(Block { line: at + 2, kind, machines: machines.split(' ').collect(), text });
+            found.push(ManualBlock { line: at + 2, kind, machines: machines.split(' ').collect(), text });
         }
         at += length + 2;
     }
@@ -101,7 +101,7 @@ fn with_copied_words(text: &str, said: &str) -> Result<String> {
     Ok(text)
 }
 
-fn run_block(block: &Block<'_>, text: &str, machine: &TestMachine) -> Result<String> {
+fn run_block(block: &ManualBlock<'_>, text: &str, machine: &TestMachine) -> Result<String> {
     if block.kind != "sh" {
         let path = text.lines().next().and_then(|first| first.strip_prefix("# "));
         let path = path.context("the first line of a file must be a comment with its path")?;

@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use tidegate_tests::{Caller, ExecutionTally, Executions, wait};
+use tidegate_tests::{ExecutionTally, Executions, TestCaller, wait};
 
 use crate::kill::load::LoadRun;
 
@@ -23,7 +23,7 @@ const RETRY: Duration = Duration::from_millis(20);
 const POLL: Duration = Duration::from_millis(150);
 
 /// Submits a run over HTTP, always with the same name, until there is a final response.
-pub(crate) fn submit(caller: &Caller, tally: &ExecutionTally, run: &LoadRun) -> Result<()> {
+pub(crate) fn submit(caller: &TestCaller, tally: &ExecutionTally, run: &LoadRun) -> Result<()> {
     let body = run.request(tally);
     wait::until(&format!("{} to be acknowledged", run.name), || match caller.post("/runs", &body) {
         Ok(answer) if answer.status == 201 || answer.status == 200 => Ok(Some(Ok(()))),
@@ -80,7 +80,7 @@ pub(crate) struct CompletedRuns(Mutex<BTreeMap<String, Vec<Executions>>>);
 
 impl CompletedRuns {
     /// Reads all runs repeatedly until `stop` is set, then once more, which must succeed.
-    pub(crate) fn watch(&self, caller: &Caller, tally: &ExecutionTally, stop: &AtomicBool) -> Result<()> {
+    pub(crate) fn watch(&self, caller: &TestCaller, tally: &ExecutionTally, stop: &AtomicBool) -> Result<()> {
         while !stop.load(Ordering::Acquire) {
             // The server may be down.
             drop(self.look(caller, tally));
@@ -89,7 +89,7 @@ impl CompletedRuns {
         wait::until("a last read of all runs", || self.look(caller, tally).map(Some))
     }
 
-    fn look(&self, caller: &Caller, tally: &ExecutionTally) -> Result<()> {
+    fn look(&self, caller: &TestCaller, tally: &ExecutionTally) -> Result<()> {
         for run in caller.list("/runs?state=Completed")? {
             let name = run["name"].as_str().context("a run has no name")?.to_owned();
             let count = run["count"].as_u64().context("a run has no count")?;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use serde_json::Value;
-use tidegate_tests::{Caller, ExecutionTally, Executions, wait};
+use tidegate_tests::{ExecutionTally, Executions, TestCaller, wait};
 
 use crate::kill::load::LoadRun;
 
-pub(crate) fn wait_for_all(caller: &Caller, runs: &[LoadRun]) -> Result<()> {
+pub(crate) fn wait_for_all(caller: &TestCaller, runs: &[LoadRun]) -> Result<()> {
     let open = || {
         let ended = caller.list("/runs?state=Completed")?;
         let names: std::collections::BTreeSet<_> =
@@ -24,7 +24,7 @@ pub(crate) fn wait_for_all(caller: &Caller, runs: &[LoadRun]) -> Result<()> {
 }
 
 /// Checks that every element was executed once, has one attempt that is its result, and has a complete log.
-pub(crate) fn each_ran_once(caller: &Caller, tally: &ExecutionTally, runs: &[LoadRun]) -> Result<()> {
+pub(crate) fn each_ran_once(caller: &TestCaller, tally: &ExecutionTally, runs: &[LoadRun]) -> Result<()> {
     let mut wrong = Vec::new();
     for run in runs {
         for element in 0..run.count {
@@ -47,7 +47,7 @@ pub(crate) fn each_ran_once(caller: &Caller, tally: &ExecutionTally, runs: &[Loa
 
 /// Checks that no run was executed again after it was seen as completed, and that no unknown run exists.
 pub(crate) fn nothing_ran_again(
-    caller: &Caller,
+    caller: &TestCaller,
     tally: &ExecutionTally,
     seen: &BTreeMap<String, Vec<Executions>>,
     runs: &[LoadRun],
@@ -71,7 +71,7 @@ pub(crate) fn completed(attempts: &[Value]) -> usize {
     attempts.iter().filter(|attempt| attempt["state"] == "Completed").count()
 }
 
-fn wrong_log(caller: &Caller, run: &LoadRun, element: u32) -> Result<Option<String>> {
+fn wrong_log(caller: &TestCaller, run: &LoadRun, element: u32) -> Result<Option<String>> {
     let log = caller.get(&format!("/runs/{}/logs?stream=stdout&element={element}", run.name))?.body;
     let complete = match run.nap {
         Some(_) => log == run.printed(element),

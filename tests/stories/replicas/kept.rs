@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fs, path::PathBuf};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tidegate_store::Digest;
-use tidegate_tests::{Caller, Replicas, wait};
+use tidegate_tests::{Replicas, TestCaller, wait};
 
 use crate::replicas::{cluster, demand_all};
 
@@ -54,7 +54,7 @@ fn submit(replicas: &Replicas, at: usize, run: usize) -> Result<String> {
     Ok(name)
 }
 
-fn wait_for_end(caller: &Caller, run: &str) -> Result<()> {
+fn wait_for_end(caller: &TestCaller, run: &str) -> Result<()> {
     wait::until(&format!("{run} to end"), || {
         let state: Value = caller.get(&format!("/runs/{run}"))?.json()?;
         Ok(["Completed", "Failed"].iter().any(|end| state["state"] == *end).then_some(()))
@@ -62,7 +62,7 @@ fn wait_for_end(caller: &Caller, run: &str) -> Result<()> {
 }
 
 /// All that a controller returns about an ended run, by path.
-fn told(caller: &Caller, run: &str) -> Result<BTreeMap<String, String>> {
+fn told(caller: &TestCaller, run: &str) -> Result<BTreeMap<String, String>> {
     let mut told = BTreeMap::new();
     let mut ask = |path: String| -> Result<String> {
         let answer = caller.get(&format!("/runs/{run}{path}"))?;
@@ -87,7 +87,7 @@ fn told(caller: &Caller, run: &str) -> Result<BTreeMap<String, String>> {
 }
 
 /// Uploads a blob and returns its path.
-fn upload(caller: &Caller, content: &str) -> Result<String> {
+fn upload(caller: &TestCaller, content: &str) -> Result<String> {
     let path = format!("/blobs/{}", Digest::of(content.as_bytes()));
     let answer = caller.send(&format!("PUT /api/v1{path}"), content.as_bytes())?;
     ensure!(answer.status == 201, "{answer:?}");

@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use tidegate_tests::{Caller, ExecutionTally};
+use tidegate_tests::{ExecutionTally, TestCaller};
 
 /// The bug of a fake cluster. Most bugs affect only the run with the number 5.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,8 +81,8 @@ impl FakeServers {
         Ok(FakeServers { addresses, stop, threads })
     }
 
-    pub(crate) fn callers(&self) -> Vec<Caller> {
-        self.addresses.iter().map(|address| Caller::new(*address, "secret")).collect()
+    pub(crate) fn callers(&self) -> Vec<TestCaller> {
+        self.addresses.iter().map(|address| TestCaller::new(*address, "secret")).collect()
     }
 }
 

@@ -9,7 +9,7 @@ use tidegate_store::Digest;
 use tidegate_tests::{TestCluster, wait};
 
 use crate::basics::{POOL, job};
-use search::Secret;
+use search::UniqueSecret;
 
 /// Commands that show something about the run, the secrets or the server, in a table and as JSON.
 const COMMANDS: [&[&str]; 12] = [
@@ -39,7 +39,7 @@ const ROUTES: [&str; 6] = [
 fn only_the_environment_of_its_run_has_a_secret() -> Result<()> {
     let mut cluster = TestCluster::up()?;
     cluster.apply(POOL)?;
-    let secret = Secret::random();
+    let secret = UniqueSecret::random();
     set_twice(&cluster, &secret)?;
 
     let gate = cluster.home().path().join("gate");
@@ -73,7 +73,7 @@ fn only_the_environment_of_its_run_has_a_secret() -> Result<()> {
 }
 
 /// Sets the secret `TYPED` from standard input, and `STORED` from a file.
-fn set_twice(cluster: &TestCluster, secret: &Secret) -> Result<()> {
+fn set_twice(cluster: &TestCluster, secret: &UniqueSecret) -> Result<()> {
     let mut set = cluster.command().args(["secret", "set", "TYPED"]).stdin(Stdio::piped()).spawn()?;
     set.stdin.take().context("standard input is piped")?.write_all(secret.value().as_bytes())?;
     ensure!(set.wait()?.success(), "`secret set` has failed");
@@ -87,7 +87,7 @@ fn set_twice(cluster: &TestCluster, secret: &Secret) -> Result<()> {
     Ok(())
 }
 
-fn is_found_nowhere(cluster: &TestCluster, secret: &Secret) -> Result<()> {
+fn is_found_nowhere(cluster: &TestCluster, secret: &UniqueSecret) -> Result<()> {
     for arguments in COMMANDS {
         for format in ["table", "json"] {
             let shown = cluster.tidegate([arguments, &["-o", format]].concat())?.succeeded()?;
@@ -107,7 +107,7 @@ fn is_found_nowhere(cluster: &TestCluster, secret: &Secret) -> Result<()> {
 }
 
 /// Searches command lines, all files of the server, its nodes and its clients, and other files that any user can read.
-fn is_in_no_file(cluster: &TestCluster, secret: &Secret) -> Result<()> {
+fn is_in_no_file(cluster: &TestCluster, secret: &UniqueSecret) -> Result<()> {
     let commands = secret.command_lines()?;
     ensure!(commands.is_empty(), "in the command lines of processes: {commands:?}");
     let home = cluster.home().path();

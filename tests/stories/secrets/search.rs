@@ -10,20 +10,20 @@ use std::{
 use anyhow::{Context, Result};
 
 /// A value that occurs nowhere by chance.
-pub(super) struct Secret {
+pub(super) struct UniqueSecret {
     value: String,
     /// The value as it is, in Base64 and in hexadecimal digits.
     forms: Vec<String>,
 }
 
-impl Secret {
-    pub(super) fn random() -> Secret {
+impl UniqueSecret {
+    pub(super) fn random() -> UniqueSecret {
         let value = format!("{:032x}", rand::random::<u128>());
         let digits: String = value.bytes().map(|byte| format!("{byte:02x}")).collect();
         // Within a longer text, the value can begin at any of three positions in a group of Base64.
         let forms = (0..3).map(|skipped| base64(&value.as_bytes()[skipped..]));
         let forms = forms.chain([value.clone(), digits.to_uppercase(), digits]).collect();
-        Secret { value, forms }
+        UniqueSecret { value, forms }
     }
 
     pub(super) fn value(&self) -> &str {

@@ -24,7 +24,7 @@ const MESSAGE_MAX_BYTES: usize = 1 << 20;
 trait Duplex: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
-pub(crate) struct SocketReader {
+pub(crate) struct ClientSocketReader {
     from: ReadHalf<Box<dyn Duplex>>,
     codec: Codec,
     bytes: BytesMut,
@@ -48,7 +48,7 @@ impl Client {
         &self,
         path: &str,
         query: &[(&str, String)],
-    ) -> Result<(SocketReader, SocketWriter), CliError> {
+    ) -> Result<(ClientSocketReader, SocketWriter), CliError> {
         let server = self.sender.servers.current().1;
         let unreachable = |error: &dyn std::fmt::Display| {
             CliError::Unreachable(format!("cannot reach the server at {server}: {error}"))
@@ -91,7 +91,7 @@ impl Client {
         }
         let codec = Codec::new().client_mode().max_size(MESSAGE_MAX_BYTES);
         let (from, to) = split(stream);
-        let reader = SocketReader { from, codec: codec.clone(), bytes: answer.rest[..].into() };
+        let reader = ClientSocketReader { from, codec: codec.clone(), bytes: answer.rest[..].into() };
         Ok((reader, SocketWriter { to, codec }))
     }
 }
@@ -112,21 +112,21 @@ async fn connect(
     })
 }
 
-struct Answer {
+struct UpgradeAnswer {
     status: u16,
     head: String,
     /// The body, or the first bytes of the WebSocket.
     rest: Vec<u8>,
 }
 
-impl Answer {
+impl UpgradeAnswer {
     fn header(&self, name: &str) -> Option<&str> {
         let pairs = self.head.lines().filter_map(|line| line.split_once(':'));
         pairs.filter(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim()).next()
     }
 }
 
-async fn read_answer(stream: &mut Box<dyn Duplex>) -> io::Result<Answer> {
+async fn read_answer(stream: &mut Box<dyn Duplex>) -> io::Result<UpgradeAnswer> {
     let mut bytes = Vec::new();
     let end = loop {
         if let Some(end) = bytes.windows(4).position(|four| four == b"\r\n\r\n") {
@@ -142,7 +142,7 @@ async fn read_answer(stream: &mut Box<dyn Duplex>) -> io::Result<Answer> {
     let rest = bytes.split_off(end + 4);
     let head = String::from_utf8_lossy(&bytes).into_owned();
     let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or_default();
-    let mut answer = Answer { status, head, rest };
+    let mut answer = UpgradeAnswer { status, head, rest };
     if status != 101 {
         let length = answer.header("content-length").and_then(|length| length.parse::<usize>().ok());
         let length = length.unwrap_or_default().min(MESSAGE_MAX_BYTES);
@@ -151,7 +151,7 @@ async fn read_answer(stream: &mut Box<dyn Duplex>) -> io::Result<Answer> {
     Ok(answer)
 }
 
-impl SocketReader {
+impl ClientSocketReader {
     /// The next message of the server; `None` if it has closed the socket.
     pub(crate) async fn next(&mut self) -> io::Result<Option<ServerMessage>> {
         loop {

@@ -25,14 +25,14 @@ use ask::Asked;
 pub(crate) use ask::mark_questions;
 use clap::Args;
 use nodes::NodeArgs;
-use progress::Progress;
+use progress::PlanProgressBar;
 use reports::ReportArgs;
 use sizes::Sizes;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use study::{PlayArgs, Study};
+use study::{Study, StudyArgs};
 use tidegate_sim::plan::policies::Policy;
-use tidegate_sim::plan::study::{Case, JobSource, Jobs, PlayedBy};
+use tidegate_sim::plan::study::{Case, Jobs, PlayedBy, StudyWorkload};
 use trace::TraceArgs;
 
 const EXAMPLES: &str = "\
@@ -73,7 +73,7 @@ pub(crate) struct PlanArgs {
     #[arg(long, value_name = "POLICY")]
     compare_with: Vec<Policy>,
     #[command(flatten)]
-    play: PlayArgs,
+    play: StudyArgs,
     #[command(flatten)]
     reports: ReportArgs,
 }
@@ -86,7 +86,7 @@ impl PlanArgs {
         let base = study.cases.first().cloned();
         let reference = |policy: &Policy| Some(Case { by: PlayedBy::Reference(*policy), ..base.clone()? });
         study.cases.extend(self.compare_with.iter().filter_map(reference));
-        let progress = Progress::begin()?;
+        let progress = PlanProgressBar::begin()?;
         let answers = ask::answers(&questions, &study, &self.play, &progress)?;
         // Plays of the whole workload take longer than an answer, so they are made only if there is something to show.
         let plays = questions.is_empty() || self.reports.are_wanted() || !self.compare_with.is_empty();
@@ -130,7 +130,7 @@ impl PlanArgs {
         assumptions.extend(workload.notes.iter().cloned());
         let name =
             scenario.pools.first().map_or_else(String::new, |pool| format!("{} nodes", pool.max_nodes));
-        let jobs = Jobs { source: JobSource::Trace(workload.into()), load: 100 };
+        let jobs = Jobs { source: StudyWorkload::Trace(workload.into()), load: 100 };
         let cases = vec![Case { name, by: PlayedBy::Tidegate, scenario, jobs }];
         Ok(Study {
             title: format!("Plan for {source}"),

@@ -3,7 +3,7 @@
 use super::LocalSignals;
 use super::streams::PIECE_BYTES;
 use super::terminal::terminal_size;
-use crate::client::{ServerMessage, SocketReader, SocketWriter};
+use crate::client::{ClientSocketReader, ServerMessage, SocketWriter};
 use crate::error::CliError;
 use crate::output::note;
 use std::cell::Cell;
@@ -42,7 +42,7 @@ impl Conversation<'_> {
     /// Starts the command, and returns its exit code.
     pub(super) async fn hold(
         self,
-        (mut from, mut to): (SocketReader, SocketWriter),
+        (mut from, mut to): (ClientSocketReader, SocketWriter),
         start: ExecStart,
         input: mpsc::Receiver<Vec<u8>>,
         signals: LocalSignals,
@@ -51,7 +51,7 @@ impl Conversation<'_> {
         if let Err(error) = to.json(&ExecRequest::Start(start)).await {
             return Err(self.broken(&error));
         }
-        let signals = Signals::listen(signals, has_terminal).map_err(anyhow::Error::from)?;
+        let signals = ExecSignals::listen(signals, has_terminal).map_err(anyhow::Error::from)?;
         tokio::select! {
             ended = self.hear(&mut from) => ended,
             interrupted = speak(to, input, signals, &self.room, &self.has_room) => Err(interrupted),
@@ -68,7 +68,7 @@ impl Conversation<'_> {
         }
     }
 
-    async fn hear(&self, from: &mut SocketReader) -> Result<i32, CliError> {
+    async fn hear(&self, from: &mut ClientSocketReader) -> Result<i32, CliError> {
         loop {
             let message = timeout(MAX_SILENCE, from.next()).await;
             let message = message.unwrap_or_else(|_| Err(io::Error::other("the server is silent")));
@@ -125,7 +125,7 @@ impl Conversation<'_> {
 async fn speak(
     mut to: SocketWriter,
     mut input: mpsc::Receiver<Vec<u8>>,
-    mut signals: Signals,
+    mut signals: ExecSignals,
     room: &Cell<u64>,
     has_room: &Notify,
 ) -> CliError {
@@ -162,17 +162,17 @@ async fn speak(
 }
 
 /// The signals that do something else than usual. Those of a terminal are keys for the command.
-struct Signals {
+struct ExecSignals {
     interrupt: Option<Signal>,
     resize: Option<Signal>,
     stop: Option<Signal>,
 }
 
-impl Signals {
-    fn listen(signals: LocalSignals, has_terminal: bool) -> io::Result<Signals> {
+impl ExecSignals {
+    fn listen(signals: LocalSignals, has_terminal: bool) -> io::Result<ExecSignals> {
         let listen = |wanted: bool, kind| wanted.then(|| signal(kind)).transpose();
         let for_command = signals == LocalSignals::ForCommand;
-        Ok(Signals {
+        Ok(ExecSignals {
             interrupt: listen(for_command && !has_terminal, SignalKind::interrupt())?,
             resize: listen(for_command && has_terminal, SignalKind::window_change())?,
             stop: listen(

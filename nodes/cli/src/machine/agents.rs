@@ -5,7 +5,7 @@
 
 use super::folder::MachineFolder;
 use super::leaving::remove_nodes;
-use super::standing::{Standing, refresh};
+use super::standing::{MachineStanding, refresh};
 use crate::error::CliError;
 use crate::server::Signals;
 use anyhow::{Context as _, anyhow};
@@ -50,8 +50,8 @@ pub(crate) fn run(folder: MachineFolder) -> Result<(), CliError> {
         agents.supervise(arriving).await
     })?;
     match ended {
-        Ended::BySignal => Ok(()),
-        Ended::Left(why) => {
+        AgentsEnd::BySignal => Ok(()),
+        AgentsEnd::Left(why) => {
             remove_nodes(&folder)?;
             Err(CliError::LeftCluster(format!("this machine has left cluster {}: {why}", member.cluster)))
         }
@@ -59,20 +59,20 @@ pub(crate) fn run(folder: MachineFolder) -> Result<(), CliError> {
 }
 
 /// Why all agents have ended.
-enum Ended {
+enum AgentsEnd {
     BySignal,
     /// The machine is no member any more, with the reason.
     Left(String),
 }
 
-enum Event {
+enum MachineEvent {
     AgentEnded {
         node: u64,
         ran: Duration,
         how: Result<ExitReason, String>,
     },
     StartAgain(u64),
-    Standing(Result<Standing, CliError>),
+    Standing(Result<MachineStanding, CliError>),
     AskControllers,
     /// The leader asks for new certificates. Each agent reports that.
     AuthorityRenewed,
@@ -80,7 +80,7 @@ enum Event {
 
 struct Agents {
     folder: MachineFolder,
-    events: UnboundedSender<Event>,
+    events: UnboundedSender<MachineEvent>,
     running: BTreeSet<u64>,
     /// The pause before the last restart of each agent that has failed.
     failed: BTreeMap<u64, Duration>,
@@ -104,7 +104,7 @@ impl Agents {
         let run = move || {
             let began = Instant::now();
             let asking = events.clone();
-            let renew = Arc::new(move || drop(asking.send(Event::AuthorityRenewed)));
+            let renew = Arc::new(move || drop(asking.send(MachineEvent::AuthorityRenewed)));
             let run = || {
                 tidegate_worker::run_joined(folder.worker(node)?, renew.clone()).map_err(anyhow::Error::from)
             };
@@ -113,7 +113,7 @@ impl Agents {
                 Err(_) => Err("it has panicked".to_owned()),
             };
             // The other end is gone only if this process is ending.
-            drop(events.send(Event::AgentEnded { node, ran: began.elapsed(), how }));
+            drop(events.send(MachineEvent::AgentEnded { node, ran: began.elapsed(), how }));
         };
         let thread = thread::Builder::new().name(format!("n{node}")).spawn(run);
         thread.with_context(|| format!("cannot start the agent of n{node}"))?;
@@ -128,12 +128,12 @@ impl Agents {
         }
         self.asking = Asking::Yes;
         let (folder, events) = (self.folder.clone(), self.events.clone());
-        let ask = move || drop(events.send(Event::Standing(refresh(&folder))));
+        let ask = move || drop(events.send(MachineEvent::Standing(refresh(&folder))));
         thread::Builder::new().name("renewal".to_owned()).spawn(ask).context("cannot start a thread")?;
         Ok(())
     }
 
-    fn later(&self, pause: Duration, event: Event) -> JoinHandle<()> {
+    fn later(&self, pause: Duration, event: MachineEvent) -> JoinHandle<()> {
         let events = self.events.clone();
         actix_rt::spawn(async move {
             sleep(pause).await;
@@ -141,10 +141,10 @@ impl Agents {
         })
     }
 
-    async fn supervise(mut self, mut arriving: UnboundedReceiver<Event>) -> anyhow::Result<Ended> {
+    async fn supervise(mut self, mut arriving: UnboundedReceiver<MachineEvent>) -> anyhow::Result<AgentsEnd> {
         let mut signals = Signals::new()?;
         let mut checks: Interval = interval(CHECK_EVERY);
-        let mut ending: Option<Ended> = None;
+        let mut ending: Option<AgentsEnd> = None;
         loop {
             if self.running.is_empty()
                 && let Some(ended) = ending
@@ -154,7 +154,7 @@ impl Agents {
             tokio::select! {
                 _ = signals.next() => {
                     // The agents have got the signal too.
-                    ending.get_or_insert(Ended::BySignal);
+                    ending.get_or_insert(AgentsEnd::BySignal);
                 }
                 _ = checks.tick() => {
                     if ending.is_some() {
@@ -167,28 +167,28 @@ impl Agents {
                     }
                 }
                 event = arriving.recv() => match event {
-                    Some(Event::AgentEnded { node, ran, how }) => {
+                    Some(MachineEvent::AgentEnded { node, ran, how }) => {
                         self.running.remove(&node);
                         if ending.is_none() {
                             ending = self.agent_ended(node, ran, how)?;
                         }
                     }
-                    Some(Event::StartAgain(node)) if ending.is_none() => self.start(node)?,
-                    Some(Event::AskControllers) if ending.is_none() => self.ask_controllers()?,
-                    Some(Event::AuthorityRenewed) if ending.is_none() => match self.asking {
+                    Some(MachineEvent::StartAgain(node)) if ending.is_none() => self.start(node)?,
+                    Some(MachineEvent::AskControllers) if ending.is_none() => self.ask_controllers()?,
+                    Some(MachineEvent::AuthorityRenewed) if ending.is_none() => match self.asking {
                         Asking::No => self.ask_controllers()?,
                         Asking::Yes | Asking::Again => self.asking = Asking::Again,
                     },
-                    Some(Event::Standing(standing)) if ending.is_none() => {
+                    Some(MachineEvent::Standing(standing)) if ending.is_none() => {
                         if let Some(why) = self.learn(standing) {
                             ending = Some(leave(&why)?);
                         }
                     }
                     Some(
-                        Event::StartAgain(_)
-                        | Event::AskControllers
-                        | Event::AuthorityRenewed
-                        | Event::Standing(_),
+                        MachineEvent::StartAgain(_)
+                        | MachineEvent::AskControllers
+                        | MachineEvent::AuthorityRenewed
+                        | MachineEvent::Standing(_),
                     ) => {}
                     None => return Err(anyhow!("the agents cannot be watched")),
                 },
@@ -212,9 +212,9 @@ impl Agents {
         node: u64,
         ran: Duration,
         how: Result<ExitReason, String>,
-    ) -> anyhow::Result<Option<Ended>> {
+    ) -> anyhow::Result<Option<AgentsEnd>> {
         let failure = match how {
-            Ok(ExitReason::Terminated) => return Ok(Some(Ended::BySignal)),
+            Ok(ExitReason::Terminated) => return Ok(Some(AgentsEnd::BySignal)),
             // All nodes of a machine leave together.
             Ok(ExitReason::Left) => return leave("a controller has ended its membership").map(Some),
             Ok(ExitReason::NoController) => "it has given up without a controller".to_owned(),
@@ -229,18 +229,18 @@ impl Agents {
             "the agent of n{node} has ended, and starts again in {} s: {failure}",
             pause.as_secs()
         );
-        self.later(pause, Event::StartAgain(node));
+        self.later(pause, MachineEvent::StartAgain(node));
         Ok(None)
     }
 
     /// Returns the reason if the machine is no member any more.
-    fn learn(&mut self, standing: Result<Standing, CliError>) -> Option<String> {
+    fn learn(&mut self, standing: Result<MachineStanding, CliError>) -> Option<String> {
         let again = std::mem::replace(&mut self.asking, Asking::No) == Asking::Again;
         let pause = match standing {
-            Ok(Standing::Member) if again => Duration::ZERO,
+            Ok(MachineStanding::Member) if again => Duration::ZERO,
             // Machines that were started together do not ask together for ever.
-            Ok(Standing::Member) => ASK_EVERY.mul_f64(rand::rng().random_range(0.5..1.5)),
-            Ok(Standing::Removed(why)) => return Some(why),
+            Ok(MachineStanding::Member) => ASK_EVERY.mul_f64(rand::rng().random_range(0.5..1.5)),
+            Ok(MachineStanding::Removed(why)) => return Some(why),
             Err(error) => {
                 let why = error.to_string();
                 let why = why.strip_prefix("error: ").unwrap_or(&why);
@@ -248,7 +248,7 @@ impl Agents {
                 ASK_AGAIN
             }
         };
-        let next = self.later(pause, Event::AskControllers);
+        let next = self.later(pause, MachineEvent::AskControllers);
         if let Some(earlier) = self.next_question.replace(next) {
             earlier.abort();
         }
@@ -257,10 +257,10 @@ impl Agents {
 }
 
 /// Ends all agents, because the machine is no member any more. Their runs are stopped afterwards.
-fn leave(why: &str) -> anyhow::Result<Ended> {
+fn leave(why: &str) -> anyhow::Result<AgentsEnd> {
     tracing::warn!("ending the agents of this machine: {why}");
     end_agents()?;
-    Ok(Ended::Left(why.to_owned()))
+    Ok(AgentsEnd::Left(why.to_owned()))
 }
 
 /// Each agent waits for this signal itself. So does [`Agents::supervise`], which knows by then why they end.

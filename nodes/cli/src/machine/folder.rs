@@ -34,7 +34,7 @@ pub(crate) struct MachineFolder(PathBuf);
 
 /// The content of `machine.toml`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Member {
+pub(crate) struct MachineFile {
     /// The machine's name in its cluster.
     pub(crate) name: String,
     pub(crate) cluster: String,
@@ -91,7 +91,7 @@ impl MachineFolder {
     }
 
     /// The membership; `None` if the machine is no member.
-    pub(crate) fn member(&self) -> anyhow::Result<Option<Member>> {
+    pub(crate) fn member(&self) -> anyhow::Result<Option<MachineFile>> {
         let path = self.member_file();
         let doing = || format!("cannot read {}", path.display());
         let length = match fs::metadata(&path) {
@@ -107,7 +107,7 @@ impl MachineFolder {
     }
 
     /// The membership, or an error that says how to join.
-    pub(crate) fn joined(&self) -> Result<Member, CliError> {
+    pub(crate) fn joined(&self) -> Result<MachineFile, CliError> {
         self.member()?.ok_or_else(|| {
             let as_root = match !self.is_of_system() && Path::new(SYSTEM_FOLDER).exists() {
                 true => format!("; for the machine that root has joined, use `sudo` or `--data {SYSTEM_FOLDER}`"),
@@ -121,7 +121,7 @@ impl MachineFolder {
         })
     }
 
-    pub(super) fn set_member(&self, member: &Member) -> anyhow::Result<()> {
+    pub(super) fn set_member(&self, member: &MachineFile) -> anyhow::Result<()> {
         let text = toml::to_string(member).context("cannot write the membership")?;
         write_private(&self.member_file(), text.as_bytes())
     }
@@ -245,7 +245,7 @@ mod tests {
         folder.create().unwrap();
         let text = folder.joined().unwrap_err().to_string();
         assert!(text.contains("tidegate worker join TOKEN"), "{text}");
-        let member = Member {
+        let member = MachineFile {
             name: "m1".into(),
             cluster: "sea".into(),
             workspace: "default".into(),

@@ -2,7 +2,7 @@
 
 use super::clock;
 use super::controller_client::{controller_client, with_advice};
-use super::folder::{MachineFolder, Member};
+use super::folder::{MachineFile, MachineFolder};
 use super::leaving::remove_nodes;
 use super::node_files::OwnSettings;
 use crate::error::CliError;
@@ -38,7 +38,7 @@ pub(crate) fn join(
     folder: &MachineFolder,
     token: &JoinTokenText,
     options: JoinOptions,
-) -> Result<Member, CliError> {
+) -> Result<MachineFile, CliError> {
     folder.create()?;
     if options.is_new {
         forget_original(folder)?;
@@ -145,7 +145,7 @@ fn remove_former_nodes(folder: &MachineFolder, member: &MachineMember) -> anyhow
 }
 
 /// Agents connect by UDP, which a firewall may drop although HTTPS works.
-fn check_port(folder: &MachineFolder, member: &Member) -> Result<(), CliError> {
+fn check_port(folder: &MachineFolder, member: &MachineFile) -> Result<(), CliError> {
     let Some(node) = member.nodes.first() else { return Ok(()) };
     let errors = unreachable_controllers(&folder.worker(*node)?).map_err(anyhow::Error::from)?;
     let Some(first) = errors.first() else { return Ok(()) };

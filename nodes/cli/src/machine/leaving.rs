@@ -1,7 +1,7 @@
 //! Gives the membership of this machine back.
 
 use super::controller_client::controller_client;
-use super::folder::{MachineFolder, Member};
+use super::folder::{MachineFile, MachineFolder};
 use super::standing::UNKNOWN;
 use crate::error::CliError;
 use crate::output::note;
@@ -16,7 +16,7 @@ const AGENTS_END: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(200);
 
 /// Leaves the cluster, stops all runs, and deletes the machine's files.
-pub(crate) fn leave(folder: &MachineFolder) -> Result<Member, CliError> {
+pub(crate) fn leave(folder: &MachineFolder) -> Result<MachineFile, CliError> {
     let member = folder.joined()?;
     tell_controllers(folder, &member)?;
     folder.forget_member()?;
@@ -40,7 +40,7 @@ pub(crate) fn leave(folder: &MachineFolder) -> Result<Member, CliError> {
     Ok(member)
 }
 
-fn tell_controllers(folder: &MachineFolder, member: &Member) -> Result<(), CliError> {
+fn tell_controllers(folder: &MachineFolder, member: &MachineFile) -> Result<(), CliError> {
     let client = controller_client(member.servers.clone(), folder.authority()?.fingerprint().0)?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
     match client.command_with("/leave", &RenewRequest { request }) {

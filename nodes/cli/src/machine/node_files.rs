@@ -1,6 +1,6 @@
 //! Writes the files of a machine's nodes: certificates, addresses of the controllers, and the configuration of each agent.
 
-use super::folder::{MachineFolder, Member};
+use super::folder::{MachineFile, MachineFolder};
 use crate::context::write_private;
 use crate::server::MachinePreparation;
 use anyhow::Context as _;
@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use tidegate_api::{MachineMember, MemberNode};
 use tidegate_scheduler::resources::Resources;
 use tidegate_transport::tls::{CaCert, Identity, MachineKey};
-use tidegate_worker::{Environment, MachineGpus, WorkerConfig};
+use tidegate_worker::{MachineGpus, MappedEnvironment, WorkerConfig};
 
 /// A certificate is renewed when it is valid for less than this: a third of its 30 days.
 const RENEWED_BEFORE_END: Duration = Duration::from_secs(10 * 24 * 3600);
@@ -25,7 +25,7 @@ const NEVER: u64 = 100 * 365 * 24 * 3600;
 #[serde(default)]
 pub(crate) struct NodeSettings {
     /// Python environments, by the name or image that jobs use.
-    pub(crate) environments: BTreeMap<String, Environment>,
+    pub(crate) environments: BTreeMap<String, MappedEnvironment>,
     pub(crate) log_limit_mib: Option<u64>,
     /// Absent in answers of older releases, which make no environments.
     pub(crate) preparation: Option<MachinePreparation>,
@@ -56,7 +56,7 @@ impl MachineFolder {
             self.install_node(member, node, &key, own)
                 .with_context(|| format!("cannot set up n{}", node.node))?;
         }
-        let new = Member {
+        let new = MachineFile {
             name: name.to_owned(),
             cluster: member.cluster.clone(),
             workspace: member.workspace.clone(),
@@ -121,7 +121,7 @@ impl MachineFolder {
     }
 
     /// When the first certificate of the machine ends; `None` if one of them cannot be read.
-    pub(crate) fn certificates_end(&self, member: &Member) -> Option<SystemTime> {
+    pub(crate) fn certificates_end(&self, member: &MachineFile) -> Option<SystemTime> {
         let ends = member.nodes.iter().map(|node| {
             let identity = Identity::load(&self.worker(*node).ok()?.identity).ok()?;
             Some(identity.not_after())

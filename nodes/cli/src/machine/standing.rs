@@ -10,25 +10,27 @@ pub(super) const UNKNOWN: &str = "unknown-machine";
 
 /// What the controllers say about this machine.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Standing {
+pub(super) enum MachineStanding {
     Member,
     /// It was revoked, or its pool was deleted. The text says what to do.
     Removed(String),
 }
 
 /// Asks once, and stores what has changed: addresses, settings, and certificates that are due. Blocks.
-pub(super) fn refresh(folder: &MachineFolder) -> Result<Standing, CliError> {
+pub(super) fn refresh(folder: &MachineFolder) -> Result<MachineStanding, CliError> {
     let member = folder.joined()?;
     let client = controller_client(member.servers.clone(), folder.authority()?.fingerprint().0)?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
     match client.post::<RenewAnswer>("/certificates", &[], &RenewRequest { request }) {
         // `tidegate worker leave` has ended the membership meanwhile.
-        Ok(_) if folder.member()?.is_none() => Ok(Standing::Member),
+        Ok(_) if folder.member()?.is_none() => Ok(MachineStanding::Member),
         Ok(answer) => {
             folder.install(&member.name, &member.servers, &answer.machine, None)?;
-            Ok(Standing::Member)
+            Ok(MachineStanding::Member)
         }
-        Err(CliError::Refused(problem)) if problem.word() == UNKNOWN => Ok(Standing::Removed(problem.detail)),
+        Err(CliError::Refused(problem)) if problem.word() == UNKNOWN => {
+            Ok(MachineStanding::Removed(problem.detail))
+        }
         Err(CliError::Untrusted(why)) => Err(CliError::Untrusted(with_advice(
             &why,
             "if it was renewed while this machine was away, join again with `tidegate worker join TOKEN --new`",

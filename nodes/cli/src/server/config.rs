@@ -13,7 +13,7 @@ use tidegate_scheduler::gpus::Gpus;
 use tidegate_scheduler::resources::{Resources, VmSize};
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_scheduler::time::Millis;
-use tidegate_worker::{Environment, Machine};
+use tidegate_worker::{Machine, MappedEnvironment};
 
 const FILE_MAX_BYTES: u64 = 1 << 20;
 
@@ -21,7 +21,7 @@ const FILE_MAX_BYTES: u64 = 1 << 20;
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct ServerConfig {
     /// Python environments, by the name or image that jobs use.
-    pub(crate) environments: BTreeMap<String, Environment>,
+    pub(crate) environments: BTreeMap<String, MappedEnvironment>,
     /// VM sizes in addition to the built-in catalogue.
     pub(crate) sizes: Vec<ExtraSize>,
     pub(crate) retention: RetentionSettings,
@@ -110,7 +110,7 @@ impl ServerConfig {
 
     pub(super) fn resolve(&mut self, folder: &Path) {
         for environment in self.environments.values_mut() {
-            if let Environment::Existing { venv } = environment {
+            if let MappedEnvironment::Existing { venv } = environment {
                 *venv = folder.join(&*venv);
             }
         }
@@ -233,7 +233,9 @@ mod tests {
         );
         assert_eq!(config.outputs_retention(), Some(Millis::seconds(2 * 86_400)));
         assert_eq!(config.limits().lost_after, Millis::seconds(20));
-        assert!(matches!(&config.environments["py"], Environment::Existing { venv } if venv.is_absolute()));
+        assert!(
+            matches!(&config.environments["py"], MappedEnvironment::Existing { venv } if venv.is_absolute())
+        );
         assert!(config.workers.uv.unwrap().is_absolute() && config.http.key.unwrap().is_absolute());
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use tidegate_worker::Environment;
+use tidegate_worker::MappedEnvironment;
 
 /// HTTP address if none is configured.
 pub(crate) const DEFAULT_HTTP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8770);
@@ -59,7 +59,7 @@ pub(crate) struct ControllerFile {
     #[serde(default)]
     workers: WorkerSettings,
     #[serde(default)]
-    environments: BTreeMap<String, Environment>,
+    environments: BTreeMap<String, MappedEnvironment>,
     #[serde(default)]
     sizes: Vec<ExtraSize>,
 }
@@ -180,7 +180,9 @@ mod tests {
         assert_eq!(file.token, Some(folder.path().join("t")));
         let config = file.server();
         assert_eq!((config.http.tls, config.http.key), (true, Some(folder.path().join("web.key"))));
-        assert!(matches!(&config.environments["py"], Environment::Existing { venv } if venv.is_absolute()));
+        assert!(
+            matches!(&config.environments["py"], MappedEnvironment::Existing { venv } if venv.is_absolute())
+        );
         assert_eq!(config.workers.launcher.len(), 4);
         let preparation = file.server().preparation();
         assert!(preparation.containers && !preparation.outside.allowed);

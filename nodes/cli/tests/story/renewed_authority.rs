@@ -14,19 +14,19 @@ use tidegate_transport::tls::web::{WebClient, WebTrust};
 use tidegate_transport::tls::{CaCert, ClusterCa, PeerRole};
 
 /// The agents of a machine that has joined, which leaves when dropped.
-struct JoinedMachine<'a>(&'a StoryHome, Option<Child>);
+struct MachineAgents<'a>(&'a StoryHome, Option<Child>);
 
-impl<'a> JoinedMachine<'a> {
-    fn join(home: &'a StoryHome) -> JoinedMachine<'a> {
+impl<'a> MachineAgents<'a> {
+    fn join(home: &'a StoryHome) -> MachineAgents<'a> {
         let token = home.run("token create --for worker --pool lab -o json").json();
         let token = token["token"].as_str().unwrap();
         home.run(&format!("worker join {token} --name m1 --data m1")).ok();
         let log = File::create(home.path().join("m1.log")).unwrap();
-        JoinedMachine(home, Some(home.command("worker run --data m1").stderr(log).spawn().unwrap()))
+        MachineAgents(home, Some(home.command("worker run --data m1").stderr(log).spawn().unwrap()))
     }
 }
 
-impl Drop for JoinedMachine<'_> {
+impl Drop for MachineAgents<'_> {
     fn drop(&mut self) {
         let left = self.0.run("worker leave --data m1");
         let Some(mut agents) = self.1.take() else { return };
@@ -104,7 +104,7 @@ fn the_key_of_the_cluster_is_replaced_under_its_runs() {
     let [frequent, seldom] = [(); 2].map(|()| laptop(&up, &former));
     let value = File::open(home.write("value", "hunter2")).unwrap();
     assert!(home.command("secret set service").stdin(value).status().unwrap().success());
-    let machine = JoinedMachine::join(&home);
+    let machine = MachineAgents::join(&home);
     let gate = start_runs(&home);
     let follow = home.command("run logs -f joined").stdout(Stdio::piped()).spawn().unwrap();
 

@@ -49,7 +49,7 @@ pub(super) enum Cut {
 
 /// The result of checking a log that can be opened.
 #[derive(Debug, Default)]
-pub(super) struct Findings {
+pub(super) struct LogFindings {
     pub(super) summary: LogSummary,
     pub(super) torn_tail: Option<TornTail>,
     pub(super) cuts: Vec<Cut>,
@@ -60,8 +60,8 @@ pub(super) struct Findings {
 }
 
 /// Checks all files in `folder`, and changes none.
-pub(super) fn inspect(folder: &Path) -> Result<Findings, LogError> {
-    let mut findings = Findings::default();
+pub(super) fn inspect(folder: &Path) -> Result<LogFindings, LogError> {
+    let mut findings = LogFindings::default();
     let rewritten = numbered_files(folder, ".rewrite")?;
     let appended = numbered_files(folder, ".raftlog")?;
     let newest_seen = newest_file::read(folder)?;
@@ -114,7 +114,7 @@ fn inspect_queue(
     folder: &Path,
     files: &[(u64, PathBuf)],
     newest_seen: u64,
-    findings: &mut Findings,
+    findings: &mut LogFindings,
 ) -> Result<(), LogError> {
     for (position, (number, path)) in files.iter().enumerate() {
         let bytes = fs::read(path).map_err(LogError::io("read", path))?;
@@ -149,7 +149,7 @@ fn read_records(
     folder: &Path,
     bytes: &[u8],
     number: u64,
-    findings: &mut Findings,
+    findings: &mut LogFindings,
 ) -> Result<usize, LogError> {
     if !record::file_header_holds(bytes) {
         return Ok(0);

@@ -8,7 +8,7 @@ use crate::messages::CoreMessage;
 use crate::process::ProcessView;
 use futures_util::future::pending;
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use thiserror::Error;
 use tidegate_scheduler::ids::ControllerId;
@@ -18,7 +18,6 @@ use tidegate_transport::bulk::BulkStream;
 use tidegate_transport::error::BulkError;
 use tidegate_wire::bulk::BlobData;
 use tidegate_wire::peer::{PeerReply, PeerRequest};
-use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long a read waits for entries that the leader has and this controller does not.
@@ -36,28 +35,6 @@ pub enum NotCaughtUp {
     /// The leader runs an earlier release, which answers only whole requests; or this controller is far behind the leader.
     #[error("only the leader can answer now, controller {0}")]
     OnlyLeader(ControllerId),
-}
-
-/// The questions of this controller to the leader. One is asked at a time, and reads that wait meanwhile share the next one.
-#[derive(Default)]
-pub(crate) struct LeaderQuestions {
-    /// The number of questions that were begun.
-    begun: AtomicU64,
-    last: Mutex<LastQuestion>,
-    /// Held by the client that asks for phases on behalf of all.
-    phases: Mutex<()>,
-}
-
-#[derive(Default)]
-struct LastQuestion {
-    /// The number of the last question that was answered.
-    answered: u64,
-    /// The term of the answer, and the last change in it.
-    known: (u64, u64),
-    /// The leader that does not know the question, and its term.
-    unknown_to: Option<(ControllerId, u64)>,
-    /// When a read has waited in vain for entries of the leader.
-    lagged: Option<Instant>,
 }
 
 /// How the leader has taken a question.

@@ -5,6 +5,7 @@ pub(crate) mod blobs;
 pub(crate) mod controller_addresses;
 pub(crate) mod forward;
 pub(crate) mod history;
+pub(crate) mod leader_questions;
 mod leader_requests;
 pub(crate) mod leader_view;
 mod majority_cache;

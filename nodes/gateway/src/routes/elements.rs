@@ -56,7 +56,7 @@ pub(crate) async fn elements(
         page.items.iter_mut().filter(|element| element.state == RunState::Failed).collect();
     if !failed.is_empty() {
         let numbers = failed.iter().map(|element| element.element).collect();
-        let results = history_view::results(&app, run, numbers).await?;
+        let results = history_view::results(&app, run.id, numbers, move |end| run.result(end)).await?;
         failed.iter_mut().zip(results).for_each(|(element, result)| element.result = result);
     }
     Ok(HttpResponse::Ok().json(page))

@@ -6,7 +6,7 @@ use crate::body_stream::body_of;
 use crate::history_view::{self, HistoryAttempt};
 use crate::last_lines::MAX_LINES;
 use crate::live_view;
-use crate::log_position::LogPosition;
+use crate::log_position::OutputPosition;
 use crate::log_tail::{LogOutput, LogTailOptions, RunLogTail};
 use crate::problem::{self, ApiError, ApiResult};
 use crate::sse;
@@ -175,7 +175,7 @@ async fn past_attempt(app: &App, slot: Slot, number: u32) -> Result<Option<Histo
 }
 
 /// The position after the last event that the client has from an earlier response.
-fn last_event(request: &HttpRequest) -> Result<LogPosition, ApiError> {
+fn last_event(request: &HttpRequest) -> Result<OutputPosition, ApiError> {
     let id = request.headers().get("last-event-id").filter(|id| !id.is_empty());
     let position = id.map(|id| id.to_str().map_err(drop).and_then(str::parse)).transpose();
     position.map(Option::unwrap_or_default).map_err(|()| {
@@ -187,9 +187,9 @@ fn last_event(request: &HttpRequest) -> Result<LogPosition, ApiError> {
 
 fn events(
     arriving: mpsc::Receiver<LogOutput>,
-    position: LogPosition,
+    position: OutputPosition,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> {
-    let writer = EventWriter { position, partial: Default::default(), failed: false };
+    let writer = LogEventWriter { position, partial: Default::default(), failed: false };
     stream::unfold(Some((arriving, writer)), |state| async move {
         let (mut arriving, mut writer) = state?;
         Some(match timeout(sse::KEEP_ALIVE_INTERVAL, arriving.recv()).await {
@@ -212,14 +212,14 @@ fn as_text(output: LogOutput) -> Option<io::Result<Bytes>> {
 }
 
 /// Writes events whose ids say up to where the client then has both outputs.
-struct EventWriter {
-    position: LogPosition,
+struct LogEventWriter {
+    position: OutputPosition,
     partial: [PartialCharacter; 2],
     /// The log could not be read to its end, so the client may ask again.
     failed: bool,
 }
 
-impl EventWriter {
+impl LogEventWriter {
     fn event(&mut self, output: LogOutput) -> Bytes {
         match output {
             LogOutput::Bytes { stream, at: (fence, offset), bytes } => {

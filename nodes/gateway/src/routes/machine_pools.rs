@@ -1,6 +1,6 @@
 //! Makes and describes pools whose nodes are machines that join.
 
-use super::pools::catalogue_size;
+use super::sizes::catalogue_size;
 use crate::app::App;
 use crate::problem::ApiError;
 use serde_json::{Value, json};

@@ -2,6 +2,7 @@
 
 use super::machine_pools;
 use super::parameters::WorkspaceQuery;
+use super::sizes::catalogue_size;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -13,8 +14,7 @@ use serde_json::{Map, Value, json};
 use tidegate_api::{DrainReason, Page, PoolDelete, PoolView, read_region};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::ids::PoolId;
-use tidegate_scheduler::resources::VmSize;
-use tidegate_scheduler::state::pools::{Pool, THIS_MACHINE};
+use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Refusal, State};
 use tidegate_spec::{POOL_SETTINGS, PoolSpec, pool_setting_like, unsupported_pool};
@@ -184,22 +184,6 @@ fn read_spec(name: String, mut body: Value) -> Result<PoolSpec, ApiError> {
     Ok(spec)
 }
 
-/// The VM size that a pool file names.
-pub(super) fn catalogue_size(app: &App, spec: &PoolSpec) -> Result<VmSize, ApiError> {
-    let size = app.controller.catalogue().find(spec.size()).map_err(|error| {
-        ApiError::new(422, "unknown-size", "There is no such VM size", error.to_string()).at("size")
-    })?;
-    let is_this_machine = spec.machines().is_none() && spec.name.eq_ignore_ascii_case(THIS_MACHINE);
-    if size.name == THIS_MACHINE && (spec.max_instances() > 1 || !is_this_machine) {
-        let detail = format!(
-            "only the pool `{THIS_MACHINE}` can have this size, and one node at most: each further node would offer the \
-             same cores, memory and GPUs again"
-        );
-        return Err(ApiError::new(422, "bad-pool", "The pool is invalid", detail).at("size"));
-    }
-    Ok(size)
-}
-
 fn settings(app: &App, spec: &PoolSpec, workspace: String) -> Result<PoolSettings, ApiError> {
     Ok(PoolSettings {
         workspace,
@@ -317,6 +301,7 @@ mod tests {
     use super::*;
     use tidegate_scheduler::command::{Command, Entry};
     use tidegate_scheduler::resources::Resources;
+    use tidegate_scheduler::resources::VmSize;
     use tidegate_scheduler::time::WallMicros;
 
     #[test]

@@ -153,7 +153,7 @@ fn view(run: &LiveRun, attempt: &HistoryAttempt, position: ElementPosition) -> A
         state: live.unwrap_or_else(|| attempt.state()),
         started_at: attempt.started.or(running_since).and_then(Timestamp::of),
         ended_at: attempt.ended.and_then(Timestamp::of),
-        result: attempt.result_in(run),
+        result: attempt.result_by(|end| run.result(end)),
         exit_code: attempt.exit_code(),
         cpu_seconds: attempt.cpu_micros.map(|micros| micros as f64 / 1e6),
         max_rss_mib: attempt.max_rss_kib.map(|kib| kib as f64 / 1024.0),

@@ -1,11 +1,14 @@
-//! Lists VM sizes.
+//! Lists VM sizes, and finds the one of a pool file.
 
 use crate::app::App;
+use crate::problem::ApiError;
 use crate::vocabulary::gpus;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{Page, SizeView};
 use tidegate_scheduler::resources::VmSize;
+use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_spec::PoolSpec;
 use utoipa::IntoParams;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -26,6 +29,22 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<SizeListQuery>) 
         |size: &&VmSize| query.family.as_ref().is_none_or(|family| size.family.eq_ignore_ascii_case(family));
     let sizes = app.controller.catalogue().sizes().filter(wanted).map(view).collect();
     HttpResponse::Ok().json(Page::whole(sizes))
+}
+
+/// The VM size that a pool file names.
+pub(super) fn catalogue_size(app: &App, spec: &PoolSpec) -> Result<VmSize, ApiError> {
+    let size = app.controller.catalogue().find(spec.size()).map_err(|error| {
+        ApiError::new(422, "unknown-size", "There is no such VM size", error.to_string()).at("size")
+    })?;
+    let is_this_machine = spec.machines().is_none() && spec.name.eq_ignore_ascii_case(THIS_MACHINE);
+    if size.name == THIS_MACHINE && (spec.max_instances() > 1 || !is_this_machine) {
+        let detail = format!(
+            "only the pool `{THIS_MACHINE}` can have this size, and one node at most: each further node would offer the \
+             same cores, memory and GPUs again"
+        );
+        return Err(ApiError::new(422, "bad-pool", "The pool is invalid", detail).at("size"));
+    }
+    Ok(size)
 }
 
 fn view(size: &VmSize) -> SizeView {

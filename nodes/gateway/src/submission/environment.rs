@@ -113,14 +113,20 @@ pub(crate) async fn complete_environment(
                 if earlier["name"] == definition["name"] { earlier } else { definition };
         }
     }
-    let containers = pool.containers.unwrap_or(app.config.containers);
-    if !containers && !pool.conda.unwrap_or(app.config.conda) {
+    if !(app.config.conda
+        || app.config.containers
+        || pool.conda == Some(true)
+        || pool.containers == Some(true))
+    {
         return Ok(None);
     }
     app.require(caller, AccessRole::Contributor, &workspace)?;
     // An invalid job is refused later.
     let Ok(job) = CommandJob::from_json(&request.job) else { return Ok(None) };
-    if is_in_table(&job.environment) {
+    // The pools that are made for such runs have no settings of their own.
+    let pool = if job.serverless().is_some() { PoolPreparation::default() } else { pool };
+    let containers = pool.containers.unwrap_or(app.config.containers);
+    if is_in_table(&job.environment) || !(containers || pool.conda.unwrap_or(app.config.conda)) {
         return Ok(None);
     }
     let environment = &mut request.job["environment"];

@@ -94,7 +94,8 @@ impl TagQuestion {
     ) -> Result<Option<String>, String> {
         let issuer: Uri = realm.parse().map_err(|_| "it names no valid address for tokens")?;
         let is_same = issuer.host() == manifest.host() && issuer.scheme() == manifest.scheme();
-        if !is_same && !(self.may_ask_outside && issuer.scheme_str() == Some("https")) {
+        let is_allowed = self.may_ask_outside && issuer.scheme_str() == Some("https");
+        if !is_same && !is_allowed {
             return Err("its tokens come from an address that may not be asked".to_owned());
         }
         let request = agent.get(issuer).query("scope", format!("repository:{}:pull", self.image.repository));

@@ -26,7 +26,7 @@ pub(super) const PROVIDERS: [(&str, PoolProvider); 2] =
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MachinePool {
     /// What each node offers. A VM size can say it instead, and an existing pool keeps what it has.
-    pub node: Option<MachineNode>,
+    pub node: Option<MachineNodeSize>,
     /// A shell command that each machine runs once, before its first run.
     pub setup: Option<String>,
     /// Whether the nodes make the conda environments and packages that jobs name. If absent, the server's file decides.
@@ -37,7 +37,7 @@ pub struct MachinePool {
 
 /// What a node of a pool of machines offers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MachineNode {
+pub struct MachineNodeSize {
     pub cpus: u32,
     pub memory: MemorySize,
     pub gpus: u32,
@@ -65,7 +65,9 @@ impl MachinePool {
             }
         }
         pool.node = match (cpus, memory_size) {
-            (Some(cpus), Some(memory)) => Some(MachineNode { cpus, memory, gpus: gpus.unwrap_or_default() }),
+            (Some(cpus), Some(memory)) => {
+                Some(MachineNodeSize { cpus, memory, gpus: gpus.unwrap_or_default() })
+            }
             (None, None) if gpus.is_none() => None,
             _ => return Err(field.contradiction("`cpus` and `memory` of a node belong together; give both")),
         };
@@ -118,7 +120,7 @@ mod tests {
         let pool =
             read("tidegate: {provider: static, cpus: 8, memory: 32Gi, gpus: 1, setup: make, conda: yes, team: nlp}")
                 .unwrap();
-        let node = MachineNode { cpus: 8, memory: "32Gi".parse().unwrap(), gpus: 1 };
+        let node = MachineNodeSize { cpus: 8, memory: "32Gi".parse().unwrap(), gpus: 1 };
         let machines =
             MachinePool { node: Some(node), setup: Some("make".into()), conda: Some(true), containers: None };
         assert_eq!((pool.machines(), pool.team()), (Some(&machines), Some("nlp")));

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tidegate_store::{BlobStore, Digest, StoreError, StoreOptions};
 
 /// A mounted file system of a few megabytes. Unmounted when dropped.
-struct SmallDisk(tempfile::TempDir);
+struct StoreDisk(tempfile::TempDir);
 
-impl SmallDisk {
+impl StoreDisk {
     fn mount(megabytes: u32) -> Option<Self> {
         let folder = tempfile::TempDir::new().unwrap();
         let mounted = Command::new("mount")
@@ -24,7 +24,7 @@ impl SmallDisk {
     }
 }
 
-impl Drop for SmallDisk {
+impl Drop for StoreDisk {
     fn drop(&mut self) {
         let unmounted = Command::new("umount").arg(self.0.path()).status();
         assert!(
@@ -72,7 +72,7 @@ fn check_after_reopening(store: BlobStore, options: StoreOptions, digests: &[Dig
 #[test]
 fn a_completely_full_disk_loses_no_blob() {
     for size in [5_000, 300_000] {
-        let Some(disk) = SmallDisk::mount(8) else {
+        let Some(disk) = StoreDisk::mount(8) else {
             println!("skipped: a_completely_full_disk_loses_no_blob (a tmpfs cannot be mounted here)");
             return;
         };
@@ -95,7 +95,7 @@ fn a_completely_full_disk_loses_no_blob() {
 #[test]
 fn a_full_store_with_free_space_left_can_remove_blobs() {
     for size in [5_000, 300_000] {
-        let Some(disk) = SmallDisk::mount(12) else {
+        let Some(disk) = StoreDisk::mount(12) else {
             println!(
                 "skipped: a_full_store_with_free_space_left_can_remove_blobs (a tmpfs cannot be mounted here)"
             );

@@ -33,19 +33,19 @@ struct WatchedAttempt {
 
 /// What a check has found.
 #[derive(Default)]
-struct AttemptChanges {
+struct WatchFindings {
     progress: Option<Progress>,
     checkpoint: Option<Snapshot>,
 }
 
 impl WatchedAttempt {
     /// Checks the attempt once. Blocks.
-    fn check(&mut self) -> AttemptChanges {
+    fn check(&mut self) -> WatchFindings {
         let _acting = match self.folder.act_as_owner() {
             Ok(acting) => acting,
             Err(error) => {
                 tracing::warn!(%error, folder = %self.folder.root().display(), "cannot check an attempt");
-                return AttemptChanges::default();
+                return WatchFindings::default();
             }
         };
         let progress = progress::read(&self.folder.progress())
@@ -60,7 +60,7 @@ impl WatchedAttempt {
                 None
             });
         }
-        AttemptChanges { progress, checkpoint }
+        WatchFindings { progress, checkpoint }
     }
 
     /// A snapshot without its incomplete files; `None` if all the rest is stored already.

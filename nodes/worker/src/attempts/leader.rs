@@ -10,7 +10,7 @@ pub(crate) struct LinkId(pub(crate) u64);
 
 /// The controller that the node follows.
 #[derive(Debug, Default)]
-pub(super) struct FollowedLeader {
+pub(super) struct AgentsLeader {
     /// The highest term seen so far. It outlives its link.
     term: u64,
     current: Option<LinkId>,
@@ -30,7 +30,7 @@ pub(super) enum LeaderClaim {
     },
 }
 
-impl FollowedLeader {
+impl AgentsLeader {
     /// The controller on this link says that it leads in `term`.
     pub(super) fn on_attach(&mut self, link: LinkId, term: u64) -> LeaderClaim {
         if term < self.term {
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn the_controller_with_the_highest_term_is_followed() {
-        let mut leader = FollowedLeader::default();
+        let mut leader = AgentsLeader::default();
         assert_eq!(leader.current(), None);
         assert_eq!(leader.on_attach(ONE, 3), LeaderClaim::Follow);
         assert_eq!(leader.on_attach(TWO, 5), LeaderClaim::Follow);
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn a_leader_may_ask_again_in_the_same_or_a_later_term() {
-        let mut leader = FollowedLeader::default();
+        let mut leader = AgentsLeader::default();
         assert_eq!(leader.on_attach(ONE, 0), LeaderClaim::Follow);
         assert_eq!(leader.on_attach(ONE, 0), LeaderClaim::Again);
         assert_eq!(leader.on_attach(ONE, 7), LeaderClaim::Again);
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_leader_whose_link_was_lost_is_followed_on_its_next_link() {
-        let mut leader = FollowedLeader::default();
+        let mut leader = AgentsLeader::default();
         leader.on_attach(ONE, 4);
         assert!(leader.on_lost(ONE));
         assert!(!leader.on_lost(ONE));
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn the_loss_of_another_link_changes_nothing() {
-        let mut leader = FollowedLeader::default();
+        let mut leader = AgentsLeader::default();
         assert!(!leader.on_lost(ONE));
         leader.on_attach(TWO, 1);
         assert!(!leader.on_lost(ONE));

@@ -42,7 +42,7 @@ pub(crate) use leader::LinkId;
 pub(crate) use recover::RecoveredAttempt;
 pub(crate) use stage::AttemptRecord;
 
-use leader::{FollowedLeader, LeaderClaim};
+use leader::{AgentsLeader, LeaderClaim};
 use stage::{AgentAttempt, AttemptStage, ReportLocation, StopReason};
 
 /// Limits and timeouts of the agent.
@@ -70,7 +70,7 @@ pub(crate) struct Attempts {
     waiting: VecDeque<Fence>,
     preparing: usize,
     /// The controller that is told of attempts and may give orders.
-    leader: FollowedLeader,
+    leader: AgentsLeader,
     /// When a leader was last heard. Not updated while there is one.
     last_heard: Millis,
     /// Whether the keeper is connected and has listed its attempts.
@@ -97,7 +97,7 @@ impl Attempts {
             known: BTreeMap::new(),
             waiting: VecDeque::new(),
             preparing: 0,
-            leader: FollowedLeader::default(),
+            leader: AgentsLeader::default(),
             last_heard: now.elapsed,
             keeper_ready: false,
             lease: None,

@@ -11,21 +11,21 @@ use tidegate_spec::{Build, DataPath, ImageName, OutsideAccess};
 
 use super::{
     cannot_start,
-    engine::Engine,
+    engine::ImageEngine,
     fetch::{EngineImage, take_turn},
     login::LoginFile,
     short_digest,
 };
-use crate::environments::Requester;
+use crate::environments::EnvironmentUser;
 
 /// Builds the image, unless the engine has it, and returns it with its name. The last part of `build.path` tells folders with other
 /// files apart.
 pub(super) async fn build(
-    engine: &Engine,
+    engine: &ImageEngine,
     build: Option<&Build>,
     outside: &OutsideAccess,
     folder: &Path,
-    Requester { log, logins, .. }: Requester<'_>,
+    EnvironmentUser { log, logins, .. }: EnvironmentUser<'_>,
 ) -> Result<(String, EngineImage), End> {
     let build = build.ok_or_else(|| cannot_start("the environment names neither an image nor a build"))?;
     let Some(DataPath::Local(context)) = &build.path else {

@@ -22,7 +22,7 @@ const PROGRAMS: [&str; 2] = ["podman", "docker"];
 const SHOWN_LINES: usize = 6;
 
 #[derive(Debug)]
-pub(super) struct Engine {
+pub(super) struct ImageEngine {
     program: PathBuf,
 }
 
@@ -72,7 +72,7 @@ impl ImageFacts {
     }
 }
 
-impl Engine {
+impl ImageEngine {
     /// The program of the settings, or the first one in `PATH`.
     pub(super) fn find(setting: Option<&Path>) -> Result<Self, End> {
         if let Some(program) = setting {
@@ -243,6 +243,6 @@ mod tests {
 
     #[test]
     fn the_programs_that_are_missing_are_named() {
-        assert!(Engine::find(Some(Path::new("/opt/podman"))).unwrap().name() == "podman");
+        assert!(ImageEngine::find(Some(Path::new("/opt/podman"))).unwrap().name() == "podman");
     }
 }

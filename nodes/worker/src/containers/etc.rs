@@ -14,14 +14,14 @@ use crate::unix_user::RunUser;
 const FROM_HOST: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
 
 /// What is read on the host, and written in the container.
-pub(super) struct Identity {
+pub(super) struct EtcFiles {
     user: (u32, u32),
     name: String,
     groups: Vec<(String, u32)>,
     host_files: Vec<(&'static str, Vec<u8>)>,
 }
 
-impl Identity {
+impl EtcFiles {
     /// That of a user; `None`: that of this process.
     pub(super) fn of(user: Option<&RunUser>) -> io::Result<Self> {
         let (user, mut groups) = match user {

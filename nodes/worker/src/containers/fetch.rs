@@ -13,12 +13,12 @@ use tidegate_spec::ImageName;
 
 use super::{
     cannot_start,
-    engine::{Engine, ImageFacts},
+    engine::{ImageEngine, ImageFacts},
     fetch_failure,
     login::LoginFile,
     short_digest,
 };
-use crate::environments::{PreparationLog, Requester, make_private};
+use crate::environments::{EnvironmentUser, PreparationLog, make_private};
 
 /// An image that the engine has.
 #[derive(Debug)]
@@ -30,9 +30,9 @@ pub(super) struct EngineImage {
 
 /// Fetches one image for an attempt.
 pub(super) struct ImageFetch<'a> {
-    pub(super) engine: &'a Engine,
+    pub(super) engine: &'a ImageEngine,
     pub(super) name: &'a ImageName,
-    pub(super) requester: Requester<'a>,
+    pub(super) requester: EnvironmentUser<'a>,
     /// Where the machine unpacks images.
     pub(super) folder: &'a Path,
     pub(super) shared_folder: Option<&'a Path>,
@@ -81,7 +81,7 @@ impl ImageFetch<'_> {
     }
 
     async fn pull(&self) -> Result<(), End> {
-        let Requester { log, logins, .. } = self.requester;
+        let EnvironmentUser { log, logins, .. } = self.requester;
         log.line(&format!("fetching the image {}", self.name));
         let login = LoginFile::fetch(logins, std::slice::from_ref(self.name)).await?;
         let pulled = self.engine.execute(&["pull", &self.name.to_string()], login.as_ref(), log).await;

@@ -8,7 +8,7 @@ use std::{
 use tidegate_scheduler::message::End;
 
 use super::own_program;
-use crate::{environments::ChosenEnvironment, unix_user::Account};
+use crate::{environments::ChosenEnvironment, unix_user::UnixAccount};
 
 /// The `PATH` of an image that sets none.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -59,7 +59,7 @@ impl PreparedImage {
     pub(crate) fn variables(
         &self,
         chosen: &ChosenEnvironment,
-        account: Option<&Account>,
+        account: Option<&UnixAccount>,
     ) -> Vec<(String, String)> {
         let set = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         // The host's language is rarely installed in an image.
@@ -71,7 +71,7 @@ impl PreparedImage {
         all.extend(self.variables.iter().cloned());
         let path = self.variables.iter().find(|(name, _)| name == "PATH");
         all.extend(chosen.variables(path.map_or(DEFAULT_PATH, |(_, value)| value)));
-        all.extend(account.into_iter().flat_map(Account::variables));
+        all.extend(account.into_iter().flat_map(UnixAccount::variables));
         all.extend(shell_in(&self.root).map(|shell| set("SHELL", shell)));
         all
     }

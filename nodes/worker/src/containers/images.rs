@@ -15,12 +15,12 @@ use tidegate_spec::{ImageName, InlineEnvironment};
 
 use super::{
     PreparedImage, build, cannot_start,
-    engine::{Engine, ImageFacts},
+    engine::{ImageEngine, ImageFacts},
     fetch::{EngineImage, ImageFetch},
 };
 use crate::{
     config::PreparationSettings,
-    environments::{BuildError, MadeFolder, PreparationLog, Requester, made_folders, make_once},
+    environments::{BuildError, EnvironmentUser, MadeFolder, PreparationLog, made_folders, make_once},
     folder::DiskSpace,
 };
 
@@ -48,7 +48,7 @@ impl Images {
     pub(crate) async fn prepare(
         &self,
         environment: &InlineEnvironment,
-        requester: Requester<'_>,
+        requester: EnvironmentUser<'_>,
     ) -> Result<PreparedImage, End> {
         let (outside, folder) = (&self.settings.outside, self.folder.as_path());
         let Some(image) = &environment.image else {
@@ -80,7 +80,7 @@ impl Images {
         Ok(folders)
     }
 
-    /// Deletes the engine's copy of an image whose unpacked files were deleted, unless the engine had it before. Blocks.
+    /// Deletes the engine's copy of an image whose unpacked files are to be deleted, unless the engine had it before. Blocks.
     pub(crate) fn remove_from_engine(&self, folder: &Path) -> io::Result<()> {
         let file = own_names_file(folder);
         let (Ok(names), Ok(engine)) = (fs::read_to_string(&file), self.engine()) else { return Ok(()) };
@@ -88,8 +88,8 @@ impl Images {
         fs::remove_file(file)
     }
 
-    fn engine(&self) -> Result<Engine, End> {
-        Engine::find(self.settings.container_program.as_deref())
+    fn engine(&self) -> Result<ImageEngine, End> {
+        ImageEngine::find(self.settings.container_program.as_deref())
     }
 
     fn known(&self) -> MutexGuard<'_, BTreeMap<ImageName, PreparedImage>> {
@@ -98,7 +98,7 @@ impl Images {
 
     async fn unpacked(
         &self,
-        engine: &Engine,
+        engine: &ImageEngine,
         name: &str,
         EngineImage { facts, own_names }: EngineImage,
         log: &PreparationLog,
@@ -164,7 +164,7 @@ fn check_architecture(name: &str, facts: &ImageFacts) -> Result<(), End> {
     }
 }
 
-async fn unpack(engine: &Engine, image: &str, place: &Path, root: &Path) -> Result<(), String> {
+async fn unpack(engine: &ImageEngine, image: &str, place: &Path, root: &Path) -> Result<(), String> {
     let make = || {
         DirBuilder::new().mode(0o700).create(place)?;
         DirBuilder::new().mode(0o755).create(root)
@@ -198,7 +198,7 @@ mod tests {
         let prepare = async |image: &str| {
             let environment =
                 InlineEnvironment { image: Some(image.to_owned()), ..InlineEnvironment::default() };
-            let requester = Requester { log: &log, account: None, logins: None };
+            let requester = EnvironmentUser { log: &log, account: None, logins: None };
             let Err(End::CannotStart { reason }) = images.prepare(&environment, requester).await else {
                 panic!()
             };

@@ -5,7 +5,7 @@ use std::{fs::File, io, os::unix::process::CommandExt, path::Path, process::Comm
 use rustix::process::{geteuid, parent_process_death_signal, set_parent_process_death_signal};
 
 use super::{
-    etc::{Identity, make_temporary_folders},
+    etc::{EtcFiles, make_temporary_folders},
     gpu_driver,
     host_part::HostPart,
     layers, own_program,
@@ -18,7 +18,7 @@ pub(crate) const NOT_STARTED: i32 = 126;
 /// A step that the system refused.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {step}: {error}{}", advice.as_deref().unwrap_or_default())]
-pub(super) struct Refusal {
+pub(super) struct RefusedStep {
     step: &'static str,
     error: io::Error,
     /// What to do, if that is known.
@@ -26,11 +26,11 @@ pub(super) struct Refusal {
 }
 
 /// Makes an error tell which step failed.
-pub(super) fn doing<E: Into<io::Error>>(step: &'static str) -> impl FnOnce(E) -> Refusal {
+pub(super) fn doing<E: Into<io::Error>>(step: &'static str) -> impl FnOnce(E) -> RefusedStep {
     move |error| {
         let error = error.into();
         let advice = layers::advice(&error);
-        Refusal { step, error, advice }
+        RefusedStep { step, error, advice }
     }
 }
 
@@ -54,15 +54,15 @@ pub fn run_contained(plan: &Path) -> io::Result<i32> {
 }
 
 /// Returns only if the program cannot be started.
-fn execute(words: &[String]) -> Refusal {
+fn execute(words: &[String]) -> RefusedStep {
     let (program, arguments) = words.split_first().map_or(("", [].as_slice()), |(one, rest)| (one, rest));
     doing("start its shell")(Command::new(program).args(arguments).exec())
 }
 
 /// Makes the container, and moves this process into it.
-fn enter(plan: &ContainerPlan) -> Result<(), Refusal> {
+fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     let death = parent_process_death_signal().map_err(doing("read its own settings"))?;
-    let identity = Identity::of(plan.user.as_ref()).map_err(doing("find out the run's user"))?;
+    let identity = EtcFiles::of(plan.user.as_ref()).map_err(doing("find out the run's user"))?;
     layers::make_namespaces().map_err(doing("make a file system for the run alone"))?;
     let parts = host_parts(plan).map_err(doing("open a folder of the host"))?;
     let root = layers::make_root(plan).map_err(doing("make a writable layer on the image"))?;

@@ -24,13 +24,13 @@ cd \"$HOME\" && echo x > in-home && echo home is writable
 echo result > outputs-of-run; cd /; stat -c %a /tmp; exit 7";
 
 /// A place with an image and the folder of a run.
-struct Place {
+struct TestImage {
     temp: tempfile::TempDir,
     image: PathBuf,
     work: PathBuf,
 }
 
-impl Place {
+impl TestImage {
     fn make() -> Self {
         let temp = tempfile::tempdir().unwrap();
         fs::set_permissions(temp.path(), std::os::unix::fs::PermissionsExt::from_mode(0o711)).unwrap();
@@ -139,14 +139,14 @@ fn root_runs_a_command_in_an_image() {
     if FileUser::nobody("root_runs_a_command_in_an_image").is_none() {
         return;
     }
-    let place = Place::make();
+    let place = TestImage::make();
     place.check(&place.plan(None), None, 0, "root");
 }
 
 #[test]
 fn an_ordinary_user_runs_a_command_in_an_image() {
     let Some((user, rights)) = nobody("an_ordinary_user_runs_a_command_in_an_image") else { return };
-    let place = Place::make();
+    let place = TestImage::make();
     place.give_to(&user, &place.image);
     place.give_to(&user, &place.temp.path().join("run"));
     place.check(&place.plan(None), Some(&rights), user.user, "nobody");
@@ -156,7 +156,7 @@ fn an_ordinary_user_runs_a_command_in_an_image() {
 fn root_runs_a_command_of_another_user_who_owns_the_image_there() {
     let test = "root_runs_a_command_of_another_user_who_owns_the_image_there";
     let Some((user, rights)) = nobody(test) else { return };
-    let place = Place::make();
+    let place = TestImage::make();
     place.give_to(&user, &place.work);
     place.check(&place.plan(Some(rights)), None, user.user, "nobody");
 }
@@ -166,7 +166,7 @@ fn a_command_that_cannot_start_says_why() {
     if FileUser::nobody("a_command_that_cannot_start_says_why").is_none() {
         return;
     }
-    let place = Place::make();
+    let place = TestImage::make();
     let run = place.temp.path().join("run");
     let command = vec!["/bin/bash".to_owned()];
     let (code, printed) = place.run(&ContainerPlan { command, ..place.plan(None) }, None);

@@ -30,7 +30,7 @@ use tokio::{
 
 use super::{
     RunningCommand,
-    protocol::{Entry, FRAME_MAX_BYTES, FromParent, SOCKET, ToParent},
+    protocol::{EnterRequest, FRAME_MAX_BYTES, FromParent, SOCKET, ToParent},
     stdio::{self, CommandStdio, copy_output},
 };
 use crate::folder::AttemptFolder;
@@ -74,7 +74,7 @@ impl EnteredCommand {
         let EnterOrder { command, terminal } = order;
         let (stdio, [stdin, stdout, stderr]) = stdio::make(terminal.as_ref().map(|terminal| terminal.size))?;
         let (socket, theirs) = UnixStream::pair()?;
-        let entry = Entry {
+        let entry = EnterRequest {
             fence: attempt.fence.0,
             pid: attempt.pid.cast_signed(),
             keeper: attempt.keeper.cast_signed(),

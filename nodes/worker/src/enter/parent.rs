@@ -20,7 +20,7 @@ use tidegate_wire::enter::EnterCommand;
 
 use super::{
     descendants,
-    protocol::{Entry, FRAME_MAX_BYTES, FromParent, SOCKET, ToParent},
+    protocol::{EnterRequest, FRAME_MAX_BYTES, FromParent, SOCKET, ToParent},
     signals,
     surroundings::Surroundings,
 };
@@ -66,7 +66,7 @@ pub fn enter() -> io::Result<()> {
     }
 }
 
-fn name(entry: &Entry) -> &str {
+fn name(entry: &EnterRequest) -> &str {
     match &entry.command {
         EnterCommand::Shell => "a shell",
         EnterCommand::Program(words) => words.first().map_or("", String::as_str),

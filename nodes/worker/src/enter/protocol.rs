@@ -15,14 +15,14 @@ pub(super) const FRAME_MAX_BYTES: usize = 1 << 20;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ToParent {
     /// Must be the first message.
-    Enter(Entry),
+    Enter(EnterRequest),
     /// A signal for the command's process group, by its name without `SIG`.
     Signal(String),
 }
 
 /// The attempt to enter, and what to start there.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Entry {
+pub(super) struct EnterRequest {
     pub(super) fence: u64,
     /// Process id of the attempt's command.
     pub(super) pid: i32,

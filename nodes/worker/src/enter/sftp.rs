@@ -6,7 +6,7 @@ mod files;
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 
-use super::ssh::format::{Message, Reader, wrong};
+use super::ssh::format::{Message, SshValues, wrong};
 use files::{Files, Reply};
 
 /// OpenSSH takes no longer messages either.
@@ -47,7 +47,7 @@ fn serve_on(from: impl Read, mut to: impl Write) -> io::Result<()> {
 }
 
 fn answer(request: &[u8], files: &mut Files) -> io::Result<Vec<u8>> {
-    let mut reader = Reader(request);
+    let mut reader = SshValues(request);
     let kind = reader.byte()?;
     if kind == INIT {
         let hello = Message::new(VERSION).u32(OUR_VERSION);
@@ -85,7 +85,7 @@ mod tests {
         let sent: Vec<u8> = requests.iter().flat_map(|one| Message::default().bytes(&one.0).0).collect();
         let mut received = Vec::new();
         serve_on(&*sent, &mut received)?;
-        let (mut reader, mut all) = (Reader(&received), Vec::new());
+        let (mut reader, mut all) = (SshValues(&received), Vec::new());
         while !reader.0.is_empty() {
             all.push(reader.bytes()?.to_vec());
         }
@@ -125,8 +125,10 @@ mod tests {
         let mut requests = vec![Message::new(11).u32(1).bytes(folder)];
         requests.extend((0..5).map(|id| Message::new(12).u32(id).bytes(&[0; 4])));
         let found = answers(&requests).unwrap();
-        let counts =
-            found.iter().filter(|answer| answer[0] == 104).map(|answer| Reader(&answer[5..]).u32().unwrap());
+        let counts = found
+            .iter()
+            .filter(|answer| answer[0] == 104)
+            .map(|answer| SshValues(&answer[5..]).u32().unwrap());
         assert_eq!(counts.sum::<u32>(), 252);
         assert_eq!(found.last().unwrap()[..9], [STATUS, 0, 0, 0, 4, 0, 0, 0, 1]);
     }

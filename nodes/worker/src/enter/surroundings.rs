@@ -12,7 +12,7 @@ use std::{
 
 use tidegate_wire::enter::EnterCommand;
 
-use super::protocol::Entry;
+use super::protocol::EnterRequest;
 use crate::{
     containers::Container,
     job::shell_program,
@@ -42,7 +42,7 @@ impl Surroundings {
     /// # Errors
     ///
     /// Why that is not possible, for people.
-    pub(super) fn enter(entry: &Entry) -> Result<Surroundings, String> {
+    pub(super) fn enter(entry: &EnterRequest) -> Result<Surroundings, String> {
         let command = procfs::process(entry.pid);
         let command = command.filter(|command| command.parent == entry.keeper).ok_or(ENDED)?;
         // First of all: while the container is made, the command has the rights of the keeper.
@@ -165,11 +165,11 @@ mod tests {
     use super::*;
 
     /// A command as the keeper starts it; this process stands for the keeper.
-    fn attempt(script: &str) -> (Child, Entry) {
+    fn attempt(script: &str) -> (Child, EnterRequest) {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", script]).env_clear().envs([("TIDEGATE_FENCE", "7"), ("MODEL", "a b")]);
         let child = command.stdin(Stdio::piped()).spawn().unwrap();
-        let entry = Entry {
+        let entry = EnterRequest {
             fence: 7,
             pid: child.id().cast_signed(),
             keeper: std::process::id().cast_signed(),
@@ -186,7 +186,10 @@ mod tests {
         let entered = Surroundings::enter(&entry).unwrap();
         assert!(entered.variables.contains(&("MODEL".into(), "a b".into())), "{entered:?}");
         assert_eq!(entered.user, RunUser::of_process(entry.keeper).unwrap());
-        assert!(Surroundings::enter(&Entry { fence: 8, ..entry }).is_err(), "another run has this process");
+        assert!(
+            Surroundings::enter(&EnterRequest { fence: 8, ..entry }).is_err(),
+            "another run has this process"
+        );
         drop(run.stdin.take());
         run.wait().unwrap();
         assert!(!entered.is_running());
@@ -195,7 +198,7 @@ mod tests {
     #[test]
     fn a_process_that_is_no_run_is_not_entered() {
         let (mut run, entry) = attempt("read line");
-        let error = Surroundings::enter(&Entry { keeper: 1, ..entry }).unwrap_err();
+        let error = Surroundings::enter(&EnterRequest { keeper: 1, ..entry }).unwrap_err();
         assert_eq!(error, ENDED);
         drop(run.stdin.take());
         run.wait().unwrap();

@@ -11,7 +11,7 @@ use tidegate_spec::{
 };
 
 use super::{
-    BuildError, ChosenEnvironment, Environments, Requester, activation, addresses::resolve_all,
+    BuildError, ChosenEnvironment, EnvironmentUser, NodeEnvironments, activation, addresses::resolve_all,
     conda_file::CondaFileContent, make_once, once::on_thread, recipe::Recipe,
 };
 use crate::folder::let_pass;
@@ -30,12 +30,12 @@ fn azure_packages(wanted: &EnvironmentRef) -> Option<CondaFileContent> {
     azure_environment(wanted).map(|found| CondaFileContent::of_index(found.python, found.packages))
 }
 
-impl Environments {
+impl NodeEnvironments {
     /// The environment that a job describes, and that the node's table does not have.
     pub(super) async fn described(
         &self,
         wanted: &EnvironmentRef,
-        requester: Requester<'_>,
+        requester: EnvironmentUser<'_>,
     ) -> Result<ChosenEnvironment, End> {
         let name = &name_of(wanted);
         let EnvironmentRef::Inline(environment) = wanted else {
@@ -113,7 +113,7 @@ impl Environments {
         name: &str,
         described: Described,
         for_image: bool,
-        requester: Requester<'_>,
+        requester: EnvironmentUser<'_>,
     ) -> Result<ChosenEnvironment, End> {
         if !self.settings.conda {
             return Err(refuse(format!(
@@ -145,7 +145,7 @@ impl Environments {
     }
 
     /// The environment's folder and its name. Each Unix user has environments of its own, since the user who makes one could change it.
-    pub(super) fn place(&self, recipe: &Recipe, requester: Requester<'_>) -> (PathBuf, String) {
+    pub(super) fn place(&self, recipe: &Recipe, requester: EnvironmentUser<'_>) -> (PathBuf, String) {
         let key = recipe.key();
         let folder = match requester.account {
             Some(account) => format!("u{}-{key}", account.rights.user),
@@ -160,7 +160,7 @@ impl Environments {
         recipe: &Recipe,
         program: PathBuf,
         place: &Path,
-        requester: Requester<'_>,
+        requester: EnvironmentUser<'_>,
     ) -> Result<(), BuildError> {
         make_once(place, requester.log, async {
             let (log, since) = (requester.log, Instant::now());

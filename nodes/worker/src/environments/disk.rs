@@ -8,11 +8,11 @@ use std::{
 use tidegate_store::BlobStore;
 
 use super::{
-    BuildError, ChosenEnvironment, Environments, MadeFolder,
+    BuildError, ChosenEnvironment, MadeFolder, NodeEnvironments,
     once::{bytes, is_ready, made_folders, note_use, on_thread, remove_unused, write_mark},
 };
 
-impl Environments {
+impl NodeEnvironments {
     /// Notes that an attempt uses what was made for it. Returns whether all of that is still there. Blocks.
     pub(crate) fn note_use(&self, chosen: &ChosenEnvironment, attempt: &Path) -> io::Result<bool> {
         let of_image = chosen.image.as_ref().map(|image| &image.root);
@@ -66,9 +66,10 @@ impl Environments {
             }
             match folder {
                 None => dropped += bytes,
-                Some(folder) if !remove_unused(&folder)? => continue,
+                Some(folder) if !remove_unused(&folder, || self.images.remove_from_engine(&folder))? => {
+                    continue;
+                }
                 Some(folder) => {
-                    self.images.remove_from_engine(&folder)?;
                     tracing::info!(folder = %folder.display(), bytes, "deleted, since the disk limit is reached");
                 }
             }

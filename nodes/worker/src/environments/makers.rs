@@ -3,15 +3,15 @@
 use std::{
     fs::DirBuilder,
     io,
-    os::unix::fs::{DirBuilderExt, chown},
+    os::unix::fs::{DirBuilderExt, MetadataExt, chown},
     path::{Path, PathBuf},
 };
 
-use super::{Environments, PreparationLog, Requester, programs::Programs, steps::Maker, variables};
+use super::{EnvironmentUser, NodeEnvironments, PreparationLog, programs::Programs, steps::Maker, variables};
 
-impl Environments {
+impl NodeEnvironments {
     /// Starts programs for a job, which may execute code that the job names.
-    pub(super) fn maker<'a>(&'a self, program: PathBuf, requester: Requester<'a>) -> Maker<'a> {
+    pub(super) fn maker<'a>(&'a self, program: PathBuf, requester: EnvironmentUser<'a>) -> Maker<'a> {
         let mut variables = variables::of_machine(
             std::env::vars_os()
                 .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))),
@@ -45,7 +45,7 @@ impl Environments {
     }
 
     /// The folder in which machines share downloaded packages. Each Unix user has one, since its packages could be changed there.
-    fn shared_downloads(&self, requester: Requester<'_>) -> Option<PathBuf> {
+    fn shared_downloads(&self, requester: EnvironmentUser<'_>) -> Option<PathBuf> {
         let shared = self.settings.shared_folder.as_ref()?;
         let owner = requester.account.map(|account| (account.rights.user, account.rights.group));
         let folder = shared.join(owner.map_or("packages".to_owned(), |(user, _)| format!("packages-{user}")));
@@ -74,7 +74,15 @@ impl Environments {
 /// Makes a folder for one user. Its parent is not made: if that is missing, the shared disk is not mounted.
 pub(crate) fn make_private(folder: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(folder) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            let found = folder.symlink_metadata()?;
+            let user = owner.map_or_else(|| rustix::process::geteuid().as_raw(), |(user, _)| user);
+            if found.is_dir() && found.uid() == user {
+                Ok(())
+            } else {
+                Err(io::Error::other("it belongs to another user"))
+            }
+        }
         made => {
             made.and_then(|()| owner.map_or(Ok(()), |(user, group)| chown(folder, Some(user), Some(group))))
         }

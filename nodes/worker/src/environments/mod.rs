@@ -27,9 +27,9 @@ use tidegate_spec::EnvironmentRef;
 use tokio::sync::OnceCell;
 
 use crate::{
-    config::{Environment, PreparationSettings, WorkerConfig},
+    config::{MappedEnvironment, PreparationSettings, WorkerConfig},
     containers::{Images, LoginSource},
-    unix_user::Account,
+    unix_user::UnixAccount,
 };
 
 pub(crate) use chosen::ChosenEnvironment;
@@ -42,8 +42,8 @@ use recipe::{Recipe, table_key};
 
 /// The configured environments, and the folder in which others are made.
 #[derive(Debug)]
-pub(crate) struct Environments {
-    table: BTreeMap<String, Environment>,
+pub(crate) struct NodeEnvironments {
+    table: BTreeMap<String, MappedEnvironment>,
     settings: PreparationSettings,
     /// One for all nodes of the machine. An environment is never moved.
     folder: PathBuf,
@@ -60,15 +60,15 @@ pub(crate) struct Environments {
 
 /// The attempt and the user that need an environment.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Requester<'a> {
+pub(crate) struct EnvironmentUser<'a> {
     /// The log of the attempt that needs it.
     pub(crate) log: &'a PreparationLog,
     /// The Unix user of the run; `None`: that of the agent.
-    pub(crate) account: Option<&'a Account>,
+    pub(crate) account: Option<&'a UnixAccount>,
     pub(crate) logins: Option<LoginSource<'a>>,
 }
 
-impl Environments {
+impl NodeEnvironments {
     pub(crate) fn new(config: &WorkerConfig, folder: PathBuf) -> Self {
         let lends = config.machine_gpus.as_ref().is_none_or(|gpus| gpus.count > 0 && gpus.lend_free);
         Self {
@@ -95,8 +95,8 @@ impl Environments {
             return Some(Ok(ChosenEnvironment::host(None)));
         }
         match self.in_table(wanted) {
-            Some((key, Environment::Existing { venv })) => Some(existing(key, venv)),
-            Some((_, Environment::Built { .. })) => None,
+            Some((key, MappedEnvironment::Existing { venv })) => Some(existing(key, venv)),
+            Some((_, MappedEnvironment::Built { .. })) => None,
             None if self.settings.conda || self.settings.containers => None,
             None => {
                 let note = format!(
@@ -108,7 +108,7 @@ impl Environments {
         }
     }
 
-    fn in_table(&self, wanted: &EnvironmentRef) -> Option<(&String, &Environment)> {
+    fn in_table(&self, wanted: &EnvironmentRef) -> Option<(&String, &MappedEnvironment)> {
         wanted.lookup_keys().iter().find_map(|key| self.table.get_key_value(key))
     }
 
@@ -120,13 +120,13 @@ impl Environments {
     pub(crate) async fn choose(
         &self,
         wanted: &EnvironmentRef,
-        requester: Requester<'_>,
+        requester: EnvironmentUser<'_>,
     ) -> Result<ChosenEnvironment, End> {
         if let Some(chosen) = self.available(wanted) {
             return chosen;
         }
         match self.in_table(wanted) {
-            Some((key, Environment::Built { packages, python })) => {
+            Some((key, MappedEnvironment::Built { packages, python })) => {
                 self.of_table(key, packages, python.as_deref(), requester).await
             }
             _ => self.described(wanted, requester).await,
@@ -138,7 +138,7 @@ impl Environments {
         key: &str,
         packages: &[String],
         python: Option<&str>,
-        requester: Requester<'_>,
+        requester: EnvironmentUser<'_>,
     ) -> Result<ChosenEnvironment, End> {
         let digest = table_key(packages, python);
         let place = self.folder.join(&digest);

@@ -147,12 +147,14 @@ fn users(file: &mut File) -> io::Result<Vec<PathBuf>> {
     Ok(text.lines().map(PathBuf::from).filter(|attempt| attempt.exists()).collect())
 }
 
-/// Deletes a folder, unless an attempt uses it or it is being made. Returns whether it did. Blocks.
-pub(super) fn remove_unused(folder: &Path) -> io::Result<bool> {
+/// Deletes a folder, unless an attempt uses it or it is being made. Returns whether it did. `first` deletes what it is made
+/// from, so that no run begins to make it again from that. Blocks.
+pub(super) fn remove_unused(folder: &Path, first: impl FnOnce() -> io::Result<()>) -> io::Result<bool> {
     let mut file = open_lock(folder)?;
     if !try_lock(&file)? || !is_ready(folder) || !users(&mut file)?.is_empty() {
         return Ok(false);
     }
+    first()?;
     // Without its mark, a folder that is deleted only in part is made again.
     fs::remove_file(mark(folder))?;
     remove(folder)?;
@@ -257,12 +259,12 @@ mod tests {
         assert!(note_use(&folder, &first).unwrap() && note_use(&folder, &second).unwrap());
         assert_eq!(made_folders(temp.path()).unwrap()[0].bytes, 5);
         fs::remove_dir(&first).unwrap();
-        assert!(!remove_unused(&folder).unwrap());
+        assert!(!remove_unused(&folder, || Ok(())).unwrap());
         fs::remove_dir(&second).unwrap();
         let build = keep(&folder).unwrap();
-        assert!(!remove_unused(&folder).unwrap());
+        assert!(!remove_unused(&folder, || Ok(())).unwrap());
         drop(build);
-        assert!(remove_unused(&folder).unwrap() && !folder.exists());
+        assert!(remove_unused(&folder, || Ok(())).unwrap() && !folder.exists());
         assert_eq!(made_folders(temp.path()).unwrap(), []);
     }
 

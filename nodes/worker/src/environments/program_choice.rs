@@ -9,7 +9,7 @@ use std::{
 use tidegate_scheduler::message::End;
 
 use super::{
-    Environments, Requester,
+    EnvironmentUser, NodeEnvironments,
     conda_file::{CondaFileContent, PipPackages},
     described::{Described, refuse},
     once::is_ready,
@@ -21,13 +21,13 @@ use crate::machine::{CommandAnswer, ask};
 const CONDA_PROGRAMS: [&str; 3] = ["micromamba", "mamba", "conda"];
 const NVIDIA_SMI: Duration = Duration::from_secs(15);
 
-impl Environments {
+impl NodeEnvironments {
     /// How an environment is made here, and by which program. One that exists is used, even if another program would be chosen now.
     pub(super) async fn recipe(
         &self,
         described: &Described,
         for_image: bool,
-        requester: Requester<'_>,
+        requester: EnvironmentUser<'_>,
     ) -> Result<(Recipe, PathBuf), End> {
         let uv = self.uv.clone().or_else(|| find_program(&["uv"]));
         let (by_uv, by_conda) = match described {
@@ -68,7 +68,7 @@ impl Environments {
     }
 
     /// Whether `uv` can use a Python that is on this machine.
-    async fn has_python(&self, recipe: &Recipe, uv: &Path, requester: Requester<'_>) -> bool {
+    async fn has_python(&self, recipe: &Recipe, uv: &Path, requester: EnvironmentUser<'_>) -> bool {
         let Recipe::Packages { python, own_python: false, .. } = recipe else { return false };
         let maker = self.maker(uv.to_owned(), requester);
         let mut find = maker.programs.command(uv, Path::new("/"));

@@ -6,7 +6,7 @@ use tidegate_scheduler::resources::Resources;
 /// A node whose programs are scripts or those of this machine.
 struct TestNode {
     temp: tempfile::TempDir,
-    all: Environments,
+    all: NodeEnvironments,
 }
 
 impl TestNode {
@@ -14,7 +14,7 @@ impl TestNode {
         let temp = tempfile::tempdir().unwrap();
         let mut config = WorkerConfig::new(1, "c", temp.path(), &Resources::default());
         change(temp.path(), &mut config);
-        let mut all = Environments::new(&config, temp.path().join("envs"));
+        let mut all = NodeEnvironments::new(&config, temp.path().join("envs"));
         all.pauses = vec![Duration::ZERO; 3];
         Self { temp, all }
     }
@@ -31,7 +31,8 @@ impl TestNode {
 
     async fn choose(&self, wanted: &EnvironmentRef) -> Result<ChosenEnvironment, String> {
         let log = PreparationLog::new(self.temp.path().join("run/stdout"));
-        let chosen = self.all.choose(wanted, Requester { log: &log, account: None, logins: None }).await;
+        let chosen =
+            self.all.choose(wanted, EnvironmentUser { log: &log, account: None, logins: None }).await;
         chosen.map_err(|end| match end {
             End::CannotStart { reason } => reason,
             end => panic!("{end:?}"),
@@ -75,7 +76,9 @@ async fn an_environment_that_is_not_mapped_is_the_host_with_a_note() {
 #[tokio::test]
 async fn an_existing_virtual_environment_is_used_and_a_missing_one_refused() {
     let node = TestNode::new(|folder, config| {
-        config.environments.insert("sk".to_owned(), Environment::Existing { venv: folder.join("venv") });
+        config
+            .environments
+            .insert("sk".to_owned(), MappedEnvironment::Existing { venv: folder.join("venv") });
     });
     let reason = node.choose(&wanted("sk:1")).await.unwrap_err();
     assert!(reason.contains("sk is mapped to") && reason.contains("no folder `bin`"), "{reason}");
@@ -91,7 +94,9 @@ async fn an_existing_virtual_environment_is_used_and_a_missing_one_refused() {
 async fn an_error_without_uv_says_what_to_do() {
     let node = TestNode::new(|_, config| {
         config.uv = Some("/no/such/uv".into());
-        config.environments.insert("sk".to_owned(), Environment::Built { packages: vec![], python: None });
+        config
+            .environments
+            .insert("sk".to_owned(), MappedEnvironment::Built { packages: vec![], python: None });
     });
     let reason = node.choose(&wanted("sk")).await.unwrap_err();
     assert!(reason.contains("install uv"), "{reason}");
@@ -191,7 +196,7 @@ async fn packages_are_installed_with_the_rights_of_the_runs_user() {
     let node = TestNode::with_conda(&format!(r#"echo "user $(id -u), home $HOME"; {CONDA}"#));
     fs::set_permissions(node.temp.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let log = PreparationLog::new(node.temp.path().join("run/stdout"));
-    let requester = Requester { log: &log, account: Some(&account), logins: None };
+    let requester = EnvironmentUser { log: &log, account: Some(&account), logins: None };
     let wanted = with_packages(r#"{"dependencies":["r-base"]}"#);
     let chosen = node.all.choose(&wanted, requester).await.unwrap();
     let user = account.rights.user;

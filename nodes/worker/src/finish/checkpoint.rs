@@ -24,7 +24,11 @@ pub(crate) struct LastCheckpoint {
 
 /// Whether there is a last checkpoint to collect.
 pub(super) fn exists(finish: &Finish, folder: &AttemptFolder) -> bool {
-    finish.may_resume && FileStamps::of(&folder.checkpoint()).is_ok_and(|stamps| !stamps.is_empty())
+    // The folder of a command that has not started may have a part of the checkpoint that was being restored.
+    let has_started = finish.ending.started.0 > 0;
+    has_started
+        && finish.may_resume
+        && FileStamps::of(&folder.checkpoint()).is_ok_and(|stamps| !stamps.is_empty())
 }
 
 /// Collects the last checkpoint, unless the one that was stored before is safer. Blocks.

@@ -4,7 +4,7 @@ use tidegate_scheduler::message::Assignment;
 use tidegate_spec::{Distribution, DistributionKind};
 
 use super::JobPlan;
-use crate::ranks::{Framework, RanksPlan, RayOptions};
+use crate::ranks::{RankStarter, RanksPlan, RayOptions};
 
 /// What the launcher of an attempt has to do. `None` if the command is the only process of its run.
 ///
@@ -27,7 +27,7 @@ pub(crate) fn ranks_plan(
     let gang = assignment.gang.as_ref();
     Some(RanksPlan {
         command: command.to_vec(),
-        may_start_alone: !joined && per_instance == 1 && framework == Framework::Variables,
+        may_start_alone: !joined && per_instance == 1 && framework == RankStarter::Variables,
         framework,
         per_instance,
         instance: gang.map_or(0, |_| assignment.slot.element),
@@ -44,9 +44,9 @@ pub(super) fn lone_port(assignment: &Assignment) -> u16 {
     20_000 + ((fence ^ fence >> 16) % 10_000) as u16
 }
 
-fn framework(distribution: Option<&Distribution>) -> Framework {
+fn framework(distribution: Option<&Distribution>) -> RankStarter {
     match distribution.map(|distribution| &distribution.kind) {
-        Some(DistributionKind::Mpi { .. }) => Framework::Mpi,
+        Some(DistributionKind::Mpi { .. }) => RankStarter::Mpi,
         Some(DistributionKind::Ray {
             port,
             include_dashboard,
@@ -54,7 +54,7 @@ fn framework(distribution: Option<&Distribution>) -> Framework {
             head_node_additional_args,
             worker_node_additional_args,
             address: _,
-        }) => Framework::Ray(RayOptions {
+        }) => RankStarter::Ray(RayOptions {
             port: port.filter(|port| *port > 0),
             dashboard: include_dashboard.unwrap_or(false),
             dashboard_port: *dashboard_port,
@@ -62,7 +62,7 @@ fn framework(distribution: Option<&Distribution>) -> Framework {
             worker_arguments: worker_node_additional_args.clone().unwrap_or_default(),
         }),
         Some(DistributionKind::PyTorch { .. } | DistributionKind::TensorFlow { .. }) | None => {
-            Framework::Variables
+            RankStarter::Variables
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::{
     folder::AttemptFolder,
     job::JobPlan,
     keeper::protocol::{StartRequest, ToKeeper},
-    unix_user::Account,
+    unix_user::UnixAccount,
 };
 
 impl Preparer {
@@ -27,7 +27,7 @@ impl Preparer {
         chosen: &ChosenEnvironment,
         mut start: StartRequest,
         folder: &AttemptFolder,
-        account: Option<&Account>,
+        account: Option<&UnixAccount>,
         job: &JobPlan,
     ) -> Result<ToKeeper, FolderFailure> {
         let in_folder = |error: io::Error| folder_failure(folder.root(), &error);

@@ -9,7 +9,7 @@ use tidegate_store::Digest;
 use super::{Preparer, contents};
 use crate::{
     containers::LoginSource,
-    environments::{ChosenEnvironment, PreparationLog, Requester},
+    environments::{ChosenEnvironment, EnvironmentUser, PreparationLog},
     job::InputContent,
 };
 
@@ -39,7 +39,9 @@ impl Preparer {
         let wanted = with_lock.as_ref().unwrap_or(wanted);
         let logins =
             Some(LoginSource { remote: &self.remote, fence: assignment.fence, folder: folder.root() });
-        self.environments.choose(wanted, Requester { log: &log, account: account.as_deref(), logins }).await
+        self.environments
+            .choose(wanted, EnvironmentUser { log: &log, account: account.as_deref(), logins })
+            .await
     }
 
     /// The environment with the text of its `uv.lock`, if the job only has the address of that. Every preparation of such an

@@ -25,7 +25,7 @@ use crate::{
     program::IN_CONTAINER,
     ranks::{RanksFiles, RanksPlan},
     strict_script::ScriptOutcome,
-    unix_user::Account,
+    unix_user::UnixAccount,
 };
 
 /// The system accepts up to 2 MiB of arguments and variables together (a quarter of the usual stack), ...
@@ -127,14 +127,14 @@ impl Preparer {
         chosen: &ChosenEnvironment,
         folder: &AttemptFolder,
         paths: &[(String, String)],
-        account: Option<&Account>,
+        account: Option<&UnixAccount>,
     ) -> Result<StartRequest, End> {
         let command =
             job.command(&assignment.run, folder, paths).map_err(|reason| End::CannotStart { reason })?;
         let mut environment = match &chosen.image {
             None => {
                 let own = chosen.variables(self.base.path()).into_iter();
-                own.chain(account.into_iter().flat_map(Account::variables)).collect()
+                own.chain(account.into_iter().flat_map(UnixAccount::variables)).collect()
             }
             Some(image) => image.variables(chosen, account),
         };

@@ -12,19 +12,19 @@ use crate::{
     environments::ChosenEnvironment,
     folder::{AttemptFolder, closed_folder, let_pass},
     keeper::protocol::{StartRequest, ToKeeper},
-    unix_user::{Account, FileUser},
+    unix_user::{FileUser, UnixAccount},
 };
 
 impl Preparer {
     /// The Unix user under which an attempt executes, on this machine; `None`: that of the agent. Blocks.
-    pub(crate) fn account(&self, assignment: &Assignment) -> Result<Option<Arc<Account>>, End> {
+    pub(crate) fn account(&self, assignment: &Assignment) -> Result<Option<Arc<UnixAccount>>, End> {
         self.accounts.find(assignment.unix_user.as_deref()).map_err(|reason| End::CannotStart { reason })
     }
 
     /// Gives the files of an attempt to its user, and the order to start its command as that user.
     pub(super) fn hand_over(
         &self,
-        account: &Account,
+        account: &UnixAccount,
         mut start: StartRequest,
         folder: &AttemptFolder,
         chosen: &ChosenEnvironment,
@@ -49,7 +49,7 @@ impl Preparer {
     /// Gives the files of an attempt to its user, and lets that user pass the folders above them.
     pub(super) fn give_files(
         &self,
-        account: &Account,
+        account: &UnixAccount,
         folder: &AttemptFolder,
         chosen: &ChosenEnvironment,
     ) -> io::Result<()> {
@@ -74,7 +74,7 @@ fn leave_out_closed_folders(start: &mut StartRequest, user: &FileUser) -> io::Re
 }
 
 /// Refuses to start a command that could not reach a file which it needs.
-fn check_access(path: &Path, account: &Account, user: &FileUser) -> Result<(), End> {
+fn check_access(path: &Path, account: &UnixAccount, user: &FileUser) -> Result<(), End> {
     let (name, shown) = (&account.name, path.display());
     match closed_folder(path, user) {
         Ok(None) => Ok(()),

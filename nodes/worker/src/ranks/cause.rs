@@ -14,7 +14,7 @@ pub enum RankEnd {
 
 /// What ended a run before all ranks had returned 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Cause {
+pub(super) enum FirstFailure {
     /// A process failed while all instances were there.
     Failed(Failure),
     /// An instance no longer answered, so the failures of others prove nothing.
@@ -80,16 +80,16 @@ impl fmt::Display for RankEnd {
     }
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for FirstFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cause::Failed(Failure { process, node, end, .. }) => {
+            FirstFailure::Failed(Failure { process, node, end, .. }) => {
                 write!(f, "{process} failed first, on {node}: {end}")
             }
-            Cause::Lost { instance, host } => {
+            FirstFailure::Lost { instance, host } => {
                 write!(f, "instance {instance} on {host} no longer answered the others")
             }
-            Cause::Apart { why } => f.write_str(why),
+            FirstFailure::Apart { why } => f.write_str(why),
         }
     }
 }

@@ -6,7 +6,7 @@ use tidegate_transport::{error::SealError, tls::SealingKey};
 use tokio::{sync::mpsc, task::JoinHandle, time};
 
 use super::{
-    cause::Cause,
+    cause::FirstFailure,
     member,
     message::{FromHub, ToHub},
     plan::RanksPlan,
@@ -23,13 +23,13 @@ const CLOSE: Duration = Duration::from_secs(5);
 
 /// The link of one instance to the hub.
 #[derive(Debug)]
-pub(super) struct Gang {
+pub(super) struct InstanceLink {
     to_hub: mpsc::UnboundedSender<ToHub>,
     from_hub: mpsc::UnboundedReceiver<FromHub>,
     link: JoinHandle<()>,
 }
 
-/// The other end of a [`Gang`].
+/// The other end of a [`InstanceLink`].
 #[derive(Debug)]
 pub(super) struct InstanceEnd {
     pub(super) heard: mpsc::UnboundedReceiver<ToHub>,
@@ -49,7 +49,7 @@ pub(super) enum MeetError {
     NoKey,
 }
 
-impl Gang {
+impl InstanceLink {
     /// Begins to connect this instance with the others. [`FromHub::Begin`] says when all are there.
     pub(super) async fn join(plan: &RanksPlan, host: String) -> Result<Self, MeetError> {
         let key = match &plan.key {
@@ -85,7 +85,7 @@ impl Gang {
     }
 
     /// Waits until the hub has decided what ended the run.
-    pub(super) async fn verdict(&mut self, patience: Duration) -> Cause {
+    pub(super) async fn verdict(&mut self, patience: Duration) -> FirstFailure {
         let decided = async {
             while let Some(message) = self.from_hub.recv().await {
                 if let FromHub::Broken(cause) = message {
@@ -94,7 +94,7 @@ impl Gang {
             }
             None
         };
-        let lost = || Cause::Lost { instance: 0, host: "the first node".to_owned() };
+        let lost = || FirstFailure::Lost { instance: 0, host: "the first node".to_owned() };
         time::timeout(patience, decided).await.ok().flatten().unwrap_or_else(lost)
     }
 

@@ -8,7 +8,7 @@ use std::{
 use tokio::time::Instant;
 
 use super::{
-    cause::{Cause, Failure},
+    cause::{Failure, FirstFailure},
     message::{FromHub, ToHub},
 };
 
@@ -114,7 +114,7 @@ impl Hub {
                 }
                 self.begin_if_ready();
             }
-            ToHub::Tried { problem: Some(why) } => self.end(Cause::Apart { why }),
+            ToHub::Tried { problem: Some(why) } => self.end(FirstFailure::Apart { why }),
             ToHub::Alive => self.on_alive(from),
             ToHub::Failed(failure) => self.on_failure(from, failure, now),
             ToHub::Done => {
@@ -216,12 +216,12 @@ impl Hub {
     fn decide(&mut self) {
         let Some(check) = self.check.take() else { return };
         self.end(match self.lost.clone() {
-            Some((instance, host)) => Cause::Lost { instance, host },
-            None => Cause::Failed(check.failure),
+            Some((instance, host)) => FirstFailure::Lost { instance, host },
+            None => FirstFailure::Failed(check.failure),
         });
     }
 
-    fn end(&mut self, cause: Cause) {
+    fn end(&mut self, cause: FirstFailure) {
         if !self.over {
             self.over = true;
             self.tell_all(&FromHub::Broken(cause));
@@ -259,7 +259,7 @@ mod tests {
         hub
     }
 
-    fn broken(hub: &mut Hub) -> Option<Cause> {
+    fn broken(hub: &mut Hub) -> Option<FirstFailure> {
         hub.take_messages().into_iter().find_map(|(_, message)| match message {
             FromHub::Broken(cause) => Some(cause),
             _ => None,
@@ -278,13 +278,13 @@ mod tests {
             "an instance that fails is there, but its answer is still to come"
         );
         hub.on_message(2, ToHub::Alive, now);
-        assert_eq!(broken(&mut hub), Some(Cause::Failed(failure(1))));
+        assert_eq!(broken(&mut hub), Some(FirstFailure::Failed(failure(1))));
     }
 
     #[test]
     fn a_failure_is_not_blamed_while_an_instance_is_missing() {
         let now = Instant::now();
-        let lost = Some(Cause::Lost { instance: 2, host: "host2".to_owned() });
+        let lost = Some(FirstFailure::Lost { instance: 2, host: "host2".to_owned() });
         let (mut silent, mut gone, mut gone_before) = (running(), running(), running());
         silent.on_message(1, ToHub::Failed(failure(1)), now);
         silent.on_time(now);
@@ -306,7 +306,7 @@ mod tests {
         hub.on_message(2, ToHub::Failed(failure(2)), now);
         hub.on_message(2, ToHub::Alive, now);
         hub.on_message(1, ToHub::Alive, now);
-        assert_eq!(broken(&mut hub), Some(Cause::Failed(failure(2))));
+        assert_eq!(broken(&mut hub), Some(FirstFailure::Failed(failure(2))));
     }
 
     #[test]
@@ -317,7 +317,7 @@ mod tests {
         hub.on_message(0, ToHub::Failed(failure(0)), Instant::now());
         assert_eq!(hub.take_messages(), [(1, FromHub::Check)]);
         hub.on_message(1, ToHub::Alive, Instant::now());
-        assert_eq!(broken(&mut hub), Some(Cause::Failed(failure(0))));
+        assert_eq!(broken(&mut hub), Some(FirstFailure::Failed(failure(0))));
     }
 
     #[test]
@@ -326,7 +326,7 @@ mod tests {
         hub.on_come(0, "a".to_owned());
         hub.on_come(1, "b".to_owned());
         hub.on_message(1, ToHub::Tried { problem: Some("no route".to_owned()) }, Instant::now());
-        assert_eq!(broken(&mut hub), Some(Cause::Apart { why: "no route".to_owned() }));
+        assert_eq!(broken(&mut hub), Some(FirstFailure::Apart { why: "no route".to_owned() }));
     }
 
     #[test]

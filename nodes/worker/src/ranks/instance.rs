@@ -10,8 +10,8 @@ use tokio::{
 };
 
 use super::{
-    cause::{Cause, RankEnd},
-    gang::{Gang, HUB_PORT_BELOW},
+    cause::{FirstFailure, RankEnd},
+    gang::{HUB_PORT_BELOW, InstanceLink},
     message::FromHub,
     plan::{RanksFiles, RanksPlan, RanksReport},
     server,
@@ -31,7 +31,7 @@ pub(super) async fn run(mut plan: RanksPlan, files: &RanksFiles) -> io::Result<R
     let _reserved = reserve_port(&mut plan)?;
     let host = uname().nodename().to_string_lossy().into_owned();
     let node = std::env::var("TIDEGATE_NODE").map_or(host.clone(), |node| format!("n{node} ({host})"));
-    let mut gang = match Gang::join(&plan, node.clone()).await {
+    let mut gang = match InstanceLink::join(&plan, node.clone()).await {
         Ok(gang) => gang,
         Err(error) => return apart(files, error.to_string()),
     };
@@ -107,10 +107,10 @@ async fn settle(mut work: InstanceWork, terminate: &mut Signal, files: &RanksFil
     };
     work.gang.close().await;
     let patience = match cause {
-        Cause::Failed(failure) if failure.instance == work.plan.instance => return Ok(failure.end),
-        Cause::Failed(_) => None,
-        Cause::Lost { .. } => Some(LOST),
-        Cause::Apart { .. } => Some(Duration::ZERO),
+        FirstFailure::Failed(failure) if failure.instance == work.plan.instance => return Ok(failure.end),
+        FirstFailure::Failed(_) => None,
+        FirstFailure::Lost { .. } => Some(LOST),
+        FirstFailure::Apart { .. } => Some(Duration::ZERO),
     };
     let until = patience.map(|patience| Instant::now() + patience);
     tokio::select! {

@@ -9,7 +9,7 @@ use tokio::{
 };
 
 use super::{
-    cause::Cause,
+    cause::FirstFailure,
     channel::{self, SealedReceiver, SealedSender, Side},
     gang::{ALONE_AFTER, HUB_PORT_BELOW, InstanceEnd},
     message::{FromHub, ToHub},
@@ -39,7 +39,7 @@ pub(super) async fn connect(plan: RanksPlan, key: Arc<SealingKey>, mut end: Inst
         None => server::serve_alone(end, host).await,
         Some(Err(why)) => {
             // If this instance has ended, it needs no reason.
-            let _ended = end.tell.send(FromHub::Broken(Cause::Apart { why }));
+            let _ended = end.tell.send(FromHub::Broken(FirstFailure::Apart { why }));
             while end.heard.recv().await.is_some() {}
         }
         Some(Ok(link)) => {

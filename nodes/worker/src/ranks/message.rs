@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::cause::{Cause, Failure};
+use super::cause::{Failure, FirstFailure};
 
 /// From an instance to the hub, which is in the launcher of the first instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +37,7 @@ pub(super) enum FromHub {
     /// Answer at once.
     Check,
     /// The run has failed: end all ranks.
-    Broken(Cause),
+    Broken(FirstFailure),
     /// The run is complete: end what is left.
     Over,
     /// The first instance is serving: the others can join it.

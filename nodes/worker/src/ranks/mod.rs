@@ -30,7 +30,7 @@ mod work;
 
 pub use cause::RankEnd;
 pub use output::line_label;
-pub(crate) use plan::{Framework, RanksFiles, RanksPlan, RayOptions};
+pub(crate) use plan::{RankStarter, RanksFiles, RanksPlan, RayOptions};
 
 use stand_in::StandInRequest;
 

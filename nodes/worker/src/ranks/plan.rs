@@ -14,7 +14,7 @@ use crate::folder::write_whole;
 pub(crate) struct RanksPlan {
     /// Program and arguments of each rank.
     pub(crate) command: Vec<String>,
-    pub(crate) framework: Framework,
+    pub(crate) framework: RankStarter,
     /// Number of ranks on each instance.
     pub(crate) per_instance: u32,
     /// The number of this instance.
@@ -34,7 +34,7 @@ pub(crate) struct RanksPlan {
 
 /// Who starts the ranks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Framework {
+pub(crate) enum RankStarter {
     /// The launcher, with variables by which they find each other.
     Variables,
     /// `mpirun` on the first instance.

@@ -22,7 +22,7 @@ use super::{
 
 /// What a process is for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Role {
+pub(super) enum ProcessPurpose {
     Rank(u32),
     /// A program that serves the ranks or starts them, such as `mpirun`.
     Program(&'static str),
@@ -30,19 +30,19 @@ pub(super) enum Role {
     Daemon,
 }
 
-impl fmt::Display for Role {
+impl fmt::Display for ProcessPurpose {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Role::Rank(rank) => write!(f, "rank {rank}"),
-            Role::Program(name) => f.write_str(name),
-            Role::Daemon => f.write_str("a daemon of mpirun"),
+            ProcessPurpose::Rank(rank) => write!(f, "rank {rank}"),
+            ProcessPurpose::Program(name) => f.write_str(name),
+            ProcessPurpose::Daemon => f.write_str("a daemon of mpirun"),
         }
     }
 }
 
 /// The running processes of an instance. Each has a process group of its own.
 pub(super) struct Processes {
-    running: HashMap<Pid, Role>,
+    running: HashMap<Pid, ProcessPurpose>,
     ends: JoinSet<(Pid, RankEnd, Vec<RankOutput>)>,
     /// The outputs of ranks that have ended.
     rests: Vec<RankOutput>,
@@ -73,10 +73,12 @@ impl Processes {
     /// # Errors
     ///
     /// The system's error, for example because there is no such program.
-    pub(super) fn start(&mut self, role: Role, mut command: Command) -> io::Result<Pid> {
+    pub(super) fn start(&mut self, role: ProcessPurpose, mut command: Command) -> io::Result<Pid> {
         command.stdin(Stdio::null()).process_group(0);
         let labeled = match (&role, &self.logs) {
-            (Role::Rank(rank), Some((stdout, stderr))) => Some((*rank, stdout.clone(), stderr.clone())),
+            (ProcessPurpose::Rank(rank), Some((stdout, stderr))) => {
+                Some((*rank, stdout.clone(), stderr.clone()))
+            }
             _ => None,
         };
         if labeled.is_some() {
@@ -101,7 +103,7 @@ impl Processes {
     }
 
     /// The next process that ends. Safe to cancel. Without processes, none ever does.
-    pub(super) async fn ended(&mut self) -> (Pid, Role, RankEnd) {
+    pub(super) async fn ended(&mut self) -> (Pid, ProcessPurpose, RankEnd) {
         loop {
             match self.ends.join_next().await {
                 None => return std::future::pending().await,

@@ -4,13 +4,13 @@ use std::{fs, time::Duration};
 
 use tidegate_transport::tls::SealingKey;
 
-use super::{Framework, RankEnd, RanksFiles, RanksPlan, instance};
+use super::{RankEnd, RankStarter, RanksFiles, RanksPlan, instance};
 
 /// The plan of a run with one instance.
 pub(super) fn plan(command: &str, per_instance: u32) -> RanksPlan {
     RanksPlan {
         command: ["/bin/sh", "-c", command].map(str::to_owned).into(),
-        framework: Framework::Variables,
+        framework: RankStarter::Variables,
         per_instance,
         instance: 0,
         addresses: vec!["127.0.0.1".to_owned()],

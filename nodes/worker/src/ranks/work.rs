@@ -15,13 +15,13 @@ use tokio::{
 };
 
 use super::{
-    cause::{Cause, Failure, RankEnd},
-    gang::Gang,
+    cause::{Failure, FirstFailure, RankEnd},
+    gang::InstanceLink,
     interface,
     message::{FromHub, ToHub},
     mpi::{self, MpiInstance},
-    plan::{Framework, RanksFiles, RanksPlan},
-    processes::{Processes, Role},
+    plan::{RankStarter, RanksFiles, RanksPlan},
+    processes::{ProcessPurpose, Processes},
     ray::RayInstance,
     server,
     stand_in::{PendingRequest, StandInRequest, StandIns},
@@ -30,7 +30,7 @@ use super::{
 /// An instance whose ranks run.
 pub(super) struct InstanceWork {
     pub(super) plan: RanksPlan,
-    pub(super) gang: Gang,
+    pub(super) gang: InstanceLink,
     processes: Processes,
     /// This node, as people know it.
     node: String,
@@ -50,7 +50,7 @@ pub(super) struct InstanceWork {
     ending: bool,
     /// The keeper has told this process to stop.
     pub(super) stopped: bool,
-    pub(super) cause: Option<Cause>,
+    pub(super) cause: Option<FirstFailure>,
     kill_at: Option<Instant>,
 }
 
@@ -60,16 +60,21 @@ impl InstanceWork {
     /// # Errors
     ///
     /// The attempt's folder cannot be used.
-    pub(super) fn begin(plan: RanksPlan, gang: Gang, node: String, files: &RanksFiles) -> io::Result<Self> {
+    pub(super) fn begin(
+        plan: RanksPlan,
+        gang: InstanceLink,
+        node: String,
+        files: &RanksFiles,
+    ) -> io::Result<Self> {
         let mpi = match plan.framework {
-            Framework::Mpi => {
+            RankStarter::Mpi => {
                 Some((MpiInstance::prepare(files.folder())?, StandIns::listen(files.folder())?))
             }
-            Framework::Variables | Framework::Ray(_) => None,
+            RankStarter::Variables | RankStarter::Ray(_) => None,
         };
         let ray = match &plan.framework {
-            Framework::Ray(options) => Some(RayInstance::prepare(&plan, options)?),
-            Framework::Variables | Framework::Mpi => None,
+            RankStarter::Ray(options) => Some(RayInstance::prepare(&plan, options)?),
+            RankStarter::Variables | RankStarter::Mpi => None,
         };
         let mut work = Self {
             processes: Processes::new(plan.per_instance > 1)?,
@@ -95,19 +100,19 @@ impl InstanceWork {
     fn start_all(&mut self) {
         let is_first = self.plan.instance == 0;
         match (&self.plan.framework, &self.mpi) {
-            (Framework::Mpi, Some((mpi, _))) if is_first => {
+            (RankStarter::Mpi, Some((mpi, _))) if is_first => {
                 let command = mpi.mpirun(&self.plan);
-                self.start(Role::Program("mpirun"), command);
+                self.start(ProcessPurpose::Program("mpirun"), command);
             }
-            (Framework::Mpi, _) => {}
-            (Framework::Ray(_), _) if is_first => self.start_ray(),
-            (Framework::Ray(_), _) => {}
-            (Framework::Variables, _) => {
+            (RankStarter::Mpi, _) => {}
+            (RankStarter::Ray(_), _) if is_first => self.start_ray(),
+            (RankStarter::Ray(_), _) => {}
+            (RankStarter::Variables, _) => {
                 for local in 0..self.plan.per_instance {
                     let rank = self.plan.instance * self.plan.per_instance + local;
                     let command = self.rank_command(rank, local);
                     if !self.ending {
-                        self.start(Role::Rank(rank), Ok(command));
+                        self.start(ProcessPurpose::Rank(rank), Ok(command));
                     }
                 }
             }
@@ -116,7 +121,7 @@ impl InstanceWork {
 
     fn start_ray(&mut self) {
         if let Some(command) = self.ray.as_ref().map(|ray| ray.start(&self.plan)) {
-            self.start(Role::Program("ray start"), command);
+            self.start(ProcessPurpose::Program("ray start"), command);
         }
     }
 
@@ -138,7 +143,7 @@ impl InstanceWork {
         command
     }
 
-    fn start(&mut self, role: Role, command: io::Result<Command>) -> Option<Pid> {
+    fn start(&mut self, role: ProcessPurpose, command: io::Result<Command>) -> Option<Pid> {
         match command.and_then(|command| self.processes.start(role.clone(), command)) {
             Ok(pid) => Some(pid),
             Err(error) => {
@@ -180,22 +185,22 @@ impl InstanceWork {
         self.processes.finish_output().await;
     }
 
-    fn on_end(&mut self, pid: Pid, role: &Role, end: RankEnd) {
+    fn on_end(&mut self, pid: Pid, role: &ProcessPurpose, end: RankEnd) {
         match role {
-            Role::Daemon => {
+            ProcessPurpose::Daemon => {
                 let code = if let RankEnd::Code(code) = end { code } else { 1 };
                 return self.gang.tell(ToHub::DaemonStarted { code });
             }
             _ if end != RankEnd::SUCCESS => self.fail(role, end),
-            Role::Program("ray start") => self.gang.tell(ToHub::Serving),
-            Role::Program(_) => self.complete(),
-            Role::Rank(_) => {
+            ProcessPurpose::Program("ray start") => self.gang.tell(ToHub::Serving),
+            ProcessPurpose::Program(_) => self.complete(),
+            ProcessPurpose::Rank(_) => {
                 self.succeeded += 1;
                 let expected = match self.plan.framework {
-                    Framework::Variables => self.plan.per_instance,
-                    Framework::Ray(_) => 1,
+                    RankStarter::Variables => self.plan.per_instance,
+                    RankStarter::Ray(_) => 1,
                     // `mpirun` says when all have ended.
-                    Framework::Mpi => u32::MAX,
+                    RankStarter::Mpi => u32::MAX,
                 };
                 if self.succeeded == expected {
                     self.complete();
@@ -222,13 +227,13 @@ impl InstanceWork {
                 if let Some(ray) = &self.ray {
                     let mut command = self.rank_command(0, 0);
                     command.envs(ray.variables());
-                    self.start(Role::Rank(0), Ok(command));
+                    self.start(ProcessPurpose::Rank(0), Ok(command));
                 }
             }
             FromHub::StartDaemon { command } => {
                 if let Some((mpi, _)) = &self.mpi {
                     let command = mpi.daemon(&command);
-                    self.start(Role::Daemon, Ok(command));
+                    self.start(ProcessPurpose::Daemon, Ok(command));
                 }
             }
             FromHub::DaemonStarted { instance, code } => {
@@ -258,7 +263,7 @@ impl InstanceWork {
                 let rank = number("OMPI_COMM_WORLD_RANK").unwrap_or(0);
                 let mut command = self.rank_command(rank, number("OMPI_COMM_WORLD_LOCAL_RANK").unwrap_or(0));
                 command.envs(mpi::rank_variables(variables, &self.plan));
-                let Some(pid) = self.start(Role::Rank(rank), Ok(command)) else { return };
+                let Some(pid) = self.start(ProcessPurpose::Rank(rank), Ok(command)) else { return };
                 self.replies.insert(pid, reply);
                 let abandoned = self.abandoned.0.clone();
                 tokio::spawn(async move {
@@ -271,13 +276,13 @@ impl InstanceWork {
     }
 
     /// A process has failed: no rank can go on without it.
-    fn fail(&mut self, role: &Role, end: RankEnd) {
+    fn fail(&mut self, role: &ProcessPurpose, end: RankEnd) {
         if self.end == RankEnd::SUCCESS {
             self.end = end;
         }
         if !self.ending {
             let (instance, process, node) = (self.plan.instance, role.to_string(), self.node.clone());
-            let may_follow = *role == Role::Program("mpirun");
+            let may_follow = *role == ProcessPurpose::Program("mpirun");
             self.gang.tell(ToHub::Failed(Failure { instance, process, node, end, may_follow }));
             self.stop_all();
         }
@@ -287,8 +292,8 @@ impl InstanceWork {
     fn complete(&mut self) {
         if !self.ending {
             self.gang.tell(match self.plan.framework {
-                Framework::Variables => ToHub::Done,
-                Framework::Mpi | Framework::Ray(_) => ToHub::Over,
+                RankStarter::Variables => ToHub::Done,
+                RankStarter::Mpi | RankStarter::Ray(_) => ToHub::Over,
             });
             self.stop_all();
         }

@@ -20,7 +20,7 @@ const SYSTEM_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// A Unix user of this machine.
 #[derive(Debug)]
-pub(crate) struct Account {
+pub(crate) struct UnixAccount {
     pub(crate) name: String,
     home: String,
     shell: String,
@@ -32,7 +32,7 @@ pub(crate) struct Account {
 pub(crate) struct Accounts {
     /// The Unix user of runs whose owner has none; `None`: the agent's own.
     default: Option<String>,
-    known: Mutex<HashMap<String, (Instant, Arc<Account>)>>,
+    known: Mutex<HashMap<String, (Instant, Arc<UnixAccount>)>>,
 }
 
 impl Accounts {
@@ -45,23 +45,23 @@ impl Accounts {
     /// # Errors
     ///
     /// Why the run cannot start on this machine, and what to do.
-    pub(crate) fn find(&self, name: Option<&str>) -> Result<Option<Arc<Account>>, String> {
+    pub(crate) fn find(&self, name: Option<&str>) -> Result<Option<Arc<UnixAccount>>, String> {
         let Some(name) = name.or(self.default.as_deref()) else { return Ok(None) };
         let known = self.known().get(name).filter(|(since, _)| since.elapsed() < KEPT).cloned();
         if let Some((_, account)) = known {
             return Ok(Some(account));
         }
-        let account = Arc::new(Account::look_up(name)?);
+        let account = Arc::new(UnixAccount::look_up(name)?);
         self.known().insert(name.to_owned(), (Instant::now(), account.clone()));
         Ok(Some(account))
     }
 
-    fn known(&self) -> MutexGuard<'_, HashMap<String, (Instant, Arc<Account>)>> {
+    fn known(&self) -> MutexGuard<'_, HashMap<String, (Instant, Arc<UnixAccount>)>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Account {
+impl UnixAccount {
     fn look_up(name: &str) -> Result<Self, String> {
         if !rustix::process::geteuid().is_root() {
             return Err(format!(

@@ -12,7 +12,7 @@ use tidegate_scheduler::time::{Millis, WallMicros};
 
 /// What a pool's provider does; it is written in the pool's provider settings.
 #[derive(Clone, Copy)]
-pub(crate) struct Provider {
+pub(crate) struct ProviderBehaviour {
     pub(crate) boot_ms: u64,
     /// Nodes are spread over so many racks by their number; 0 names none.
     pub(crate) domains: u64,
@@ -20,13 +20,13 @@ pub(crate) struct Provider {
     pub(crate) stock: u64,
 }
 
-pub(crate) const FAST: Provider = Provider { boot_ms: 300, domains: 0, stock: 1000 };
+pub(crate) const FAST: ProviderBehaviour = ProviderBehaviour { boot_ms: 300, domains: 0, stock: 1000 };
 
-impl Provider {
-    fn read(settings: &PoolSettings) -> Provider {
+impl ProviderBehaviour {
+    fn read(settings: &PoolSettings) -> ProviderBehaviour {
         let text = std::str::from_utf8(&settings.provider).unwrap_or_default();
         match *text.split(' ').filter_map(|word| word.parse().ok()).collect::<Vec<u64>>() {
-            [boot_ms, domains, stock] => Provider { boot_ms, domains, stock },
+            [boot_ms, domains, stock] => ProviderBehaviour { boot_ms, domains, stock },
             _ => FAST,
         }
     }
@@ -43,10 +43,10 @@ pub(crate) fn fast(name: &str, max: u32) -> PoolSettings {
 }
 
 fn stated_boot_time(settings: &PoolSettings) -> Option<Millis> {
-    Some(Millis(Provider::read(settings).boot_ms))
+    Some(Millis(ProviderBehaviour::read(settings).boot_ms))
 }
 
-pub(crate) struct Cloud {
+pub(crate) struct ForecastCloud {
     pub(crate) world: ManualCluster,
     /// How long each run takes, in seconds; others run for a day.
     lengths: BTreeMap<String, u64>,
@@ -59,11 +59,11 @@ pub(crate) struct Cloud {
     pub(crate) silent: Vec<NodeId>,
 }
 
-impl Cloud {
-    pub(crate) fn new() -> Cloud {
+impl ForecastCloud {
+    pub(crate) fn new() -> ForecastCloud {
         let mut world = ManualCluster::new();
         world.automatic = false;
-        Cloud {
+        ForecastCloud {
             world,
             lengths: BTreeMap::new(),
             submitted: BTreeMap::new(),
@@ -155,7 +155,7 @@ impl Cloud {
             let state = self.world.core.state();
             let Some(node) = state.node(id).filter(|node| node.is_coming()) else { continue };
             let pool = state.pool(node.pool).expect("its pool");
-            let (provider, number) = (Provider::read(&pool.settings), node.pool);
+            let (provider, number) = (ProviderBehaviour::read(&pool.settings), node.pool);
             let others =
                 self.world.workers.keys().filter(|id| state.node(**id).is_some_and(|n| n.pool == number));
             let is_refused = others.count() as u64 >= provider.stock;

@@ -7,16 +7,16 @@ mod rows;
 mod situations;
 mod typed;
 
-use cloud::Cloud;
-use situations::{SITUATIONS, Situation};
+use cloud::ForecastCloud;
+use situations::{SITUATIONS, WaitSituation};
 use tidegate_scheduler::forecast::{Advice, Suggestion};
 use tidegate_scheduler::time::Millis;
 
 /// How long a situation is followed if no latest start is told.
 const FOLLOWED: u64 = 900;
 
-fn at_start(situation: &Situation) -> Cloud {
-    let mut cloud = Cloud::new();
+fn at_start(situation: &WaitSituation) -> ForecastCloud {
+    let mut cloud = ForecastCloud::new();
     (situation.make)(&mut cloud);
     assert!(!cloud.started.contains_key("mine"), "{}: the run does not wait", situation.name);
     cloud
@@ -54,7 +54,7 @@ impl Tally {
 }
 
 /// Whether the run starts within the range that was told; `None` if no range was told.
-fn starts_in_range(situation: &Situation, advice: &Advice) -> Option<Result<(), String>> {
+fn starts_in_range(situation: &WaitSituation, advice: &Advice) -> Option<Result<(), String>> {
     let range = advice.range.as_ref()?;
     let mut cloud = at_start(situation);
     let asked = cloud.now();
@@ -80,7 +80,7 @@ fn starts_in_range(situation: &Situation, advice: &Advice) -> Option<Result<(), 
 }
 
 /// Types the suggested commands; the run must start when that was told, at the expense of named runs alone.
-fn follow(situation: &Situation, suggestion: &Suggestion) -> Result<(), String> {
+fn follow(situation: &WaitSituation, suggestion: &Suggestion) -> Result<(), String> {
     let mut cloud = at_start(situation);
     let running: Vec<String> = cloud.started.keys().cloned().collect();
     let events = cloud.world.events.len();

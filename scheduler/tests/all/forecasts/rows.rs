@@ -1,6 +1,6 @@
 //! What the table of situations cannot show: dry runs, arrays of which a part runs, and pools that are deleted.
 
-use super::cloud::{Cloud, FAST, Provider, fast};
+use super::cloud::{FAST, ForecastCloud, ProviderBehaviour, fast};
 use super::situations::{LONG, whole};
 use crate::manual_cluster::{pool, run};
 use tidegate_scheduler::command::{PoolSettings, Scheduling, Submit};
@@ -10,10 +10,10 @@ use tidegate_scheduler::time::Millis;
 
 #[test]
 fn a_dry_run_names_the_fallback_when_the_next_try_of_an_empty_pool_is_due() {
-    let mut cloud = Cloud::new();
+    let mut cloud = ForecastCloud::new();
     let policy = PoolPolicy { fallbacks: vec!["main".into()], ..PoolPolicy::default() };
     cloud.pool(fast("main", 4));
-    let cheap = Provider { stock: 1, ..FAST }.of(pool("cheap", 4, 0, 4));
+    let cheap = ProviderBehaviour { stock: 1, ..FAST }.of(pool("cheap", 4, 0, 4));
     cloud.pool(PoolSettings { policy, tier: Tier::LowPriority, ..cheap });
     let on_cheap = |name: &str| Submit { pool: Some("cheap".into()), ..whole(name) };
     cloud.submit(on_cheap("a"), 300);
@@ -36,7 +36,7 @@ fn a_dry_run_names_the_fallback_when_the_next_try_of_an_empty_pool_is_due() {
 
 #[test]
 fn a_dry_run_on_a_new_cluster_tells_the_boot_time_that_the_provider_states() {
-    let mut cloud = Cloud::new();
+    let mut cloud = ForecastCloud::new();
     cloud.pool(fast("main", 1));
     let preview = cloud.dry_run(&whole("mine"));
     assert_eq!(preview.advice.estimate.and_then(|estimate| estimate.p50_ms), Some(300));
@@ -48,7 +48,7 @@ fn a_dry_run_on_a_new_cluster_tells_the_boot_time_that_the_provider_states() {
 /// The suggested commands of a dry run end with the submission, or nothing would start.
 #[test]
 fn suggestions_of_a_dry_run_submit_the_run() {
-    let mut cloud = Cloud::new();
+    let mut cloud = ForecastCloud::new();
     cloud.pool(fast("main", 1));
     cloud.submit(whole("busy"), 300);
     cloud.seconds(1);
@@ -61,7 +61,7 @@ fn suggestions_of_a_dry_run_submit_the_run() {
 
 #[test]
 fn an_array_that_may_run_no_more_elements_does_not_wait_for_nodes() {
-    let mut cloud = Cloud::new();
+    let mut cloud = ForecastCloud::new();
     cloud.pool(fast("main", 4));
     let scheduling = Scheduling { max_concurrent: Some(1), ..Scheduling::default() };
     cloud.submit(Submit { scheduling, ..run("array", 3, Need::WholeNode) }, 60);
@@ -72,7 +72,7 @@ fn an_array_that_may_run_no_more_elements_does_not_wait_for_nodes() {
 
 #[test]
 fn pools_made_for_runs_without_a_pool_are_deleted_once_their_runs_are() {
-    let mut cloud = Cloud::new();
+    let mut cloud = ForecastCloud::new();
     let size = fast("main", 1).size;
     let serverless =
         |tier| Serverless { tier, region: "local".into(), sizes: vec![size.clone()], provider: Vec::new() };
@@ -84,7 +84,7 @@ fn pools_made_for_runs_without_a_pool_are_deleted_once_their_runs_are() {
         };
         Submit { scheduling, ..whole(name) }
     };
-    let pools = |cloud: &Cloud| cloud.world.core.state().pools().count();
+    let pools = |cloud: &ForecastCloud| cloud.world.core.state().pools().count();
     cloud.submit(submit("first", Tier::LowPriority), 60);
     assert_eq!(pools(&cloud), 2, "one for each tier");
     cloud.seconds(3600);

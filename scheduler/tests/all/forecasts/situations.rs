@@ -1,6 +1,6 @@
 //! The situations of the table. Each ends with a run `mine` that waits.
 
-use super::cloud::{Cloud, FAST, Provider, fast};
+use super::cloud::{FAST, ForecastCloud, ProviderBehaviour, fast};
 use crate::manual_cluster::{limit, pool, quota, run, vcpu};
 use tidegate_scheduler::command::{
     After, ClientCommand, DependsOn, PoolSettings, QueueOrder, QuotaKey, RunLimits, Scheduling, Submit,
@@ -10,9 +10,9 @@ use tidegate_scheduler::resources::{Need, Resources, VmSize};
 use tidegate_scheduler::state::quota::{Allowance, Budget, Period};
 use tidegate_scheduler::time::Millis;
 
-pub(super) struct Situation {
+pub(super) struct WaitSituation {
     pub(super) name: &'static str,
-    pub(super) make: fn(&mut Cloud),
+    pub(super) make: fn(&mut ForecastCloud),
     /// What the explanation must say.
     pub(super) says: &'static [&'static str],
     /// What it must not say.
@@ -23,9 +23,9 @@ const fn case(
     name: &'static str,
     says: &'static [&'static str],
     omits: &'static [&'static str],
-    make: fn(&mut Cloud),
-) -> Situation {
-    Situation { name, make, says, omits }
+    make: fn(&mut ForecastCloud),
+) -> WaitSituation {
+    WaitSituation { name, make, says, omits }
 }
 
 pub(super) const LONG: u64 = 86_400;
@@ -71,21 +71,21 @@ fn gpu_pool(name: &str, max: u32) -> PoolSettings {
 
 fn racks(max: u32, idle: u64) -> PoolSettings {
     let idle_time_before_scale_down = Millis::seconds(idle);
-    let provider = Provider { domains: 2, ..FAST };
+    let provider = ProviderBehaviour { domains: 2, ..FAST };
     provider.of(PoolSettings { idle_time_before_scale_down, ..pool("main", 4, 0, max) })
 }
 
-fn max_running(cloud: &mut Cloud, most: u32) {
+fn max_running(cloud: &mut ForecastCloud, most: u32) {
     let limits = RunLimits { max_running: Some(most), max_open: None };
     cloud.ask(ClientCommand::SetWorkspace { workspace: "default".into(), limits });
 }
 
-fn set_quota(cloud: &mut Cloud, key: QuotaKey, allowance: Allowance) {
+fn set_quota(cloud: &mut ForecastCloud, key: QuotaKey, allowance: Allowance) {
     cloud.ask(ClientCommand::SetQuota { key, allowance: Some(allowance) });
 }
 
 /// Runs of these lengths end one after another on a pool of one node.
-fn history(cloud: &mut Cloud, lengths: &[u64]) {
+fn history(cloud: &mut ForecastCloud, lengths: &[u64]) {
     cloud.pool(fast("main", 1));
     for (at, length) in lengths.iter().enumerate() {
         cloud.submit(whole(&format!("before-{at}")), *length);
@@ -94,20 +94,20 @@ fn history(cloud: &mut Cloud, lengths: &[u64]) {
 }
 
 /// A pool of one node on which `busy` runs, which takes `length` seconds and says so.
-fn one_busy(cloud: &mut Cloud, length: u64) {
+fn one_busy(cloud: &mut ForecastCloud, length: u64) {
     cloud.pool(fast("main", 1));
     cloud.submit(expecting(length, whole("busy")), length);
     cloud.seconds(1);
 }
 
-fn after_hello(cloud: &mut Cloud, waited: u64) {
+fn after_hello(cloud: &mut ForecastCloud, waited: u64) {
     history(cloud, &[1]);
     cloud.submit(whole("train"), 30);
     cloud.seconds(waited);
     cloud.submit(whole("mine"), LONG);
 }
 
-fn known_and_unknown(cloud: &mut Cloud, known: u64, unknown: u64) {
+fn known_and_unknown(cloud: &mut ForecastCloud, known: u64, unknown: u64) {
     cloud.pool(fast("main", 2));
     cloud.submit(expecting(known, whole("known")), known);
     cloud.submit(whole("unknown"), unknown);
@@ -115,12 +115,12 @@ fn known_and_unknown(cloud: &mut Cloud, known: u64, unknown: u64) {
     cloud.submit(whole("mine"), LONG);
 }
 
-fn one_budget(cloud: &mut Cloud, vcpu_hours: u64) {
+fn one_budget(cloud: &mut ForecastCloud, vcpu_hours: u64) {
     let budget = Some(Budget { vcpu_hours, period: Period::Month });
     set_quota(cloud, quota(Some("default")), Allowance { budget, ..Allowance::default() });
 }
 
-pub(super) const SITUATIONS: &[Situation] = &[
+pub(super) const SITUATIONS: &[WaitSituation] = &[
     case(
         "H1: a long run after a short one",
         &["longer than every run before it", "(train is there)"],
@@ -179,7 +179,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
         &["must run in one domain"],
         &["day", "grow to"],
         |cloud| {
-            cloud.pool(Provider { domains: 3, ..FAST }.of(racks(3, 3)));
+            cloud.pool(ProviderBehaviour { domains: 3, ..FAST }.of(racks(3, 3)));
             cloud.submit(gang(2, Topology::Required, "mine"), LONG);
             cloud.seconds(1);
         },
@@ -254,7 +254,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
         },
     ),
     case("H5: the first node of a slow provider", &["30 seconds"], &["60 seconds"], |cloud| {
-        cloud.pool(Provider { boot_ms: 30_000, ..FAST }.of(pool("main", 4, 0, 1)));
+        cloud.pool(ProviderBehaviour { boot_ms: 30_000, ..FAST }.of(pool("main", 4, 0, 1)));
         cloud.submit(whole("mine"), LONG);
     }),
     case(
@@ -262,7 +262,7 @@ pub(super) const SITUATIONS: &[Situation] = &[
         &["has been booting for 10 seconds", "20 seconds"],
         &[],
         |cloud| {
-            cloud.pool(Provider { boot_ms: 30_000, ..FAST }.of(pool("main", 4, 0, 1)));
+            cloud.pool(ProviderBehaviour { boot_ms: 30_000, ..FAST }.of(pool("main", 4, 0, 1)));
             cloud.submit(whole("mine"), LONG);
             cloud.seconds(10);
         },
@@ -298,8 +298,9 @@ pub(super) const SITUATIONS: &[Situation] = &[
         &[],
         |cloud| {
             let policy = PoolPolicy { fallbacks: vec!["main".into()], ..PoolPolicy::default() };
-            cloud.pool(Provider { boot_ms: 20_000, ..FAST }.of(pool("main", 4, 0, 1)));
-            cloud.pool(with_policy(policy, Provider { stock: 0, ..FAST }.of(pool("cheap", 4, 0, 4))));
+            cloud.pool(ProviderBehaviour { boot_ms: 20_000, ..FAST }.of(pool("main", 4, 0, 1)));
+            cloud
+                .pool(with_policy(policy, ProviderBehaviour { stock: 0, ..FAST }.of(pool("cheap", 4, 0, 4))));
             cloud.submit(on("cheap", whole("mine")), LONG);
             cloud.seconds(2);
         },
@@ -506,13 +507,13 @@ pub(super) const SITUATIONS: &[Situation] = &[
         &["could not get a node", "the provider refuses VMs now"],
         &["1 times", "two times"],
         |cloud| {
-            cloud.pool(Provider { stock: 0, ..FAST }.of(pool("main", 4, 0, 4)));
+            cloud.pool(ProviderBehaviour { stock: 0, ..FAST }.of(pool("main", 4, 0, 4)));
             cloud.submit(whole("mine"), LONG);
             cloud.seconds(1);
         },
     ),
     case("a pool out of stock, and another pool", &["run it on pool other"], &["1 times"], |cloud| {
-        cloud.pool(Provider { stock: 0, ..FAST }.of(pool("main", 4, 0, 4)));
+        cloud.pool(ProviderBehaviour { stock: 0, ..FAST }.of(pool("main", 4, 0, 4)));
         cloud.pool(fast("other", 4));
         cloud.submit(on("main", whole("mine")), LONG);
         cloud.seconds(8);

@@ -1,6 +1,6 @@
 //! Executes suggested commands as a user would type them.
 
-use super::cloud::Cloud;
+use super::cloud::ForecastCloud;
 use crate::manual_cluster::select;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey, RunLimits, Submit};
 use tidegate_scheduler::policy::{Gang, Topology};
@@ -17,7 +17,7 @@ fn number<T: std::str::FromStr>(text: &str) -> T {
 }
 
 /// Types one command. Returns the name of the run that it submits, if it does.
-pub(crate) fn type_command(cloud: &mut Cloud, command: &str) -> Option<String> {
+pub(crate) fn type_command(cloud: &mut ForecastCloud, command: &str) -> Option<String> {
     let words: Vec<&str> = command.split(' ').collect();
     match words[..3] {
         ["tidegate", "run", "cancel"] => cloud.ask(ClientCommand::Cancel(select(words[3], None))),
@@ -42,7 +42,7 @@ pub(crate) fn type_command(cloud: &mut Cloud, command: &str) -> Option<String> {
     None
 }
 
-fn submit_like(cloud: &mut Cloud, words: &[&str]) -> String {
+fn submit_like(cloud: &mut ForecastCloud, words: &[&str]) -> String {
     let before = &cloud.submitted[words[3]];
     let name = after(words, "--name").expect("a name").to_owned();
     let mut submit = Submit { name: name.clone(), ..before.clone() };
@@ -74,7 +74,7 @@ fn submit_like(cloud: &mut Cloud, words: &[&str]) -> String {
     name
 }
 
-fn set_quota(cloud: &mut Cloud, words: &[&str]) {
+fn set_quota(cloud: &mut ForecastCloud, words: &[&str]) {
     let text = |flag| after(words, flag).map(str::to_owned);
     let key = QuotaKey {
         region: text("--region").expect("a region"),

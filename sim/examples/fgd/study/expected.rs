@@ -1,7 +1,7 @@
 //! The published results.
 
-use super::Policy;
-use super::records::Records;
+use super::PodPolicy;
+use super::records::CsvRecords;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use std::path::Path;
 pub(crate) struct PublishedResults {
     pub(crate) workload: String,
     /// Allocated GPUs by arrived load, both in percent of the cluster's GPUs.
-    pub(crate) allocated: BTreeMap<(Policy, u32), f64>,
+    pub(crate) allocated: BTreeMap<(PodPolicy, u32), f64>,
 }
 
 impl PublishedResults {
@@ -17,10 +17,10 @@ impl PublishedResults {
     /// Without a name, takes the only workload, or the one whose name is part of the file name of the pods.
     pub(crate) fn open(path: &Path, pods: &Path, name: Option<&str>) -> Result<PublishedResults, String> {
         let pods = pods.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        PublishedResults::read(&Records::open(path)?, pods, name)
+        PublishedResults::read(&CsvRecords::open(path)?, pods, name)
     }
 
-    fn read(table: &Records, pods: &str, name: Option<&str>) -> Result<PublishedResults, String> {
+    fn read(table: &CsvRecords, pods: &str, name: Option<&str>) -> Result<PublishedResults, String> {
         let (workload, policy) = (table.column("workload")?, table.column("policy")?);
         let (arrived, mean) = (table.column("arrived_pct")?, table.column("gpu_alloc_pct_mean")?);
         let names = table.rows().map(|row| row.text(workload)).collect::<Result<BTreeSet<&str>, String>>()?;
@@ -40,7 +40,7 @@ impl PublishedResults {
             if !(0.0..=100.0).contains(&percent) {
                 return Err(row.wrong(mean, "a share of the cluster is between 0 and 100 percent"));
             }
-            let policy = Policy::published(row.text(policy)?);
+            let policy = PodPolicy::published(row.text(policy)?);
             if let Some(policy) = policy.filter(|_| row.text(workload) == Ok(chosen)) {
                 allocated.insert((policy, at), percent);
             }
@@ -49,7 +49,7 @@ impl PublishedResults {
     }
 
     /// The published value for a policy at this load.
-    pub(crate) fn at(&self, policy: Policy, arrived: u32) -> Option<f64> {
+    pub(crate) fn at(&self, policy: PodPolicy, arrived: u32) -> Option<f64> {
         self.allocated.get(&(policy, arrived)).copied()
     }
 
@@ -77,15 +77,18 @@ mod tests {
 
     fn read(pods: &str, name: Option<&str>) -> Result<PublishedResults, String> {
         let text = "policy,workload,arrived_pct,gpu_alloc_pct_mean\nFGD,default,100,95.2\nDotProd,default,100,90\nFGD,default-2,50,50\n";
-        PublishedResults::read(&Records::read("table.csv".to_owned(), text.as_bytes())?, pods, name)
+        PublishedResults::read(&CsvRecords::read("table.csv".to_owned(), text.as_bytes())?, pods, name)
     }
 
     #[test]
     fn the_list_of_pods_names_its_workload() {
         let default = read("openb_pod_list_default.csv.gz", None).expect("a workload");
-        assert_eq!(default.allocated, BTreeMap::from([((Policy::Fgd, 100), 95.2)]));
+        assert_eq!(default.allocated, BTreeMap::from([((PodPolicy::Fgd, 100), 95.2)]));
         assert_eq!(read("list_default-2.csv", None).expect("a workload").arrived(), BTreeSet::from([50]));
-        assert_eq!(read("pods.csv", Some("default")).expect("a workload").at(Policy::Fgd, 100), Some(95.2));
+        assert_eq!(
+            read("pods.csv", Some("default")).expect("a workload").at(PodPolicy::Fgd, 100),
+            Some(95.2)
+        );
         let refused = read("defaults.csv", None).err().expect("no workload");
         assert!(refused.contains("default, default-2") && refused.contains("--workload"), "{refused}");
     }

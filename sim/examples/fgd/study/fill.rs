@@ -1,7 +1,7 @@
 //! Fills the cluster: pods arrive one by one in random order and stay. Pods that fit nowhere are skipped.
 
 use super::published::{BestFit, Fgd};
-use super::{Pods, Policy, TraceCluster};
+use super::{PodPolicy, Pods, TraceCluster};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tidegate_scheduler::ids::NodeId;
@@ -32,7 +32,7 @@ impl Fill {
     pub(crate) fn play(
         cluster: &TraceCluster,
         pods: &Pods,
-        policy: Policy,
+        policy: PodPolicy,
         seed: u64,
         looks: &BTreeSet<u32>,
     ) -> Fill {
@@ -41,14 +41,14 @@ impl Fill {
         let arrivals = arrivals(cluster, pods, load, &mut Random::stream(seed, "arrivals"));
         let fragments = || FragmentationAware::new(typical(pods));
         match policy {
-            Policy::Random => {
+            PodPolicy::Random => {
                 let mut random = Random::stream(seed, "choice");
                 let mut nodes = cluster.nodes.clone();
                 fill(cluster, &arrivals, looks, |shape| place_anywhere(&mut nodes, shape, &mut random))
             }
-            Policy::BestFit => fill_by(BestFit, cluster, &arrivals, looks),
-            Policy::Fgd => fill_by(Fgd(fragments()), cluster, &arrivals, looks),
-            Policy::Own => fill_by(fragments(), cluster, &arrivals, looks),
+            PodPolicy::BestFit => fill_by(BestFit, cluster, &arrivals, looks),
+            PodPolicy::Fgd => fill_by(Fgd(fragments()), cluster, &arrivals, looks),
+            PodPolicy::Own => fill_by(fragments(), cluster, &arrivals, looks),
         }
     }
 }

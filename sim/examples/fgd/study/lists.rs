@@ -1,6 +1,6 @@
 //! The nodes of the cluster and the pods to run on it, read from lists in the form of Alibaba's `openb` traces.
 
-use super::records::{Records, TableRow};
+use super::records::{CsvRecords, TableRow};
 use std::collections::BTreeMap;
 use std::path::Path;
 use tidegate_scheduler::packing::{FreeCapacity, GpuModel, GpuModels, GpuNeed, Gpus, TaskShape};
@@ -24,10 +24,10 @@ pub(crate) struct Pods {
 impl TraceCluster {
     /// Reads the list of nodes, with the columns `sn`, `cpu_milli`, `memory_mib`, `gpu` and `model`.
     pub(crate) fn open(path: &Path) -> Result<TraceCluster, String> {
-        TraceCluster::read(&Records::open(path)?)
+        TraceCluster::read(&CsvRecords::open(path)?)
     }
 
-    fn read(list: &Records) -> Result<TraceCluster, String> {
+    fn read(list: &CsvRecords) -> Result<TraceCluster, String> {
         let (sn, cpu, memory) = (list.column("sn")?, list.column("cpu_milli")?, list.column("memory_mib")?);
         let (gpu, model) = (list.column("gpu")?, list.column("model")?);
         let mut models = BTreeMap::new();
@@ -74,10 +74,10 @@ impl Pods {
     /// Reads the list of pods, with the columns `cpu_milli`, `memory_mib`, `num_gpu`, `gpu_milli`
     /// and, optionally, `gpu_spec`.
     pub(crate) fn open(path: &Path, cluster: &TraceCluster) -> Result<Pods, String> {
-        Pods::read(&Records::open(path)?, cluster)
+        Pods::read(&CsvRecords::open(path)?, cluster)
     }
 
-    fn read(list: &Records, cluster: &TraceCluster) -> Result<Pods, String> {
+    fn read(list: &CsvRecords, cluster: &TraceCluster) -> Result<Pods, String> {
         let (cpu, memory) = (list.column("cpu_milli")?, list.column("memory_mib")?);
         let (count, each) = (list.column("num_gpu")?, list.column("gpu_milli")?);
         let spec = list.find("gpu_spec");
@@ -125,8 +125,8 @@ fn models(row: TableRow<'_>, spec: usize, cluster: &TraceCluster) -> Result<GpuM
 mod tests {
     use super::*;
 
-    fn records(text: &str) -> Records {
-        Records::read("list.csv".to_owned(), text.as_bytes()).expect("a table")
+    fn records(text: &str) -> CsvRecords {
+        CsvRecords::read("list.csv".to_owned(), text.as_bytes()).expect("a table")
     }
 
     /// The columns are in another order, one node has no GPUs, and the names are not sorted.

@@ -11,5 +11,5 @@ mod verdict;
 pub(crate) use expected::PublishedResults;
 pub(crate) use fill::Fill;
 pub(crate) use lists::{Pods, TraceCluster};
-pub(crate) use published::Policy;
+pub(crate) use published::PodPolicy;
 pub(crate) use verdict::{JUDGED_AT, PolicyResult, order_is_kept};

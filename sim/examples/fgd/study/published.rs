@@ -8,7 +8,7 @@ use tidegate_scheduler::packing::{
 
 /// How a node is chosen for a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Policy {
+pub(crate) enum PodPolicy {
     /// Any node that fits, chosen at random.
     Random,
     /// The node with the least CPU and GPU left; both count equally, relative to the largest node.
@@ -19,31 +19,32 @@ pub(crate) enum Policy {
     Own,
 }
 
-impl Policy {
-    pub(crate) const ALL: [Policy; 4] = [Policy::Random, Policy::BestFit, Policy::Fgd, Policy::Own];
+impl PodPolicy {
+    pub(crate) const ALL: [PodPolicy; 4] =
+        [PodPolicy::Random, PodPolicy::BestFit, PodPolicy::Fgd, PodPolicy::Own];
 
     /// Finds a policy by its name in the published results; these also have policies that are not played here.
-    pub(crate) fn published(name: &str) -> Option<Policy> {
-        Policy::ALL.into_iter().find(|policy| *policy != Policy::Own && policy.to_string() == name)
+    pub(crate) fn published(name: &str) -> Option<PodPolicy> {
+        PodPolicy::ALL.into_iter().find(|policy| *policy != PodPolicy::Own && policy.to_string() == name)
     }
 
     /// Allowed distance from the published mean, in percentage points; `None` if the policy was not published.
     pub(crate) fn tolerance(self) -> Option<f64> {
         match self {
-            Policy::Random => Some(1.5),
-            Policy::BestFit | Policy::Fgd => Some(1.0),
-            Policy::Own => None,
+            PodPolicy::Random => Some(1.5),
+            PodPolicy::BestFit | PodPolicy::Fgd => Some(1.0),
+            PodPolicy::Own => None,
         }
     }
 }
 
-impl fmt::Display for Policy {
+impl fmt::Display for PodPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
-            Policy::Random => "Random",
-            Policy::BestFit => "BestFit",
-            Policy::Fgd => "FGD",
-            Policy::Own => "own",
+            PodPolicy::Random => "Random",
+            PodPolicy::BestFit => "BestFit",
+            PodPolicy::Fgd => "FGD",
+            PodPolicy::Own => "own",
         })
     }
 }

@@ -10,7 +10,7 @@ use std::str::FromStr;
 /// More rows than any list of a cluster has: a longer file is something else.
 const ROWS: usize = 10_000_000;
 
-pub(crate) struct Records {
+pub(crate) struct CsvRecords {
     file: String,
     headers: Vec<String>,
     rows: Vec<(u64, StringRecord)>,
@@ -18,13 +18,13 @@ pub(crate) struct Records {
 
 #[derive(Clone, Copy)]
 pub(crate) struct TableRow<'a> {
-    records: &'a Records,
+    records: &'a CsvRecords,
     line: u64,
     fields: &'a StringRecord,
 }
 
-impl Records {
-    pub(crate) fn open(path: &Path) -> Result<Records, String> {
+impl CsvRecords {
+    pub(crate) fn open(path: &Path) -> Result<CsvRecords, String> {
         let file = path.display().to_string();
         let text = |error: std::io::Error| format!("{file}: {error}");
         let mut bytes = BufReader::new(File::open(path).map_err(text)?);
@@ -32,11 +32,11 @@ impl Records {
         let compressed = bytes.fill_buf().map_err(text)?.starts_with(&[0x1f, 0x8b]);
         let plain: Box<dyn Read> =
             if compressed { Box::new(MultiGzDecoder::new(bytes)) } else { Box::new(bytes) };
-        Records::read(file, plain)
+        CsvRecords::read(file, plain)
     }
 
     /// Reads the contents of a file with this name.
-    pub(crate) fn read(file: String, from: impl Read) -> Result<Records, String> {
+    pub(crate) fn read(file: String, from: impl Read) -> Result<CsvRecords, String> {
         let mut reader = ReaderBuilder::new().flexible(true).trim(csv::Trim::All).from_reader(from);
         let headers = reader.headers().map_err(|error| complain(&file, &error))?;
         let headers = headers.iter().map(str::to_owned).collect();
@@ -44,7 +44,7 @@ impl Records {
         if rows.is_empty() {
             return Err(format!("{file}: no rows below the header"));
         }
-        Ok(Records { file, headers, rows })
+        Ok(CsvRecords { file, headers, rows })
     }
 
     pub(crate) fn file(&self) -> &str {
@@ -106,8 +106,8 @@ impl<'a> TableRow<'a> {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<Records, String> {
-        Records::read("list.csv".to_owned(), text.as_bytes())
+    fn read(text: &str) -> Result<CsvRecords, String> {
+        CsvRecords::read("list.csv".to_owned(), text.as_bytes())
     }
 
     #[test]
@@ -133,7 +133,9 @@ mod tests {
     fn empty_and_missing_files_are_refused() {
         assert_eq!(read("name,cpu\n").err(), Some("list.csv: no rows below the header".to_owned()));
         assert!(
-            Records::open(Path::new("/nowhere.csv")).err().is_some_and(|said| said.contains("/nowhere.csv"))
+            CsvRecords::open(Path::new("/nowhere.csv"))
+                .err()
+                .is_some_and(|said| said.contains("/nowhere.csv"))
         );
     }
 }

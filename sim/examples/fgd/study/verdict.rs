@@ -1,13 +1,13 @@
 //! Compares the results with the published ones.
 
-use super::{Fill, Policy, PublishedResults};
+use super::{Fill, PodPolicy, PublishedResults};
 
 /// Results are compared at this load, in percent of the cluster's GPUs.
 pub(crate) const JUDGED_AT: u32 = 100;
 
 /// The results of a policy, over all seeds.
 pub(crate) struct PolicyResult {
-    pub(crate) policy: Policy,
+    pub(crate) policy: PodPolicy,
     pub(crate) fills: Vec<Fill>,
 }
 
@@ -38,6 +38,6 @@ pub(crate) fn order_is_kept(outcomes: &[PolicyResult]) -> bool {
         outcome.map(|outcome| outcome.mean(JUDGED_AT))
     };
     let means: Vec<f64> =
-        [Policy::Random, Policy::BestFit, Policy::Fgd].into_iter().filter_map(mean).collect();
+        [PodPolicy::Random, PodPolicy::BestFit, PodPolicy::Fgd].into_iter().filter_map(mean).collect();
     means.is_sorted_by(|worse, better| worse < better)
 }

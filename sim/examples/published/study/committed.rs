@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::outcome::JobOutcome;
 use tidegate_sim::plan::policies::waiting::{Room, WaitingJobs};
-use tidegate_sim::plan::policies::{Machine, Ranking, Request};
+use tidegate_sim::plan::policies::{JobOrder, ReferenceMachine, Request};
 
 pub(crate) struct CommittedReplay<'a> {
     requests: &'a [Request],
-    machine: Machine,
+    machine: ReferenceMachine,
     now: Micros,
     /// The next job to be submitted.
     next: usize,
@@ -28,16 +28,16 @@ impl<'a> CommittedReplay<'a> {
         processors: u32,
         requests: &'a [Request],
         runs: &[Micros],
-        order: Ranking,
+        order: JobOrder,
         backfill: bool,
     ) -> CommittedReplay<'a> {
         CommittedReplay {
             requests,
-            machine: Machine::new(processors, requests, runs, Micros(0)),
+            machine: ReferenceMachine::new(processors, requests, runs, Micros(0)),
             now: Micros(0),
             next: 0,
             queue: WaitingJobs::new(order),
-            passing: backfill.then(|| WaitingJobs::new(Ranking::by_key(requests, |job| job.submitted))),
+            passing: backfill.then(|| WaitingJobs::new(JobOrder::by_key(requests, |job| job.submitted))),
             running: BTreeSet::new(),
             expected_ends: vec![Micros(0); requests.len()],
         }

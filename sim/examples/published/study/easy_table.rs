@@ -1,6 +1,6 @@
 //! EASY on a whole log, with several estimates and orders of backfill (Gaussier et al., SC'15).
 
-use super::expected::Expected;
+use super::expected::ExpectedFile;
 use super::filter::FilterRule;
 use super::log::{LogRow, REQUESTED, REQUESTED_TIME, RUN, SUBMIT};
 use super::measures::Measures;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::path::Path;
 use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::policies::easy::Easy;
-use tidegate_sim::plan::policies::{Machine, Ranking, Request, play};
+use tidegate_sim::plan::policies::{JobOrder, ReferenceMachine, Request, play};
 
 const RULES: [(&str, &[&str]); 5] = [
     ("machine", &["identical processors"]),
@@ -24,11 +24,11 @@ const SAME_INSTANT: &str = "same-instant events";
 /// A policy by its name in the table, such as `EASY-SJBF/req`.
 struct TablePolicy {
     shortest_first: bool,
-    estimate: Estimate,
+    estimate: EstimateSource,
 }
 
 #[derive(Clone, Copy)]
-enum Estimate {
+enum EstimateSource {
     RunTime,
     /// The requested time, multiplied.
     Requested(u64),
@@ -43,11 +43,11 @@ impl TablePolicy {
             _ => return None,
         };
         let estimate = match estimate {
-            "clairvoyant" => Estimate::RunTime,
-            "req" => Estimate::Requested(1),
-            times => {
-                Estimate::Requested(times.strip_suffix("xreq")?.parse().ok().filter(|times| *times > 0)?)
-            }
+            "clairvoyant" => EstimateSource::RunTime,
+            "req" => EstimateSource::Requested(1),
+            times => EstimateSource::Requested(
+                times.strip_suffix("xreq")?.parse().ok().filter(|times| *times > 0)?,
+            ),
         };
         Some(TablePolicy { shortest_first, estimate })
     }
@@ -61,7 +61,7 @@ enum Instants {
 }
 
 impl Instants {
-    fn of(expected: &Expected) -> Result<Instants, String> {
+    fn of(expected: &ExpectedFile) -> Result<Instants, String> {
         let rules = expected.texts("semantics")?;
         let Some((name, text)) = rules.into_iter().find(|(name, _)| name.starts_with(SAME_INSTANT)) else {
             return Ok(Instants::Together);
@@ -78,7 +78,7 @@ impl Instants {
     }
 }
 
-pub(crate) fn compare(log: &Path, expected: &Expected) -> Result<Comparison, String> {
+pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison, String> {
     expected.check_rules("semantics", &RULES)?;
     expected.check_definition("bounded_slowdown", "max(1,(wait+run)/max(run,10))")?;
     expected.check_definition("avg_flow", "wait+run")?;
@@ -106,7 +106,7 @@ pub(crate) fn compare(log: &Path, expected: &Expected) -> Result<Comparison, Str
 }
 
 /// The rows that the filter leaves, in the order of submission.
-fn kept_rows(rows: Vec<LogRow>, expected: &Expected, processors: u32) -> Result<Vec<LogRow>, String> {
+fn kept_rows(rows: Vec<LogRow>, expected: &ExpectedFile, processors: u32) -> Result<Vec<LogRow>, String> {
     let mut rules = Vec::new();
     for rule in expected.list("filter")? {
         let text = rule.as_str().ok_or_else(|| expected.wrong("`filter` must be a list of texts"))?;
@@ -132,8 +132,8 @@ fn kept_rows(rows: Vec<LogRow>, expected: &Expected, processors: u32) -> Result<
 fn replay(rows: &[LogRow], processors: u32, policy: &TablePolicy, instants: Instants) -> Measures {
     let runs: Vec<Micros> = rows.iter().map(|row| row.time(RUN)).collect();
     let estimate = |row: &LogRow| match policy.estimate {
-        Estimate::RunTime => row.time(RUN),
-        Estimate::Requested(times) => Micros(row.time(REQUESTED_TIME).0 * times),
+        EstimateSource::RunTime => row.time(RUN),
+        EstimateSource::Requested(times) => Micros(row.time(REQUESTED_TIME).0 * times),
     };
     let request = |row: &LogRow| Request {
         submitted: row.time(SUBMIT),
@@ -143,9 +143,9 @@ fn replay(rows: &[LogRow], processors: u32, policy: &TablePolicy, instants: Inst
     let requests: Vec<Request> = rows.iter().map(request).collect();
     let mut scheduler = Easy::new(&requests, processors);
     if policy.shortest_first {
-        scheduler = scheduler.passing_in(Ranking::by_estimate(&requests));
+        scheduler = scheduler.passing_in(JobOrder::by_estimate(&requests));
     }
-    let mut machine = Machine::new(processors, &requests, &runs, Micros(0));
+    let mut machine = ReferenceMachine::new(processors, &requests, &runs, Micros(0));
     match instants {
         Instants::OneByOne => play_one_by_one(&mut machine, &requests, &mut scheduler),
         Instants::Together => drop(play(&mut machine, &requests, &mut scheduler, None)),

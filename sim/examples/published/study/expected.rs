@@ -7,20 +7,20 @@ use serde_json::{Map, Value};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub(crate) struct Expected {
+pub(crate) struct ExpectedFile {
     path: PathBuf,
     root: Map<String, Value>,
 }
 
-impl Expected {
-    pub(crate) fn open(path: &Path) -> Result<Expected, String> {
+impl ExpectedFile {
+    pub(crate) fn open(path: &Path) -> Result<ExpectedFile, String> {
         let text = fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
-        Expected::parse(path, &text)
+        ExpectedFile::parse(path, &text)
     }
 
-    pub(crate) fn parse(path: &Path, text: &str) -> Result<Expected, String> {
+    pub(crate) fn parse(path: &Path, text: &str) -> Result<ExpectedFile, String> {
         let root = serde_json::from_str(text).map_err(|error| format!("{}: {error}", path.display()))?;
-        Ok(Expected { path: path.to_owned(), root })
+        Ok(ExpectedFile { path: path.to_owned(), root })
     }
 
     pub(crate) fn path(&self) -> &Path {

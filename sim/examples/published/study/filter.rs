@@ -16,12 +16,12 @@ pub(crate) enum FilterRule {
 #[derive(Debug, PartialEq)]
 pub(crate) struct Condition {
     column: usize,
-    is: Comparison,
+    is: FilterOperator,
     value: f64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Comparison {
+enum FilterOperator {
     Above,
     AtLeast,
     Below,
@@ -29,12 +29,12 @@ enum Comparison {
     Equal,
 }
 
-const COMPARISONS: [(&str, Comparison); 5] = [
-    (">", Comparison::Above),
-    (">=", Comparison::AtLeast),
-    ("<", Comparison::Below),
-    ("<=", Comparison::AtMost),
-    ("=", Comparison::Equal),
+const COMPARISONS: [(&str, FilterOperator); 5] = [
+    (">", FilterOperator::Above),
+    (">=", FilterOperator::AtLeast),
+    ("<", FilterOperator::Below),
+    ("<=", FilterOperator::AtMost),
+    ("=", FilterOperator::Equal),
 ];
 
 /// Rules that are known as whole sentences, without spaces.
@@ -98,11 +98,11 @@ impl Condition {
     fn is_met(&self, row: &LogRow) -> bool {
         let found = row.get(self.column);
         match self.is {
-            Comparison::Above => found > self.value,
-            Comparison::AtLeast => found >= self.value,
-            Comparison::Below => found < self.value,
-            Comparison::AtMost => found <= self.value,
-            Comparison::Equal => found == self.value,
+            FilterOperator::Above => found > self.value,
+            FilterOperator::AtLeast => found >= self.value,
+            FilterOperator::Below => found < self.value,
+            FilterOperator::AtMost => found <= self.value,
+            FilterOperator::Equal => found == self.value,
         }
     }
 }
@@ -114,8 +114,8 @@ mod tests {
     #[test]
     fn rules_are_read_from_sentences() {
         let parse = |text: &str| FilterRule::parse(text, 100);
-        let wide = Condition { column: 5, is: Comparison::Above, value: 100.0 };
-        let empty = Condition { column: 4, is: Comparison::AtMost, value: 0.0 };
+        let wide = Condition { column: 5, is: FilterOperator::Above, value: 100.0 };
+        let empty = Condition { column: 4, is: FilterOperator::AtMost, value: 0.0 };
         assert_eq!(
             parse("drop if allocated procs (col 5) > MaxProcs or run time (col 4) <= 0"),
             Ok(FilterRule::DropIf(vec![wide, empty]))

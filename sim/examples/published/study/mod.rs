@@ -12,7 +12,7 @@ mod schedule;
 mod tolerance;
 mod window_table;
 
-use expected::Expected;
+use expected::ExpectedFile;
 use std::path::Path;
 use tolerance::Tolerance;
 
@@ -46,7 +46,7 @@ impl Comparison {
 
 /// Replays the log by the rules of the expected results.
 pub(crate) fn compare(log: &Path, expected: &Path) -> Result<Comparison, String> {
-    let expected = Expected::open(expected)?;
+    let expected = ExpectedFile::open(expected)?;
     if expected.has("window_starts") {
         window_table::compare(log, &expected)
     } else if expected.has("filter") {

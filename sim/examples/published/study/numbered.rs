@@ -2,17 +2,17 @@
 //! for as long as it may run.
 
 use tidegate_sim::clock::Micros;
-use tidegate_sim::plan::policies::{Machine, Request, Scheduler};
+use tidegate_sim::plan::policies::{ReferenceMachine, Request, Scheduler};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Backfill {
+pub(crate) enum BackfillKind {
     Easy,
     Conservative,
 }
 
 /// The machines of a job, for the time that it may run.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Place {
+pub(crate) struct Allocation {
     begin: Micros,
     end: Micros,
     pub(crate) machines: Vec<usize>,
@@ -20,10 +20,10 @@ pub(crate) struct Place {
 
 pub(crate) struct NumberedMachines<'a> {
     requests: &'a [Request],
-    backfill: Backfill,
+    backfill: BackfillKind,
     /// Jobs on each machine, running or reserved.
     taken: Vec<Vec<usize>>,
-    places: Vec<Place>,
+    places: Vec<Allocation>,
     /// Waiting jobs in the order of submission.
     queue: Vec<usize>,
     new: Vec<usize>,
@@ -31,12 +31,16 @@ pub(crate) struct NumberedMachines<'a> {
 }
 
 impl<'a> NumberedMachines<'a> {
-    pub(crate) fn new(requests: &'a [Request], machines: u32, backfill: Backfill) -> NumberedMachines<'a> {
+    pub(crate) fn new(
+        requests: &'a [Request],
+        machines: u32,
+        backfill: BackfillKind,
+    ) -> NumberedMachines<'a> {
         NumberedMachines {
             requests,
             backfill,
             taken: vec![Vec::new(); machines as usize],
-            places: vec![Place::default(); requests.len()],
+            places: vec![Allocation::default(); requests.len()],
             queue: Vec::new(),
             new: Vec::new(),
             some_ended: false,
@@ -44,7 +48,7 @@ impl<'a> NumberedMachines<'a> {
     }
 
     /// Where each job ran.
-    pub(crate) fn into_places(self) -> Vec<Place> {
+    pub(crate) fn into_places(self) -> Vec<Allocation> {
         self.places
     }
 
@@ -59,7 +63,7 @@ impl<'a> NumberedMachines<'a> {
             let apart = |other: &usize| self.places[*other].end <= begin || self.places[*other].begin >= end;
             let free = (0..self.taken.len()).filter(|machine| self.taken[*machine].iter().all(apart));
             let machines: Vec<usize> = free.take(processors as usize).collect();
-            (machines.len() == processors as usize).then_some(Place { begin, end, machines })
+            (machines.len() == processors as usize).then_some(Allocation { begin, end, machines })
         });
         self.places[job] = place.expect("the machines are free after the last end, and the job fits them");
         self.places[job].machines.iter().for_each(|machine| self.taken[*machine].push(job));
@@ -72,7 +76,7 @@ impl<'a> NumberedMachines<'a> {
     }
 
     /// The first job that cannot start keeps its place during the pass; later ones start now or not at all.
-    fn pass_easy(&mut self, now: Micros, machine: &mut Machine) {
+    fn pass_easy(&mut self, now: Micros, machine: &mut ReferenceMachine) {
         let (mut first, mut waiting) = (None, Vec::new());
         for job in std::mem::take(&mut self.queue) {
             self.take(now, job);
@@ -93,7 +97,7 @@ impl<'a> NumberedMachines<'a> {
     }
 
     /// Each job keeps its place until it finds an earlier one.
-    fn pass_conservative(&mut self, now: Micros, new: &[usize], machine: &mut Machine) {
+    fn pass_conservative(&mut self, now: Micros, new: &[usize], machine: &mut ReferenceMachine) {
         if std::mem::take(&mut self.some_ended) {
             for job in self.queue.clone() {
                 if !new.contains(&job) {
@@ -125,11 +129,11 @@ impl Scheduler for NumberedMachines<'_> {
         self.some_ended = true;
     }
 
-    fn pass(&mut self, now: Micros, machine: &mut Machine) {
+    fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
         let new = std::mem::take(&mut self.new);
         match self.backfill {
-            Backfill::Easy => self.pass_easy(now, machine),
-            Backfill::Conservative => self.pass_conservative(now, &new, machine),
+            BackfillKind::Easy => self.pass_easy(now, machine),
+            BackfillKind::Conservative => self.pass_conservative(now, &new, machine),
         }
     }
 }

@@ -1,10 +1,14 @@
 //! The rule for events of one instant by which the KTH table was made: submissions before ends, and a pass after each.
 
-use tidegate_sim::plan::policies::{Machine, Request, Scheduler};
+use tidegate_sim::plan::policies::{ReferenceMachine, Request, Scheduler};
 
 /// Plays all jobs. The scheduler must count processors by estimates: those of a job whose estimate is over are free before
 /// the scheduler hears of its end.
-pub(crate) fn play_one_by_one(machine: &mut Machine, requests: &[Request], scheduler: &mut dyn Scheduler) {
+pub(crate) fn play_one_by_one(
+    machine: &mut ReferenceMachine,
+    requests: &[Request],
+    scheduler: &mut dyn Scheduler,
+) {
     let mut waiting = requests.iter().map(|request| request.submitted).enumerate().peekable();
     loop {
         let submission = waiting.peek().map(|(_, at)| *at);

@@ -1,16 +1,16 @@
 //! Whole schedules of Batsim, job by job.
 
-use super::expected::Expected;
+use super::expected::ExpectedFile;
 use super::measures::Measures;
-use super::numbered::{Backfill, NumberedMachines, Place};
+use super::numbered::{Allocation, BackfillKind, NumberedMachines};
 use super::{ComparedFigure, Comparison, log};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::outcome::JobOutcome;
 use tidegate_sim::plan::policies::request::UNKNOWN;
-use tidegate_sim::plan::policies::{Machine, Request, play};
-use tidegate_sim::plan::workload::{self, Job, TraceOptions};
+use tidegate_sim::plan::policies::{ReferenceMachine, Request, play};
+use tidegate_sim::plan::workload::{self, TraceOptions, WorkloadJob};
 
 const RULES: [(&str, &[&str]); 5] = [
     ("machine identity", &["lowest-numbered", "whole"]),
@@ -27,7 +27,7 @@ struct BatsimJobs {
     runs: Vec<Micros>,
 }
 
-pub(crate) fn compare(list: &Path, expected: &Expected) -> Result<Comparison, String> {
+pub(crate) fn compare(list: &Path, expected: &ExpectedFile) -> Result<Comparison, String> {
     expected.check_rules("rules", &RULES)?;
     expected.check_definition("slowdown", "(wait+run)/run")?;
     let machines = expected.count("machines")?;
@@ -44,8 +44,8 @@ pub(crate) fn compare(list: &Path, expected: &Expected) -> Result<Comparison, St
     for (policy, figures) in expected.entries().filter(|(name, value)| value.is_object() && *name != "rules")
     {
         let backfill = match policy.as_str() {
-            "easy" => Backfill::Easy,
-            "conservative" => Backfill::Conservative,
+            "easy" => BackfillKind::Easy,
+            "conservative" => BackfillKind::Conservative,
             _ => {
                 return Err(
                     expected.wrong(format!("unknown policy `{policy}`; known are easy, conservative"))
@@ -87,7 +87,7 @@ fn schedule_beside(expected: &Path, policy: &str) -> Option<PathBuf> {
 fn read_jobs(path: &Path) -> Result<BatsimJobs, String> {
     let trace = workload::read(log::open(path)?, &TraceOptions::default());
     let trace = trace.map_err(|error| format!("{}: {error}", path.display()))?;
-    let request = |job: &Job| Request {
+    let request = |job: &WorkloadJob| Request {
         submitted: job.submitted,
         processors: job.processors(),
         estimate: job.requested.unwrap_or(UNKNOWN),
@@ -95,13 +95,13 @@ fn read_jobs(path: &Path) -> Result<BatsimJobs, String> {
     Ok(BatsimJobs {
         names: trace.jobs.iter().map(|job| job.name.to_string()).collect(),
         requests: trace.jobs.iter().map(request).collect(),
-        runs: trace.jobs.iter().map(Job::runs_within_limit).collect(),
+        runs: trace.jobs.iter().map(WorkloadJob::runs_within_limit).collect(),
     })
 }
 
-fn replay(jobs: &BatsimJobs, machines: u32, backfill: Backfill) -> (Vec<JobOutcome>, Vec<Place>) {
+fn replay(jobs: &BatsimJobs, machines: u32, backfill: BackfillKind) -> (Vec<JobOutcome>, Vec<Allocation>) {
     let mut scheduler = NumberedMachines::new(&jobs.requests, machines, backfill);
-    let mut machine = Machine::new(machines, &jobs.requests, &jobs.runs, Micros(0));
+    let mut machine = ReferenceMachine::new(machines, &jobs.requests, &jobs.runs, Micros(0));
     play(&mut machine, &jobs.requests, &mut scheduler, None);
     (machine.into_outcomes().0, scheduler.into_places())
 }
@@ -110,7 +110,7 @@ fn replay(jobs: &BatsimJobs, machines: u32, backfill: Backfill) -> (Vec<JobOutco
 fn differing(
     jobs: &BatsimJobs,
     outcomes: &[JobOutcome],
-    places: &[Place],
+    places: &[Allocation],
     schedule: &Path,
     allowed: f64,
 ) -> Result<usize, String> {

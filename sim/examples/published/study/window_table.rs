@@ -1,7 +1,7 @@
 //! Policies with and without backfill, as means over windows of a log (Zhang et al., SC'20).
 
 use super::committed::CommittedReplay;
-use super::expected::Expected;
+use super::expected::ExpectedFile;
 use super::log::{ALLOCATED, LogRow, NUMBER, REQUESTED, REQUESTED_TIME, RUN, SUBMIT};
 use super::measures::Measures;
 use super::{Comparison, log};
@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::path::Path;
 use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::policies::request::f1;
-use tidegate_sim::plan::policies::{Ranking, Request};
+use tidegate_sim::plan::policies::{JobOrder, Request};
 
 const RULES: [(&str, &[&str]); 7] = [
     ("jobs", &["run time > 0", "max(col 5, col 8)", "col 9"]),
@@ -41,7 +41,7 @@ fn seconds(time: Micros) -> f64 {
     time.0 as f64 / 1e6
 }
 
-pub(crate) fn compare(log: &Path, expected: &Expected) -> Result<Comparison, String> {
+pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison, String> {
     expected.check_rules("semantics", &RULES)?;
     let processors = expected.count("procs")?;
     let jobs = numbered_jobs(log::read(log)?);
@@ -74,7 +74,7 @@ pub(crate) fn compare(log: &Path, expected: &Expected) -> Result<Comparison, Str
 }
 
 /// The file may explain a formula behind it.
-fn check_formula(policy: &str, known: &str, expected: &Expected) -> Result<(), String> {
+fn check_formula(policy: &str, known: &str, expected: &ExpectedFile) -> Result<(), String> {
     let plain = |text: &str| text.split_whitespace().collect::<String>();
     let formulas = expected.get("semantics").ok().and_then(|rules| rules.get("keys"));
     match formulas.and_then(|formulas| formulas.get(policy)).and_then(Value::as_str) {
@@ -103,7 +103,7 @@ fn numbered_jobs(mut rows: Vec<LogRow>) -> Vec<(Request, Micros)> {
 
 fn windows<'a>(
     jobs: &'a [(Request, Micros)],
-    expected: &Expected,
+    expected: &ExpectedFile,
 ) -> Result<Vec<&'a [(Request, Micros)]>, String> {
     let length = expected.count("window_len")? as usize;
     let window = |start: &Value| {
@@ -123,7 +123,7 @@ fn windows<'a>(
 
 fn replay(window: &[(Request, Micros)], processors: u32, score: Score, backfill: bool) -> Measures {
     let (requests, runs): (Vec<Request>, Vec<Micros>) = window.iter().copied().unzip();
-    let order = Ranking::by_score(&requests, score);
+    let order = JobOrder::by_score(&requests, score);
     let outcomes = CommittedReplay::new(processors, &requests, &runs, order, backfill).play();
     Measures::of(&requests, &runs, &outcomes, processors)
 }

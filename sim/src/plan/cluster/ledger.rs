@@ -16,10 +16,10 @@ use super::outcome::{Fate, PlayedJob};
 use super::teams::Teams;
 use super::vms::Vms;
 use super::waits::{Limit, WaitsByLimit};
-use super::work::{AttemptWork, Progress};
+use super::work::{AttemptWork, WorkDone};
 use crate::clock::Micros;
 use crate::plan::scenario::Scenario;
-use crate::plan::workload::{Job, Workload};
+use crate::plan::workload::{Workload, WorkloadJob};
 
 /// How long an attempt takes to end if it saves nothing.
 const STOPS: Millis = Millis::seconds(1);
@@ -81,7 +81,7 @@ pub(super) struct JobAttempt {
     /// How long the instances that have ended were on their VMs.
     held: u64,
     /// Set once the attempt can no longer succeed.
-    stopped: Option<Progress>,
+    stopped: Option<WorkDone>,
     /// When the VM was requested for which the job waited last, with the pool's clocks then.
     booted: Option<(Millis, WaitsByLimit)>,
 }
@@ -218,7 +218,7 @@ impl<'a> Ledger<'a> {
         let (pool, part) = (open.pool, open.part);
         let job = &self.workload.jobs[number as usize];
         let left = &mut self.left[number as usize];
-        let progress = attempt.stopped.unwrap_or(Progress { kept: *left, lost: 0 });
+        let progress = attempt.stopped.unwrap_or(WorkDone { kept: *left, lost: 0 });
         *left -= progress.kept.min(*left);
         let used = &mut self.vms.pools[pool].teams[self.teams.of_job(job)];
         let instances = u64::from(job.instances);
@@ -276,13 +276,13 @@ impl<'a> Ledger<'a> {
 }
 
 /// How long a job works in all: perhaps no longer than its user has requested.
-fn work_of(job: &Job, scenario: &Scenario) -> Millis {
+fn work_of(job: &WorkloadJob, scenario: &Scenario) -> Millis {
     let runs = if scenario.stops_at_requested { job.runs_within_limit() } else { job.runs };
     Millis(runs.0.div_ceil(1000).max(1))
 }
 
 /// The part of a VM that each instance takes, in thousandths.
-pub(super) fn part_of_vm(job: &Job, capacity: &Resources) -> u64 {
+pub(super) fn part_of_vm(job: &WorkloadJob, capacity: &Resources) -> u64 {
     let whole = if job.whole_node { capacity } else { &job.needs };
     (whole.dominant_part(capacity) / 1000).clamp(1, 1000)
 }
@@ -294,7 +294,7 @@ pub(super) fn micros(at: Millis) -> Micros {
 /// The wait of a job from one reading of its pool's clocks to another. From the request for the VM that the job waited for
 /// last, the boot of that VM is what it waited for.
 fn waits(
-    job: &Job,
+    job: &WorkloadJob,
     queued: (Millis, WaitsByLimit),
     booted: Option<(Millis, WaitsByLimit)>,
     now: (Millis, WaitsByLimit),

@@ -20,7 +20,7 @@ use super::submission::PoolChoice;
 use super::teams::Teams;
 use super::vms::Vms;
 use crate::plan::scenario::{Scenario, ScenarioError};
-use crate::plan::workload::{Job, Workload};
+use crate::plan::workload::{Workload, WorkloadJob};
 
 /// After so many jobs the caller is told how far the play is, and ended runs are dropped.
 const ROUND: u64 = 4096;
@@ -29,7 +29,7 @@ const PATIENCE: Millis = Millis::seconds(30 * 24 * 3600);
 
 /// How far a play is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct PlayProgress {
     pub seed: u64,
     /// Jobs that have ended or can never start.
     pub done: u64,
@@ -37,7 +37,7 @@ pub struct Progress {
 }
 
 /// Called now and then by a play, on its thread. `Break` ends the play early.
-pub type Watch<'a> = &'a (dyn Fn(Progress) -> ControlFlow<()> + Sync);
+pub type Watch<'a> = &'a (dyn Fn(PlayProgress) -> ControlFlow<()> + Sync);
 
 /// Why there is no outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -168,7 +168,7 @@ impl<'a> Play<'a> {
         }
         self.told = ended;
         self.simulation.forget_ended();
-        watch(Progress { seed: self.seed, done: ended + self.misfits, jobs: self.pools.len() as u64 })
+        watch(PlayProgress { seed: self.seed, done: ended + self.misfits, jobs: self.pools.len() as u64 })
     }
 
     /// Whether nothing more will happen that matters: all jobs have ended and surplus VMs are gone, or none can start.
@@ -206,7 +206,7 @@ impl<'a> Play<'a> {
 /// When each job is submitted, the latest first. Each seed moves each job by another time of at most the scenario's `shake`.
 fn submissions(workload: &Workload, scenario: &Scenario, seed: u64) -> Vec<(Millis, u32)> {
     let later = shakes(scenario, seed);
-    let moment = |number: u32, job: &Job| {
+    let moment = |number: u32, job: &WorkloadJob| {
         let submitted = job.submitted.after(later(number.into()));
         scenario.next_multiple(Millis(submitted.0 / 1000))
     };

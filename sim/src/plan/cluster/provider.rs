@@ -18,7 +18,7 @@ const UNIT: u64 = 1 << 32;
 
 /// The provider of one pool.
 #[derive(Debug)]
-pub(super) struct Provider<'a> {
+pub(super) struct PoolProviderModel<'a> {
     plan: &'a PlannedPool,
     boots: u64,
     losses: u64,
@@ -30,8 +30,8 @@ pub(super) struct Provider<'a> {
     taken: BTreeSet<u32>,
 }
 
-impl<'a> Provider<'a> {
-    pub(super) fn new(plan: &'a PlannedPool, seed: u64) -> Provider<'a> {
+impl<'a> PoolProviderModel<'a> {
+    pub(super) fn new(plan: &'a PlannedPool, seed: u64) -> PoolProviderModel<'a> {
         let stream = |purpose: &str| Random::stream(seed, &format!("{purpose} of pool {}", plan.name));
         let shocks = plan.evictions.iter().filter_map(|evictions| match evictions {
             Evictions::Shocks { name, every, .. } => {
@@ -46,7 +46,7 @@ impl<'a> Provider<'a> {
             }
             _ => None,
         });
-        Provider {
+        PoolProviderModel {
             plan,
             boots: stream("boots").bits(),
             losses: stream("losses").bits(),
@@ -193,8 +193,8 @@ mod tests {
         let shocks = || Evictions::Shocks { name: "region".into(), every: Millis(10 * HOUR), percent: 50 };
         let pool = |name: &str| PlannedPool { evictions: vec![shocks()], ..PlannedPool::new(name, "D", 1) };
         let (one, other) = (pool("one"), pool("other"));
-        let (mut one, mut other) = (Provider::new(&one, 5), Provider::new(&other, 5));
-        let moments = |provider: &mut Provider<'_>| -> Vec<u64> {
+        let (mut one, mut other) = (PoolProviderModel::new(&one, 5), PoolProviderModel::new(&other, 5));
+        let moments = |provider: &mut PoolProviderModel<'_>| -> Vec<u64> {
             (0..1000).filter_map(|vm| Some(provider.lost_in(vm, None, Millis(0))?.0.0)).collect()
         };
         let (one, other) = (moments(&mut one), moments(&mut other));

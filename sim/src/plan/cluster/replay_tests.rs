@@ -26,13 +26,13 @@ fn the_entries_of_a_play_lead_a_fresh_state_to_the_same_end() {
         ..PlannedPool::new("main", "D", 5)
     };
     let scenario = Scenario { sizes: vec![size], pools: vec![pool], ..Scenario::default() };
-    let job = |number: u64| Job {
+    let job = |number: u64| WorkloadJob {
         name: Arc::from("job"),
         submitted: Micros::millis(number * minute),
         instances: if number.is_multiple_of(7) { 3 } else { 1 },
         needs: one,
         runs: Micros::millis((1 + number % 40) * minute),
-        ..Job::default()
+        ..WorkloadJob::default()
     };
     let workload = Workload { jobs: (0..400).map(job).collect(), ..Workload::default() };
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
 use super::outcome::ClusterOutcome;
-use super::play::{PlayError, Progress, Watch, play};
+use super::play::{PlayError, PlayProgress, Watch, play};
 use crate::plan::scenario::Scenario;
 use crate::plan::workload::Workload;
 
@@ -25,7 +25,7 @@ pub fn play_seeds<T: Send>(
     scenario.check()?;
     let seeds: Vec<u64> = scenario.seeds.iter().collect();
     let (next, is_stopped) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let watch = |progress: Progress| {
+    let watch = |progress: PlayProgress| {
         if watch(progress).is_break() {
             is_stopped.store(true, Ordering::Relaxed);
         }

@@ -11,7 +11,7 @@ use super::ledger::pool_name;
 use super::outcome::Misfit;
 use super::teams::Teams;
 use crate::plan::scenario::{PlannedPool, Scenario};
-use crate::plan::workload::Job;
+use crate::plan::workload::WorkloadJob;
 
 /// The pools that jobs can go to, with what they can hold.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl<'a> PoolChoice<'a> {
     }
 
     /// The number of the pool for a job.
-    pub(super) fn pool(&self, job: &Job) -> Result<usize, Misfit> {
+    pub(super) fn pool(&self, job: &WorkloadJob) -> Result<usize, Misfit> {
         if job.instances > agreed::MEMBERS {
             return Err(Misfit::TooManyInstances);
         }
@@ -60,7 +60,13 @@ impl<'a> PoolChoice<'a> {
         Err(misfit)
     }
 
-    pub(super) fn submission(&self, number: u32, job: &Job, pool: usize, teams: &Teams<'_>) -> ClientCommand {
+    pub(super) fn submission(
+        &self,
+        number: u32,
+        job: &WorkloadJob,
+        pool: usize,
+        teams: &Teams<'_>,
+    ) -> ClientCommand {
         let scheduling = Scheduling {
             team: job.team.as_deref().map(|team| Teams::code(teams.number(team))),
             gang: (job.instances > 1).then(Gang::default),
@@ -81,7 +87,7 @@ impl<'a> PoolChoice<'a> {
 
 impl PoolLimit<'_> {
     /// Whether the pool can hold all instances of a job at once.
-    fn holds(&self, job: &Job) -> Result<(), Misfit> {
+    fn holds(&self, job: &WorkloadJob) -> Result<(), Misfit> {
         if !self.capacity.fits(&job.needs) {
             return Err(Misfit::TooLarge);
         }
@@ -97,7 +103,7 @@ impl PoolLimit<'_> {
 
 /// The numbers of the pools that are open to a job: the one that it names, or else those of its team, or else those without a
 /// team.
-pub(in crate::plan) fn open_pools(pools: &[PlannedPool], job: &Job) -> impl Iterator<Item = usize> {
+pub(in crate::plan) fn open_pools(pools: &[PlannedPool], job: &WorkloadJob) -> impl Iterator<Item = usize> {
     let named = pools.iter().position(|pool| job.pool.as_deref() == Some(&*pool.name));
     let has_pool = |team: &&str| pools.iter().any(|pool| pool.team.as_deref() == Some(*team));
     let team = job.team.as_deref().filter(has_pool);

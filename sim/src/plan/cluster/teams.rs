@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::plan::scenario::Scenario;
-use crate::plan::workload::{Job, Workload};
+use crate::plan::workload::{Workload, WorkloadJob};
 
 /// Number 0 stands for jobs without a team, the others follow in the order of their names.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl<'a> Teams<'a> {
         self.numbers.len() + 1
     }
 
-    pub(super) fn of_job(&self, job: &Job) -> usize {
+    pub(super) fn of_job(&self, job: &WorkloadJob) -> usize {
         job.team.as_deref().map_or(0, |team| self.number(team))
     }
 

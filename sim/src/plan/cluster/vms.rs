@@ -9,7 +9,7 @@ use tidegate_scheduler::time::Millis;
 
 use super::costs::TeamUse;
 use super::gauge::{PoolGauge, VmUse};
-use super::provider::Provider;
+use super::provider::PoolProviderModel;
 use super::waits::WaitsByLimit;
 use crate::plan::scenario::{PlannedPool, PricedSize, Scenario};
 
@@ -19,7 +19,7 @@ pub(super) struct PoolLedger<'a> {
     pub(super) plan: &'a PlannedPool,
     pub(super) size: &'a PricedSize,
     pub(super) gauge: PoolGauge,
-    provider: Provider<'a>,
+    provider: PoolProviderModel<'a>,
     requested: u64,
     pub(super) refused: u64,
     pub(super) evictions: u64,
@@ -45,7 +45,7 @@ enum VmPhase {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Vm {
+struct PlayedVm {
     pool: usize,
     /// Its number among the VMs of the pool.
     number: u64,
@@ -61,7 +61,7 @@ struct Vm {
     place: Option<u32>,
 }
 
-impl Vm {
+impl PlayedVm {
     fn what(&self) -> Option<VmUse> {
         match self.phase {
             VmPhase::Refused | VmPhase::Taken => None,
@@ -77,7 +77,7 @@ impl Vm {
 #[derive(Debug)]
 pub(super) struct Vms<'a> {
     pub(super) pools: Vec<PoolLedger<'a>>,
-    vms: BTreeMap<NodeId, Vm>,
+    vms: BTreeMap<NodeId, PlayedVm>,
     /// The vCPU that count against each quota of the scenario: now, and at most.
     quotas: Vec<(u64, u64)>,
 }
@@ -94,7 +94,7 @@ impl<'a> PoolLedger<'a> {
             plan,
             size,
             gauge: PoolGauge::default(),
-            provider: Provider::new(plan, seed),
+            provider: PoolProviderModel::new(plan, seed),
             requested: 0,
             refused: 0,
             evictions: 0,
@@ -136,7 +136,7 @@ impl<'a> Vms<'a> {
     }
 
     /// Changes a VM, and counts it anew.
-    fn update(&mut self, id: NodeId, now: Millis, change: impl FnOnce(&mut Vm)) {
+    fn update(&mut self, id: NodeId, now: Millis, change: impl FnOnce(&mut PlayedVm)) {
         let Some(vm) = self.vms.get_mut(&id) else { return };
         let before = vm.what();
         change(vm);
@@ -156,7 +156,7 @@ impl<'a> Vms<'a> {
         let place = ledger.provider.request(now);
         let phase = if place.is_ok() { VmPhase::Booting } else { VmPhase::Refused };
         ledger.refused += u64::from(place.is_err());
-        let vm = Vm {
+        let vm = PlayedVm {
             pool,
             number: ledger.requested,
             phase,

@@ -17,7 +17,7 @@ pub(super) struct AttemptWork {
 
 /// What became of the time of an attempt; the rest went into checkpoints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Progress {
+pub(super) struct WorkDone {
     /// Work that is done for good.
     pub(super) kept: u64,
     /// Work that must be done again.
@@ -42,15 +42,15 @@ impl AttemptWork {
     }
 
     /// What was done if the attempt stopped working after this time; `saves` tells that it then made a checkpoint.
-    pub(super) fn after(&self, span: Millis, saves: bool) -> Progress {
+    pub(super) fn after(&self, span: Millis, saves: bool) -> WorkDone {
         let worked = span.0.saturating_sub(self.loads);
         let rounds = worked / self.interval.saturating_add(self.cost);
         let saved = (rounds * self.interval).min(self.left);
         let in_round = worked - rounds * self.interval.saturating_add(self.cost);
         let unsaved = in_round.min(self.interval).min(self.left - saved);
         match saves {
-            true => Progress { kept: saved + unsaved, lost: 0 },
-            false => Progress { kept: saved, lost: unsaved },
+            true => WorkDone { kept: saved + unsaved, lost: 0 },
+            false => WorkDone { kept: saved, lost: unsaved },
         }
     }
 }
@@ -70,19 +70,19 @@ mod tests {
         let work = AttemptWork::new(250, false, Some(&checkpoints));
         assert_eq!(work.takes(), Millis(5 + 250 + 2 * 10));
         let after = |span| work.after(Millis(span), false);
-        assert_eq!(after(3), Progress { kept: 0, lost: 0 });
-        assert_eq!(after(105), Progress { kept: 0, lost: 100 });
-        assert_eq!(after(114), Progress { kept: 0, lost: 100 }, "within the checkpoint");
-        assert_eq!(after(115), Progress { kept: 100, lost: 0 });
-        assert_eq!(after(274), Progress { kept: 200, lost: 49 });
-        assert_eq!(work.after(Millis(274), true), Progress { kept: 249, lost: 0 });
-        assert_eq!(work.after(Millis(275), true), Progress { kept: 250, lost: 0 });
+        assert_eq!(after(3), WorkDone { kept: 0, lost: 0 });
+        assert_eq!(after(105), WorkDone { kept: 0, lost: 100 });
+        assert_eq!(after(114), WorkDone { kept: 0, lost: 100 }, "within the checkpoint");
+        assert_eq!(after(115), WorkDone { kept: 100, lost: 0 });
+        assert_eq!(after(274), WorkDone { kept: 200, lost: 49 });
+        assert_eq!(work.after(Millis(274), true), WorkDone { kept: 249, lost: 0 });
+        assert_eq!(work.after(Millis(275), true), WorkDone { kept: 250, lost: 0 });
     }
 
     #[test]
     fn a_job_without_checkpoints_begins_anew() {
         let work = AttemptWork::new(250, false, None);
         assert_eq!(work.takes(), Millis(250));
-        assert_eq!(work.after(Millis(249), false), Progress { kept: 0, lost: 249 });
+        assert_eq!(work.after(Millis(249), false), WorkDone { kept: 0, lost: 249 });
     }
 }

@@ -3,7 +3,7 @@
 use super::JobOutcome;
 use super::figures::Measured;
 use crate::clock::Micros;
-use crate::plan::workload::Job;
+use crate::plan::workload::WorkloadJob;
 
 /// The slowdown of jobs that run for less than this is taken as if they ran so long. Otherwise a job of a second that
 /// waits for a minute would outweigh all others.
@@ -31,7 +31,7 @@ pub struct Sample {
 
 impl Sample {
     /// A job that counts like any other.
-    pub fn of(job: &Job, outcome: JobOutcome) -> Sample {
+    pub fn of(job: &WorkloadJob, outcome: JobOutcome) -> Sample {
         Sample { submitted: job.submitted, runs: job.runs_within_limit(), weight: 1, outcome }
     }
 

@@ -4,17 +4,17 @@ use crate::clock::Micros;
 
 /// Adds up an amount over time, such as busy processors or waiting jobs, from a moment on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Usage {
+pub struct AmountOverTime {
     from: Micros,
     counted: Micros,
     now: u64,
     total: u128,
 }
 
-impl Usage {
+impl AmountOverTime {
     /// What happens before `from` is left out.
-    pub fn new(from: Micros) -> Usage {
-        Usage { from, counted: from, now: 0, total: 0 }
+    pub fn new(from: Micros) -> AmountOverTime {
+        AmountOverTime { from, counted: from, now: 0, total: 0 }
     }
 
     pub fn add(&mut self, at: Micros, amount: u64) {
@@ -54,12 +54,12 @@ mod tests {
 
     #[test]
     fn amounts_count_from_the_given_moment_on() {
-        let mut usage = Usage::new(Micros(10));
+        let mut usage = AmountOverTime::new(Micros(10));
         usage.add(Micros(4), 3);
         usage.remove(Micros(20), 3);
         usage.add(Micros(20), 1);
         assert_eq!(usage.total(Micros(30)), 3 * 10 + 10);
         assert_eq!(usage.mean(Micros(30)), 2.0);
-        assert_eq!(Usage::new(Micros(5)).mean(Micros(5)), 0.0);
+        assert_eq!(AmountOverTime::new(Micros(5)).mean(Micros(5)), 0.0);
     }
 }

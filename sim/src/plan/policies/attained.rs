@@ -1,6 +1,6 @@
 //! Least attained service: jobs that have had little of the machine run first, and pause others for that.
 
-use super::machine::Machine;
+use super::machine::ReferenceMachine;
 use super::request::Request;
 use super::scheduler::Scheduler;
 use crate::clock::Micros;
@@ -17,7 +17,7 @@ pub struct LeastAttained<'a> {
     processors: u32,
     /// All jobs that have not ended, by the processors that they need.
     order: BTreeMap<u32, BTreeSet<Place>>,
-    served: Vec<Service>,
+    served: Vec<AttainedService>,
     running: BTreeSet<usize>,
 }
 
@@ -25,13 +25,13 @@ pub struct LeastAttained<'a> {
 type Place = (u32, usize);
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Service {
+struct AttainedService {
     /// Processor time in microseconds, until `counted`.
     time: u64,
     counted: Micros,
 }
 
-impl Service {
+impl AttainedService {
     fn doublings(&self) -> u32 {
         (self.time / FIRST_STEP).checked_ilog2().map_or(0, |times| times + 1)
     }
@@ -49,7 +49,7 @@ impl<'a> LeastAttained<'a> {
             requests,
             processors,
             order: BTreeMap::new(),
-            served: vec![Service::default(); requests.len()],
+            served: vec![AttainedService::default(); requests.len()],
             running: BTreeSet::new(),
         }
     }
@@ -73,12 +73,12 @@ impl<'a> LeastAttained<'a> {
         self.order.entry(self.requests[job].processors).or_default().insert(place);
     }
 
-    fn count_service(&mut self, now: Micros, machine: &mut Machine) {
+    fn count_service(&mut self, now: Micros, machine: &mut ReferenceMachine) {
         let running = std::mem::take(&mut self.running);
         for job in running.iter().copied() {
             let before = self.served[job];
             let spent = now.since(before.counted).0.saturating_mul(self.requests[job].processors.into());
-            let after = Service { time: before.time + spent, counted: now };
+            let after = AttainedService { time: before.time + spent, counted: now };
             if after.doublings() == before.doublings() {
                 self.served[job] = after;
             } else {
@@ -123,7 +123,7 @@ impl Scheduler for LeastAttained<'_> {
         self.running.remove(&job);
     }
 
-    fn pass(&mut self, now: Micros, machine: &mut Machine) {
+    fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
         self.count_service(now, machine);
         let chosen = self.choose();
         self.running.difference(&chosen).for_each(|job| machine.pause(*job));

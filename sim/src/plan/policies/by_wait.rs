@@ -1,6 +1,6 @@
 //! Starts the job whose waiting time, multiplied by a weight, is the highest. If it does not fit, no other starts.
 
-use super::machine::Machine;
+use super::machine::ReferenceMachine;
 use super::request::Request;
 use super::scheduler::Scheduler;
 use crate::clock::Micros;
@@ -70,7 +70,7 @@ impl Scheduler for ByWait<'_> {
 
     fn ended(&mut self, _: Micros, _: usize) {}
 
-    fn pass(&mut self, now: Micros, machine: &mut Machine) {
+    fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
         while let Some(job) = self.first(now) {
             let request = &self.requests[job];
             if request.processors > machine.free() {

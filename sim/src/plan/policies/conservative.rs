@@ -1,9 +1,9 @@
 //! Conservative backfill: each waiting job has a reservation, and no later job may delay any of them.
 
 use super::freed::FreedTimes;
-use super::machine::Machine;
+use super::machine::ReferenceMachine;
 use super::profile::FreeProfile;
-use super::request::{Ranking, Request};
+use super::request::{JobOrder, Request};
 use super::scheduler::Scheduler;
 use super::waiting::{Room, WaitingJobs};
 use crate::clock::Micros;
@@ -36,7 +36,7 @@ impl<'a> Conservative<'a> {
         Conservative {
             requests,
             unreserved: VecDeque::new(),
-            reserved: WaitingJobs::new(Ranking::by_submission(requests)),
+            reserved: WaitingJobs::new(JobOrder::by_submission(requests)),
             agenda: BTreeSet::new(),
             begins: vec![Micros(0); requests.len()],
             profile: FreeProfile::new(processors),
@@ -108,7 +108,7 @@ impl Scheduler for Conservative<'_> {
         }
     }
 
-    fn pass(&mut self, now: Micros, machine: &mut Machine) {
+    fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
         self.profile.advance(now);
         if std::mem::take(&mut self.ended_early) {
             self.move_up(now);
@@ -144,7 +144,7 @@ mod tests {
             self.0.ended(now, job);
         }
 
-        fn pass(&mut self, now: Micros, machine: &mut Machine) {
+        fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
             let all = &mut self.0;
             all.profile.advance(now);
             let jobs = if std::mem::take(&mut all.ended_early) {
@@ -180,9 +180,9 @@ mod tests {
                 (request, Micros(random.between(1..=estimate)))
             })
             .unzip();
-        let mut quick = Machine::new(16, &requests, &runs, Micros(0));
+        let mut quick = ReferenceMachine::new(16, &requests, &runs, Micros(0));
         play(&mut quick, &requests, &mut Conservative::new(&requests, 16), None);
-        let mut thorough = Machine::new(16, &requests, &runs, Micros(0));
+        let mut thorough = ReferenceMachine::new(16, &requests, &runs, Micros(0));
         play(&mut thorough, &requests, &mut Thorough(Conservative::new(&requests, 16)), None);
         assert_eq!(quick.into_outcomes(), thorough.into_outcomes());
     }

@@ -1,8 +1,8 @@
 //! EASY backfill: the first job that does not fit gets a reservation, and later jobs may start if they do not delay it.
 
-use super::machine::Machine;
+use super::machine::ReferenceMachine;
 use super::profile::FreeProfile;
-use super::request::{Ranking, Request};
+use super::request::{JobOrder, Request};
 use super::scheduler::Scheduler;
 use super::waiting::{Room, WaitingJobs};
 use crate::clock::Micros;
@@ -24,7 +24,7 @@ impl<'a> Easy<'a> {
     pub fn new(requests: &'a [Request], processors: u32) -> Easy<'a> {
         Easy {
             requests,
-            queue: WaitingJobs::new(Ranking::by_submission(requests)),
+            queue: WaitingJobs::new(JobOrder::by_submission(requests)),
             candidates: None,
             running: FreeProfile::new(processors),
             expected_ends: vec![Micros(0); requests.len()],
@@ -32,11 +32,11 @@ impl<'a> Easy<'a> {
     }
 
     /// Jobs pass the first one in this order.
-    pub fn passing_in(self, order: Ranking) -> Easy<'a> {
+    pub fn passing_in(self, order: JobOrder) -> Easy<'a> {
         Easy { candidates: Some(WaitingJobs::new(order)), ..self }
     }
 
-    fn start(&mut self, now: Micros, job: usize, machine: &mut Machine) {
+    fn start(&mut self, now: Micros, job: usize, machine: &mut ReferenceMachine) {
         self.queue.remove(job);
         if let Some(candidates) = &mut self.candidates {
             candidates.remove(job);
@@ -48,7 +48,7 @@ impl<'a> Easy<'a> {
     }
 
     /// Starts jobs that do not delay `first`, which waits for processors.
-    fn pass_by(&mut self, now: Micros, first: usize, machine: &mut Machine) {
+    fn pass_by(&mut self, now: Micros, first: usize, machine: &mut ReferenceMachine) {
         let needed = self.requests[first].processors;
         // If nobody knows when the first job can start, nobody knows either what would delay it.
         let Some(reserved) = self.running.earliest(now, needed, Micros(0), Micros(u64::MAX)) else { return };
@@ -83,7 +83,7 @@ impl Scheduler for Easy<'_> {
         self.running.give_back(now, now, self.expected_ends[job], self.requests[job].processors);
     }
 
-    fn pass(&mut self, now: Micros, machine: &mut Machine) {
+    fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
         self.running.advance(now);
         while let Some(first) = self.queue.first() {
             if self.requests[first].processors > self.running.free_now() {

@@ -1,7 +1,7 @@
 //! Starts jobs strictly in an order that does not change: no job starts before an earlier one.
 
-use super::machine::Machine;
-use super::request::{Ranking, Request};
+use super::machine::ReferenceMachine;
+use super::request::{JobOrder, Request};
 use super::scheduler::Scheduler;
 use super::waiting::WaitingJobs;
 use crate::clock::Micros;
@@ -12,7 +12,7 @@ pub struct InOrder<'a> {
 }
 
 impl<'a> InOrder<'a> {
-    pub fn new(requests: &'a [Request], ranking: Ranking) -> InOrder<'a> {
+    pub fn new(requests: &'a [Request], ranking: JobOrder) -> InOrder<'a> {
         InOrder { requests, waiting: WaitingJobs::new(ranking) }
     }
 }
@@ -24,7 +24,7 @@ impl Scheduler for InOrder<'_> {
 
     fn ended(&mut self, _: Micros, _: usize) {}
 
-    fn pass(&mut self, _: Micros, machine: &mut Machine) {
+    fn pass(&mut self, _: Micros, machine: &mut ReferenceMachine) {
         while let Some(job) = self.waiting.first()
             && self.requests[job].processors <= machine.free()
         {

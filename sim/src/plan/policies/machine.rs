@@ -2,7 +2,7 @@
 
 use super::request::Request;
 use crate::clock::Micros;
-use crate::plan::outcome::{JobOutcome, Usage};
+use crate::plan::outcome::{AmountOverTime, JobOutcome};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -10,7 +10,7 @@ const NEVER: Micros = Micros(u64::MAX);
 
 /// Runs the jobs that a scheduler starts. How long each job really runs is known here alone.
 #[derive(Debug)]
-pub struct Machine {
+pub struct ReferenceMachine {
     now: Micros,
     free: u32,
     jobs: Vec<MachineJob>,
@@ -18,7 +18,7 @@ pub struct Machine {
     ends: BinaryHeap<Reverse<(Micros, u32, u32)>>,
     starts: u32,
     wake_ups: BinaryHeap<Reverse<Micros>>,
-    usage: Usage,
+    usage: AmountOverTime,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -31,23 +31,28 @@ struct MachineJob {
     outcome: JobOutcome,
 }
 
-impl Machine {
+impl ReferenceMachine {
     /// An idle machine, for jobs that run this long. Its use is measured from `measured_from` on.
-    pub fn new(processors: u32, requests: &[Request], runs: &[Micros], measured_from: Micros) -> Machine {
+    pub fn new(
+        processors: u32,
+        requests: &[Request],
+        runs: &[Micros],
+        measured_from: Micros,
+    ) -> ReferenceMachine {
         let job = |(request, runs): (&Request, &Micros)| MachineJob {
             processors: request.processors,
             left: *runs,
             ends: NEVER,
             outcome: JobOutcome::default(),
         };
-        Machine {
+        ReferenceMachine {
             now: Micros(0),
             free: processors,
             jobs: requests.iter().zip(runs).map(job).collect(),
             ends: BinaryHeap::new(),
             starts: 0,
             wake_ups: BinaryHeap::new(),
-            usage: Usage::new(measured_from),
+            usage: AmountOverTime::new(measured_from),
         }
     }
 
@@ -128,7 +133,7 @@ impl Machine {
     }
 
     /// What became of each job, and how much of the machine was used.
-    pub fn into_outcomes(self) -> (Vec<JobOutcome>, Usage) {
+    pub fn into_outcomes(self) -> (Vec<JobOutcome>, AmountOverTime) {
         (self.jobs.into_iter().map(|job| job.outcome).collect(), self.usage)
     }
 }

@@ -13,7 +13,7 @@ pub struct FreeProfile {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Step {
+struct ProfileStep {
     at: Micros,
     /// By how much the number of free processors changes.
     change: i64,
@@ -22,7 +22,7 @@ struct Step {
 #[derive(Clone, Debug, Default)]
 struct StepGroup {
     /// In the order of time; never empty.
-    steps: Vec<Step>,
+    steps: Vec<ProfileStep>,
     /// Sum of all changes.
     sum: i64,
     /// The lowest and the highest sum after any step.
@@ -88,13 +88,13 @@ impl FreeProfile {
         }
         let place = self.groups.partition_point(|group| group.steps[0].at <= at).saturating_sub(1);
         let Some(group) = self.groups.get_mut(place) else {
-            self.groups.push(StepGroup::of(vec![Step { at, change }]));
+            self.groups.push(StepGroup::of(vec![ProfileStep { at, change }]));
             return;
         };
         match group.steps.binary_search_by_key(&at, |step| step.at) {
             Ok(same) if group.steps[same].change + change == 0 => drop(group.steps.remove(same)),
             Ok(same) => group.steps[same].change += change,
-            Err(between) => group.steps.insert(between, Step { at, change }),
+            Err(between) => group.steps.insert(between, ProfileStep { at, change }),
         }
         if group.steps.is_empty() {
             self.groups.remove(place);
@@ -172,7 +172,7 @@ impl From<(Micros, i64)> for Opening {
 }
 
 impl StepGroup {
-    fn of(steps: Vec<Step>) -> StepGroup {
+    fn of(steps: Vec<ProfileStep>) -> StepGroup {
         let mut group = StepGroup { steps, ..StepGroup::default() };
         group.sum_up();
         group

@@ -6,12 +6,12 @@ use super::by_wait::{ByWait, unicep, wfp3};
 use super::conservative::Conservative;
 use super::easy::Easy;
 use super::in_order::InOrder;
-use super::machine::Machine;
-use super::request::{Ranking, Request, UNKNOWN, f1};
+use super::machine::ReferenceMachine;
+use super::request::{JobOrder, Request, UNKNOWN, f1};
 use super::scheduler::{Scheduler, play};
 use crate::clock::Micros;
-use crate::plan::outcome::{Figures, JobOutcome, Sample, Span, Usage};
-use crate::plan::workload::Job;
+use crate::plan::outcome::{AmountOverTime, Figures, JobOutcome, Sample, Span};
+use crate::plan::workload::WorkloadJob;
 
 /// The machine, and the time that is played.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ pub struct PolicyReplay {
     /// Jobs that were stopped because the time that their users had asked for was over.
     pub stopped_at_limit: usize,
     /// Busy processors after the warm-up.
-    pub usage: Usage,
+    pub usage: AmountOverTime,
     pub processors: u32,
     /// The jobs in the figures, and the end of the play.
     pub span: Span,
@@ -42,7 +42,7 @@ pub struct PolicyReplay {
 
 impl PolicyReplay {
     /// Figures over the jobs that fit the machine, all of which count the same.
-    pub fn figures(&self, jobs: &[Job]) -> Option<Figures> {
+    pub fn figures(&self, jobs: &[WorkloadJob]) -> Option<Figures> {
         let mut too_large = self.too_large.iter().peekable();
         let fits = |at: &usize| too_large.next_if(|large| *large == at).is_none();
         let samples = (0..jobs.len()).filter(fits).map(|at| Sample::of(&jobs[at], self.outcomes[at]));
@@ -56,7 +56,7 @@ impl PolicyReplay {
 }
 
 /// Plays jobs by a policy. They may have any order, and those of one moment are served as they come.
-pub fn replay(jobs: &[Job], policy: Policy, options: &PolicyOptions) -> PolicyReplay {
+pub fn replay(jobs: &[WorkloadJob], policy: Policy, options: &PolicyOptions) -> PolicyReplay {
     let (mut order, too_large): (Vec<usize>, Vec<usize>) =
         (0..jobs.len()).partition(|at| jobs[*at].processors() <= options.processors);
     order.sort_by_key(|at| jobs[*at].submitted);
@@ -67,7 +67,7 @@ pub fn replay(jobs: &[Job], policy: Policy, options: &PolicyOptions) -> PolicyRe
         estimate: if policy.sees_run_times() { *runs } else { jobs[*at].requested.unwrap_or(UNKNOWN) },
     };
     let requests: Vec<Request> = order.iter().zip(&runs).map(request).collect();
-    let mut machine = Machine::new(options.processors, &requests, &runs, options.warm_up);
+    let mut machine = ReferenceMachine::new(options.processors, &requests, &runs, options.warm_up);
     let mut scheduler = scheduler(policy, &requests, options.processors);
     let last = play(&mut machine, &requests, scheduler.as_mut(), options.until);
     let (played, usage) = machine.into_outcomes();
@@ -95,12 +95,12 @@ fn scheduler<'a>(policy: Policy, requests: &'a [Request], processors: u32) -> Bo
     let in_order = |order| Box::new(InOrder::new(requests, order));
     let easy = || Easy::new(requests, processors);
     match policy {
-        Policy::FirstComeFirstServed => in_order(Ranking::by_submission(requests)),
-        Policy::ShortestFirst => in_order(Ranking::by_estimate(requests)),
-        Policy::F1 => in_order(Ranking::by_score(requests, f1)),
+        Policy::FirstComeFirstServed => in_order(JobOrder::by_submission(requests)),
+        Policy::ShortestFirst => in_order(JobOrder::by_estimate(requests)),
+        Policy::F1 => in_order(JobOrder::by_score(requests, f1)),
         Policy::LeastAttainedService => Box::new(LeastAttained::new(requests, processors)),
         Policy::Easy | Policy::EasyClairvoyant => Box::new(easy()),
-        Policy::EasyByShortest => Box::new(easy().passing_in(Ranking::by_estimate(requests))),
+        Policy::EasyByShortest => Box::new(easy().passing_in(JobOrder::by_estimate(requests))),
         Policy::Conservative => Box::new(Conservative::new(requests, processors)),
         Policy::Wfp3 => Box::new(ByWait::new(requests, wfp3)),
         Policy::Unicep => Box::new(ByWait::new(requests, unicep)),

@@ -16,45 +16,45 @@ pub struct Request {
 
 /// An order of jobs that does not change with time.
 #[derive(Clone, Debug)]
-pub struct Ranking {
+pub struct JobOrder {
     /// The rank of each job.
     rank: Vec<u32>,
     /// The job at each rank.
     job: Vec<u32>,
 }
 
-impl Ranking {
+impl JobOrder {
     /// Lowest key first; jobs with equal keys in the order of their submission.
-    pub fn by_key<K: Ord>(requests: &[Request], key: impl Fn(&Request) -> K) -> Ranking {
+    pub fn by_key<K: Ord>(requests: &[Request], key: impl Fn(&Request) -> K) -> JobOrder {
         let mut job: Vec<u32> = (0..requests.len() as u32).collect();
         job.sort_by_cached_key(|job| (key(&requests[*job as usize]), *job));
-        Ranking::of(job)
+        JobOrder::of(job)
     }
 
     /// Lowest score first; jobs with equal scores in the order of their submission.
-    pub fn by_score(requests: &[Request], score: impl Fn(&Request) -> f64) -> Ranking {
+    pub fn by_score(requests: &[Request], score: impl Fn(&Request) -> f64) -> JobOrder {
         let scores: Vec<f64> = requests.iter().map(score).collect();
         let mut job: Vec<u32> = (0..requests.len() as u32).collect();
         job.sort_by(|a, b| scores[*a as usize].total_cmp(&scores[*b as usize]));
-        Ranking::of(job)
+        JobOrder::of(job)
     }
 
     /// The order of submission, which is that of the requests.
-    pub fn by_submission(requests: &[Request]) -> Ranking {
-        Ranking::of((0..requests.len() as u32).collect())
+    pub fn by_submission(requests: &[Request]) -> JobOrder {
+        JobOrder::of((0..requests.len() as u32).collect())
     }
 
     /// The shortest estimate first.
-    pub fn by_estimate(requests: &[Request]) -> Ranking {
-        Ranking::by_key(requests, |request| request.estimate)
+    pub fn by_estimate(requests: &[Request]) -> JobOrder {
+        JobOrder::by_key(requests, |request| request.estimate)
     }
 
-    fn of(job: Vec<u32>) -> Ranking {
+    fn of(job: Vec<u32>) -> JobOrder {
         let mut rank = vec![0; job.len()];
         for (at, job) in job.iter().enumerate() {
             rank[*job as usize] = at as u32;
         }
-        Ranking { rank, job }
+        JobOrder { rank, job }
     }
 
     pub fn rank(&self, job: usize) -> usize {

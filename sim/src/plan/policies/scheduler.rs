@@ -1,6 +1,6 @@
 //! The rule by which a scheduler is told what happens, and asked what to start.
 
-use super::machine::Machine;
+use super::machine::ReferenceMachine;
 use super::request::Request;
 use crate::clock::Micros;
 
@@ -11,7 +11,7 @@ pub trait Scheduler {
     fn ended(&mut self, now: Micros, job: usize);
 
     /// Starts what should start now.
-    fn pass(&mut self, now: Micros, machine: &mut Machine);
+    fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine);
 }
 
 /// Plays all jobs, or those that happen until `until`, and returns the time of the last event.
@@ -19,7 +19,7 @@ pub trait Scheduler {
 /// All events of one instant come before its only pass: first ends, in the order in which the jobs started, then
 /// submissions. A job without run time that the pass starts ends in another round of the same instant.
 pub fn play(
-    machine: &mut Machine,
+    machine: &mut ReferenceMachine,
     requests: &[Request],
     scheduler: &mut (impl Scheduler + ?Sized),
     until: Option<Micros>,

@@ -1,6 +1,6 @@
 //! The waiting jobs in a fixed order, with a quick search for the next one that may start.
 
-use super::request::{Ranking, Request};
+use super::request::{JobOrder, Request};
 use crate::clock::Micros;
 
 /// A job may start if it needs no more than `free` processors, and either ends within `ends_within` or needs no
@@ -34,7 +34,7 @@ impl Least {
 /// search passes over parts of the queue in which nothing fits, however long they are.
 #[derive(Clone, Debug)]
 pub struct WaitingJobs {
-    ranking: Ranking,
+    ranking: JobOrder,
     tree: Vec<Least>,
     leaves: usize,
     len: usize,
@@ -42,7 +42,7 @@ pub struct WaitingJobs {
 
 impl WaitingJobs {
     /// An empty queue.
-    pub fn new(ranking: Ranking) -> WaitingJobs {
+    pub fn new(ranking: JobOrder) -> WaitingJobs {
         let leaves = ranking.len().next_power_of_two();
         WaitingJobs { ranking, tree: vec![NONE; 2 * leaves], leaves, len: 0 }
     }
@@ -131,7 +131,7 @@ mod tests {
                 estimate: Micros(random.below(50)),
             })
             .collect();
-        let ranking = Ranking::by_estimate(&requests);
+        let ranking = JobOrder::by_estimate(&requests);
         let mut waiting = WaitingJobs::new(ranking.clone());
         let mut here = vec![false; requests.len()];
         for _ in 0..5000 {

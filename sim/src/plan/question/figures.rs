@@ -5,12 +5,12 @@ use serde::Serialize;
 use super::findings::band;
 use super::measure::PlayFigures;
 use super::obstacle::main_limit;
-use super::plays::{Demand, Plays};
+use super::plays::{Plays, TargetSet};
 use super::target::Target;
 use crate::plan::cluster::Limit;
 use crate::plan::outcome::{Measured, Waits};
 use crate::plan::scenario::Scenario;
-use crate::plan::summary::Band;
+use crate::plan::summary::SeedBand;
 
 /// What a choice gives. Times are in seconds, money is in dollars for the jobs of a week.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -19,14 +19,14 @@ pub struct ChoiceFigures {
     /// In how many of them all targets are kept.
     pub met: u32,
     /// The 90th percentile of the time until jobs start.
-    pub p90_wait: Band,
-    pub mean_wait: Band,
+    pub p90_wait: SeedBand,
+    pub mean_wait: SeedBand,
     /// The 90th percentile of how much later jobs end than on a free cluster.
-    pub p90_delay: Band,
+    pub p90_delay: SeedBand,
     /// `None` if a price is unknown.
-    pub cost: Option<Band>,
+    pub cost: Option<SeedBand>,
     /// Evicted VMs in a week.
-    pub evictions: Band,
+    pub evictions: SeedBand,
     /// Jobs that need more nodes at once than there are.
     pub never_start: u64,
     /// What jobs wait for most, and where; `None` if they do not wait.
@@ -42,15 +42,15 @@ pub(super) fn choice_figures(
 ) -> Option<ChoiceFigures> {
     let (subject, figures) = (&plays.subject, plays.known(scenario));
     let first = figures.first()?;
-    let mut demands = Demand::of_pools(subject, pools, targets);
-    demands.push(Demand::of_costs(targets));
+    let mut demands = TargetSet::of_pools(subject, pools, targets);
+    demands.push(TargetSet::of_costs(targets));
     let is_met = |play: &&PlayFigures| demands.iter().all(|demand| demand.is_kept(subject, play));
     let teams: Vec<Option<usize>> = targets.iter().map(|target| subject.team_number(&target.jobs)).collect();
     let team =
         teams.first().copied().flatten().filter(|team| teams.iter().all(|other| *other == Some(*team)));
     let times = |of: fn(&(Waits, Waits)) -> Measured<f64>| {
         let all = figures.iter().filter_map(|play| play.so_far(team));
-        Band::of(all.map(|times| of(&times))).unwrap_or_default()
+        SeedBand::of(all.map(|times| of(&times))).unwrap_or_default()
     };
     let costs: Option<Vec<f64>> = figures.iter().map(|play| play.cost).collect();
     Some(ChoiceFigures {

@@ -3,7 +3,7 @@
 use super::findings::{Findings, Promise, band, promise};
 use super::low_priority;
 use super::obstacle;
-use super::plays::{Demand, Halt, Plays};
+use super::plays::{Halt, Plays, TargetSet};
 use super::search::{Found, fewest, lower_shared_quotas, most};
 use super::sizing::{Sizing, can_be_low_priority};
 use super::survey::Survey;
@@ -74,7 +74,7 @@ impl NodeSearch<'_, '_> {
         lower_shared_quotas(self.plays, &sizing, waits, &mut found)?;
         let delays: Vec<Target> = waits.iter().map(as_delay).collect();
         let cheaper = self.low_priority_instead(&sizing, &delays, &found)?;
-        let demand = Demand::of_costs(costs);
+        let demand = TargetSet::of_costs(costs);
         let dedicated_pays = self.plays.keeps_in_most(&found.scenario, std::slice::from_ref(&demand))?[0];
         let is_known = low_priority::is_known(self.scenario);
         let Some(cheaper) = cheaper else {
@@ -143,7 +143,7 @@ impl NodeSearch<'_, '_> {
     /// as many as must are low-priority.
     fn for_money(&mut self, costs: &[Target]) -> Result<Findings, Halt> {
         let enough = self.enough()?;
-        let demand = Demand::of_costs(costs);
+        let demand = TargetSet::of_costs(costs);
         let sizing = Sizing::of_nodes(self.scenario, self.survey);
         let mut findings = Findings { targets: costs.to_vec(), ..Findings::default() };
         let all = enough.best.unwrap_or_else(|| sizing.scenario(&self.top()));

@@ -7,7 +7,7 @@ use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::clock::Micros;
 use crate::plan::outcome::Measured;
 use crate::plan::scenario::Scenario;
-use crate::plan::summary::Band;
+use crate::plan::summary::SeedBand;
 
 const MINUTE: f64 = 60.0;
 
@@ -69,6 +69,6 @@ pub(super) fn promise(
 }
 
 /// The band of some values; all of it is 0 without any.
-pub(super) fn band(values: impl Iterator<Item = f64>) -> Band {
-    Band::of(values.map(|value| Measured { value, at_least: false })).unwrap_or_default()
+pub(super) fn band(values: impl Iterator<Item = f64>) -> SeedBand {
+    SeedBand::of(values.map(|value| Measured { value, at_least: false })).unwrap_or_default()
 }

@@ -7,7 +7,7 @@ use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::clock::Micros;
 use crate::plan::cluster::{ClusterOutcome, Fate, Limit, PlayedJob};
 use crate::plan::outcome::{Figures, JobOutcome, Sample, Span, Waits};
-use crate::plan::workload::Job;
+use crate::plan::workload::WorkloadJob;
 
 /// The wait of a job that has not started. Sums of it stay far below the limit of their type.
 const ENDLESS: Micros = Micros(u64::MAX / 4);
@@ -142,7 +142,7 @@ impl PlayFigures {
     }
 }
 
-fn observe(number: usize, job: &Job, played: &PlayedJob, end: Micros) -> Observed {
+fn observe(number: usize, job: &WorkloadJob, played: &PlayedJob, end: Micros) -> Observed {
     let waited = Micros::millis(played.waits.total().0);
     let Some(started) = played.outcome.started else {
         let wait = waited.max(end.since(job.submitted));

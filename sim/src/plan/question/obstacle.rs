@@ -2,7 +2,7 @@
 
 use super::duration;
 use super::findings::band;
-use super::plays::{Demand, Halt, Plays, limit};
+use super::plays::{Halt, Plays, TargetSet, limit};
 use super::survey::Survey;
 use super::target::{JobsOf, Target, TargetLimit};
 use crate::clock::Micros;
@@ -18,7 +18,7 @@ pub(super) fn missed(
     (free, pools): (&Scenario, &[usize]),
     targets: &[Target],
 ) -> Result<(String, bool), Halt> {
-    let demands = Demand::of_pools(&plays.subject, pools, targets);
+    let demands = TargetSet::of_pools(&plays.subject, pools, targets);
     let kept = plays.keeps_in_most(free, &demands)?;
     let figures = plays.known(free);
     let missed = demands.iter().zip(kept).find(|(_, kept)| !kept).map(|(demand, _)| demand);

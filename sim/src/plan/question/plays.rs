@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use super::measure::PlayFigures;
 use super::subject::Subject;
 use super::target::{JobsOf, Target, TargetLimit};
-use crate::plan::cluster::{PlayError, Progress, play_seeds};
+use crate::plan::cluster::{PlayError, PlayProgress, play_seeds};
 use crate::plan::scenario::{Scenario, Seeds};
 
 /// A scenario is played with so many seeds at first, and with more where they leave it open whether it keeps its targets.
@@ -49,7 +49,7 @@ impl From<PlayError> for Halt {
 
 /// Targets that must all be kept by the jobs of one pool, or by all jobs together.
 #[derive(Clone, Debug)]
-pub(super) struct Demand {
+pub(super) struct TargetSet {
     pub(super) pool: Option<usize>,
     pub(super) targets: Vec<Target>,
 }
@@ -116,7 +116,7 @@ impl<'a> Plays<'a> {
         if tell(0.0).is_break() {
             return Err(Halt::Stopped);
         }
-        let watch = |progress: Progress| {
+        let watch = |progress: PlayProgress| {
             let mut parts = parts.lock().unwrap_or_else(PoisonError::into_inner);
             parts.insert(progress.seed, progress.done as f64 / progress.jobs.max(1) as f64);
             tell(parts.values().sum())
@@ -140,7 +140,7 @@ impl<'a> Plays<'a> {
     }
 
     /// Whether a scenario keeps each of these demands in most seeds, with as few plays as make it clear.
-    pub(super) fn keeps(&mut self, scenario: &Scenario, demands: &[Demand]) -> Result<Vec<bool>, Halt> {
+    pub(super) fn keeps(&mut self, scenario: &Scenario, demands: &[TargetSet]) -> Result<Vec<bool>, Halt> {
         for seeds in STEPS {
             self.play(scenario, seeds)?;
             if let Some(kept) = self.clearly_keeps(scenario, demands) {
@@ -154,7 +154,7 @@ impl<'a> Plays<'a> {
     pub(super) fn keeps_in_most(
         &mut self,
         scenario: &Scenario,
-        demands: &[Demand],
+        demands: &[TargetSet],
     ) -> Result<Vec<bool>, Halt> {
         self.play(scenario, self.seeds_of_answer())?;
         if let Some(kept) = self.clearly_keeps(scenario, demands) {
@@ -168,29 +168,29 @@ impl<'a> Plays<'a> {
     }
 
     /// Whether a scenario keeps each of these demands, judged by the plays so far; `None` if they do not make it clear.
-    fn clearly_keeps(&self, scenario: &Scenario, demands: &[Demand]) -> Option<Vec<bool>> {
+    fn clearly_keeps(&self, scenario: &Scenario, demands: &[TargetSet]) -> Option<Vec<bool>> {
         let figures = self.known(scenario);
         demands.iter().map(|demand| demand.is_clearly_kept(&self.subject, figures)).collect()
     }
 }
 
-impl Demand {
+impl TargetSet {
     /// The demands on each of these pools.
-    pub(super) fn of_pools(subject: &Subject<'_>, pools: &[usize], targets: &[Target]) -> Vec<Demand> {
+    pub(super) fn of_pools(subject: &Subject<'_>, pools: &[usize], targets: &[Target]) -> Vec<TargetSet> {
         let of = |pool: usize| {
             let concerns = |target: &&Target| match &target.jobs {
                 JobsOf::Pool(_) => subject.pool_number(&target.jobs) == Some(pool),
                 JobsOf::All | JobsOf::Team(_) => true,
             };
             let targets = targets.iter().filter(|target| !target.is_cost()).filter(concerns);
-            Demand { pool: Some(pool), targets: targets.cloned().collect() }
+            TargetSet { pool: Some(pool), targets: targets.cloned().collect() }
         };
         pools.iter().map(|pool| of(*pool)).collect()
     }
 
     /// The demand that costs stay within their limits.
-    pub(super) fn of_costs(targets: &[Target]) -> Demand {
-        Demand { pool: None, targets: targets.iter().filter(|target| target.is_cost()).cloned().collect() }
+    pub(super) fn of_costs(targets: &[Target]) -> TargetSet {
+        TargetSet { pool: None, targets: targets.iter().filter(|target| target.is_cost()).cloned().collect() }
     }
 
     pub(super) fn is_kept(&self, subject: &Subject<'_>, play: &PlayFigures) -> bool {

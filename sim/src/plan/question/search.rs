@@ -2,7 +2,7 @@
 //!
 //! Each play judges the jobs of each pool by themselves, so that all pools are searched at once.
 
-use super::plays::{Demand, Halt, Plays};
+use super::plays::{Halt, Plays, TargetSet};
 use super::sizing::{Sizing, counts, vcpu};
 use super::target::Target;
 use crate::plan::scenario::Scenario;
@@ -23,7 +23,7 @@ pub(super) fn fewest(
     targets: &[Target],
     top: &[u32],
 ) -> Result<Option<Found>, Halt> {
-    let demands = Demand::of_pools(&plays.subject, &sizing.pools, targets);
+    let demands = TargetSet::of_pools(&plays.subject, &sizing.pools, targets);
     let mut kept = top.to_vec();
     plays.left = 2 * (top.iter().max().map_or(0, |top| top.ilog2()) + 1) + 2 * plays.seeds.count;
     let holds = plays.keeps(&sizing.scenario(&kept), &demands)?;
@@ -54,7 +54,7 @@ pub(super) fn fewest(
 fn settle(
     plays: &mut Plays<'_>,
     sizing: &Sizing<'_>,
-    demands: &[Demand],
+    demands: &[TargetSet],
     mut nodes: Vec<u32>,
 ) -> Result<Found, Halt> {
     let mut was_raised = vec![false; nodes.len()];
@@ -94,7 +94,7 @@ pub(super) fn lower_shared_quotas(
     targets: &[Target],
     found: &mut Found,
 ) -> Result<(), Halt> {
-    let demands = Demand::of_pools(&plays.subject, &sizing.pools, targets);
+    let demands = TargetSet::of_pools(&plays.subject, &sizing.pools, targets);
     for at in 0..sizing.base.quotas.len() {
         let (before, raised) = (sizing.base.quotas[at].vcpu, found.scenario.quotas[at].vcpu);
         let scenario = &found.scenario;
@@ -130,7 +130,7 @@ pub(super) fn lower_shared_quotas(
 pub(super) fn most(
     plays: &mut Plays<'_>,
     sizing: &Sizing<'_>,
-    costs: &Demand,
+    costs: &TargetSet,
     top: &[u32],
 ) -> Result<Option<Found>, Halt> {
     let steps = top.iter().max().map_or(0, |top| top - 1);

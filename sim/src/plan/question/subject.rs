@@ -5,7 +5,7 @@ use super::target::JobsOf;
 use crate::clock::Micros;
 use crate::plan::cluster::open_pools;
 use crate::plan::scenario::Scenario;
-use crate::plan::workload::{Job, Workload};
+use crate::plan::workload::{Workload, WorkloadJob};
 
 const WEEK: f64 = 7.0 * 86_400.0 * 1e6;
 
@@ -73,7 +73,7 @@ impl<'a> Subject<'a> {
 
 /// The pool that a job goes to if the pool has nodes enough: the first one that is open to it and has VMs that are large
 /// enough.
-fn home(scenario: &Scenario, job: &Job) -> usize {
+fn home(scenario: &Scenario, job: &WorkloadJob) -> usize {
     let mut open = open_pools(&scenario.pools, job).peekable();
     let first = open.peek().copied();
     let fits = |number: &usize| {

@@ -8,7 +8,7 @@ use super::answer::NeverStart;
 use super::plays::{Halt, SearchProgress, SearchWatch};
 use super::subject::Subject;
 use super::target::{JobsOf, Target};
-use crate::plan::cluster::{Fate, Progress, play};
+use crate::plan::cluster::{Fate, PlayProgress, play};
 use crate::plan::scenario::Scenario;
 
 /// What jobs use without limits.
@@ -37,7 +37,7 @@ pub(super) fn survey(
         }
         pool.max_nodes = agreed::INSTANCES;
     }
-    let tell = |progress: Progress| {
+    let tell = |progress: PlayProgress| {
         let done = progress.done as f64 / progress.jobs.max(1) as f64;
         // Each further play takes about as long; an answer needs some dozens.
         watch(SearchProgress { done, left: 50.0 - done })

@@ -3,9 +3,9 @@
 use std::fmt::Write;
 
 use super::words::{self, band, difference, number, span};
-use super::{PlanPart, Report};
+use super::{PlanPart, PlanReport};
 use crate::plan::back_test::BackTest;
-use crate::plan::summary::{Band, Figure, Group};
+use crate::plan::summary::{Figure, Group, SeedBand};
 
 mod answers;
 mod caveats;
@@ -17,7 +17,7 @@ const MOST_TEAMS: usize = 20;
 const STYLE: &str = include_str!("page/style.css");
 
 /// The report as an HTML document. Runs that had not ended come first, then how good the predictions are.
-pub fn page(report: &Report) -> String {
+pub fn page(report: &PlanReport) -> String {
     let title = escape(&report.title);
     let mut page = format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
@@ -95,7 +95,7 @@ fn cell(plan: &PlanPart, figure: Figure) -> String {
 }
 
 /// The middle of a band, with its range below.
-fn with_range(figure: Figure, found: &Band) -> String {
+fn with_range(figure: Figure, found: &SeedBand) -> String {
     let text = band(figure.unit(), found);
     match text.split_once(" (") {
         Some((middle, range)) => format!("<b>{middle}</b><br><small>{}</small>", range.trim_end_matches(')')),
@@ -103,7 +103,7 @@ fn with_range(figure: Figure, found: &Band) -> String {
     }
 }
 
-fn plans(report: &Report) -> String {
+fn plans(report: &PlanReport) -> String {
     if report.plans.is_empty() {
         return String::new();
     }
@@ -125,7 +125,7 @@ fn plans(report: &Report) -> String {
     )
 }
 
-fn steps(report: &Report) -> String {
+fn steps(report: &PlanReport) -> String {
     if report.steps.is_empty() {
         return String::new();
     }
@@ -159,7 +159,7 @@ fn team_size(part: &super::GroupPart) -> Option<(f64, &Group)> {
 }
 
 /// The waits and costs of each team, under each plan.
-fn teams(report: &Report) -> String {
+fn teams(report: &PlanReport) -> String {
     let Some(first) = report.plans.first() else { return String::new() };
     let mut teams: Vec<(f64, &Group)> = first.groups.iter().filter_map(team_size).collect();
     // The largest first; teams of equal size by name.

@@ -10,8 +10,8 @@ use time::format_description::well_known::Rfc3339;
 use crate::clock::Micros;
 use crate::plan::policies::Policy;
 use crate::plan::study::{Case, Played, PlayedBy, PoolSupply};
-use crate::plan::summary::{Band, Change, Figure, Group, bands};
-use crate::plan::workload::{Reason, RowCounts, Workload, rows::Rows};
+use crate::plan::summary::{Figure, FigureChange, Group, SeedBand, bands};
+use crate::plan::workload::{RowCounts, RowRule, Workload, rows::Rows};
 
 /// The jobs that were played.
 #[derive(Clone, Debug, Serialize)]
@@ -54,10 +54,10 @@ impl JobsPart {
                 .format(&Rfc3339)
                 .ok()
         };
-        let submitted = |job: Option<&crate::plan::workload::Job>| job.map(|job| job.submitted);
+        let submitted = |job: Option<&crate::plan::workload::WorkloadJob>| job.map(|job| job.submitted);
         let (first, last) = (submitted(workload.jobs.first()), submitted(workload.jobs.last()));
         let RowCounts { used, repaired, left_out } = &workload.rows;
-        let reasons = |rows: &BTreeMap<Reason, Rows>| rows.iter().map(ReasonPart::of).collect();
+        let reasons = |rows: &BTreeMap<RowRule, Rows>| rows.iter().map(ReasonPart::of).collect();
         JobsPart {
             source,
             jobs: workload.jobs.len(),
@@ -74,7 +74,7 @@ impl JobsPart {
 }
 
 impl ReasonPart {
-    fn of((reason, rows): (&Reason, &Rows)) -> ReasonPart {
+    fn of((reason, rows): (&RowRule, &Rows)) -> ReasonPart {
         ReasonPart { reason: reason.to_string(), rows: rows.count, lines: rows.first_lines.clone() }
     }
 }
@@ -105,10 +105,10 @@ pub struct GroupPart {
     pub kind: &'static str,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub name: String,
-    pub figures: BTreeMap<Figure, Band>,
+    pub figures: BTreeMap<Figure, SeedBand>,
     /// The difference from the first plan. Absent for figures that only one of them has.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub changes: BTreeMap<Figure, Change>,
+    pub changes: BTreeMap<Figure, FigureChange>,
     #[serde(skip)]
     pub group: Group,
 }
@@ -116,14 +116,14 @@ pub struct GroupPart {
 impl PlanPart {
     /// `base` is the plan to compare with, unless this is the first one.
     pub fn of(case: &Case, played: &Played, base: Option<&Played>, begins: Option<WallMicros>) -> PlanPart {
-        let changes = |group: &Group, figures: &BTreeMap<Figure, Band>| {
+        let changes = |group: &Group, figures: &BTreeMap<Figure, SeedBand>| {
             let Some(base) = base else { return BTreeMap::new() };
             let change = |figure: &Figure| {
-                Some((*figure, Change::of(*figure, group, &base.figures, &played.figures)?))
+                Some((*figure, FigureChange::of(*figure, group, &base.figures, &played.figures)?))
             };
             figures.keys().filter_map(change).collect()
         };
-        let group = |(group, figures): (Group, BTreeMap<Figure, Band>)| GroupPart {
+        let group = |(group, figures): (Group, BTreeMap<Figure, SeedBand>)| GroupPart {
             kind: group.kind(),
             name: group.name().to_owned(),
             changes: changes(&group, &figures),
@@ -153,7 +153,7 @@ impl PlanPart {
     }
 
     /// The band of a figure over all jobs.
-    pub fn figure(&self, figure: Figure) -> Option<&Band> {
+    pub fn figure(&self, figure: Figure) -> Option<&SeedBand> {
         self.groups.iter().find(|part| part.group == Group::All)?.figures.get(&figure)
     }
 }
@@ -163,13 +163,14 @@ impl PlanPart {
 pub struct StepPart {
     /// For example `+8 vCPU of standardDSv2Family`.
     pub step: String,
-    pub changes: BTreeMap<Figure, Change>,
+    pub changes: BTreeMap<Figure, FigureChange>,
 }
 
 impl StepPart {
     pub fn of(step: String, played: &Played, base: &Played) -> StepPart {
-        let change =
-            |figure: Figure| Some((figure, Change::of(figure, &Group::All, &base.figures, &played.figures)?));
+        let change = |figure: Figure| {
+            Some((figure, FigureChange::of(figure, &Group::All, &base.figures, &played.figures)?))
+        };
         let figures = [Figure::WaitMean, Figure::WaitP50, Figure::WaitP90, Figure::CostPerWeek];
         StepPart { step, changes: figures.into_iter().filter_map(change).collect() }
     }

@@ -1,13 +1,13 @@
 //! A report as rows for spreadsheets: one for each figure of each plan.
 
-use super::Report;
+use super::PlanReport;
 
 /// The name of each column.
 const COLUMNS: [&str; 10] =
     ["plan", "played_by", "group", "name", "figure", "unit", "p5", "p50", "p95", "at_least"];
 
 /// The report as CSV, with a line for the names of the columns.
-pub fn rows(report: &Report) -> String {
+pub fn rows(report: &PlanReport) -> String {
     let mut text = COLUMNS.join(",") + "\n";
     for plan in &report.plans {
         for group in &plan.groups {

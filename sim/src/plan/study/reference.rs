@@ -8,7 +8,7 @@ use crate::plan::cluster::shakes;
 use crate::plan::policies::{PolicyOptions, replay};
 use crate::plan::scenario::{PricedSize, Scenario};
 use crate::plan::summary::{PlayFigures, of_policy};
-use crate::plan::workload::{Job, Workload};
+use crate::plan::workload::{Workload, WorkloadJob};
 
 pub(super) fn play(case: &Case, workload: &Workload, seed: u64) -> PlayFigures {
     let PlayedBy::Reference(policy) = case.by else { return PlayFigures::new() };
@@ -23,13 +23,13 @@ pub(super) fn play(case: &Case, workload: &Workload, seed: u64) -> PlayFigures {
         until: scenario.length.map(|length| Micros::millis(length.0)),
     };
     let later = shakes(scenario, seed);
-    let on_processors = |(number, job): (u64, &Job)| Job {
+    let on_processors = |(number, job): (u64, &WorkloadJob)| WorkloadJob {
         submitted: job.submitted.after(later(number)),
         needs: Resources { vcpu: part_of(job, node, of_node(node, has_gpus)), ..Resources::default() },
         whole_node: false,
         ..job.clone()
     };
-    let jobs: Vec<Job> = (0..).zip(&workload.jobs).map(on_processors).collect();
+    let jobs: Vec<WorkloadJob> = (0..).zip(&workload.jobs).map(on_processors).collect();
     of_policy(&jobs, &replay(&jobs, policy, &options))
 }
 
@@ -45,7 +45,7 @@ fn processors(scenario: &Scenario, has_gpus: bool) -> u32 {
 }
 
 /// How many of a node's processors each instance of a job takes, by the resource of which it takes most.
-fn part_of(job: &Job, node: &PricedSize, processors: u32) -> u32 {
+fn part_of(job: &WorkloadJob, node: &PricedSize, processors: u32) -> u32 {
     if job.whole_node {
         return processors;
     }

@@ -2,33 +2,33 @@
 
 use serde::Serialize;
 
-use super::{Band, Figure, Group, PlayFigures};
+use super::{Figure, Group, PlayFigures, SeedBand};
 use crate::plan::outcome::Measured;
 
 /// How a figure changes. Both plays of a seed have the same jobs, boots and evictions, so chance mostly cancels out.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub struct Change {
+pub struct FigureChange {
     /// The difference for each seed, as a band: below 0 if the variation has less.
-    pub difference: Band,
+    pub difference: SeedBand,
     /// Whether nine of ten seeds agree on the direction.
     pub is_clear: bool,
 }
 
-impl Change {
+impl FigureChange {
     /// `None` if one of the plays lacks the figure.
     pub fn of(
         figure: Figure,
         group: &Group,
         before: &[PlayFigures],
         after: &[PlayFigures],
-    ) -> Option<Change> {
+    ) -> Option<FigureChange> {
         let value = |play: &PlayFigures| play.get(group)?.get(&figure).copied();
         let pairs = before.iter().zip(after).map(|(before, after)| {
             let (before, after) = (value(before)?, value(after)?);
             Some(Measured { value: after.value - before.value, at_least: before.at_least || after.at_least })
         });
-        let difference = Band::of(pairs.collect::<Option<Vec<_>>>()?)?;
-        Some(Change { difference, is_clear: difference.p5 > 0.0 || difference.p95 < 0.0 })
+        let difference = SeedBand::of(pairs.collect::<Option<Vec<_>>>()?)?;
+        Some(FigureChange { difference, is_clear: difference.p5 > 0.0 || difference.p95 < 0.0 })
     }
 }
 
@@ -45,10 +45,10 @@ mod tests {
         };
         let before = [10.0, 900.0, 70.0].map(play);
         let after = [9.0, 890.0, 65.0].map(play);
-        let change = Change::of(Figure::WaitMean, &Group::All, &before, &after).unwrap();
+        let change = FigureChange::of(Figure::WaitMean, &Group::All, &before, &after).unwrap();
         assert!(change.is_clear);
         assert_eq!((change.difference.p5, change.difference.p50, change.difference.p95), (-10.0, -5.0, -1.0));
-        assert!(!Change::of(Figure::WaitMean, &Group::All, &before, &before).unwrap().is_clear);
-        assert_eq!(Change::of(Figure::Cost, &Group::All, &before, &after), None);
+        assert!(!FigureChange::of(Figure::WaitMean, &Group::All, &before, &before).unwrap().is_clear);
+        assert_eq!(FigureChange::of(Figure::Cost, &Group::All, &before, &after), None);
     }
 }

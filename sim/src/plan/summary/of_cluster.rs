@@ -10,7 +10,7 @@ use crate::clock::Micros;
 use crate::plan::cluster::{ByReason, ClusterOutcome, Fate, Limit, PlayedJob, WaitsByLimit, shakes};
 use crate::plan::outcome::{Figures, Measured, Sample, Span};
 use crate::plan::scenario::Scenario;
-use crate::plan::workload::{Job, Workload};
+use crate::plan::workload::{Workload, WorkloadJob};
 
 const HOUR_MILLIS: f64 = 3_600_000.0;
 const WEEK_MICROS: f64 = 7.0 * 24.0 * 3_600_000_000.0;
@@ -23,7 +23,7 @@ pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOut
     let has_teams = workload.jobs.iter().any(|job| job.team.is_some());
     let mut sums: BTreeMap<Group, JobSums> = BTreeMap::new();
     let jobs = || workload.jobs.iter().zip(&outcome.jobs);
-    let groups = |job: &Job| {
+    let groups = |job: &WorkloadJob| {
         let pool = pools.of_job(job).map(Group::Pool);
         let team = has_teams.then(|| job.team.clone().map_or(Group::NoTeam, Group::Team));
         std::iter::once(Group::All).chain(pool).chain(team)
@@ -62,7 +62,7 @@ impl<'a> PoolsByName<'a> {
         }
     }
 
-    fn of_job(&self, job: &Job) -> Option<Arc<str>> {
+    fn of_job(&self, job: &WorkloadJob) -> Option<Arc<str>> {
         let named = job.pool.as_deref().and_then(|name| self.names.get(name));
         let only = || self.names.values().next().filter(|_| self.names.len() == 1);
         named.or_else(only).cloned()

@@ -6,10 +6,10 @@ use super::{Figure, Group, PlayFigures};
 use crate::clock::Micros;
 use crate::plan::outcome::{Figures, Measured, Sample};
 use crate::plan::policies::PolicyReplay;
-use crate::plan::workload::Job;
+use crate::plan::workload::WorkloadJob;
 
 /// Figures of all jobs, and of each team.
-pub fn of_policy(jobs: &[Job], replay: &PolicyReplay) -> PlayFigures {
+pub fn of_policy(jobs: &[WorkloadJob], replay: &PolicyReplay) -> PlayFigures {
     let has_teams = jobs.iter().any(|job| job.team.is_some());
     let mut too_large = replay.too_large.iter().peekable();
     let fits = |at: &usize| too_large.next_if(|large| *large == at).is_none();

@@ -1,6 +1,6 @@
 //! Figures in words, for tables and pages.
 
-use super::{Band, Unit};
+use super::{SeedBand, Unit};
 
 /// A figure with its unit, such as `1h05m`, `$1,240` or `62 %`.
 pub fn value(unit: Unit, value: f64) -> String {
@@ -16,7 +16,7 @@ pub fn value(unit: Unit, value: f64) -> String {
 }
 
 /// A band: the middle, and the range in brackets unless all seeds gave the same.
-pub fn band(unit: Unit, band: &Band) -> String {
+pub fn band(unit: Unit, band: &SeedBand) -> String {
     let at_least = if band.at_least { "at least " } else { "" };
     let [low, middle, high] = [band.p5, band.p50, band.p95].map(|figure| value(unit, figure));
     match low == high {
@@ -92,8 +92,8 @@ mod tests {
 
     #[test]
     fn a_band_shows_its_range_only_if_there_is_one() {
-        let waits = Band { p5: 60.0, p50: 90.0, p95: 130.0, at_least: true };
+        let waits = SeedBand { p5: 60.0, p50: 90.0, p95: 130.0, at_least: true };
         assert_eq!(band(Unit::Seconds, &waits), "at least 1m30s (1m00s to 2m10s)");
-        assert_eq!(band(Unit::Count, &Band { p5: 3.0, p50: 3.0, p95: 3.0, at_least: false }), "3");
+        assert_eq!(band(Unit::Count, &SeedBand { p5: 3.0, p50: 3.0, p95: 3.0, at_least: false }), "3");
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::time::WallMicros;
 
-use super::{Job, RowCounts, Workload};
+use super::{RowCounts, Workload, WorkloadJob};
 use crate::clock::Micros;
 use crate::random::Random;
 
@@ -92,7 +92,7 @@ impl Generator {
             // In hundredths.
             let factor = limits.scale(100..=u64::from(self.overestimate.max(1)) * 100);
             let requested = (self.overestimate > 0).then(|| Micros(time.saturating_mul(factor) / 100));
-            jobs.push(Job {
+            jobs.push(WorkloadJob {
                 name: (jobs.len() + 1).to_string().into(),
                 submitted: Micros(submitted),
                 instances: size.instances.max(1),
@@ -100,7 +100,7 @@ impl Generator {
                 requested,
                 runs: Micros(time),
                 team: team.cloned(),
-                ..Job::default()
+                ..WorkloadJob::default()
             });
         }
         let rows = RowCounts { used: jobs.len() as u64, ..RowCounts::default() };
@@ -208,7 +208,7 @@ mod tests {
         }
     }
 
-    fn share(jobs: &[Job], test: impl Fn(&Job) -> bool) -> f64 {
+    fn share(jobs: &[WorkloadJob], test: impl Fn(&WorkloadJob) -> bool) -> f64 {
         jobs.iter().filter(|job| test(job)).count() as f64 / jobs.len() as f64
     }
 
@@ -237,7 +237,7 @@ mod tests {
         let mut hourly = vec![0.0; HOURS_OF_WEEK];
         // Tuesday from 09:00 to 10:00.
         hourly[33] = 500.0;
-        let in_hour = |jobs: &[Job], begins: u64, hour: u64| {
+        let in_hour = |jobs: &[WorkloadJob], begins: u64, hour: u64| {
             jobs.iter().all(|job| (begins + job.submitted.0) / HOUR % 168 == hour)
         };
         let monday = Generator { hourly: hourly.clone(), ..generator() }.draw(1).unwrap();
@@ -252,7 +252,8 @@ mod tests {
     fn other_sizes_do_not_change_when_jobs_arrive() {
         let before = generator().draw(5).unwrap().jobs;
         let after = Generator { sizes: vec![(1, size(64))], ..generator() }.draw(5).unwrap().jobs;
-        let times = |jobs: &[Job]| jobs.iter().map(|job| (job.submitted, job.runs)).collect::<Vec<_>>();
+        let times =
+            |jobs: &[WorkloadJob]| jobs.iter().map(|job| (job.submitted, job.runs)).collect::<Vec<_>>();
         assert_eq!(times(&before), times(&after));
         assert_ne!(times(&before), times(&generator().draw(6).unwrap().jobs));
     }

@@ -52,16 +52,16 @@ pub fn reactions(workload: &Workload) -> Vec<Option<Reaction>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::workload::Job;
+    use crate::plan::workload::WorkloadJob;
 
     #[test]
     fn a_job_follows_the_last_one_of_its_user_that_had_ended() {
-        let job = |user: &str, submitted, waited, runs| Job {
+        let job = |user: &str, submitted, waited, runs| WorkloadJob {
             user: Some(user.into()),
             submitted: Micros::seconds(submitted),
             waited: Some(Micros::seconds(waited)),
             runs: Micros::seconds(runs),
-            ..Job::default()
+            ..WorkloadJob::default()
         };
         let jobs = vec![
             job("ann", 0, 10, 90),

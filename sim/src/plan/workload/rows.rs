@@ -14,8 +14,8 @@ pub struct RowCounts {
     /// Rows that were used as they are.
     pub used: u64,
     /// Rows that were used after a change.
-    pub repaired: BTreeMap<Reason, Rows>,
-    pub left_out: BTreeMap<Reason, Rows>,
+    pub repaired: BTreeMap<RowRule, Rows>,
+    pub left_out: BTreeMap<RowRule, Rows>,
 }
 
 /// Some rows, and where to find the first of them.
@@ -27,14 +27,14 @@ pub struct Rows {
 
 /// A rule by which rows are repaired or left out, in a few words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reason(pub &'static str);
+pub struct RowRule(pub &'static str);
 
-impl Reason {
+impl RowRule {
     /// `sacct` lists the steps of a job below the job itself. Nothing is lost without them.
-    pub const STEP: Reason = Reason("it is a step of a job that has a row of its own");
+    pub const STEP: RowRule = RowRule("it is a step of a job that has a row of its own");
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for RowRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.0)
     }
@@ -46,24 +46,24 @@ impl RowCounts {
     }
 
     /// Counts a row that is used with a change. A row that several rules have changed counts once, by the first rule.
-    pub fn repair(&mut self, line: u64, reason: Reason) {
+    pub fn repair(&mut self, line: u64, reason: RowRule) {
         self.repaired.entry(reason).or_default().add(line);
     }
 
-    pub fn leave_out(&mut self, line: u64, reason: Reason) {
+    pub fn leave_out(&mut self, line: u64, reason: RowRule) {
         self.left_out.entry(reason).or_default().add(line);
     }
 
     /// Whether so many jobs were left out that the others may not represent the trace.
     pub fn are_doubtful(&self) -> bool {
-        let steps = self.left_out.get(&Reason::STEP).map_or(0, |rows| rows.count);
+        let steps = self.left_out.get(&RowRule::STEP).map_or(0, |rows| rows.count);
         let lost = self.left_out.values().map(|rows| rows.count).sum::<u64>() - steps;
         lost * 100 > (self.total() - steps) * DOUBTFUL_PERCENT
     }
 
     /// The number of rows of the trace.
     pub fn total(&self) -> u64 {
-        let count = |rows: &BTreeMap<Reason, Rows>| rows.values().map(|rows| rows.count).sum::<u64>();
+        let count = |rows: &BTreeMap<RowRule, Rows>| rows.values().map(|rows| rows.count).sum::<u64>();
         self.used + count(&self.repaired) + count(&self.left_out)
     }
 }
@@ -85,10 +85,10 @@ mod tests {
     fn counts_add_up_to_the_trace() {
         let mut rows = RowCounts::default();
         rows.use_row();
-        rows.repair(2, Reason("the run time was cut to the limit"));
-        (3..=9).for_each(|line| rows.leave_out(line, Reason("it never started")));
+        rows.repair(2, RowRule("the run time was cut to the limit"));
+        (3..=9).for_each(|line| rows.leave_out(line, RowRule("it never started")));
         assert_eq!(rows.total(), 9);
-        let left_out = &rows.left_out[&Reason("it never started")];
+        let left_out = &rows.left_out[&RowRule("it never started")];
         assert_eq!((left_out.count, &left_out.first_lines[..]), (7, &[3, 4, 5, 6, 7][..]));
     }
 
@@ -96,10 +96,10 @@ mod tests {
     fn many_lost_jobs_make_a_trace_doubtful_and_steps_do_not() {
         let mut rows = RowCounts::default();
         (1..=95).for_each(|_| rows.use_row());
-        (96..=100).for_each(|line| rows.leave_out(line, Reason("it never started")));
-        (101..=400).for_each(|line| rows.leave_out(line, Reason::STEP));
+        (96..=100).for_each(|line| rows.leave_out(line, RowRule("it never started")));
+        (101..=400).for_each(|line| rows.leave_out(line, RowRule::STEP));
         assert!(!rows.are_doubtful());
-        rows.leave_out(401, Reason("it never started"));
+        rows.leave_out(401, RowRule("it never started"));
         assert!(rows.are_doubtful());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Job, Workload};
+use super::{Workload, WorkloadJob};
 use crate::clock::Micros;
 use crate::random::Random;
 
@@ -11,7 +11,7 @@ const HOUR: u64 = 3_600_000_000;
 /// What scaling really did. A few long jobs can weigh more than all others, so load does not grow exactly like the number of
 /// jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Growth {
+pub struct ScaledLoad {
     pub jobs_before: usize,
     pub jobs_after: usize,
     /// In microseconds of one processor.
@@ -19,7 +19,7 @@ pub struct Growth {
     pub work_after: u128,
 }
 
-impl Growth {
+impl ScaledLoad {
     pub fn vcpu_hours_before(&self) -> f64 {
         self.work_before as f64 / HOUR as f64
     }
@@ -36,7 +36,7 @@ impl Growth {
 
 /// Changes the number of jobs to `percent` of what it was, with the same kinds of jobs in the same hours: 150 is half as much
 /// again. Each copy is submitted at a random time within the hour of its original. Sizes and run times stay as they are.
-pub fn scale(workload: &Workload, percent: u32, seed: u64) -> (Workload, Growth) {
+pub fn scale(workload: &Workload, percent: u32, seed: u64) -> (Workload, ScaledLoad) {
     let mut random = Random::stream(seed, "scale");
     // Neighbours in this order do the same amount of work, so every kind of job gets its share of copies.
     let mut order: Vec<usize> = (0..workload.jobs.len()).collect();
@@ -59,13 +59,16 @@ pub fn scale(workload: &Workload, percent: u32, seed: u64) -> (Workload, Growth)
             let hour = (original.submitted.0 + phase) / HOUR * HOUR;
             let submitted = (hour + random.below(HOUR)).saturating_sub(phase).min(last);
             let name: Arc<str> = format!("{}+{copy}", original.name).into();
-            jobs.push((at, Job { name, submitted: Micros(submitted), waited: None, ..original.clone() }));
+            jobs.push((
+                at,
+                WorkloadJob { name, submitted: Micros(submitted), waited: None, ..original.clone() },
+            ));
         }
     }
     jobs.sort_by_key(|(at, job)| (job.submitted, *at));
-    let jobs: Vec<Job> = jobs.into_iter().map(|(_, job)| job).collect();
-    let work = |jobs: &[Job]| jobs.iter().map(Job::work).sum();
-    let growth = Growth {
+    let jobs: Vec<WorkloadJob> = jobs.into_iter().map(|(_, job)| job).collect();
+    let work = |jobs: &[WorkloadJob]| jobs.iter().map(WorkloadJob::work).sum();
+    let growth = ScaledLoad {
         jobs_before: workload.jobs.len(),
         jobs_after: jobs.len(),
         work_before: work(&workload.jobs),
@@ -92,13 +95,13 @@ mod tests {
             let large = at >= 900;
             let submitted = Micros::seconds(if large { 7200 + at } else { at });
             let needs = Resources { vcpu: if large { 16 } else { 1 }, ..Resources::default() };
-            Job {
+            WorkloadJob {
                 name: at.to_string().into(),
                 submitted,
                 instances: 1,
                 needs,
                 runs: Micros::seconds(60 + at),
-                ..Job::default()
+                ..WorkloadJob::default()
             }
         };
         Workload { jobs: (0..1000).map(job).collect(), ..Workload::default() }

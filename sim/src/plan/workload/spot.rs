@@ -9,13 +9,13 @@ use serde::Deserialize;
 
 use super::trace::table::{Header, Row, Table};
 use super::trace::values::Values;
-use super::trace::{JsonText, Lines, Refusal, TraceError, json, text};
-use super::{Reason, RowCounts};
+use super::trace::{JsonText, Lines, RowRefusal, TraceError, json, text};
+use super::{RowCounts, RowRule};
 use crate::clock::Micros;
 
-const NO_SPAN: Reason = Reason("it ends before it begins");
-const NO_VALUE: Reason = Reason("a value is missing");
-const OVERLAP: Reason = Reason("it begins before the row above it ends");
+const NO_SPAN: RowRule = RowRule("it ends before it begins");
+const NO_VALUE: RowRule = RowRule("a value is missing");
+const OVERLAP: RowRule = RowRule("it begins before the row above it ends");
 
 /// Named series of a file, for example one for each zone and size.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -101,8 +101,8 @@ fn read_steps<R: BufRead>(mut table: Table<R>) -> Result<SpotTraces, TraceError>
     let (mut traces, mut first) = (SpotTraces::default(), None);
     while table.next(&mut row)? {
         let cell =
-            |column: Option<usize>| table.cell(&row, column.unwrap_or(usize::MAX)).map_err(Refusal::Trace);
-        let mut read = || -> Result<(), Refusal> {
+            |column: Option<usize>| table.cell(&row, column.unwrap_or(usize::MAX)).map_err(RowRefusal::Trace);
+        let mut read = || -> Result<(), RowRefusal> {
             let from = values.duration(&cell(from)?)?.ok_or(NO_VALUE)?;
             let until = values.duration(&cell(until)?)?.ok_or(NO_VALUE)?;
             if from < 0 || until <= from {
@@ -128,12 +128,12 @@ fn read_steps<R: BufRead>(mut table: Table<R>) -> Result<SpotTraces, TraceError>
         };
         match read() {
             Ok(()) => traces.rows.use_row(),
-            Err(Refusal::Row(reason)) => traces.rows.leave_out(row.line, reason),
-            Err(Refusal::Value(reason, error)) => {
+            Err(RowRefusal::Row(reason)) => traces.rows.leave_out(row.line, reason),
+            Err(RowRefusal::Value(reason, error)) => {
                 traces.rows.leave_out(row.line, reason);
                 first.get_or_insert(error);
             }
-            Err(Refusal::Trace(error)) => return Err(error.with_row(table.last())),
+            Err(RowRefusal::Trace(error)) => return Err(error.with_row(table.last())),
         }
     }
     values.check()?;
@@ -151,14 +151,14 @@ fn dollars(price: f64) -> u64 {
 /// A trace as SkyPilot publishes it: a value for each tick.
 #[derive(Deserialize)]
 struct Ticks {
-    metadata: Metadata,
+    metadata: SpotMetadata,
     data: Vec<u32>,
     #[serde(default)]
     prices: Vec<f64>,
 }
 
 #[derive(Deserialize)]
-struct Metadata {
+struct SpotMetadata {
     gap_seconds: f64,
 }
 

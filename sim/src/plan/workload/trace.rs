@@ -34,7 +34,7 @@ pub use dates::DateOrder;
 pub use error::TraceError;
 pub use swf::{SwfRules, read_swf_rows};
 
-pub(crate) use error::Refusal;
+pub(crate) use error::RowRefusal;
 pub(crate) use json::JsonText;
 pub(crate) use lines::Lines;
 

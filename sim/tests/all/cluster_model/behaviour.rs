@@ -9,14 +9,14 @@ use tidegate_sim::plan::cluster::{ByReason, Fate, Limit, Misfit};
 use tidegate_sim::plan::scenario::{
     Checkpoints, Evictions, PlannedPool, PlannedQuota, Scenario, StockOuts, TraceStep,
 };
-use tidegate_sim::plan::workload::Job;
+use tidegate_sim::plan::workload::WorkloadJob;
 
 use super::{HOUR, MINUTE, job, played, pool, scenario, size, spans, workload};
 
 #[test]
 fn vms_are_paid_while_they_boot_work_and_idle() {
     let gpu = Resources { vcpu: 0, memory_mib: 0, gpu_milli: 1000 };
-    let jobs = workload((0..10).map(|_| Job { needs: gpu, ..job(0, 1, 10 * MINUTE) }));
+    let jobs = workload((0..10).map(|_| WorkloadJob { needs: gpu, ..job(0, 1, 10 * MINUTE) }));
     let pool = PlannedPool { idle: Millis(5 * MINUTE), ..pool(100, 3 * MINUTE) };
     let scenario = Scenario { sizes: vec![size("D", 4, 4)], ..scenario(4, pool) };
     let outcome = played(&jobs, &scenario, 1);
@@ -43,7 +43,7 @@ fn a_missing_price_is_unknown_and_machines_that_are_paid_for_cost_nothing() {
 
 #[test]
 fn a_job_is_stopped_at_the_time_that_its_user_requested() {
-    let long = Job { requested: Some(Micros::millis(HOUR)), ..job(0, 1, 3 * HOUR) };
+    let long = WorkloadJob { requested: Some(Micros::millis(HOUR)), ..job(0, 1, 3 * HOUR) };
     let mut scenario = scenario(1, PlannedPool { min_nodes: 1, ..pool(1, MINUTE) });
     let jobs = workload([long, job(0, 1, HOUR)]);
     let outcome = played(&jobs, &scenario, 1);
@@ -59,7 +59,7 @@ fn a_job_is_stopped_at_the_time_that_its_user_requested() {
 #[test]
 fn a_job_that_can_never_start_is_named_and_keeps_no_other_waiting() {
     let jobs = workload([
-        Job { needs: Resources { vcpu: 9, memory_mib: 0, gpu_milli: 0 }, ..job(0, 1, HOUR) },
+        WorkloadJob { needs: Resources { vcpu: 9, memory_mib: 0, gpu_milli: 0 }, ..job(0, 1, HOUR) },
         job(0, 81, HOUR),
         job(0, 33, HOUR),
         job(0, 32, HOUR),
@@ -90,11 +90,11 @@ fn a_job_with_more_instances_than_may_start_at_once_is_named() {
 
 #[test]
 fn each_wait_is_ascribed_to_the_limit_that_caused_it() {
-    let whole = |submitted| Job {
+    let whole = |submitted| WorkloadJob {
         needs: Resources { vcpu: 4, memory_mib: 0, gpu_milli: 0 },
         ..job(submitted, 1, HOUR)
     };
-    let main = |scenario: &Scenario, jobs: &[Job]| -> Vec<Option<Limit>> {
+    let main = |scenario: &Scenario, jobs: &[WorkloadJob]| -> Vec<Option<Limit>> {
         let outcome = played(&workload(jobs.iter().cloned()), scenario, 1);
         outcome.jobs.iter().map(|job| job.waits.main()).collect()
     };
@@ -113,10 +113,10 @@ fn each_wait_is_ascribed_to_the_limit_that_caused_it() {
         Scenario { quotas: vec![quota], ..scenario(4, PlannedPool { min_nodes: 1, ..pool(9, MINUTE) }) };
     assert_eq!(main(&scarce, &[whole(0), whole(1)])[1], Some(Limit::Quota));
     let two = scenario(4, PlannedPool { min_nodes: 2, ..pool(2, MINUTE) });
-    let gang = Job { instances: 2, ..whole(1) };
+    let gang = WorkloadJob { instances: 2, ..whole(1) };
     assert_eq!(main(&two, &[whole(0), gang])[1], Some(Limit::Gang));
     // Team b has used the pool for hours: team a goes first, though it comes later.
-    let of = |team: &str, job: Job| Job { team: Some(Arc::from(team)), ..job };
+    let of = |team: &str, job: WorkloadJob| WorkloadJob { team: Some(Arc::from(team)), ..job };
     let jobs =
         [of("b", whole(0)), of("b", whole(1)), of("a", whole(2)), of("a", whole(3)), of("b", whole(4))];
     assert_eq!(main(&plain, &jobs)[1], Some(Limit::Fairness));

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tidegate_scheduler::time::Millis;
-use tidegate_sim::plan::cluster::{ClusterOutcome, Progress, play_seeds};
+use tidegate_sim::plan::cluster::{ClusterOutcome, PlayProgress, play_seeds};
 use tidegate_sim::plan::scenario::{Checkpoints, Evictions, PlannedPool, Scenario, Seeds, Spread, StockOuts};
 use tidegate_sim::plan::workload::Workload;
 use tidegate_sim::random::Random;
@@ -57,12 +57,12 @@ fn a_stop_keeps_the_seeds_that_had_ended() {
     let most = |most: u64| {
         let told = &told;
         told.store(0, Ordering::Relaxed);
-        move |_: Progress| match told.fetch_add(1, Ordering::Relaxed) + 1 >= most {
+        move |_: PlayProgress| match told.fetch_add(1, Ordering::Relaxed) + 1 >= most {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         }
     };
-    let stopped = |watch: &(dyn Fn(Progress) -> ControlFlow<()> + Sync)| {
+    let stopped = |watch: &(dyn Fn(PlayProgress) -> ControlFlow<()> + Sync)| {
         play_seeds(&jobs, &scenario, 1, watch, |outcome| (outcome.seed, outcome.is_complete))
             .expect("no error")
     };

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::scenario::PlannedPool;
-use tidegate_sim::plan::workload::{Job, TraceOptions, Workload, read};
+use tidegate_sim::plan::workload::{TraceOptions, Workload, WorkloadJob, read};
 
 use super::{played, pool, scenario};
 
@@ -31,7 +31,7 @@ fn log() -> Option<Workload> {
 fn bounded_slowdown(log: &Workload) -> f64 {
     let machine = PlannedPool { min_nodes: 100, order: QueueOrder::Strict, ..pool(100, 0) };
     let outcome = played(log, &scenario(1, machine), 1);
-    let slowdown = |(job, started): (&Job, Option<Micros>)| {
+    let slowdown = |(job, started): (&WorkloadJob, Option<Micros>)| {
         let wait = started.expect("all jobs start").since(job.submitted).0;
         let least = Micros::seconds(10).0;
         ((wait + job.runs.0) as f64 / job.runs.0.max(least) as f64).max(1.0)

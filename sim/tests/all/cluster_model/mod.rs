@@ -11,9 +11,9 @@ use std::sync::Arc;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::time::Millis;
 use tidegate_sim::clock::Micros;
-use tidegate_sim::plan::cluster::{ClusterOutcome, Progress, play};
+use tidegate_sim::plan::cluster::{ClusterOutcome, PlayProgress, play};
 use tidegate_sim::plan::scenario::{PlannedPool, PricedSize, Scenario, Spread};
-use tidegate_sim::plan::workload::{Job, Workload};
+use tidegate_sim::plan::workload::{Workload, WorkloadJob};
 
 pub(crate) const HOUR: u64 = 3_600_000;
 pub(crate) const MINUTE: u64 = 60_000;
@@ -42,23 +42,23 @@ pub(crate) fn scenario(vcpu: u32, pool: PlannedPool) -> Scenario {
 }
 
 /// A job of `instances` that need a vCPU each. Times are in milliseconds.
-pub(crate) fn job(submitted: u64, instances: u32, runs: u64) -> Job {
-    Job {
+pub(crate) fn job(submitted: u64, instances: u32, runs: u64) -> WorkloadJob {
+    WorkloadJob {
         name: Arc::from("job"),
         submitted: Micros::millis(submitted),
         instances,
         needs: Resources { vcpu: 1, memory_mib: 0, gpu_milli: 0 },
         requested: Some(Micros::millis(runs)),
         runs: Micros::millis(runs),
-        ..Job::default()
+        ..WorkloadJob::default()
     }
 }
 
-pub(crate) fn workload(jobs: impl IntoIterator<Item = Job>) -> Workload {
+pub(crate) fn workload(jobs: impl IntoIterator<Item = WorkloadJob>) -> Workload {
     Workload { jobs: jobs.into_iter().collect(), ..Workload::default() }
 }
 
-pub(crate) fn unwatched(_: Progress) -> ControlFlow<()> {
+pub(crate) fn unwatched(_: PlayProgress) -> ControlFlow<()> {
     ControlFlow::Continue(())
 }
 
@@ -69,6 +69,7 @@ pub(crate) fn played(workload: &Workload, scenario: &Scenario, seed: u64) -> Clu
 /// When each job started and ended, in milliseconds since its submission.
 pub(crate) fn spans(workload: &Workload, outcome: &ClusterOutcome) -> Vec<(u64, u64)> {
     let jobs = workload.jobs.iter().zip(&outcome.jobs);
-    let since = |job: &Job, at: Option<Micros>| at.expect("all jobs end").since(job.submitted).0 / 1000;
+    let since =
+        |job: &WorkloadJob, at: Option<Micros>| at.expect("all jobs end").since(job.submitted).0 / 1000;
     jobs.map(|(job, played)| (since(job, played.outcome.started), since(job, played.outcome.ended))).collect()
 }

@@ -1,7 +1,7 @@
 //! The client: it lets machines join, submits runs for them, and repeats each request until it is answered.
 
 use super::cluster::MachineCluster;
-use super::machine::TestMachine;
+use super::machine::LeasedMachine;
 use std::collections::VecDeque;
 use tidegate_scheduler::command::{ClientCommand, Submit};
 use tidegate_scheduler::ids::{ClientToken, ContentId};
@@ -42,7 +42,7 @@ impl MachineCluster {
                 let Outcome::Machine { nodes } = outcome else { return };
                 for node in nodes {
                     let agent = SimulatedAgent::new(node, node.0, now);
-                    self.machines.entry(node).or_insert_with(|| TestMachine::new(agent));
+                    self.machines.entry(node).or_insert_with(|| LeasedMachine::new(agent));
                 }
             }
             Err(Refusal::NotLeader | Refusal::Uncertain | Refusal::NotUpgraded) => {}

@@ -1,9 +1,9 @@
 //! Three controllers and four machines in virtual time, with a client that submits runs for the machines.
 
 use super::client::requests;
-use super::controller::{FOUNDERS, TestController, ToController};
+use super::controller::{ControllerInput, FOUNDERS, LeaseController};
 use super::faults::Fault;
-use super::machine::{TestMachine, ToMachine};
+use super::machine::{LeasedMachine, ToMachine};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::event::What;
@@ -22,10 +22,10 @@ const DRIFT: u64 = 10_000;
 /// How many lines of the log are kept.
 const LOG: usize = 300;
 
-pub(crate) enum ClusterEvent {
+pub(crate) enum LeaseEvent {
     Second,
     Wake { id: u64 },
-    Controller { id: u64, what: ToController },
+    Controller { id: u64, what: ControllerInput },
     Machine { node: NodeId, what: ToMachine },
     FaultBegins,
     FaultEnds(Fault),
@@ -33,12 +33,12 @@ pub(crate) enum ClusterEvent {
 
 pub(crate) struct MachineCluster {
     seed: u64,
-    pub(super) engine: Engine<ClusterEvent>,
+    pub(super) engine: Engine<LeaseEvent>,
     pub(super) network: SimulatedNetwork,
     pub(super) random: Random,
     pub(super) limits: Limits,
-    pub(super) controllers: BTreeMap<u64, TestController>,
-    pub(super) machines: BTreeMap<NodeId, TestMachine>,
+    pub(super) controllers: BTreeMap<u64, LeaseController>,
+    pub(super) machines: BTreeMap<NodeId, LeasedMachine>,
     pub(super) faults: Vec<Fault>,
     pub(super) healed: bool,
     /// Number of the newest link, blocked path or request.
@@ -94,10 +94,10 @@ impl MachineCluster {
         for id in FOUNDERS {
             let rate = TRUE_RATE - DRIFT + cluster.random.below(2 * DRIFT + 1);
             let clock = HostClock::start(Micros(0), rate);
-            cluster.controllers.insert(id, TestController::new(id, cluster.limits.clone(), clock));
+            cluster.controllers.insert(id, LeaseController::new(id, cluster.limits.clone(), clock));
             cluster.start(id);
         }
-        cluster.engine.after(Micros::seconds(1), ClusterEvent::Second);
+        cluster.engine.after(Micros::seconds(1), LeaseEvent::Second);
         cluster.next_fault();
         cluster
     }
@@ -134,15 +134,15 @@ impl MachineCluster {
         while self.problems.is_empty() {
             match self.engine.next(end) {
                 None => return,
-                Some(ClusterEvent::Second) => self.second(),
-                Some(ClusterEvent::Wake { id }) => self.wake_controller(id),
-                Some(ClusterEvent::Controller { id, what }) => self.reach_controller(id, what),
-                Some(ClusterEvent::Machine { node, what }) => {
+                Some(LeaseEvent::Second) => self.second(),
+                Some(LeaseEvent::Wake { id }) => self.wake_controller(id),
+                Some(LeaseEvent::Controller { id, what }) => self.reach_controller(id, what),
+                Some(LeaseEvent::Machine { node, what }) => {
                     self.reach_machine(node, what);
                     self.look_for_overlaps();
                 }
-                Some(ClusterEvent::FaultBegins) => self.begin_fault(),
-                Some(ClusterEvent::FaultEnds(fault)) => {
+                Some(LeaseEvent::FaultBegins) => self.begin_fault(),
+                Some(LeaseEvent::FaultEnds(fault)) => {
                     self.end_fault(fault);
                     self.look_for_overlaps();
                 }
@@ -151,7 +151,7 @@ impl MachineCluster {
     }
 
     fn second(&mut self) {
-        self.engine.after(Micros::seconds(1), ClusterEvent::Second);
+        self.engine.after(Micros::seconds(1), LeaseEvent::Second);
         let now = self.now();
         let awake = self.machines.iter().filter(|(_, machine)| machine.asleep.is_none());
         let awake: Vec<NodeId> = awake.map(|(node, _)| *node).collect();
@@ -172,24 +172,24 @@ impl MachineCluster {
         self.carry_out(id, effects);
     }
 
-    pub(super) fn reach_controller(&mut self, id: u64, what: ToController) {
+    pub(super) fn reach_controller(&mut self, id: u64, what: ControllerInput) {
         let Some(controller) = self.controllers.get_mut(&id).filter(|one| one.core.is_some()) else { return };
         if let Some(mailbox) = &mut controller.mailbox {
             return mailbox.push(what);
         }
         let input = match what {
-            ToController::Synced { life } if life != controller.life => return,
-            ToController::Synced { .. } => controller.sync().map(|number| Input::Persisted { number }),
-            ToController::Peer(message) => Some(Input::Peer { message }),
-            ToController::LinkUp { node, link } => {
+            ControllerInput::Synced { life } if life != controller.life => return,
+            ControllerInput::Synced { .. } => controller.sync().map(|number| Input::Persisted { number }),
+            ControllerInput::Peer(message) => Some(Input::Peer { message }),
+            ControllerInput::LinkUp { node, link } => {
                 controller.links.insert(node, link);
                 Some(Input::WorkerConnected { node })
             }
-            ToController::LinkDown { node, link } => {
+            ControllerInput::LinkDown { node, link } => {
                 let same = controller.links.get(&node) == Some(&link);
                 same.then(|| controller.links.remove(&node)).map(|_| Input::WorkerDisconnected { node })
             }
-            ToController::Worker { node, link, message } => {
+            ControllerInput::Worker { node, link, message } => {
                 (controller.links.get(&node) == Some(&link)).then_some(Input::Worker { node, message })
             }
         };
@@ -219,7 +219,7 @@ impl MachineCluster {
         let Some(at) = controller.next_wakeup(now) else { return };
         if controller.wakes_at.is_none_or(|known| known > at) {
             controller.wakes_at = Some(at);
-            self.engine.at(at, ClusterEvent::Wake { id });
+            self.engine.at(at, LeaseEvent::Wake { id });
         }
     }
 
@@ -230,15 +230,15 @@ impl MachineCluster {
                 Effect::Persist(write) => {
                     let Some(controller) = self.controllers.get_mut(&id) else { return };
                     controller.write(write);
-                    let what = ToController::Synced { life: controller.life };
+                    let what = ControllerInput::Synced { life: controller.life };
                     let span = Micros(self.random.between(100..=20_000));
-                    self.engine.after(span, ClusterEvent::Controller { id, what });
+                    self.engine.after(span, LeaseEvent::Controller { id, what });
                 }
                 Effect::SendPeer { to, message } => {
                     let (from, far) = (SimulatedHost::Controller(id), SimulatedHost::Controller(to));
                     for at in self.network.toss(now, from, far).into_iter().flatten() {
-                        let what = ToController::Peer(message.clone());
-                        self.engine.at(at, ClusterEvent::Controller { id: to, what });
+                        let what = ControllerInput::Peer(message.clone());
+                        self.engine.at(at, LeaseEvent::Controller { id: to, what });
                     }
                 }
                 Effect::SendWorker { node, message } => self.send_down(id, node, message),
@@ -298,7 +298,7 @@ impl MachineCluster {
             match action {
                 AgentAction::Send { link, message } if !hangs => self.send_up(node, link, message),
                 AgentAction::Wake { at, fence } => {
-                    self.engine.at(at, ClusterEvent::Machine { node, what: ToMachine::Attempt(fence) });
+                    self.engine.at(at, LeaseEvent::Machine { node, what: ToMachine::Attempt(fence) });
                 }
                 AgentAction::Send { .. } | AgentAction::Ignored => {}
             }
@@ -330,7 +330,7 @@ impl MachineCluster {
 
     /// The leader of the latest term that is not stopped.
     pub(super) fn leader(&self) -> Option<u64> {
-        let leads = |(id, controller): (&u64, &TestController)| {
+        let leads = |(id, controller): (&u64, &LeaseController)| {
             let core = controller.core.as_ref().filter(|core| controller.is_up() && core.is_leading())?;
             Some((core.term(), *id))
         };

@@ -11,7 +11,7 @@ use tidegate_sim::clock::{HostClock, Micros};
 pub(crate) const FOUNDERS: [u64; 3] = [1, 2, 3];
 
 /// What arrives at a controller.
-pub(crate) enum ToController {
+pub(crate) enum ControllerInput {
     Synced { life: u32 },
     Peer(Box<PeerMessage>),
     LinkUp { node: NodeId, link: u64 },
@@ -19,7 +19,7 @@ pub(crate) enum ToController {
     Worker { node: NodeId, link: u64, message: FromWorker },
 }
 
-pub(crate) struct TestController {
+pub(crate) struct LeaseController {
     member: Member,
     limits: Limits,
     clock: HostClock,
@@ -28,7 +28,7 @@ pub(crate) struct TestController {
     /// Number of starts.
     pub(crate) life: u32,
     /// What has arrived while the process is stopped; `None` while it is not.
-    pub(crate) mailbox: Option<Vec<ToController>>,
+    pub(crate) mailbox: Option<Vec<ControllerInput>>,
     /// The links of nodes, as this end knows them.
     pub(crate) links: BTreeMap<NodeId, u64>,
     /// When the next wake-up is scheduled.
@@ -37,9 +37,9 @@ pub(crate) struct TestController {
     unsynced: VecDeque<Persist>,
 }
 
-impl TestController {
-    pub(crate) fn new(id: u64, limits: Limits, clock: HostClock) -> TestController {
-        TestController {
+impl LeaseController {
+    pub(crate) fn new(id: u64, limits: Limits, clock: HostClock) -> LeaseController {
+        LeaseController {
             member: Member { id, founders: FOUNDERS.to_vec() },
             limits,
             clock,

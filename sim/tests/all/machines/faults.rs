@@ -1,6 +1,6 @@
 //! Faults: each ends after a while, half of them only after the machines concerned were given up.
 
-use super::cluster::{ClusterEvent, MachineCluster};
+use super::cluster::{LeaseEvent, MachineCluster};
 use super::controller::FOUNDERS;
 use super::machine::ToMachine;
 use tidegate_scheduler::ids::NodeId;
@@ -24,7 +24,7 @@ pub(crate) enum Fault {
 impl MachineCluster {
     pub(super) fn next_fault(&mut self) {
         let gap = Micros(self.random.exponential(GAP.0));
-        self.engine.after(gap, ClusterEvent::FaultBegins);
+        self.engine.after(gap, LeaseEvent::FaultBegins);
     }
 
     pub(super) fn begin_fault(&mut self) {
@@ -60,7 +60,7 @@ impl MachineCluster {
         if let Some(fault) = fault {
             self.note(&format!("{fault:?} begins, with {node} and controller {id}"));
             self.faults.push(fault);
-            self.engine.after(Micros::millis(span), ClusterEvent::FaultEnds(fault));
+            self.engine.after(Micros::millis(span), LeaseEvent::FaultEnds(fault));
         }
     }
 

@@ -1,8 +1,8 @@
 //! Links between machines and controllers. A link survives as long as one direction works, so that agents hear leaders that do
 //! not hear them. Real links break earlier.
 
-use super::cluster::{ClusterEvent, MachineCluster};
-use super::controller::{FOUNDERS, ToController};
+use super::cluster::{LeaseEvent, MachineCluster};
+use super::controller::{ControllerInput, FOUNDERS};
 use super::machine::{TestLink, ToMachine};
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::message::{FromWorker, ToWorker};
@@ -33,8 +33,8 @@ impl MachineCluster {
                     self.next_number += 1;
                     let link = self.next_number;
                     machine.links.insert(id, TestLink::new(link, life));
-                    let what = ToController::LinkUp { node, link };
-                    self.engine.after(Micros::millis(1), ClusterEvent::Controller { id, what });
+                    let what = ControllerInput::LinkUp { node, link };
+                    self.engine.after(Micros::millis(1), LeaseEvent::Controller { id, what });
                 }
                 None => {}
             }
@@ -47,8 +47,8 @@ impl MachineCluster {
         let Some(machine) = self.machines.get_mut(&node) else { return };
         let Some(link) = machine.links.remove(&id) else { return };
         machine.agent.lose_link(now, id);
-        let what = ToController::LinkDown { node, link: link.number };
-        self.engine.after(Micros::seconds(1), ClusterEvent::Controller { id, what });
+        let what = ControllerInput::LinkDown { node, link: link.number };
+        self.engine.after(Micros::seconds(1), LeaseEvent::Controller { id, what });
     }
 
     pub(super) fn send_up(&mut self, node: NodeId, id: u64, message: FromWorker) {
@@ -76,15 +76,15 @@ impl MachineCluster {
         if self.network.is_open(here, far) {
             for message in up.waiting.drain(..) {
                 let at = self.network.carry(now, here, far, &mut up.last);
-                let what = ToController::Worker { node, link, message };
-                self.engine.at(at, ClusterEvent::Controller { id, what });
+                let what = ControllerInput::Worker { node, link, message };
+                self.engine.at(at, LeaseEvent::Controller { id, what });
             }
         }
         if self.network.is_open(far, here) {
             for message in down.waiting.drain(..) {
                 let at = self.network.carry(now, far, here, &mut down.last);
                 let what = ToMachine::Message { controller: id, link, message };
-                self.engine.at(at, ClusterEvent::Machine { node, what });
+                self.engine.at(at, LeaseEvent::Machine { node, what });
             }
         }
     }

@@ -17,7 +17,7 @@ pub(crate) enum ToMachine {
     },
 }
 
-pub(crate) struct TestMachine {
+pub(crate) struct LeasedMachine {
     pub(crate) agent: SimulatedAgent,
     pub(crate) links: BTreeMap<u64, TestLink>,
     /// What would have happened since the machine sleeps; `None` while it is awake.
@@ -33,31 +33,31 @@ pub(crate) struct TestLink {
     pub(crate) life: u32,
     /// Seconds in which nothing got through in either direction.
     pub(crate) missed: u32,
-    pub(crate) up: LinkLane<FromWorker>,
-    pub(crate) down: LinkLane<ToWorker>,
+    pub(crate) up: LinkDirection<FromWorker>,
+    pub(crate) down: LinkDirection<ToWorker>,
 }
 
 /// One direction of a link.
-pub(crate) struct LinkLane<T> {
+pub(crate) struct LinkDirection<T> {
     pub(crate) waiting: VecDeque<T>,
     /// The latest arrival.
     pub(crate) last: Micros,
 }
 
-impl TestMachine {
-    pub(crate) fn new(agent: SimulatedAgent) -> TestMachine {
-        TestMachine { agent, links: BTreeMap::new(), asleep: None, hangs: false }
+impl LeasedMachine {
+    pub(crate) fn new(agent: SimulatedAgent) -> LeasedMachine {
+        LeasedMachine { agent, links: BTreeMap::new(), asleep: None, hangs: false }
     }
 }
 
 impl TestLink {
     pub(crate) fn new(number: u64, life: u32) -> TestLink {
-        TestLink { number, life, missed: 0, up: LinkLane::new(), down: LinkLane::new() }
+        TestLink { number, life, missed: 0, up: LinkDirection::new(), down: LinkDirection::new() }
     }
 }
 
-impl<T> LinkLane<T> {
-    fn new() -> LinkLane<T> {
-        LinkLane { waiting: VecDeque::new(), last: Micros(0) }
+impl<T> LinkDirection<T> {
+    fn new() -> LinkDirection<T> {
+        LinkDirection { waiting: VecDeque::new(), last: Micros(0) }
     }
 }

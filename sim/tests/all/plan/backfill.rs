@@ -3,17 +3,17 @@
 use super::support::{job, play_all};
 use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::policies::Policy;
-use tidegate_sim::plan::workload::Job;
+use tidegate_sim::plan::workload::WorkloadJob;
 
 /// Submission, processors and run time of the jobs A to F.
 const JOBS: [(u64, u32, u64); 6] = [(0, 2, 4), (0, 3, 4), (0, 4, 9), (1, 3, 9), (2, 4, 6), (2, 1, 7)];
 
-fn jobs() -> Vec<Job> {
+fn jobs() -> Vec<WorkloadJob> {
     let seconds = Micros::seconds;
     JOBS.iter().map(|(at, processors, runs)| job(seconds(*at), *processors, seconds(*runs))).collect()
 }
 
-fn starts(jobs: &[Job], policy: Policy) -> Vec<u64> {
+fn starts(jobs: &[WorkloadJob], policy: Policy) -> Vec<u64> {
     let outcomes = play_all(jobs, policy, 4).outcomes;
     outcomes.iter().map(|outcome| outcome.started.expect("all jobs start").0 / 1_000_000).collect()
 }

@@ -3,15 +3,15 @@
 use super::support::job;
 use std::collections::BTreeMap;
 use tidegate_sim::clock::Micros;
-use tidegate_sim::plan::outcome::{JobOutcome, Usage};
+use tidegate_sim::plan::outcome::{AmountOverTime, JobOutcome};
 use tidegate_sim::plan::policies::{Policy, PolicyOptions, replay};
-use tidegate_sim::plan::workload::Job;
+use tidegate_sim::plan::workload::WorkloadJob;
 use tidegate_sim::random::Random;
 
 const PROCESSORS: u32 = 32;
 
 /// More work than the machine can do, with times that often coincide and requests that are too long.
-fn busy_day() -> Vec<Job> {
+fn busy_day() -> Vec<WorkloadJob> {
     let mut random = Random::new(5);
     let mut at = 0;
     let mut next = || {
@@ -26,8 +26,8 @@ fn busy_day() -> Vec<Job> {
 
 /// Adds an amount over the time between `begin` and `end`, for each job.
 fn over_time(
-    jobs: &[Job],
-    span: impl Fn(&Job, &JobOutcome) -> (Micros, Micros, u64),
+    jobs: &[WorkloadJob],
+    span: impl Fn(&WorkloadJob, &JobOutcome) -> (Micros, Micros, u64),
     outcomes: &[JobOutcome],
 ) -> Vec<(Micros, i64)> {
     let mut changes: BTreeMap<Micros, i64> = BTreeMap::new();
@@ -56,10 +56,10 @@ fn waits_and_use_add_up_at_any_time_of_the_play() {
             );
             assert_eq!(figures.jobs, ended + figures.still_running + figures.still_waiting, "{policy}");
 
-            let waiting = |job: &Job, outcome: &JobOutcome| {
+            let waiting = |job: &WorkloadJob, outcome: &JobOutcome| {
                 (job.submitted.min(until), outcome.started.unwrap_or(until), 1)
             };
-            let mut queue = Usage::new(Micros(0));
+            let mut queue = AmountOverTime::new(Micros(0));
             for (at, change) in over_time(&jobs, waiting, &replay.outcomes) {
                 queue.add(at, change.max(0) as u64);
                 queue.remove(at, (-change).max(0) as u64);
@@ -72,7 +72,7 @@ fn waits_and_use_add_up_at_any_time_of_the_play() {
             );
 
             if policy != Policy::LeastAttainedService {
-                let held = |job: &Job, outcome: &JobOutcome| {
+                let held = |job: &WorkloadJob, outcome: &JobOutcome| {
                     let begin = outcome.started.unwrap_or(until);
                     (begin, outcome.ended.unwrap_or(until), job.processors().into())
                 };

@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::outcome::JobOutcome;
 use tidegate_sim::plan::policies::in_order::InOrder;
-use tidegate_sim::plan::policies::request::Ranking;
-use tidegate_sim::plan::policies::{Machine, Policy, PolicyOptions, Request, Scheduler, play, replay};
-use tidegate_sim::plan::workload::Job;
+use tidegate_sim::plan::policies::request::JobOrder;
+use tidegate_sim::plan::policies::{
+    Policy, PolicyOptions, ReferenceMachine, Request, Scheduler, play, replay,
+};
+use tidegate_sim::plan::workload::WorkloadJob;
 use tidegate_sim::random::Random;
 
 /// The mean run time: a thousand seconds.
@@ -20,7 +22,7 @@ fn exponential(random: &mut Random) -> u64 {
 }
 
 /// Jobs that keep so many percent of the processors busy.
-fn queue(seed: u64, processors: u64, load: u64, runs: impl FnMut(&mut Random) -> u64) -> Vec<Job> {
+fn queue(seed: u64, processors: u64, load: u64, runs: impl FnMut(&mut Random) -> u64) -> Vec<WorkloadJob> {
     arrivals(seed, JOBS, SERVICE * 100 / (load * processors), runs)
 }
 
@@ -78,7 +80,7 @@ fn hyperexponential(random: &mut Random) -> u64 {
 }
 
 /// Mean times from submission to end over seeds, after a warm-up of a tenth.
-fn turnarounds(play: impl Fn(&[Job]) -> Vec<JobOutcome>) -> Vec<f64> {
+fn turnarounds(play: impl Fn(&[WorkloadJob]) -> Vec<JobOutcome>) -> Vec<f64> {
     let mean = |seed| {
         let jobs = queue(seed, 1, 80, exponential);
         let outcomes = play(&jobs);
@@ -125,7 +127,7 @@ impl<R: Fn(usize, Micros) -> u64> Scheduler for Preemptive<R> {
         self.running.remove(&job);
     }
 
-    fn pass(&mut self, now: Micros, machine: &mut Machine) {
+    fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
         for job in &self.running {
             self.left[*job] = Micros(self.left[*job].0 - now.since(self.counted).0);
         }
@@ -139,15 +141,22 @@ impl<R: Fn(usize, Micros) -> u64> Scheduler for Preemptive<R> {
     }
 }
 
-fn requests(jobs: &[Job]) -> (Vec<Request>, Vec<Micros>) {
-    let request =
-        |job: &Job| Request { submitted: job.submitted, processors: job.processors(), estimate: job.runs };
+fn requests(jobs: &[WorkloadJob]) -> (Vec<Request>, Vec<Micros>) {
+    let request = |job: &WorkloadJob| Request {
+        submitted: job.submitted,
+        processors: job.processors(),
+        estimate: job.runs,
+    };
     jobs.iter().map(|job| (request(job), job.runs)).unzip()
 }
 
-fn play_preemptive(jobs: &[Job], processors: usize, rank: impl Fn(usize, Micros) -> u64) -> Vec<JobOutcome> {
+fn play_preemptive(
+    jobs: &[WorkloadJob],
+    processors: usize,
+    rank: impl Fn(usize, Micros) -> u64,
+) -> Vec<JobOutcome> {
     let (requests, runs) = requests(jobs);
-    let mut machine = Machine::new(processors as u32, &requests, &runs, Micros(0));
+    let mut machine = ReferenceMachine::new(processors as u32, &requests, &runs, Micros(0));
     let none = BTreeSet::new();
     let (left, counted) = (runs, Micros(0));
     let mut scheduler = Preemptive { processors, rank, left, counted, active: none.clone(), running: none };
@@ -161,7 +170,7 @@ fn is_urgent(seed: u64, job: usize) -> bool {
 }
 
 /// Mean waits of urgent and other jobs on ten servers, over seeds. The wait is what exceeds the run time.
-fn waits_by_band(play: impl Fn(u64, &[Job]) -> Vec<JobOutcome>) -> [Vec<f64>; 2] {
+fn waits_by_band(play: impl Fn(u64, &[WorkloadJob]) -> Vec<JobOutcome>) -> [Vec<f64>; 2] {
     let mut waits = [Vec::new(), Vec::new()];
     for seed in 0..SEEDS {
         let jobs = queue(seed, 10, 80, exponential);
@@ -189,8 +198,8 @@ fn urgent_jobs_wait_less_and_others_more() {
             ..*request
         };
         let requests: Vec<Request> = requests.iter().enumerate().map(band).collect();
-        let mut machine = Machine::new(10, &requests, &runs, Micros(0));
-        play(&mut machine, &requests, &mut InOrder::new(&requests, Ranking::by_estimate(&requests)), None);
+        let mut machine = ReferenceMachine::new(10, &requests, &runs, Micros(0));
+        play(&mut machine, &requests, &mut InOrder::new(&requests, JobOrder::by_estimate(&requests)), None);
         machine.into_outcomes().0
     });
     assert_mean("urgent jobs that wait for others to end", &urgent, 0.058_454);
@@ -217,7 +226,7 @@ fn gangs_that_start_in_order_leave_processors_idle() {
                 let processors = if random.chance(single) { 1 } else { 2 };
                 job(Micros(0), processors, Micros(random.exponential(SERVICE)))
             };
-            let jobs: Vec<Job> = (0..JOBS).map(|_| next()).collect();
+            let jobs: Vec<WorkloadJob> = (0..JOBS).map(|_| next()).collect();
             let replay = play_all(&jobs, policy, 2);
             JOBS as f64 * SERVICE as f64 / replay.span.end.0 as f64
         };

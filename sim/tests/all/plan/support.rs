@@ -3,22 +3,22 @@
 use tidegate_scheduler::resources::Resources;
 use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::policies::{Policy, PolicyOptions, PolicyReplay, replay};
-use tidegate_sim::plan::workload::Job;
+use tidegate_sim::plan::workload::WorkloadJob;
 use tidegate_sim::random::Random;
 
 /// A job that runs as long as its user has asked for.
-pub(crate) fn job(submitted: Micros, processors: u32, runs: Micros) -> Job {
-    Job {
+pub(crate) fn job(submitted: Micros, processors: u32, runs: Micros) -> WorkloadJob {
+    WorkloadJob {
         submitted,
         instances: processors,
         needs: Resources { vcpu: 1, ..Resources::default() },
         requested: Some(runs),
         runs,
-        ..Job::default()
+        ..WorkloadJob::default()
     }
 }
 
-pub(crate) fn play_all(jobs: &[Job], policy: Policy, processors: u32) -> PolicyReplay {
+pub(crate) fn play_all(jobs: &[WorkloadJob], policy: Policy, processors: u32) -> PolicyReplay {
     replay(jobs, policy, &PolicyOptions { processors, warm_up: Micros(0), until: None })
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn arrivals(
     count: u64,
     interval: u64,
     mut runs: impl FnMut(&mut Random) -> u64,
-) -> Vec<Job> {
+) -> Vec<WorkloadJob> {
     let (mut gaps, mut lengths) = (Random::stream(seed, "arrivals"), Random::stream(seed, "run times"));
     let mut at = 0;
     let mut next = || {

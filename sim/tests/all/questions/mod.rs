@@ -14,7 +14,7 @@ use tidegate_scheduler::time::Millis;
 use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::question::{Answer, AnswerError, SearchProgress, answer};
 use tidegate_sim::plan::scenario::{PlannedPool, PlannedQuota, PricedSize, Scenario, Seeds};
-use tidegate_sim::plan::workload::{Job, Workload};
+use tidegate_sim::plan::workload::{Workload, WorkloadJob};
 use tidegate_sim::random::Random;
 
 const MINUTE: u64 = 60_000;
@@ -25,7 +25,7 @@ fn jobs() -> Workload {
     let jobs = (0..300).map(|number| {
         now += random.exponential(12 * MINUTE);
         let runs = random.exponential(60 * MINUTE).max(1);
-        Job {
+        WorkloadJob {
             name: Arc::from(format!("job-{number}")),
             submitted: Micros::millis(now),
             instances: 1,
@@ -33,7 +33,7 @@ fn jobs() -> Workload {
             requested: Some(Micros::millis(2 * runs)),
             runs: Micros::millis(runs),
             team: Some(Arc::from(if number % 3 == 0 { "vision" } else { "speech" })),
-            ..Job::default()
+            ..WorkloadJob::default()
         }
     });
     Workload { jobs: jobs.collect(), ..Workload::default() }

@@ -3,7 +3,7 @@
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::time::Millis;
 use tidegate_sim::plan::scenario::{PlannedPool, Scenario, Spread};
-use tidegate_sim::plan::workload::{Job, Workload};
+use tidegate_sim::plan::workload::{Workload, WorkloadJob};
 
 use super::{MINUTE, ask, cluster, jobs};
 
@@ -53,7 +53,7 @@ fn a_cost_without_prices_is_unknown() {
 
 #[test]
 fn a_job_that_can_never_start_is_named_first() {
-    let large = Job {
+    let large = WorkloadJob {
         name: "huge".into(),
         needs: Resources { vcpu: 9, ..Resources::default() },
         ..jobs().jobs[7].clone()

@@ -8,7 +8,7 @@ use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::scenario::{
     Checkpoints, Evictions, PlannedPool, PlannedQuota, PricedSize, Scenario, Spread,
 };
-use tidegate_sim::plan::workload::{Job, Workload};
+use tidegate_sim::plan::workload::{Workload, WorkloadJob};
 use tidegate_sim::random::Random;
 
 const TEAMS: u32 = 10;
@@ -93,7 +93,7 @@ pub(crate) fn workload(jobs: usize, nodes: u32, percent: u64) -> Workload {
         };
         let runs = random.exponential(HOUR).max(60_000);
         let team = random.below(TEAMS.into()) as u32;
-        Job {
+        WorkloadJob {
             name: Arc::from(number.to_string()),
             submitted: Micros(micros),
             instances,
@@ -107,7 +107,7 @@ pub(crate) fn workload(jobs: usize, nodes: u32, percent: u64) -> Workload {
             runs: Micros::millis(runs),
             team: Some(Arc::from(team_name(team))),
             pool: random.flip().then(|| Arc::from("spot")),
-            ..Job::default()
+            ..WorkloadJob::default()
         }
     });
     Workload { jobs: jobs.collect(), ..Workload::default() }

@@ -1,13 +1,13 @@
 //! The questions of a command line, and their answers.
 
-use super::progress::Progress;
-use super::study::{PlayArgs, Study};
+use super::progress::PlanProgressBar;
+use super::study::{Study, StudyArgs};
 use crate::error::CliError;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use tidegate_sim::plan::question::{Answer, Question, SearchProgress, answer, list_of_forms};
 use tidegate_sim::plan::scenario::Scenario;
-use tidegate_sim::plan::study::{Case, JobSource};
+use tidegate_sim::plan::study::{Case, StudyWorkload};
 
 /// What stands on the command line beside the options.
 pub(super) struct Asked {
@@ -51,8 +51,8 @@ pub(super) fn help(examples: &str) -> String {
 pub(super) fn answers(
     questions: &[Question],
     study: &Study,
-    options: &PlayArgs,
-    progress: &Progress,
+    options: &StudyArgs,
+    progress: &PlanProgressBar,
 ) -> Result<Vec<Answer>, CliError> {
     let Some(case) = study.cases.first().filter(|_| !questions.is_empty()) else { return Ok(Vec::new()) };
     let seeds = options.seeds(study.seeds);
@@ -62,7 +62,7 @@ pub(super) fn answers(
     let ask = |question: &Question| {
         let mut answer = answer(question, &scenario, &workload, options.threads(), &watch)
             .map_err(|error| CliError::Usage(format!("{question}: {error}")))?;
-        if matches!(case.jobs.source, JobSource::Drawn(_)) {
+        if matches!(case.jobs.source, StudyWorkload::Drawn(_)) {
             answer
                 .notes
                 .push("The answer rests on one draw of the jobs; `--first-seed` draws others.".to_owned());

@@ -13,7 +13,7 @@ use tidegate_sim::plan::policies::Policy;
 use tidegate_sim::plan::scenario::{
     Checkpoints, PlannedPool, PlannedQuota, Scenario, Seeds, Spread, StockOuts, TeamWeight,
 };
-use tidegate_sim::plan::study::{Case, JobSource, Jobs, PlayedBy};
+use tidegate_sim::plan::study::{Case, Jobs, PlayedBy, StudyWorkload};
 use tidegate_sim::plan::workload::generate::{JobSize, RunTimes};
 use tidegate_sim::plan::workload::{Generator, TraceOptions, Workload};
 use tidegate_spec::{
@@ -32,7 +32,7 @@ pub(super) struct ReadFile {
 pub(super) fn read_scenario(path: &Path, sizes: &Sizes) -> Result<ReadFile, CliError> {
     let PlanFile { title, name, scenario, variations, compare_with, seeds } = read_plan(path)?;
     let folder = path.parent().map(Path::to_path_buf).unwrap_or_default();
-    let mut reader = Reader { folder, sizes, traces: BTreeMap::new() };
+    let mut reader = TraceCache { folder, sizes, traces: BTreeMap::new() };
     let base = reader.case(name.unwrap_or_else(|| "as described".to_owned()), &scenario)?;
     let policy = |name: &String| {
         name.parse::<Policy>()
@@ -48,13 +48,13 @@ pub(super) fn read_scenario(path: &Path, sizes: &Sizes) -> Result<ReadFile, CliE
 }
 
 /// Reads each trace once, though several variations use it.
-struct Reader<'a> {
+struct TraceCache<'a> {
     folder: PathBuf,
     sizes: &'a Sizes,
     traces: BTreeMap<String, Arc<Workload>>,
 }
 
-impl Reader<'_> {
+impl TraceCache<'_> {
     fn case(&mut self, name: String, spec: &PlanSpec) -> Result<Case, CliError> {
         let scenario = self.scenario(spec)?;
         scenario.check().map_err(|error| {
@@ -62,7 +62,7 @@ impl Reader<'_> {
             spec.error(&key, reason)
         })?;
         let jobs = self.jobs(spec)?;
-        if let JobSource::Drawn(generator) = &jobs.source {
+        if let StudyWorkload::Drawn(generator) = &jobs.source {
             let short = Generator { length: Micros::seconds(1), ..(**generator).clone() };
             short.draw(1).map_err(|error| spec.error("workload.generate", error.to_string()))?;
         }
@@ -144,7 +144,7 @@ impl Reader<'_> {
     fn jobs(&mut self, spec: &PlanSpec) -> Result<Jobs, CliError> {
         let (path, format, dates, node_gpus, load) = match &spec.workload {
             PlanWorkload::Drawn { generator: drawn, load } => {
-                return Ok(Jobs { source: JobSource::Drawn(Arc::new(generator(drawn))), load: *load });
+                return Ok(Jobs { source: StudyWorkload::Drawn(Arc::new(generator(drawn))), load: *load });
             }
             PlanWorkload::Trace { path, format, dates, node_gpus, load } => {
                 (path, format, dates, node_gpus, *load)
@@ -177,7 +177,7 @@ impl Reader<'_> {
             }
             self.traces.insert(known.clone(), Arc::new(read_file(&file, &options)?));
         }
-        Ok(Jobs { source: JobSource::Trace(Arc::clone(&self.traces[&known])), load })
+        Ok(Jobs { source: StudyWorkload::Trace(Arc::clone(&self.traces[&known])), load })
     }
 }
 

@@ -1,9 +1,9 @@
 //! A report as text for a terminal, with small charts.
 
 use crate::table::table;
-use tidegate_sim::plan::report::{GroupPart, PlanPart, Report, words};
+use tidegate_sim::plan::report::{GroupPart, PlanPart, PlanReport, words};
 use tidegate_sim::plan::study::PoolSupply;
-use tidegate_sim::plan::summary::{Band, Figure};
+use tidegate_sim::plan::summary::{Figure, SeedBand};
 
 /// The characters of a small chart, the lowest first.
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
@@ -13,7 +13,7 @@ const COLUMNS: usize = 60;
 const MOST_TEAMS: usize = 12;
 
 /// What had not ended comes first, then waits and cost as bands.
-pub(super) fn summary(report: &Report) -> String {
+pub(super) fn summary(report: &PlanReport) -> String {
     let mut parts = vec![jobs(report)];
     if !report.is_complete {
         parts.push("The plays were stopped early, so these figures are preliminary.".to_owned());
@@ -54,7 +54,7 @@ pub(super) fn summary(report: &Report) -> String {
 }
 
 /// Waits, cost and stopped runs of each team under each plan. A long list is only in the reports.
-fn teams(report: &Report) -> Option<String> {
+fn teams(report: &PlanReport) -> Option<String> {
     let groups = &report.plans.first()?.groups;
     let teams: Vec<&GroupPart> = groups.iter().filter(|part| part.kind == "team").collect();
     if teams.is_empty() || teams.len() > MOST_TEAMS {
@@ -73,11 +73,11 @@ fn teams(report: &Report) -> Option<String> {
     Some(format!("\n{}", table(["TEAM", "PLAN", "P90 WAIT", "COST A WEEK", "STOPPED RUNS"], rows)))
 }
 
-fn assumed(report: &Report) -> Option<String> {
+fn assumed(report: &PlanReport) -> Option<String> {
     (!report.assumptions.is_empty()).then(|| format!("\nassumed\n- {}", report.assumptions.join("\n- ")))
 }
 
-fn jobs(report: &Report) -> String {
+fn jobs(report: &PlanReport) -> String {
     let jobs = &report.jobs;
     let left_out: u64 = jobs.rows_left_out.iter().map(|part| part.rows).sum();
     let reasons = jobs.rows_left_out.iter().map(|part| format!("{}: {}", part.reason, part.rows));
@@ -124,7 +124,7 @@ fn row(plan: &PlanPart) -> [String; 6] {
 }
 
 /// A figure with its range; `-` if the plan lacks it.
-fn cell(figure: Figure, band: Option<&Band>) -> String {
+fn cell(figure: Figure, band: Option<&SeedBand>) -> String {
     band.map_or_else(|| "-".to_owned(), |band| words::band(figure.unit(), band))
 }
 

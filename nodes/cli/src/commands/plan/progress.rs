@@ -12,15 +12,15 @@ use std::time::Instant;
 /// The bar has this many steps.
 const STEPS: u64 = 1000;
 
-pub(super) struct Progress {
+pub(super) struct PlanProgressBar {
     bar: ProgressBar,
     begun: Instant,
     interrupted: Arc<AtomicBool>,
 }
 
-impl Progress {
+impl PlanProgressBar {
     /// Shows a bar if standard error is a terminal, and listens for Ctrl-C.
-    pub(super) fn begin() -> Result<Progress, CliError> {
+    pub(super) fn begin() -> Result<PlanProgressBar, CliError> {
         let interrupted = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&interrupted);
         let stop = move || {
@@ -36,7 +36,7 @@ impl Progress {
         let style = ProgressStyle::with_template("playing {wide_bar} {percent} %, {msg}")
             .map_err(anyhow::Error::from)?;
         let bar = ProgressBar::new(STEPS).with_style(style);
-        Ok(Progress { bar, begun: Instant::now(), interrupted })
+        Ok(PlanProgressBar { bar, begun: Instant::now(), interrupted })
     }
 
     /// `done` is a part from 0 to 1. The time left follows from it.

@@ -5,7 +5,7 @@ use crate::output::note;
 use anyhow::Context;
 use clap::Args;
 use std::path::{Path, PathBuf};
-use tidegate_sim::plan::report::{Report, page, rows};
+use tidegate_sim::plan::report::{PlanReport, page, rows};
 
 #[derive(Debug, Args)]
 pub(super) struct ReportArgs {
@@ -39,7 +39,7 @@ impl ReportArgs {
         !self.files.is_empty()
     }
 
-    pub(super) fn write(&self, report: &Report) -> Result<(), CliError> {
+    pub(super) fn write(&self, report: &PlanReport) -> Result<(), CliError> {
         for file in &self.files {
             let text = match extension(file).as_str() {
                 "csv" => rows(report),

@@ -5,7 +5,7 @@ use std::path::Path;
 use tidegate_provider::Catalogue;
 use tidegate_scheduler::resources::{Resources, VmSize};
 use tidegate_sim::plan::scenario::PricedSize;
-use tidegate_sim::plan::workload::Job;
+use tidegate_sim::plan::workload::WorkloadJob;
 use tidegate_spec::{PlanPrice, PlanSpec, SpecError, read_prices};
 
 /// All known sizes, and the prices that replace those of the catalogue.
@@ -85,7 +85,7 @@ impl Sizes {
     }
 
     /// The smallest size that can hold each instance of each job, and of these the cheapest; `None` if there is none.
-    pub(super) fn smallest_for(&self, jobs: &[Job]) -> Option<PricedSize> {
+    pub(super) fn smallest_for(&self, jobs: &[WorkloadJob]) -> Option<PricedSize> {
         let largest = jobs.iter().fold(Resources::default(), |most, job| Resources {
             vcpu: most.vcpu.max(job.needs.vcpu),
             memory_mib: most.memory_mib.max(job.needs.memory_mib),

@@ -4,7 +4,7 @@ use super::caution;
 use super::file::{ReadFile, read_scenario};
 use super::history::History;
 use super::policy::with_pool_file;
-use super::progress::Progress;
+use super::progress::PlanProgressBar;
 use super::sizes::Sizes;
 use crate::client::Client;
 use crate::error::CliError;
@@ -16,13 +16,13 @@ use tidegate_scheduler::time::Millis;
 use tidegate_sim::plan::back_test::{BackTest, back_test};
 use tidegate_sim::plan::cluster::play;
 use tidegate_sim::plan::question::Answer;
-use tidegate_sim::plan::report::{JobsPart, PlanPart, Report, StepPart, words};
+use tidegate_sim::plan::report::{JobsPart, PlanPart, PlanReport, StepPart, words};
 use tidegate_sim::plan::scenario::{Scenario, Seeds};
-use tidegate_sim::plan::study::{Case, JobSource, Jobs, Played, PlayedBy, play_cases, steps};
+use tidegate_sim::plan::study::{Case, Jobs, Played, PlayedBy, StudyWorkload, play_cases, steps};
 use tidegate_sim::plan::workload::Workload;
 
 #[derive(Debug, Args)]
-pub(super) struct PlayArgs {
+pub(super) struct StudyArgs {
     /// How many seeds to play; each has other boots, evictions and coincidences [default: 20]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     seeds: Option<u32>,
@@ -34,7 +34,7 @@ pub(super) struct PlayArgs {
     threads: Option<u16>,
 }
 
-impl PlayArgs {
+impl StudyArgs {
     /// The options come before what the scenario says.
     pub(super) fn seeds(&self, of_scenario: Option<Seeds>) -> Seeds {
         let seeds = of_scenario.unwrap_or_default();
@@ -65,7 +65,7 @@ impl Study {
         let ReadFile { title, cases, seeds } = read_scenario(path, sizes)?;
         let name = path.file_name().map_or_else(String::new, |name| name.display().to_string());
         let notes = match cases.first().map(|case| &case.jobs.source) {
-            Some(JobSource::Trace(workload)) => workload.notes.clone(),
+            Some(StudyWorkload::Trace(workload)) => workload.notes.clone(),
             _ => vec!["The jobs were drawn at random; each seed has others.".to_owned()],
         };
         let title = title.unwrap_or_else(|| format!("Plan for {name}"));
@@ -82,7 +82,7 @@ impl Study {
         let History { workload, mut scenario, mut assumptions } = History::read(client, span, sizes)?;
         assumptions.extend(caution::warm_up(&mut scenario, &workload));
         assumptions.extend(workload.notes.iter().cloned());
-        let jobs = Jobs { source: JobSource::Trace(workload.into()), load: 100 };
+        let jobs = Jobs { source: StudyWorkload::Trace(workload.into()), load: 100 };
         let today = Case { name: "today".to_owned(), by: PlayedBy::Tidegate, scenario, jobs };
         let change = |file: &Path| {
             let scenario = with_pool_file(&today.scenario, file, sizes)?;
@@ -113,11 +113,11 @@ impl Study {
     /// any case.
     pub(super) fn report(
         &self,
-        options: &PlayArgs,
+        options: &StudyArgs,
         answers: Vec<Answer>,
         (plays, with_steps): (bool, bool),
-        progress: &Progress,
-    ) -> Result<Report, CliError> {
+        progress: &PlanProgressBar,
+    ) -> Result<PlanReport, CliError> {
         let seeds = options.seeds(self.seeds);
         let cases = if plays { &self.cases[..] } else { &[] };
         // What one node more or less would change is only in reports, since it takes several times as many plays.
@@ -141,7 +141,7 @@ impl Study {
         assumptions.extend(caution::short_record(&workload));
         let of_steps = steps.iter().zip(played.iter().skip(cases.len()));
         let step = |(step, played): (&Case, &Played)| Some(StepPart::of(step.name.clone(), played, base?));
-        Ok(Report {
+        Ok(PlanReport {
             title: self.title.clone(),
             is_complete: !progress.is_interrupted(),
             seeds: base.map(|played| played.seeds.clone()).unwrap_or_default(),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use tidegate_api::{RunDetails, Timestamp};
 use tidegate_sim::clock::Micros;
-use tidegate_sim::plan::workload::Job;
+use tidegate_sim::plan::workload::WorkloadJob;
 
 /// A longer pause has another reason than the change of runs.
 const LONGEST: u64 = 60_000_000;
@@ -53,7 +53,7 @@ impl Turnaround {
     }
 
     /// Lets each job hold its node for the pause too.
-    pub(super) fn add_to(self, jobs: &mut [Job]) {
+    pub(super) fn add_to(self, jobs: &mut [WorkloadJob]) {
         jobs.iter_mut().for_each(|job| job.runs = job.runs.after(self.pause));
     }
 

@@ -44,7 +44,16 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
 /// without asking an index whether it still fits.
 fn is_locked(dependency: &str, lock: &Table) -> bool {
     let plain = |name: &str| name.to_lowercase().replace(['_', '.'], "-");
-    let limits = |text: &str| text.replace(' ', "").split(',').map(str::to_owned).collect::<BTreeSet<_>>();
+    // uv compares versions as numbers: 2023.07.0 is 2023.7.
+    let limit = |text: &str| {
+        let (operator, version) =
+            text.split_at(text.find(|letter: char| letter.is_ascii_digit()).unwrap_or(0));
+        let numbers: Vec<&str> = version.split('.').map(|number| number.trim_start_matches('0')).collect();
+        format!("{operator}{}", numbers.join(".").trim_end_matches('.'))
+    };
+    let limits = |text: &str| {
+        text.replace(' ', "").split(',').filter(|one| !one.is_empty()).map(limit).collect::<BTreeSet<_>>()
+    };
     let end = dependency.find(|letter: char| !letter.is_alphanumeric() && !"-_.".contains(letter));
     let (name, rest) = dependency.split_at(end.unwrap_or(dependency.len()));
     let is_plain = rest.chars().all(|letter| letter.is_ascii_digit() || " .,<>=!~*".contains(letter));
@@ -132,7 +141,7 @@ mod tests {
         let lock = "[[package]]\nname = \"p\"\nsource = { virtual = \".\" }\n\
                     metadata.requires-dist = [{ name = \"a-b\", specifier = \">=1,<3\" }, { name = \"c\", extras = [\"x\"] }]\n";
         for (pyproject, expected) in [
-            ("project.dependencies = ['A_b <3, >=1', 'c[x]']", "accepted"),
+            ("project.dependencies = ['A_b <3.0, >=01', 'c[x]']", "accepted"),
             ("project.dependencies = ['a-b>=1,<3', 'idna']", "`idna` is not in uv.lock"),
             ("project.dependencies = ['a-b>=2']", "run `uv lock`"),
             ("tool.poetry.dependencies.idna = '*'", "poetry export"),

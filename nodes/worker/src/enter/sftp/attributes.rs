@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use super::super::ssh::format::{Message, Reader};
+use super::super::ssh::format::{Message, SshValues};
 
 const SIZE: u32 = 1;
 const OWNER: u32 = 2;
@@ -26,7 +26,7 @@ pub(super) struct Attributes {
 }
 
 impl Attributes {
-    pub(super) fn read(reader: &mut Reader<'_>) -> io::Result<Attributes> {
+    pub(super) fn read(reader: &mut SshValues<'_>) -> io::Result<Attributes> {
         let flags = reader.u32()?;
         let mut read = Attributes::default();
         if flags & SIZE != 0 {

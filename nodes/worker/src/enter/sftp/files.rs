@@ -13,7 +13,7 @@ use std::{
 };
 
 use super::{
-    super::ssh::format::{Message, Reader, wrong},
+    super::ssh::format::{Message, SshValues, wrong},
     attributes::{Attributes, describe, long_name},
 };
 
@@ -44,7 +44,7 @@ enum Handle {
 }
 
 impl Files {
-    pub(super) fn carry_out(&mut self, kind: u8, mut reader: Reader<'_>) -> io::Result<Reply> {
+    pub(super) fn carry_out(&mut self, kind: u8, mut reader: SshValues<'_>) -> io::Result<Reply> {
         let reader = &mut reader;
         match kind {
             3 => self.open_file(reader),
@@ -105,7 +105,7 @@ impl Files {
         }
     }
 
-    fn extension(&mut self, reader: &mut Reader<'_>) -> io::Result<Reply> {
+    fn extension(&mut self, reader: &mut SshValues<'_>) -> io::Result<Reply> {
         match reader.text()? {
             "posix-rename@openssh.com" => done(fs::rename(path(reader)?, path(reader)?)),
             "hardlink@openssh.com" => done(fs::hard_link(path(reader)?, path(reader)?)),
@@ -114,7 +114,7 @@ impl Files {
         }
     }
 
-    fn open_file(&mut self, reader: &mut Reader<'_>) -> io::Result<Reply> {
+    fn open_file(&mut self, reader: &mut SshValues<'_>) -> io::Result<Reply> {
         let (path, flags) = (path(reader)?, reader.u32()?);
         let mode = Attributes::read(reader)?.permissions.unwrap_or(0o666);
         let has = |flag: u32| flags & flag != 0;
@@ -132,14 +132,14 @@ impl Files {
         Reply::Message(HANDLE, Message::default().bytes(&number.to_be_bytes()))
     }
 
-    fn file(&self, reader: &mut Reader<'_>) -> io::Result<&File> {
+    fn file(&self, reader: &mut SshValues<'_>) -> io::Result<&File> {
         match self.open.get(&number(reader)?) {
             Some(Handle::File(file)) => Ok(file),
             Some(Handle::Folder(..)) | None => Err(unknown()),
         }
     }
 
-    fn list(&mut self, reader: &mut Reader<'_>) -> io::Result<Reply> {
+    fn list(&mut self, reader: &mut SshValues<'_>) -> io::Result<Reply> {
         let Some(Handle::Folder(path, entries, first)) = self.open.get_mut(&number(reader)?) else {
             return Err(unknown());
         };
@@ -169,13 +169,13 @@ fn describe_name(names: Message, name: &OsStr, found: &fs::Metadata) -> Message 
     describe(names.bytes(name.as_bytes()).bytes(&long_name(name.as_bytes(), found)), found)
 }
 
-fn path<'a>(reader: &mut Reader<'a>) -> io::Result<&'a Path> {
+fn path<'a>(reader: &mut SshValues<'a>) -> io::Result<&'a Path> {
     let path = Path::new(OsStr::from_bytes(reader.bytes()?));
     Ok(if path.as_os_str().is_empty() { Path::new(".") } else { path })
 }
 
-fn number(reader: &mut Reader<'_>) -> io::Result<u32> {
-    Reader(reader.bytes()?).u32()
+fn number(reader: &mut SshValues<'_>) -> io::Result<u32> {
+    SshValues(reader.bytes()?).u32()
 }
 
 fn unknown() -> io::Error {

@@ -9,8 +9,8 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::{
     command::{self, CommandSetup, SessionRequest},
-    format::{Message, Reader, wrong},
-    forward::{self, Target},
+    format::{Message, SshValues, wrong},
+    forward::{self, ForwardTarget},
     packets::Outgoing,
 };
 
@@ -102,7 +102,7 @@ impl Channels {
 
     /// Handles a message of the client. Those that are not known here are ignored.
     pub(super) fn handle(&mut self, message: &[u8], out: &mut Outgoing) -> io::Result<()> {
-        let mut reader = Reader(message);
+        let mut reader = SshValues(message);
         match reader.byte()? {
             5 => out.push(&Message::new(6).bytes(reader.bytes()?).0),
             // A controller has let this client in, so any login succeeds.
@@ -138,23 +138,23 @@ impl Channels {
         }
     }
 
-    fn channel(&mut self, reader: &mut Reader<'_>) -> io::Result<&mut Channel> {
+    fn channel(&mut self, reader: &mut SshValues<'_>) -> io::Result<&mut Channel> {
         let number = reader.u32()?;
         self.open.get_mut(&number).ok_or_else(|| wrong(format!("there is no channel {number}")))
     }
 
-    fn open(&mut self, mut reader: Reader<'_>, out: &mut Outgoing) -> io::Result<()> {
+    fn open(&mut self, mut reader: SshValues<'_>, out: &mut Outgoing) -> io::Result<()> {
         let (kind, theirs, window, max) = (reader.text()?, reader.u32()?, reader.u32()?, reader.u32()?);
         let target = match kind {
             "session" => None,
             "direct-tcpip" => {
                 let host = reader.text()?.to_owned();
-                Some(Target::Port(
+                Some(ForwardTarget::Port(
                     host,
                     u16::try_from(reader.u32()?).map_err(|_| wrong("a port is too high"))?,
                 ))
             }
-            "direct-streamlocal@openssh.com" => Some(Target::Socket(reader.text()?.into())),
+            "direct-streamlocal@openssh.com" => Some(ForwardTarget::Socket(reader.text()?.into())),
             _ => return refuse(theirs, UNKNOWN_TYPE, "this server has no such channels", out),
         };
         if self.open.len() >= MAX_CHANNELS {
@@ -189,7 +189,7 @@ impl Channels {
         if channel.is_closed { Ok(()) } else { out.push(&Message::new(97).u32(channel.theirs).0) }
     }
 
-    fn request(&mut self, mut reader: Reader<'_>, out: &mut Outgoing) -> io::Result<()> {
+    fn request(&mut self, mut reader: SshValues<'_>, out: &mut Outgoing) -> io::Result<()> {
         let channel = self.channel(&mut reader)?;
         let (kind, wants_reply) = (reader.text()?, reader.flag()?);
         let is_done = channel.carry_out(kind, reader)?;
@@ -276,8 +276,8 @@ impl Channel {
     }
 
     /// Carries out a request. Returns false if it is not known or not possible.
-    fn carry_out(&mut self, kind: &str, mut reader: Reader<'_>) -> io::Result<bool> {
-        let size = |reader: &mut Reader<'_>| -> io::Result<TerminalSize> {
+    fn carry_out(&mut self, kind: &str, mut reader: SshValues<'_>) -> io::Result<bool> {
+        let size = |reader: &mut SshValues<'_>| -> io::Result<TerminalSize> {
             let (columns, rows) = (reader.u32()?, reader.u32()?);
             let short = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
             Ok(TerminalSize { rows: short(rows), columns: short(columns) })

@@ -11,7 +11,7 @@ use ring::{
 };
 
 use super::{
-    format::{Message, Reader, wrong},
+    format::{Message, SshValues, wrong},
     packets::Key,
 };
 
@@ -65,7 +65,7 @@ pub(super) fn offer() -> io::Result<Vec<u8>> {
 
 /// Checks that the client's `KEXINIT` has our methods. Returns whether the next message is a wrong guess, to be ignored.
 pub(super) fn check_offer(offer: &[u8]) -> io::Result<bool> {
-    let mut reader = Reader(offer);
+    let mut reader = SshValues(offer);
     reader.take(17)?;
     let lists = (0..10).map(|_| reader.text()).collect::<io::Result<Vec<&str>>>()?;
     for (list, ours, what) in [
@@ -94,7 +94,7 @@ pub(super) fn answer(
     connection: Option<&[u8]>,
 ) -> io::Result<(Vec<u8>, Keys, Vec<u8>)> {
     let failed = |_| wrong("the client's public key cannot be used");
-    let theirs = Reader(init.get(1..).unwrap_or_default()).bytes()?;
+    let theirs = SshValues(init.get(1..).unwrap_or_default()).bytes()?;
     let random = SystemRandom::new();
     let secret = EphemeralPrivateKey::generate(&X25519, &random).map_err(failed)?;
     let ours = secret.compute_public_key().map_err(failed)?;

@@ -9,9 +9,9 @@ pub(in crate::enter) fn wrong(what: impl Into<String>) -> io::Error {
 
 /// Reads one value after another.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::enter) struct Reader<'a>(pub(in crate::enter) &'a [u8]);
+pub(in crate::enter) struct SshValues<'a>(pub(in crate::enter) &'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> SshValues<'a> {
     pub(in crate::enter) fn take(&mut self, count: usize) -> io::Result<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(count).ok_or_else(|| wrong("a message is too short"))?;
         self.0 = rest;
@@ -102,12 +102,12 @@ mod tests {
     #[test]
     fn values_are_read_as_they_were_written() {
         let written = Message::new(9).flag(true).u32(7).u64(1 << 40).bytes(b"name").0;
-        let mut reader = Reader(&written);
+        let mut reader = SshValues(&written);
         assert_eq!((reader.byte().unwrap(), reader.flag().unwrap()), (9, true));
         assert_eq!((reader.u32().unwrap(), reader.u64().unwrap()), (7, 1 << 40));
         assert_eq!(reader.text().unwrap(), "name");
         assert!(reader.byte().is_err());
-        assert!(Reader(&[0xff, 0xff, 0xff, 0xff, 1]).bytes().is_err(), "longer than the message");
+        assert!(SshValues(&[0xff, 0xff, 0xff, 0xff, 1]).bytes().is_err(), "longer than the message");
     }
 
     #[test]

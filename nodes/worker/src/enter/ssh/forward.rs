@@ -10,22 +10,26 @@ use tokio::{
 
 use super::channels::{ChannelEvent, ChannelInput, ChannelOutput};
 
-pub(super) enum Target {
+pub(super) enum ForwardTarget {
     Port(String, u16),
     Socket(PathBuf),
 }
 
 /// Connects to the target, and passes bytes on until both directions have ended or the client closes the channel.
-pub(super) async fn run(target: Target, input: mpsc::UnboundedReceiver<ChannelInput>, output: ChannelOutput) {
+pub(super) async fn run(
+    target: ForwardTarget,
+    input: mpsc::UnboundedReceiver<ChannelInput>,
+    output: ChannelOutput,
+) {
     let connected = match target {
-        Target::Port(host, port) => match TcpStream::connect((host.as_str(), port)).await {
+        ForwardTarget::Port(host, port) => match TcpStream::connect((host.as_str(), port)).await {
             Ok(stream) => stream.set_nodelay(true).map(|()| {
                 let (from, to) = stream.into_split();
                 (Box::new(from) as Box<dyn AsyncRead + Unpin>, Box::new(to) as Box<dyn AsyncWrite + Unpin>)
             }),
             Err(error) => Err(error),
         },
-        Target::Socket(path) => UnixStream::connect(path).await.map(|stream| {
+        ForwardTarget::Socket(path) => UnixStream::connect(path).await.map(|stream| {
             let (from, to) = stream.into_split();
             (Box::new(from) as Box<dyn AsyncRead + Unpin>, Box::new(to) as Box<dyn AsyncWrite + Unpin>)
         }),

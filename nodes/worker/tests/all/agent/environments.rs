@@ -11,7 +11,7 @@ use std::{
 use tidegate_scheduler::message::End;
 use tidegate_tests::make_packages;
 use tidegate_wire::bulk::{BulkReply, LogStream};
-use tidegate_worker::Environment;
+use tidegate_worker::MappedEnvironment;
 
 use crate::agent::node::{AgentNode, lines, until};
 
@@ -151,7 +151,7 @@ async fn uv_makes_an_environment_once_for_all_runs_that_need_it() {
         config.preparation.conda = true;
         config.uv = Some(uv);
         let packages = vec!["/no-such-wheel-1.0-py3-none-any.whl".to_owned()];
-        config.environments.insert("broken".to_owned(), Environment::Built { packages, python: None });
+        config.environments.insert("broken".to_owned(), MappedEnvironment::Built { packages, python: None });
     })
     .await;
     let wheels = node.path("wheels");

@@ -6,7 +6,7 @@ use tidegate_scheduler::{
     ids::RunId,
     message::{End, Phase},
 };
-use tidegate_worker::Environment;
+use tidegate_worker::MappedEnvironment;
 
 use crate::agent::node::{AgentNode, assignment, job, until};
 
@@ -162,8 +162,8 @@ async fn a_mapped_environment_is_on_the_path() {
     fs::set_permissions(bin.join("greet"), fs::Permissions::from_mode(0o755)).unwrap();
     let place = venv.path().to_owned();
     let mut node = AgentNode::with(|config| {
-        config.environments.insert("any".into(), Environment::Existing { venv: place.clone() });
-        config.environments.insert("gone".into(), Environment::Existing { venv: "/nowhere".into() });
+        config.environments.insert("any".into(), MappedEnvironment::Existing { venv: place.clone() });
+        config.environments.insert("gone".into(), MappedEnvironment::Existing { venv: "/nowhere".into() });
     })
     .await;
     node.run(1, "greet").await;

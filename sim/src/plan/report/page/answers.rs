@@ -1,12 +1,12 @@
 //! The questions that were asked, with what to buy.
 
-use super::super::Report;
+use super::super::PlanReport;
 use super::super::words::{span, value};
 use super::{escape, headings, table};
 use crate::plan::question::{Answer, Choice};
 use crate::plan::summary::Unit;
 
-pub(super) fn answers(report: &Report) -> String {
+pub(super) fn answers(report: &PlanReport) -> String {
     report.answers.iter().map(answer).collect()
 }
 

@@ -3,12 +3,12 @@
 use std::fmt::Write;
 
 use super::super::words::number;
-use super::super::{PlanPart, ReasonPart, Report};
+use super::super::{PlanPart, PlanReport, ReasonPart};
 use super::escape;
 use crate::plan::summary::Figure;
 
 /// How many jobs were played, and what had not ended.
-pub(super) fn first_lines(report: &Report) -> String {
+pub(super) fn first_lines(report: &PlanReport) -> String {
     let jobs = &report.jobs;
     let mut text =
         format!("<p class=\"lead\">{} jobs from {}", number(jobs.jobs as f64), escape(&jobs.source));
@@ -65,7 +65,7 @@ fn unended(plan: &PlanPart) -> Vec<String> {
 }
 
 /// What was assumed, and what became of the rows of the trace.
-pub(super) fn assumptions(report: &Report) -> String {
+pub(super) fn assumptions(report: &PlanReport) -> String {
     let items: String = report.assumptions.iter().map(|text| format!("<li>{}</li>", escape(text))).collect();
     let jobs = &report.jobs;
     let row = |done: &str, part: &ReasonPart| {

@@ -1,12 +1,12 @@
 //! The charts of the page, with their legends.
 
 use super::super::words::{number, value};
-use super::super::{PlanPart, Report, chart};
+use super::super::{PlanPart, PlanReport, chart};
 use super::escape;
 use crate::plan::summary::{Figure, Unit};
 
 /// Demand against nodes and limits. Only the charts of the first plan are open at first.
-pub(super) fn supply(report: &Report) -> String {
+pub(super) fn supply(report: &PlanReport) -> String {
     let with_supply = report.plans.iter().filter(|plan| !plan.supply.is_empty());
     let of_plan = |(at, plan): (usize, &PlanPart)| {
         let charts: String = plan.supply.iter().map(|pool| chart_of(plan, pool)).collect();
@@ -42,16 +42,16 @@ fn legend(names: &[(&str, &str)]) -> String {
     format!("<p class=\"legend\">{}</p>\n", names.iter().map(item).collect::<String>())
 }
 
-pub(super) fn waits_by_limit(report: &Report) -> String {
+pub(super) fn waits_by_limit(report: &PlanReport) -> String {
     stacked(report, "What jobs waited for", &Figure::WAITS_BY_LIMIT, Unit::Hours)
 }
 
-pub(super) fn costs_by_reason(report: &Report) -> String {
+pub(super) fn costs_by_reason(report: &PlanReport) -> String {
     stacked(report, "What the money is spent on", &Figure::COSTS_BY_REASON, Unit::Dollars)
 }
 
 /// A bar for each plan, divided by these figures.
-fn stacked(report: &Report, title: &str, figures: &[Figure], unit: Unit) -> String {
+fn stacked(report: &PlanReport, title: &str, figures: &[Figure], unit: Unit) -> String {
     let parts = |plan: &PlanPart| -> Option<Vec<f64>> {
         figures.iter().map(|figure| plan.figure(*figure).map(|band| band.p50)).collect()
     };

@@ -43,17 +43,17 @@ impl FromStr for DateOrder {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Moment {
+pub(crate) enum TraceTime {
     /// Microseconds since the begin of the log.
     Elapsed(i64),
     /// Microseconds since 1970.
     Date(i64),
 }
 
-impl Moment {
+impl TraceTime {
     pub(crate) fn micros(self) -> i64 {
         match self {
-            Moment::Elapsed(micros) | Moment::Date(micros) => micros,
+            TraceTime::Elapsed(micros) | TraceTime::Date(micros) => micros,
         }
     }
 }
@@ -73,13 +73,13 @@ pub(crate) enum DateProblem {
 }
 
 /// The moment that a plain number means.
-pub(crate) fn number(value: f64) -> Option<Moment> {
+pub(crate) fn number(value: f64) -> Option<TraceTime> {
     match value.abs() {
-        seconds if seconds < FIRST_EPOCH => Some(Moment::Elapsed((value * 1e6).round() as i64)),
+        seconds if seconds < FIRST_EPOCH => Some(TraceTime::Elapsed((value * 1e6).round() as i64)),
         _ if value < 0.0 => None,
-        seconds if seconds < FIRST_MILLIS => Some(Moment::Date((seconds * 1e6).round() as i64)),
-        millis if millis < FIRST_MICROS => Some(Moment::Date((millis * 1e3).round() as i64)),
-        micros if micros < LAST_MICROS => Some(Moment::Date(micros.round() as i64)),
+        seconds if seconds < FIRST_MILLIS => Some(TraceTime::Date((seconds * 1e6).round() as i64)),
+        millis if millis < FIRST_MICROS => Some(TraceTime::Date((millis * 1e3).round() as i64)),
+        micros if micros < LAST_MICROS => Some(TraceTime::Date(micros.round() as i64)),
         _ => None,
     }
 }
@@ -232,11 +232,11 @@ mod tests {
 
     #[test]
     fn numbers_are_seconds_of_the_log_or_since_1970() {
-        assert_eq!(number(4.709_164), Some(Moment::Elapsed(4_709_164)));
-        assert_eq!(number(-5.0), Some(Moment::Elapsed(-5_000_000)));
-        assert_eq!(number(1_491_240_000.0), Some(Moment::Date(MOMENT)));
-        assert_eq!(number(1_491_240_000_000.0), Some(Moment::Date(MOMENT)));
-        assert_eq!(number(1_491_240_000_000_000.0), Some(Moment::Date(MOMENT)));
+        assert_eq!(number(4.709_164), Some(TraceTime::Elapsed(4_709_164)));
+        assert_eq!(number(-5.0), Some(TraceTime::Elapsed(-5_000_000)));
+        assert_eq!(number(1_491_240_000.0), Some(TraceTime::Date(MOMENT)));
+        assert_eq!(number(1_491_240_000_000.0), Some(TraceTime::Date(MOMENT)));
+        assert_eq!(number(1_491_240_000_000_000.0), Some(TraceTime::Date(MOMENT)));
         assert_eq!(number(1e30), None);
     }
 }

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use tidegate_scheduler::time::WallMicros;
 
-use super::super::{Job, Reason, RowCounts, Workload};
-use super::dates::Moment;
-use super::{Refusal, TraceError};
+use super::super::{RowCounts, RowRule, Workload, WorkloadJob};
+use super::dates::TraceTime;
+use super::{RowRefusal, TraceError};
 use crate::clock::Micros;
 
-pub(crate) const NEVER_RAN: Reason = Reason("it never ran");
-pub(crate) const NOT_SUBMITTED: Reason = Reason("it has no time of submission");
-pub(crate) const CUT: Reason = Reason("it ran longer than its limit; the run time was cut to the limit");
-const STILL_RAN: Reason = Reason("it still ran at the end of the trace; the run time until then counts");
-const NO_DATE: Reason = Reason("its time of submission is not a date, unlike those of other jobs");
+pub(crate) const NEVER_RAN: RowRule = RowRule("it never ran");
+pub(crate) const NOT_SUBMITTED: RowRule = RowRule("it has no time of submission");
+pub(crate) const CUT: RowRule = RowRule("it ran longer than its limit; the run time was cut to the limit");
+const STILL_RAN: RowRule = RowRule("it still ran at the end of the trace; the run time until then counts");
+const NO_DATE: RowRule = RowRule("its time of submission is not a date, unlike those of other jobs");
 
 /// About 2.5 GB of memory. A small packed file could otherwise fill any machine.
 const MAX_JOBS: u64 = 10_000_000;
@@ -23,22 +23,22 @@ const MAX_JOBS: u64 = 10_000_000;
 pub(crate) struct Draft {
     pub(crate) line: u64,
     /// `submitted` is set once the begin of the trace is known.
-    pub(crate) job: Job,
-    pub(crate) submitted: Moment,
+    pub(crate) job: WorkloadJob,
+    pub(crate) submitted: TraceTime,
     /// When the job started, if it still ran at the end of the trace.
-    pub(crate) runs_since: Option<Moment>,
+    pub(crate) runs_since: Option<TraceTime>,
     /// Equal jobs that the row stands for.
     pub(crate) elements: u32,
-    pub(crate) repaired: Option<Reason>,
+    pub(crate) repaired: Option<RowRule>,
 }
 
 impl Draft {
-    pub(crate) fn new(line: u64, submitted: Moment, job: Job) -> Draft {
+    pub(crate) fn new(line: u64, submitted: TraceTime, job: WorkloadJob) -> Draft {
         Draft { line, job, submitted, runs_since: None, elements: 1, repaired: None }
     }
 
     /// Keeps the first rule by which the row was changed.
-    pub(crate) fn repair(&mut self, reason: Reason) {
+    pub(crate) fn repair(&mut self, reason: RowRule) {
         self.repaired.get_or_insert(reason);
     }
 
@@ -62,7 +62,7 @@ pub(crate) struct Drafts {
     /// Names of users, teams and pools, each stored once.
     names: HashSet<Arc<str>>,
     /// The last moment that the trace knows of.
-    last: Option<Moment>,
+    last: Option<TraceTime>,
     /// The date of moment 0, if the trace counts from there.
     pub(crate) begins: Option<WallMicros>,
     pub(crate) processors: Option<u32>,
@@ -84,7 +84,7 @@ impl Drafts {
     }
 
     /// Notes that the trace knows of this moment.
-    pub(crate) fn see(&mut self, moment: Moment) {
+    pub(crate) fn see(&mut self, moment: TraceTime) {
         self.last = self.last.max(Some(moment));
     }
 
@@ -93,7 +93,7 @@ impl Drafts {
     }
 
     /// Takes the result of a row.
-    pub(crate) fn add(&mut self, line: u64, draft: Result<Draft, Refusal>) -> Result<(), TraceError> {
+    pub(crate) fn add(&mut self, line: u64, draft: Result<Draft, RowRefusal>) -> Result<(), TraceError> {
         match draft {
             Ok(draft) => {
                 self.jobs += u64::from(draft.elements);
@@ -103,12 +103,12 @@ impl Drafts {
                     return Err(TraceError::at(line, problem));
                 }
             }
-            Err(Refusal::Row(reason)) => self.rows.leave_out(line, reason),
-            Err(Refusal::Value(reason, error)) => {
+            Err(RowRefusal::Row(reason)) => self.rows.leave_out(line, reason),
+            Err(RowRefusal::Value(reason, error)) => {
                 self.rows.leave_out(line, reason);
                 self.unreadable.get_or_insert(error);
             }
-            Err(Refusal::Trace(error)) => return Err(error),
+            Err(RowRefusal::Trace(error)) => return Err(error),
         }
         Ok(())
     }
@@ -117,7 +117,7 @@ impl Drafts {
         self.drafts.iter().any(test)
     }
 
-    pub(crate) fn leave_out(&mut self, reason: Reason, test: impl Fn(&Draft) -> bool) {
+    pub(crate) fn leave_out(&mut self, reason: RowRule, test: impl Fn(&Draft) -> bool) {
         let rows = &mut self.rows;
         self.drafts.retain(|draft| {
             let leaves = test(draft);
@@ -129,7 +129,7 @@ impl Drafts {
     }
 
     pub(crate) fn finish(mut self) -> Result<Workload, TraceError> {
-        let is_date = |moment: Moment| matches!(moment, Moment::Date(_));
+        let is_date = |moment: TraceTime| matches!(moment, TraceTime::Date(_));
         if self.any(|draft| is_date(draft.submitted)) {
             self.leave_out(NO_DATE, |draft| !is_date(draft.submitted));
         }
@@ -138,7 +138,7 @@ impl Drafts {
             return Err(self.no_jobs());
         }
         let first = self.drafts.iter().map(|draft| draft.submitted).min();
-        let first_date = first.filter(|first| is_date(*first)).map_or(0, Moment::micros);
+        let first_date = first.filter(|first| is_date(*first)).map_or(0, TraceTime::micros);
         if first_date > 0 {
             self.begins = Some(WallMicros(first_date.unsigned_abs()));
         }
@@ -149,14 +149,15 @@ impl Drafts {
                 None => self.rows.use_row(),
             }
             let submitted = Micros(draft.submitted.micros().saturating_sub(first_date).max(0).unsigned_abs());
-            let job = Job { submitted, ..draft.job };
+            let job = WorkloadJob { submitted, ..draft.job };
             if draft.elements == 1 {
                 jobs.push(job);
                 continue;
             }
             let name = Arc::clone(&job.name);
             jobs.extend(
-                (0..draft.elements).map(|at| Job { name: format!("{name}[{at}]").into(), ..job.clone() }),
+                (0..draft.elements)
+                    .map(|at| WorkloadJob { name: format!("{name}[{at}]").into(), ..job.clone() }),
             );
         }
         jobs.sort_by_key(|job| job.submitted);
@@ -166,7 +167,7 @@ impl Drafts {
 
     /// Gives jobs that still ran the time until the last moment of the trace.
     fn end_what_runs(&mut self) {
-        let last = self.last.map_or(0, Moment::micros);
+        let last = self.last.map_or(0, TraceTime::micros);
         for draft in &mut self.drafts {
             let Some(since) = draft.runs_since else { continue };
             draft.job.runs = Micros(last.saturating_sub(since.micros()).max(0).unsigned_abs());

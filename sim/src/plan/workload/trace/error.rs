@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io;
 
-use super::super::Reason;
+use super::super::RowRule;
 
 /// Longest part of a value or row that a message quotes.
 const QUOTED: usize = 160;
@@ -61,18 +61,18 @@ impl TraceError {
 
 /// Why a row gives no job.
 #[derive(Debug)]
-pub(crate) enum Refusal {
+pub(crate) enum RowRefusal {
     /// The row is left out and counted.
-    Row(Reason),
+    Row(RowRule),
     /// A value cannot be read. The row is left out; the error is shown if no other row can be read either.
-    Value(Reason, TraceError),
+    Value(RowRule, TraceError),
     /// Each row could be misread in the same way, so the whole trace is refused.
     Trace(TraceError),
 }
 
-impl From<Reason> for Refusal {
-    fn from(reason: Reason) -> Refusal {
-        Refusal::Row(reason)
+impl From<RowRule> for RowRefusal {
+    fn from(reason: RowRule) -> RowRefusal {
+        RowRefusal::Row(reason)
     }
 }
 

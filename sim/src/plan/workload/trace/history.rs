@@ -7,30 +7,30 @@ use std::sync::Arc;
 use serde::de::DeserializeSeed;
 use tidegate_scheduler::resources::Resources;
 
-use super::super::{Job, Reason, Workload};
-use super::dates::Moment;
+use super::super::{RowRule, Workload, WorkloadJob};
+use super::dates::TraceTime;
 use super::drafts::{Draft, Drafts, NEVER_RAN, NOT_SUBMITTED};
 use super::size::{ROUNDED, Size};
-use super::table::Cell;
+use super::table::TableCell;
 use super::text::TraceText;
 use super::values::Values;
-use super::{JsonText, Refusal, TraceError, TraceOptions, json};
+use super::{JsonText, RowRefusal, TraceError, TraceOptions, json};
 use crate::clock::Micros;
 
 mod record;
 
-use record::{Attempt, Record, Records};
+use record::{HistoryRecord, RecordedAttempt, Records};
 
-const NOT_STARTED: Reason = Reason("it had not started, so its run time is unknown");
-const ELEMENTS: Reason = Reason("it has several elements, and a list does not say how long each ran");
-const ALIKE: Reason =
-    Reason("it has several elements; all count with the run time of the one that is described");
-const RESTARTED: Reason = Reason("it was started more than once; its run times were added");
+const NOT_STARTED: RowRule = RowRule("it had not started, so its run time is unknown");
+const ELEMENTS: RowRule = RowRule("it has several elements, and a list does not say how long each ran");
+const ALIKE: RowRule =
+    RowRule("it has several elements; all count with the run time of the one that is described");
+const RESTARTED: RowRule = RowRule("it was started more than once; its run times were added");
 
 pub(crate) fn read(text: TraceText<'_>, options: &TraceOptions) -> Result<Workload, TraceError> {
     let line = Shared::new(1);
     let mut parser = serde_json::Deserializer::from_reader(JsonText::new(text.reader(), &line));
-    let mut jobs = Jobs {
+    let mut jobs = HistoryJobs {
         drafts: Drafts::default(),
         values: Values::new(options.dates, b','),
         node_gpus: options.node_gpus,
@@ -39,7 +39,7 @@ pub(crate) fn read(text: TraceText<'_>, options: &TraceOptions) -> Result<Worklo
     };
     let mut stopped = None;
     let mut take =
-        |line: u64, record: Record| jobs.take(line, &record).map_err(|error| stopped = Some(error));
+        |line: u64, record: HistoryRecord| jobs.take(line, &record).map_err(|error| stopped = Some(error));
     let parsed = loop {
         if let Err(error) = (Records { take: &mut take, line: &line }).deserialize(&mut parser) {
             break Err(error);
@@ -55,7 +55,7 @@ pub(crate) fn read(text: TraceText<'_>, options: &TraceOptions) -> Result<Worklo
     jobs.finish()
 }
 
-struct Jobs {
+struct HistoryJobs {
     drafts: Drafts,
     values: Values,
     node_gpus: u32,
@@ -64,8 +64,8 @@ struct Jobs {
     philly: bool,
 }
 
-impl Jobs {
-    fn take(&mut self, line: u64, record: &Record) -> Result<(), TraceError> {
+impl HistoryJobs {
+    fn take(&mut self, line: u64, record: &HistoryRecord) -> Result<(), TraceError> {
         let draft = match record.jobid.is_some() {
             true => self.philly(line, record),
             false => self.run(line, record),
@@ -89,9 +89,14 @@ impl Jobs {
         self.drafts.finish()
     }
 
-    fn moment(&mut self, line: u64, column: &str, text: Option<&str>) -> Result<Option<Moment>, Refusal> {
+    fn moment(
+        &mut self,
+        line: u64,
+        column: &str,
+        text: Option<&str>,
+    ) -> Result<Option<TraceTime>, RowRefusal> {
         let Some(text) = text else { return Ok(None) };
-        let moment = self.values.moment(&Cell { line, column, text: text.into() })?;
+        let moment = self.values.moment(&TableCell { line, column, text: text.into() })?;
         if let Some(moment) = moment {
             self.drafts.see(moment);
         }
@@ -99,7 +104,7 @@ impl Jobs {
     }
 
     /// A run of Tidegate.
-    fn run(&mut self, line: u64, record: &Record) -> Result<Draft, Refusal> {
+    fn run(&mut self, line: u64, record: &HistoryRecord) -> Result<Draft, RowRefusal> {
         let submitted =
             self.moment(line, "submitted_at", record.submitted.as_deref())?.ok_or(NOT_SUBMITTED)?;
         let started = self.moment(line, "started_at", record.started.as_deref())?.ok_or(NOT_STARTED)?;
@@ -128,7 +133,7 @@ impl Jobs {
         };
         let expected =
             record.expected_seconds.filter(|seconds| (0.0..1e10).contains(seconds) && *seconds > 0.0);
-        let job = Job {
+        let job = WorkloadJob {
             name: Arc::from(record.name.as_deref().unwrap_or_default()),
             instances: if is_array { 1 } else { count },
             needs,
@@ -140,7 +145,7 @@ impl Jobs {
             pool: self.drafts.name(record.pool.as_deref().unwrap_or_default()),
             priority: record.priority,
             waited: Some(Micros(started.micros().saturating_sub(submitted.micros()).max(0).unsigned_abs())),
-            ..Job::default()
+            ..WorkloadJob::default()
         };
         let mut draft = Draft::new(line, submitted, job);
         if is_array {
@@ -157,7 +162,7 @@ impl Jobs {
     }
 
     /// A job of Philly. It has the GPUs of its last attempt.
-    fn philly(&mut self, line: u64, record: &Record) -> Result<Draft, Refusal> {
+    fn philly(&mut self, line: u64, record: &HistoryRecord) -> Result<Draft, RowRefusal> {
         self.philly = true;
         let submitted =
             self.moment(line, "submitted_time", record.submitted.as_deref())?.ok_or(NOT_SUBMITTED)?;
@@ -170,7 +175,7 @@ impl Jobs {
             Size { nodes: Some(hosts), gpus: u32::try_from(gpus).unwrap_or(u32::MAX), ..Size::default() };
         let parts = size.divide(self.node_gpus)?;
         let waited = started.map(|started| started.micros().saturating_sub(submitted.micros()).max(0));
-        let job = Job {
+        let job = WorkloadJob {
             name: Arc::from(record.jobid.as_deref().unwrap_or_default()),
             instances: parts.count,
             needs: parts.needs,
@@ -178,7 +183,7 @@ impl Jobs {
             user: self.drafts.name(record.user.as_deref().unwrap_or_default()),
             team: self.drafts.name(record.team.as_deref().unwrap_or_default()),
             waited: waited.map(|waited| Micros(waited.unsigned_abs())),
-            ..Job::default()
+            ..WorkloadJob::default()
         };
         let mut draft = Draft::new(line, submitted, job);
         draft.runs_since = open;
@@ -192,7 +197,11 @@ impl Jobs {
     }
 
     /// The run time of all attempts that have ended, and the start of the last one if it has not.
-    fn attempts(&mut self, line: u64, attempts: &[Attempt]) -> Result<(u64, Option<Moment>), Refusal> {
+    fn attempts(
+        &mut self,
+        line: u64,
+        attempts: &[RecordedAttempt],
+    ) -> Result<(u64, Option<TraceTime>), RowRefusal> {
         let (mut known, mut open) = (0u64, None);
         for attempt in attempts {
             let started = self.moment(line, "attempts.started", attempt.started.as_deref())?;

@@ -7,18 +7,18 @@ use std::sync::Arc;
 
 use tidegate_scheduler::resources::Resources;
 
-use super::super::{Job, Reason, Workload};
-use super::dates::Moment;
+use super::super::{RowRule, Workload, WorkloadJob};
+use super::dates::TraceTime;
 use super::drafts::{Draft, Drafts, NEVER_RAN, NOT_SUBMITTED};
 use super::size::{NOTHING, ROUNDED, Size};
 use super::table::{Header, Row, Table};
 use super::values::{Values, is_missing};
-use super::{Refusal, TraceError, TraceOptions};
+use super::{RowRefusal, TraceError, TraceOptions};
 use crate::clock::Micros;
 
-const BEFORE: Reason = Reason("it was submitted before the log begins");
-const ENDS_EARLY: Reason = Reason("it ended before it started, or its end is unknown");
-const SUM: Reason = Reason("it is the sum of the other rows");
+const BEFORE: RowRule = RowRule("it was submitted before the log begins");
+const ENDS_EARLY: RowRule = RowRule("it ended before it started, or its end is unknown");
+const SUM: RowRule = RowRule("it is the sum of the other rows");
 
 /// The names of each column, in lower case without marks: `Submit_Time` is `submittime`.
 const SUBMITTED: [&str; 12] = [
@@ -164,15 +164,15 @@ pub(crate) fn read<R: BufRead>(mut table: Table<R>, options: &TraceOptions) -> R
 }
 
 /// When a job was submitted and ran. Without `runs` it still ran at the end of the trace.
-struct Times {
-    submitted: Moment,
-    started: Moment,
+struct RowTimes {
+    submitted: TraceTime,
+    started: TraceTime,
     waited: Option<Micros>,
     runs: Option<Micros>,
 }
 
 /// Microseconds between two moments; `None` if they are in the wrong order.
-fn span(from: Moment, to: Moment) -> Option<u64> {
+fn span(from: TraceTime, to: TraceTime) -> Option<u64> {
     u64::try_from(to.micros().saturating_sub(from.micros())).ok()
 }
 
@@ -184,9 +184,9 @@ struct RowReader<'a, R> {
 }
 
 impl<R: BufRead> RowReader<'_, R> {
-    fn text(&self, column: Option<usize>) -> Result<std::borrow::Cow<'_, str>, Refusal> {
+    fn text(&self, column: Option<usize>) -> Result<std::borrow::Cow<'_, str>, RowRefusal> {
         let Some(column) = column else { return Ok("".into()) };
-        let cell = self.table.cell(self.row, column).map_err(Refusal::Trace)?;
+        let cell = self.table.cell(self.row, column).map_err(RowRefusal::Trace)?;
         Ok(if is_missing(&cell.text) { "".into() } else { cell.text })
     }
 
@@ -194,14 +194,14 @@ impl<R: BufRead> RowReader<'_, R> {
     fn value<T>(
         &mut self,
         column: Option<usize>,
-        read: fn(&mut Values, &super::table::Cell<'_>) -> Result<Option<T>, Refusal>,
-    ) -> Result<Option<T>, Refusal> {
+        read: fn(&mut Values, &super::table::TableCell<'_>) -> Result<Option<T>, RowRefusal>,
+    ) -> Result<Option<T>, RowRefusal> {
         let Some(column) = column else { return Ok(None) };
-        let cell = self.table.cell(self.row, column).map_err(Refusal::Trace)?;
+        let cell = self.table.cell(self.row, column).map_err(RowRefusal::Trace)?;
         read(self.values, &cell)
     }
 
-    fn draft(&mut self, columns: &Columns, node_gpus: u32) -> Result<Draft, Refusal> {
+    fn draft(&mut self, columns: &Columns, node_gpus: u32) -> Result<Draft, RowRefusal> {
         let first = self.text(Some(0))?;
         if ["total", "sum"].iter().any(|word| first.eq_ignore_ascii_case(word)) {
             return Err(SUM.into());
@@ -215,9 +215,9 @@ impl<R: BufRead> RowReader<'_, R> {
         };
         let mut shared = |column| {
             let text = self.text(column)?.into_owned();
-            Ok::<_, Refusal>(self.drafts.name(&text))
+            Ok::<_, RowRefusal>(self.drafts.name(&text))
         };
-        let job = Job {
+        let job = WorkloadJob {
             name,
             instances,
             needs,
@@ -227,7 +227,7 @@ impl<R: BufRead> RowReader<'_, R> {
             team: shared(columns.team)?,
             pool: shared(columns.pool)?,
             waited: times.waited,
-            ..Job::default()
+            ..WorkloadJob::default()
         };
         let mut draft = Draft::new(self.row.line, times.submitted, job);
         if rounded {
@@ -240,10 +240,10 @@ impl<R: BufRead> RowReader<'_, R> {
         Ok(draft)
     }
 
-    fn times(&mut self, columns: &Columns) -> Result<Times, Refusal> {
+    fn times(&mut self, columns: &Columns) -> Result<RowTimes, RowRefusal> {
         let read = if columns.dated { Values::calendar } else { Values::moment };
         let submitted = self.value(Some(columns.submitted), read)?.ok_or(NOT_SUBMITTED)?;
-        if submitted < Moment::Elapsed(0) {
+        if submitted < TraceTime::Elapsed(0) {
             return Err(BEFORE.into());
         }
         let start = self.value(columns.started, Values::moment)?;
@@ -259,11 +259,11 @@ impl<R: BufRead> RowReader<'_, R> {
         };
         match runs {
             Some(0) => Err(NEVER_RAN.into()),
-            _ => Ok(Times { submitted, started, waited, runs: runs.map(Micros) }),
+            _ => Ok(RowTimes { submitted, started, waited, runs: runs.map(Micros) }),
         }
     }
 
-    fn size(&mut self, columns: &SizeColumns, node_gpus: u32) -> Result<(u32, Resources, bool), Refusal> {
+    fn size(&mut self, columns: &SizeColumns, node_gpus: u32) -> Result<(u32, Resources, bool), RowRefusal> {
         let gpus = self.value(columns.gpus, Values::count)?.unwrap_or(0);
         let processors = self.value(columns.processors, Values::count)?;
         let memory_mib = u64::from(self.value(columns.memory, Values::count)?.unwrap_or(0));

@@ -5,23 +5,23 @@
 use std::io::BufRead;
 use std::sync::Arc;
 
-use super::super::{Job, Reason, Workload};
+use super::super::{RowRule, Workload, WorkloadJob};
 use super::drafts::{Draft, Drafts, NEVER_RAN, NOT_SUBMITTED};
 use super::size::{ROUNDED, Size};
-use super::table::{Cell, Header, Row, Table};
+use super::table::{Header, Row, Table, TableCell};
 use super::values::{Values, is_missing};
-use super::{Refusal, TraceError, TraceOptions};
+use super::{RowRefusal, TraceError, TraceOptions};
 use crate::clock::Micros;
 
 mod amounts;
 
-use amounts::{Request, gres, memory, tres};
+use amounts::{SacctAmounts, gres, memory, tres};
 
-const NOT_STARTED: Reason = Reason("it had not started, so its run time is unknown");
-const REQUEUED: Reason = Reason("it was queued again; the row of its last start counts");
-const STILL_RUNS: Reason = Reason("it still ran when the list was made; the run time until then counts");
-const HELD_BACK: Reason = Reason("it could not start before it was eligible; it counts as submitted then");
-const NO_ELAPSED: Reason = Reason("a value is not a duration");
+const NOT_STARTED: RowRule = RowRule("it had not started, so its run time is unknown");
+const REQUEUED: RowRule = RowRule("it was queued again; the row of its last start counts");
+const STILL_RUNS: RowRule = RowRule("it still ran when the list was made; the run time until then counts");
+const HELD_BACK: RowRule = RowRule("it could not start before it was eligible; it counts as submitted then");
+const NO_ELAPSED: RowRule = RowRule("a value is not a duration");
 
 /// Prints all that a plan needs.
 const COMMAND: &str = "sacct --allusers --parsable2 --allocations \
@@ -43,7 +43,7 @@ pub(crate) fn is_header(header: &Header) -> bool {
     header.has(&["jobid", "jobidraw"]) && header.has(&typical)
 }
 
-struct Columns {
+struct SacctColumns {
     id: usize,
     submit: usize,
     elapsed: usize,
@@ -65,8 +65,8 @@ struct Columns {
     partition: Option<usize>,
 }
 
-impl Columns {
-    fn of(header: &Header) -> Result<Columns, TraceError> {
+impl SacctColumns {
+    fn of(header: &Header) -> Result<SacctColumns, TraceError> {
         let need = |names: &[&str], name: &str| {
             header.find(names).ok_or_else(|| {
                 let problem = format!("the output of sacct has no column `{name}`; make it with `{COMMAND}`");
@@ -78,7 +78,7 @@ impl Columns {
         if tres == [None, None] && cpus.is_none() {
             need(&["reqtres"], "ReqTRES")?;
         }
-        Ok(Columns {
+        Ok(SacctColumns {
             id: need(&["jobid", "jobidraw"], "JobID")?,
             submit: need(&["submit"], "Submit")?,
             elapsed: need(&["elapsedraw", "elapsed"], "Elapsed")?,
@@ -101,11 +101,11 @@ impl Columns {
 }
 
 pub(crate) fn read<R: BufRead>(mut table: Table<R>, options: &TraceOptions) -> Result<Workload, TraceError> {
-    let columns = Columns::of(table.header())?;
+    let columns = SacctColumns::of(table.header())?;
     let (mut drafts, mut row) = (Drafts::default(), Row::new());
     let mut values = Values::new(options.dates, table.separator());
     while table.next(&mut row)? {
-        let reader = RowReader { table: &table, row: &row, columns: &columns };
+        let reader = SacctRows { table: &table, row: &row, columns: &columns };
         let draft = reader.draft(&mut values, &mut drafts, options.node_gpus);
         drafts.add(row.line, draft).map_err(|error| error.with_row(table.last()))?;
     }
@@ -118,23 +118,23 @@ pub(crate) fn read<R: BufRead>(mut table: Table<R>, options: &TraceOptions) -> R
     drafts.finish()
 }
 
-struct RowReader<'a, R> {
+struct SacctRows<'a, R> {
     table: &'a Table<R>,
     row: &'a Row,
-    columns: &'a Columns,
+    columns: &'a SacctColumns,
 }
 
-impl<R: BufRead> RowReader<'_, R> {
+impl<R: BufRead> SacctRows<'_, R> {
     /// The cell of a column; one without text if the table does not have it.
-    fn cell(&self, column: Option<usize>) -> Result<Cell<'_>, Refusal> {
-        self.table.cell(self.row, column.unwrap_or(usize::MAX)).map_err(Refusal::Trace)
+    fn cell(&self, column: Option<usize>) -> Result<TableCell<'_>, RowRefusal> {
+        self.table.cell(self.row, column.unwrap_or(usize::MAX)).map_err(RowRefusal::Trace)
     }
 
-    fn draft(&self, values: &mut Values, drafts: &mut Drafts, node_gpus: u32) -> Result<Draft, Refusal> {
+    fn draft(&self, values: &mut Values, drafts: &mut Drafts, node_gpus: u32) -> Result<Draft, RowRefusal> {
         let columns = self.columns;
         let id = self.cell(Some(columns.id))?.text;
         if id.contains('.') {
-            return Err(Reason::STEP.into());
+            return Err(RowRule::STEP.into());
         }
         let state = self.cell(columns.state)?.text.to_ascii_uppercase();
         if state.starts_with("PENDING") || id.contains('[') {
@@ -154,9 +154,9 @@ impl<R: BufRead> RowReader<'_, R> {
         let parts = self.request(values)?.divide(node_gpus)?;
         let shared = |column, drafts: &mut Drafts| {
             let text = self.cell(column)?.text;
-            Ok::<_, Refusal>(if is_missing(&text) { None } else { drafts.name(&text) })
+            Ok::<_, RowRefusal>(if is_missing(&text) { None } else { drafts.name(&text) })
         };
-        let job = Job {
+        let job = WorkloadJob {
             name: Arc::from(&*id),
             instances: parts.count,
             needs: parts.needs,
@@ -166,7 +166,7 @@ impl<R: BufRead> RowReader<'_, R> {
             team: shared(columns.account, drafts)?,
             pool: shared(columns.partition, drafts)?,
             waited,
-            ..Job::default()
+            ..WorkloadJob::default()
         };
         let mut draft = Draft::new(self.row.line, ready, job);
         if state.starts_with("RUNNING") {
@@ -182,18 +182,18 @@ impl<R: BufRead> RowReader<'_, R> {
         Ok(draft)
     }
 
-    fn elapsed(&self, values: &mut Values) -> Result<Micros, Refusal> {
+    fn elapsed(&self, values: &mut Values) -> Result<Micros, RowRefusal> {
         let cell = self.cell(Some(self.columns.elapsed))?;
         let elapsed = values.duration(&cell)?.ok_or(NEVER_RAN)?;
         if !self.columns.raw && !cell.text.contains(':') {
             let problem = format!("`{}` is not an elapsed time of sacct, such as `1-02:30:00`", cell.text);
-            return Err(Refusal::Value(NO_ELAPSED, cell.error(problem)));
+            return Err(RowRefusal::Value(NO_ELAPSED, cell.error(problem)));
         }
         if elapsed <= 0 { Err(NEVER_RAN.into()) } else { Ok(Micros(elapsed.unsigned_abs())) }
     }
 
     /// The time limit; none for `UNLIMITED` and `Partition_Limit`.
-    fn limit(&self, values: &mut Values) -> Result<Option<Micros>, Refusal> {
+    fn limit(&self, values: &mut Values) -> Result<Option<Micros>, RowRefusal> {
         let minutes = self.cell(self.columns.limit_minutes)?;
         if minutes.text.starts_with(|first: char| first.is_ascii_digit()) {
             let seconds = values.number(&minutes)?.unwrap_or(0.0).clamp(0.0, 1e10) * 60.0;
@@ -207,8 +207,8 @@ impl<R: BufRead> RowReader<'_, R> {
     }
 
     /// What the job asked for, or what it got where that is all that is known.
-    fn request(&self, values: &mut Values) -> Result<Size, Refusal> {
-        let mut request = Request::default();
+    fn request(&self, values: &mut Values) -> Result<Size, RowRefusal> {
+        let mut request = SacctAmounts::default();
         for column in self.columns.tres.into_iter().flatten() {
             let cell = self.cell(Some(column))?;
             if cell.text.ends_with('+') {
@@ -216,7 +216,7 @@ impl<R: BufRead> RowReader<'_, R> {
                     "sacct has cut off `{}`, so the size of the job is unknown; make the list with `{COMMAND}`",
                     cell.text
                 );
-                return Err(Refusal::Trace(cell.error(problem)));
+                return Err(RowRefusal::Trace(cell.error(problem)));
             }
             request = request.or(tres(&cell)?);
         }

@@ -2,11 +2,11 @@
 
 use tidegate_scheduler::resources::Resources;
 
-use super::super::Reason;
+use super::super::RowRule;
 
-pub(crate) const ROUNDED: Reason =
-    Reason("its size cannot be divided by its nodes; each node counts with the larger part");
-pub(crate) const NOTHING: Reason = Reason("it asks for no processor and no GPU");
+pub(crate) const ROUNDED: RowRule =
+    RowRule("its size cannot be divided by its nodes; each node counts with the larger part");
+pub(crate) const NOTHING: RowRule = RowRule("it asks for no processor and no GPU");
 
 /// What a trace says about the size of a job, summed over all its nodes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,7 +29,7 @@ pub(crate) struct Instances {
 impl Size {
     /// Divides the job. Without a number of nodes, it takes as many GPUs of each node as divide it evenly. A GPU whose
     /// processors are unknown counts with one.
-    pub(crate) fn divide(&self, node_gpus: u32) -> Result<Instances, Reason> {
+    pub(crate) fn divide(&self, node_gpus: u32) -> Result<Instances, RowRule> {
         let cpus = if self.cpus == 0 { self.gpus } else { self.cpus };
         if cpus == 0 {
             return Err(NOTHING);

@@ -9,24 +9,24 @@ use std::sync::Arc;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::time::WallMicros;
 
-use super::super::{Job, Reason, Workload};
-use super::dates::Moment;
+use super::super::{RowRule, Workload, WorkloadJob};
+use super::dates::TraceTime;
 use super::drafts::{Draft, Drafts};
 use super::error::excerpt;
-use super::{Lines, Refusal, TraceError, TraceOptions, text};
+use super::{Lines, RowRefusal, TraceError, TraceOptions, text};
 use crate::clock::Micros;
 
 const COLUMNS: usize = 18;
 const MAX_SECONDS: f64 = 1e10;
 
-const TOO_LARGE: Reason = Reason("it is larger than the machine");
-const NO_PROCESSORS: Reason = Reason("it has no number of processors");
-const NO_RUN_TIME: Reason = Reason("its run time is 0 or unknown");
-const NO_LIMIT: Reason = Reason("it has no requested time, unlike other jobs");
-const BEFORE: Reason = Reason("it was submitted before the log begins");
-const COPIED: Reason = Reason("only one number of processors was known; it counts as used and requested");
-const TEN_SECONDS: Reason = Reason("its run time is negative; it counts as 10 seconds");
-const ASSUMED: Reason = Reason("it has no requested time; the run time counts as requested");
+const TOO_LARGE: RowRule = RowRule("it is larger than the machine");
+const NO_PROCESSORS: RowRule = RowRule("it has no number of processors");
+const NO_RUN_TIME: RowRule = RowRule("its run time is 0 or unknown");
+const NO_LIMIT: RowRule = RowRule("it has no requested time, unlike other jobs");
+const BEFORE: RowRule = RowRule("it was submitted before the log begins");
+const COPIED: RowRule = RowRule("only one number of processors was known; it counts as used and requested");
+const TEN_SECONDS: RowRule = RowRule("its run time is negative; it counts as 10 seconds");
+const ASSUMED: RowRule = RowRule("it has no requested time; the run time counts as requested");
 
 /// How the rows of a log are selected and repaired. Published figures depend on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(crate) fn begins(lines: &[Vec<u8>]) -> bool {
 }
 
 pub(crate) fn read<R: BufRead>(mut lines: Lines<R>, options: &TraceOptions) -> Result<Workload, TraceError> {
-    let (mut drafts, mut line, mut header) = (Drafts::default(), Vec::new(), Header::default());
+    let (mut drafts, mut line, mut header) = (Drafts::default(), Vec::new(), SwfHeader::default());
     while lines.take(&mut line)? {
         let text = line.trim_ascii();
         if let Some(comment) = text.strip_prefix(b";") {
@@ -86,8 +86,8 @@ pub fn read_swf_rows(reader: impl BufRead) -> Result<Vec<[f64; COLUMNS]>, TraceE
         let text = line.trim_ascii();
         if !text.is_empty() && !text.starts_with(b";") {
             rows.push(numbers(lines.number(), text).map_err(|refusal| match refusal {
-                Refusal::Value(_, error) | Refusal::Trace(error) => error,
-                Refusal::Row(reason) => TraceError::at(lines.number(), reason.0),
+                RowRefusal::Value(_, error) | RowRefusal::Trace(error) => error,
+                RowRefusal::Row(reason) => TraceError::at(lines.number(), reason.0),
             })?);
         }
     }
@@ -96,14 +96,14 @@ pub fn read_swf_rows(reader: impl BufRead) -> Result<Vec<[f64; COLUMNS]>, TraceE
 
 /// What the comments say about the machine.
 #[derive(Default)]
-struct Header {
+struct SwfHeader {
     processors: Option<u32>,
     nodes: Option<u32>,
     unix_start: Option<u64>,
     zone: Option<String>,
 }
 
-impl Header {
+impl SwfHeader {
     fn read(&mut self, comment: &str) {
         let Some((key, value)) = comment.split_once(':') else { return };
         let value = value.trim();
@@ -130,7 +130,7 @@ fn number(field: &[u8]) -> Option<f64> {
     std::str::from_utf8(field).ok()?.parse().ok().filter(|number: &f64| number.abs() <= MAX_SECONDS)
 }
 
-fn numbers(line: u64, text: &[u8]) -> Result<[f64; COLUMNS], Refusal> {
+fn numbers(line: u64, text: &[u8]) -> Result<[f64; COLUMNS], RowRefusal> {
     let mut row = [-1.0; COLUMNS];
     let mut count = 0;
     for field in fields(text) {
@@ -141,8 +141,8 @@ fn numbers(line: u64, text: &[u8]) -> Result<[f64; COLUMNS], Refusal> {
                     excerpt(&String::from_utf8_lossy(field))
                 );
                 let column = Some(format!("{}", count + 1));
-                Refusal::Value(
-                    Reason("a value is not a number"),
+                RowRefusal::Value(
+                    RowRule("a value is not a number"),
                     TraceError { column, ..TraceError::at(line, problem) },
                 )
             })?;
@@ -153,7 +153,7 @@ fn numbers(line: u64, text: &[u8]) -> Result<[f64; COLUMNS], Refusal> {
         let problem =
             format!("the row has {count} numbers instead of {COLUMNS}; write -1 for what is unknown");
         let error = TraceError::at(line, problem).with_row(text);
-        return Err(Refusal::Value(Reason("it does not have 18 numbers"), error));
+        return Err(RowRefusal::Value(RowRule("it does not have 18 numbers"), error));
     }
     Ok(row)
 }
@@ -164,7 +164,7 @@ fn draft(
     machine: Option<u32>,
     rules: SwfRules,
     drafts: &mut Drafts,
-) -> Result<Draft, Refusal> {
+) -> Result<Draft, RowRefusal> {
     // By the numbers of the columns, as the format counts them.
     let column = |number: usize| row[number - 1];
     let micros = |seconds: f64| Micros((seconds * 1e6).round() as u64);
@@ -180,7 +180,7 @@ fn draft(
     }
     let mut name = |number: f64| if number >= 0.0 { drafts.name(&number.to_string()) } else { None };
     let memory_mib = (column(10).max(0.0) / 1024.0).ceil() as u64;
-    let job = Job {
+    let job = WorkloadJob {
         name: Arc::from(column(1).to_string()),
         instances,
         needs: Resources { vcpu: 1, memory_mib, gpu_milli: 0 },
@@ -190,9 +190,9 @@ fn draft(
         team: name(column(13)),
         pool: name(column(15)).or_else(|| name(column(16))),
         waited: (waited >= 0.0).then(|| micros(waited)),
-        ..Job::default()
+        ..WorkloadJob::default()
     };
-    let mut draft = Draft::new(line, Moment::Elapsed((submitted * 1e6).round() as i64), job);
+    let mut draft = Draft::new(line, TraceTime::Elapsed((submitted * 1e6).round() as i64), job);
     match rules {
         SwfRules::Gaussier => {
             if used <= 0.0 || asked <= 0.0 {
@@ -206,7 +206,7 @@ fn draft(
 }
 
 /// The number of processors of a job.
-fn size(used: f64, asked: f64, machine: Option<u32>, rules: SwfRules) -> Result<u32, Reason> {
+fn size(used: f64, asked: f64, machine: Option<u32>, rules: SwfRules) -> Result<u32, RowRule> {
     let larger = used.max(asked);
     if rules == SwfRules::Gaussier && machine.is_some_and(|machine| larger > f64::from(machine)) {
         return Err(TOO_LARGE);

@@ -54,13 +54,13 @@ impl Header {
 }
 
 /// A value with its place, for messages.
-pub(crate) struct Cell<'a> {
+pub(crate) struct TableCell<'a> {
     pub(crate) line: u64,
     pub(crate) column: &'a str,
     pub(crate) text: Cow<'a, str>,
 }
 
-impl Cell<'_> {
+impl TableCell<'_> {
     pub(crate) fn error(&self, problem: String) -> TraceError {
         TraceError { column: Some(excerpt(self.column)), ..TraceError::at(self.line, problem) }
     }
@@ -126,14 +126,14 @@ impl<R: BufRead> Table<R> {
         }
     }
 
-    pub(crate) fn cell<'a>(&'a self, row: &'a Row, column: usize) -> Result<Cell<'a>, TraceError> {
+    pub(crate) fn cell<'a>(&'a self, row: &'a Row, column: usize) -> Result<TableCell<'a>, TraceError> {
         let name = self.header.names.get(column).map_or("", String::as_str);
         let field = row.field(column);
-        let cell = Cell { line: row.line, column: name, text: Cow::Borrowed("") };
+        let cell = TableCell { line: row.line, column: name, text: Cow::Borrowed("") };
         if field.len() > MAX_FIELD {
             return Err(cell.error(format!("the value is longer than {MAX_FIELD} bytes")));
         }
-        Ok(Cell { text: text(field), ..cell })
+        Ok(TableCell { text: text(field), ..cell })
     }
 }
 

@@ -6,7 +6,7 @@ use tidegate_scheduler::resources::Resources;
 
 use super::*;
 use crate::clock::Micros;
-use crate::plan::workload::Reason;
+use crate::plan::workload::RowRule;
 
 const TABLE: &str = "\
 job_id,submit_time,num_gpu,duration,vc,user
@@ -116,7 +116,7 @@ Total,9,9,9,9,,9,9,9
     let left_out: u64 = workload.rows.left_out.values().map(|rows| rows.count).sum();
     assert_eq!((workload.rows.used, left_out, workload.rows.total()), (2, 5, 7));
     assert_eq!(workload.rows.left_out[&drafts::NEVER_RAN].first_lines, [4, 5]);
-    assert_eq!(workload.rows.left_out[&Reason("a value is not a number")].first_lines, [7]);
+    assert_eq!(workload.rows.left_out[&RowRule("a value is not a number")].first_lines, [7]);
     assert_eq!(workload.notes, ["1 jobs ask for certain models of GPU; here all GPUs are alike."]);
 }
 

@@ -2,15 +2,15 @@
 
 use std::borrow::Cow;
 
-use super::super::Reason;
-use super::dates::{self, DateOrder, DateProblem, Moment};
+use super::super::RowRule;
+use super::dates::{self, DateOrder, DateProblem, TraceTime};
 use super::error::excerpt;
-use super::table::Cell;
-use super::{Refusal, TraceError};
+use super::table::TableCell;
+use super::{RowRefusal, TraceError};
 
-const NO_NUMBER: Reason = Reason("a value is not a number");
-const NO_DURATION: Reason = Reason("a value is not a duration");
-const NO_DATE: Reason = Reason("a value is not a date");
+const NO_NUMBER: RowRule = RowRule("a value is not a number");
+const NO_DURATION: RowRule = RowRule("a value is not a duration");
+const NO_DATE: RowRule = RowRule("a value is not a date");
 
 /// Three hundred years. Sums of longer times could overflow.
 const MAX_SECONDS: f64 = 1e10;
@@ -44,7 +44,7 @@ impl Values {
     }
 
     /// A number; `None` if the cell has none.
-    pub(crate) fn number(&mut self, cell: &Cell<'_>) -> Result<Option<f64>, Refusal> {
+    pub(crate) fn number(&mut self, cell: &TableCell<'_>) -> Result<Option<f64>, RowRefusal> {
         let mut text = Cow::Borrowed(cell.text.trim());
         if is_missing(&text) {
             return Ok(None);
@@ -62,14 +62,14 @@ impl Values {
             }
         };
         if self.seen_comma && self.seen_point {
-            return Err(Refusal::Trace(two_ways(cell)));
+            return Err(RowRefusal::Trace(two_ways(cell)));
         }
         let number = parsed.filter(|number: &f64| number.is_finite());
         number.map(Some).ok_or_else(|| no_value(cell, NO_NUMBER, "a number", "3600"))
     }
 
     /// Notes what a point in a number says about the points of the whole file.
-    fn see_point(&mut self, cell: &Cell<'_>, text: &str) {
+    fn see_point(&mut self, cell: &TableCell<'_>, text: &str) {
         if self.decimal_point && !self.decimal_comma {
             return;
         }
@@ -90,19 +90,19 @@ impl Values {
         }
     }
 
-    fn with_comma(&mut self, cell: &Cell<'_>, text: &str) -> Result<Option<f64>, Refusal> {
+    fn with_comma(&mut self, cell: &TableCell<'_>, text: &str) -> Result<Option<f64>, RowRefusal> {
         if text.bytes().any(|byte| !matches!(byte, b'0'..=b'9' | b',' | b'.' | b'-' | b'+')) {
             return Ok(None);
         }
         if !self.decimal_comma || text.contains('.') || text.matches(',').count() > 1 {
-            return Err(Refusal::Trace(two_ways(cell)));
+            return Err(RowRefusal::Trace(two_ways(cell)));
         }
         self.seen_comma = true;
         Ok(text.replace(',', ".").parse().ok())
     }
 
     /// Microseconds, from seconds or from a clock such as `2-03:04:05`.
-    pub(crate) fn duration(&mut self, cell: &Cell<'_>) -> Result<Option<i64>, Refusal> {
+    pub(crate) fn duration(&mut self, cell: &TableCell<'_>) -> Result<Option<i64>, RowRefusal> {
         let text = cell.text.trim();
         let seconds = match text.contains(':') {
             true => Some(
@@ -120,7 +120,7 @@ impl Values {
     }
 
     /// A whole number; `None` also for -1, which many traces write for unknown.
-    pub(crate) fn count(&mut self, cell: &Cell<'_>) -> Result<Option<u32>, Refusal> {
+    pub(crate) fn count(&mut self, cell: &TableCell<'_>) -> Result<Option<u32>, RowRefusal> {
         match self.number(cell)? {
             None => Ok(None),
             Some(number) if number < 0.0 => Ok(None),
@@ -129,7 +129,7 @@ impl Values {
         }
     }
 
-    pub(crate) fn moment(&mut self, cell: &Cell<'_>) -> Result<Option<Moment>, Refusal> {
+    pub(crate) fn moment(&mut self, cell: &TableCell<'_>) -> Result<Option<TraceTime>, RowRefusal> {
         let text = cell.text.trim();
         if is_missing(text) {
             return Ok(None);
@@ -142,20 +142,20 @@ impl Values {
     }
 
     /// A moment that must be a date. Spreadsheets turn dates into numbers such as 46145.4, which are no seconds.
-    pub(crate) fn calendar(&mut self, cell: &Cell<'_>) -> Result<Option<Moment>, Refusal> {
+    pub(crate) fn calendar(&mut self, cell: &TableCell<'_>) -> Result<Option<TraceTime>, RowRefusal> {
         match self.moment(cell)? {
-            Some(Moment::Elapsed(_)) => Err(no_value(cell, NO_DATE, "a date", "2026-12-31T17:20:00Z")),
+            Some(TraceTime::Elapsed(_)) => Err(no_value(cell, NO_DATE, "a date", "2026-12-31T17:20:00Z")),
             moment => Ok(moment),
         }
     }
 
-    fn date(&mut self, cell: &Cell<'_>, text: &str) -> Result<Moment, Refusal> {
+    fn date(&mut self, cell: &TableCell<'_>, text: &str) -> Result<TraceTime, RowRefusal> {
         match dates::date(text, self.order) {
             Ok(date) => {
                 self.no_zone |= !date.has_zone;
-                Ok(Moment::Date(date.micros))
+                Ok(TraceTime::Date(date.micros))
             }
-            Err(DateProblem::Order) => Err(Refusal::Trace(order_is_missing(cell, text))),
+            Err(DateProblem::Order) => Err(RowRefusal::Trace(order_is_missing(cell, text))),
             Err(DateProblem::NoDate) => Err(no_value(cell, NO_DATE, "a date", "2026-12-31T17:20:00Z")),
         }
     }
@@ -185,13 +185,13 @@ pub(crate) fn clock(text: &str) -> Option<f64> {
         .then(|| f64::from(days) * 86_400.0 + f64::from(hours) * 3600.0 + f64::from(minutes) * 60.0 + seconds)
 }
 
-fn no_value(cell: &Cell<'_>, reason: Reason, what: &str, example: &str) -> Refusal {
+fn no_value(cell: &TableCell<'_>, reason: RowRule, what: &str, example: &str) -> RowRefusal {
     let problem = format!("`{}` is not {what}; write for example `{example}`", excerpt(&cell.text));
-    Refusal::Value(reason, cell.error(problem))
+    RowRefusal::Value(reason, cell.error(problem))
 }
 
 /// A mark that could separate thousands or decimals.
-fn two_ways(cell: &Cell<'_>) -> TraceError {
+fn two_ways(cell: &TableCell<'_>) -> TraceError {
     let problem = format!(
         "`{}` could be read in two ways; save the numbers with a decimal point, and without marks between thousands",
         excerpt(&cell.text)
@@ -199,7 +199,7 @@ fn two_ways(cell: &Cell<'_>) -> TraceError {
     cell.error(problem)
 }
 
-fn order_is_missing(cell: &Cell<'_>, text: &str) -> TraceError {
+fn order_is_missing(cell: &TableCell<'_>, text: &str) -> TraceError {
     let meaning = |order| {
         let micros = dates::date(text, Some(order)).ok()?.micros;
         let day = time::OffsetDateTime::from_unix_timestamp(micros / 1_000_000).ok()?.date();
@@ -218,15 +218,15 @@ fn order_is_missing(cell: &Cell<'_>, text: &str) -> TraceError {
 mod tests {
     use super::*;
 
-    fn cell(text: &str) -> Cell<'_> {
-        Cell { line: 3, column: "x", text: Cow::Borrowed(text) }
+    fn cell(text: &str) -> TableCell<'_> {
+        TableCell { line: 3, column: "x", text: Cow::Borrowed(text) }
     }
 
-    fn message(refusal: Refusal) -> String {
+    fn message(refusal: RowRefusal) -> String {
         match refusal {
-            Refusal::Trace(error) => format!("trace: {error}"),
-            Refusal::Value(reason, error) => format!("{reason}: {error}"),
-            Refusal::Row(reason) => reason.to_string(),
+            RowRefusal::Trace(error) => format!("trace: {error}"),
+            RowRefusal::Value(reason, error) => format!("{reason}: {error}"),
+            RowRefusal::Row(reason) => reason.to_string(),
         }
     }
 
@@ -247,7 +247,7 @@ mod tests {
             assert_eq!(values.duration(&cell(text)).unwrap(), micros, "{text}");
         }
         for text in ["about 5", "1:2:3:4", "1:99", "inf", "1e99", "#DIV/0!"] {
-            assert!(matches!(values.duration(&cell(text)), Err(Refusal::Value(..))), "{text}");
+            assert!(matches!(values.duration(&cell(text)), Err(RowRefusal::Value(..))), "{text}");
         }
     }
 
@@ -265,7 +265,7 @@ mod tests {
         assert!(points.check().is_ok());
         assert_eq!(points.number(&cell("1\u{a0}234")).unwrap(), Some(1234.0));
         let thousands = Values::new(None, b',').number(&cell("1,234")).unwrap_err();
-        assert!(matches!(thousands, Refusal::Trace(_)));
+        assert!(matches!(thousands, RowRefusal::Trace(_)));
     }
 
     #[test]
@@ -279,7 +279,7 @@ mod tests {
         let mut values = Values::new(Some(DateOrder::DayFirst), b',');
         assert_eq!(
             values.moment(&cell("03/04/2017 17:20")).unwrap(),
-            Some(Moment::Date(1_491_240_000_000_000))
+            Some(TraceTime::Date(1_491_240_000_000_000))
         );
         assert!(values.no_zone);
     }

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 #[derive(Debug, Default)]
-pub(super) struct Record {
+pub(super) struct HistoryRecord {
     pub(super) name: Option<String>,
     /// Only jobs of Philly have it.
     pub(super) jobid: Option<String>,
@@ -16,8 +16,8 @@ pub(super) struct Record {
     pub(super) ended: Option<String>,
     pub(super) count: Option<u32>,
     pub(super) gang: Option<String>,
-    pub(super) need: Option<Need>,
-    pub(super) attempts: Vec<Attempt>,
+    pub(super) need: Option<RecordedNeed>,
+    pub(super) attempts: Vec<RecordedAttempt>,
     pub(super) expected_seconds: Option<f64>,
     pub(super) user: Option<String>,
     pub(super) team: Option<String>,
@@ -27,7 +27,7 @@ pub(super) struct Record {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Need {
+pub(super) struct RecordedNeed {
     pub(super) whole_node: bool,
     pub(super) vcpu: u32,
     pub(super) memory_mib: u64,
@@ -36,24 +36,24 @@ pub(super) struct Need {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Attempt {
+pub(super) struct RecordedAttempt {
     #[serde(alias = "started_at", alias = "start_time")]
     pub(super) started: Option<String>,
     #[serde(alias = "ended_at", alias = "end_time")]
     pub(super) ended: Option<String>,
-    pub(super) detail: Vec<Host>,
+    pub(super) detail: Vec<RecordedHost>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Host {
+pub(super) struct RecordedHost {
     /// Only their number matters.
     pub(super) gpus: Vec<IgnoredAny>,
 }
 
 #[derive(Deserialize)]
 #[serde(field_identifier, rename_all = "snake_case")]
-enum Key {
+enum RecordKey {
     Items,
     Name,
     Jobid,
@@ -84,7 +84,7 @@ pub(super) struct Records<'a, F> {
     pub(super) line: &'a Cell<u64>,
 }
 
-impl<'de, F: FnMut(u64, Record) -> Result<(), ()>> DeserializeSeed<'de> for Records<'_, F> {
+impl<'de, F: FnMut(u64, HistoryRecord) -> Result<(), ()>> DeserializeSeed<'de> for Records<'_, F> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -92,7 +92,7 @@ impl<'de, F: FnMut(u64, Record) -> Result<(), ()>> DeserializeSeed<'de> for Reco
     }
 }
 
-impl<'de, F: FnMut(u64, Record) -> Result<(), ()>> Visitor<'de> for Records<'_, F> {
+impl<'de, F: FnMut(u64, HistoryRecord) -> Result<(), ()>> Visitor<'de> for Records<'_, F> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -108,33 +108,33 @@ impl<'de, F: FnMut(u64, Record) -> Result<(), ()>> Visitor<'de> for Records<'_, 
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         let line = self.line.get();
-        let (mut record, mut is_page) = (Record::default(), false);
+        let (mut record, mut is_page) = (HistoryRecord::default(), false);
         while let Some(key) = map.next_key()? {
             match key {
-                Key::Items => {
+                RecordKey::Items => {
                     is_page = true;
                     map.next_value_seed(Records { take: &mut *self.take, line: self.line })?;
                 }
-                Key::Name => record.name = map.next_value()?,
-                Key::Jobid => record.jobid = map.next_value()?,
-                Key::SubmittedAt => record.submitted = map.next_value()?,
-                Key::StartedAt => record.started = map.next_value()?,
-                Key::EndedAt => record.ended = map.next_value()?,
-                Key::Count => record.count = map.next_value()?,
-                Key::Gang => record.gang = map.next_value()?,
-                Key::Need => record.need = map.next_value()?,
-                Key::Attempts => record.attempts = map.next_value()?,
-                Key::ExpectedSeconds => record.expected_seconds = map.next_value()?,
-                Key::Owner => record.user = map.next_value()?,
-                Key::Team => record.team = map.next_value()?,
-                Key::Pool => record.pool = map.next_value()?,
-                Key::Priority => record.priority = map.next_value()?,
-                Key::GapSeconds | Key::Metadata => {
+                RecordKey::Name => record.name = map.next_value()?,
+                RecordKey::Jobid => record.jobid = map.next_value()?,
+                RecordKey::SubmittedAt => record.submitted = map.next_value()?,
+                RecordKey::StartedAt => record.started = map.next_value()?,
+                RecordKey::EndedAt => record.ended = map.next_value()?,
+                RecordKey::Count => record.count = map.next_value()?,
+                RecordKey::Gang => record.gang = map.next_value()?,
+                RecordKey::Need => record.need = map.next_value()?,
+                RecordKey::Attempts => record.attempts = map.next_value()?,
+                RecordKey::ExpectedSeconds => record.expected_seconds = map.next_value()?,
+                RecordKey::Owner => record.user = map.next_value()?,
+                RecordKey::Team => record.team = map.next_value()?,
+                RecordKey::Pool => record.pool = map.next_value()?,
+                RecordKey::Priority => record.priority = map.next_value()?,
+                RecordKey::GapSeconds | RecordKey::Metadata => {
                     return Err(Error::custom(
                         "this is a spot trace: when VMs were available, not which jobs ran",
                     ));
                 }
-                Key::Other => {
+                RecordKey::Other => {
                     map.next_value::<IgnoredAny>()?;
                 }
             }

@@ -1,25 +1,25 @@
 //! Amounts as Slurm writes them: `cpu=8,mem=32G,node=2,gres/gpu=4`, `4000Mc`, `gpu:a100:2`.
 
-use super::super::super::Reason;
-use super::super::Refusal;
-use super::super::table::Cell;
+use super::super::super::RowRule;
+use super::super::RowRefusal;
+use super::super::table::TableCell;
 
-const NO_AMOUNT: Reason = Reason("a value is not an amount of resources");
+const NO_AMOUNT: RowRule = RowRule("a value is not an amount of resources");
 
 /// What is known about the resources of a job, summed over all its nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Request {
+pub(crate) struct SacctAmounts {
     pub(crate) nodes: Option<u32>,
     pub(crate) cpus: Option<u32>,
     pub(crate) gpus: Option<u32>,
     pub(crate) memory_mib: Option<u64>,
 }
 
-impl Request {
+impl SacctAmounts {
     /// Fills what is unknown from another list. A list with processors but no GPU says that there is none.
-    pub(crate) fn or(self, other: Request) -> Request {
+    pub(crate) fn or(self, other: SacctAmounts) -> SacctAmounts {
         let gpus = if self.cpus.is_some() { self.gpus.or(Some(0)) } else { self.gpus.or(other.gpus) };
-        Request {
+        SacctAmounts {
             nodes: self.nodes.or(other.nodes),
             cpus: self.cpus.or(other.cpus),
             gpus,
@@ -29,8 +29,8 @@ impl Request {
 }
 
 /// Reads a list of trackable resources.
-pub(crate) fn tres(cell: &Cell<'_>) -> Result<Request, Refusal> {
-    let (mut request, mut typed) = (Request::default(), 0u32);
+pub(crate) fn tres(cell: &TableCell<'_>) -> Result<SacctAmounts, RowRefusal> {
+    let (mut request, mut typed) = (SacctAmounts::default(), 0u32);
     for (name, amount) in cell.text.split(',').filter_map(|part| part.split_once('=')) {
         let wrong = || no_amount(cell, amount);
         let count = || amount.parse::<u32>().map_err(|_| wrong());
@@ -56,7 +56,7 @@ pub(crate) fn gres(text: &str) -> u32 {
 }
 
 /// The memory of the whole job in MiB. `4000Mc` is for each processor, `16Gn` for each node; newer versions print the sum.
-pub(crate) fn memory(cell: &Cell<'_>, cpus: u32, nodes: u32) -> Result<u64, Refusal> {
+pub(crate) fn memory(cell: &TableCell<'_>, cpus: u32, nodes: u32) -> Result<u64, RowRefusal> {
     let text = cell.text.trim();
     let (amount, times) = match (text.strip_suffix('c'), text.strip_suffix('n')) {
         (Some(amount), _) => (amount, cpus),
@@ -85,12 +85,12 @@ fn mebibytes(text: &str) -> Option<u64> {
     (0.0..1e15).contains(&amount).then_some(amount.ceil() as u64)
 }
 
-fn no_amount(cell: &Cell<'_>, amount: &str) -> Refusal {
+fn no_amount(cell: &TableCell<'_>, amount: &str) -> RowRefusal {
     let problem = format!(
         "`{}` is not an amount; write for example `cpu=8,mem=32G,node=1,gres/gpu=1`",
         super::super::error::excerpt(amount)
     );
-    Refusal::Value(NO_AMOUNT, cell.error(problem))
+    RowRefusal::Value(NO_AMOUNT, cell.error(problem))
 }
 
 #[cfg(test)]
@@ -98,17 +98,17 @@ mod tests {
     use super::*;
     use std::borrow::Cow;
 
-    fn cell(text: &str) -> Cell<'_> {
-        Cell { line: 1, column: "ReqTRES", text: Cow::Borrowed(text) }
+    fn cell(text: &str) -> TableCell<'_> {
+        TableCell { line: 1, column: "ReqTRES", text: Cow::Borrowed(text) }
     }
 
     #[test]
     fn resources_of_a_job_are_read_once() {
         let request = tres(&cell("billing=8,cpu=16,gres/gpu:a100=4,gres/gpu=4,mem=62.50G,node=2")).unwrap();
-        let all = Request { nodes: Some(2), cpus: Some(16), gpus: Some(4), memory_mib: Some(64_000) };
+        let all = SacctAmounts { nodes: Some(2), cpus: Some(16), gpus: Some(4), memory_mib: Some(64_000) };
         assert_eq!(request, all);
         assert_eq!(tres(&cell("cpu=1,gres/gpu:a100=2,gres/gpu:v100=1")).unwrap().gpus, Some(3));
-        assert!(matches!(tres(&cell("cpu=many")), Err(Refusal::Value(..))));
+        assert!(matches!(tres(&cell("cpu=many")), Err(RowRefusal::Value(..))));
         assert_eq!(tres(&cell("cpu=1")).unwrap().or(all).gpus, Some(0));
     }
 

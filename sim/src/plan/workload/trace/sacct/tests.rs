@@ -33,10 +33,10 @@ fn jobs_are_read_and_steps_are_not() {
     );
     let rows = &workload.rows;
     assert_eq!((rows.used, rows.total()), (1, 6));
-    let lines = |of: &std::collections::BTreeMap<Reason, crate::plan::workload::rows::Rows>| {
+    let lines = |of: &std::collections::BTreeMap<RowRule, crate::plan::workload::rows::Rows>| {
         of.iter().map(|(reason, rows)| (*reason, rows.first_lines.clone())).collect::<Vec<_>>()
     };
-    let mut left_out = vec![(Reason::STEP, vec![3]), (NOT_STARTED, vec![5]), (NEVER_RAN, vec![6])];
+    let mut left_out = vec![(RowRule::STEP, vec![3]), (NOT_STARTED, vec![5]), (NEVER_RAN, vec![6])];
     left_out.sort();
     assert_eq!(lines(&rows.left_out), left_out);
     let mut repaired = vec![(HELD_BACK, vec![4]), (STILL_RUNS, vec![7])];

@@ -1,0 +1,54 @@
+//! One name means one thing in all crates.
+
+use std::collections::BTreeMap;
+
+use crate::{refuse, tree};
+
+/// The names that several types may have, by the reason.
+const SHARED: [&[&str]; 4] = [
+    // The same thing in a file, in the REST API, in a message, or as replicas store it. OpenAPI's names are a promise.
+    &[
+        "After",
+        "DependsOn",
+        "Job",
+        "JobInput",
+        "JobLimits",
+        "JobOutput",
+        "JobResources",
+        "JobSettings",
+        "JobTier",
+    ],
+    &["OnDisconnect", "TerminalSize", "Tier"],
+    // One for each kind of cgroup, in a module of that name.
+    &["Cgroup", "CgroupRoot"],
+    // The scheduler library has them, and does not rename what programs may use.
+    &["Controller", "LeaderView", "Progress"],
+];
+
+/// The name of the type that a line defines.
+fn defined(line: &str) -> Option<&str> {
+    let mut words = line.split_whitespace().skip_while(|word| word.starts_with("pub"));
+    let (kind, name) = (words.next()?, words.next()?);
+    let name = name.split(|letter: char| !letter.is_alphanumeric()).next()?;
+    (["struct", "enum", "trait"].contains(&kind) && name.starts_with(char::is_uppercase)).then_some(name)
+}
+
+#[test]
+fn a_type_name_is_defined_once() {
+    let files = tree::files(".rs");
+    let mut places: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for file in &files {
+        file.code()
+            .filter_map(|(_, line)| defined(line))
+            .for_each(|name| places.entry(name).or_default().push(&file.path));
+    }
+    assert!(places.len() > 1000, "found only {} types: the check no longer recognises them", places.len());
+    places.retain(|name, files| files.len() > 1 && !SHARED.iter().any(|names| names.contains(name)));
+    let offenders: Vec<String> =
+        places.iter().map(|(name, files)| format!("{name}: {}", files.join(", "))).collect();
+    refuse(
+        "a type name is defined once",
+        "Say in the newer name what kind of thing it is, such as `ImageEngine`.",
+        &offenders,
+    );
+}
