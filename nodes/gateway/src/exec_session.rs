@@ -7,7 +7,7 @@ use actix_web::web;
 use std::cell::Cell;
 use std::time::Duration;
 use tidegate_api::{ExecEvent, ExecRequest, ExecStart, STDERR_BYTE, STDOUT_BYTE};
-use tidegate_scheduler::access::Act;
+use tidegate_scheduler::access::{AccessRole, Act};
 use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_transport::bulk::{BulkRecv, BulkSend, BulkStream};
 use tidegate_transport::error::BulkError;
@@ -32,21 +32,29 @@ pub(crate) async fn attend(
     to_client: SocketSender,
 ) {
     let was_started = Cell::new(false);
+    let workspace = run.0.clone();
     let failure = match start(&app, &caller, run, (node, fence), &mut client).await {
         Err(detail) => Some(detail),
         Ok(BulkStream { mut send, recv }) => {
             let pinging = async {
                 while to_client.ping().await {
                     sleep(PING_INTERVAL).await;
+                    if app.require(&caller, AccessRole::Contributor, &workspace).is_err() {
+                        return Some(format!(
+                            "user {} has lost its role in workspace {workspace}",
+                            caller.user()
+                        ));
+                    }
                 }
+                // The client is gone.
+                None
             };
             tokio::select! {
                 passed = pass_output(recv, &to_client, &was_started) => {
                     passed.err().map(|error| format!("the connection to the run's node broke: {error}"))
                 }
                 refused = pass_input(&mut client, &mut send, &to_client) => refused,
-                // The client is gone.
-                () = pinging => None,
+                revoked = pinging => revoked,
             }
         }
     };

@@ -3,18 +3,23 @@
 use std::path::Path;
 
 use crate::document::{self, Document};
+use crate::image_name::ImageName;
 use crate::job::CommandJob;
 use crate::load::decode_source;
+use crate::outside::OutsideAccess;
 use crate::rest::rest_body;
 use crate::supported::unsupported;
 
-/// Reads arbitrary bytes as YAML and as JSON. Fuzzing checks only that this returns.
+/// Reads arbitrary bytes as YAML, as the name of an image, and as JSON. Fuzzing checks only that this returns.
 pub fn fuzz_read(bytes: &[u8]) {
     if let Ok(source) = decode_source("fuzz.yml", bytes.to_vec())
         && let Ok(Document::Command(job)) = document::read(&source, Path::new("/nonexistent"))
     {
         drop(rest_body(&*job));
         drop(unsupported(&job));
+    }
+    if let Ok(image) = ImageName::resolve(&String::from_utf8_lossy(bytes), &OutsideAccess::default()) {
+        drop((image.is_valid(), image.is_on_loopback(), image.to_string()));
     }
     if let Ok(job) = CommandJob::from_json_bytes(bytes) {
         drop(rest_body(&job));

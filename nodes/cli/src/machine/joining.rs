@@ -59,6 +59,18 @@ pub(crate) fn join(
     };
     let member = ask_to_join(token, Some(request))?.machine;
     let member = member.ok_or_else(|| anyhow!("the controllers have given this machine no certificates"))?;
+    let has_same_nodes =
+        |known: &MachineFile| member.nodes.iter().map(|node| node.node).eq(known.nodes.iter().copied());
+    let name = match folder.member()?.filter(has_same_nodes) {
+        None => name,
+        Some(known) => {
+            note(
+                "this machine was a member already, so it has new certificates, but keeps its pool, name and labels; to change \
+                 these, run `tidegate worker leave` and join again",
+            );
+            known.name
+        }
+    };
     remove_former_nodes(folder, &member)?;
     folder.install(&name, &token.servers, &member, Some(&OwnSettings { gpus, address: options.address }))?;
     let joined = folder.joined()?;
