@@ -14,12 +14,14 @@ use tempfile::TempDir;
 use crate::{ServerOptions, faults::requirements};
 
 /// What some machines need: podman asks for more open files than their root may have, and for cgroups of systemd.
+/// Its other runtime, crun, refuses a machine with both versions of cgroups.
 const SETTINGS: &str = r#"
 [containers]
 default_ulimits = ["nofile=1024:1024", "nproc=1024:1024"]
 [engine]
 cgroup_manager = "cgroupfs"
 events_logger = "file"
+runtime = "runc"
 "#;
 /// What the image's shell scripts use.
 const PROGRAMS: [&str; 14] =
@@ -32,9 +34,13 @@ pub struct Podman {
 }
 
 impl Podman {
-    /// `None` if the machine has no podman or no busybox, or if the tests are not root.
+    /// `None` if the machine has no podman, runc or busybox, or if the tests are not root.
     pub fn new(test: &str) -> Result<Option<Podman>> {
-        if !requirements::has(test, &["podman", "busybox"], "and the packages podman and busybox-static")? {
+        if !requirements::has(
+            test,
+            &["podman", "runc", "busybox"],
+            "and the packages podman, runc and busybox-static",
+        )? {
             return Ok(None);
         }
         let folder = TempDir::new()?;

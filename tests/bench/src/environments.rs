@@ -77,18 +77,16 @@ fn by_hand(author: &Podman, registry: &TestRegistry, image: &str, python: &Path)
     rattler.args(["-c", include_str!("rattler_run.py")]).arg(folder);
     let podman = Podman::new(NAME)?.context("podman is gone")?;
     podman.trust(registry.address())?;
+    // `run` of podman 4 takes a login only from a file.
+    let logins = folder.join("logins.json");
+    let (user, password) = TestRegistry::LOGIN.split_once(':').context("the login has no password")?;
+    let mut login = Command::new("podman");
+    login.args(["login", "--username", user, "--password", password, registry.address()]);
+    let done = login.envs(podman.variables()).env("REGISTRY_AUTH_FILE", &logins).output()?;
+    ensure!(done.status.success(), "podman login: {}", String::from_utf8_lossy(&done.stderr));
     let mut run = Command::new("podman");
-    run.args([
-        "run",
-        "--rm",
-        "--network=host",
-        "--entrypoint=echo",
-        "--creds",
-        TestRegistry::LOGIN,
-        image,
-        "hello",
-    ]);
-    run.envs(podman.variables());
+    run.args(["run", "--rm", "--network=host", "--entrypoint=echo", image, "hello"]);
+    run.envs(podman.variables()).env("REGISTRY_AUTH_FILE", &logins);
     let mut figures = Vec::new();
     for (name, mut command) in [("uv_run", uv), ("rattler", rattler), ("podman_run", run)] {
         for case in ["new", "known"] {

@@ -116,6 +116,26 @@ fn an_image_is_built_on_one_that_needs_a_login() -> Result<()> {
 }
 
 #[test]
+fn a_build_executes_its_steps_and_names_the_one_that_fails() -> Result<()> {
+    let test = "a_build_executes_its_steps_and_names_the_one_that_fails";
+    let Some(setting) = Setting::new(test)? else { return Ok(()) };
+    let cluster = setting.node.server(CONFIG)?.up()?;
+    setting.registry.log_in(&cluster, TestRegistry::LOGIN)?;
+    let base = setting.publish("base")?;
+    let file =
+        cluster.home().write("job.yml", "command: cat /made\nenvironment: {build: {path: image}}\n")?;
+    let submit = |step: &str| {
+        cluster.home().write("image/Dockerfile", format!("FROM {base}\nRUN {step}\n"))?;
+        cluster.tidegate(["submit", &file.display().to_string(), "--stream"])
+    };
+    let ran = submit("cat /marker /marker > /made")?.succeeded()?;
+    ensure!(ran.stdout.ends_with("base\nbase\n"), "{ran}");
+    let failed = submit("cat /missing")?;
+    ensure!(failed.stderr.contains("RUN cat /missing"), "{failed}");
+    Ok(())
+}
+
+#[test]
 fn a_machine_loads_an_image_that_another_one_has_fetched() -> Result<()> {
     let test = "a_machine_loads_an_image_that_another_one_has_fetched";
     let (Some(setting), Some(other)) = (Setting::new(test)?, Podman::new(test)?) else { return Ok(()) };
