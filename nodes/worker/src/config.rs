@@ -210,18 +210,31 @@ impl WorkerConfig {
 
     fn resolve(&mut self, folder: &Path) {
         let paths = [&mut self.folder, &mut self.controller_file, &mut self.identity, &mut self.ca];
-        let maybe = [&mut self.keeper_program, &mut self.cache, &mut self.environments_folder, &mut self.uv];
+        let maybe = [&mut self.keeper_program, &mut self.cache, &mut self.environments_folder];
         let PreparationSettings { conda_program, container_program, .. } = &mut self.preparation;
         let venvs = self.environments.values_mut().filter_map(|environment| match environment {
             MappedEnvironment::Existing { venv } => Some(venv),
             MappedEnvironment::Built { .. } => None,
         });
-        let maybe = maybe.into_iter().chain([conda_program, container_program]).flatten();
-        for path in paths.into_iter().chain(maybe).chain(venvs) {
+        for program in [&mut self.uv, conda_program, container_program] {
+            resolve_program(program, folder);
+        }
+        for path in paths.into_iter().chain(maybe.into_iter().flatten()).chain(venvs) {
             *path = folder.join(&*path);
         }
         if let Some(gpus) = &mut self.machine_gpus {
             gpus.register = folder.join(&gpus.register);
+        }
+    }
+}
+
+/// Makes the path of a program in a configuration file absolute. A bare name, such as `docker`, stays for the search in `PATH`,
+/// unless the file's `folder` has that program.
+pub fn resolve_program(program: &mut Option<PathBuf>, folder: &Path) {
+    if let Some(program) = program {
+        let beside = folder.join(&*program);
+        if program.components().count() > 1 || beside.is_file() {
+            *program = beside;
         }
     }
 }

@@ -48,7 +48,9 @@ mod strict_script;
 mod threads;
 mod unix_user;
 
-pub use config::{Capacity, MachineGpus, MappedEnvironment, PreparationSettings, WorkerConfig};
+pub use config::{
+    Capacity, MachineGpus, MappedEnvironment, PreparationSettings, WorkerConfig, resolve_program,
+};
 pub use containers::run_contained;
 pub use contract::progress;
 pub use environments::HOST_PROGRAMS;

@@ -115,7 +115,7 @@ impl ServerConfig {
             }
         }
         self.http.resolve(folder);
-        self.workers.uv = self.workers.uv.take().map(|uv| folder.join(uv));
+        tidegate_worker::resolve_program(&mut self.workers.uv, folder);
         self.resolve_preparation(folder);
     }
 

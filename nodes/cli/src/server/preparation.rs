@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tidegate_gateway::GatewayConfig;
 use tidegate_spec::OutsideAccess;
-use tidegate_worker::PreparationSettings;
+use tidegate_worker::{PreparationSettings, resolve_program};
 
 /// The table `preparation`. Without it, a run that names an image or packages uses the host's own programs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -17,9 +17,9 @@ pub(crate) struct PreparationTable {
     conda: Option<bool>,
     /// Nodes run commands in the container images that jobs name.
     containers: Option<bool>,
-    /// Path of `micromamba`, `mamba` or `conda`.
+    /// Name or path of `micromamba`, `mamba` or `conda`.
     conda_program: Option<PathBuf>,
-    /// Path of `podman` or `docker`.
+    /// Name or path of `podman` or `docker`.
     container_program: Option<PathBuf>,
     /// MiB that environments, images and fetched contents may take together on a machine.
     limit_mib: Option<u64>,
@@ -60,9 +60,9 @@ impl ServerConfig {
             }
         }
         let table = &mut self.preparation;
-        for path in [&mut table.conda_program, &mut table.container_program, &mut table.shared_folder] {
-            *path = path.take().map(|path| folder.join(path));
-        }
+        resolve_program(&mut table.conda_program, folder);
+        resolve_program(&mut table.container_program, folder);
+        table.shared_folder = table.shared_folder.take().map(|path| folder.join(path));
     }
 
     pub(crate) fn outside(&self) -> OutsideAccess {
@@ -124,6 +124,11 @@ impl ServerConfig {
         let mut notes = Vec::new();
         let mut could = Vec::new();
         for ProgramChoice { key, is_on, named, programs, use_of_it } in choices {
+            if let Some(named) = named.map(|path| path.to_string_lossy()).filter(|named| !is_here(named)) {
+                notes.push(format!(
+                    "`preparation` names the program {named}, which this machine does not have: install it, or correct the path"
+                ));
+            }
             let found = programs.iter().find(|program| is_here(program));
             match (is_on, found) {
                 (None, Some(program)) => could.push(format!("`{key} = true` ({use_of_it}, by {program})")),
@@ -216,7 +221,16 @@ mod tests {
         assert_eq!(notes("[preparation]\nconda = true\ncontainers = false\n", &["docker", "uv"]), "");
         let lacks = notes("[preparation]\ncontainers = true\n", &[]);
         assert!(lacks.contains("none of podman, docker"), "{lacks}");
-        assert_eq!(notes("[preparation]\ncontainers = true\ncontainer_program = \"p\"\n", &[]), "");
+        let named = "[preparation]\ncontainers = true\ncontainer_program = \"p\"\n";
+        assert_eq!(notes(named, &["p"]), "");
+        assert!(notes(named, &["podman"]).contains("the program p, which this machine does not have"));
+    }
+
+    #[test]
+    fn a_program_without_a_path_is_searched_in_path() {
+        let config = read("workers.uv = \"uv\"\n[preparation]\ncontainer_program = \"docker\"\n");
+        assert_eq!(config.preparation().container_program, Some("docker".into()));
+        assert_eq!(config.workers.uv, Some("uv".into()));
     }
 
     #[test]
