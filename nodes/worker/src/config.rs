@@ -12,8 +12,11 @@ use tidegate_scheduler::resources::Resources;
 use crate::error::WorkerError;
 
 mod preparation;
+mod programs;
 
 pub use preparation::PreparationSettings;
+pub(crate) use programs::find_program;
+pub use programs::resolve_program;
 
 /// Largest configuration file, in bytes.
 const FILE_MAX_BYTES: u64 = 1 << 20;
@@ -224,17 +227,6 @@ impl WorkerConfig {
         }
         if let Some(gpus) = &mut self.machine_gpus {
             gpus.register = folder.join(&gpus.register);
-        }
-    }
-}
-
-/// Makes the path of a program in a configuration file absolute. A bare name, such as `docker`, stays for the search in `PATH`,
-/// unless the file's `folder` has that program.
-pub fn resolve_program(program: &mut Option<PathBuf>, folder: &Path) {
-    if let Some(program) = program {
-        let beside = folder.join(&*program);
-        if program.components().count() > 1 || beside.is_file() {
-            *program = beside;
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::{login::LoginFile, short_digest};
-use crate::environments::PreparationLog;
+use crate::{config::find_program, environments::PreparationLog};
 
 const PROGRAMS: [&str; 2] = ["podman", "docker"];
 /// How much of the end of its output an error shows.
@@ -78,11 +78,7 @@ impl ImageEngine {
         if let Some(program) = setting {
             return Ok(Self { program: program.to_owned() });
         }
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let mut places = PROGRAMS.iter().flat_map(|name| {
-            std::env::split_paths(&path).map(|folder| folder.join(name)).collect::<Vec<_>>()
-        });
-        let program = places.find(|program| program.is_file()).ok_or_else(|| End::CannotStart {
+        let program = find_program(&PROGRAMS).ok_or_else(|| End::CannotStart {
             reason: "the run needs a container image, but its node has neither podman nor docker: install one of them there, \
                      or set `container_program` to its path"
                 .to_owned(),

@@ -15,6 +15,7 @@ use super::{
     once::is_ready,
     recipe::Recipe,
 };
+use crate::config::find_program;
 use crate::machine::{CommandAnswer, ask};
 
 /// Programs that make conda environments, the fastest first.
@@ -106,14 +107,6 @@ fn cuda_version(text: &str) -> Option<&str> {
     let (_, rest) = text.split_once("CUDA Version:")?;
     let version = rest.trim_start().split(|one: char| !one.is_ascii_digit() && one != '.').next()?;
     Some(version).filter(|version| !version.is_empty())
-}
-
-/// A program in the `PATH`.
-fn find_program(names: &[&str]) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    names.iter().find_map(|name| {
-        std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file())
-    })
 }
 
 fn recipe_of(recipe: Recipe, program: Option<PathBuf>, usual: &str) -> Result<(Recipe, PathBuf), End> {

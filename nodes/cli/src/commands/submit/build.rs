@@ -12,8 +12,8 @@ use tidegate_worker::HOST_PROGRAMS;
 const EXAMPLES: &str = "\
 Examples:
   tidegate environment build train                         the latest version, on one node
-  tidegate environment build train:2 --pool lab --nodes 6  on six nodes of a pool, once all of them are free
-  tidegate environment build requirements.txt              find out whether the packages can be installed
+  tidegate environment build train:2 --pool lab --nodes 6  on six nodes, once all are free
+  tidegate environment build requirements.txt              check that the packages install
 
 The build is a run of the experiment `environments`. The exit code is 0 if the environment is ready.";
 
