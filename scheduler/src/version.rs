@@ -39,7 +39,7 @@ pub const AUTHORITY_RENEWAL: u32 = 2;
 pub const ENVIRONMENTS: u32 = 2;
 
 /// The highest version that this build supports. It supports all earlier ones, too.
-pub const NEWEST: u32 = JOB_SETTINGS;
+pub const NEWEST: u32 = 3;
 
 /// The cluster needs a later release than this build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]

@@ -3,7 +3,8 @@
 //! | format | machine version | content that a release must be able to read |
 //! |---|---|---|
 //! | 5 | 1 | the data of release 0037fe1 |
-//! | 6 | 2 | runs with settings, and pools' settings in history |
+//! | 6 | 2 | the data of release 83587b1 |
+//! | 7 | 3 | all that is newer |
 //!
 //! The number rises with the machine version, before anything is written that an older release cannot read. Until then an
 //! older release can open the folder again.
@@ -19,9 +20,14 @@ use tidegate_scheduler::version;
 /// The oldest format that this release reads.
 const OLDEST: u32 = 5;
 /// The newest format that this release reads and writes.
-const NEWEST: u32 = 6;
+const NEWEST: u32 = of_machine_version(version::NEWEST);
 pub(super) const FILE: &str = "format";
 pub(super) const NEW_FILE: &str = "format.new";
+
+/// Each machine version has a format of its own.
+const fn of_machine_version(machine_version: u32) -> u32 {
+    OLDEST + machine_version.saturating_sub(version::FIRST)
+}
 
 /// The format of an open data folder.
 #[derive(Debug, Clone)]
@@ -61,7 +67,7 @@ impl Format {
 
     /// Raises the format to the one of this machine version. The change is durable when this returns.
     pub(crate) fn raise_to(&mut self, machine_version: u32) -> Result<(), FolderError> {
-        let number = if machine_version >= version::JOB_SETTINGS { 6 } else { OLDEST };
+        let number = of_machine_version(machine_version);
         if number <= self.number {
             return Ok(());
         }
@@ -105,8 +111,9 @@ mod tests {
         assert_eq!(text(folder.path()), "tidegate 5\n", "release 0037fe1 can still open the folder");
         format.raise_to(version::JOB_SETTINGS).unwrap();
         assert_eq!(text(folder.path()), "tidegate 6\n");
+        format.raise_to(version::NEWEST).unwrap();
         let mut again = Format::open(folder.path()).unwrap();
         again.raise_to(version::FIRST).unwrap();
-        assert_eq!(text(folder.path()), "tidegate 6\n");
+        assert_eq!(text(folder.path()), "tidegate 7\n");
     }
 }
