@@ -26,6 +26,9 @@ pub const MACHINES: u32 = 2;
 /// From this version on there are users with roles, and an audit log.
 pub const USERS: u32 = 2;
 
+/// From this version on the state knows which attempts may still execute as a Unix user that their owner has lost.
+pub const FORMER_UNIX_USERS: u32 = 3;
+
 /// From this version on an eviction counts once if the provider first gives notice, and then reports the node gone.
 pub const EVICTIONS_ONCE: u32 = 2;
 

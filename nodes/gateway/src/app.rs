@@ -5,9 +5,11 @@ use crate::config::GatewayConfig;
 use crate::guard::{Guard, RouteNeed, check_right};
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{self, ApiError, no_leader, stopping};
+use crate::request_memory::RequestMemory;
 use actix_web::web;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tidegate_controller::{Controller, NotCaughtUp};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::Outcome;
@@ -15,12 +17,17 @@ use tidegate_scheduler::access::{AccessRole, Act};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_store::Digest;
 use tokio::sync::OnceCell;
+use tokio::time::timeout;
 use utoipa::openapi::OpenApi;
+
+/// How long a request with an unknown token or role waits for the leader's word on it.
+const USERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct App {
     pub(crate) controller: Controller,
     pub(crate) config: GatewayConfig,
     pub(crate) guard: Guard,
+    pub(crate) memory: RequestMemory,
     pub(crate) openapi: Arc<OpenApi>,
     /// SHA-256 of the program for machines, once it was needed.
     pub(crate) program_digest: OnceCell<Digest>,
@@ -35,6 +42,7 @@ impl App {
     ) -> App {
         App {
             guard: Guard::new(listen, secure, &config),
+            memory: RequestMemory::default(),
             openapi: Arc::new(openapi),
             program_digest: OnceCell::new(),
             controller,
@@ -58,6 +66,11 @@ impl App {
             NotCaughtUp::Stopping(error) => stopping(error),
             NotCaughtUp::NoLeader | NotCaughtUp::OnlyLeader(_) => no_leader(error),
         })
+    }
+
+    /// Learns of changes of users that were made a moment ago, before a request is refused. Returns whether a leader answered.
+    pub(crate) async fn refresh_users(&self) -> bool {
+        matches!(timeout(USERS_TIMEOUT, self.controller.catch_up()).await, Ok(Ok(())))
     }
 
     /// Sends a change to the leader. With the same `key` a change is made only once, however often it is sent.

@@ -1,9 +1,9 @@
 //! Streams request and response bodies between the async server and the blocking blob store.
 
 use crate::app::App;
-use crate::problem::{ApiError, too_large};
+use crate::problem::{ApiError, bad_request, too_large};
+use crate::request_memory::declared_length;
 use actix_web::HttpRequest;
-use actix_web::http::header;
 use actix_web::web::{self, Bytes};
 use futures_util::stream::poll_fn;
 use futures_util::{Stream, StreamExt};
@@ -33,9 +33,7 @@ where
     ApiError: From<E>,
 {
     let too_long = || too_large(format!("{what} has at most {limit} bytes"));
-    let declared = request.headers().get(header::CONTENT_LENGTH);
-    let length: Option<u64> = declared.and_then(|length| length.to_str().ok()?.parse().ok());
-    match length {
+    match declared_length(request.headers()).map(|length| length as u64) {
         Some(length) if length > limit => return Err(too_long()),
         Some(length) => app.controller.blobs().check_room_for(length)?,
         None => {}
@@ -54,6 +52,16 @@ where
 pub(crate) struct RequestBodyReader {
     arriving: mpsc::Receiver<io::Result<Bytes>>,
     piece: Bytes,
+}
+
+impl RequestBodyReader {
+    /// Waits for the first bytes, which stay in the reader.
+    pub(crate) async fn peek(&mut self) -> Result<&[u8], ApiError> {
+        if let Some(piece) = self.arriving.recv().await {
+            self.piece = piece.map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
+        }
+        Ok(&self.piece)
+    }
 }
 
 impl Read for RequestBodyReader {

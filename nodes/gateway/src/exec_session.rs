@@ -2,12 +2,14 @@
 
 use crate::app::App;
 use crate::caller::Caller;
+use crate::guard::{Permit, RECHECK_INTERVAL};
+use crate::problem::ApiError;
 use crate::websocket::{ClientMessage, SocketReader, SocketSender};
 use actix_web::web;
 use std::cell::Cell;
 use std::time::Duration;
 use tidegate_api::{ExecEvent, ExecRequest, ExecStart, STDERR_BYTE, STDOUT_BYTE};
-use tidegate_scheduler::access::{AccessRole, Act};
+use tidegate_scheduler::access::Act;
 use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_transport::bulk::{BulkRecv, BulkSend, BulkStream};
 use tidegate_transport::error::BulkError;
@@ -25,36 +27,29 @@ const MAX_SILENCE: Duration = Duration::from_secs(30);
 /// Starts what the client asks for inside an attempt, and stays until one side has ended. The node ends the command then.
 pub(crate) async fn attend(
     app: web::Data<App>,
-    caller: Caller,
+    (caller, permit): (Caller, Permit),
     run: (String, String),
     (node, fence): (NodeId, Fence),
     mut client: SocketReader,
     to_client: SocketSender,
 ) {
     let was_started = Cell::new(false);
-    let workspace = run.0.clone();
-    let failure = match start(&app, &caller, run, (node, fence), &mut client).await {
+    let failure = match start(&app, (&caller, &permit), run.clone(), (node, fence), &mut client).await {
         Err(detail) => Some(detail),
         Ok(BulkStream { mut send, recv }) => {
             let pinging = async {
                 while to_client.ping().await {
                     sleep(PING_INTERVAL).await;
-                    if app.require(&caller, AccessRole::Contributor, &workspace).is_err() {
-                        return Some(format!(
-                            "user {} has lost its role in workspace {workspace}",
-                            caller.user()
-                        ));
-                    }
                 }
-                // The client is gone.
-                None
             };
             tokio::select! {
                 passed = pass_output(recv, &to_client, &was_started) => {
                     passed.err().map(|error| format!("the connection to the run's node broke: {error}"))
                 }
                 refused = pass_input(&mut client, &mut send, &to_client) => refused,
-                revoked = pinging => revoked,
+                // The client is gone.
+                () = pinging => None,
+                lost = right_lost(&app, (&caller, &permit), &run) => Some(lost.0.detail),
             }
         }
     };
@@ -66,10 +61,25 @@ pub(crate) async fn attend(
     drop(timeout(PING_INTERVAL, to_client.close()).await);
 }
 
+/// Waits until the user could not enter the run any more, and returns why.
+async fn right_lost(app: &App, (caller, permit): (&Caller, &Permit), run: &(String, String)) -> ApiError {
+    loop {
+        sleep(RECHECK_INTERVAL).await;
+        let (user, (workspace, run)) = (caller.user().to_owned(), run.clone());
+        let check = async {
+            permit.check()?;
+            Ok(app.read(move |core| core.state().may_enter(&user, &workspace, &run)).await??)
+        };
+        if let Err(problem) = check.await {
+            return problem;
+        }
+    }
+}
+
 /// Waits for the client's first message, and carries it out.
 async fn start(
     app: &App,
-    caller: &Caller,
+    (caller, permit): (&Caller, &Permit),
     (workspace, run): (String, String),
     (node, fence): (NodeId, Fence),
     client: &mut SocketReader,
@@ -88,6 +98,7 @@ async fn start(
     match serde_json::from_slice(&text) {
         Ok(ExecRequest::Start(start)) => {
             let enter = Act::EnterRun { workspace, run, program: program(&start).to_owned() };
+            permit.check().map_err(|problem| problem.0.detail)?;
             app.authorise(caller, enter).await.map_err(|problem| problem.0.detail)?;
             app.controller.enter(node, fence, order(start)).await.map_err(|error| error.to_string())
         }

@@ -1,15 +1,18 @@
 //! Checks host, origin and token of each request before a handler runs.
 
 mod host;
+mod permit;
 mod request_rate;
 mod rights;
 mod token;
 
-pub(crate) use rights::{RouteNeed, check as check_right, need as need_of_route, own_workspace};
+pub(crate) use permit::{Permit, RECHECK_INTERVAL};
+pub(crate) use rights::{RouteNeed, check as check_right, own_workspace};
 
 use crate::caller::Caller;
 use crate::config::GatewayConfig;
 use crate::problem::{ApiError, bad_request};
+use crate::routes::table;
 use actix_web::http::header::{self, HeaderMap, HeaderName};
 use host::AllowedHosts;
 use request_rate::RequestRates;
@@ -21,11 +24,6 @@ use token::ServerToken;
 
 /// Browsers send this header with every request over HTTPS, and other programs do not.
 const FROM_BROWSER: HeaderName = HeaderName::from_static("sec-fetch-site");
-
-/// Paths that need no token. They reveal only whether the server is up and which program it is, or their requests prove
-/// themselves by a secret or a signature.
-const OPEN_PATHS: [&str; 6] =
-    ["/healthz", "/readyz", "/api/v1/join", "/api/v1/certificates", "/api/v1/leave", "/api/v1/program"];
 
 pub(crate) struct Guard {
     hosts: AllowedHosts,
@@ -47,7 +45,7 @@ impl Guard {
         from: Option<IpAddr>,
         users: &Users,
     ) -> Result<Option<Caller>, ApiError> {
-        if OPEN_PATHS.contains(&path) {
+        if table::is_open(path) {
             return Ok(None);
         }
         let (host, origin) = (single_value(headers, header::HOST)?, single_value(headers, header::ORIGIN)?);

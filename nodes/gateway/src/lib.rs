@@ -1,7 +1,7 @@
 //! The gateway: Tidegate's HTTP interface.
 //!
 //! It serves REST under `/api/v1`, described at `/openapi.json`. Errors are problem documents (RFC 9457); logs and
-//! states can be followed as server-sent events. Every request except `/healthz` and `/readyz` needs the server's
+//! states can be followed as server-sent events. Each route is registered with the role that it needs. A request needs a
 //! token, even on loopback, and its `Host` and `Origin` headers are checked. Otherwise any local user or web page
 //! could run code. Beyond loopback there is only HTTPS.
 //!
@@ -33,11 +33,13 @@ mod machine_state;
 mod named_fields;
 mod problem;
 mod relay;
+mod request_memory;
 mod routes;
 mod run_watch;
 mod server;
 mod sse;
 mod startup_responder;
+mod stored_tree;
 mod submission;
 mod vocabulary;
 mod websocket;

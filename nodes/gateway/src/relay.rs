@@ -21,9 +21,10 @@ pub(crate) use local_routes::LocalRoutes;
 
 use crate::app::App;
 use crate::body_pace::{abandon, paced};
+use crate::guard::{Permit, RouteNeed};
 use crate::idempotency_key;
 use crate::problem::{self, ApiError, internal, no_leader};
-use crate::routes;
+use crate::routes::{self, table};
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse, ResponseError, web};
 use local_routes::ControllerReply;
@@ -49,13 +50,30 @@ pub(crate) async fn relay(request: HttpRequest, body: web::Payload, app: web::Da
     let body = body.into_inner();
     // The client of a command inside a run may send nothing for long.
     let body = if routes::exec::is_exec(request.path()) { body } else { paced(body) };
-    RelayedRequest { app: &app, routes: &local, request: &request }.run(body).await
+    // The right is watched here and not with the routes: only this controller knows its own first token.
+    let need = table::find(&request.method, request.path()).map_or(RouteNeed::Open, |route| route.need);
+    let permit = match request.workspace(need, &app.controller.users()) {
+        Ok((workspace, _)) => Permit::new(app.clone(), &request.headers, need, workspace),
+        Err(problem) => return problem.error_response(),
+    };
+    let relayed = RelayedRequest { app: &app, routes: &local, request: &request, permit: &permit };
+    // A change that has arrived is completed and answered, also if it replaces the token that it came with.
+    if relayed.is_change() {
+        return relayed.run(permit.clone().watch_body(body)).await;
+    }
+    let response = tokio::select! {
+        biased;
+        response = relayed.run(body) => response,
+        problem = permit.clone().lost() => problem.error_response(),
+    };
+    permit.watch_response(response)
 }
 
 struct RelayedRequest<'a> {
     app: &'a App,
     routes: &'a LocalRoutes,
     request: &'a RequestHead,
+    permit: &'a Permit,
 }
 
 impl RelayedRequest<'_> {
@@ -86,7 +104,11 @@ impl RelayedRequest<'_> {
             return self.routes.reply(self.request, body).await;
         }
         match controller.catch_up().await {
-            Ok(()) => self.routes.reply(self.request, body).await,
+            // The guard has seen the token before this controller knew all changes.
+            Ok(()) => match self.permit.check_token() {
+                Ok(_) => self.routes.reply(self.request, body).await,
+                Err(problem) => ControllerReply::Answer(problem.error_response()),
+            },
             Err(NotCaughtUp::OnlyLeader(leader)) => {
                 let reply = forward::ask(self.app, leader, self.request, body, false);
                 tokio::select! {

@@ -22,7 +22,6 @@ mod list;
 mod logs;
 mod machine_pools;
 mod nodes;
-pub(crate) mod operations;
 mod outputs;
 pub(crate) mod parameters;
 mod pools;
@@ -34,6 +33,7 @@ mod show;
 mod sizes;
 mod status;
 mod submit;
+pub(crate) mod table;
 mod tokens;
 pub(crate) mod unmatched;
 mod usage;
@@ -41,111 +41,57 @@ mod users;
 mod wait;
 mod workspaces;
 
+use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
-use actix_web::web;
+use std::sync::LazyLock;
+use table::Route;
+use tidegate_scheduler::access::AccessRole::{Contributor, Operator, Owner, Reader};
 use utoipa::openapi::path::{ParameterBuilder, ParameterIn, PathItem};
 use utoipa::openapi::schema::{ObjectBuilder, Type};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::openapi::{
     ContentBuilder, InfoBuilder, OpenApi, Ref, Required, ResponseBuilder, SecurityRequirement,
 };
-use utoipa_actix_web::service_config::ServiceConfig;
 
-fn register(config: &mut ServiceConfig<'_>) {
-    config
-        .service(health::healthz)
-        .service(health::readyz)
-        .service(health::openapi)
-        .service(status::status)
-        .service(submit::submit_run)
-        .service(batch::submit_batch)
-        .service(dry_run::dry_run)
-        .service(list::list)
-        .service(show::show)
-        .service(elements::elements)
-        .service(change::cancel)
-        .service(change::retry)
-        .service(keep::keep)
-        .service(run_control::hold)
-        .service(run_control::release)
-        .service(run_control::set)
-        .service(run_control::delete)
-        .service(explain::explain)
-        .service(logs::logs)
-        .service(exec::exec)
-        .service(wait::wait)
-        .service(outputs::list)
-        .service(outputs::file)
-        .service(blobs::missing)
-        .service(blobs::put)
-        .service(blobs::get)
-        .service(blobs::head)
-        .service(folders::upload)
-        .service(pools::list)
-        .service(pools::show)
-        .service(pools::put)
-        .service(pools::delete)
-        .service(pools::drain)
-        .service(pools::resume)
-        .configure(register_cluster);
-}
-
-/// The routes for what runs use, and for who may use it.
-fn register_cluster(config: &mut ServiceConfig<'_>) {
-    config
-        .service(nodes::list)
-        .service(nodes::show)
-        .service(nodes::evict)
-        .service(nodes::drain)
-        .service(nodes::resume)
-        .service(nodes::revoke)
-        .service(tokens::list)
-        .service(tokens::create)
-        .service(tokens::delete)
-        .service(join::join)
-        .service(join::renew)
-        .service(join::leave)
-        .service(program::program)
-        .service(quotas::list)
-        .service(quotas::put)
-        .service(workspaces::list)
-        .service(workspaces::put)
-        .service(secrets::list)
-        .service(secrets::put)
-        .service(secrets::delete)
-        .service(environments::list)
-        .service(environments::show)
-        .service(environments::put)
-        .service(environments::delete)
-        .service(users::list)
-        .service(users::create)
-        .service(users::whoami)
-        .service(users::set_role)
-        .service(users::set_limit)
-        .service(users::set_unix_user)
-        .service(users::make_token)
-        .service(users::delete)
-        .service(usage::list)
-        .service(audit::list)
-        .service(sizes::list)
-        .service(controllers::list)
-        .service(controllers::invite)
-        .service(controllers::remove)
-        .service(controllers::lead)
-        .service(authority::renew)
-        .service(authority::end_renewal)
-        .service(drain::drain)
-        .service(drain::resume);
-}
-
-pub(crate) fn all(config: &mut web::ServiceConfig) {
-    register(&mut ServiceConfig::new(config));
-}
+/// Every route, by the role that it needs. A handler is reached through this table alone.
+static ROUTES: LazyLock<Vec<Route>> = table::routes! {
+    // These tell only whether the server is up and which program it is, or a secret or a signature proves the request.
+    Open => [health::healthz, health::readyz, join::join, join::renew, join::leave, program::program],
+    User => [health::openapi, users::make_token],
+    Anywhere(Reader) => [
+        status::status, sizes::list, controllers::list, workspaces::list, quotas::list, users::whoami,
+        blobs::get, blobs::head, nodes::show,
+    ],
+    Anywhere(Contributor) => [
+        submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put,
+        folders::upload,
+    ],
+    Anywhere(Operator) => [nodes::evict, nodes::drain, nodes::resume, nodes::revoke, tokens::delete],
+    Anywhere(Owner) => [users::create, users::set_role, users::delete],
+    InWorkspace(Reader) => [
+        show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
+        outputs::file, pools::show, secrets::list, environments::list, environments::show,
+    ],
+    InWorkspace(Contributor) => [
+        change::cancel, change::retry, keep::keep, run_control::hold, run_control::release, run_control::set,
+        run_control::delete, exec::exec, secrets::put, secrets::delete, environments::put,
+        environments::delete,
+    ],
+    InWorkspace(Operator) => [pools::put, pools::delete, pools::drain, pools::resume, tokens::create],
+    InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list],
+    InWorkspaces(Operator) => [audit::list, tokens::list],
+    InCluster(Reader) => [users::list],
+    InCluster(Operator) => [quotas::put, workspaces::put, drain::drain, drain::resume],
+    InCluster(Owner) => [
+        users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,
+        authority::renew, authority::end_renewal,
+    ],
+};
 
 /// The OpenAPI document for all routes.
 pub(crate) fn describe() -> OpenApi {
-    let app = utoipa_actix_web::AppExt::into_utoipa_app(actix_web::App::new()).configure(register);
-    let mut api = app.split_for_parts().1;
+    let mut api = OpenApi::default();
+    ROUTES.iter().for_each(|route| route.describe(&mut api));
     api.info = InfoBuilder::new()
         .title("Tidegate")
         .version(env!("CARGO_PKG_VERSION"))
@@ -154,7 +100,8 @@ pub(crate) fn describe() -> OpenApi {
              times are RFC 3339 in UTC, and long lists are paged with cursors. A run's name is its idempotency key; \
              other changes use the header `Idempotency-Key`, unless they do the same when they are sent again. Every \
              path that supports GET supports HEAD. Unknown query parameters are refused. Every controller of a cluster \
-             answers, and every read includes all changes that any of them had acknowledged before.",
+             answers, and every read includes all changes that any of them had acknowledged before. `x-role` of an \
+             operation is the least role that it needs, and where.",
         ))
         .build();
     let bearer = SecurityScheme::Http(
@@ -208,7 +155,6 @@ fn describe_unavailable(item: &mut PathItem) {
 
 #[cfg(test)]
 mod tests {
-    use super::operations::methods;
     use super::*;
 
     #[test]
@@ -270,13 +216,9 @@ mod tests {
 
     #[test]
     fn all_routes_are_listed() {
-        let api = describe();
-        let routes: Vec<String> = api
-            .paths
-            .paths
-            .iter()
-            .flat_map(|(path, item)| methods(item).map(move |method| format!("{method} {path}")))
-            .collect();
-        insta::assert_snapshot!(routes.join("\n"));
+        let line = |route: &Route| format!("{} {}: {}", route.method, route.template, route.need);
+        let mut routes: Vec<&Route> = ROUTES.iter().collect();
+        routes.sort_by_key(|route| (&route.template, route.method.as_str()));
+        insta::assert_snapshot!(routes.into_iter().map(line).collect::<Vec<_>>().join("\n"));
     }
 }

@@ -19,10 +19,6 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 use tidegate_controller::Controller;
-use tokio::time::timeout;
-
-/// How long a request with an unknown token waits for the leader's word on it.
-const TOKEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Two threads are enough, since slow work runs on others.
 const CONNECTIONS: Connections = Connections {
@@ -218,11 +214,12 @@ async fn guard_request<B: MessageBody + 'static>(
 /// Finds the user of a request. A token that this controller does not know may have been made a moment ago on another one.
 async fn admit(app: &App, request: &ServiceRequest) -> Result<Option<Caller>, ApiError> {
     let from = request.peer_addr().map(|from| from.ip());
-    let admit = || app.guard.admit(request.path(), request.headers(), from, &app.controller.users());
+    let path = request.match_info().as_str();
+    let admit = || app.guard.admit(path, request.headers(), from, &app.controller.users());
     let verdict = admit();
     let is_unknown = verdict.as_ref().is_err_and(|problem| problem.status == 401)
         && request.headers().contains_key(header::AUTHORIZATION);
-    if is_unknown && matches!(timeout(TOKEN_TIMEOUT, app.controller.catch_up()).await, Ok(Ok(()))) {
+    if is_unknown && app.refresh_users().await {
         return admit();
     }
     verdict

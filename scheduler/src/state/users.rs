@@ -1,7 +1,7 @@
 //! Users and their tokens, of which the state knows only digests.
 
 use crate::access::{AccessRole, Roles, SERVER_USER, User, UserChange};
-use crate::ids::ContentId;
+use crate::ids::{ContentId, Fence};
 use crate::limits::agreed;
 use crate::refusal::{Refusal, check_limit};
 use crate::state::names::check_name;
@@ -20,11 +20,17 @@ pub struct Users {
     /// would go on as the agent's user, which may be root.
     #[serde(default)]
     unix_users: Arc<BTreeMap<String, String>>,
+    /// For users who lost their Unix user while their runs executed: the last of these attempts.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) unmapped: Arc<BTreeMap<String, Fence>>,
 }
 
 impl Users {
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_name.is_empty() && self.revoked.is_empty() && self.unix_users.is_empty()
+        self.by_name.is_empty()
+            && self.revoked.is_empty()
+            && self.unix_users.is_empty()
+            && self.unmapped.is_empty()
     }
 
     /// All users but that of the server's token, ordered by name.

@@ -223,6 +223,25 @@ fn an_attempt_executes_as_the_unix_user_of_the_runs_owner() {
 }
 
 #[test]
+fn entry_follows_the_unix_user_with_which_the_attempt_started() {
+    let mut cluster = lab();
+    assert_eq!(cluster.execute(by("admin", map("contributor", Some("ann")))), DONE);
+    assert!(cluster.execute(submit("contributor", "before")).is_ok());
+    cluster.run_effects();
+    cluster.boot(NodeId(1));
+    cluster.run_effects();
+    assert_eq!(cluster.execute(by("admin", map("contributor", None))), DONE);
+    assert!(cluster.execute(submit("contributor", "after")).is_ok());
+    cluster.run_effects();
+    cluster.boot(NodeId(2));
+    cluster.run_effects();
+    let may_enter = |user, run| cluster.core.state().may_enter(user, "default", run);
+    let refused = Refusal::NotYoursToEnter { run: "before".into(), owner: "contributor".into() };
+    assert_eq!(may_enter("operator", "before"), Err(refused));
+    assert_eq!((may_enter("contributor", "before"), may_enter("operator", "after")), (Ok(()), Ok(())));
+}
+
+#[test]
 fn an_owner_of_a_workspace_gets_no_unix_user() {
     let mut cluster = lab();
     assert_eq!(needed(cluster.execute(by("owner", map("owner", Some("root"))))), Some(AccessRole::Owner));

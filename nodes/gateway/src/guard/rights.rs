@@ -1,7 +1,8 @@
-//! What a route needs of its user. The core decides about changes of its state; here are reads, uploads and the rest.
+//! What a route needs of its user. It is checked before the body is read or anything is looked up. The core checks each
+//! change again, by what it changes.
 
 use crate::problem::ApiError;
-use actix_web::http::Method;
+use std::fmt;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
@@ -10,9 +11,11 @@ use tidegate_scheduler::state::users::Users;
 /// What a route needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RouteNeed {
-    /// The request has no user, or needs no role.
-    Nothing,
-    /// This role in any workspace.
+    /// Not even a token.
+    Open,
+    /// A valid token, but no role.
+    User,
+    /// This role in any workspace. If the body or the object has a workspace, the handler checks the role there first.
     Anywhere(AccessRole),
     /// This role in the workspace of the request.
     InWorkspace(AccessRole),
@@ -20,37 +23,19 @@ pub(crate) enum RouteNeed {
     InWorkspaces(AccessRole),
     /// This role for the whole cluster.
     InCluster(AccessRole),
-    /// The core, or the handler, decides by what the request changes.
-    Decided,
 }
 
-/// What the route of a path template needs. A route that is not listed is for owners of the cluster.
-pub(crate) fn need(method: &Method, template: &str) -> RouteNeed {
-    let (reads, rest) =
-        (*method == Method::GET || *method == Method::HEAD, template.strip_prefix("/api/v1/"));
-    let Some(rest) = rest else { return RouteNeed::Nothing };
-    let part = rest.split(['/', ':']).next().unwrap_or_default();
-    match (part, reads) {
-        ("join" | "certificates" | "leave" | "program", _) => RouteNeed::Nothing,
-        ("status" | "sizes" | "controllers" | "workspaces" | "quotas" | "whoami", true) => {
-            RouteNeed::Anywhere(AccessRole::Reader)
+impl fmt::Display for RouteNeed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            RouteNeed::Open => f.write_str("no token"),
+            RouteNeed::User => f.write_str("any user"),
+            RouteNeed::Anywhere(role) => write!(f, "{role} in any workspace"),
+            RouteNeed::InWorkspace(role) | RouteNeed::InWorkspaces(role) => {
+                write!(f, "{role} in the workspace")
+            }
+            RouteNeed::InCluster(role) => write!(f, "{role} in the cluster"),
         }
-        ("runs" | "pools", true) if rest == part => RouteNeed::InWorkspaces(AccessRole::Reader),
-        ("nodes", true) if rest == part => RouteNeed::InWorkspaces(AccessRole::Reader),
-        ("runs" | "pools" | "secrets" | "environments", true) => RouteNeed::InWorkspace(AccessRole::Reader),
-        ("blobs", true) => RouteNeed::Anywhere(AccessRole::Reader),
-        ("blobs" | "folders", false) => RouteNeed::Anywhere(AccessRole::Contributor),
-        ("tokens", true) => RouteNeed::InCluster(AccessRole::Operator),
-        ("audit", true) => RouteNeed::InWorkspaces(AccessRole::Operator),
-        ("usage", true) => RouteNeed::InWorkspaces(AccessRole::Reader),
-        ("users", true) => RouteNeed::InCluster(AccessRole::Reader),
-        ("nodes", true)
-        | (
-            "runs" | "pools" | "nodes" | "secrets" | "environments" | "tokens" | "users" | "quotas"
-            | "workspaces" | "controllers" | "drain" | "resume",
-            false,
-        ) => RouteNeed::Decided,
-        _ => RouteNeed::InCluster(AccessRole::Owner),
     }
 }
 
@@ -62,7 +47,7 @@ pub(crate) fn check(
     users: &Users,
 ) -> Result<(), ApiError> {
     let (role, scope) = match need {
-        RouteNeed::Nothing | RouteNeed::Decided => return Ok(()),
+        RouteNeed::Open | RouteNeed::User => return Ok(()),
         RouteNeed::Anywhere(role) => {
             let highest = users.get(user).and_then(|user| user.roles.highest());
             if highest.max(users.role(user, None)) >= Some(role) {
@@ -91,23 +76,4 @@ pub(crate) fn own_workspace<'a>(need: RouteNeed, user: &str, users: &'a Users) -
     let first = own.next()?;
     let is_only = own.next().is_none();
     if is_only { Some(first) } else { Some(DEFAULT_WORKSPACE) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn routes_need_what_they_show_or_change() {
-        for (method, template, needed) in [
-            (Method::GET, "/healthz", RouteNeed::Nothing),
-            (Method::GET, "/api/v1/runs", RouteNeed::InWorkspaces(AccessRole::Reader)),
-            (Method::GET, "/api/v1/runs/{name}/logs", RouteNeed::InWorkspace(AccessRole::Reader)),
-            (Method::POST, "/api/v1/runs:batch", RouteNeed::Decided),
-            (Method::POST, "/api/v1/blobs:missing", RouteNeed::Anywhere(AccessRole::Contributor)),
-            (Method::GET, "/api/v1/something-new", RouteNeed::InCluster(AccessRole::Owner)),
-        ] {
-            assert_eq!(need(&method, template), needed, "{method} {template}");
-        }
-    }
 }

@@ -4,26 +4,26 @@
 use super::request_head::RequestHead;
 use crate::app::App;
 use crate::config::BodyLimits;
-use crate::guard::{check_right, need_of_route, own_workspace};
+use crate::guard::{RouteNeed, check_right};
 use crate::idempotency_key;
 use crate::problem::{self, ApiError, internal};
-use crate::routes;
-use crate::routes::operations::{check_query, routed_method, template_of};
-use crate::routes::parameters::WorkspaceQuery;
-use crate::routes::unmatched::unmatched;
+use crate::request_memory;
+use crate::routes::table::{self, Route};
+use crate::routes::unmatched::{no_path, unmatched};
 use actix_http::Request;
 use actix_service::{IntoServiceFactory, Service, ServiceFactory};
 use actix_web::body::{BodySize, BodyStream, BoxBody, MessageBody};
 use actix_web::dev::{AppConfig, Payload, ServiceResponse};
 use actix_web::http::Method;
-use actix_web::{Error, HttpResponse, ResponseError, web};
+use actix_web::{Error, HttpRequest, HttpResponse, ResponseError, web};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream;
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 use tidegate_scheduler::Refusal;
-use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 /// How long a read waits until a leader confirms the latest log entry.
@@ -41,16 +41,19 @@ pub(crate) enum ControllerReply {
 
 type Serve = dyn Fn(Request) -> LocalBoxFuture<'static, Result<ServiceResponse<BoxBody>, Error>>;
 
+/// The services of the routes that were used, by method and path template.
+type Services = HashMap<(&'static Method, &'static str), Rc<Serve>>;
+
 /// This controller's routes. Clones share them, within one thread.
 #[derive(Clone)]
 pub(crate) struct LocalRoutes {
     app: web::Data<App>,
-    serve: Rc<OnceCell<Box<Serve>>>,
+    services: Rc<RefCell<Services>>,
 }
 
 impl LocalRoutes {
     pub(crate) fn new(app: web::Data<App>) -> LocalRoutes {
-        LocalRoutes { app, serve: Rc::default() }
+        LocalRoutes { app, services: Rc::default() }
     }
 
     /// Answers a forwarded request if this controller is the leader, or if `as_follower` is set. A read includes all changes that
@@ -100,43 +103,69 @@ impl LocalRoutes {
 
     /// Refuses a user who lacks what the route needs. Returns the workspace to which a list is limited, if the request names
     /// none.
-    fn check_right(&self, method: &Method, request: &RequestHead) -> Result<Option<String>, ApiError> {
-        let Some(caller) = &request.caller else { return Ok(None) };
-        // A path that does not exist is reported as such.
-        let Some(template) = template_of(&self.app.openapi, request.path()) else { return Ok(None) };
-        let query = web::Query::<WorkspaceQuery>::from_query(request.query());
-        let named = query.ok().and_then(|query| query.into_inner().workspace);
-        let (users, need) = (self.app.controller.users(), need_of_route(method, template));
-        let limited_to = match &named {
-            Some(_) => None,
-            None => own_workspace(need, caller.user(), &users),
-        };
-        check_right(need, caller.user(), limited_to.or(named.as_deref()), &users)?;
-        Ok(limited_to.map(str::to_owned))
+    fn check_right(&self, route: &Route, request: &RequestHead) -> Result<Option<String>, ApiError> {
+        if route.need == RouteNeed::Open {
+            return Ok(None);
+        }
+        let caller =
+            request.caller.as_ref().ok_or_else(|| internal("a request reached its route without a user"))?;
+        let users = self.app.controller.users();
+        let (workspace, is_implied) = request.workspace(route.need, &users)?;
+        check_right(route.need, caller.user(), workspace.as_deref(), &users)?;
+        Ok(workspace.filter(|_| is_implied))
     }
 
     /// Answers without checking leadership.
     pub(crate) async fn answer(&self, request: &RequestHead, body: Payload) -> HttpResponse {
-        let serve = match self.serve.get_or_try_init(|| create_routes(self.app.clone())).await {
-            Ok(serve) => serve,
-            Err(problem) => return problem.error_response(),
+        let Some(route) = table::find(&request.method, request.path()) else {
+            return unmatched(&request.method, request.path());
         };
-        let (api, path) = (&self.app.openapi, request.path());
-        let method = routed_method(api, &request.method, path);
-        let checked = check_query(api, &method, path, request.query())
-            .and_then(|()| self.check_right(&method, request));
-        let workspace = match checked {
-            Ok(workspace) => workspace,
-            Err(problem) => return problem.error_response(),
+        let mut right = self.check_right(route, request);
+        // A new leader takes changes before it has applied all entries, and one of those may give the role.
+        if right.is_err() && idempotency_key::is_change(&request.method) && self.app.refresh_users().await {
+            right = self.check_right(route, request);
+        }
+        let checked = right
+            .and_then(|limited_to| route.check_query(request.path(), request.query()).map(|()| limited_to));
+        match checked {
+            Ok(limited_to) => self
+                .call(route, request, limited_to, body)
+                .await
+                .unwrap_or_else(|problem| problem.error_response()),
+            Err(problem) => problem.error_response(),
+        }
+    }
+
+    async fn call(
+        &self,
+        route: &'static Route,
+        request: &RequestHead,
+        limited_to: Option<String>,
+        body: Payload,
+    ) -> Result<HttpResponse, ApiError> {
+        let service = self.service(route).await?;
+        let (body, _memory) = match route.takes_json {
+            true => request_memory::receive_json(&self.app, route, &request.headers, body).await?,
+            false => (body, Vec::new()),
         };
-        let only_head = method != request.method;
-        let mut request = request.to_local(body, workspace.as_deref());
-        request.head_mut().method = method;
-        let response = match serve(request).await {
+        let mut local = request.to_local(body, limited_to.as_deref())?;
+        local.head_mut().method = route.method.clone();
+        let response = match service(local).await {
             Ok(response) => response.into_parts().1,
             Err(error) => HttpResponse::from_error(error),
         };
-        if only_head { without_stream(response) } else { response }
+        Ok(if route.method == request.method { response } else { without_stream(response) })
+    }
+
+    /// Each route has a service of its own, so no spelling of a path can lead to another handler than the one that was checked.
+    async fn service(&self, route: &'static Route) -> Result<Rc<Serve>, ApiError> {
+        let key = (&route.method, route.template.as_str());
+        if let Some(known) = self.services.borrow().get(&key) {
+            return Ok(known.clone());
+        }
+        let service = create_service(self.app.clone(), route).await?;
+        self.services.borrow_mut().insert(key, service.clone());
+        Ok(service)
     }
 }
 
@@ -151,16 +180,17 @@ fn without_stream(response: HttpResponse) -> HttpResponse {
     }
 }
 
-async fn create_routes(app: web::Data<App>) -> Result<Box<Serve>, ApiError> {
+async fn create_service(app: web::Data<App>, route: &Route) -> Result<Rc<Serve>, ApiError> {
     let limits = app.config.limits;
+    let no_path = async |request: HttpRequest| no_path(request.path()).error_response();
     let routes = actix_web::App::new()
         .app_data(app)
         .configure(|config| extractors(limits, config))
-        .configure(routes::all)
-        .default_service(web::route().to(unmatched));
+        .configure(|config| route.register(config))
+        .default_service(web::route().to(no_path));
     let made = routes.into_factory().new_service(AppConfig::default()).await;
-    let service = made.map_err(|()| internal("the routes cannot be created"))?;
-    Ok(Box::new(move |request| Box::pin(service.call(request))))
+    let service = made.map_err(|()| internal("the route cannot be created"))?;
+    Ok(Rc::new(move |request| Box::pin(service.call(request))))
 }
 
 /// Configures size limits and the errors for invalid paths, queries and bodies.

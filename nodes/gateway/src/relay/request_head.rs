@@ -1,14 +1,17 @@
 //! The head of a request (method, path and headers), and its conversion for the way to another controller.
 
 use crate::caller::Caller;
+use crate::guard::{RouteNeed, own_workspace};
 use crate::problem::{ApiError, bad_request};
+use crate::routes::parameters::WorkspaceQuery;
 use actix_http::Request;
-use actix_web::dev::Payload;
+use actix_web::dev::{Payload, Url};
 use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use actix_web::http::{Method, Uri};
-use actix_web::{HttpMessage, HttpRequest};
+use actix_web::{HttpMessage, HttpRequest, web};
 use std::net::SocketAddr;
 use std::str::FromStr;
+use tidegate_scheduler::state::users::Users;
 use tidegate_wire::bulk::BlobData;
 use tidegate_wire::peer::{self as peer_wire, HttpHeader};
 
@@ -38,7 +41,8 @@ const HANDLED_HEADERS: [HeaderName; 3] = [header::HOST, header::ORIGIN, header::
 pub(crate) struct RequestHead {
     pub(crate) method: Method,
     pub(crate) headers: HeaderMap,
-    uri: Uri,
+    /// Holds the path in the one spelling that routes are chosen by.
+    url: Url,
     /// `None` for paths that need no token, and for requests that a controller of the first release has forwarded.
     pub(crate) caller: Option<Caller>,
 }
@@ -51,7 +55,7 @@ impl RequestHead {
         headers.remove(RELAY);
         headers.remove(CALLER);
         let caller = request.extensions().get::<Caller>().cloned();
-        RequestHead { method: head.method.clone(), uri: head.uri.clone(), headers, caller }
+        RequestHead { method: head.method.clone(), url: Url::new(head.uri.clone()), headers, caller }
     }
 
     /// Reads a head that another controller has forwarded, and whether to answer without being the leader. `local_address`
@@ -69,12 +73,12 @@ impl RequestHead {
         headers.insert(header::HOST, host);
         let method = Method::from_bytes(head.method.as_bytes()).map_err(|_| bad("method"))?;
         let uri = Uri::from_str(&head.path_and_query).map_err(|_| bad("path"))?;
-        Ok((RequestHead { method, uri, headers, caller }, as_follower))
+        Ok((RequestHead { method, url: Url::new(uri), headers, caller }, as_follower))
     }
 
     /// Converts the head for forwarding to another controller.
     pub(crate) fn to_peer(&self, as_follower: bool) -> peer_wire::HttpRequest {
-        let target = self.uri.path_and_query().map_or_else(|| "/".to_owned(), ToString::to_string);
+        let target = self.url.uri().path_and_query().map_or_else(|| "/".to_owned(), ToString::to_string);
         let mut headers = end_to_end(&self.headers);
         headers.retain(|(name, _)| !HANDLED_HEADERS.iter().any(|handled| handled == name.as_str()));
         if as_follower {
@@ -86,31 +90,47 @@ impl RequestHead {
     }
 
     /// Builds a request for this controller's routes. Names the workspace if the client named none.
-    pub(crate) fn to_local(&self, body: Payload, workspace: Option<&str>) -> Request {
+    pub(crate) fn to_local(&self, body: Payload, workspace: Option<&str>) -> Result<Request, ApiError> {
         let mut request = Request::with_payload(body);
         let head = request.head_mut();
         head.method = self.method.clone();
-        head.uri = self.uri.clone();
+        head.uri = self.url.uri().clone();
         if let Some(workspace) = workspace {
             let separator = if self.query().is_empty() { "" } else { "&" };
-            let target = format!("{}?{}{separator}workspace={workspace}", self.path(), self.query());
-            // Names of workspaces have only characters that need no escapes, so this is a valid target.
-            head.uri = Uri::from_str(&target).unwrap_or_else(|_| self.uri.clone());
+            let target = format!("{}?{}{separator}workspace={workspace}", head.uri.path(), self.query());
+            // Names of workspaces have only characters that need no escapes, but the target may become too long.
+            head.uri =
+                Uri::from_str(&target).map_err(|error| bad_request(format!("invalid query: {error}")))?;
         }
         head.headers = self.headers.clone();
         if let Some(caller) = &self.caller {
             request.extensions_mut().insert(caller.clone());
         }
-        request
+        Ok(request)
     }
 
+    /// The path without escapes, except those of `%`, `/` and `+`.
     pub(crate) fn path(&self) -> &str {
-        self.uri.path()
+        self.url.path()
+    }
+
+    /// The workspace that the query names. If it names none, the one to which a list is limited for this user, and `true`.
+    pub(crate) fn workspace(
+        &self,
+        need: RouteNeed,
+        users: &Users,
+    ) -> Result<(Option<String>, bool), ApiError> {
+        let query = web::Query::<WorkspaceQuery>::from_query(self.query());
+        let named =
+            query.map_err(|error| bad_request(format!("invalid query: {error}")))?.into_inner().workspace;
+        let caller = self.caller.as_ref().filter(|_| named.is_none());
+        let own = caller.and_then(|caller| own_workspace(need, caller.user(), users));
+        Ok((named.or(own.map(str::to_owned)), own.is_some()))
     }
 
     /// The query without its `?`. Empty if there is none.
     pub(crate) fn query(&self) -> &str {
-        self.uri.query().unwrap_or_default()
+        self.url.uri().query().unwrap_or_default()
     }
 }
 
@@ -161,7 +181,7 @@ mod tests {
         let (there, as_follower) = RequestHead::from_peer(request.to_peer(false), local_address).unwrap();
         assert!(!as_follower, "clients cannot set this header");
         assert_eq!(
-            (there.method.as_str(), there.uri.to_string().as_str()),
+            (there.method.as_str(), there.url.uri().to_string().as_str()),
             ("POST", "/api/v1/runs?a=%20b&c")
         );
         let mut names: Vec<String> = there

@@ -11,7 +11,6 @@ use crate::problem::{ApiError, ApiResult};
 use crate::submission::{self, ParsedSubmission, local_inputs};
 use actix_web::{HttpResponse, post, web};
 use tidegate_api::{Preview, PriceView, SubmitRequest};
-use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::forecast::{self, Price};
 use tidegate_scheduler::job::Job;
 use tidegate_scheduler::resources::Tier;
@@ -33,12 +32,12 @@ pub(crate) async fn dry_run(
 ) -> ApiResult {
     let choices = |job: &_, tier, need: &_| submission::choices(&app.controller, job, tier, need);
     let mut request = scope.of_run(request.into_inner().0);
+    super::submit::check_role(&app, &caller, &request)?;
     local_inputs::fill_for_dry_run(&app, &mut request.job);
     let images = submission::ImageDigests::default();
-    submission::complete_environment(&app, &caller, &mut request, &images, || key.run_name(0)).await?;
+    submission::complete_environment(&app, &mut request, &images, || key.run_name(0)).await?;
     let ParsedSubmission { mut submit, settings, secrets, .. } =
         submission::read_for_dry_run(request, || key.run_name(0), choices)?;
-    app.require(&caller, AccessRole::Contributor, &submit.workspace)?;
     secrets::check(&app, &submit.workspace, secrets).await?;
     submission::choose_this_machine(&app, &mut submit).await?;
     let fork = app.read(explain::forecast_fork).await?;

@@ -4,6 +4,7 @@ use super::parameters::WorkspaceQuery;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::exec_session;
+use crate::guard::{Permit, RouteNeed};
 use crate::live_view::{self, ElementPosition};
 use crate::problem::{ApiError, ApiResult};
 use crate::websocket;
@@ -62,9 +63,11 @@ pub(crate) async fn exec(
         }
     };
     let (response, client, to_client) = websocket::accept(&request, body)?;
+    // The session asks the core for more than this.
+    let permit = Permit::new(app.clone(), request.headers(), RouteNeed::User, None);
     actix_web::rt::spawn(exec_session::attend(
         app,
-        caller,
+        (caller, permit),
         (run.workspace, run.name),
         place,
         client,

@@ -26,8 +26,10 @@ use tidegate_store::ArchiveError;
 pub(crate) async fn upload(app: web::Data<App>, request: HttpRequest, body: web::Payload) -> ApiResult {
     let limit = app.config.limits.folder;
     let store = app.controller.blobs().local().clone();
-    let stored = store_body(&app, &request, body, ("an uploaded folder", limit), |reader| {
-        blocking(move || store.put_archive(reader, limit))
+    let stored = store_body(&app, &request, body, ("an uploaded folder", limit), async |mut reader| {
+        let memory = app.memory.unpack(reader.peek().await?, request.headers()).await?;
+        // The thread keeps the memory, since it goes on if the client disconnects.
+        blocking(move || store.put_archive(reader, limit).inspect(|_| drop(memory))).await
     })
     .await?;
     app.controller.blobs().spread(&stored.contents).await?;
@@ -43,9 +45,9 @@ impl From<ArchiveError> for ApiError {
     fn from(error: ArchiveError) -> ApiError {
         match error {
             ArchiveError::Store(error) => error.into(),
-            ArchiveError::TooLarge { .. } | ArchiveError::ZipTooLarge { .. } => {
-                problem::too_large(error.to_string())
-            }
+            ArchiveError::TooLarge { .. }
+            | ArchiveError::ZipTooLarge { .. }
+            | ArchiveError::ListTooLarge { .. } => problem::too_large(error.to_string()),
             _ => ApiError::new(422, "bad-archive", "The archive is not a folder", error.to_string()),
         }
     }

@@ -68,8 +68,7 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<NodeListQuery>) 
 ))]
 #[get("/api/v1/nodes/{name}")]
 pub(crate) async fn show(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {
-    let view = find(&app, named(&app, &name).await?[0]).await?;
-    app.require(&caller, AccessRole::Reader, &view.workspace)?;
+    let view = find(&app, named(&app, &caller, &name).await?[0]).await?;
     Ok(HttpResponse::Ok().json(view))
 }
 
@@ -95,7 +94,7 @@ pub(crate) async fn evict(
         let detail = format!("`notice_s` must be 0 to {LONGEST_NOTICE_S} seconds");
         return Err(problem::bad_request(detail).at("notice_s"));
     }
-    let before = find(&app, node).await?;
+    let before = find(&app, named(&app, &caller, &name).await?[0]).await?;
     let notice = Millis((options.notice_s * 1000.0) as u64);
     app.ask(&caller, key, ClientCommand::EvictNode { node, notice }).await?;
     Ok(HttpResponse::Accepted().json(before))
@@ -147,22 +146,28 @@ async fn change_each(
     name: &str,
     command: impl Fn(NodeId) -> ClientCommand,
 ) -> ApiResult {
-    let nodes = named(app, name).await?;
+    let nodes = named(app, caller, name).await?;
     for (position, node) in nodes.iter().enumerate() {
         app.ask(caller, key.part(position), command(*node)).await?;
     }
     Ok(HttpResponse::Ok().json(find(app, nodes[0]).await?))
 }
 
-/// The node with this name, or the nodes of the machine with this name: at least one.
-async fn named(app: &App, name: &str) -> Result<Vec<NodeId>, ApiError> {
-    let unknown = match id(name) {
-        Ok(node) => return Ok(vec![node]),
-        Err(unknown) => unknown,
-    };
-    let machine = name.to_owned();
-    let nodes = app.read(move |core| core.state().machines().nodes_with_name(&machine)).await?;
-    if nodes.is_empty() { Err(unknown) } else { Ok(nodes) }
+/// The node with this name, or the nodes of the machine with this name: at least one. Those of a workspace that the user may
+/// not read look as if they did not exist.
+async fn named(app: &App, caller: &Caller, name: &str) -> Result<Vec<NodeId>, ApiError> {
+    let (node, machine, user) = (id(name), name.to_owned(), caller.user().to_owned());
+    let number = node.as_ref().ok().copied();
+    let nodes = app.read(move |core| {
+        let state = core.state();
+        let mut nodes = number.map_or_else(|| state.machines().nodes_with_name(&machine), |node| vec![node]);
+        nodes.retain(|node| {
+            state.users().role(&user, state.workspace_of_node(*node)) >= Some(AccessRole::Reader)
+        });
+        nodes
+    });
+    let nodes = nodes.await?;
+    if nodes.is_empty() { Err(Refusal::UnknownNode(node?).into()) } else { Ok(nodes) }
 }
 
 /// Ends the membership of a machine that has joined, with all its nodes.
@@ -179,13 +184,7 @@ pub(crate) async fn revoke(
     key: IdempotencyKey,
     name: web::Path<String>,
 ) -> ApiResult {
-    let name = name.into_inner();
-    let machine = name.clone();
-    let named = app.read(move |core| core.state().machines().nodes_with_name(&machine).first().copied());
-    let node = match id(&name) {
-        Ok(node) => node,
-        Err(unknown) => named.await?.ok_or(unknown)?,
-    };
+    let node = named(&app, &caller, &name).await?[0];
     let before = find(&app, node).await?;
     app.ask(&caller, key, ClientCommand::RevokeMachine { node }).await?;
     Ok(HttpResponse::Accepted().json(before))

@@ -1,11 +1,13 @@
 //! Lists the outputs of runs and returns their files.
 
 use super::parameters::WorkspaceQuery;
-use crate::app::{App, blocking};
+use crate::app::App;
 use crate::body_stream::blob_body;
 use crate::history_view;
 use crate::live_view;
 use crate::problem::{self, ApiError, ApiResult};
+use crate::request_memory::TakenMemory;
+use crate::stored_tree;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{OutputList, OutputView};
@@ -35,7 +37,7 @@ pub(crate) async fn list(
     let (run, slot, outputs) = outputs(&app, name.into_inner(), &query, &scope).await?;
     let mut items = Vec::new();
     for (name, digest) in outputs {
-        let tree = tree(&app, digest).await?;
+        let (tree, _memory) = tree(&app, digest).await?;
         let (files, bytes) = (tree.files().count() as u64, tree.total_bytes());
         items.push(OutputView { name, tree: digest.to_string(), files, bytes });
     }
@@ -68,7 +70,7 @@ pub(crate) async fn file(
             if names.is_empty() { "it has none".to_owned() } else { format!("it has {}", names.join(", ")) };
         return Err(problem::not_found(format!("run {run} has no output `{output}`; {has}")));
     };
-    let tree = tree(&app, *digest).await?;
+    let (tree, _memory) = tree(&app, *digest).await?;
     let file = file.trim_end_matches('/');
     if file.is_empty() {
         return Ok(HttpResponse::Ok().json(tree.entries()));
@@ -101,10 +103,8 @@ async fn outputs(
     Ok((run.name, slot, outputs))
 }
 
-async fn tree(app: &App, digest: Digest) -> Result<FolderTree, ApiError> {
-    let bytes = app.controller.blobs().get(digest).await?;
-    let Some(bytes) = bytes else { return Err(not_stored(app, digest)) };
-    blocking(move || FolderTree::decode(&bytes).map_err(problem::internal)).await
+async fn tree(app: &App, digest: Digest) -> Result<(FolderTree, TakenMemory), ApiError> {
+    stored_tree::read(app, digest).await?.ok_or_else(|| not_stored(app, digest))
 }
 
 /// The error for an output that is missing. Outputs can be removed before their run.

@@ -12,8 +12,10 @@ use actix_web::{HttpResponse, post, web};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
 use tidegate_controller::ReplicatedBlobs;
 use tidegate_scheduler::Outcome;
+use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::job::Job;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_store::{Digest, FolderTree, StoreError};
 
 /// Submits a run. When the response arrives, the run is durable.
@@ -57,13 +59,13 @@ pub(crate) async fn check_run(
     mut request: SubmitRequest,
     images: &ImageDigests,
 ) -> Result<CheckedRun, ApiError> {
+    check_role(app, caller, &request)?;
     // Rare steps are in boxes, since their size would count for each run of a batch.
     if !app.config.outside.mirrors.is_empty() {
         Box::pin(local_inputs::fill(app, &mut request.job)).await?;
     }
     let warning =
-        submission::complete_environment(app, caller, &mut request, images, || key.run_name(position))
-            .await?;
+        submission::complete_environment(app, &mut request, images, || key.run_name(position)).await?;
     let choices = |job: &_, tier, need: &_| submission::choices(&app.controller, job, tier, need);
     let ParsedSubmission { mut submit, mut settings, references, secrets } =
         submission::read(request, || key.run_name(position), choices)?;
@@ -73,6 +75,11 @@ pub(crate) async fn check_run(
     let (name, workspace) = (submit.name.clone(), submit.workspace.clone());
     settings.owner = Some(caller.user().to_owned());
     Ok(CheckedRun { job: Box::new(Job::new(submit, settings)), name, workspace, warning })
+}
+
+/// Comes before all else: a refusal must not tell what the workspace has.
+pub(crate) fn check_role(app: &App, caller: &Caller, request: &SubmitRequest) -> Result<(), ApiError> {
+    app.require(caller, AccessRole::Contributor, request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE))
 }
 
 pub(crate) async fn queue_run(

@@ -1,23 +1,28 @@
 //! Answers requests that match no route.
 
-use super::operations::methods_of;
-use crate::app::App;
+use super::table;
 use crate::problem::{ApiError, not_found};
-use actix_web::{HttpRequest, HttpResponse, ResponseError, web};
+use actix_web::http::Method;
+use actix_web::{HttpResponse, ResponseError};
 
 /// Responds with 405 if the path supports other methods, otherwise with 404.
-pub(crate) async fn unmatched(request: HttpRequest, app: web::Data<App>) -> HttpResponse {
-    let methods = methods_of(&app.openapi, request.path());
+pub(crate) fn unmatched(method: &Method, path: &str) -> HttpResponse {
+    let all = [Method::GET, Method::HEAD, Method::PUT, Method::POST, Method::DELETE, Method::PATCH];
+    let methods: Vec<&str> =
+        all.iter().filter(|method| table::find(method, path).is_some()).map(Method::as_str).collect();
     if methods.is_empty() {
-        let detail = format!("there is no path {}; /openapi.json lists all paths", request.path());
-        return not_found(detail).error_response();
+        return no_path(path).error_response();
     }
     let allowed = methods.join(", ");
-    let detail = format!("{} does not support {}; it supports {allowed}", request.path(), request.method());
+    let detail = format!("{path} does not support {method}; it supports {allowed}");
     let mut response = ApiError::new(405, "method-not-allowed", "The path does not take this method", detail)
         .error_response();
     if let Ok(value) = allowed.parse() {
         response.headers_mut().insert(actix_web::http::header::ALLOW, value);
     }
     response
+}
+
+pub(crate) fn no_path(path: &str) -> ApiError {
+    not_found(format!("there is no path {path}; /openapi.json lists all paths"))
 }

@@ -5,12 +5,10 @@ use super::image_digest::{ImageDigests, keep_digest};
 use super::provided::{self, PoolPreparation};
 use super::{ContentReference, reference};
 use crate::app::App;
-use crate::caller::Caller;
 use crate::history_view;
 use crate::problem::{self, ApiError};
 use serde_json::{Value, json};
 use tidegate_api::SubmitRequest;
-use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::environments::{Environment, LATEST};
@@ -70,7 +68,6 @@ struct KnownEnvironment {
 /// of its image. Returns a warning, if there is one.
 pub(crate) async fn complete_environment(
     app: &App,
-    caller: &Caller,
     request: &mut SubmitRequest,
     images: &ImageDigests,
     default_name: impl FnOnce() -> String,
@@ -120,7 +117,6 @@ pub(crate) async fn complete_environment(
     {
         return Ok(None);
     }
-    app.require(caller, AccessRole::Contributor, &workspace)?;
     // An invalid job is refused later.
     let Ok(job) = CommandJob::from_json(&request.job) else { return Ok(None) };
     // The pools that are made for such runs have no settings of their own.

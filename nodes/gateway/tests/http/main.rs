@@ -13,6 +13,7 @@ mod https;
 mod keys;
 mod machines;
 mod random_requests;
+mod roles;
 mod runs;
 mod same_answers;
 mod secrets;

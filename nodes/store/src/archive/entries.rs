@@ -5,7 +5,7 @@ use std::io::Read;
 
 use super::{ArchiveError, ArchiveStore};
 use crate::beneath::split;
-use crate::tree::{FolderTree, MAX_ENTRIES, TreeEntry, TreeError, TreeKind, check_path};
+use crate::tree::{FolderTree, MAX_ENTRIES, MAX_TREE_BYTES, TreeEntry, TreeError, TreeKind, check_path};
 
 /// The longest target of a link, in bytes.
 const MAX_LINK_BYTES: u64 = 4096;
@@ -16,11 +16,13 @@ pub(super) struct ArchiveEntries {
     max_bytes: u64,
     /// How many bytes the next files can have together.
     left: u64,
+    /// Bytes of all paths and targets of links, which are in memory.
+    names: usize,
 }
 
 impl ArchiveEntries {
     pub(super) fn new(max_bytes: u64) -> Self {
-        Self { entries: BTreeMap::new(), max_bytes, left: max_bytes }
+        Self { entries: BTreeMap::new(), max_bytes, left: max_bytes, names: 0 }
     }
 
     pub(super) fn add_folder(&mut self, name: &[u8]) -> Result<(), ArchiveError> {
@@ -87,7 +89,12 @@ impl ArchiveEntries {
         let mut folder = split(&path).0;
         while !folder.is_empty() && !self.entries.contains_key(folder) {
             self.entries.insert(folder.to_owned(), TreeKind::Dir);
+            self.names += folder.len();
             folder = split(folder).0;
+        }
+        self.names += path.len() + if let TreeKind::Symlink { target } = &kind { target.len() } else { 0 };
+        if self.names > MAX_TREE_BYTES {
+            return Err(ArchiveError::ListTooLarge { limit: MAX_TREE_BYTES as u64 });
         }
         self.entries.insert(path, kind);
         match self.entries.len() {

@@ -17,6 +17,10 @@ pub enum ArchiveError {
     TooLarge { limit: u64 },
     #[error("a zip file has at most {limit} bytes; send a tar.gz file instead")]
     ZipTooLarge { limit: u64 },
+    #[error(
+        "the archive's list of files has more than {limit} bytes; leave some files out, or pack them into one"
+    )]
+    ListTooLarge { limit: u64 },
     /// The entries do not make up a folder, for example because a link leaves it.
     #[error(transparent)]
     Tree(#[from] TreeError),

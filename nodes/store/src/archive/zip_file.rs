@@ -1,6 +1,7 @@
 //! Reads zip files.
 
-use std::io::{Seek, SeekFrom};
+use std::cell::Cell;
+use std::io::{self, Read, Seek, SeekFrom};
 
 use zip::ZipArchive;
 use zip::result::ZipError;
@@ -8,6 +9,29 @@ use zip::result::ZipError;
 use super::entries::ArchiveEntries;
 use super::{ArchiveError, ArchiveStore, MAX_ZIP_BYTES, SeekableArchive};
 use crate::tree::{MAX_ENTRIES, TreeError};
+
+/// The longest list of files. All of it is in memory before its entries can be counted.
+const MAX_LIST_BYTES: u64 = 32 << 20;
+
+/// An archive from which only so many more bytes can be read.
+struct LimitedReads<'a> {
+    archive: Box<dyn SeekableArchive>,
+    left: &'a Cell<u64>,
+}
+
+impl Read for LimitedReads<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let read = self.archive.by_ref().take(self.left.get()).read(into)?;
+        self.left.set(self.left.get() - read as u64);
+        Ok(read)
+    }
+}
+
+impl Seek for LimitedReads<'_> {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        self.archive.seek(to)
+    }
+}
 
 pub(super) fn read(
     mut archive: Box<dyn SeekableArchive>,
@@ -18,7 +42,13 @@ pub(super) fn read(
     if length > MAX_ZIP_BYTES {
         return Err(ArchiveError::ZipTooLarge { limit: MAX_ZIP_BYTES });
     }
-    let mut archive = ZipArchive::new(archive).map_err(error)?;
+    let left = Cell::new(MAX_LIST_BYTES);
+    let mut archive =
+        ZipArchive::new(LimitedReads { archive, left: &left }).map_err(|cause| match left.get() {
+            0 => ArchiveError::ListTooLarge { limit: MAX_LIST_BYTES },
+            _ => error(cause),
+        })?;
+    left.set(u64::MAX);
     if archive.len() > MAX_ENTRIES {
         return Err(TreeError::TooMany(archive.len()).into());
     }

@@ -81,7 +81,11 @@ impl State {
             ClientCommand::RevokeMachine { node } => self.revoke_machine(*node, context),
             ClientCommand::Requested(request) => self.apply_client(&request.command, context),
             ClientCommand::ChangeUser(change) => {
+                let had_unix_user = self.users.unix_user(change.name()).is_some();
                 self.users.change(change, self.wall)?;
+                if had_unix_user && self.users.unix_user(change.name()).is_none() {
+                    self.note_unmapped(change.name());
+                }
                 Ok(Outcome::Done)
             }
             ClientCommand::Act(act) => self.permit(act),

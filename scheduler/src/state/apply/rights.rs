@@ -4,9 +4,10 @@ use super::{ApplyContext, State};
 use crate::access::{AccessRole, Act, SERVER_USER, UserChange};
 use crate::command::{ClientCommand, Outcome, UserRequest};
 use crate::event::What;
-use crate::ids::{NodeId, RunId};
+use crate::ids::{Fence, NodeId, RunId};
 use crate::machine::Admits;
 use crate::refusal::Refusal;
+use crate::version;
 
 /// What a change needs.
 struct Right<'a> {
@@ -31,10 +32,25 @@ impl State {
         if let ClientCommand::ChangeUser(change) = &request.command {
             return self.check_user_change(user, change);
         }
-        let Some(Right { role, workspace, own_run }) = self.right(&request.command) else { return Ok(()) };
         if let ClientCommand::Act(Act::EnterRun { workspace, run, .. }) = &request.command {
-            self.check_entry(user, workspace, run)?;
+            return self.may_enter(user, workspace, run);
         }
+        self.right(&request.command).map_or(Ok(()), |right| self.check_role(user, right))
+    }
+
+    /// Refuses a user who may not start a command inside a run, or stay there.
+    ///
+    /// # Errors
+    /// The role that the user lacks.
+    pub fn may_enter(&self, user: &str, workspace: &str, run: &str) -> Result<(), Refusal> {
+        self.check_entry(user, workspace, run)?;
+        self.check_role(
+            user,
+            Right { role: AccessRole::Operator, workspace: Some(workspace), own_run: Some(run) },
+        )
+    }
+
+    fn check_role(&self, user: &str, Right { role, workspace, own_run }: Right<'_>) -> Result<(), Refusal> {
         let has = self.users.role(user, workspace);
         let owner = own_run.and_then(|name| self.find_run(workspace?, name)).map(|(id, _)| self.owner(id));
         match owner {
@@ -61,8 +77,9 @@ impl State {
 
     /// What enters a run has all rights of its Unix user on the machine, and not only those in the workspace.
     fn check_entry(&self, user: &str, workspace: &str, run: &str) -> Result<(), Refusal> {
-        let owner = self.find_run(workspace, run).map(|(id, _)| self.owner(id));
-        let others = owner.filter(|owner| *owner != user && self.users.unix_user(owner).is_some());
+        let found = self.find_run(workspace, run).map(|(id, _)| (id, self.owner(id)));
+        let others = found.filter(|(id, owner)| *owner != user && self.has_unix_user(owner, Some(*id)));
+        let others = others.map(|(_, owner)| owner);
         // A user who may enter no run here is told that instead.
         let enters_own = self.users.role(user, Some(workspace)) >= Some(AccessRole::Contributor);
         match others {
@@ -71,6 +88,29 @@ impl State {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether attempts of a user, in one run or in any, execute as a Unix user of their own. An attempt keeps the one with
+    /// which it started.
+    fn has_unix_user(&self, owner: &str, run: Option<RunId>) -> bool {
+        let goes_on = |last: &Fence| {
+            let earlier =
+                self.attempts().take_while(|(fence, _)| fence <= last).map(|(_, attempt)| attempt.slot.run);
+            earlier.filter(|id| run.is_none_or(|run| run == *id)).any(|id| self.owner(id) == owner)
+        };
+        self.users.unix_user(owner).is_some() || self.users.unmapped.get(owner).is_some_and(goes_on)
+    }
+
+    /// Remembers the attempts of a user who has just lost the Unix user.
+    pub(super) fn note_unmapped(&mut self, owner: &str) {
+        if self.version < version::FORMER_UNIX_USERS {
+            return;
+        }
+        let mut unmapped = (*self.users.unmapped).clone();
+        unmapped.retain(|name, _| self.has_unix_user(name, None));
+        let own = self.attempts().filter(|(_, attempt)| self.owner(attempt.slot.run) == owner);
+        unmapped.extend(own.last().map(|(last, _)| (owner.to_owned(), last)));
+        self.users.unmapped = unmapped.into();
     }
 
     /// Refuses a change of another user, unless the requester owns all that the other has a role for.
@@ -82,7 +122,7 @@ impl State {
         match change {
             // The holder of the new token gets the rights of a Unix user on all machines.
             UserChange::Add { name, .. } | UserChange::SetToken { name, .. }
-                if name != user && self.users.unix_user(name).is_some() =>
+                if name != user && self.has_unix_user(name, None) =>
             {
                 owns(None)
             }

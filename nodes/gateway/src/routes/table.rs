@@ -1,0 +1,162 @@
+//! The router: chooses the route of a request, which holds the role that it needs together with its handler.
+
+use super::ROUTES;
+use crate::guard::RouteNeed;
+use crate::problem::{ApiError, bad_request};
+use actix_web::http::Method;
+use actix_web::web;
+use tidegate_spec::nearest;
+use utoipa::openapi::OpenApi;
+use utoipa::openapi::path::{Operation, ParameterIn, PathItem};
+use utoipa_actix_web::AppExt;
+use utoipa_actix_web::service_config::ServiceConfig;
+
+/// Clients add this parameter to every request, also where it has no effect.
+const ALWAYS_ACCEPTED: &str = "workspace";
+
+/// Makes the table from lines of the form `NEED => [HANDLER, ...]`.
+macro_rules! routes {
+    ($($need:expr => [$($handler:expr),* $(,)?],)*) => {
+        LazyLock::new(|| vec![$($(Route::new($need, |config| _ = config.service($handler)),)*)*])
+    };
+}
+pub(super) use routes;
+
+/// One method of one path.
+pub(crate) struct Route {
+    pub(crate) method: Method,
+    /// The path, with names in braces.
+    pub(crate) template: String,
+    pub(crate) need: RouteNeed,
+    pub(crate) takes_json: bool,
+    query_parameters: Vec<String>,
+    register: fn(&mut ServiceConfig<'_>),
+}
+
+impl Route {
+    pub(super) fn new(need: RouteNeed, register: fn(&mut ServiceConfig<'_>)) -> Route {
+        let (template, mut item) = document(register).paths.paths.pop_first().expect("a handler has a path");
+        let (method, operation) = operation(&mut item);
+        let parameters = operation.parameters.iter().flatten();
+        let in_query = parameters.filter(|parameter| parameter.parameter_in == ParameterIn::Query);
+        let query_parameters = in_query.map(|parameter| parameter.name.clone()).collect();
+        let takes_json =
+            operation.request_body.iter().any(|body| body.content.contains_key("application/json"));
+        Route { method, template, need, takes_json, query_parameters, register }
+    }
+
+    /// Adds the handler, and no other, to a service.
+    pub(crate) fn register(&self, config: &mut web::ServiceConfig) {
+        (self.register)(&mut ServiceConfig::new(config));
+    }
+
+    /// Adds the route to the OpenAPI document.
+    pub(super) fn describe(&self, api: &mut OpenApi) {
+        let mut own = document(self.register);
+        for item in own.paths.paths.values_mut() {
+            let extensions = operation(item).1.extensions.get_or_insert_default();
+            extensions.insert("x-role".to_owned(), self.need.to_string().into());
+        }
+        api.merge(own);
+    }
+
+    /// Refuses query parameters that the route does not have. If they were ignored, a misspelt filter would list everything.
+    pub(crate) fn check_query(&self, path: &str, query: &str) -> Result<(), ApiError> {
+        let given = web::Query::<Vec<(String, String)>>::from_query(query)
+            .map_err(|error| bad_request(format!("invalid query: {error}")))?;
+        let known = &self.query_parameters;
+        let unknown = given.iter().find(|(name, _)| name != ALWAYS_ACCEPTED && !known.contains(name));
+        let Some((unknown, _)) = unknown else { return Ok(()) };
+        let hint = match nearest(unknown, known.iter().map(String::as_str)) {
+            Some(near) => format!("did you mean `{near}`?"),
+            None if known.is_empty() => "it has none".to_owned(),
+            None => format!("it has {}", known.join(", ")),
+        };
+        let shown: String = unknown.chars().take(40).collect();
+        Err(bad_request(format!("{} {path} has no query parameter `{shown}`; {hint}", self.method)))
+    }
+}
+
+/// The route that answers a request. Every path that supports GET supports HEAD too.
+pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Route> {
+    let with = |method: &Method| {
+        ROUTES.iter().find(|route| route.method == *method && matches(&route.template, path))
+    };
+    with(method).or_else(|| (*method == Method::HEAD).then(|| with(&Method::GET)).flatten())
+}
+
+/// Whether a path is answered without a token.
+pub(crate) fn is_open(path: &str) -> bool {
+    ROUTES.iter().any(|route| route.need == RouteNeed::Open && matches(&route.template, path))
+}
+
+/// The OpenAPI document of one handler.
+fn document(register: fn(&mut ServiceConfig<'_>)) -> OpenApi {
+    actix_web::App::new().into_utoipa_app().configure(register).split_for_parts().1
+}
+
+/// The operation in the document of one handler.
+fn operation(item: &mut PathItem) -> (Method, &mut Operation) {
+    let all = [
+        (Method::GET, &mut item.get),
+        (Method::HEAD, &mut item.head),
+        (Method::PUT, &mut item.put),
+        (Method::POST, &mut item.post),
+        (Method::DELETE, &mut item.delete),
+        (Method::PATCH, &mut item.patch),
+    ];
+    all.into_iter()
+        .find_map(|(method, found)| Some((method, found.as_mut()?)))
+        .expect("a handler has a method")
+}
+
+/// Whether a path matches a template. `{path}` at the end matches any number of segments.
+fn matches(template: &str, path: &str) -> bool {
+    let (mut wanted, mut given) = (template.split('/').peekable(), path.split('/').peekable());
+    loop {
+        match (wanted.next(), given.next()) {
+            (None, None) => return true,
+            (Some("{path}"), Some(_)) if wanted.peek().is_none() => return true,
+            (Some(want), Some(give)) if want == give || (want.starts_with('{') && !give.is_empty()) => {}
+            _ => return false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn templates_match_paths() {
+        for (template, path, same) in [
+            ("/api/v1/runs", "/api/v1/runs", true),
+            ("/api/v1/runs/{name}", "/api/v1/runs/x", true),
+            ("/api/v1/runs/{name}", "/api/v1/runs/", false),
+            ("/api/v1/runs/{name}", "/api/v1/runs/x/logs", false),
+            ("/api/v1/runs/{name}/outputs/{path}", "/api/v1/runs/x/outputs/a/b/c", true),
+            ("/api/v1/runs/{name}/outputs", "/api/v1/runs/x/outputs/a", false),
+        ] {
+            assert_eq!(matches(template, path), same, "{template} {path}");
+        }
+    }
+
+    #[test]
+    fn unknown_query_parameters_are_refused_with_the_nearest_known_one() {
+        let check = |path: &str, query: &str| {
+            find(&Method::GET, path).unwrap().check_query(path, query).map_err(|problem| problem.0.detail)
+        };
+        assert_eq!(check("/api/v1/runs", ""), Ok(()));
+        assert_eq!(check("/api/v1/runs", "experiment=a%26b&limit=3&workspace=w"), Ok(()));
+        assert_eq!(check("/api/v1/status", "workspace=w"), Ok(()));
+        for (path, query, hint) in [
+            ("/api/v1/runs", "limit=3&experment=x", "`experment`; did you mean `experiment`?"),
+            ("/api/v1/runs/r/logs", "folow", "did you mean `follow`?"),
+            ("/api/v1/sizes", "colour=red", "it has family"),
+            ("/api/v1/status", "all=true", "it has none"),
+        ] {
+            let detail = check(path, query).unwrap_err();
+            assert!(detail.ends_with(hint), "{detail}");
+        }
+    }
+}

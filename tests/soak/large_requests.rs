@@ -1,0 +1,105 @@
+//! Twenty requests at once, each just below a size limit, to a server that may use 1 GiB: it answers or refuses, and goes on.
+
+use std::{fs, process::Command, thread, time::Instant};
+
+use anyhow::{Context, Result, ensure};
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use serde_json::Value;
+use tidegate_store::Digest;
+use tidegate_tests::{ApiResponse, TestCluster};
+
+const MIB: usize = 1 << 20;
+const AT_ONCE: usize = 20;
+
+/// Prints an archive of links whose names fill the list of a folder, or a zip file with far too many files.
+const ARCHIVE: &str = r#"
+import sys, tarfile, zipfile
+if sys.argv[1] == "zip":
+    with zipfile.ZipFile(sys.stdout.buffer, "w") as archive:
+        for n in range(600_000):
+            archive.writestr(str(n), "")
+else:
+    with tarfile.open(fileobj=sys.stdout.buffer, mode="w|gz") as archive:
+        for n in range(199_000):
+            link = tarfile.TarInfo(f"{n:0100}")
+            link.type, link.linkname = tarfile.SYMTYPE, "x" * int(sys.argv[1])
+            archive.addfile(link)
+"#;
+
+fn archive(kind: &str) -> Result<Vec<u8>> {
+    let made = Command::new("python3").args(["-c", ARCHIVE, kind]).output()?;
+    ensure!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    Ok(made.stdout)
+}
+
+/// A run of nearly so many bytes that takes the most memory when it is parsed.
+fn tiny_objects(bytes: usize) -> String {
+    format!(r#"{{"job":{{"command":"true","tags":[{}0]}}}}"#, r#"{"":0},"#.repeat((bytes - 50) / 7))
+}
+
+fn batch(runs: impl Iterator<Item = String>) -> Vec<u8> {
+    format!(r#"{{"runs":[{}]}}"#, runs.collect::<Vec<_>>().join(",")).into_bytes()
+}
+
+fn request(cluster: &TestCluster, line: &str, body: &[u8]) -> Result<ApiResponse> {
+    let bearer = format!("Bearer {}", fs::read_to_string(cluster.data().join("token"))?.trim());
+    cluster.request(line, &[("Host", &cluster.address().to_string()), ("Authorization", &bearer)], body)
+}
+
+/// Sends the bodies at once, and prints the statuses and the server's peak memory so far.
+fn send_all(
+    cluster: &TestCluster,
+    what: &str,
+    line: &str,
+    body: impl Fn(usize) -> Vec<u8> + Sync,
+) -> Result<()> {
+    let (begun, body) = (Instant::now(), &body);
+    // A server that refuses may close the connection while the body is still sent.
+    let send = |at| request(cluster, line, &body(at)).map_or(0, |response| response.status);
+    let mut statuses: Vec<u16> = thread::scope(|scope| {
+        let senders: Vec<_> = (0..AT_ONCE).map(|at| scope.spawn(move || send(at))).collect();
+        senders.into_iter().map(|sender| sender.join().unwrap_or(500)).collect()
+    });
+    statuses.sort_unstable();
+    cluster.tidegate(["status"])?.succeeded().with_context(|| format!("after {what}: {}", cluster.log()))?;
+    let status = fs::read_to_string(format!("/proc/{}/status", cluster.server_pid().context("no server")?))?;
+    let peak = status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or_default();
+    println!("{what}: {statuses:?} in {:.1?}; {peak}", begun.elapsed());
+    ensure!(!statuses.contains(&500) && statuses.iter().any(|status| (200..500).contains(status)), "{what}");
+    Ok(())
+}
+
+#[test]
+fn twenty_requests_at_each_limit_fit_into_a_gibibyte() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.apply("{name: none, type: amlcompute, max_instances: 0}")?;
+    let pid = cluster.server_pid().and_then(Pid::from_raw).context("no server")?;
+    prlimit(Some(pid), Resource::Data, Rlimit { current: Some(1 << 30), maximum: Some(1 << 30) })?;
+
+    send_all(&cluster, "JSON", "POST /api/v1/runs", |_| tiny_objects(MIB).into_bytes())?;
+    let batches = "POST /api/v1/runs:batch";
+    let too_many = batch((0..2_400_000).map(|_| r#"{"job":{"command":"true"}}"#.to_owned()));
+    send_all(&cluster, "too many runs", batches, |_| too_many.clone())?;
+    let large = batch((0..63).map(|_| tiny_objects(MIB)));
+    send_all(&cluster, "large runs", batches, |_| large.clone())?;
+    let run = |at, n| format!(r#"{{"job":{{"compute":"none","command":"echo {at} {n:06600}"}}}}"#);
+    send_all(&cluster, "10,000 runs", batches, |at| batch((0..10_000).map(|n| run(at, n))))?;
+
+    let blob = vec![7; 256 * MIB];
+    let digest = Digest::of(&blob);
+    send_all(&cluster, "blobs", &format!("PUT /api/v1/blobs/{digest}"), |_| blob.clone())?;
+    let with_code =
+        |code: &str| format!(r#"{{"job":{{"compute":"none","command":"true","code":"{code}"}}}}"#);
+    send_all(&cluster, "a blob as code", "POST /api/v1/runs", |_| {
+        with_code(&format!("tree:{digest}")).into()
+    })?;
+    for kind in ["zip", "4000"] {
+        let archive = archive(kind)?;
+        send_all(&cluster, "too long a list of files", "POST /api/v1/folders", |_| archive.clone())?;
+    }
+    let archive = archive("200")?;
+    send_all(&cluster, "folders", "POST /api/v1/folders", |_| archive.clone())?;
+    let folder: Value = request(&cluster, "POST /api/v1/folders", &archive)?.json()?;
+    let code = folder["path"].as_str().with_context(|| folder.to_string())?;
+    send_all(&cluster, "a large folder as code", "POST /api/v1/runs", |_| with_code(code).into())
+}
