@@ -2,10 +2,10 @@
 
 use std::{env, path::PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
 /// A program of the environment, such as `python`. If it is missing, reports the test as skipped and returns `None`; the
-/// test must then return. With `TIDEGATE_PYTHON_TOOLS=required` this is an error instead.
+/// test must then return.
 pub fn python_tool(test: &str, program: &str) -> Result<Option<PathBuf>> {
     let own = env::current_exe().context("cannot find the test's own program")?;
     // The test is at target/PROFILE/deps/story-0123456789abcdef.
@@ -16,10 +16,6 @@ pub fn python_tool(test: &str, program: &str) -> Result<Option<PathBuf>> {
     if environment.join("installed").is_file() && path.is_file() {
         return Ok(Some(path));
     }
-    let why = format!("{} is missing; `make test` installs it", path.display());
-    if env::var("TIDEGATE_PYTHON_TOOLS").is_ok_and(|tools| tools == "required") {
-        bail!("{test}: {why}; it must not be skipped, because TIDEGATE_PYTHON_TOOLS is `required`");
-    }
-    eprintln!("skipped: {test}: {why}");
+    tidegate_skip::skipped(test, &format!("{} is missing; `make test` installs it", path.display()));
     Ok(None)
 }

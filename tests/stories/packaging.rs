@@ -83,7 +83,7 @@ fn make_install_fills_an_empty_folder_and_uninstall_empties_it() -> Result<()> {
 #[test]
 fn the_debian_package_has_a_program_that_runs_and_the_libraries_that_it_needs() -> Result<()> {
     if Command::new("dpkg-shlibdeps").arg("--version").output().is_err() {
-        println!("skipped: dpkg-shlibdeps is missing");
+        tidegate_skip::skipped("the_debian_package", "dpkg-shlibdeps is missing");
         return Ok(());
     }
     let home = TestHome::new()?;

@@ -96,8 +96,10 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "transport",
             "sim",
             "wire",
+            "skip",
         ],
     ),
+    ("tidegate-skip", "tests/skip", &[]),
     ("tidegate-bench", "tests/bench", &["tests", "scheduler", "sim"]),
 ];
 

@@ -9,6 +9,7 @@ mod functions;
 mod packages;
 mod promised_words;
 mod purity;
+mod skips;
 mod tree;
 mod type_names;
 mod words;

@@ -14,15 +14,7 @@ use crate::pool;
 const TSV: &str = "azureml/schema-fields.tsv";
 
 fn table() -> Option<String> {
-    let root = std::env::var("TIDEGATE_SHARED")
-        .unwrap_or_else(|_| concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared").to_owned());
-    match std::fs::read_to_string(format!("{root}/{TSV}")) {
-        Ok(text) => Some(text),
-        Err(_) => {
-            println!("skipped: no {TSV} (set TIDEGATE_SHARED)");
-            None
-        }
-    }
+    Some(std::fs::read_to_string(tidegate_skip::shared_folder("schema_tests", TSV)?).unwrap())
 }
 
 /// Our schemas for a path in Azure ML's schema; several where Azure ML has a union.

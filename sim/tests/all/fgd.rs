@@ -8,17 +8,7 @@ use study::{Fill, JUDGED_AT, PodPolicy, Pods, PolicyResult, PublishedResults, Tr
 
 /// The published lists, if they are available next to the repository.
 fn lists() -> Option<PathBuf> {
-    let default_folder = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared"));
-    let folder =
-        std::env::var_os("TIDEGATE_SHARED").map_or_else(default_folder, PathBuf::from).join("data/openb");
-    if !folder.is_dir() {
-        println!(
-            "skipped: {} does not exist; set TIDEGATE_SHARED to the folder that has data/openb",
-            folder.display()
-        );
-        return None;
-    }
-    Some(folder)
+    tidegate_skip::shared_folder("fgd", "data/openb")
 }
 
 #[test]

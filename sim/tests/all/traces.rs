@@ -3,23 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::BufReader;
-use std::path::PathBuf;
 
 use tidegate_sim::clock::Micros;
 use tidegate_sim::plan::workload::{SwfRules, TraceOptions, Workload, read, read_spot};
 
 /// A trace of the shared data, if it is there.
 fn open(name: &str) -> Option<BufReader<File>> {
-    let default = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared"));
-    let path =
-        std::env::var_os("TIDEGATE_SHARED").map_or_else(default, PathBuf::from).join("data").join(name);
-    if !path.exists() {
-        println!(
-            "skipped: {} does not exist; set TIDEGATE_SHARED to the folder that has data/{name}",
-            path.display()
-        );
-        return None;
-    }
+    let path = tidegate_skip::shared_folder("traces", &format!("data/{name}"))?;
     Some(BufReader::new(File::open(path).expect("the trace can be opened")))
 }
 

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-use super::requirements::{has, skipped, succeed};
+use super::requirements::{has, succeed};
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Mounts the file in the first argument over the boot id, then replaces itself with the program in
@@ -37,7 +37,7 @@ impl OtherBoot {
             Ok(seen) => ensure!(seen == OTHER_BOOT_ID, "the boot id is {seen:?}, not {OTHER_BOOT_ID:?}"),
             // Root in a container may not be allowed to mount.
             Err(error) => {
-                skipped(test, &format!("{error:#}"))?;
+                tidegate_skip::skipped(test, &format!("{error:#}"));
                 return Ok(None);
             }
         }

@@ -9,7 +9,6 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 
-use super::requirements::skipped;
 use crate::handle::ProcessHandle;
 
 /// Path of the library in distributions that package it. This variant is safe for programs with threads.
@@ -48,7 +47,7 @@ impl FakeClock {
         let Some(library) =
             FOLDERS.iter().map(|folder| Path::new(folder).join(LIBRARY)).find(|at| at.is_file())
         else {
-            skipped(test, "needs the package faketime")?;
+            tidegate_skip::skipped(test, "needs the package faketime");
             return Ok(None);
         };
         // A process that gets the id of a killed one would find its leftovers and refuse to start.

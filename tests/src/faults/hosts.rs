@@ -71,7 +71,7 @@ impl NetworkHosts {
             Ok(namespaces) => namespaces,
             Err(error) => {
                 // Root in a container may not be allowed to create namespaces.
-                requirements::skipped(test, &format!("{error:#}"))?;
+                tidegate_skip::skipped(test, &format!("{error:#}"));
                 return Ok(None);
             }
         };

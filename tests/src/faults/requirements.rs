@@ -8,15 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-
-/// Reports a test as skipped, or fails if tests must not be skipped.
-pub(crate) fn skipped(test: &str, why: &str) -> Result<()> {
-    if env::var("TIDEGATE_FAULTS").is_ok_and(|faults| faults == "required") {
-        bail!("{test}: {why}; it must not be skipped, because TIDEGATE_FAULTS is `required`");
-    }
-    eprintln!("skipped: {test}: {why}");
-    Ok(())
-}
+use tidegate_skip::skipped;
 
 /// Whether this process is root and these programs exist; if not, reports the test as skipped.
 pub fn has(test: &str, programs: &[&str], packages: &str) -> Result<bool> {
@@ -29,7 +21,7 @@ pub fn has(test: &str, programs: &[&str], packages: &str) -> Result<bool> {
         true => format!("missing: {}", absent.join(", ")),
         false => "the tests do not run as root".to_owned(),
     };
-    skipped(test, &format!("needs root, {packages}; {problem}"))?;
+    skipped(test, &format!("needs root, {packages}; {problem}"));
     Ok(false)
 }
 

@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 
 use super::{
     namespace::{Namespace, owner_is_dead},
-    requirements::{has, skipped, succeed},
+    requirements::{has, succeed},
 };
 
 /// File that takes all free space.
@@ -37,7 +37,7 @@ impl SmallDisk {
             succeed(Command::new("mount").args(["-t", "tmpfs", "-o", &options, &source]).arg(at), "");
         if let Err(error) = mounted {
             // Root in a container may not be allowed to mount.
-            skipped(test, &format!("{error:#}"))?;
+            tidegate_skip::skipped(test, &format!("{error:#}"));
             return Ok(None);
         }
         Ok(Some(SmallDisk(at.to_owned())))

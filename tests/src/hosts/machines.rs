@@ -64,7 +64,7 @@ impl TestMachines {
             match machine.boot() {
                 // Root in a container may not be allowed to mount.
                 Err(error) if at == 0 => {
-                    requirements::skipped(test, &format!("{error:#}"))?;
+                    tidegate_skip::skipped(test, &format!("{error:#}"));
                     return Ok(None);
                 }
                 booted => booted?,

@@ -156,7 +156,7 @@ fn leftovers_of_killed_processes_with_a_fake_clock_are_removed() -> Result<()> {
 #[test]
 fn processes_can_see_another_uptime() -> Result<()> {
     if !rustix::process::geteuid().is_root() {
-        eprintln!("skipped: processes_can_see_another_uptime: needs root");
+        tidegate_skip::skipped("processes_can_see_another_uptime", "needs root");
         return Ok(());
     }
     let monotonic = || {

@@ -1,5 +1,3 @@
-use std::path::Path;
-
 use tidegate_scheduler::resources::Resources;
 
 use super::*;
@@ -113,15 +111,9 @@ fn errors_in_the_catalogue_name_the_line() {
 
 #[test]
 fn the_catalogue_matches_its_source_table() {
-    let shared = std::env::var_os("TIDEGATE_SHARED")
-        .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared"), Into::into);
-    let Ok(table) = std::fs::read_to_string(shared.join("data/vm_sizes.csv")) else {
-        println!(
-            "skipped: the_catalogue_matches_its_source_table: no data/vm_sizes.csv in {}",
-            shared.display()
-        );
-        return;
-    };
+    let test = "the_catalogue_matches_its_source_table";
+    let Some(table) = tidegate_skip::shared_folder(test, "data/vm_sizes.csv") else { return };
+    let table = std::fs::read_to_string(table).unwrap();
     let catalogue = Catalogue::builtin();
     let mut compared = 0;
     for line in table.lines().filter(|line| line.starts_with("azure,")) {

@@ -12,14 +12,7 @@ struct ExampleFile {
 }
 
 fn shared() -> Option<PathBuf> {
-    let root = std::env::var_os("TIDEGATE_SHARED")
-        .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared"), PathBuf::from);
-    let azureml = root.join("azureml");
-    if azureml.join("dev.tsv").is_file() {
-        return Some(azureml);
-    }
-    println!("skipped: no azureml/dev.tsv (set TIDEGATE_SHARED)");
-    None
+    tidegate_skip::shared_folder("golden", "azureml")
 }
 
 fn rows(azureml: &Path) -> Vec<ExampleFile> {

@@ -73,7 +73,7 @@ fn check_after_reopening(store: BlobStore, options: StoreOptions, digests: &[Dig
 fn a_completely_full_disk_loses_no_blob() {
     for size in [5_000, 300_000] {
         let Some(disk) = StoreDisk::mount(8) else {
-            println!("skipped: a_completely_full_disk_loses_no_blob (a tmpfs cannot be mounted here)");
+            tidegate_skip::skipped("a_completely_full_disk_loses_no_blob", "a tmpfs cannot be mounted here");
             return;
         };
         let others = disk.path().join("others");
@@ -96,8 +96,9 @@ fn a_completely_full_disk_loses_no_blob() {
 fn a_full_store_with_free_space_left_can_remove_blobs() {
     for size in [5_000, 300_000] {
         let Some(disk) = StoreDisk::mount(12) else {
-            println!(
-                "skipped: a_full_store_with_free_space_left_can_remove_blobs (a tmpfs cannot be mounted here)"
+            tidegate_skip::skipped(
+                "a_full_store_with_free_space_left_can_remove_blobs",
+                "a tmpfs cannot be mounted here",
             );
             return;
         };

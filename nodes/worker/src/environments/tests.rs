@@ -189,7 +189,7 @@ async fn the_limit_deletes_what_is_unused_and_keeps_what_a_run_uses() {
 #[tokio::test]
 async fn packages_are_installed_with_the_rights_of_the_runs_user() {
     if !rustix::process::geteuid().is_root() {
-        println!("skipped: packages_are_installed_with_the_rights_of_the_runs_user: needs root");
+        tidegate_skip::skipped("packages_are_installed_with_the_rights_of_the_runs_user", "needs root");
         return;
     }
     let account = crate::unix_user::Accounts::new(None).find(Some("daemon")).unwrap().unwrap();

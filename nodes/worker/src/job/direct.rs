@@ -206,7 +206,7 @@ mod tests {
     #[test]
     fn every_word_of_this_machines_bash_is_known() {
         let Ok(output) = Command::new("bash").args(["-c", "compgen -b; compgen -k"]).output() else {
-            println!("skipped: every_word_of_this_machines_bash_is_known: there is no bash");
+            tidegate_skip::skipped("every_word_of_this_machines_bash_is_known", "there is no bash");
             return;
         };
         let listed = String::from_utf8(output.stdout).unwrap();

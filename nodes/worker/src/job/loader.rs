@@ -198,7 +198,9 @@ mod tests {
     #[test]
     fn a_missing_loader_is_named() {
         let mut own = fs::read("/bin/true").unwrap();
-        let Some(Some(name)) = loader(&own) else { return println!("skipped: /bin/true needs no loader") };
+        let Some(Some(name)) = loader(&own) else {
+            return tidegate_skip::skipped("a_missing_loader_is_named", "/bin/true needs no loader");
+        };
         let at = own.windows(name.len()).position(|part| part == name.as_bytes()).unwrap();
         own[at + name.len() - 1] = b'?';
         refused(&own, "C library");

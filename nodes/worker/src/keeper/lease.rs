@@ -1,8 +1,8 @@
 //! Ends leased runs before the lease of the machine ends, after which they may start elsewhere. The agent does that with a
 //! notice; this is for an agent that is dead or hangs.
 //!
-//! If the keeper dies, the next one kills its runs. Until then, if the agent is dead too, only cgroup v2 helps: with it, the
-//! kernel kills each command at once, but not the processes that the command started.
+//! If the keeper dies, the next one kills its runs. Until then, if the agent is dead too, only the kernel helps: it kills
+//! each command at once, but not the processes that the command started.
 //!
 //! A thread waits on a timer of the boot clock. If the machine has slept past the end, the timer fires as it wakes up.
 

@@ -83,7 +83,7 @@ impl FileUser {
     /// The user `nobody` of most systems. Only root can act as another user: otherwise reports the test as skipped.
     pub(crate) fn nobody(test: &str) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
-            println!("skipped: {test}: needs root");
+            tidegate_skip::skipped(test, "needs root");
             return None;
         }
         Some(Self { user: 65_534, group: 65_534, groups: vec![65_534] })

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::BufReader;
-use std::path::PathBuf;
 
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_sim::clock::Micros;
@@ -16,13 +15,7 @@ use super::{played, pool, scenario};
 const PUBLISHED: f64 = 92.576_539_733_629_5;
 
 fn log() -> Option<Workload> {
-    let default = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared"));
-    let shared = std::env::var_os("TIDEGATE_SHARED").map_or_else(default, PathBuf::from);
-    let path = shared.join("data/swf/kth_sp2_raw.swf.gz");
-    if !path.exists() {
-        println!("skipped: {} does not exist; set TIDEGATE_SHARED to its folder", path.display());
-        return None;
-    }
+    let path = tidegate_skip::shared_folder("cluster_model::kth", "data/swf/kth_sp2_raw.swf.gz")?;
     let file = BufReader::new(File::open(path).expect("the log can be opened"));
     Some(read(file, &TraceOptions::default()).expect("the log is read"))
 }

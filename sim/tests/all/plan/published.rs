@@ -8,17 +8,7 @@ use study::compare;
 
 /// A file in the folder of reference data; `None` if it is missing.
 fn data(name: &str) -> Option<PathBuf> {
-    let default = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared"));
-    let path =
-        std::env::var_os("TIDEGATE_SHARED").map_or_else(default, PathBuf::from).join("data").join(name);
-    if !path.is_file() {
-        println!(
-            "skipped: {} does not exist; set TIDEGATE_SHARED to the folder that has data/{name}",
-            path.display()
-        );
-        return None;
-    }
-    Some(path)
+    tidegate_skip::shared_folder("plan::published", &format!("data/{name}"))
 }
 
 /// Checks all figures of a table, and returns how many there are.

@@ -19,11 +19,11 @@ impl TmpfsMount {
         match mounted {
             Ok(output) if output.status.success() => Some(Self(dir)),
             Ok(output) => {
-                println!("skipped: {test}: {}", String::from_utf8_lossy(&output.stderr).trim());
+                tidegate_skip::skipped(test, String::from_utf8_lossy(&output.stderr).trim());
                 None
             }
             Err(error) => {
-                println!("skipped: {test}: mount: {error}");
+                tidegate_skip::skipped(test, &format!("mount: {error}"));
                 None
             }
         }

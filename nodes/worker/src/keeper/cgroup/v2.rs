@@ -270,7 +270,7 @@ mod tests {
     fn root(test: &str) -> Option<TemporaryRoot> {
         let mounts = Mounts::read().unwrap();
         let Some(home) = mounts.unified() else {
-            println!("skipped: {test}: no cgroup v2 is mounted");
+            tidegate_skip::skipped(test, "no cgroup v2 is mounted");
             return None;
         };
         let folder = home.join(format!("tidegate-{test}-{}", std::process::id()));
@@ -279,7 +279,7 @@ mod tests {
                 Some(TemporaryRoot(CgroupRoot { folder, home: home.to_owned(), enforced: confinement(&[]) }))
             }
             Err(error) => {
-                println!("skipped: {test}: cannot make {}: {error}", folder.display());
+                tidegate_skip::skipped(test, &format!("cannot make {}: {error}", folder.display()));
                 None
             }
         }

@@ -99,19 +99,15 @@ async fn an_agent_that_is_killed_leaves_no_build_and_the_next_builds_again() {
     assert!(node.controller.stdout(&ended).ends_with("done\n"));
 }
 
-/// A program of this machine, also of the Python tools that `make` installs. If it is missing, reports the test as skipped; but if
-/// the Python tools are required, `uv` is as well.
+/// A program of this machine, also of the Python tools that `make` installs. If it is missing, reports the test as skipped.
 fn program(test: &str, name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap();
     let tests = std::env::current_exe().unwrap();
     let tools = tests.ancestors().nth(3).map(|target| target.join("tools/python/bin"));
     let found =
         std::env::split_paths(&path).chain(tools).map(|folder| folder.join(name)).find(|file| file.is_file());
-    let is_required =
-        name == "uv" && std::env::var("TIDEGATE_PYTHON_TOOLS").is_ok_and(|tools| tools == "required");
-    assert!(found.is_some() || !is_required, "{test}: there is no {name}; `make test` installs it");
     if found.is_none() {
-        println!("skipped: {test}: there is no {name}");
+        tidegate_skip::skipped(test, &format!("there is no {name}"));
     }
     found
 }

@@ -18,7 +18,7 @@ impl SmallNodeDisk {
         match mount.output() {
             Ok(output) if output.status.success() => Some(Self(folder)),
             other => {
-                println!("skipped: {test}: no file system can be mounted: {other:?}");
+                tidegate_skip::skipped(test, &format!("no file system can be mounted: {other:?}"));
                 None
             }
         }
@@ -92,7 +92,7 @@ async fn a_run_that_exceeds_its_memory_fails_by_itself() {
     node.run_assignment(assignment, Some(&body)).await;
     let ended = node.controller.ended(1).await;
     if !ended.artifacts.confinement.contains("memory") {
-        println!("skipped: a_run_that_exceeds_its_memory_fails_by_itself: {}", ended.artifacts.confinement);
+        tidegate_skip::skipped("a_run_that_exceeds_its_memory_fails_by_itself", &ended.artifacts.confinement);
         return;
     }
     assert!(matches!(ended.end(), End::Signaled { out_of_memory: true, .. }), "{:?}", ended.end());

@@ -47,9 +47,6 @@ async fn a_leased_run_ends_with_its_lease_without_an_agent() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_leased_command_dies_with_its_keeper() {
     let mut node = KeeperNode::new(Cgroups::With).await;
-    if node.agent.confinement.mechanism != "cgroup v2" {
-        return println!("skipped: a_leased_command_dies_with_its_keeper: there is no cgroup v2");
-    }
     lease(&node, 3_600_000).await;
     let request = leased(&node, 1, "exec sleep 1000");
     node.start(request).await;

@@ -70,7 +70,7 @@ impl KeeperNode {
         if node.agent.confinement.memory && node.agent.confinement.pids && node.agent.confinement.cpu {
             return Some(node);
         }
-        println!("skipped: {test}: {:?}", node.agent.confinement.notes);
+        tidegate_skip::skipped(test, &format!("{:?}", node.agent.confinement.notes));
         None
     }
 

@@ -1,0 +1,29 @@
+//! Skips tests that this machine cannot run, unless that is forbidden. It has no dependencies, so the tests of every crate can
+//! use it.
+
+use std::{env, path::PathBuf};
+
+/// Reports a test as skipped; the test must then return.
+///
+/// # Panics
+///
+/// With `TIDEGATE_FAULTS=required`, as in CI: there every test must run.
+#[track_caller]
+pub fn skipped(test: &str, why: &str) {
+    let is_required = env::var_os("TIDEGATE_FAULTS").is_some_and(|faults| faults == "required");
+    assert!(!is_required, "{test}: {why}; it must not be skipped, because TIDEGATE_FAULTS is `required`");
+    eprintln!("skipped: {test}: {why}");
+}
+
+/// A file or folder of the reference data in `TIDEGATE_SHARED`, which is `../shared` of the repository's root by default. If it
+/// is missing, the test is [`skipped`].
+#[track_caller]
+pub fn shared_folder(test: &str, part: &str) -> Option<PathBuf> {
+    let default = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared"));
+    let path = env::var_os("TIDEGATE_SHARED").map_or_else(default, PathBuf::from).join(part);
+    if path.exists() {
+        return Some(path);
+    }
+    skipped(test, &format!("{} is missing (TIDEGATE_SHARED sets the folder)", path.display()));
+    None
+}
