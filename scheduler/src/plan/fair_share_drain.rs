@@ -43,7 +43,7 @@ struct DonorPool {
     idle: u32,
     /// The share of the pool's owner.
     share: Standing,
-    /// vCPU of the pool's nodes.
+    /// vCPU of the pool's nodes without cordoned ones: those must not cost it the last node that takes runs.
     has: u64,
     pool: Reverse<PoolId>,
     spare: u32,

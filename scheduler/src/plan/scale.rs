@@ -141,7 +141,9 @@ fn node_requests(
     let singles = singles.max(below.saturating_sub(asked)).min(open);
     let account = pool.account();
     let vcpu = u64::from(pool.capacity().vcpu);
-    let has = vcpu * u64::from(serving);
+    // Cordoned nodes hold quota, and count for a pool's share as they do for that of its owner.
+    let cordoned = nodes.map_or(0, |nodes| nodes.cordoned().count() as u64);
+    let has = vcpu * (u64::from(serving) + cordoned);
     let refusals = situation.state.scarce().of(pool).map_or(0, |(_, scarce)| scarce.refusals);
     let may_take =
         pool.boot_failures.max(refusals) < FAILURES || retry_at.after(FAILURE_REST) <= situation.now;

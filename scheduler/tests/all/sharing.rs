@@ -83,6 +83,26 @@ fn advance_with_ends(cluster: &mut ManualCluster, span: Millis, takes: Millis) {
     }
 }
 
+/// Cordoned nodes keep their quota. If they did not count, their pool would take that of the others as well.
+#[test]
+fn no_node_is_drained_for_a_pool_whose_share_is_in_cordoned_nodes() {
+    let mut cluster = cluster_with_quota(0, &[]);
+    for name in ["a", "b"] {
+        cluster.apply_pool(pool(&format!("pool-{name}"), 2, 0, 8));
+        cluster.submit(team_run(name, 20));
+    }
+    cluster.execute(limit(Some(8))).unwrap();
+    assert_eq!(running_counts(&cluster, ["a", "b"]), [2, 2]);
+    for (node, fence) in cluster.running() {
+        if cluster.workers[&node].running[&fence].run == "b" {
+            cluster.execute(ClientCommand::DrainNode { node, reason: "new disks".into() }).unwrap();
+        }
+    }
+    cluster.advance(Millis::seconds(5));
+    assert_eq!(draining_nodes(&cluster), []);
+    cluster.check();
+}
+
 /// Two teams with a pool each and one quota for both get the same number of nodes.
 #[test]
 fn teams_with_separate_pools_share_a_quota_fairly() {
