@@ -7,6 +7,7 @@
 mod azure_jobs;
 mod fault;
 mod language_model;
+mod mpi;
 mod ray;
 mod torch;
 mod virtual_machine;

@@ -17,6 +17,7 @@
 //! ```
 
 mod controllers;
+mod mpi;
 mod nodes;
 mod runs;
 mod set_up;

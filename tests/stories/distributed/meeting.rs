@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
+use serde_json::json;
 use tidegate_tests::lab::Lab;
 
 use super::{submit, two_pairs};
@@ -38,7 +39,10 @@ pub(crate) fn two_runs_on_the_same_hosts_meet_at_different_ports(lab: &Lab) -> R
 
 /// The machines of the lab have no `sshd`, and do not know each other's names.
 pub(crate) fn mpi_needs_no_ssh(lab: &Lab) -> Result<()> {
-    submit(lab, "mpi", "mpi", two_pairs("mpi", "python3 sum.py"))?;
+    let mut job = two_pairs("mpi", "python3 sum.py");
+    // Instances that take whole nodes are on different hosts.
+    job["resources"] = json!({"instance_count": 2});
+    submit(lab, "mpi", "mpi", job)?;
     let client = lab.client()?;
     client.run("tidegate run wait mpi || { tidegate run show mpi; tidegate run logs mpi; false; }")?;
     for rank in 0..4 {

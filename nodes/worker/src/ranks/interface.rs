@@ -12,12 +12,14 @@ const VARIABLES: [&str; 3] = ["GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME", "TP_SO
 
 /// Variables that name the interface with this address, unless the job sets them. None if a router has the address.
 pub(super) fn variables(address: &str) -> Vec<(&'static str, String)> {
-    let Some(name) = address.parse().ok().and_then(interface) else { return Vec::new() };
+    let Some(name) = name(address) else { return Vec::new() };
     let unset = VARIABLES.into_iter().filter(|variable| env::var_os(variable).is_none());
     unset.map(|variable| (variable, name.clone())).collect()
 }
 
-fn interface(address: IpAddr) -> Option<String> {
+/// The name of the interface that has this address.
+pub(super) fn name(address: &str) -> Option<String> {
+    let address: IpAddr = address.parse().ok()?;
     let has_address = |found: &SockaddrStorage| {
         let v4 = found.as_sockaddr_in().map(|found| IpAddr::V4(found.ip()));
         v4.or_else(|| found.as_sockaddr_in6().map(|found| IpAddr::V6(found.ip()))) == Some(address)

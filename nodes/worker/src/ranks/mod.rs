@@ -12,6 +12,7 @@ use std::{collections::BTreeMap, io, path::Path};
 mod cause;
 mod channel;
 mod gang;
+mod host_name;
 mod hub;
 mod instance;
 mod interface;

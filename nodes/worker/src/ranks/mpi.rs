@@ -3,21 +3,30 @@
 //! Open MPI lets no other program than its own daemons start ranks that can talk to each other.
 
 use std::{
-    collections::BTreeMap,
-    fs, io,
-    net::Ipv4Addr,
+    collections::{BTreeMap, BTreeSet},
+    env, fs, io,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
 };
 
 use tokio::process::Command;
 
-use super::{plan::RanksPlan, stand_in::FOLDER};
+use super::{host_name, interface, plan::RanksPlan, stand_in::FOLDER};
 use crate::program;
 
 /// The variable with the path of a link to this program, in the attempt's folder. The path differs between instances, and `mpirun`
 /// gives all of them the same command.
 const LAUNCHER: &str = "TIDEGATE_RANKS_LAUNCHER";
+
+/// Becomes `mpirun`, unless that is missing or belongs to MPICH or one of its relatives, which would complain about the host file.
+const MPIRUN: &str = r#"
+advice='`type: mpi` needs Open MPI 4 or 5, and a program that is built for it. Add `openmpi` to the conda environment, or install
+`openmpi-bin` on the nodes or in the image, and let its mpirun be the first on the PATH.'
+refuse() { printf 'tidegate: %s. %s\n' "$1" "$advice" >&2; exit 127; }
+found=$(command -v mpirun) || refuse 'there is no mpirun'
+case $(mpirun --version 2>&1) in *HYDRA* | *'Intel(R) MPI'*) refuse "$found is not that of Open MPI" ;; esac
+exec mpirun "$@"
+"#;
 
 /// Settings of Open MPI 4 and 5, which also hold for a `mpirun` that the command itself starts.
 fn settings(launcher: &Path) -> [(&'static str, String); 8] {
@@ -55,16 +64,22 @@ impl MpiInstance {
     pub(super) fn mpirun(&self, plan: &RanksPlan) -> io::Result<Command> {
         let hosts = self.folder.join("hosts");
         fs::write(&hosts, host_file(plan))?;
-        let mut command = Command::new("mpirun");
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", MPIRUN, "mpirun"]);
         command.arg("--hostfile").arg(hosts).args(["-n", &plan.world().to_string(), "--bind-to", "none"]);
         command.args(["sh", "-c", &format!("exec \"${LAUNCHER}\" ranks rank")]);
+        // If a daemon cannot get a host name of its own, these collectives of Open MPI 5 hang.
+        let shares_hosts = plan.addresses.iter().collect::<BTreeSet<_>>().len() < plan.addresses.len();
+        if shares_hosts && env::var_os("OMPI_MCA_coll").is_none() {
+            command.env("OMPI_MCA_coll", "^han");
+        }
         self.complete(&mut command);
         Ok(command)
     }
 
     /// The command by which `mpirun` starts its daemon on another host.
-    pub(super) fn daemon(&self, line: &str) -> Command {
-        let mut command = Command::new("/bin/sh");
+    pub(super) fn daemon(&self, line: &str, plan: &RanksPlan) -> Command {
+        let mut command = daemon_shell(plan);
         command.args(["-c", line]);
         self.complete(&mut command);
         command
@@ -73,6 +88,21 @@ impl MpiInstance {
     fn complete(&self, command: &mut Command) {
         command.env(FOLDER, &self.folder).env(LAUNCHER, &self.launcher).envs(settings(&self.launcher));
     }
+}
+
+/// Open MPI lists ranks by the host name that their daemon reports. With two daemons of one name, ranks disagree on which of them
+/// share memory. So only the first instance on a host keeps its name. The ranks themselves are outside of the daemon's namespace.
+fn daemon_shell(plan: &RanksPlan) -> Command {
+    if plan.addresses.iter().take(plan.instance as usize).any(|other| other == plan.own_address()) {
+        match host_name::shell_on(&format!("instance-{}", plan.instance)) {
+            Ok(shell) => return shell.into(),
+            Err(error) => eprintln!(
+                "tidegate: this instance shares its host with another, and cannot get a host name of its own: {error}. \
+                 MPI_COMM_TYPE_SHARED will give wrong groups. Allow user namespaces, or use one instance on each host"
+            ),
+        }
+    }
+    Command::new("/bin/sh")
 }
 
 /// Several instances can be on one host, and each needs a daemon of its own. So the file has a made-up address for each, which
@@ -96,12 +126,16 @@ pub(super) fn rank_variables(
     let mut variables = started;
     variables.retain(|name, _| from_mpi.iter().any(|start| name.starts_with(start)));
     // Otherwise ranks also try addresses of bridges and the like, which are the same on several hosts.
-    if let Ok(address) = address.parse::<Ipv4Addr>() {
-        variables.entry("OMPI_MCA_btl_tcp_if_include".to_owned()).or_insert(format!("{address}/32"));
+    // It must be the name: Open MPI matches `ADDRESS/32` with every interface. It refuses a list to include beside one to exclude.
+    let [include, exclude] = ["OMPI_MCA_btl_tcp_if_include", "OMPI_MCA_btl_tcp_if_exclude"];
+    let is_chosen =
+        [include, exclude].iter().any(|name| variables.contains_key(*name) || env::var_os(name).is_some());
+    if let Some(name) = interface::name(address).filter(|_| !is_chosen) {
+        variables.insert(include.to_owned(), name);
     }
     // Ranks of one instance share memory by files, whose names would be the same for another instance on this host.
     if plan.addresses.iter().filter(|other| *other == address).count() > 1 {
-        let own = std::env::temp_dir().display().to_string();
+        let own = env::temp_dir().display().to_string();
         for name in ["OMPI_MCA_btl_vader_backing_directory", "OMPI_MCA_btl_sm_backing_directory"] {
             variables.entry(name.to_owned()).or_insert(own.clone());
         }
@@ -119,6 +153,28 @@ pub(super) fn instance_of(host: &str) -> Option<u32> {
 mod tests {
     use super::*;
     use crate::ranks::tests::plan;
+
+    #[test]
+    fn ranks_get_their_interface_by_name_unless_the_job_chooses() {
+        let mut plan = plan("true", 2);
+        plan.addresses = vec!["127.0.0.1".to_owned(); 2];
+        let included = |started: &[(&str, &str)]| {
+            let started = started.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+            rank_variables(started, &plan).remove("OMPI_MCA_btl_tcp_if_include")
+        };
+        assert_eq!(included(&[]).as_deref(), Some("lo"));
+        assert_eq!(included(&[("OMPI_MCA_btl_tcp_if_include", "ib0")]).as_deref(), Some("ib0"));
+        assert_eq!(included(&[("OMPI_MCA_btl_tcp_if_exclude", "docker0")]), None);
+    }
+
+    #[test]
+    fn a_missing_mpirun_is_told_with_advice() {
+        let mut shell = std::process::Command::new("/bin/sh");
+        let ended = shell.args(["-c", MPIRUN]).env("PATH", "/nowhere").output().unwrap();
+        let said = String::from_utf8(ended.stderr).unwrap();
+        assert_eq!(ended.status.code(), Some(127));
+        assert!(said.starts_with("tidegate: there is no mpirun. `type: mpi` needs Open MPI"), "{said}");
+    }
 
     #[test]
     fn each_instance_has_a_host_of_its_own() {

@@ -115,6 +115,10 @@ pub(super) fn ask(request: &StandInRequest) -> io::Result<RankEnd> {
     stream.write_all(&text)?;
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer)?;
+    // Open MPI 5 keeps the command of a daemon running, so the launcher ends without an answer.
+    if answer.is_empty() && matches!(request, StandInRequest::Daemon { .. }) {
+        return Ok(RankEnd::SUCCESS);
+    }
     decode(&answer)
 }
 

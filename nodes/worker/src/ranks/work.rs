@@ -232,7 +232,7 @@ impl InstanceWork {
             }
             FromHub::StartDaemon { command } => {
                 if let Some((mpi, _)) = &self.mpi {
-                    let command = mpi.daemon(&command);
+                    let command = mpi.daemon(&command, &self.plan);
                     self.start(ProcessPurpose::Daemon, Ok(command));
                 }
             }

@@ -1,0 +1,53 @@
+//! Gives a process a host name of its own, in a namespace.
+
+use std::{
+    ffi::CStr,
+    io,
+    os::unix::process::CommandExt,
+    process::{Command, Stdio},
+};
+
+use rustix::{
+    fs::{Mode, OFlags, open},
+    process::{getegid, geteuid},
+    thread::{UnshareFlags, unshare_unsafe},
+};
+
+/// A command for `/bin/sh` in which the host has this name.
+///
+/// # Errors
+///
+/// The system does not allow such a namespace.
+pub(super) fn shell_on(name: &str) -> io::Result<Command> {
+    // A process cannot leave a namespace that it could only half prepare, so another one tries first.
+    renamed(name).args(["-c", ":"]).stdin(Stdio::null()).status()?;
+    Ok(renamed(name))
+}
+
+fn renamed(name: &str) -> Command {
+    let (user, group, name) = (geteuid(), getegid(), name.to_owned());
+    let (users, groups) = (format!("{user} {user} 1"), format!("{group} {group} 1"));
+    let write = |file: &CStr, text: &str| {
+        rustix::io::write(open(file, OFlags::WRONLY | OFlags::CLOEXEC, Mode::empty())?, text.as_bytes())
+    };
+    let rename = move || {
+        // SAFETY: the descriptors stay shared.
+        if unsafe { unshare_unsafe(UnshareFlags::NEWUTS) }.is_err() {
+            // Others than root have the right in a user namespace, in which they keep their ids.
+            // SAFETY: as above.
+            unsafe { unshare_unsafe(UnshareFlags::NEWUSER | UnshareFlags::NEWUTS) }?;
+            write(c"/proc/self/setgroups", "deny")?;
+            write(c"/proc/self/uid_map", &users)?;
+            write(c"/proc/self/gid_map", &groups)?;
+        }
+        // SAFETY: the pointer and the length are those of `name`.
+        match unsafe { libc::sethostname(name.as_ptr().cast(), name.len()) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        }
+    };
+    let mut command = Command::new("/bin/sh");
+    // SAFETY: the child only makes system calls, and allocates nothing.
+    unsafe { command.pre_exec(rename) };
+    command
+}

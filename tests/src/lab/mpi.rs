@@ -1,0 +1,62 @@
+//! Lets MPI ranks exchange messages, between machines and between two instances on one.
+
+use std::{collections::BTreeSet, fs};
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+
+use super::{Lab, POOL};
+
+/// Prints the addresses of the instances, the library's major version, and how many ranks it takes to share memory with this
+/// one. The barriers come first: a rank that has several interfaces to choose from uses the first one for its first message.
+const PROBE: &str = r#"
+import ctypes, os
+mpi = ctypes.CDLL("libmpi.so.40", mode=ctypes.RTLD_GLOBAL)
+world, no_info = (ctypes.byref(ctypes.c_char.in_dll(mpi, f"ompi_mpi_{name}")) for name in ["comm_world", "info_null"])
+mpi.MPI_Init(None, None)
+for _ in range(20):
+    mpi.MPI_Barrier(world)
+near, size, version = ctypes.c_void_p(), ctypes.c_int(), ctypes.create_string_buffer(8192)
+mpi.MPI_Comm_split_type(world, 0, 0, no_info, ctypes.byref(near))
+mpi.MPI_Comm_size(near, ctypes.byref(size))
+mpi.MPI_Get_library_version(version, ctypes.byref(ctypes.c_int()))
+print(os.environ["TIDEGATE_ADDRESSES"], version.value.decode().removeprefix("Open MPI v")[0], size.value)
+mpi.MPI_Finalize()
+"#;
+
+impl Lab {
+    /// Runs two instances with two ranks each: on two workers, then on one. `variables` select the Open MPI, whose major
+    /// version is returned.
+    pub fn check_mpi(&self, variables: &Value) -> Result<String> {
+        // Without `cpus` each instance takes a whole node; with it, both are packed on the same.
+        self.run_ranks("apart", &json!({"instance_count": 2}), variables, 2)?;
+        self.run_ranks("together", &json!({"instance_count": 2, "cpus": 1}), variables, 1)
+    }
+
+    fn run_ranks(&self, name: &str, resources: &Value, variables: &Value, hosts: usize) -> Result<String> {
+        let client = self.client()?;
+        let folder = client.disk().join("tmp").join(name);
+        fs::create_dir(&folder)?;
+        fs::write(folder.join("probe.py"), PROBE)?;
+        let job = json!({
+            "command": "python3 probe.py", "code": ".", "compute": format!("azureml:{POOL}"),
+            "distribution": {"type": "mpi", "process_count_per_instance": 2},
+            "resources": resources, "environment_variables": variables,
+            // Ranks that do not reach each other wait for ever.
+            "limits": {"timeout": 45},
+        });
+        fs::write(folder.join("job.json"), job.to_string())?;
+        client.run(&format!(
+            "tidegate submit /tmp/{name}/job.json --name {name} --wait ||
+             {{ tidegate run show {name}; tidegate run logs {name}; false; }}"
+        ))?;
+        let said =
+            client.run(&format!("for rank in 0 1 2 3; do tidegate run logs {name} --rank $rank; done"))?;
+        let ranks: Vec<Vec<&str>> = said.lines().map(|line| line.split(' ').collect()).collect();
+        ensure!(ranks.len() == 4 && ranks.iter().all(|rank| rank.len() == 3), "{name}: {said}");
+        let addresses: BTreeSet<&str> = ranks[0][0].split(',').collect();
+        ensure!(addresses.len() == hosts, "{name} is not on {hosts} hosts: {said}");
+        ensure!(ranks.iter().all(|rank| rank[2] == "2"), "{name}: only an instance shares memory: {said}");
+        Ok(ranks[0][1].to_owned())
+    }
+}
