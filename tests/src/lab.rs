@@ -31,6 +31,8 @@ use crate::{
     hosts::{TestMachine, TestMachines},
 };
 
+pub use mpi::MPI_PROBE;
+
 /// The pool that all workers join.
 pub const POOL: &str = "lab";
 /// The machine on which clients run.

@@ -42,6 +42,7 @@ pub(crate) fn mpi_needs_no_ssh(lab: &Lab) -> Result<()> {
     let mut job = two_pairs("mpi", "python3 sum.py");
     // Instances that take whole nodes are on different hosts.
     job["resources"] = json!({"instance_count": 2});
+    job["limits"] = json!({"timeout": 45});
     submit(lab, "mpi", "mpi", job)?;
     let client = lab.client()?;
     client.run("tidegate run wait mpi || { tidegate run show mpi; tidegate run logs mpi; false; }")?;

@@ -5,9 +5,12 @@ mod meeting;
 
 use std::fs;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tidegate_tests::lab::{Lab, LabPlan, POOL};
+use tidegate_tests::{
+    TestCluster, TestHome, has_programs,
+    lab::{Lab, LabPlan, MPI_PROBE, POOL},
+};
 
 /// Seconds after which the runs of a silent machine start elsewhere.
 const LOST_AFTER: u64 = 5;
@@ -28,6 +31,26 @@ fn ranks_on_several_hosts_meet_and_end_together() -> Result<()> {
     failures::the_rank_that_fails_first_is_named_and_all_others_end(&lab)?;
     failures::a_host_that_is_cut_off_is_replaced_and_its_peers_are_not_blamed(&lab)?;
     lab.finish();
+    Ok(())
+}
+
+#[test]
+fn mpi_ranks_on_one_host_agree_on_which_share_memory() -> Result<()> {
+    if !has_programs("mpi_ranks_on_one_host_agree_on_which_share_memory", &["mpirun"], "and openmpi-bin")? {
+        return Ok(());
+    }
+    let (cluster, folder) = (TestCluster::options().up()?, TestHome::new()?);
+    let job = json!({
+        "command": format!("python3 {}", folder.write("probe.py", MPI_PROBE)?.display()),
+        "distribution": {"type": "mpi", "process_count_per_instance": 2},
+        "resources": {"instance_count": 2}, "limits": {"timeout": 45},
+    });
+    let file = folder.write("job.json", job.to_string())?.display().to_string();
+    cluster.tidegate(["submit", &file, "--name", "near", "--wait"])?.succeeded()?;
+    for rank in ["0", "1", "2", "3"] {
+        let log = cluster.tidegate(["run", "logs", "near", "--rank", rank])?.succeeded()?;
+        ensure!(log.stdout.ends_with(" 2\n"), "rank {rank}: {log}");
+    }
     Ok(())
 }
 

@@ -18,6 +18,9 @@ use crate::program;
 /// gives all of them the same command.
 const LAUNCHER: &str = "TIDEGATE_RANKS_LAUNCHER";
 
+/// The script in the attempt's folder that `mpirun` starts in place of `ssh`.
+const AGENT: &str = "mpi-agent";
+
 /// Becomes `mpirun`, unless that is missing or belongs to MPICH or one of its relatives, which would complain about the host file.
 const MPIRUN: &str = r#"
 advice='`type: mpi` needs Open MPI 4 or 5, and a program that is built for it. Add `openmpi` to the conda environment, or install
@@ -29,8 +32,9 @@ exec mpirun "$@"
 "#;
 
 /// Settings of Open MPI 4 and 5, which also hold for a `mpirun` that the command itself starts.
-fn settings(launcher: &Path) -> [(&'static str, String); 8] {
-    let agent = format!("{} ranks daemon", launcher.display());
+fn settings(folder: &Path) -> [(&'static str, String); 9] {
+    // `mpirun` passes this on to its daemons, which fail if their host lacks the program. They do not look at its arguments.
+    let agent = format!("/bin/sh {}", folder.join(AGENT).display());
     let yes = || "1".to_owned();
     [
         ("OMPI_MCA_plm_rsh_agent", agent.clone()),
@@ -38,6 +42,8 @@ fn settings(launcher: &Path) -> [(&'static str, String); 8] {
         // Otherwise daemons start further ones, which only the first instance can do.
         ("OMPI_MCA_plm_rsh_no_tree_spawn", yes()),
         ("PRTE_MCA_plm_ssh_no_tree_spawn", yes()),
+        // Otherwise a daemon of Open MPI 4 detaches itself. If it then fails, nothing is logged and `mpirun` waits for ever.
+        ("OMPI_MCA_orte_leave_session_attached", yes()),
         // Nodes may run as root, and the user has no say in that.
         ("OMPI_ALLOW_RUN_AS_ROOT", yes()),
         ("OMPI_ALLOW_RUN_AS_ROOT_CONFIRM", yes()),
@@ -55,8 +61,8 @@ pub(super) struct MpiInstance {
 impl MpiInstance {
     pub(super) fn prepare(folder: &Path) -> io::Result<Self> {
         let launcher = folder.join("launcher");
-        // Open MPI gets the path without quotes. That of the attempt's folder needs none, unlike perhaps the program's own.
         symlink(program::program()?, &launcher)?;
+        fs::write(folder.join(AGENT), format!("exec \"${LAUNCHER}\" ranks daemon \"$@\"\n"))?;
         Ok(Self { folder: folder.to_owned(), launcher })
     }
 
@@ -86,7 +92,7 @@ impl MpiInstance {
     }
 
     fn complete(&self, command: &mut Command) {
-        command.env(FOLDER, &self.folder).env(LAUNCHER, &self.launcher).envs(settings(&self.launcher));
+        command.env(FOLDER, &self.folder).env(LAUNCHER, &self.launcher).envs(settings(&self.folder));
     }
 }
 
