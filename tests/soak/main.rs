@@ -8,6 +8,7 @@ mod azure_jobs;
 mod fault;
 mod language_model;
 mod large_requests;
+mod mpi;
 mod ray;
 mod torch;
 mod virtual_machine;

@@ -17,6 +17,7 @@
 //! ```
 
 mod controllers;
+mod mpi;
 mod nodes;
 mod runs;
 mod set_up;
@@ -29,6 +30,8 @@ use crate::{
     AttemptJournal,
     hosts::{TestMachine, TestMachines},
 };
+
+pub use mpi::MPI_PROBE;
 
 /// The pool that all workers join.
 pub const POOL: &str = "lab";
