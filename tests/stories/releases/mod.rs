@@ -1,72 +1,77 @@
 //! Compatibility with earlier releases: their stored data can be read, and programs written for them still work.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tidegate_tests::{TestCluster, TestHome, shared_folder, tidegate_binary};
 
-/// A data folder of each released format: `format-N.tar.gz`, written by the first release with that format. Each
-/// contains a pool, quota of team nlp, the runs `trained` and `failed`, and the array `array`.
-fn golden_folders() -> Result<Vec<(u32, PathBuf)>> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("stories/releases");
-    let mut found = Vec::new();
-    for entry in fs::read_dir(folder)? {
-        let path = entry?.path();
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        if let Some(number) = name.strip_prefix("format-").and_then(|rest| rest.strip_suffix(".tar.gz")) {
-            found.push((number.parse()?, path));
-        }
-    }
-    Ok(found)
+/// Starts a server on `format-N.tar.gz`: a data folder as the release with that format has written it.
+fn open_format(format: u32, home: &TestHome) -> Result<TestCluster> {
+    let archive =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("stories/releases/format-{format}.tar.gz"));
+    let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(home.path()).status()?;
+    ensure!(unpacked.success(), "tar cannot unpack {}", archive.display());
+    TestCluster::options().data(home.path().join("data")).up()
+}
+
+/// A new run works on an old pool. It and the `old` run are still there after a restart with the format of this build.
+fn check_upgrade(mut cluster: TestCluster, pool: &str, old: &str) -> Result<()> {
+    let job =
+        cluster.job(&format!("command: echo new\nenvironment: azureml:any\ncompute: azureml:{pool}\n"))?;
+    cluster.tidegate(["submit", &job, "--name", "new", "--stream"])?.succeeded()?;
+    cluster.stop()?;
+    assert_eq!(fs::read_to_string(cluster.data().join("format"))?, "tidegate 7\n");
+    cluster.restart()?;
+    assert_eq!(cluster.run("new")?["owner"], "admin");
+    assert_eq!(cluster.state(old)?, "Completed");
+    Ok(())
 }
 
 #[test]
-fn data_folders_of_all_released_formats_can_be_used() -> Result<()> {
-    let folders = golden_folders()?;
-    ensure!(
-        folders.iter().any(|(format, _)| *format == 5),
-        "the data folder of the first release is missing: {folders:?}"
-    );
-    for (format, archive) in folders {
-        let home = TestHome::new()?;
-        let unpacked = Command::new("tar").arg("-xzf").arg(&archive).arg("-C").arg(home.path()).status()?;
-        ensure!(unpacked.success(), "tar cannot unpack {}", archive.display());
-        let mut cluster = TestCluster::options().data(home.path().join("data")).up()?;
-        let runs = cluster.json(["run", "list"])?;
-        let state = |name: &str| {
-            let items = runs["items"].as_array().into_iter().flatten();
-            items.filter(|run| run["name"] == name).map(|run| run["state"].clone()).next()
-        };
-        let states = ["trained", "array", "failed"].map(state);
-        assert_eq!(
-            states,
-            ["Completed", "Completed", "Failed"].map(|name| Some(Value::from(name))),
-            "format {format}"
-        );
-        let log = cluster.tidegate(["run", "logs", "trained"])?.succeeded()?;
-        assert_eq!(log.stdout, "trained\n");
-        let run = cluster.run("trained")?;
-        assert_eq!((&run["priority"], &run["team"], &run["retries"]), (&70.into(), &"nlp".into(), &2.into()));
-        let to = home.path().join("fetched").display().to_string();
-        cluster.tidegate(["run", "download", "trained", "--path", &to])?.succeeded()?;
-        let quota = cluster.tidegate(["quota", "list"])?.succeeded()?.stdout;
-        assert!(quota.contains("nlp") && quota.contains("64"), "{quota}");
-        // A new run works on the old pool, and is still there after a restart with the new format.
-        let job = cluster.job("command: echo new\nenvironment: azureml:any\ncompute: azureml:small\n")?;
-        cluster.tidegate(["submit", &job, "--name", "new", "--stream"])?.succeeded()?;
-        cluster.stop()?;
-        let written = fs::read_to_string(cluster.data().join("format"))?;
-        assert_eq!(written, "tidegate 6\n", "the folder must be upgraded to the format of this build");
-        cluster.restart()?;
-        assert_eq!(cluster.run("new")?["owner"], "admin");
-        assert_eq!(cluster.state("trained")?, "Completed");
+fn a_data_folder_of_release_0037fe1_can_be_used() -> Result<()> {
+    let home = TestHome::new()?;
+    let cluster = open_format(5, &home)?;
+    for (run, state) in [("trained", "Completed"), ("array", "Completed"), ("failed", "Failed")] {
+        assert_eq!(listed_state(&cluster, run)?, state);
     }
-    Ok(())
+    let log = cluster.tidegate(["run", "logs", "trained"])?.succeeded()?;
+    assert_eq!(log.stdout, "trained\n");
+    let run = cluster.run("trained")?;
+    assert_eq!((&run["priority"], &run["team"], &run["retries"]), (&70.into(), &"nlp".into(), &2.into()));
+    let to = home.path().join("fetched").display().to_string();
+    cluster.tidegate(["run", "download", "trained", "--path", &to])?.succeeded()?;
+    let quota = cluster.tidegate(["quota", "list"])?.succeeded()?.stdout;
+    assert!(quota.contains("nlp") && quota.contains("64"), "{quota}");
+    check_upgrade(cluster, "small", "trained")
+}
+
+#[test]
+fn a_data_folder_of_release_83587b1_can_be_used() -> Result<()> {
+    let home = TestHome::new()?;
+    let cluster = open_format(6, &home)?;
+    for (run, state) in [("flowers", "Completed"), ("broken", "Failed"), ("held", "Queued")] {
+        assert_eq!(listed_state(&cluster, run)?, state);
+    }
+    let to = home.path().join("fetched").display().to_string();
+    cluster.tidegate(["run", "download", "flowers", "--path", &to])?.succeeded()?;
+    for (command, expected) in [
+        (&["run", "logs", "retries"][..], "succeeded"),
+        (&["user", "list"], "contributor, operator in vision"),
+        (&["secret", "list"], "service"),
+        (&["environment", "show", "train:1"], "rich==14.0.0"),
+        (&["audit", "--user", "ann"], "run.submit"),
+    ] {
+        let shown = cluster.tidegate(command.iter().copied())?.succeeded()?.stdout;
+        assert!(shown.contains(expected), "{command:?}: {shown}");
+    }
+    check_upgrade(cluster, "default", "flowers")
+}
+
+fn listed_state(cluster: &TestCluster, name: &str) -> Result<Value> {
+    let runs = cluster.json(["run", "list"])?;
+    let run = runs["items"].as_array().into_iter().flatten().find(|run| run["name"] == name);
+    Ok(run.with_context(|| format!("{name} is not listed: {runs}"))?["state"].clone())
 }
 
 #[test]
