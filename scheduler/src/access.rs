@@ -1,7 +1,7 @@
 //! Users, and the roles that say what each may do.
 
 use crate::ids::ContentId;
-use crate::time::WallMicros;
+use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -109,6 +109,9 @@ pub struct User {
     pub created: WallMicros,
     /// More requests are refused for a moment; unlimited when absent.
     pub requests_per_second: Option<u32>,
+    /// The token is refused from then on; never when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<WallMicros>,
 }
 
 /// The user who sent a request.
@@ -132,6 +135,9 @@ pub enum UserChange {
         /// As in [`UserChange::SetUnixUser`]; `None` changes nothing.
         #[serde(default)]
         unix_user: Option<String>,
+        /// As in [`UserChange::SetToken`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        lifetime: Option<Millis>,
     },
     /// Gives a role in a workspace or for the whole cluster, in place of the one before.
     SetRole {
@@ -144,6 +150,10 @@ pub enum UserChange {
     SetToken {
         name: String,
         token: ContentId,
+        /// How long the token is valid; for ever when absent. Then it is not stored, so that all releases compute the same
+        /// digest of the command.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        lifetime: Option<Millis>,
     },
     SetRate {
         name: String,

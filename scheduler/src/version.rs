@@ -38,6 +38,15 @@ pub const AUTHORITY_RENEWAL: u32 = 2;
 /// From this version on workspaces have environments.
 pub const ENVIRONMENTS: u32 = 2;
 
+/// From this version on the tokens of users can expire.
+pub const TOKEN_EXPIRY: u32 = 3;
+
+/// From this version on each user has idempotency keys of its own.
+pub const KEYS_OF_USERS: u32 = 3;
+
+/// From this version on the audit log has the workspace of nodes, join tokens and users, and the values that were set.
+pub const AUDIT_DETAILS: u32 = 3;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;
 

@@ -57,6 +57,7 @@ pub use status::{AuthorityView, MachineView, MemberView, PreparationView, Renewa
 pub use submit::{BatchAnswer, BatchItem, BatchSubmit, MissingBlobs, SubmitAnswer, SubmitRequest};
 pub use times::{Timestamp, format_wall};
 pub use user::{
-    AuditEntry, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken, UserView,
+    AuditEntry, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,
+    UserTokenCreate, UserView,
 };
 pub use workspace::{WorkspaceLimits, WorkspaceView};

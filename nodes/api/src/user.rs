@@ -61,6 +61,9 @@ pub struct UserView {
     /// The Unix user under which the user's runs execute; that of the node's agent when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unix_user: Option<String>,
+    /// The user's token is refused from then on; never when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<Timestamp>,
 }
 
 impl UserView {
@@ -68,7 +71,9 @@ impl UserView {
     pub fn of(name: &str, user: &User) -> UserView {
         UserView {
             created_at: Timestamp::of(user.created),
-            requests_per_second: user.requests_per_second,
+            // Earlier releases stored 0, which sets no limit.
+            requests_per_second: user.requests_per_second.filter(|limit| *limit > 0),
+            expires_at: user.expires.and_then(Timestamp::of),
             ..UserView::with_roles(name, &user.roles)
         }
     }
@@ -82,6 +87,7 @@ impl UserView {
             created_at: None,
             requests_per_second: None,
             unix_user: None,
+            expires_at: None,
         }
     }
 }
@@ -94,7 +100,8 @@ pub struct UserCreate {
     pub name: String,
     /// The role in each of the workspaces.
     pub role: RoleName,
-    /// Where the role holds: in all workspaces and for the whole cluster if the list is empty.
+    /// Where the role holds. If the list is empty: in the workspace of the query, or without one in all workspaces and for the
+    /// whole cluster.
     #[serde(default)]
     pub workspaces: Vec<String>,
     /// More requests are refused for a moment; unlimited when absent.
@@ -103,24 +110,47 @@ pub struct UserCreate {
     /// The Unix user under which the user's runs execute; that of the node's agent when absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unix_user: Option<String>,
+    /// Seconds until the token expires; never when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_s: Option<u64>,
 }
 
-/// A user's new token. It cannot be read again.
+/// How long a user's new token is valid.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UserTokenCreate {
+    /// Seconds until the token expires; never when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl_s: Option<u64>,
+}
+
+/// A user's new token. Only the same request with the same `Idempotency-Key` returns it again.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct UserToken {
     /// The user's name.
     pub name: String,
     /// The text for `Authorization: Bearer TOKEN` and `tidegate login`.
     pub token: String,
+    /// The token is refused from then on; never when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<Timestamp>,
+    /// The role of a new user in every workspace, and for what belongs to none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<RoleName>,
+    /// The roles of a new user, by workspace.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub workspaces: BTreeMap<String, RoleName>,
 }
 
 /// A role that a user gets or loses.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RolePut {
-    /// Replaces the role that the user has there; `null` takes it away.
+    /// Replaces the role that the user has there; `null` takes it away. The key must be given.
+    #[serde(deserialize_with = "Option::deserialize")]
     pub role: Option<RoleName>,
-    /// Where the role holds: in all workspaces and for the whole cluster when absent.
+    /// Where the role holds. When absent: in the workspace of the query, or without one in all workspaces and for the whole
+    /// cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workspace: Option<String>,
 }
@@ -129,7 +159,8 @@ pub struct RolePut {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RequestLimit {
-    /// More requests are refused for a moment; `null` removes the limit.
+    /// More requests are refused for a moment; `null` removes the limit. The key must be given.
+    #[serde(deserialize_with = "Option::deserialize")]
     pub requests_per_second: Option<u32>,
 }
 
@@ -137,7 +168,8 @@ pub struct RequestLimit {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UnixUserPut {
-    /// A user of the machines, such as `ann`; with `null`, runs execute as the node's agent.
+    /// A user of the machines, such as `ann`; with `null`, runs execute as the node's agent. The key must be given.
+    #[serde(deserialize_with = "Option::deserialize")]
     pub unix_user: Option<String>,
 }
 
@@ -156,7 +188,7 @@ pub struct AuditEntry {
     /// The workspace that was changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workspace: Option<String>,
-    /// The run, pool, node or user that was changed; may be empty.
+    /// The run, pool, node or user that was changed, and the values that were set; may be empty.
     pub target: String,
 }
 

@@ -1,24 +1,28 @@
 //! The header `Idempotency-Key`, which makes it safe to send a change again.
 
+use crate::app::App;
+use crate::caller::Caller;
 use crate::problem::{ApiError, bad_request, internal};
 use actix_web::dev::Payload;
 use actix_web::http::Method;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
-use actix_web::{FromRequest, HttpRequest};
-use std::future::{Ready, ready};
+use actix_web::{FromRequest, HttpMessage, HttpRequest, web};
+use futures_util::future::LocalBoxFuture;
+use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::ids::RequestKey;
+use tidegate_scheduler::{State, version};
 use tidegate_store::Digest;
 
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("idempotency-key");
 /// Description of the header in `/openapi.json`.
 pub(crate) const DESCRIPTION: &str = "A unique key of 1 to 255 visible ASCII characters. A request that is sent again with \
-     the same key within 24 hours is executed once and gets the same answer. A different request with the same key is \
+     the same key within 24 hours is executed once and gets the same answer. A different request of the same user with that key is \
      refused (422). If the header is absent, the server generates a key, so that it can repeat the request itself when \
      the leader changes. A submission is identified by the run's name; without a name, one is derived from the key.";
 /// Describes the key of requests that need none.
 pub(crate) const IGNORED: &str = "Accepted and ignored: the request does the same when it is sent again";
 /// Paths of requests that do the same when they are sent again. They ignore the key.
-pub(crate) const IGNORED_BY: [&str; 15] = [
+pub(crate) const IGNORED_BY: [&str; 12] = [
     "/api/v1/authority/end-renewal",
     "/api/v1/authority/renew",
     "/api/v1/blobs/{digest}",
@@ -28,11 +32,8 @@ pub(crate) const IGNORED_BY: [&str; 15] = [
     "/api/v1/drain",
     "/api/v1/folders",
     "/api/v1/resume",
-    "/api/v1/tokens",
-    "/api/v1/users",
     "/api/v1/users/{name}/limit",
     "/api/v1/users/{name}/role",
-    "/api/v1/users/{name}/token",
     "/api/v1/users/{name}/unix-user",
 ];
 /// The maximum length in characters.
@@ -47,6 +48,17 @@ impl IdempotencyKey {
         let mut key = [0; 16];
         key.copy_from_slice(&Digest::of(text).as_bytes()[..16]);
         IdempotencyKey(RequestKey(key))
+    }
+
+    /// The same key, made different for each user; `user` is empty for requests without one. Controllers of earlier releases
+    /// do not do so, and a request that is repeated at one of them must have the same key.
+    fn of_user(self, user: &str, state: &State) -> IdempotencyKey {
+        if state.version() < version::KEYS_OF_USERS {
+            return self;
+        }
+        // A new user with the name of a deleted one is another user.
+        let created = state.users().get(user).map_or(0, |user| user.created.0);
+        IdempotencyKey::of(&[format!("{user} {created} ").as_bytes(), &self.0.0[..]].concat())
     }
 
     /// The key in the form that the core uses.
@@ -102,13 +114,21 @@ fn read(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, ApiError> {
 
 impl FromRequest for IdempotencyKey {
     type Error = ApiError;
-    type Future = Ready<Result<IdempotencyKey, ApiError>>;
+    type Future = LocalBoxFuture<'static, Result<IdempotencyKey, ApiError>>;
 
     fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
         let key = read(request.headers());
-        ready(key.and_then(|key| {
-            key.ok_or_else(|| internal("a changing request reached its handler without an idempotency key"))
-        }))
+        let user = request.extensions().get::<Caller>().map(|caller| caller.user().to_owned());
+        let app = request.app_data::<web::Data<App>>().cloned();
+        Box::pin(async move {
+            let missing = || internal("a changing request reached its handler without an idempotency key");
+            let (key, app) = key?.zip(app).ok_or_else(missing)?;
+            match user.unwrap_or_default() {
+                // One user can keep the keys as they are, and so keeps them through an upgrade.
+                user if user == SERVER_USER => Ok(key),
+                user => app.read(move |core| key.of_user(&user, core.state())).await,
+            }
+        })
     }
 }
 

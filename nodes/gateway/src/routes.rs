@@ -2,6 +2,7 @@
 
 #![allow(unused_qualifications, reason = "the macros of utoipa generate qualified paths")]
 
+mod agent_rights;
 mod audit;
 mod authority;
 mod batch;
@@ -21,6 +22,7 @@ mod keep;
 mod list;
 mod logs;
 mod machine_pools;
+mod new_secret;
 mod nodes;
 pub(crate) mod operations;
 mod outputs;

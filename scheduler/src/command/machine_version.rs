@@ -1,6 +1,7 @@
 //! Since which machine version all controllers can read a command.
 
 use super::ClientCommand;
+use crate::access::UserChange;
 use crate::version;
 
 impl ClientCommand {
@@ -37,6 +38,9 @@ impl ClientCommand {
             | ClientCommand::RevokeMachine { .. } => version::MACHINES,
             // All controllers must be able to read the command inside, too.
             ClientCommand::Requested(request) => request.command.since().max(version::USERS),
+            ClientCommand::ChangeUser(
+                UserChange::Add { lifetime: Some(_), .. } | UserChange::SetToken { lifetime: Some(_), .. },
+            ) => version::TOKEN_EXPIRY,
             ClientCommand::ChangeUser(_) | ClientCommand::Act(_) => version::USERS,
             ClientCommand::RenewAuthority(_) | ClientCommand::EndAuthorityRenewal { .. } => {
                 version::AUTHORITY_RENEWAL

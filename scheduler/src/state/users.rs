@@ -5,7 +5,7 @@ use crate::ids::ContentId;
 use crate::limits::agreed;
 use crate::refusal::{Refusal, check_limit};
 use crate::state::names::check_name;
-use crate::time::WallMicros;
+use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -64,9 +64,16 @@ impl Users {
 
     pub(crate) fn change(&mut self, change: &UserChange, wall: WallMicros) -> Result<(), Refusal> {
         match change {
-            UserChange::Add { name, token, roles, requests_per_second, unix_user } => {
+            UserChange::Add { name, token, roles, requests_per_second, unix_user, lifetime } => {
                 let before = self.clone();
-                let added = self.add(name, *token, roles, *requests_per_second, wall);
+                let user = User {
+                    token: *token,
+                    roles: roles.clone(),
+                    created: wall,
+                    requests_per_second: *requests_per_second,
+                    expires: expiry(wall, *lifetime),
+                };
+                let added = self.add(name, user);
                 let added = added.and_then(|()| match unix_user {
                     Some(unix_user) => self.map(name, unix_user),
                     None => Ok(()),
@@ -77,9 +84,10 @@ impl Users {
                 workspace.as_deref().map_or(Ok(()), |workspace| check_name("workspace", workspace))?;
                 self.keep_an_owner(name, |user| user.roles.set(workspace.as_deref(), *role))
             }
-            UserChange::SetToken { name, token } => {
+            UserChange::SetToken { name, token, lifetime } => {
                 self.check_token(token)?;
-                self.user_mut(name)?.token = *token;
+                let user = self.user_mut(name)?;
+                (user.token, user.expires) = (*token, expiry(wall, *lifetime));
                 Ok(())
             }
             UserChange::SetRate { name, requests_per_second } => {
@@ -110,22 +118,14 @@ impl Users {
         }
     }
 
-    fn add(
-        &mut self,
-        name: &str,
-        token: ContentId,
-        roles: &Roles,
-        requests_per_second: Option<u32>,
-        created: WallMicros,
-    ) -> Result<(), Refusal> {
+    fn add(&mut self, name: &str, user: User) -> Result<(), Refusal> {
         check_name("name of a user", name)?;
-        roles.workspaces.keys().try_for_each(|workspace| check_name("workspace", workspace))?;
+        user.roles.workspaces.keys().try_for_each(|workspace| check_name("workspace", workspace))?;
         if name == SERVER_USER || self.by_name.contains_key(name) {
             return Err(Refusal::UserExists(name.to_owned()));
         }
-        self.check_token(&token)?;
+        self.check_token(&user.token)?;
         check_limit("the number of users", self.by_name.len() as u64 + 1, agreed::USERS as u64)?;
-        let user = User { token, roles: roles.clone(), created, requests_per_second };
         Arc::make_mut(&mut self.by_name).insert(name.to_owned(), user);
         Ok(())
     }
@@ -177,6 +177,11 @@ impl Users {
     }
 }
 
+/// When a token expires that is made at `wall`.
+pub(crate) fn expiry(wall: WallMicros, lifetime: Option<Millis>) -> Option<WallMicros> {
+    lifetime.map(|lifetime| WallMicros(wall.0.saturating_add(lifetime.0.saturating_mul(1000))))
+}
+
 fn unknown(name: &str) -> Refusal {
     Refusal::UnknownUser(name.chars().take(300).collect())
 }
@@ -208,6 +213,7 @@ mod tests {
             roles,
             requests_per_second: None,
             unix_user: None,
+            lifetime: None,
         }
     }
 

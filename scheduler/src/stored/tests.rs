@@ -160,7 +160,14 @@ fn a_snapshot_of_another_release_is_read_or_refused_by_name() {
     state
         .users
         .change(
-            &UserChange::Add { name, token, roles, requests_per_second: None, unix_user: None },
+            &UserChange::Add {
+                name,
+                token,
+                roles,
+                requests_per_second: None,
+                unix_user: None,
+                lifetime: None,
+            },
             WallMicros(3),
         )
         .unwrap();

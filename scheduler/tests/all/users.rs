@@ -3,12 +3,14 @@
 use crate::manual_cluster::{ManualCluster, pool, run, select};
 use std::collections::BTreeMap;
 use tidegate_scheduler::access::{AccessRole, Act, Requester, Roles, UserChange};
-use tidegate_scheduler::command::{ClientCommand, Command, Entry};
+use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::command::{ClientCommand, Command, Entry, Observation, PlanCommand, QuotaKey};
 use tidegate_scheduler::event::What;
-use tidegate_scheduler::ids::{ContentId, NodeId};
-use tidegate_scheduler::job::{Job, JobSettings};
+use tidegate_scheduler::ids::{ContentId, NodeId, PoolId};
+use tidegate_scheduler::job::{Job, JobSettings, RunSetting};
+use tidegate_scheduler::machine::{Admits, JoinToken};
 use tidegate_scheduler::message::End;
-use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::resources::{Need, Tier};
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::{Outcome, Refusal, State};
 
@@ -32,6 +34,7 @@ fn add(
         roles: Roles { cluster, workspaces },
         requests_per_second: None,
         unix_user: None,
+        lifetime: None,
     })
 }
 
@@ -132,7 +135,11 @@ fn an_owner_of_a_workspace_cannot_give_more_than_it_has() {
         add("new", 20, Some(AccessRole::Reader), &[]),
         add("new", 20, None, &[("default", AccessRole::Owner), ("other", AccessRole::Reader)]),
         add("new", 20, None, &[]),
-        ClientCommand::ChangeUser(UserChange::SetToken { name: "far".into(), token: ContentId([8; 32]) }),
+        ClientCommand::ChangeUser(UserChange::SetToken {
+            name: "far".into(),
+            token: ContentId([8; 32]),
+            lifetime: None,
+        }),
         ClientCommand::ChangeUser(UserChange::Remove { name: "far".into() }),
     ];
     for command in refused {
@@ -143,7 +150,7 @@ fn an_owner_of_a_workspace_cannot_give_more_than_it_has() {
         );
     }
     assert_eq!(cluster.execute(by("owner", add("new", 20, None, &[("default", AccessRole::Owner)]))), DONE);
-    let own = UserChange::SetToken { name: "reader".into(), token: ContentId([30; 32]) };
+    let own = UserChange::SetToken { name: "reader".into(), token: ContentId([30; 32]), lifetime: None };
     assert_eq!(cluster.execute(by("reader", ClientCommand::ChangeUser(own))), DONE);
 }
 
@@ -164,15 +171,77 @@ fn each_change_is_in_the_audit_log_once() {
         });
         lines.collect::<Vec<_>>()
     };
-    assert_eq!(changes(key, by("admin", set.clone())), ["admin 10.0.0.9 workspace.set lab "]);
+    assert_eq!(
+        changes(key, by("admin", set.clone())),
+        ["admin 10.0.0.9 workspace.set lab max_running=none, max_open=none"]
+    );
     assert!(changes(key, by("admin", set.clone())).is_empty(), "the same request again changes nothing");
     assert!(changes(None, by("stranger", set)).is_empty(), "a refused request changes nothing");
     let ann = add("ann", 20, Some(AccessRole::Reader), &[("lab", AccessRole::Operator)]);
-    assert_eq!(changes(None, by("admin", ann)), ["admin 10.0.0.9 user.create  ann: reader, operator in lab"]);
+    assert_eq!(
+        changes(None, by("admin", ann)),
+        ["admin 10.0.0.9 user.create  ann: reader", "admin 10.0.0.9 user.create lab ann: operator in lab"]
+    );
     let role = Some(AccessRole::Owner);
     let grant = UserChange::SetRole { name: "ann".into(), workspace: Some("lab".into()), role };
     let granted = changes(None, by("admin", ClientCommand::ChangeUser(grant)));
     assert_eq!(granted, ["admin 10.0.0.9 user.grant lab ann: owner"]);
+}
+
+#[test]
+fn the_audit_log_has_workspaces_and_values() {
+    let mut state = State::new();
+    let mut apply = |command| {
+        let entry = Entry { now: Millis(1), wall: WallMicros(5), commands: vec![command] };
+        let events = state.apply(state.applied() + 1, &entry).events;
+        let lines = events.into_iter().filter_map(|event| match event.what {
+            What::Requested { action, workspace, target, .. } => {
+                Some(format!("{action} {} {target}", workspace?))
+            }
+            _ => None,
+        });
+        lines.collect::<Vec<_>>().join("; ")
+    };
+    let request = |command| Command::Client { key: None, command: by("admin", command) };
+    apply(request(ClientCommand::ApplyPool(Box::new(pool("main", 4, 0, 1)))));
+    apply(Command::Plan(PlanCommand::RequestNode { pool: PoolId(1) }));
+    apply(Command::Observed(Observation::NodeReady { node: NodeId(1), incarnation: 1 }));
+    apply(request(ClientCommand::Submit(Box::new(run("train", 1, Need::WholeNode)))));
+    apply(request(add("ann", 1, None, &[("a", AccessRole::Reader), ("b", AccessRole::Reader)])));
+    let (id, workspace) = (ContentId([0xab; 32]), || "default".to_owned());
+    let admits = Admits::Workers { workspace: workspace(), pool: "lab".into(), node: None };
+    let token = JoinToken { admits, expires: WallMicros(9), uses: 1 };
+    let key = QuotaKey {
+        region: "r".into(),
+        family: None,
+        tier: Tier::Dedicated,
+        workspace: Some(workspace()),
+        team: None,
+    };
+    let settings = vec![RunSetting::Priority(80), RunSetting::ExpectedTime(None)];
+    for (command, begins, has) in [
+        (ClientCommand::DrainNode { node: NodeId(1), reason: String::new() }, "node.drain default", ""),
+        (ClientCommand::AddJoinToken { id, token }, "token.create default", ": pool lab"),
+        (ClientCommand::RemoveJoinToken { id }, "token.delete default", ": pool lab"),
+        (
+            ClientCommand::SetQuota { key, allowance: Some(Allowance::limited(8)) },
+            "quota.set default",
+            "nominal=8,",
+        ),
+        (
+            ClientCommand::SetRun { workspace: workspace(), run: "train".into(), settings },
+            "run.set default",
+            "train: priority=80, expected_time=none",
+        ),
+        (
+            ClientCommand::ChangeUser(UserChange::Remove { name: "ann".into() }),
+            "user.delete a ann",
+            "; user.delete b ann",
+        ),
+    ] {
+        let line = apply(request(command));
+        assert!(line.starts_with(begins) && line.contains(has), "{begins}: {line}");
+    }
 }
 
 #[test]
@@ -234,7 +303,11 @@ fn an_owner_of_a_workspace_gets_no_unix_user() {
     assert_eq!(cluster.execute(by("admin", with_root)), DONE);
     // Neither by a token of such a user, nor by the user's name, nor through a run.
     let token = |name: &str, token| {
-        ClientCommand::ChangeUser(UserChange::SetToken { name: name.into(), token: ContentId([token; 32]) })
+        ClientCommand::ChangeUser(UserChange::SetToken {
+            name: name.into(),
+            token: ContentId([token; 32]),
+            lifetime: None,
+        })
     };
     assert_eq!(needed(cluster.execute(by("owner", token("new", 21)))), Some(AccessRole::Owner));
     assert!(cluster.execute(submit("new", "as-root")).is_ok());

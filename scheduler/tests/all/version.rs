@@ -2,18 +2,21 @@
 //! with an error.
 
 use crate::manual_cluster::{pool, run, select, vcpu};
+use tidegate_scheduler::access::UserChange;
 use tidegate_scheduler::command::{
     After, ClientCommand, Command, DependsOn, Entry, Observation, PlanCommand, Scheduling, Submit,
 };
 use tidegate_scheduler::consensus::{ConsensusError, LogEntry, Restored};
 use tidegate_scheduler::controllers::ControllerCard;
 use tidegate_scheduler::event::Ending;
-use tidegate_scheduler::ids::{ClientToken, ControllerId, Fence, NodeId, PoolId, Slot};
+use tidegate_scheduler::ids::{ClientToken, ContentId, ControllerId, Fence, NodeId, PoolId, Slot};
 use tidegate_scheduler::message::{End, Report};
 use tidegate_scheduler::plan::version::next;
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
-use tidegate_scheduler::version::{FIRST, HOLD_AND_DRAIN, JOB_SETTINGS, LAST_ENDS, NEWEST, Unsupported};
-use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member, Outcome, Refusal, State};
+use tidegate_scheduler::version::{
+    FIRST, HOLD_AND_DRAIN, JOB_SETTINGS, LAST_ENDS, NEWEST, TOKEN_EXPIRY, USERS, Unsupported,
+};
+use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member, Outcome, Refusal, State, stored};
 
 fn card(supports: u32) -> ControllerCard {
     ControllerCard { address: "10.0.0.1:7400".into(), http: String::new(), supports, authority: None }
@@ -197,6 +200,18 @@ fn later_commands_are_refused_until_all_controllers_support_them() {
         assert_eq!(command.since().max(JOB_SETTINGS), HOLD_AND_DRAIN);
         assert_eq!(reply_to(command, HOLD_AND_DRAIN), Some(Err(unknown)));
     }
+}
+
+#[test]
+fn a_token_expires_only_once_all_controllers_know_of_that() {
+    let (name, token) = (|| "ann".to_owned(), ContentId([1; 32]));
+    let set = |lifetime| UserChange::SetToken { name: name(), token, lifetime };
+    let reply = |lifetime, supports| reply_to(ClientCommand::ChangeUser(set(lifetime)), supports);
+    let unknown = Some(Err(Refusal::UnknownUser(name())));
+    assert_eq!(reply(Some(Millis(1)), USERS), Some(Err(Refusal::NotUpgraded)));
+    assert_eq!((&reply(None, USERS), &reply(Some(Millis(1)), TOKEN_EXPIRY)), (&unknown, &unknown));
+    // The state has digests of commands, so all releases must encode them alike.
+    assert!(stored::write(&set(None)).ends_with(&stored::write(&(name(), token))));
 }
 
 #[test]

@@ -263,6 +263,11 @@ impl ClusterCa {
         self.sealing_key(b"keys of stored secrets")
     }
 
+    /// The secret of a token. All who have the authority's key derive the same from the same `seed`, and nobody else can.
+    pub fn token_secret(&self, seed: &[u8]) -> SealingKey {
+        self.sealing_key(&[b"tidegate token ", seed].concat())
+    }
+
     /// A key that everyone who has the authority's key can derive.
     pub(super) fn sealing_key(&self, purpose: &[u8]) -> SealingKey {
         SealingKey::derived(self.key.serialized_der(), purpose)

@@ -12,7 +12,7 @@ const EXAMPLES: &str = "\
 Examples:
   tidegate audit --action run.cancel    who cancelled runs
   tidegate audit --user ann --limit 20
-  tidegate audit --workspace vision     without changes of nodes, quotas, users and controllers";
+  tidegate audit --workspace vision     changes of that workspace, its nodes and its users";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]

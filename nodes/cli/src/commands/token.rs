@@ -160,11 +160,11 @@ impl TokenDeleteArgs {
 fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let page: Page<TokenView> = client.get("/tokens", &[])?;
     format.print(&page, |page| {
-        table(["ID", "FOR", "POOL", "NODE", "USES", "EXPIRES"], page.items.iter().map(row))
+        table(["ID", "FOR", "POOL", "NODE", "USES", "EXPIRES", "WORKSPACE"], page.items.iter().map(row))
     })
 }
 
-fn row(token: &TokenView) -> [String; 6] {
+fn row(token: &TokenView) -> [String; 7] {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     [
         token.id.clone(),
@@ -173,6 +173,7 @@ fn row(token: &TokenView) -> [String; 6] {
         or_dash(token.node.map(|node| amounts(node.vcpu, node.memory_mib, node.gpus))),
         token.uses.to_string(),
         or_dash(token.expires_at.as_ref().map(|end| end.0.clone())),
+        or_dash(token.workspace.clone()),
     ]
 }
 

@@ -1,18 +1,21 @@
 //! `tidegate user` creates users, gives them roles, and makes their tokens.
 
 use crate::client::{Client, segment};
+use crate::duration::duration;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::table;
 use clap::{Args, Subcommand, ValueEnum};
-use serde_json::json;
-use tidegate_api::{Page, RequestLimit, RoleName, RolePut, UnixUserPut, UserCreate, UserToken, UserView};
+use std::time::Duration;
+use tidegate_api::{
+    Page, RequestLimit, RoleName, RolePut, UnixUserPut, UserCreate, UserToken, UserTokenCreate, UserView,
+};
 use tidegate_scheduler::access::AccessRole;
 
 const EXAMPLES: &str = "\
 Examples:
   tidegate user create ann                            a contributor in all workspaces
-  tidegate user create ci --role contributor --in vision --requests-per-second 20
+  tidegate user create ci --role contributor --in vision --requests-per-second 20 --expires 90d
   tidegate user create ben --role owner               may do everything
 
 The token is printed once. Its user gives it to `tidegate login`, or to programs in TIDEGATE_TOKEN.";
@@ -49,7 +52,7 @@ pub(crate) enum UserCommand {
     /// Take a role from a user
     Revoke(UserRevokeArgs),
     /// Make a new token for a user; the one before is refused from then on
-    Token(UserNameArgs),
+    Token(UserTokenArgs),
     /// Limit how many requests a user sends
     Limit(UserLimitArgs),
     /// Name the Unix user under which a user's runs execute
@@ -86,7 +89,7 @@ pub(crate) struct UserCreateArgs {
     /// What the user may do
     #[arg(long, value_enum, default_value_t = RoleArg::Contributor)]
     role: RoleArg,
-    /// Workspace in which the role holds; can be repeated [default: all, and the cluster itself]
+    /// Workspace in which the role holds; can be repeated [default: that of --workspace; else all, and the cluster itself]
     #[arg(long = "in", value_name = "WORKSPACE")]
     workspaces: Vec<String>,
     /// Refuse more requests than this
@@ -95,6 +98,9 @@ pub(crate) struct UserCreateArgs {
     /// Unix user under which the user's runs execute [default: that of the node's agent]
     #[arg(long, value_name = "NAME")]
     unix_user: Option<String>,
+    /// How long the token is valid, such as 12h or 90d [default: for ever]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    expires: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
@@ -105,7 +111,7 @@ pub(crate) struct UserGrantArgs {
     /// What the user may do
     #[arg(value_enum)]
     role: RoleArg,
-    /// Workspace in which the role holds [default: all, and the cluster itself]
+    /// Workspace in which the role holds [default: that of --workspace; else all, and the cluster itself]
     #[arg(long = "in", value_name = "WORKSPACE")]
     workspace: Option<String>,
 }
@@ -114,15 +120,18 @@ pub(crate) struct UserGrantArgs {
 pub(crate) struct UserRevokeArgs {
     /// Name of the user
     name: String,
-    /// Workspace in which the role was given [default: all, and the cluster itself]
+    /// Workspace in which the role was given [default: that of --workspace; else all, and the cluster itself]
     #[arg(long = "in", value_name = "WORKSPACE")]
     workspace: Option<String>,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct UserNameArgs {
+pub(crate) struct UserTokenArgs {
     /// Name of the user
     name: String,
+    /// How long the token is valid, such as 12h or 90d [default: for ever]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    expires: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
@@ -161,7 +170,9 @@ impl UserCommand {
             }
             UserCommand::Whoami => {
                 let user: UserView = client.get("/whoami", &[])?;
-                format.print(&user, |user| format!("{}: {}", user.name, roles(user)))
+                let expiry = user.expires_at.as_ref().map(|at| format!("; the token expires at {}", at.0));
+                let expiry = expiry.unwrap_or_default();
+                format.print(&user, |user| format!("{}: {}{expiry}", user.name, roles(user)))
             }
             UserCommand::Grant(UserGrantArgs { name, role, workspace }) => {
                 set_role(format, client, &name, RolePut { role: Some(role.into()), workspace })
@@ -169,11 +180,7 @@ impl UserCommand {
             UserCommand::Revoke(UserRevokeArgs { name, workspace }) => {
                 set_role(format, client, &name, RolePut { role: None, workspace })
             }
-            UserCommand::Token(UserNameArgs { name }) => {
-                let made: UserToken =
-                    client.post(&format!("/users/{}/token", segment(&name)), &[], &json!({}))?;
-                print_token(format, client, &made)
-            }
+            UserCommand::Token(token) => token.run(format, client),
             UserCommand::Limit(UserLimitArgs { name, limit }) => {
                 let user: UserView = client.put(&format!("/users/{}/limit", segment(&name)), &[], &limit)?;
                 format.print(&user, |user| table(COLUMNS, [row(user)]))
@@ -197,9 +204,32 @@ impl UserCommand {
 
 impl UserCreateArgs {
     fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let UserCreateArgs { name, role, workspaces, requests_per_second, unix_user } = self;
-        let wanted = UserCreate { name, role: role.into(), workspaces, requests_per_second, unix_user };
+        let UserCreateArgs { name, role, mut workspaces, requests_per_second, unix_user, expires } = self;
+        // In the body, since servers of earlier releases ignore the query here.
+        if workspaces.is_empty() {
+            workspaces.extend(client.workspace());
+        }
+        let place = match workspaces.as_slice() {
+            [] => "all workspaces and for the cluster itself".to_owned(),
+            named => named.join(", "),
+        };
+        let (role, ttl_s) = (role.into(), expires.map(|time| time.as_secs()));
+        let wanted = UserCreate { name, role, workspaces, requests_per_second, unix_user, ttl_s };
         let made: UserToken = client.post("/users", &[], &wanted)?;
+        note(format_args!("user {} is {} in {place}", made.name, AccessRole::from(role)));
+        print_token(format, client, &made)
+    }
+}
+
+impl UserTokenArgs {
+    fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let wanted = UserTokenCreate { ttl_s: self.expires.map(|time| time.as_secs()) };
+        let made: UserToken = client.post(&format!("/users/{}/token", segment(&self.name)), &[], &wanted)?;
+        if wanted.ttl_s.is_some() && made.expires_at.is_none() {
+            note(
+                "warning: this token never expires, because the server runs an earlier release; upgrade it, and make another",
+            );
+        }
         print_token(format, client, &made)
     }
 }
@@ -207,35 +237,39 @@ impl UserCreateArgs {
 /// Prints the token alone, so that a script can save it.
 fn print_token(format: OutputFormat, client: &Client, made: &UserToken) -> Result<(), CliError> {
     format.print(made, |made| made.token.clone())?;
+    let expiry = made.expires_at.as_ref().map(|at| format!("expires at {}, and ", at.0));
     note(format_args!(
-        "this token of {} is not shown again; the user gives it to `tidegate login {}`",
+        "this token of {} {}is not shown again; the user gives it to `tidegate login {}`",
         made.name,
+        expiry.unwrap_or_default(),
         client.servers().join(",")
     ));
     Ok(())
 }
 
 fn set_role(format: OutputFormat, client: &Client, name: &str, change: RolePut) -> Result<(), CliError> {
+    let change = RolePut { workspace: change.workspace.or_else(|| client.workspace()), ..change };
     let user: UserView = client.put(&format!("/users/{}/role", segment(name)), &[], &change)?;
     format.print(&user, |user| format!("{}: {}", user.name, roles(user)))?;
     if let (None, Some(workspace), Some(role)) = (change.role, &change.workspace, user.cluster) {
         note(format_args!(
-            "{name} is still {} in {workspace}, by a role for all workspaces; `tidegate user revoke {name}` takes that away",
+            "{name} is still {} in {workspace}, by a role for all workspaces; `tidegate user revoke {name}` without a workspace takes that away",
             AccessRole::from(role)
         ));
     }
     Ok(())
 }
 
-const COLUMNS: [&str; 5] = ["NAME", "ROLES", "UNIX USER", "REQUESTS/S", "CREATED"];
+const COLUMNS: [&str; 6] = ["NAME", "ROLES", "UNIX USER", "REQUESTS/S", "CREATED", "EXPIRES"];
 
-fn row(user: &UserView) -> [String; 5] {
+fn row(user: &UserView) -> [String; 6] {
     [
         user.name.clone(),
         roles(user),
         user.unix_user.clone().unwrap_or_else(|| "-".to_owned()),
         user.requests_per_second.map_or_else(|| "-".to_owned(), |limit| limit.to_string()),
         user.created_at.as_ref().map_or_else(|| "-".to_owned(), |created| created.0.clone()),
+        user.expires_at.as_ref().map_or_else(|| "-".to_owned(), |expires| expires.0.clone()),
     ]
 }
 

@@ -40,7 +40,7 @@ pub(crate) fn need(method: &Method, template: &str) -> RouteNeed {
         ("runs" | "pools" | "secrets" | "environments", true) => RouteNeed::InWorkspace(AccessRole::Reader),
         ("blobs", true) => RouteNeed::Anywhere(AccessRole::Reader),
         ("blobs" | "folders", false) => RouteNeed::Anywhere(AccessRole::Contributor),
-        ("tokens", true) => RouteNeed::InCluster(AccessRole::Operator),
+        ("tokens", true) => RouteNeed::InWorkspaces(AccessRole::Operator),
         ("audit", true) => RouteNeed::InWorkspaces(AccessRole::Operator),
         ("usage", true) => RouteNeed::InWorkspaces(AccessRole::Reader),
         ("users", true) => RouteNeed::InCluster(AccessRole::Reader),

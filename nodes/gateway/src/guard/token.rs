@@ -2,6 +2,8 @@
 
 use crate::problem::ApiError;
 use subtle::ConstantTimeEq;
+use tidegate_api::Timestamp;
+use tidegate_controller::wall;
 use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::users::Users;
@@ -46,12 +48,18 @@ impl ServerToken {
         }
         let given = ContentId::from(given);
         let found = users.iter().find(|(_, user)| user.token == given);
-        found.map(|(name, _)| name.to_owned()).ok_or_else(|| {
+        let (name, user) = found.ok_or_else(|| {
             unauthorized(
                 "the token is wrong or was replaced; use the one in the file `token` in this server's data folder, or ask an \
                  owner of the cluster for another",
             )
-        })
+        })?;
+        match user.expires.filter(|expires| *expires <= wall()).and_then(Timestamp::of) {
+            None => Ok(name.to_owned()),
+            Some(Timestamp(expired)) => Err(unauthorized(&format!(
+                "the token of user {name} expired at {expired}; an owner makes a new one with `tidegate user token {name}`"
+            ))),
+        }
     }
 }
 

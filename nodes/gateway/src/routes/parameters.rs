@@ -8,7 +8,7 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Debug, Clone, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct WorkspaceQuery {
-    /// Name of the workspace; `default` if absent. Only `GET /api/v1/pools` then covers all workspaces.
+    /// Name of the workspace; `default` if absent. Only `GET /api/v1/pools` and `GET /api/v1/tokens` then cover all workspaces.
     pub(crate) workspace: Option<String>,
 }
 

@@ -1,5 +1,6 @@
 //! Lists, shows, creates, changes and deletes pools.
 
+use super::agent_rights;
 use super::machine_pools;
 use super::parameters::WorkspaceQuery;
 use super::sizes::catalogue_size;
@@ -84,6 +85,9 @@ pub(crate) async fn put(
             ClientCommand::ApplyPool(Box::new(app.read(compared).await??))
         }
     };
+    if let ClientCommand::ApplyPool(settings) | ClientCommand::ApplyMachinePool(settings) = &command {
+        agent_rights::check(&app, &caller, settings).await?;
+    }
     app.ask(&caller, key, command).await?;
     answer(&app, scope.name(), spec.name).await
 }

@@ -1,6 +1,7 @@
 //! Creates, lists and deletes join tokens. The secret of a token is only in the answer that creates it.
 
 use super::join::{offer, resources};
+use super::new_secret;
 use super::parameters::WorkspaceQuery;
 use super::program;
 use crate::app::App;
@@ -28,19 +29,20 @@ const MAX_TTL_S: u64 = 365 * 24 * 3600;
 /// The most URLs in a token.
 const MAX_SERVERS: usize = 16;
 
-/// Lists the join tokens that can be used, without their secrets.
-#[utoipa::path(operation_id = "list_tokens", tag = "machines", responses(
+/// Lists the join tokens that can be used, without their secrets: those of a workspace, or all if none is named.
+#[utoipa::path(operation_id = "list_tokens", tag = "machines", params(WorkspaceQuery), responses(
     (status = 200, description = "All join tokens that can be used", body = Page<TokenView>),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/tokens")]
-pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
-    let now = wall();
+pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+    let (now, only) = (wall(), scope.into_inner().workspace);
     let views = app
         .read(move |core| {
             let tokens = core.state().machines().tokens();
             let usable = tokens.filter(|(_, token)| token.expires > now && token.uses > 0);
-            usable.map(|(id, token)| view(id, token)).collect::<Vec<_>>()
+            let views = usable.map(|(id, token)| view(id, token));
+            views.filter(|view| only.is_none() || view.workspace == only).collect::<Vec<_>>()
         })
         .await?;
     Ok(HttpResponse::Ok().json(Page::whole(views)))
@@ -48,7 +50,7 @@ pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
 
 /// Creates a join token, with which machines join a pool, or controllers the cluster.
 ///
-/// The answer is secret, and cannot be read again. A request that is sent again makes another token.
+/// The answer is secret, and cannot be read later.
 #[utoipa::path(operation_id = "create_token", tag = "machines", params(WorkspaceQuery), request_body = TokenCreate, responses(
     (status = 201, description = "The token", body = CreatedToken),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
@@ -57,6 +59,7 @@ pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
 pub(crate) async fn create(
     app: web::Data<App>,
     caller: Caller,
+    key: IdempotencyKey,
     request: HttpRequest,
     scope: web::Query<WorkspaceQuery>,
     wanted: JsonBody<TokenCreate>,
@@ -71,14 +74,19 @@ pub(crate) async fn create(
     let here = format!("http://{host}");
     let (own, known) = app.read(move |core| servers(core, here)).await?;
     let servers = if wanted.servers.is_empty() { known } else { named(wanted.servers)? };
-    let secret: [u8; 32] = rand::random();
-    let authority = app.controller.authority_fingerprint();
-    let text = JoinTokenText { servers: servers.clone(), authority, secret };
-    let text = text.encode().map_err(|error| wrong("servers", error))?;
-    let id = ContentId::from(Digest::of(&secret));
-    // Without an idempotency key: a token that is lost with its answer only expires.
-    let add = ClientCommand::AddJoinToken { id, token: token.clone() };
-    app.controller.ask_leader(None, add.requested_by(caller.requester())).await?;
+    let make = async |secret: String| {
+        let secret = *Digest::of(secret.as_bytes()).as_bytes();
+        let authority = app.controller.authority_fingerprint();
+        let text = JoinTokenText { servers: servers.clone(), authority, secret };
+        let text = text.encode().map_err(|error| wrong("servers", error))?;
+        let id = ContentId::from(Digest::of(&secret));
+        // A request that is repeated must be the same command.
+        let earlier = app.read(move |core| Some(core.state().machines().token(&id)?.expires)).await?;
+        let token = JoinToken { expires: earlier.unwrap_or(token.expires), ..token.clone() };
+        Ok((ClientCommand::AddJoinToken { id, token: token.clone() }, (text, id, token)))
+    };
+    let (text, id, token) =
+        new_secret::store(&app, &caller, key, &format!("join {}", wanted.ttl_s), make).await?;
     let base = if servers.contains(&own) { &own } else { &servers[0] };
     let program =
         ProgramView { url: format!("{base}/api/v1/program"), sha256: program::digest(&app).await?.hex() };

@@ -1,24 +1,40 @@
 //! Creates, lists, changes and deletes users. A user's token is only in the answer that makes it.
 
+use super::new_secret;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
-use crate::named_fields::JsonBody;
-use crate::problem::ApiResult;
+use crate::named_fields::{JsonBody, NamedFields};
+use crate::problem::{ApiError, ApiResult, bad_request};
 use actix_web::http::header;
 use actix_web::{HttpResponse, delete, get, post, put, web};
-use rand::Rng;
-use tidegate_api::{Page, RequestLimit, RolePut, UnixUserPut, UserCreate, UserToken, UserView};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use tidegate_api::{
+    Page, RequestLimit, RolePut, Timestamp, UnixUserPut, UserCreate, UserToken, UserTokenCreate, UserView,
+};
 use tidegate_scheduler::access::{AccessRole, Roles, SERVER_USER, UserChange};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::users::Users;
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Refusal, version};
 use tidegate_store::Digest;
+use utoipa::IntoParams;
 
 /// Scanners for leaked secrets find tokens by this beginning.
 const PREFIX: &str = "tgu_";
-/// Random letters and digits; each has almost 6 bits.
-const RANDOM: usize = 43;
+/// The hexadecimal digits that follow: 172 bits.
+const DIGITS: usize = 43;
+/// Ten years. A token that is to last longer needs no expiry.
+const MAX_TTL_S: u64 = 3650 * 24 * 3600;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct RoleScope {
+    /// Where the role holds, if the body names no workspace. Without either, it holds for the whole cluster.
+    workspace: Option<String>,
+}
 
 /// Lists the users with their roles.
 #[utoipa::path(operation_id = "list_users", tag = "users", responses(
@@ -47,27 +63,42 @@ pub(crate) async fn whoami(app: web::Data<App>, caller: Caller) -> ApiResult {
 
 /// Creates a user: a person or a program.
 ///
-/// The answer has the user's token, which cannot be read again.
-#[utoipa::path(operation_id = "create_user", tag = "users", request_body = UserCreate, responses(
+/// The answer has the user's token and says where the role holds. The token cannot be read later.
+#[utoipa::path(operation_id = "create_user", tag = "users", params(RoleScope), request_body = UserCreate, responses(
     (status = 201, description = "The user's token", body = UserToken),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/users")]
-pub(crate) async fn create(app: web::Data<App>, caller: Caller, wanted: JsonBody<UserCreate>) -> ApiResult {
-    let UserCreate { name, role, workspaces, requests_per_second, unix_user } = wanted.into_inner().0;
+pub(crate) async fn create(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    scope: web::Query<RoleScope>,
+    wanted: JsonBody<UserCreate>,
+) -> ApiResult {
+    let UserCreate { name, role, mut workspaces, requests_per_second, unix_user, ttl_s } =
+        wanted.into_inner().0;
+    check_rate(requests_per_second)?;
+    let lifetime = lifetime(&app, ttl_s).await?;
+    if workspaces.is_empty() {
+        workspaces.extend(scope.into_inner().workspace);
+    }
     let role = AccessRole::from(role);
     let roles = Roles {
         cluster: workspaces.is_empty().then_some(role),
         workspaces: workspaces.into_iter().map(|workspace| (workspace, role)).collect(),
     };
-    let (text, token) = new_token();
-    let add = UserChange::Add { name: name.clone(), token, roles, requests_per_second, unix_user };
-    change(&app, &caller, add).await?;
-    Ok(secret(HttpResponse::Created(), UserToken { name, token: text }))
+    let add = |token| {
+        let (name, roles, unix_user) = (name.clone(), roles.clone(), unix_user.clone());
+        UserChange::Add { name, token, roles, requests_per_second, unix_user, lifetime }
+    };
+    let made = new_token(&app, &caller, key, &name, add).await?;
+    let UserView { cluster, workspaces, .. } = UserView::with_roles(&name, &roles);
+    Ok(secret(UserToken { cluster, workspaces, ..made }))
 }
 
 /// Gives a user a role, in place of the one that the user has there, or takes it away.
-#[utoipa::path(operation_id = "set_user_role", tag = "users", params(("name" = String, Path, description = "The user")), request_body = RolePut, responses(
+#[utoipa::path(operation_id = "set_user_role", tag = "users", params(("name" = String, Path, description = "The user"), RoleScope), request_body = RolePut, responses(
     (status = 200, description = "The user after the change", body = UserView),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
@@ -76,9 +107,11 @@ pub(crate) async fn set_role(
     app: web::Data<App>,
     caller: Caller,
     name: web::Path<String>,
+    scope: web::Query<RoleScope>,
     wanted: JsonBody<RolePut>,
 ) -> ApiResult {
     let (name, RolePut { role, workspace }) = (name.into_inner(), wanted.into_inner().0);
+    let workspace = workspace.or(scope.into_inner().workspace);
     change(
         &app,
         &caller,
@@ -101,6 +134,7 @@ pub(crate) async fn set_limit(
     wanted: JsonBody<RequestLimit>,
 ) -> ApiResult {
     let (name, RequestLimit { requests_per_second }) = (name.into_inner(), wanted.into_inner().0);
+    check_rate(requests_per_second)?;
     change(&app, &caller, UserChange::SetRate { name: name.clone(), requests_per_second }).await?;
     answer(&app, &name).await
 }
@@ -125,15 +159,40 @@ pub(crate) async fn set_unix_user(
 }
 
 /// Makes a new token for a user. The token before it is refused from then on.
-#[utoipa::path(operation_id = "renew_user_token", tag = "users", params(("name" = String, Path, description = "The user")), responses(
+///
+/// Users can do this for themselves, but only an owner makes a token that outlasts the one before.
+#[utoipa::path(operation_id = "renew_user_token", tag = "users", params(("name" = String, Path, description = "The user")), request_body = Option<UserTokenCreate>, responses(
     (status = 201, description = "The user's new token", body = UserToken),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/users/{name}/token")]
-pub(crate) async fn make_token(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {
-    let (name, (text, token)) = (name.into_inner(), new_token());
-    change(&app, &caller, UserChange::SetToken { name: name.clone(), token }).await?;
-    Ok(secret(HttpResponse::Created(), UserToken { name, token: text }))
+pub(crate) async fn make_token(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    body: web::Bytes,
+) -> ApiResult {
+    let wanted: Option<NamedFields<UserTokenCreate>> = match body.trim_ascii() {
+        [] => None,
+        body => {
+            serde_json::from_slice(body).map_err(|error| bad_request(format!("invalid body: {error}")))?
+        }
+    };
+    let lifetime = lifetime(&app, wanted.and_then(|wanted| wanted.ttl_s)).await?;
+    let set = |token| UserChange::SetToken { name: name.clone(), token, lifetime };
+    let made = new_token(&app, &caller, key, &name, set).await;
+    let own_expiry = view(&app.controller.users(), caller.user()).and_then(|user| user.expires_at);
+    match (made, own_expiry) {
+        (Err(refused), Some(Timestamp(expires))) if refused.status == 403 && *name == caller.user() => {
+            let detail = format!(
+                "your token expires at {expires}, and only an `owner` makes one that lasts longer; ask one, or give a shorter \
+                 time with `--expires` (`ttl_s`)"
+            );
+            Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail))
+        }
+        (made, _) => made.map(secret),
+    }
 }
 
 /// Deletes a user, whose token is refused from then on. The user's runs go on.
@@ -171,7 +230,7 @@ async fn answer(app: &App, name: &str) -> ApiResult {
         let users = core.state().users();
         view(users, &wanted).or_else(|| (wanted == SERVER_USER).then(|| server_user(users)))
     });
-    let unknown = || tidegate_scheduler::Refusal::UnknownUser(name.to_owned());
+    let unknown = || Refusal::UnknownUser(name.to_owned());
     Ok(HttpResponse::Ok().json(view.await?.ok_or_else(unknown)?))
 }
 
@@ -186,15 +245,48 @@ fn server_user(users: &Users) -> UserView {
     UserView { unix_user, ..UserView::with_roles(SERVER_USER, &roles) }
 }
 
-/// A new token and its digest.
-fn new_token() -> (String, ContentId) {
-    let mut rng = rand::rng();
-    let letters = (0..RANDOM).map(|_| char::from(rng.sample(rand::distr::Alphanumeric)));
-    let text = PREFIX.chars().chain(letters).collect::<String>();
-    let digest = Digest::of(text.as_bytes());
-    (text, digest.into())
+fn check_rate(requests_per_second: Option<u32>) -> ApiResult<()> {
+    let key = "requests_per_second";
+    match requests_per_second {
+        Some(0) => Err(bad_request(format!("{key}: give at least 1, or `null` for no limit")).at(key)),
+        Some(_) | None => Ok(()),
+    }
 }
 
-fn secret(mut response: actix_web::HttpResponseBuilder, token: UserToken) -> HttpResponse {
-    response.insert_header((header::CACHE_CONTROL, "no-store")).json(token)
+async fn lifetime(app: &App, ttl_s: Option<u64>) -> ApiResult<Option<Millis>> {
+    let Some(seconds) = ttl_s else { return Ok(None) };
+    if !(1..=MAX_TTL_S).contains(&seconds) {
+        let detail = format!("ttl_s: give 1 to {MAX_TTL_S} seconds, which is ten years");
+        return Err(bad_request(detail).at("ttl_s"));
+    }
+    // A leader of an earlier release would skip the lifetime, and make a token that never expires.
+    if app.read(|core| core.state().version()).await? < version::TOKEN_EXPIRY {
+        return Err(Refusal::NotUpgraded.into());
+    }
+    Ok(Some(Millis::seconds(seconds)))
+}
+
+/// Makes a token for a user. `change` stores its digest.
+async fn new_token(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    name: &str,
+    change: impl Fn(ContentId) -> UserChange,
+) -> ApiResult<UserToken> {
+    let make = async |secret: String| {
+        let token: String = PREFIX.chars().chain(secret.chars().take(DIGITS)).collect();
+        let digest = ContentId::from(Digest::of(token.as_bytes()));
+        Ok((ClientCommand::ChangeUser(change(digest)), (token, digest)))
+    };
+    let (token, digest) = new_secret::store(app, caller, key, &format!("user {name}"), make).await?;
+    let of = name.to_owned();
+    let expires =
+        app.read(move |core| core.state().users().get(&of).filter(|user| user.token == digest)?.expires);
+    let expires_at = expires.await?.and_then(Timestamp::of);
+    Ok(UserToken { name: name.to_owned(), token, expires_at, cluster: None, workspaces: BTreeMap::new() })
+}
+
+fn secret(token: UserToken) -> HttpResponse {
+    HttpResponse::Created().insert_header((header::CACHE_CONTROL, "no-store")).json(token)
 }

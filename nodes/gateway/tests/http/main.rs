@@ -19,4 +19,5 @@ mod secrets;
 mod several;
 mod starting;
 mod static_pools;
+mod user_changes;
 mod users;

@@ -1,6 +1,7 @@
 //! Applies log entries: checks every command against the current state, changes the state, and returns what must
 //! follow. A command that no longer fits is refused alone; the others of its entry stand.
 
+mod audit;
 mod authority;
 mod client;
 mod controllers;
@@ -138,9 +139,11 @@ impl State {
         };
         self.check_right(request)?;
         let is_repeated = key.is_some_and(|key| self.keys.is_known(key));
+        // Before the change, which may remove the node, token or user.
+        let described = self.describe(request.command.bare());
         let outcome = self.apply_keyed(key, request.command.bare(), context)?;
         if !is_repeated {
-            self.audit(request, &outcome, context);
+            audit::note(&request.by, described, &outcome, context);
         }
         Ok(outcome)
     }

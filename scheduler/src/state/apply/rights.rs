@@ -1,12 +1,13 @@
-//! Checks that a user may request a change, and describes the change for the audit log.
+//! Checks that a user may request a change.
 
-use super::{ApplyContext, State};
+use super::State;
 use crate::access::{AccessRole, Act, SERVER_USER, UserChange};
-use crate::command::{ClientCommand, Outcome, UserRequest};
-use crate::event::What;
-use crate::ids::{NodeId, RunId};
+use crate::command::{ClientCommand, UserRequest};
+use crate::ids::{ContentId, NodeId, RunId};
 use crate::machine::Admits;
 use crate::refusal::Refusal;
+use crate::state::users::expiry;
+use crate::time::Millis;
 
 /// What a change needs.
 struct Right<'a> {
@@ -15,13 +16,6 @@ struct Right<'a> {
     workspace: Option<&'a str>,
     /// A run that its owner may change as a contributor.
     own_run: Option<&'a str>,
-}
-
-/// A change as the audit log names it.
-struct Description {
-    action: &'static str,
-    workspace: Option<String>,
-    target: String,
 }
 
 impl State {
@@ -89,7 +83,11 @@ impl State {
             UserChange::Add { unix_user: Some(_), .. } => owns(None),
             UserChange::Add { roles, .. } if roles.highest().is_some() => roles.scopes().try_for_each(owns),
             UserChange::SetRole { workspace, .. } => owns(workspace.as_deref()),
-            UserChange::SetToken { name, .. } if name == user => Ok(()),
+            UserChange::SetToken { name, token, lifetime }
+                if name == user && !self.prolongs(name, token, *lifetime) =>
+            {
+                Ok(())
+            }
             UserChange::SetToken { name, .. } | UserChange::Remove { name } => {
                 let Some(changed) = self.users.get(name).filter(|known| known.roles.highest().is_some())
                 else {
@@ -102,6 +100,13 @@ impl State {
             | UserChange::SetUnixUser { .. }
             | UserChange::RevokeServerToken { .. } => owns(None),
         }
+    }
+
+    /// Whether a new token would outlast the user's present one. If users could do that themselves, no expiry would hold.
+    fn prolongs(&self, name: &str, token: &ContentId, lifetime: Option<Millis>) -> bool {
+        // A request that is repeated has the present token.
+        let present = self.users.get(name).filter(|user| user.token != *token).and_then(|user| user.expires);
+        present.is_some_and(|present| expiry(self.wall, lifetime).is_none_or(|new| new > present))
     }
 
     /// The right that a change needs; `None` if the change proves itself, as with a join token.
@@ -171,124 +176,8 @@ impl State {
         let pool = self.pool(self.node(node)?.pool)?;
         Some(&pool.settings.workspace)
     }
-
-    /// Adds a change to the audit log, if it changed something.
-    pub(super) fn audit(&self, request: &UserRequest, outcome: &Outcome, context: &mut ApplyContext<'_>) {
-        if matches!(
-            outcome,
-            Outcome::Submitted { known: true, .. } | Outcome::Environment { known: true, .. }
-        ) {
-            return;
-        }
-        let Description { action, workspace, target } = describe(&request.command);
-        context.event(What::Requested {
-            user: request.by.user.clone(),
-            from: request.by.from.clone(),
-            action: action.into(),
-            workspace,
-            target,
-        });
-    }
 }
 
 fn not_allowed(user: &str, role: AccessRole, workspace: Option<&str>) -> Refusal {
     Refusal::NotAllowed { user: user.to_owned(), role, workspace: workspace.map(str::to_owned) }
-}
-
-fn describe(command: &ClientCommand) -> Description {
-    let of = |action, workspace: &str, target: &str| Description {
-        action,
-        workspace: Some(workspace.to_owned()),
-        target: target.to_owned(),
-    };
-    let cluster = |action, target: String| Description { action, workspace: None, target };
-    match command {
-        ClientCommand::Submit(submit) => of("run.submit", &submit.workspace, &submit.name),
-        ClientCommand::SubmitJob(job) => of("run.submit", &job.submit.workspace, &job.submit.name),
-        ClientCommand::Cancel(which) => of("run.cancel", &which.workspace, &which.run),
-        ClientCommand::Retry(which) => of("run.retry", &which.workspace, &which.run),
-        ClientCommand::Keep { workspace, run, .. } => of("run.keep", workspace, run),
-        ClientCommand::Hold { workspace, run, held: true } => of("run.hold", workspace, run),
-        ClientCommand::Hold { workspace, run, held: false } => of("run.release", workspace, run),
-        ClientCommand::SetRun { workspace, run, .. } => of("run.set", workspace, run),
-        ClientCommand::DeleteRun { workspace, run } => of("run.delete", workspace, run),
-        ClientCommand::ApplyPool(settings) | ClientCommand::ApplyMachinePool(settings) => {
-            of("pool.apply", &settings.workspace, &settings.name)
-        }
-        ClientCommand::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
-        ClientCommand::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
-        ClientCommand::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
-        ClientCommand::SetSecret { workspace, name, .. } => of("secret.set", workspace, name),
-        ClientCommand::DeleteSecret { workspace, name } => of("secret.delete", workspace, name),
-        ClientCommand::AddEnvironment { workspace, name, version, .. } => match version {
-            Some(version) => of("environment.apply", workspace, &format!("{name}:{version}")),
-            None => of("environment.apply", workspace, name),
-        },
-        ClientCommand::DeleteEnvironment { workspace, name, version } => {
-            of("environment.delete", workspace, &format!("{name}:{version}"))
-        }
-        ClientCommand::SetWorkspace { workspace, .. } => of("workspace.set", workspace, ""),
-        ClientCommand::SetQuota { key, .. } => cluster("quota.set", key.to_string()),
-        ClientCommand::EvictNode { node, .. } => cluster("node.evict", node.to_string()),
-        ClientCommand::DrainNode { node, .. } => cluster("node.drain", node.to_string()),
-        ClientCommand::ResumeNode { node } => cluster("node.resume", node.to_string()),
-        ClientCommand::RevokeMachine { node } => cluster("node.revoke", node.to_string()),
-        ClientCommand::AddController { .. } => cluster("controller.invite", String::new()),
-        ClientCommand::JoinController { .. } => cluster("controller.join", String::new()),
-        ClientCommand::RemoveController { id } => cluster("controller.remove", id.to_string()),
-        ClientCommand::JoinMachine(machine) => cluster("node.join", machine.name.clone()),
-        ClientCommand::AddJoinToken { id, .. } => cluster("token.create", short(id)),
-        ClientCommand::RemoveJoinToken { id } => cluster("token.delete", short(id)),
-        ClientCommand::RenewAuthority(_) => cluster("authority.renew", String::new()),
-        ClientCommand::EndAuthorityRenewal { .. } => cluster("authority.end-renewal", String::new()),
-        ClientCommand::ChangeUser(change) => describe_user_change(change),
-        ClientCommand::Act(Act::EnterRun { workspace, run, program }) => {
-            of("run.exec", workspace, &format!("{run}: {program}"))
-        }
-        ClientCommand::Act(Act::TransferLeadership { to }) => cluster("controller.lead", to.clone()),
-        ClientCommand::Act(Act::DrainCluster { ends: false }) => cluster("cluster.drain", String::new()),
-        ClientCommand::Act(Act::DrainCluster { ends: true }) => cluster("cluster.resume", String::new()),
-        ClientCommand::Requested(request) => describe(&request.command),
-    }
-}
-
-/// Names the rights that the user has got, too.
-fn describe_user_change(change: &UserChange) -> Description {
-    let none = || "none".to_owned();
-    let (workspace, given) = match change {
-        UserChange::Add { roles, unix_user: None, .. } => (None, roles.to_string()),
-        UserChange::Add { roles, unix_user: Some(unix_user), .. } => {
-            (None, format!("{roles}, Unix user {unix_user}"))
-        }
-        UserChange::SetRole { workspace, role, .. } => {
-            (workspace.clone(), role.map_or_else(String::new, |role| role.to_string()))
-        }
-        UserChange::SetRate { requests_per_second, .. } => {
-            (None, requests_per_second.map_or_else(none, |rate| rate.to_string()))
-        }
-        UserChange::SetUnixUser { unix_user, .. } => (None, unix_user.clone().unwrap_or_else(none)),
-        UserChange::SetToken { .. } | UserChange::Remove { .. } | UserChange::RevokeServerToken { .. } => {
-            (None, String::new())
-        }
-    };
-    let name = change.name();
-    let target = if given.is_empty() { name.to_owned() } else { format!("{name}: {given}") };
-    Description { action: user_action(change), workspace, target }
-}
-
-fn user_action(change: &UserChange) -> &'static str {
-    match change {
-        UserChange::Add { .. } => "user.create",
-        UserChange::SetRole { role: Some(_), .. } => "user.grant",
-        UserChange::SetRole { role: None, .. } => "user.revoke",
-        UserChange::SetToken { .. } => "user.token",
-        UserChange::SetRate { .. } => "user.limit",
-        UserChange::SetUnixUser { .. } => "user.map",
-        UserChange::Remove { .. } | UserChange::RevokeServerToken { .. } => "user.delete",
-    }
-}
-
-/// As many digits of a token's digest as lists of tokens show.
-fn short(id: &crate::ids::ContentId) -> String {
-    id.to_string().chars().take(12).collect()
 }

@@ -1,0 +1,44 @@
+//! Keeps users without a role for the cluster from having an agent execute their code. The agent may be root, and its machine may
+//! serve other workspaces. The core cannot check this, because a provider's settings are opaque to it.
+
+use crate::app::App;
+use crate::caller::Caller;
+use crate::problem::{ApiError, ApiResult};
+use serde_json::Value;
+use tidegate_scheduler::access::AccessRole;
+use tidegate_scheduler::command::PoolSettings;
+
+/// Refuses a pool that has its agents execute something new, unless the user is an operator of the cluster. What the pool has may
+/// stay, or go.
+pub(super) async fn check(app: &App, caller: &Caller, wanted: &PoolSettings) -> ApiResult<()> {
+    let (user, workspace, pool) = (caller.user(), wanted.workspace.clone(), wanted.name.clone());
+    let users = app.controller.users();
+    let is_operator = |scope| users.role(user, scope) >= Some(AccessRole::Operator);
+    // The core refuses a user who may not change the pool at all, with an answer that tells nothing about it.
+    if is_operator(None) || !is_operator(Some(&wanted.workspace)) {
+        return Ok(());
+    }
+    let stored = app.read(move |core| {
+        let (_, known) = core.state().find_pool(core.state().workspace(&workspace)?, &pool)?;
+        Some(known.settings.provider.clone())
+    });
+    // A pool without settings has no bytes.
+    let read = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
+    let (stored, wanted) = (read(&stored.await?.unwrap_or_default()), read(&wanted.provider));
+    let is_new = |key: &str| wanted[key] != stored[key];
+    let (key, why) = if is_new("setup") && !wanted["setup"].is_null() {
+        ("setup", "the script executes as the agent of each machine")
+    } else if is_new("containers") && wanted["containers"] == true && !app.config.containers {
+        (
+            "containers",
+            "agents then build images from Dockerfiles, which the server's configuration does not allow",
+        )
+    } else {
+        return Ok(());
+    };
+    let detail = format!(
+        "user {user} needs the role `operator` for the whole cluster to set `{key}`, because {why}; leave the key as it is, or \
+         have such an operator apply the pool"
+    );
+    Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail).at(format!("tidegate.{key}")))
+}

@@ -1,0 +1,37 @@
+//! Makes the secrets of tokens, so that a request that is repeated with its idempotency key gets the same one from any controller.
+//!
+//! A secret is derived from the key of the cluster's CA, so none is stored. The day is part of it: otherwise a key that is used
+//! again after it is forgotten would bring back a token that was replaced.
+
+use crate::app::App;
+use crate::caller::Caller;
+use crate::idempotency_key::IdempotencyKey;
+use crate::problem::ApiResult;
+use tidegate_controller::wall;
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::command::ClientCommand;
+
+const DAY_MICROS: u64 = 24 * 3600 * 1_000_000;
+
+/// Executes the command that stores the digest of a new secret. `make` gets the secret as hexadecimal digits, and returns the
+/// command with a value for the answer. Secrets for another `subject` differ.
+pub(super) async fn store<T>(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    subject: &str,
+    make: impl AsyncFn(String) -> ApiResult<(ClientCommand, T)>,
+) -> ApiResult<T> {
+    let (authority, today) = (app.controller.authority(), wall().0 / DAY_MICROS);
+    // The first request may have come yesterday, or to a controller whose clock is ahead.
+    for day in [today, today.saturating_sub(1), today + 1] {
+        let seed = [&key.request().0[..], format!("{day} {} {subject}", caller.user()).as_bytes()].concat();
+        let (command, made) = make(authority.token_secret(&seed).to_text()).await?;
+        match app.controller.ask_leader(Some(key.request()), command.requested_by(caller.requester())).await {
+            Ok(_) => return Ok(made),
+            Err(Refusal::KeyReused) => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+    }
+    Err(Refusal::KeyReused.into())
+}

@@ -1,0 +1,274 @@
+//! Describes changes for the audit log.
+
+use super::{ApplyContext, State};
+use crate::access::{Act, Requester, Roles, UserChange};
+use crate::allowance::{Allowance, Period};
+use crate::command::{ClientCommand, Outcome, RunLimits};
+use crate::event::What;
+use crate::ids::ContentId;
+use crate::job::RunSetting;
+use crate::machine::{Admits, JoinToken};
+use crate::version;
+
+/// A change as the audit log names it.
+#[derive(Clone)]
+pub(super) struct Description {
+    action: &'static str,
+    workspace: Option<String>,
+    target: String,
+}
+
+impl Description {
+    fn within(self, workspace: Option<&str>) -> Description {
+        Description { workspace: workspace.map(str::to_owned), ..self }
+    }
+
+    fn with(self, values: &str) -> Description {
+        let separator = if self.target.is_empty() { "" } else { ": " };
+        Description { target: format!("{}{separator}{values}", self.target), ..self }
+    }
+
+    fn of_join_token(self, token: Option<&JoinToken>) -> Description {
+        match token.map(|token| &token.admits) {
+            Some(Admits::Workers { workspace, pool, .. }) => {
+                self.within(Some(workspace)).with(&format!("pool {pool}"))
+            }
+            Some(Admits::Controllers { .. }) => self.with("controllers"),
+            None => self,
+        }
+    }
+}
+
+/// Adds a change to the audit log, if it changed something.
+pub(super) fn note(
+    by: &Requester,
+    described: Vec<Description>,
+    outcome: &Outcome,
+    context: &mut ApplyContext<'_>,
+) {
+    if matches!(outcome, Outcome::Submitted { known: true, .. } | Outcome::Environment { known: true, .. }) {
+        return;
+    }
+    for Description { action, workspace, target } in described {
+        let (user, from) = (by.user.clone(), by.from.clone());
+        context.event(What::Requested { user, from, action: action.into(), workspace, target });
+    }
+}
+
+impl State {
+    /// The entries of the audit log for a command that is not applied yet.
+    pub(super) fn describe(&self, command: &ClientCommand) -> Vec<Description> {
+        let plain = summary(command);
+        // All controllers have the same history, whatever their release.
+        if self.version() < version::AUDIT_DETAILS {
+            return vec![plain];
+        }
+        if let ClientCommand::ChangeUser(change) = command {
+            return self.describe_in_each_scope(change, plain);
+        }
+        vec![self.add_details(command, plain)]
+    }
+
+    fn add_details(&self, command: &ClientCommand, plain: Description) -> Description {
+        match command {
+            ClientCommand::EvictNode { node, .. }
+            | ClientCommand::DrainNode { node, .. }
+            | ClientCommand::ResumeNode { node }
+            | ClientCommand::RevokeMachine { node } => plain.within(self.workspace_of_node(*node)),
+            ClientCommand::AddJoinToken { token, .. } => plain.of_join_token(Some(token)),
+            ClientCommand::RemoveJoinToken { id } => plain.of_join_token(self.machines.token(id)),
+            ClientCommand::SetQuota { key, allowance } => plain
+                .within(key.workspace.as_deref())
+                .with(&or_none(allowance.as_ref().map(allowance_values))),
+            ClientCommand::SetWorkspace { limits: RunLimits { max_running, max_open }, .. } => {
+                plain.with(&format!("max_running={}, max_open={}", or_none(*max_running), or_none(*max_open)))
+            }
+            ClientCommand::SetRun { settings, .. } => {
+                plain.with(&settings.iter().map(setting_value).collect::<Vec<_>>().join(", "))
+            }
+            ClientCommand::Submit(_)
+            | ClientCommand::SubmitJob(_)
+            | ClientCommand::Cancel(_)
+            | ClientCommand::Retry(_)
+            | ClientCommand::Keep { .. }
+            | ClientCommand::Hold { .. }
+            | ClientCommand::DeleteRun { .. }
+            | ClientCommand::ApplyPool(_)
+            | ClientCommand::ApplyMachinePool(_)
+            | ClientCommand::DeletePool { .. }
+            | ClientCommand::DrainPool { .. }
+            | ClientCommand::ResumePool { .. }
+            | ClientCommand::SetSecret { .. }
+            | ClientCommand::DeleteSecret { .. }
+            | ClientCommand::AddEnvironment { .. }
+            | ClientCommand::DeleteEnvironment { .. }
+            | ClientCommand::AddController { .. }
+            | ClientCommand::JoinController { .. }
+            | ClientCommand::RemoveController { .. }
+            | ClientCommand::JoinMachine(_)
+            | ClientCommand::RenewAuthority(_)
+            | ClientCommand::EndAuthorityRenewal { .. }
+            | ClientCommand::ChangeUser(_)
+            | ClientCommand::Act(_)
+            | ClientCommand::Requested(_) => plain,
+        }
+    }
+
+    /// A change of a user concerns each workspace in which the user has a role, and is in the log of each.
+    fn describe_in_each_scope(&self, change: &UserChange, plain: Description) -> Vec<Description> {
+        let name = change.name();
+        let described: Vec<Description> = match change {
+            UserChange::SetRole { .. } => Vec::new(),
+            UserChange::Add { roles, unix_user, .. } => {
+                let in_scope = |scope: Option<&str>| {
+                    let mut here = Roles::default();
+                    here.set(scope, scope.map_or(roles.cluster, |name| roles.workspaces.get(name).copied()));
+                    let unix_user = unix_user.as_ref().map(|name| format!(", Unix user {name}"));
+                    let target = format!("{name}: {here}{}", unix_user.unwrap_or_default());
+                    Description { action: plain.action, workspace: scope.map(str::to_owned), target }
+                };
+                roles.scopes().map(in_scope).collect()
+            }
+            UserChange::SetToken { .. }
+            | UserChange::SetRate { .. }
+            | UserChange::SetUnixUser { .. }
+            | UserChange::Remove { .. }
+            | UserChange::RevokeServerToken { .. } => {
+                let scopes = self.users.get(name).into_iter().flat_map(|user| user.roles.scopes());
+                scopes.map(|scope| plain.clone().within(scope)).collect()
+            }
+        };
+        if described.is_empty() { vec![plain] } else { described }
+    }
+}
+
+fn or_none(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "none".to_owned(), |value| value.to_string())
+}
+
+fn allowance_values(allowance: &Allowance) -> String {
+    let Allowance { nominal, borrowing_limit, lending_limit, weight, budget } = *allowance;
+    let budget = budget.map(|budget| {
+        let period = match budget.period {
+            Period::Day => "day",
+            Period::Week => "week",
+            Period::Month => "month",
+        };
+        format!("{} vCPU-hours a {period}", budget.vcpu_hours)
+    });
+    format!(
+        "nominal={nominal}, borrowing_limit={}, lending_limit={}, weight={weight}, budget={}",
+        or_none(borrowing_limit),
+        or_none(lending_limit),
+        or_none(budget)
+    )
+}
+
+fn setting_value(setting: &RunSetting) -> String {
+    match setting {
+        RunSetting::Priority(priority) => format!("priority={priority}"),
+        RunSetting::Team(team) => format!("team={}", or_none(team.as_ref())),
+        RunSetting::ExpectedTime(time) => {
+            format!("expected_time={}", or_none(time.map(|time| format!("{}s", time.0 / 1000))))
+        }
+        RunSetting::MaxConcurrent(most) => format!("max_concurrent={}", or_none(*most)),
+    }
+}
+
+fn summary(command: &ClientCommand) -> Description {
+    let of = |action, workspace: &str, target: &str| Description {
+        action,
+        workspace: Some(workspace.to_owned()),
+        target: target.to_owned(),
+    };
+    let cluster = |action, target: String| Description { action, workspace: None, target };
+    match command {
+        ClientCommand::Submit(submit) => of("run.submit", &submit.workspace, &submit.name),
+        ClientCommand::SubmitJob(job) => of("run.submit", &job.submit.workspace, &job.submit.name),
+        ClientCommand::Cancel(which) => of("run.cancel", &which.workspace, &which.run),
+        ClientCommand::Retry(which) => of("run.retry", &which.workspace, &which.run),
+        ClientCommand::Keep { workspace, run, .. } => of("run.keep", workspace, run),
+        ClientCommand::Hold { workspace, run, held: true } => of("run.hold", workspace, run),
+        ClientCommand::Hold { workspace, run, held: false } => of("run.release", workspace, run),
+        ClientCommand::SetRun { workspace, run, .. } => of("run.set", workspace, run),
+        ClientCommand::DeleteRun { workspace, run } => of("run.delete", workspace, run),
+        ClientCommand::ApplyPool(settings) | ClientCommand::ApplyMachinePool(settings) => {
+            of("pool.apply", &settings.workspace, &settings.name)
+        }
+        ClientCommand::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
+        ClientCommand::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
+        ClientCommand::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
+        ClientCommand::SetSecret { workspace, name, .. } => of("secret.set", workspace, name),
+        ClientCommand::DeleteSecret { workspace, name } => of("secret.delete", workspace, name),
+        ClientCommand::AddEnvironment { workspace, name, version, .. } => match version {
+            Some(version) => of("environment.apply", workspace, &format!("{name}:{version}")),
+            None => of("environment.apply", workspace, name),
+        },
+        ClientCommand::DeleteEnvironment { workspace, name, version } => {
+            of("environment.delete", workspace, &format!("{name}:{version}"))
+        }
+        ClientCommand::SetWorkspace { workspace, .. } => of("workspace.set", workspace, ""),
+        ClientCommand::SetQuota { key, .. } => cluster("quota.set", key.to_string()),
+        ClientCommand::EvictNode { node, .. } => cluster("node.evict", node.to_string()),
+        ClientCommand::DrainNode { node, .. } => cluster("node.drain", node.to_string()),
+        ClientCommand::ResumeNode { node } => cluster("node.resume", node.to_string()),
+        ClientCommand::RevokeMachine { node } => cluster("node.revoke", node.to_string()),
+        ClientCommand::AddController { .. } => cluster("controller.invite", String::new()),
+        ClientCommand::JoinController { .. } => cluster("controller.join", String::new()),
+        ClientCommand::RemoveController { id } => cluster("controller.remove", id.to_string()),
+        ClientCommand::JoinMachine(machine) => cluster("node.join", machine.name.clone()),
+        ClientCommand::AddJoinToken { id, .. } => cluster("token.create", short(id)),
+        ClientCommand::RemoveJoinToken { id } => cluster("token.delete", short(id)),
+        ClientCommand::RenewAuthority(_) => cluster("authority.renew", String::new()),
+        ClientCommand::EndAuthorityRenewal { .. } => cluster("authority.end-renewal", String::new()),
+        ClientCommand::ChangeUser(change) => describe_user_change(change),
+        ClientCommand::Act(Act::EnterRun { workspace, run, program }) => {
+            of("run.exec", workspace, &format!("{run}: {program}"))
+        }
+        ClientCommand::Act(Act::TransferLeadership { to }) => cluster("controller.lead", to.clone()),
+        ClientCommand::Act(Act::DrainCluster { ends: false }) => cluster("cluster.drain", String::new()),
+        ClientCommand::Act(Act::DrainCluster { ends: true }) => cluster("cluster.resume", String::new()),
+        ClientCommand::Requested(request) => summary(&request.command),
+    }
+}
+
+/// Names the rights that the user has got, too.
+fn describe_user_change(change: &UserChange) -> Description {
+    let none = || "none".to_owned();
+    let (workspace, given) = match change {
+        UserChange::Add { roles, unix_user: None, .. } => (None, roles.to_string()),
+        UserChange::Add { roles, unix_user: Some(unix_user), .. } => {
+            (None, format!("{roles}, Unix user {unix_user}"))
+        }
+        UserChange::SetRole { workspace, role, .. } => {
+            (workspace.clone(), role.map_or_else(String::new, |role| role.to_string()))
+        }
+        UserChange::SetRate { requests_per_second, .. } => {
+            (None, requests_per_second.map_or_else(none, |rate| rate.to_string()))
+        }
+        UserChange::SetUnixUser { unix_user, .. } => (None, unix_user.clone().unwrap_or_else(none)),
+        UserChange::SetToken { .. } | UserChange::Remove { .. } | UserChange::RevokeServerToken { .. } => {
+            (None, String::new())
+        }
+    };
+    let name = change.name();
+    let target = if given.is_empty() { name.to_owned() } else { format!("{name}: {given}") };
+    Description { action: user_action(change), workspace, target }
+}
+
+fn user_action(change: &UserChange) -> &'static str {
+    match change {
+        UserChange::Add { .. } => "user.create",
+        UserChange::SetRole { role: Some(_), .. } => "user.grant",
+        UserChange::SetRole { role: None, .. } => "user.revoke",
+        UserChange::SetToken { .. } => "user.token",
+        UserChange::SetRate { .. } => "user.limit",
+        UserChange::SetUnixUser { .. } => "user.map",
+        UserChange::Remove { .. } | UserChange::RevokeServerToken { .. } => "user.delete",
+    }
+}
+
+/// As many digits of a token's digest as lists of tokens show.
+fn short(id: &ContentId) -> String {
+    id.to_string().chars().take(12).collect()
+}
