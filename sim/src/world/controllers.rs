@@ -34,7 +34,9 @@ impl SimulatedWorld {
         let later = mixed && random.flip();
         let mut controller = SimulatedController::new(member, Disk::new(self.swarm.speed), clock, random);
         // Up to the version that an older release supports, the newest release behaves like the older one.
-        controller.release = if mixed && !later { version::FIRST } else { version::NEWEST };
+        let mut releases = Random::stream(self.swarm.seed ^ id.rotate_left(40), "release");
+        let older = version::FIRST + releases.below(u64::from(version::NEWEST - version::FIRST)) as u32;
+        controller.release = if mixed && !later { older } else { version::NEWEST };
         self.controllers.insert(id, controller);
     }
 
