@@ -16,6 +16,8 @@ use self::send::RequestSender;
 use crate::context::{Context, Contexts};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
+use crate::output::OutputFormat;
+use crate::printable;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, Read};
@@ -43,6 +45,8 @@ const BLOB_STORE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Client {
     sender: RequestSender,
     workspace: Option<String>,
+    /// Answers are printed as text, not as JSON or YAML.
+    for_people: bool,
 }
 
 impl Client {
@@ -51,7 +55,11 @@ impl Client {
         let choice::ChosenCluster { servers, token, context } = choice::choose(global)?;
         let client = Client::of(servers, token).trusting_context(context.as_ref())?;
         let sender = RequestSender { data: context.and_then(|context| context.data), ..client.sender };
-        Ok(Client { sender, workspace: global.workspace.clone() })
+        Ok(Client {
+            sender,
+            workspace: global.workspace.clone(),
+            for_people: global.output == OutputFormat::Table,
+        })
     }
 
     /// Uses the cluster of a saved context.
@@ -65,7 +73,7 @@ impl Client {
         let trust = WebTrust::System;
         let agent = trust::agent(trust.clone(), Arc::new(|_| {}));
         let sender = RequestSender { agent, trust, servers, token, data: None, retry_timeout };
-        Client { sender, workspace: None }
+        Client { sender, workspace: None, for_people: false }
     }
 
     fn trusting_context(self, context: Option<&Context>) -> Result<Client, CliError> {
@@ -137,7 +145,9 @@ impl Client {
         query: &[(&str, String)],
         server_wait: Duration,
     ) -> Result<T, CliError> {
-        self.sender.send(&ApiRequest { server_wait, ..self.request(Method::GET, path, query) }, json)
+        self.sender.send(&ApiRequest { server_wait, ..self.request(Method::GET, path, query) }, |answer| {
+            self.json(answer)
+        })
     }
 
     /// Returns a body to be read piece by piece, and the index of the server that sends it.
@@ -190,7 +200,9 @@ impl Client {
         query: &[(&str, String)],
         body: &impl Serialize,
     ) -> Result<T, CliError> {
-        self.sender.send(&self.request(Method::POST, path, query).with(RequestBody::json(body)?), json)
+        self.sender.send(&self.request(Method::POST, path, query).with(RequestBody::json(body)?), |answer| {
+            self.json(answer)
+        })
     }
 
     /// Like `post`, with a given idempotency key: a request that is repeated with its key is executed once.
@@ -201,7 +213,7 @@ impl Client {
         body: &impl Serialize,
     ) -> Result<T, CliError> {
         let request = ApiRequest { key: Some(key.to_owned()), ..self.request(Method::POST, path, &[]) };
-        self.sender.send(&request.with(RequestBody::json(body)?), json)
+        self.sender.send(&request.with(RequestBody::json(body)?), |answer| self.json(answer))
     }
 
     /// Sends a POST request and ignores the body of the answer.
@@ -221,7 +233,9 @@ impl Client {
         query: &[(&str, String)],
         body: &impl Serialize,
     ) -> Result<T, CliError> {
-        self.sender.send(&self.request(Method::PUT, path, query).with(RequestBody::json(body)?), json)
+        self.sender.send(&self.request(Method::PUT, path, query).with(RequestBody::json(body)?), |answer| {
+            self.json(answer)
+        })
     }
 
     /// Sends a PUT request and ignores the body of the answer.
@@ -249,7 +263,7 @@ impl Client {
         open: impl Fn() -> Result<Box<dyn Read + 'a>, CliError> + 'a,
     ) -> Result<T, CliError> {
         let request = ApiRequest { server_wait: BLOB_STORE_TIMEOUT, ..self.request(Method::POST, path, &[]) };
-        self.sender.send(&request.with(RequestBody::bytes(length, open)), json)
+        self.sender.send(&request.with(RequestBody::bytes(length, open)), |answer| self.json(answer))
     }
 
     pub(crate) fn delete(&self, path: &str, query: &[(&str, String)]) -> Result<(), CliError> {
@@ -265,8 +279,15 @@ impl Client {
         }
         request
     }
-}
 
-fn json<T: DeserializeOwned>(answer: Response<Body>) -> Result<T, ureq::Error> {
-    answer.into_body().into_with_config().limit(ANSWER_MAX_BYTES).read_json()
+    fn json<T: DeserializeOwned>(&self, answer: Response<Body>) -> Result<T, ureq::Error> {
+        let bytes = answer.into_body().into_with_config().limit(ANSWER_MAX_BYTES).read_to_vec()?;
+        // JSON has no line break in a text without a backslash.
+        if !self.for_people || !bytes.contains(&b'\\') {
+            return Ok(serde_json::from_slice(&bytes)?);
+        }
+        let mut value = serde_json::from_slice(&bytes)?;
+        printable::answer(&mut value, "");
+        Ok(serde_json::from_value(value)?)
+    }
 }

@@ -91,6 +91,10 @@ impl fmt::Display for CliError {
             | CliError::LeftCluster(text) => {
                 write!(f, "error: {}", printable::lines(text))
             }
+            // It may quote a name. Several findings have a line each.
+            CliError::Refused(problem) if problem.findings.len() < 2 => {
+                write!(f, "error: {}", printable::one_line(&problem.to_string()))
+            }
             CliError::Refused(problem) => write!(f, "error: {}", printable::lines(&problem.to_string())),
             CliError::Local(error) => write!(f, "error: {}", printable::lines(&with_causes(error))),
             CliError::Spec(errors) => {

@@ -1,6 +1,40 @@
 //! Makes text from users safe for a terminal: control characters are shown as codes.
 
+use serde_json::Value;
 use std::borrow::Cow;
+
+/// The fields of the server's answers that are printed within a line, and may have text of users.
+const ONE_LINE_FIELDS: [&str; 15] = [
+    "cause",
+    "command",
+    "display_name",
+    "drained",
+    "environment",
+    "experiment",
+    "message",
+    "name",
+    "notes",
+    "outputs",
+    "reason",
+    "summary",
+    "team",
+    "text",
+    "warnings",
+];
+
+/// Prepares an answer of the server for people, so that no name or reason in it begins a line of its own. Jobs and
+/// definitions stay as they are, because they may be sent again.
+pub(crate) fn answer(value: &mut Value, field: &str) {
+    match value {
+        _ if matches!(field, "job" | "definition") => {}
+        Value::String(text) if ONE_LINE_FIELDS.contains(&field) => *text = one_line(text).into_owned(),
+        // A failure quotes the last lines of a program.
+        Value::String(text) if field == "result" => *text = text.replace('\n', "\n  | "),
+        Value::Array(items) => items.iter_mut().for_each(|item| answer(item, field)),
+        Value::Object(fields) => fields.iter_mut().for_each(|(field, value)| answer(value, field)),
+        _ => {}
+    }
+}
 
 /// Text in one line, with codes such as `\n` and `\u{1b}` for control characters.
 pub(crate) fn one_line(text: &str) -> Cow<'_, str> {
@@ -35,6 +69,14 @@ fn escaped(text: &str, is_unsafe: fn(char) -> bool) -> Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_name_or_reason_of_an_answer_begins_a_line() {
+        let with = |line: &str, result: &str| serde_json::json!({"notes": [line], "reasons": [{"text": line}], "result": result, "job": {"command": "a\nb"}});
+        let mut value = with("a\nb", "a\nb");
+        answer(&mut value, "");
+        assert_eq!(value, with("a\\nb", "a\n  | b"));
+    }
 
     #[test]
     fn control_characters_are_shown_as_codes() {

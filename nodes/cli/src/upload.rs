@@ -5,6 +5,7 @@ mod batches;
 use crate::client::Client;
 use crate::error::{CliError, with_causes};
 use crate::output::note;
+use crate::printable::one_line;
 use crate::table::size;
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -228,6 +229,7 @@ fn note_default_ignores(ignored: &[IgnoredPath]) {
     let named = usual.iter().take(MAX_NAMED).copied().collect::<Vec<_>>().join(", ");
     let more = usual.len().saturating_sub(MAX_NAMED);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    let (named, first) = (one_line(&named), one_line(first));
     note(format_args!(
         "not uploaded: {named}{more}; to include it, add a line such as `!{first}` to .amlignore or .gitignore"
     ));
@@ -244,7 +246,7 @@ pub(crate) fn note_ignored_files(job: &CommandJob, folder: &Path) {
             Err(error) => return note(format_args!("cannot upload the code: {error}")),
         };
         for out in ignored.iter().take(MAX_LISTED) {
-            note(format_args!("not uploaded: {} ({})", out.path, out.rule));
+            note(format_args!("not uploaded: {} ({})", one_line(&out.path), out.rule));
         }
         if ignored.len() > MAX_LISTED {
             note(format_args!("not uploaded: {} more files", ignored.len() - MAX_LISTED));

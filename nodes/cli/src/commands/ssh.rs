@@ -8,6 +8,7 @@ use crate::error::CliError;
 use crate::exec::{CommandStreams, EnteredRun, LocalSignals, exec};
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
+use crate::printable::one_line;
 use anyhow::Context as _;
 use clap::Args;
 use serde::Serialize;
@@ -62,7 +63,8 @@ impl SshConfigArgs {
         let folder = path.parent().unwrap_or(Path::new("/"));
         std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         let program = std::env::current_exe().context("cannot find out where this program is")?;
-        write_private(&path, configuration(&program, global).as_bytes())?;
+        check_word(&path.to_string_lossy())?;
+        write_private(&path, configuration(&program, global)?.as_bytes())?;
         let include = format!("Include {}", in_ssh(&path.to_string_lossy()));
         note(format_args!(
             "written; let ssh find it with this line at the top of ~/.ssh/config, or use `ssh -F {}`",
@@ -77,19 +79,31 @@ fn in_ssh(word: &str) -> String {
     if word.contains([' ', '#']) { format!("\"{word}\"") } else { word.to_owned() }
 }
 
-fn configuration(program: &Path, global: &GlobalOptions) -> String {
+/// Refuses a word that `ssh_config` cannot quote: a line break would begin another setting.
+fn check_word(word: &str) -> Result<(), CliError> {
+    match one_line(word) {
+        shown if shown == word => Ok(()),
+        shown => Err(CliError::Usage(format!(
+            "`{shown}` has a control character, which a configuration of ssh cannot hold; use another name"
+        ))),
+    }
+}
+
+fn configuration(program: &Path, global: &GlobalOptions) -> Result<String, CliError> {
+    check_word(&program.to_string_lossy())?;
     let mut command = quoted(&program.to_string_lossy()).into_owned();
     // The token stays where it is: ssh passes it on in the environment, or it is in the context.
     for (option, value) in
         [("context", &global.context), ("server", &global.server), ("workspace", &global.workspace)]
     {
         if let Some(value) = value {
+            check_word(value)?;
             command.push_str(&format!(" --{option} {}", quoted(value)));
         }
     }
     // In such a line, % begins what ssh fills in.
     let command = command.replace('%', "%%");
-    format!(
+    Ok(format!(
         "# Written by `tidegate ssh-config`.
 # `tidegate` brings ssh to the run over an encrypted way on which both sides are known. So there is no host key
 # to compare, and no key or password that ssh would have to send.
@@ -108,7 +122,7 @@ Host {PREFIX}*
     ForwardAgent no
     ForwardX11 no
 "
-    )
+    ))
 }
 
 impl SshProxyArgs {
@@ -151,11 +165,13 @@ mod tests {
             context: Some("my lab".into()),
             workspace: None,
         };
-        let text = configuration(Path::new("/opt/100%/tidegate"), &global);
+        let text = configuration(Path::new("/opt/100%/tidegate"), &global).unwrap();
         assert!(
             text.contains("    ProxyCommand '/opt/100%%/tidegate' --context 'my lab' ssh-proxy -- '%n'\n"),
             "{text}"
         );
         assert!(!text.contains("secret"));
+        let global = GlobalOptions { workspace: Some("a\nHost *".into()), ..global };
+        assert!(configuration(Path::new("tidegate"), &global).is_err());
     }
 }

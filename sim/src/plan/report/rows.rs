@@ -37,9 +37,23 @@ fn word(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default().trim_matches('"').to_owned()
 }
 
+/// A cell of text. Spreadsheets take one that begins with certain signs for a formula, unless an apostrophe comes first.
 fn cell(text: &str) -> String {
-    match text.contains([',', '"', '\n', '\r']) {
+    let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
+    let text = if is_formula { format!("'{text}") } else { text.to_owned() };
+    match text.contains([',', ';', '\t', '"', '\n', '\r']) {
         true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text.to_owned(),
+        false => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_never_a_formula() {
+        let cells = ["=1+1", " @a,b", "+8 vcpu", "a;=1", "a-b"].map(cell);
+        assert_eq!(cells, ["'=1+1", "\"' @a,b\"", "'+8 vcpu", "\"a;=1\"", "a-b"]);
     }
 }
