@@ -226,7 +226,7 @@ impl HistoryAttempt {
 
     /// How the attempt ended, as text.
     pub(crate) fn result(&self) -> Option<String> {
-        self.reason.clone().or_else(|| self.end.as_ref().map(End::to_string))
+        self.result_by(|end| tidegate_spec::hide_passwords(&end.to_string()).into_owned())
     }
 
     /// How the attempt ended. `in_words` knows the limits of its run.

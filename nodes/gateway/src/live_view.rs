@@ -98,7 +98,7 @@ impl LiveRun {
             End::Signaled { out_of_memory: true, .. } if self.memory_mib > 0 => {
                 format!("{end}: it may use {} MiB (pool {})", self.memory_mib, self.pool)
             }
-            _ => end.to_string(),
+            _ => tidegate_spec::hide_passwords(&end.to_string()).into_owned(),
         }
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct ApiError(pub(crate) Problem);
 
 impl ApiError {
     pub(crate) fn new(status: u16, word: &str, title: &str, detail: impl Into<String>) -> ApiError {
-        ApiError(Problem::new(status, word, title, detail))
+        ApiError(Problem::new(status, word, title, tidegate_spec::hide_passwords(&detail.into())))
     }
 
     /// Adds the dotted path of the wrong key in the request's body.

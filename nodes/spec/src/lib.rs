@@ -13,6 +13,7 @@
 //! These are accepted: a job without `environment`, an environment without an image, and numbers and booleans where only text can be meant.
 
 mod azure_environments;
+mod credentials;
 mod data_path;
 mod document;
 mod duration;
@@ -43,6 +44,7 @@ mod supported;
 mod tree;
 
 pub use azure_environments::{AzureEnvironment, azure_environment};
+pub use credentials::{has_hidden_password, hide_passwords, hide_passwords_in};
 pub use data_path::DataPath;
 pub use document::{Document, read_file, read_str};
 pub use duration::{iso8601, parse_duration};

@@ -1,9 +1,12 @@
-//! References to secrets in environment variables: `${{secrets.NAME}}`. All other expressions stay as they are, because Azure
-//! ML does not expand them there.
+//! References to secrets in environment variables and in the credentials of an environment's URLs: `${{secrets.NAME}}`. All
+//! other expressions stay as they are, because Azure ML does not expand them there.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use crate::CondaFile;
+use crate::EnvironmentRef;
+use crate::credentials::{credentials, replace, texts_mut};
 use crate::job::CommandJob;
 use crate::literal::Literal;
 
@@ -54,6 +57,52 @@ pub fn fill_secrets(text: &str, value: impl Fn(&str) -> Option<String>) -> Resul
     Ok(filled)
 }
 
+/// A value as it must be written in the credentials of a URL. A `:` stays, so a value may be `USER:PASSWORD`.
+fn in_url(value: &str) -> String {
+    let written = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    value.trim().bytes().map(written).collect()
+}
+
+impl EnvironmentRef {
+    /// The texts that list packages.
+    fn package_lists(&mut self) -> Vec<&mut String> {
+        let EnvironmentRef::Inline(environment) = self else { return Vec::new() };
+        let mut texts = Vec::new();
+        if let Some(CondaFile::Inline(content)) = &mut environment.conda_file {
+            texts.extend(content.values_mut().flat_map(texts_mut));
+        }
+        texts.extend(
+            environment.project.iter_mut().flat_map(|project| [&mut project.pyproject, &mut project.lock]),
+        );
+        texts
+    }
+
+    /// The names of the secrets that the URLs of its package lists refer to.
+    pub fn secrets(&self) -> BTreeSet<String> {
+        let mut names = BTreeSet::new();
+        for text in self.clone().package_lists() {
+            let found = credentials(text).flat_map(|(range, _)| references(&text[range]));
+            names.extend(found.map(|reference| reference.name.to_owned()));
+        }
+        names
+    }
+
+    /// Puts the values of these secrets into the URLs.
+    ///
+    /// # Errors
+    /// The name of a secret that has no value.
+    pub fn fill_secrets(&mut self, value: impl Fn(&str) -> Option<String>) -> Result<(), String> {
+        for text in self.package_lists() {
+            let fill = |part: &str| fill_secrets(part, |name| Some(in_url(&value(name)?)));
+            *text = replace(text, credentials(text).map(|(range, _)| range), fill)?.into_owned();
+        }
+        Ok(())
+    }
+}
+
 impl CommandJob {
     /// The names of the secrets that the environment variables refer to, each once.
     pub fn secrets(&self) -> BTreeSet<String> {
@@ -86,6 +135,20 @@ mod tests {
             fill_secrets("${{secrets.a}}", |_| Some("${{secrets.b}}".into())).unwrap(),
             "${{secrets.b}}"
         );
+    }
+
+    #[test]
+    fn a_package_list_takes_its_password_from_a_secret() {
+        let environment = |password: &str| {
+            let list = serde_json::json!({"dependencies": [{"pip": [format!("-i http://u:{password}@h/")]}]});
+            let job = serde_json::json!({"command": "x", "environment": {"conda_file": list}});
+            CommandJob::from_json(&job).unwrap().environment
+        };
+        let mut filled = environment("${{ secrets.index }}");
+        assert_eq!(Vec::from_iter(filled.secrets()), ["index"]);
+        assert_eq!(filled.fill_secrets(|_| None), Err("index".to_owned()));
+        filled.fill_secrets(|_| Some("a/b@c\n".to_owned())).unwrap();
+        assert_eq!(filled, environment("a%2Fb%40c"));
     }
 
     #[test]

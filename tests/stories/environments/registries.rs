@@ -56,6 +56,14 @@ fn a_run_keeps_the_image_that_its_tag_meant_at_submission() -> Result<()> {
     for text in [cluster.log(), early.to_string(), cluster.run("early")?.to_string()] {
         ensure!(!text.contains(password), "{text}");
     }
+
+    // The node has the image, but gives it only to a workspace with a login.
+    let pinned = cluster.job(&job(recorded.trim_matches('"'), "cat /marker", ""))?;
+    cluster.tidegate(["secret", "delete", &setting.registry.secret()])?.succeeded()?;
+    let refused = cluster.tidegate(["submit", &pinned, "--stream"])?.ended_with(1)?;
+    ensure!(refused.stderr.contains("tidegate secret set") && !refused.stdout.contains("first"), "{refused}");
+    setting.registry.log_in(&cluster, TestRegistry::LOGIN)?;
+    ensure!(cluster.tidegate(["submit", &pinned, "--stream"])?.succeeded()?.stdout.ends_with("first\n"));
     Ok(())
 }
 

@@ -52,6 +52,8 @@ pub(crate) async fn show(
         expire.filter(|time| Some(time) != details.settings.removed_after.as_ref());
     details.notes.splice(0..0, history_view::queue_notes(&app, run.id).await?);
     details.notes.extend(live_view::storage_note(&app, run.state));
+    let mut details = serde_json::to_value(details).map_err(crate::problem::internal)?;
+    tidegate_spec::hide_passwords_in(&mut details);
     Ok(HttpResponse::Ok().json(details))
 }
 

@@ -12,8 +12,9 @@ use tidegate_spec::{Build, DataPath, ImageName, OutsideAccess};
 use super::{
     cannot_start,
     engine::ImageEngine,
-    fetch::{EngineImage, take_turn},
+    fetch::{EngineImage, ImageFetch, take_turn},
     login::LoginFile,
+    private::ImageLogins,
     short_digest,
 };
 use crate::environments::EnvironmentUser;
@@ -25,8 +26,9 @@ pub(super) async fn build(
     build: Option<&Build>,
     outside: &OutsideAccess,
     folder: &Path,
-    EnvironmentUser { log, logins, .. }: EnvironmentUser<'_>,
+    requester: EnvironmentUser<'_>,
 ) -> Result<(String, EngineImage), End> {
+    let EnvironmentUser { log, logins, .. } = requester;
     let build = build.ok_or_else(|| cannot_start("the environment names neither an image nor a build"))?;
     let Some(DataPath::Local(context)) = &build.path else {
         return Err(cannot_start("`build.path` must be a folder with a Dockerfile"));
@@ -37,13 +39,32 @@ pub(super) async fn build(
         .map_err(|error| cannot_start(format!("cannot read the Dockerfile {}: {error}", wanted.display())))?;
     let (text, bases) = with_local_images(&text, outside).map_err(cannot_start)?;
     let files = context.file_name().unwrap_or_default().display();
-    let digits = short_digest(format!("{files}\n{text}").as_bytes());
+    // An image that is built with a login is one of its own, since it may contain a private one.
+    let private = LoginFile::fetch(logins, &bases).await?.map(|login| login.fingerprint().to_owned());
+    let digits =
+        short_digest(format!("{files}\n{text}{}", private.as_deref().unwrap_or_default()).as_bytes());
     let name = format!("localhost/tidegate-build:{digits}");
     let _turn = take_turn(folder, &ImageName::parse(&name), log).await?;
     if engine.inspect(&name).await.map_err(cannot_start)?.is_none() {
         let file = folder.join(format!("{digits}.Dockerfile"));
         fs::write(&file, text)
             .map_err(|error| End::System { reason: format!("cannot write {}: {error}", file.display()) })?;
+        for base in &bases {
+            match engine.inspect(&base.to_string()).await.map_err(cannot_start)? {
+                None if private.is_some() && !base.has_no_registry() => {
+                    drop(
+                        ImageFetch { engine, name: base, requester, folder, shared_folder: None }
+                            .run()
+                            .await?,
+                    );
+                }
+                None => {}
+                Some(facts) => {
+                    let allowed = ImageLogins::of(&folder.join(facts.id_digits()));
+                    allowed.admit(|| Ok(engine.clone()), base, requester).await?;
+                }
+            }
+        }
         log.line("building the image");
         let login = LoginFile::fetch(logins, &bases).await?;
         let (file, context) = (file.display().to_string(), context.display().to_string());
@@ -54,6 +75,9 @@ pub(super) async fn build(
     let facts = engine.inspect(&name).await.map_err(cannot_start)?;
     let facts =
         facts.ok_or_else(|| cannot_start(format!("{} does not know the image {name}", engine.name())))?;
+    if private.is_some() {
+        ImageLogins::of(&folder.join(facts.id_digits())).restrict("")?;
+    }
     Ok((name.clone(), EngineImage { facts, own_names: vec![name] }))
 }
 

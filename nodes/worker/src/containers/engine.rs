@@ -9,6 +9,7 @@ use std::{
 
 use serde::Deserialize;
 use tidegate_scheduler::message::End;
+use tidegate_spec::hide_passwords;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::Command,
@@ -21,7 +22,7 @@ const PROGRAMS: [&str; 2] = ["podman", "docker"];
 /// How much of the end of its output an error shows.
 const SHOWN_LINES: usize = 6;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct ImageEngine {
     program: PathBuf,
 }
@@ -135,20 +136,23 @@ impl ImageEngine {
         let mut command = self.command(arguments);
         command.envs(login.into_iter().flat_map(LoginFile::variables));
         let unwritable = |error: io::Error| format!("cannot write the run's log: {error}");
-        let mut log = log.open().map_err(unwritable)?;
-        command.stdout(log.try_clone().map_err(unwritable)?);
-        let mut child = command.spawn().map_err(|error| self.cannot_start(&error))?;
+        let mut file = log.open().map_err(unwritable)?;
+        let mut child = command.stdout(Stdio::piped()).spawn().map_err(|error| self.cannot_start(&error))?;
         let mut last = VecDeque::new();
-        if let Some(stderr) = child.stderr.take() {
-            let mut lines = BufReader::new(stderr).split(b'\n');
-            while let Ok(Some(line)) = lines.next_segment().await {
-                let line = String::from_utf8_lossy(&line).trim_end().to_owned();
-                writeln!(log, "{line}").map_err(unwritable)?;
-                last.push_back(line);
-                if last.len() > SHOWN_LINES {
-                    last.pop_front();
+        if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {
+            let errors = async {
+                let mut lines = BufReader::new(stderr).split(b'\n');
+                while let Ok(Some(line)) = lines.next_segment().await {
+                    let line = hide_passwords(String::from_utf8_lossy(&line).trim_end()).into_owned();
+                    writeln!(file, "{line}")?;
+                    last.push_back(line);
+                    if last.len() > SHOWN_LINES {
+                        last.pop_front();
+                    }
                 }
-            }
+                Ok(())
+            };
+            tokio::try_join!(log.copy(stdout), errors).map_err(unwritable)?;
         }
         let status = child.wait().await.map_err(|error| error.to_string())?;
         match status.success() {

@@ -16,6 +16,7 @@ use super::{
     engine::{ImageEngine, ImageFacts},
     fetch_failure,
     login::LoginFile,
+    private::ImageLogins,
     short_digest,
 };
 use crate::environments::{EnvironmentUser, PreparationLog, make_private};
@@ -43,6 +44,8 @@ impl ImageFetch<'_> {
     /// answer.
     pub(super) async fn run(&self) -> Result<EngineImage, End> {
         let (name, engine) = (self.name, self.engine.name());
+        // Before the first look: an image that another run is fetching is not marked as private yet.
+        let _turn = take_turn(self.folder, name, self.requester.log).await?;
         if let Some(facts) = self.find().await? {
             return Ok(EngineImage { facts, own_names: Vec::new() });
         }
@@ -52,18 +55,23 @@ impl ImageFetch<'_> {
                  load`, or write the name of a registry before it"
             )));
         }
-        let _turn = take_turn(self.folder, name, self.requester.log).await?;
-        if let Some(facts) = self.find().await? {
-            return Ok(EngineImage { facts, own_names: Vec::new() });
-        }
         let is_pulled = !self.load_shared().await;
+        let mut login = None;
         if is_pulled {
-            self.pull().await?;
-            self.share().await;
+            login = LoginFile::fetch(self.requester.logins, std::slice::from_ref(name)).await?;
+            pull(self.engine, name, login.as_ref(), self.requester.log, self.folder).await?;
         }
         let facts = self.find().await?;
         let facts = facts
             .ok_or_else(|| cannot_start(format!("{engine} has fetched {name}, but does not know it")))?;
+        let is_shared_as_private = || self.shared_file().is_some_and(|file| private_mark(&file).exists());
+        if login.is_some() || (!is_pulled && is_shared_as_private()) {
+            let fingerprint = login.as_ref().map_or("", LoginFile::fingerprint);
+            ImageLogins::of(&self.folder.join(facts.id_digits())).restrict(fingerprint)?;
+        }
+        if is_pulled {
+            self.share(login.is_some()).await;
+        }
         let shared_name = self.shared_file().map(|_| self.shared_name());
         Ok(EngineImage {
             facts,
@@ -78,17 +86,6 @@ impl ImageFetch<'_> {
             }
             found => Ok(found),
         }
-    }
-
-    async fn pull(&self) -> Result<(), End> {
-        let EnvironmentUser { log, logins, .. } = self.requester;
-        log.line(&format!("fetching the image {}", self.name));
-        let login = LoginFile::fetch(logins, std::slice::from_ref(self.name)).await?;
-        let pulled = self.engine.execute(&["pull", &self.name.to_string()], login.as_ref(), log).await;
-        pulled.map_err(|printed| {
-            let engine = self.engine.name();
-            cannot_start(fetch_failure::explain(self.name, &engine, &printed, login.is_some(), self.folder))
-        })
     }
 
     /// Only a name with a digest means the same image on all machines.
@@ -116,13 +113,16 @@ impl ImageFetch<'_> {
     }
 
     /// The run does not need the shared copy, so a failure is only logged.
-    async fn share(&self) {
+    async fn share(&self, is_private: bool) {
         let Some(file) = self.shared_file() else { return };
         let (log, tag) = (self.requester.log, self.shared_name());
         let partial = file.with_extension(format!("{:016x}", rand::random::<u64>()));
         let save = async {
             self.engine.execute(&["tag", &self.name.to_string(), &tag], None, log).await?;
             make_private(file.parent().unwrap_or(&file), None).map_err(|error| error.to_string())?;
+            if is_private {
+                fs::write(private_mark(&file), "").map_err(|error| error.to_string())?;
+            }
             self.engine
                 .execute(&["save", "--output", &partial.display().to_string(), &tag], None, log)
                 .await?;
@@ -134,6 +134,26 @@ impl ImageFetch<'_> {
             let _deleted = fs::remove_file(partial);
         }
     }
+}
+
+/// The file that says that a shared image was fetched with the login of a workspace.
+fn private_mark(shared: &Path) -> PathBuf {
+    shared.with_extension("private")
+}
+
+/// Gets an image from its registry. `folder` is where the machine unpacks images.
+pub(super) async fn pull(
+    engine: &ImageEngine,
+    name: &ImageName,
+    login: Option<&LoginFile>,
+    log: &PreparationLog,
+    folder: &Path,
+) -> Result<(), End> {
+    log.line(&format!("fetching the image {name}"));
+    let pulled = engine.execute(&["pull", &name.to_string()], login, log).await;
+    pulled.map_err(|printed| {
+        cannot_start(fetch_failure::explain(name, &engine.name(), &printed, login.is_some(), folder))
+    })
 }
 
 /// Waits until no other process of this machine fetches or builds the same image. The turn ends with the file.

@@ -17,6 +17,7 @@ use super::{
     PreparedImage, build, cannot_start,
     engine::{ImageEngine, ImageFacts},
     fetch::{EngineImage, ImageFetch},
+    private::ImageLogins,
 };
 use crate::{
     config::PreparationSettings,
@@ -58,12 +59,18 @@ impl Images {
             return self.unpacked(&engine, &name, built, requester.log).await;
         };
         let name = ImageName::resolve(image, outside).map_err(|error| cannot_start(error.to_string()))?;
-        if let Some(known) = self.known().get(&name).filter(|image| is_complete(&image.root)) {
-            return Ok(known.clone());
+        let known = self.known().get(&name).filter(|image| is_complete(&image.root)).cloned();
+        if let Some(known) = known {
+            let place = known.root.parent().unwrap_or(&known.root);
+            ImageLogins::of(place).admit(|| self.engine(), &name, requester).await?;
+            return Ok(known);
         }
         let (engine, shared_folder) = (self.engine()?, self.settings.shared_folder.as_deref());
         let fetched =
             ImageFetch { engine: &engine, name: &name, requester, folder, shared_folder }.run().await?;
+        ImageLogins::of(&folder.join(fetched.facts.id_digits()))
+            .admit(|| self.engine(), &name, requester)
+            .await?;
         let image = self.unpacked(&engine, &name.to_string(), fetched, requester.log).await?;
         if name.digest.is_some() {
             self.known().insert(name, image.clone());

@@ -27,6 +27,7 @@ pub(crate) struct LoginSource<'a> {
 #[derive(Debug)]
 pub(super) struct LoginFile {
     folder: PathBuf,
+    fingerprint: String,
 }
 
 impl LoginFile {
@@ -49,11 +50,17 @@ impl LoginFile {
         if logins.is_empty() {
             return Ok(None);
         }
-        let file = Self { folder: source.folder.join("login") };
+        let fingerprint = super::short_digest(json!(logins).to_string().as_bytes());
+        let file = Self { folder: source.folder.join("login"), fingerprint };
         file.write(logins).map_err(|error| End::System {
             reason: format!("cannot write to {}: {error}", file.folder.display()),
         })?;
         Ok(Some(file))
+    }
+
+    /// Tells these logins from others.
+    pub(super) fn fingerprint(&self) -> &str {
+        &self.fingerprint
     }
 
     fn write(&self, logins: Map<String, Value>) -> io::Result<()> {

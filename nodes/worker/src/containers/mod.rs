@@ -24,6 +24,7 @@ mod layers;
 mod login;
 mod own_program;
 mod plan;
+mod private;
 mod swapped_ids;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,13 @@ use std::{
     path::PathBuf,
 };
 
+use tidegate_spec::hide_passwords;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
+
 use crate::folder::make;
+
+/// A longer line of a program is copied in pieces.
+const LINE_BYTES: u64 = 64 << 10;
 
 /// A file to which preparations append what they do, and what their programs print. It is made when something is written, so a run
 /// that finds everything prepared has none.
@@ -35,10 +41,21 @@ impl PreparationLog {
 
     /// Appends a line for people, marked as one that no program has printed.
     pub(crate) fn line(&self, text: &str) {
+        let text = hide_passwords(text);
         let written = self.open().and_then(|mut file| writeln!(file, "[tidegate: {text}]"));
         if let Err(error) = written {
             tracing::warn!(%error, path = %self.path.display(), "cannot write the log of a preparation");
         }
+    }
+
+    /// Appends what a program prints, without the passwords of URLs.
+    pub(crate) async fn copy(&self, printed: impl AsyncRead + Unpin) -> io::Result<()> {
+        let (mut file, mut printed, mut line) = (self.open()?, BufReader::new(printed), Vec::new());
+        while (&mut printed).take(LINE_BYTES).read_until(b'\n', &mut line).await? > 0 {
+            file.write_all(hide_passwords(&String::from_utf8_lossy(&line)).as_bytes())?;
+            line.clear();
+        }
+        Ok(())
     }
 
     /// What was printed since the log had this length, without its beginning if it is longer than `most` bytes.

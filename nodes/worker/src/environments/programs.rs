@@ -3,11 +3,13 @@
 use std::{
     io,
     path::{Path, PathBuf},
+    pin::pin,
     process::Stdio,
     time::Duration,
 };
 
 use rustix::process::{Pid, Signal, kill_process_group, set_parent_process_death_signal};
+use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
 use super::{BuildError, PreparationLog};
@@ -17,6 +19,8 @@ use crate::unix_user::RunUser;
 const SHOWN_LINES: usize = 12;
 const SHOWN_BYTES: usize = 2000;
 const READ_BYTES: u64 = 64 << 10;
+/// How long output is read after a program has ended. A process that it left behind may never close the pipe.
+const LAST_OUTPUT: Duration = Duration::from_secs(2);
 /// How long to wait before each further try after a network error.
 pub(super) const PAUSES: [Duration; 3] =
     [Duration::from_secs(5), Duration::from_secs(15), Duration::from_secs(45)];
@@ -88,10 +92,24 @@ impl Programs<'_> {
         let in_log = |error| BuildError::Io { what: "write the log of the preparation".to_owned(), error };
         let log = self.log.open().map_err(in_log)?;
         let before = log.metadata().map_err(in_log)?.len();
-        command.stdout(log.try_clone().map_err(in_log)?).stderr(log);
+        let (printed, output) = io::pipe().map_err(in_log)?;
+        let printed = pipe::Receiver::from_owned_fd(printed.into()).map_err(in_log)?;
+        command.stdout(output.try_clone().map_err(in_log)?).stderr(output);
         let program = PathBuf::from(command.as_std().get_program());
         let child = command.spawn().map_err(|error| BuildError::NoProgram { program, error })?;
-        let status = ProgramGroup(Some(child)).wait().await;
+        // It holds the pipe open.
+        drop(command);
+        let (mut ended, mut copy) = (pin!(ProgramGroup(Some(child)).wait()), pin!(self.log.copy(printed)));
+        let status = tokio::select! {
+            copied = &mut copy => {
+                copied.map_err(in_log)?;
+                ended.await
+            }
+            status = &mut ended => {
+                tokio::time::timeout(LAST_OUTPUT, copy).await.unwrap_or(Ok(())).map_err(in_log)?;
+                status
+            }
+        };
         let status = status.map_err(|error| BuildError::Io { what: format!("wait for {step}"), error })?;
         if status.success() {
             return Ok(());
@@ -174,6 +192,14 @@ mod tests {
         assert!(run(temp.path(), second).await.0.is_ok());
         let (result, _) = run(temp.path(), "exit 3").await;
         assert!(format!("{result:?}").contains("exit status: 3"), "{result:?}");
+    }
+
+    #[tokio::test]
+    async fn a_password_reaches_neither_the_log_nor_the_error() {
+        let temp = tempfile::tempdir().unwrap();
+        let (result, log) = run(temp.path(), "printf 'no http://u:hunter2@h/' >&2; exit 1").await;
+        let Err(BuildError::Refused { last_lines, .. }) = result else { panic!("{result:?}") };
+        assert_eq!([last_lines, log], ["no http://u:****@h/"; 2]);
     }
 
     #[tokio::test]

@@ -3,7 +3,7 @@
 use std::{fmt::Display, path::Path};
 
 use tidegate_scheduler::message::{Assignment, End};
-use tidegate_spec::{DataPath, EnvironmentRef, PythonProject};
+use tidegate_spec::{DataPath, EnvironmentRef, PythonProject, hide_passwords};
 use tidegate_store::Digest;
 
 use super::{Preparer, contents};
@@ -37,11 +37,42 @@ impl Preparer {
         let wanted = with_files.as_ref().unwrap_or(wanted);
         let with_lock = self.with_lock_file(wanted).await?;
         let wanted = with_lock.as_ref().unwrap_or(wanted);
+        let with_secrets = self.with_secrets(assignment, wanted).await?;
+        let wanted = with_secrets.as_ref().unwrap_or(wanted);
         let logins =
             Some(LoginSource { remote: &self.remote, fence: assignment.fence, folder: folder.root() });
         self.environments
             .choose(wanted, EnvironmentUser { log: &log, account: account.as_deref(), logins })
             .await
+            .map_err(without_passwords)
+    }
+
+    /// The environment with the passwords that its package lists take from secrets. They are part of what identifies it, so a
+    /// workspace with the same list and no password does not get the packages.
+    async fn with_secrets(
+        &self,
+        assignment: &Assignment,
+        wanted: &EnvironmentRef,
+    ) -> Result<Option<EnvironmentRef>, End> {
+        let names = Vec::from_iter(wanted.secrets());
+        if names.is_empty() {
+            return Ok(None);
+        }
+        let values = self.remote.secrets(assignment.fence, &names).await;
+        let values = values.map_err(|error| End::System {
+            reason: format!("cannot get the secrets of its environment: {error}"),
+        })?;
+        let value = |name: &str| {
+            let (_, value) = names.iter().zip(&values).find(|(known, _)| *known == name)?;
+            Some(value.as_ref()?.0.clone())
+        };
+        let mut filled = wanted.clone();
+        filled.fill_secrets(value).map_err(|name| End::CannotStart {
+            reason: format!(
+                "its environment needs the secret {name}: store it with `tidegate secret set {name}`"
+            ),
+        })?;
+        Ok(Some(filled))
     }
 
     /// The environment with the text of its `uv.lock`, if the job only has the address of that. Every preparation of such an
@@ -84,4 +115,11 @@ impl Preparer {
         *path = DataPath::Local(place.display().to_string());
         Ok(Some(EnvironmentRef::Inline(environment)))
     }
+}
+
+fn without_passwords(mut end: End) -> End {
+    if let End::CannotStart { reason } | End::System { reason } = &mut end {
+        *reason = hide_passwords(reason).into_owned();
+    }
+    end
 }

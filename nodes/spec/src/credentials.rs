@@ -1,0 +1,125 @@
+//! Credentials in URLs, as in `https://user:password@host/`: they are hidden from people, or come from secrets.
+
+use std::borrow::Cow;
+use std::convert::Infallible;
+use std::ops::Range;
+
+use serde_json::Value;
+
+/// What people see in place of a password.
+const HIDDEN: &str = "****";
+
+/// Where the URLs of a text have credentials, without the `@`, and whether the URL is one of HTTP.
+pub(crate) fn credentials(text: &str) -> impl Iterator<Item = (Range<usize>, bool)> {
+    text.match_indices("://").filter_map(|(colon, _)| {
+        let start = colon + "://".len();
+        let (mut at, mut last) = (start, None);
+        while let Some(one) = text[at..].chars().next() {
+            if one.is_whitespace() || "/?#\"<>`".contains(one) {
+                break;
+            }
+            // A password may have an `@` itself.
+            last = if one == '@' { Some(at) } else { last };
+            at += expression(&text[at..]).unwrap_or(one.len_utf8());
+        }
+        let scheme = text.as_bytes()[colon.saturating_sub("https".len())..colon].to_ascii_lowercase();
+        Some((start..last?, scheme.ends_with(b"http") || scheme == b"https"))
+    })
+}
+
+/// The length of the `${{ … }}` at the beginning of a text. It may have spaces.
+fn expression(text: &str) -> Option<usize> {
+    let inside = text.strip_prefix("${{")?;
+    let rest = inside.trim_start_matches(|one: char| one.is_ascii_alphanumeric() || " -_.".contains(one));
+    Some(text.len() - rest.strip_prefix("}}")?.len())
+}
+
+/// Whether a password only says where the real one is: `${{secrets.NAME}}`, or `${NAME}`.
+fn is_reference(password: &str) -> bool {
+    let variable = password.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+    expression(password) == Some(password.len())
+        || variable.is_some_and(|name| name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_'))
+}
+
+/// Where a text has passwords. In HTTP a user without a password is a token; elsewhere it is a name, as in `ssh://git@host`.
+fn passwords(text: &str) -> impl Iterator<Item = Range<usize>> {
+    let found = credentials(text).filter_map(|(range, is_http)| match text[range.clone()].split_once(':') {
+        Some((user, "" | "x-oauth-basic")) if is_http => Some(range.start..range.start + user.len()),
+        Some((user, _)) => Some(range.start + user.len() + 1..range.end),
+        None => is_http.then_some(range),
+    });
+    found.filter(|range| !range.is_empty() && !is_reference(&text[range.clone()]))
+}
+
+/// Replaces parts of a text, which are in order.
+pub(crate) fn replace<E>(
+    text: &str,
+    parts: impl Iterator<Item = Range<usize>>,
+    new: impl Fn(&str) -> Result<String, E>,
+) -> Result<Cow<'_, str>, E> {
+    let (mut replaced, mut rest) = (String::new(), 0);
+    for part in parts {
+        replaced.push_str(&text[rest..part.start]);
+        rest = part.end;
+        replaced.push_str(&new(&text[part])?);
+    }
+    Ok(if rest == 0 { Cow::Borrowed(text) } else { Cow::Owned(replaced + &text[rest..]) })
+}
+
+/// The text with `****` for the passwords of its URLs.
+pub fn hide_passwords(text: &str) -> Cow<'_, str> {
+    let Ok(hidden) = replace(text, passwords(text), |_| Ok::<_, Infallible>(HIDDEN.to_owned()));
+    hidden
+}
+
+/// Hides the passwords in all texts of a value.
+pub fn hide_passwords_in(value: &mut Value) {
+    for text in texts_mut(value) {
+        if let Cow::Owned(hidden) = hide_passwords(text) {
+            *text = hidden;
+        }
+    }
+}
+
+/// Whether a value was copied from an answer that hid a password.
+pub fn has_hidden_password(value: &Value) -> bool {
+    match value {
+        Value::String(text) => passwords(text).any(|range| &text[range] == HIDDEN),
+        Value::Array(items) => items.iter().any(has_hidden_password),
+        Value::Object(fields) => fields.values().any(has_hidden_password),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
+}
+
+pub(crate) fn texts_mut(value: &mut Value) -> Vec<&mut String> {
+    match value {
+        Value::String(text) => vec![text],
+        Value::Array(items) => items.iter_mut().flat_map(texts_mut).collect(),
+        Value::Object(fields) => fields.values_mut().flat_map(texts_mut).collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_and_tokens_are_hidden() {
+        for (text, hidden) in [
+            ("-i http://u:p@h/a and https://u:p@q:r@h:1", "-i http://u:****@h/a and https://u:****@h:1"),
+            ("x @ git+https://token@h/x.git@v1", "x @ git+https://****@h/x.git@v1"),
+            ("https://token:@h postgres://é:ü@h", "https://****:@h postgres://é:****@h"),
+        ] {
+            assert_eq!(hide_passwords(text), hidden);
+            assert!(has_hidden_password(&hidden.into()) && !has_hidden_password(&text.into()));
+        }
+    }
+
+    #[test]
+    fn names_and_references_stay() {
+        let text =
+            "ssh://git@h wasbs://box@h http://h:80/a@b http://u:${{ secrets.a }}@h https://${TOKEN}@h é://";
+        assert_eq!(hide_passwords(text), text);
+    }
+}

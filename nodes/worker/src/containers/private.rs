@@ -1,0 +1,72 @@
+//! Keeps an image that was fetched with a workspace's login from workspaces that have none.
+//!
+//! Such an image has a file with the fingerprints of the logins for which its registry has given it. For any other login the
+//! registry is asked again. That is quick, since the engine has the layers.
+
+use std::{
+    fs::{self, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+};
+
+use tidegate_scheduler::message::End;
+use tidegate_spec::ImageName;
+
+use super::{cannot_start, engine::ImageEngine, fetch, login::LoginFile};
+use crate::environments::EnvironmentUser;
+
+/// The fingerprint of a workspace without a login.
+const NO_LOGIN: &str = "none";
+
+/// The logins that may use one image.
+pub(super) struct ImageLogins {
+    file: PathBuf,
+}
+
+impl ImageLogins {
+    /// `place` is where the image is unpacked. The file stays when that is deleted, because the engine may keep the image.
+    pub(super) fn of(place: &Path) -> Self {
+        Self { file: place.with_extension("logins") }
+    }
+
+    /// Makes the image private. `fingerprint` is that of a login that may use it, or empty.
+    pub(super) fn restrict(&self, fingerprint: &str) -> Result<(), End> {
+        if fingerprint.is_empty() && self.file.exists() {
+            return Ok(());
+        }
+        let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&self.file);
+        let written = file.and_then(|mut file| file.write_all(format!("{fingerprint}\n").as_bytes()));
+        written.map_err(|error| self.failed(&error))
+    }
+
+    /// Refuses a private image, unless its registry gives it to the requester's workspace.
+    pub(super) async fn admit(
+        &self,
+        engine: impl FnOnce() -> Result<ImageEngine, End>,
+        name: &ImageName,
+        requester: EnvironmentUser<'_>,
+    ) -> Result<(), End> {
+        let admitted = match fs::read_to_string(&self.file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            read => read.map_err(|error| self.failed(&error))?,
+        };
+        if name.has_no_registry() {
+            return Err(cannot_start(format!(
+                "the image {name} was fetched or built with the login of a workspace: name it with its registry"
+            )));
+        }
+        let login = LoginFile::fetch(requester.logins, std::slice::from_ref(name)).await?;
+        let fingerprint = login.as_ref().map_or(NO_LOGIN, LoginFile::fingerprint);
+        if admitted.lines().any(|line| line == fingerprint) {
+            return Ok(());
+        }
+        let folder = self.file.parent().unwrap_or(&self.file);
+        fetch::pull(&engine()?, name, login.as_ref(), requester.log, folder).await?;
+        self.restrict(fingerprint)
+    }
+
+    fn failed(&self, error: &io::Error) -> End {
+        End::System { reason: format!("cannot use {}: {error}", self.file.display()) }
+    }
+}
