@@ -4,6 +4,7 @@ mod azure;
 mod bad_input;
 mod basics;
 mod capacity;
+mod content_access;
 mod distributed;
 mod docs;
 mod environments;

@@ -54,6 +54,7 @@ mod secrets;
 mod start;
 mod start_error;
 mod stop_signals;
+mod upload_receipts;
 
 pub use authority_renewal::RenewalError;
 pub use bundle::{BundleError, JoinBundle, found};
@@ -81,6 +82,7 @@ pub use start::{RunningController, start};
 pub use start_error::StartError;
 pub use stop_signals::{FatalSignal, RemovalSignal};
 pub use tidegate_provider::MachineSettings;
+pub use upload_receipts::Uploader;
 
 /// The program name and version that a controller sends in each handshake.
 pub(crate) const BUILD: &str = concat!("tidegate ", env!("CARGO_PKG_VERSION"));

@@ -20,6 +20,7 @@ mod body_pace;
 mod body_stream;
 mod caller;
 mod config;
+mod content_access;
 mod exec_session;
 mod guard;
 mod history_view;

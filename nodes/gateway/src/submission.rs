@@ -21,9 +21,11 @@ use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::time::Millis;
 use tidegate_spec::{CommandJob, DataPath, JobInput, Tier, unsupported};
-use tidegate_store::Digest;
+use tidegate_store::{Digest, HeldContent};
 
-pub(crate) use environment::{EnvironmentDefinition, complete_environment, read_definition};
+pub(crate) use environment::{
+    EnvironmentDefinition, complete_environment, content_of_definition, read_definition,
+};
 pub(crate) use image_digest::ImageDigests;
 pub(crate) use serverless::choices;
 pub(crate) use this_machine::choose_this_machine;
@@ -39,7 +41,7 @@ pub(crate) struct ParsedSubmission {
     /// Settings that `submit` has no field for.
     pub(crate) settings: JobSettings,
     pub(crate) references: Vec<ContentReference>,
-    /// Names of the secrets that its environment variables refer to.
+    /// Names of the secrets that its environment variables and package lists refer to.
     pub(crate) secrets: BTreeSet<String>,
 }
 
@@ -51,6 +53,12 @@ pub(crate) struct ContentReference {
     pub(crate) digest: Digest,
     /// The content is a folder: the blob lists the blobs of its files.
     pub(crate) tree: bool,
+}
+
+impl ContentReference {
+    pub(crate) fn content(&self) -> HeldContent {
+        if self.tree { HeldContent::Folder(self.digest) } else { HeldContent::File(self.digest) }
+    }
 }
 
 /// Checks a request and converts it. `default_name` makes a name if the request has none. `choices` selects VM sizes if the
@@ -84,6 +92,7 @@ fn read_with(
         return Err(problem::bad_spec("job.", &errors));
     }
     check_code(&job)?;
+    check_passwords(&request.job, "job")?;
     let references = references(&job)?;
     // The name is not part of the body, so that jobs that differ only in their names are stored once.
     let name = request.name.or_else(|| job.name.take()).unwrap_or_else(default_name);
@@ -122,7 +131,8 @@ fn read_with(
         digest: ContentId(*Digest::of(&body).as_bytes()),
         body,
     };
-    let secrets = job.secrets();
+    let mut secrets = job.secrets();
+    secrets.extend(job.environment.secrets());
     Ok(ParsedSubmission { submit, settings, references, secrets })
 }
 
@@ -179,6 +189,16 @@ fn scheduling(job: &CommandJob, serverless: Option<Serverless>) -> Scheduling {
     }
 }
 
+/// Refuses a copy of a job or an environment whose password an answer has hidden. It would fail much later.
+fn check_passwords(value: &serde_json::Value, key: &str) -> Result<(), ApiError> {
+    if !tidegate_spec::has_hidden_password(value) {
+        return Ok(());
+    }
+    let detail = "a URL has `****` for its password, as Tidegate shows it; write the password again. A package list or a \
+                  variable can take it from a secret, as `${{secrets.NAME}}`, and such a job can be copied";
+    Err(ApiError::new(422, "hidden-password", "A password is missing", detail).at(key))
+}
+
 /// Refuses code that is a file in the store, because a run's code is a folder.
 fn check_code(job: &CommandJob) -> Result<(), ApiError> {
     let Some(DataPath::Blob(address)) = job.code.as_ref().filter(|code| code.as_str().starts_with("blob:"))
@@ -192,7 +212,17 @@ fn check_code(job: &CommandJob) -> Result<(), ApiError> {
     Err(ApiError::new(422, "not-a-tree", "The content is no folder", detail).at("job.code"))
 }
 
+/// The content that a stored job names. A digest under another key, as in its command, was never checked and does not count.
+pub(crate) fn content_of_job(body: &[u8]) -> Vec<HeldContent> {
+    let job = serde_json::from_slice(body).ok().and_then(|job| CommandJob::from_json(&job).ok());
+    job.iter().flat_map(each_reference).flatten().map(|reference| reference.content()).collect()
+}
+
 fn references(job: &CommandJob) -> Result<Vec<ContentReference>, ApiError> {
+    each_reference(job).into_iter().collect()
+}
+
+fn each_reference(job: &CommandJob) -> Vec<Result<ContentReference, ApiError>> {
     let code = job.code.iter().map(|code| ("job.code".to_owned(), code));
     let inputs = job.inputs.iter().filter_map(|(name, input)| match input {
         JobInput::Data(data) => Some((format!("job.inputs.{name}.path"), &data.path)),

@@ -24,8 +24,9 @@ pub use blobs::{
 pub use code_files::{leave_out_code_files, mark_code_files};
 pub use complete::{MissingEntries, ResumableSource};
 pub use history::{
-    AttemptRow, CheckpointRow, CopyError, CopyPiece, ElementRow, EventFilter, HistoryCursor, HistoryError,
-    HistoryPage, NotACursor, ReadOtherTexts, RunFilter, RunHistory, RunRow, SelectExpired,
+    AttemptRow, CheckpointRow, ContentOfJob, CopyError, CopyPiece, ElementRow, EventFilter, HeldContent,
+    HistoryCursor, HistoryError, HistoryPage, NotACursor, ReadOtherTexts, RunFilter, RunHistory, RunRow,
+    SelectExpired,
 };
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
 pub use scan::{

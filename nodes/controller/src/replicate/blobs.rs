@@ -372,7 +372,7 @@ async fn push_one(
     stored(stream.recv.message().await.map_err(|error| error.to_string())?)
 }
 
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, BlobError> {
     match actix_rt::task::spawn_blocking(work).await {

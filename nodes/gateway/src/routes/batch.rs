@@ -7,7 +7,6 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::NamedFields;
 use crate::problem::{self, ApiResult, bad_json};
-use crate::submission::ImageDigests;
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use tidegate_api::{BatchAnswer, BatchItem, BatchSubmit};
@@ -50,10 +49,10 @@ pub(crate) async fn submit_batch(
         );
         return Err(problem::too_large(detail).at("runs"));
     }
-    let (app, caller, scope, images) = (&app, &caller, &scope, &ImageDigests::default());
+    let (app, caller, scope, shared) = (&app, &caller, &scope, &submit::SharedChecks::default());
     let checks = batch.runs.into_iter().enumerate();
     let checks = checks
-        .map(|(position, run)| submit::check_run(app, caller, key, position, scope.of_run(run), images));
+        .map(|(position, run)| submit::check_run(app, caller, key, position, scope.of_run(run), shared));
     // Some checks take longer than others, but the core gets the runs in the order of the request.
     let submissions = stream::iter(checks).buffered(CONCURRENT_RUNS).map(|checked| async move {
         match async { submit::queue_run(app, caller, key, checked?).await }.await {

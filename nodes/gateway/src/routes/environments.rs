@@ -1,7 +1,7 @@
 //! Lists, shows, adds and deletes environments of workspaces.
 
 use super::parameters::WorkspaceQuery;
-use super::submit::check_contents;
+use super::submit::CheckedContents;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -76,7 +76,7 @@ pub(crate) async fn put(
     let (name, workspace) = (name.into_inner(), scope.name());
     let EnvironmentPut { version, definition } = wanted.into_inner().0;
     let EnvironmentDefinition { text, references } = read_definition(&definition)?;
-    check_contents(&app, &references).await?;
+    CheckedContents::default().check(&app, &caller, &references).await?;
     let add = ClientCommand::AddEnvironment {
         workspace: workspace.clone(),
         name: name.clone(),
@@ -117,7 +117,8 @@ fn find(state: &State, workspace: &str, name: &str, version: &str) -> Result<Env
         let name = if version == LATEST { name.to_owned() } else { format!("{name}:{version}") };
         return Err(Refusal::UnknownEnvironment { workspace: workspace.to_owned(), name }.into());
     };
-    let definition = serde_json::from_slice(&found.definition).map_err(internal)?;
+    let mut definition = serde_json::from_slice(&found.definition).map_err(internal)?;
+    tidegate_spec::hide_passwords_in(&mut definition);
     let view = view(workspace, name, found, known.version(LATEST) == Some(found));
     Ok(EnvironmentView { definition: Some(definition), ..view })
 }

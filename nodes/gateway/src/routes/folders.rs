@@ -1,7 +1,10 @@
 //! Uploads folders as archives.
 
+use super::parameters::UploadQuery;
 use crate::app::{App, blocking};
 use crate::body_stream::store_body;
+use crate::caller::Caller;
+use crate::content_access;
 use crate::problem::{self, ApiError, ApiResult};
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use tidegate_api::UploadedFolder;
@@ -18,12 +21,19 @@ use tidegate_store::ArchiveError;
 /// A folder has files, folders and symbolic links to paths inside it; of a file's permissions, only whether its owner may
 /// execute it is kept. When the response arrives, the folder is durable on a majority of the controllers. A folder to which
 /// no run refers may be removed after a day.
-#[utoipa::path(tag = "blobs", request_body(content = super::parameters::Bytes, content_type = "application/octet-stream"), responses(
+#[utoipa::path(tag = "blobs", params(UploadQuery), request_body(content = super::parameters::Bytes, content_type = "application/octet-stream"), responses(
     (status = 201, description = "The folder is stored", body = UploadedFolder),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/folders")]
-pub(crate) async fn upload(app: web::Data<App>, request: HttpRequest, body: web::Payload) -> ApiResult {
+pub(crate) async fn upload(
+    app: web::Data<App>,
+    caller: Caller,
+    scope: web::Query<UploadQuery>,
+    request: HttpRequest,
+    body: web::Payload,
+) -> ApiResult {
+    let workspace = scope.checked(&app, &caller)?;
     let limit = app.config.limits.folder;
     let store = app.controller.blobs().local().clone();
     let stored = store_body(&app, &request, body, ("an uploaded folder", limit), |reader| {
@@ -31,6 +41,7 @@ pub(crate) async fn upload(app: web::Data<App>, request: HttpRequest, body: web:
     })
     .await?;
     app.controller.blobs().spread(&stored.contents).await?;
+    content_access::note_upload(&app, &caller, workspace, stored.contents).await?;
     let folder = UploadedFolder {
         path: format!("tree:{}", stored.tree),
         files: stored.files as u64,

@@ -1,8 +1,11 @@
 //! Parameters and bodies that several routes share.
 
+use crate::app::App;
+use crate::caller::Caller;
 use crate::problem::{self, ApiError};
 use serde::Deserialize;
 use tidegate_api::SubmitRequest;
+use tidegate_scheduler::access::AccessRole;
 use utoipa::{IntoParams, ToSchema};
 
 #[derive(Debug, Clone, Default, Deserialize, IntoParams)]
@@ -21,6 +24,22 @@ impl WorkspaceQuery {
     pub(crate) fn of_run(&self, mut request: SubmitRequest) -> SubmitRequest {
         request.workspace = request.workspace.or_else(|| self.workspace.clone());
         request
+    }
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct UploadQuery {
+    /// The workspace that gets the content. If absent, it belongs to the user until a run or an environment names it.
+    pub(crate) workspace: Option<String>,
+}
+
+impl UploadQuery {
+    /// The workspace, if the user may add content to it.
+    pub(crate) fn checked(&self, app: &App, caller: &Caller) -> Result<Option<&str>, ApiError> {
+        let workspace = self.workspace.as_deref();
+        workspace.map_or(Ok(()), |workspace| app.require(caller, AccessRole::Contributor, workspace))?;
+        Ok(workspace)
     }
 }
 

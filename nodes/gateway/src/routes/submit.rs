@@ -4,17 +4,21 @@ use super::parameters::WorkspaceQuery;
 use super::secrets;
 use crate::app::{App, blocking};
 use crate::caller::Caller;
+use crate::content_access;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult};
 use crate::submission::{self, ContentReference, ImageDigests, ParsedSubmission, local_inputs};
 use actix_web::{HttpResponse, post, web};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
 use tidegate_controller::ReplicatedBlobs;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::job::Job;
-use tidegate_store::{Digest, FolderTree, StoreError};
+use tidegate_store::{Digest, FolderTree, HeldContent, StoreError};
+use tokio::sync::OnceCell;
 
 /// Submits a run. When the response arrives, the run is durable.
 ///
@@ -34,10 +38,17 @@ pub(crate) async fn submit_run(
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
     let request = scope.of_run(request.into_inner().0);
-    let checked = check_run(&app, &caller, key, 0, request, &ImageDigests::default()).await?;
+    let checked = check_run(&app, &caller, key, 0, request, &SharedChecks::default()).await?;
     let answer = queue_run(&app, &caller, key, checked).await?;
     let mut response = if answer.known { HttpResponse::Ok() } else { HttpResponse::Created() };
     Ok(response.insert_header(("Location", answer.url.clone())).json(answer))
+}
+
+/// What is checked once for all runs of a request.
+#[derive(Default)]
+pub(crate) struct SharedChecks {
+    images: ImageDigests,
+    contents: CheckedContents,
 }
 
 /// A run that only the core can still refuse.
@@ -55,11 +66,11 @@ pub(crate) async fn check_run(
     key: IdempotencyKey,
     position: usize,
     mut request: SubmitRequest,
-    images: &ImageDigests,
+    SharedChecks { images, contents }: &SharedChecks,
 ) -> Result<CheckedRun, ApiError> {
     // Rare steps are in boxes, since their size would count for each run of a batch.
     if !app.config.outside.mirrors.is_empty() {
-        Box::pin(local_inputs::fill(app, &mut request.job)).await?;
+        Box::pin(local_inputs::fill(app, caller, &mut request.job)).await?;
     }
     let warning =
         submission::complete_environment(app, caller, &mut request, images, || key.run_name(position))
@@ -69,7 +80,7 @@ pub(crate) async fn check_run(
         submission::read(request, || key.run_name(position), choices)?;
     secrets::check(app, &submit.workspace, secrets).await?;
     submission::choose_this_machine(app, &mut submit).await?;
-    check_contents(app, &references).await?;
+    contents.check(app, caller, &references).await?;
     let (name, workspace) = (submit.name.clone(), submit.workspace.clone());
     settings.owner = Some(caller.user().to_owned());
     Ok(CheckedRun { job: Box::new(Job::new(submit, settings)), name, workspace, warning })
@@ -88,18 +99,42 @@ pub(crate) async fn queue_run(
     Ok(SubmitAnswer { name, workspace, known, url, warnings: warning.into_iter().collect() })
 }
 
-/// Checks that content is stored completely, and protects it until the change that refers to it is made.
-pub(crate) async fn check_contents(app: &App, references: &[ContentReference]) -> Result<(), ApiError> {
-    for reference in references {
-        Box::pin(check(app.controller.blobs(), reference))
-            .await
-            .map_err(|problem| problem.at(&reference.key))?;
+/// The content that was checked during one request.
+#[derive(Default)]
+pub(crate) struct CheckedContents(Mutex<HashMap<HeldContent, Arc<OnceCell<()>>>>);
+
+impl CheckedContents {
+    /// Checks that content is stored completely and that the user may read it, and protects it until the change that refers to
+    /// it is made.
+    pub(crate) async fn check(
+        &self,
+        app: &App,
+        caller: &Caller,
+        references: &[ContentReference],
+    ) -> Result<(), ApiError> {
+        for reference in references {
+            let once = self
+                .0
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .entry(reference.content())
+                .or_default()
+                .clone();
+            let checked = once.get_or_try_init(|| Box::pin(check(app, caller, reference))).await;
+            checked.map_err(|problem| problem.at(&reference.key))?;
+        }
+        Ok(())
     }
-    Ok(())
 }
 
-async fn check(blobs: &ReplicatedBlobs, reference: &ContentReference) -> Result<(), ApiError> {
-    let digest = reference.digest;
+async fn check_readable(app: &App, caller: &Caller, digests: &[Digest]) -> Result<(), ApiError> {
+    let foreign = content_access::foreign(app, caller, digests).await?;
+    foreign.iter().min().map_or(Ok(()), |digest| Err(missing_blob(digest)))
+}
+
+async fn check(app: &App, caller: &Caller, reference: &ContentReference) -> Result<(), ApiError> {
+    let (blobs, digest) = (app.controller.blobs(), reference.digest);
+    check_readable(app, caller, &[digest]).await?;
     if !reference.tree {
         return hold(blobs, vec![digest]).await;
     }
@@ -108,6 +143,8 @@ async fn check(blobs: &ReplicatedBlobs, reference: &ContentReference) -> Result<
         ApiError::new(422, "not-a-tree", "The content is no folder", format!("blob {digest}: {error}"))
     })?;
     let mut digests = tree.contents();
+    // Anybody can upload a tree that lists the files of others.
+    check_readable(app, caller, &digests).await?;
     digests.push(digest);
     hold(blobs, digests).await
 }

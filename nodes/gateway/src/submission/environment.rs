@@ -16,6 +16,7 @@ use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::environments::{Environment, LATEST};
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{CommandJob, CondaFile, DataPath, EnvironmentRef, InlineEnvironment, compute_name};
+use tidegate_store::HeldContent;
 
 /// A checked definition of an environment.
 pub(crate) struct EnvironmentDefinition {
@@ -26,6 +27,7 @@ pub(crate) struct EnvironmentDefinition {
 
 /// Checks the definition of a new environment. It must be complete, because nodes have no files of the machine that sent it.
 pub(crate) fn read_definition(definition: &Value) -> Result<EnvironmentDefinition, ApiError> {
+    super::check_passwords(definition, "definition")?;
     let job = CommandJob::from_json(&json!({"command": "true", "environment": definition}))
         .map_err(|error| problem::bad_spec("", &[error]).at("definition"))?;
     let EnvironmentRef::Inline(environment) = &job.environment else {
@@ -45,6 +47,13 @@ pub(crate) fn read_definition(definition: &Value) -> Result<EnvironmentDefinitio
         references.iter().map(|(key, path)| reference(key.clone(), path)).collect::<Result<_, _>>()?;
     let nameless = InlineEnvironment { name: None, version: None, ..environment.as_ref().clone() };
     Ok(EnvironmentDefinition { text: serde_json::to_vec(&nameless).map_err(problem::internal)?, references })
+}
+
+/// The content that a stored definition names.
+pub(crate) fn content_of_definition(text: &[u8]) -> Vec<HeldContent> {
+    let definition =
+        serde_json::from_slice(text).ok().and_then(|definition| read_definition(&definition).ok());
+    definition.iter().flat_map(|definition| &definition.references).map(ContentReference::content).collect()
 }
 
 /// The stored content that the environment of a job refers to, with its keys. Clients of earlier releases send the local path of a

@@ -2,7 +2,9 @@
 //! configuration says which files and folders these are.
 
 use crate::app::{App, blocking};
+use crate::caller::Caller;
 use crate::config::BodyLimits;
+use crate::content_access;
 use crate::problem::{ApiError, too_large};
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -33,13 +35,14 @@ struct StoredInput {
 }
 
 /// Stores the local content of a job's inputs, and puts its address into the job. Inputs that the table does not know stay.
-pub(crate) async fn fill(app: &App, job: &mut Value) -> Result<(), ApiError> {
+pub(crate) async fn fill(app: &App, caller: &Caller, job: &mut Value) -> Result<(), ApiError> {
     for input in find(&app.config.outside, job) {
         let at_its_key = |error: ApiError| error.at(format!("job.inputs.{}.path", input.name));
         let (store, limits, wanted) =
             (app.controller.blobs().local().clone(), app.config.limits, input.clone());
         let stored = blocking(move || put(&store, &wanted, &limits)).await.map_err(at_its_key)?;
         app.controller.blobs().spread(&stored.digests).await?;
+        content_access::note_upload(app, caller, None, stored.digests.clone()).await?;
         replace(job, &input.name, stored);
     }
     Ok(())

@@ -4,6 +4,7 @@
 mod capacity;
 mod cluster;
 mod content;
+mod content_access;
 mod controllers;
 mod environments;
 mod every_route;

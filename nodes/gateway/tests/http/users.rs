@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 const ROLES: [&str; 4] = ["reader", "contributor", "operator", "owner"];
 
 /// The token of a new user.
-fn create(server: &TestGateway, name: &str, role: &str, workspaces: &[&str]) -> String {
+pub(crate) fn create(server: &TestGateway, name: &str, role: &str, workspaces: &[&str]) -> String {
     let made = server.post("/users", &json!({"name": name, "role": role, "workspaces": workspaces}));
     assert_eq!(made.status, 201, "{made:?}");
     made.json()["token"].as_str().unwrap().to_owned()

@@ -11,6 +11,7 @@ mod checkpoints;
 mod copy;
 mod elements;
 mod gap;
+mod holdings;
 mod labels;
 mod project;
 mod query;
@@ -34,6 +35,7 @@ use tidegate_scheduler::event::{Event, What};
 
 pub use checkpoints::CheckpointRow;
 pub use copy::{CopyError, CopyPiece};
+pub use holdings::{ContentOfJob, HeldContent};
 pub use query::{EventFilter, HistoryCursor, HistoryPage, NotACursor};
 pub use referenced::{ReadOtherTexts, SelectExpired};
 pub use rows::{AttemptRow, ElementRow, RunRow};
@@ -102,6 +104,7 @@ struct SharedHistory {
     expired: OnceLock<SelectExpired>,
     /// What refers to blobs besides runs.
     other_texts: OnceLock<ReadOtherTexts>,
+    holdings: Mutex<holdings::Holdings>,
     /// A copy of [`HistoryWriter::is_behind`] that can be read without waiting for the writer.
     behind: AtomicBool,
 }
@@ -139,6 +142,7 @@ impl RunHistory {
             blobs,
             expired: OnceLock::new(),
             other_texts: OnceLock::new(),
+            holdings: Mutex::default(),
             behind,
         };
         Ok(Self { inner: Arc::new(inner) })

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::message::Report;
 
+use super::holdings::Holdings;
 use super::{HistoryError, RunHistory, rows};
 use crate::{Digest, FolderTree, MAX_TREE_BYTES, RemovedBlobs};
 use tidegate_wire::artifacts::Artifacts;
@@ -42,6 +43,8 @@ impl RunHistory {
     /// cannot be read or written. If anything that refers to blobs cannot be read, nothing is removed.
     pub fn sweep_blobs(&self, untouched_for: Duration) -> Result<RemovedBlobs, HistoryError> {
         self.writer().check_gap()?;
+        // The index only grows, so it begins anew without the runs that are gone.
+        *self.holdings() = Holdings::default();
         let found = self.find_referenced()?;
         match found.unreadable {
             Some(error) => Err(error),

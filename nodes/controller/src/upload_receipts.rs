@@ -1,0 +1,100 @@
+//! Receipts, which say who has uploaded a blob.
+//!
+//! A receipt is a small blob itself, so it reaches a majority and expires like the upload that it stands for. Its bytes are
+//! derived from the cluster's key: no user can make one, or tell its digest.
+
+use crate::controller::Controller;
+use crate::replicate::blobs::{BlobError, blocking};
+use std::collections::HashSet;
+use tidegate_store::Digest;
+use tidegate_wire::bulk::{BulkReply, BulkRequest, MAX_DIGESTS};
+use tidegate_wire::peer::PeerRequest;
+
+/// Makes the receipts of one user or workspace.
+#[derive(Clone)]
+pub struct Uploader {
+    key: String,
+}
+
+impl Uploader {
+    fn receipt(&self, digest: &Digest) -> Vec<u8> {
+        Digest::of(&[self.key.as_bytes(), digest.as_bytes()].concat()).as_bytes().to_vec()
+    }
+
+    /// The digests of the receipts for `wanted`, and those of `wanted` in the same order.
+    fn receipts(&self, wanted: &HashSet<Digest>) -> (Vec<Digest>, Vec<Digest>) {
+        wanted.iter().map(|digest| (Digest::of(&self.receipt(digest)), *digest)).unzip()
+    }
+}
+
+impl Controller {
+    /// The uploader with this name, such as `workspace vision`.
+    pub fn uploader(&self, name: &str) -> Uploader {
+        Uploader { key: self.authority().gang_key(format!("uploads of {name}").as_bytes()).to_text() }
+    }
+
+    /// Notes who has uploaded these blobs, and returns once a majority knows.
+    pub async fn note_uploads(&self, uploader: Uploader, digests: Vec<Digest>) -> Result<(), BlobError> {
+        let receipts = blocking(move || Ok(digests.iter().map(|digest| uploader.receipt(digest)).collect()));
+        self.blobs().put_many(receipts.await?).await.map(drop)
+    }
+
+    /// Those of `wanted` for which this controller has no receipt of these uploaders. The receipts found are kept anew.
+    pub async fn not_uploaded_here(
+        &self,
+        uploaders: Vec<Uploader>,
+        mut wanted: HashSet<Digest>,
+    ) -> Result<HashSet<Digest>, BlobError> {
+        let local = self.blobs().local().clone();
+        blocking(move || {
+            for uploader in uploaders {
+                let (receipts, digests) = uploader.receipts(&wanted);
+                let missing: HashSet<Digest> = local.missing(&receipts)?.into_iter().collect();
+                let found =
+                    receipts.into_iter().zip(digests).filter(|(receipt, _)| !missing.contains(receipt));
+                let (receipts, digests): (Vec<_>, HashSet<_>) = found.unzip();
+                local.hold(&receipts)?;
+                wanted.retain(|digest| !digests.contains(digest));
+            }
+            Ok(wanted)
+        })
+        .await
+    }
+
+    /// Those of `wanted` for which no other connected controller has a receipt of these uploaders.
+    ///
+    /// # Errors
+    /// [`BlobError::NotCopied`] if some are left, and a controller has not answered.
+    pub async fn not_uploaded_elsewhere(
+        &self,
+        uploaders: &[Uploader],
+        mut wanted: HashSet<Digest>,
+    ) -> Result<HashSet<Digest>, BlobError> {
+        let (peers, mut failure) = (self.blobs().peers(), None);
+        for link in peers.ids().into_iter().filter_map(|peer| peers.link(peer)) {
+            let asked = async {
+                for uploader in uploaders {
+                    let (receipts, digests) = uploader.receipts(&wanted);
+                    for (receipts, digests) in receipts.chunks(MAX_DIGESTS).zip(digests.chunks(MAX_DIGESTS)) {
+                        let request =
+                            PeerRequest::Blobs(BulkRequest::HasBlobs { digests: receipts.to_vec() });
+                        let mut stream = link.open_bulk(&request).await.map_err(|error| error.to_string())?;
+                        let missing: HashSet<Digest> =
+                            match stream.recv.message().await.map_err(|error| error.to_string())? {
+                                BulkReply::MissingBlobs { digests } => digests.into_iter().collect(),
+                                other => return Err(format!("unexpected reply: {other:?}")),
+                            };
+                        for (_, digest) in
+                            receipts.iter().zip(digests).filter(|(one, _)| !missing.contains(one))
+                        {
+                            wanted.remove(digest);
+                        }
+                    }
+                }
+                Ok(())
+            };
+            failure = asked.await.err().or(failure);
+        }
+        failure.filter(|_| !wanted.is_empty()).map_or(Ok(wanted), |why| Err(BlobError::NotCopied(why)))
+    }
+}

@@ -1,0 +1,123 @@
+//! Content is readable only through a workspace that has it.
+
+use crate::cluster::GatewayCluster;
+use crate::harness::{TestGateway, job};
+use crate::users::create;
+use serde_json::{Value, json};
+use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
+
+/// A user at one controller.
+#[derive(Clone, Copy)]
+struct Person<'a>(&'a TestGateway, &'a str);
+
+impl Person<'_> {
+    fn send(self, request: &str, body: &str) -> (u16, String) {
+        let (Person(server, token), length) = (self, body.len());
+        let head = format!(
+            "{request} HTTP/1.1\nHost: {}\nAuthorization: Bearer {token}\nContent-Length: {length}",
+            server.address
+        );
+        server.raw_with_body(&head, body)
+    }
+
+    fn upload(self, content: &str, query: &str) -> u16 {
+        self.send(&format!("PUT /api/v1/blobs/{}{query}", Digest::of(content.as_bytes())), content).0
+    }
+
+    /// Whether the content is there for this user. All routes must agree.
+    fn reads(self, content: &str) -> bool {
+        let digest = Digest::of(content.as_bytes()).to_string();
+        let [get, head] =
+            ["GET", "HEAD"].map(|method| self.send(&format!("{method} /api/v1/blobs/{digest}"), "").0);
+        assert!(get == head && [200, 404].contains(&get), "{get} {head}");
+        let (_, missing) = self.send("POST /api/v1/blobs:missing", &json!({"digests": [digest]}).to_string());
+        assert!(get == 200 || missing.contains(&digest), "{missing}");
+        get == 200
+    }
+
+    fn submit(self, workspace: &str, key: &str, value: Value) -> (u16, String) {
+        let mut job = job();
+        job[key] = value;
+        self.send("POST /api/v1/runs", &json!({"workspace": workspace, "job": job}).to_string())
+    }
+}
+
+fn with_pools(server: &TestGateway) -> [String; 3] {
+    for workspace in ["a", "b"] {
+        let pool = json!({"type": "amlcompute", "max_instances": 0});
+        let made = server.put(&format!("/pools/default?workspace={workspace}"), &pool);
+        assert!(made.status < 300, "{made:?}");
+    }
+    [("ann", "a"), ("abe", "a"), ("bob", "b")].map(|(name, of)| create(server, name, "contributor", &[of]))
+}
+
+fn input(content: &str) -> Value {
+    json!({"data": {"path": format!("blob:{}", Digest::of(content.as_bytes()))}})
+}
+
+#[test]
+fn an_upload_belongs_to_its_user_until_a_run_names_it() {
+    let cluster = GatewayCluster::start();
+    let tokens = with_pools(cluster.server(cluster.leader()));
+    let at = |id| [0, 1, 2].map(|user| Person(cluster.server(id), &tokens[user]));
+    let ([ann, ..], [ann_elsewhere, ..], [_, abe, bob]) = (at(1), at(2), at(3));
+    assert_eq!(ann.upload("data", ""), 201);
+    assert!(ann_elsewhere.reads("data") && !abe.reads("data") && !bob.reads("data"));
+    let (status, answer) = ann_elsewhere.submit("a", "inputs", input("data"));
+    assert_eq!(status, 201, "{answer}");
+    assert!(abe.reads("data") && !bob.reads("data"));
+    assert_eq!((ann.upload("shared", "?workspace=a"), ann.upload("shared", "?workspace=b")), (201, 403));
+    assert!(abe.reads("shared") && !bob.reads("shared"));
+    assert_eq!(bob.upload("data", ""), 201);
+    assert!(bob.reads("data"), "the bytes are the proof");
+}
+
+#[test]
+fn a_digest_gives_nothing_to_another_workspace() {
+    let server = TestGateway::start();
+    let tokens = with_pools(&server);
+    let [ann, abe, bob] = [0, 1, 2].map(|user| Person(&server, &tokens[user]));
+    let digest = Digest::of(b"data");
+    let file = TreeEntry { path: "f".into(), kind: TreeKind::File { digest, size: 4, executable: false } };
+    let tree =
+        server.controller().blobs().local().put(FolderTree::new(vec![file]).unwrap().encode()).unwrap();
+    let bytes = server.get(&format!("/blobs/{tree}")).bytes;
+    assert_eq!(server.put_bytes(&format!("/blobs/{tree}?workspace=b"), &bytes).status, 201);
+    assert_eq!(ann.upload("data", ""), 201);
+    let build = json!({"build": {"path": format!("tree:{tree}")}});
+    for (key, value) in
+        [("inputs", input("data")), ("code", json!(format!("tree:{tree}"))), ("environment", build.clone())]
+    {
+        let (status, answer) = bob.submit("b", key, value);
+        assert!(status == 400 && answer.contains(&format!("blob {digest} is not stored")), "{answer}");
+    }
+    let definition = json!({"definition": build});
+    assert_eq!(bob.send("PUT /api/v1/environments/e?workspace=b", &definition.to_string()).0, 400);
+    assert_eq!(bob.submit("b", "description", json!(format!("blob:{digest}"))).0, 201);
+    assert!(!bob.reads("data") && !abe.reads("data"));
+    assert_eq!(server.put("/environments/built?workspace=a", &definition).status, 201);
+    assert!(abe.reads("data") && !bob.reads("data"), "an environment names it");
+}
+
+#[test]
+fn passwords_in_urls_are_hidden_and_secrets_are_checked() {
+    let server = TestGateway::with_pool();
+    let environment = |password: &str| {
+        let index = format!("--extra-index-url http://ann:{password}@index/simple");
+        json!({"conda_file": {"dependencies": [{"pip": [index, "rich"]}]}})
+    };
+    let submit = |name: &str, password| {
+        server.post(
+            "/runs",
+            &json!({"name": name, "job": {"command": "true", "environment": environment(password)}}),
+        )
+    };
+    assert_eq!(submit("r", "hunter2").status, 201);
+    let added = server.put("/environments/e", &json!({"definition": environment("hunter2")}));
+    for answer in [server.get("/runs/r"), added, server.get("/environments/e/versions/1")] {
+        let text = answer.json().to_string();
+        assert!(text.contains("ann:****@index") && !text.contains("hunter2"), "{text}");
+    }
+    assert_eq!(submit("copy", "****").problem(), "hidden-password");
+    assert!(submit("s", "${{secrets.index}}").json()["detail"].as_str().unwrap().contains("index"));
+}

@@ -1,0 +1,29 @@
+//! What a run has produced is readable through its workspace alone.
+
+use anyhow::{Result, ensure};
+use tidegate_store::Digest;
+use tidegate_tests::TestCluster;
+
+#[test]
+fn outputs_are_read_through_their_workspace_also_after_a_restart() -> Result<()> {
+    let mut cluster = TestCluster::up()?;
+    let create = |name: &str, workspace: &str| {
+        let made = cluster.tidegate(["user", "create", name, "--role", "contributor", "--in", workspace])?;
+        Ok::<_, anyhow::Error>(made.succeeded()?.stdout.trim().to_owned())
+    };
+    let (ann, bob) = (create("ann", "default")?, create("bob", "other")?);
+    let job = cluster.job("command: mkdir -p outputs; echo model > outputs/m\n")?;
+    cluster.tidegate(["--token", &ann, "submit", &job, "--name", "r", "--stream"])?.succeeded()?;
+    let line = format!("GET /api/v1/blobs/{}", Digest::of(b"model\n"));
+    for restart in [false, true] {
+        if restart {
+            cluster.restart()?;
+        }
+        for (token, status) in [(&bob, 404), (&ann, 200)] {
+            let (host, bearer) = (cluster.address().to_string(), format!("Bearer {token}"));
+            let answer = cluster.request(&line, &[("Host", &host), ("Authorization", &bearer)], b"")?;
+            ensure!(answer.status == status, "{answer:?}");
+        }
+    }
+    cluster.tidegate(["--token", &ann, "run", "download", "r"])?.succeeded().map(drop)
+}
