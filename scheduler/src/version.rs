@@ -50,6 +50,9 @@ pub const KEYS_OF_USERS: u32 = 3;
 /// From this version on the audit log has the workspace of nodes, join tokens and users, and the values that were set.
 pub const AUDIT_DETAILS: u32 = 3;
 
+/// From this version on every controller notes who uploads content, so content is refused to other workspaces.
+pub const CONTENT_OF_WORKSPACES: u32 = 3;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;
 

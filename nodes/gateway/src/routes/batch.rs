@@ -8,7 +8,6 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::NamedFields;
 use crate::problem::{self, ApiError, ApiResult, bad_json};
 use crate::request_memory::receive;
-use crate::submission::ImageDigests;
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde::Deserialize;
@@ -45,13 +44,13 @@ pub(crate) async fn submit_batch(
     let (bytes, _memory) =
         receive(&app.memory.batches, request.headers(), &mut body, limit, too_long).await?;
     let runs = split(&app, &bytes, &request).await?;
-    let (app, caller, scope, images) = (&app, &caller, &scope, &ImageDigests::default());
+    let (app, caller, scope, shared) = (&app, &caller, &scope, &submit::SharedChecks::default());
     // Runs take their memory one after another, so that none waits for memory that a later one holds.
     let runs = stream::iter(runs).then(async |run| (run, app.memory.parse(run.get().len()).await));
     let checks = runs.enumerate().map(|(position, (run, memory))| async move {
         let check = async {
             let run = scope.of_run(parse(run, position, app.config.limits.json)?);
-            submit::check_run(app, caller, key, position, run, images).await
+            submit::check_run(app, caller, key, position, run, shared).await
         };
         (check.await, memory)
     });
