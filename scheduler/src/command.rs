@@ -577,4 +577,9 @@ pub enum Observation {
         /// The authority that has issued it.
         authority: ContentId,
     },
+    /// The leader has stored its copy of the logs of an attempt that has ended.
+    LogsSalvaged {
+        node: NodeId,
+        report: Box<Report>,
+    },
 }

@@ -175,6 +175,12 @@ pub enum What {
         /// The name of the run, pool, node or user; may be empty.
         target: String,
     },
+    /// A report on an attempt that has ended before, usually because it was lost. It changes no result; history takes its
+    /// logs and its start time, if the attempt was on this node.
+    ReportedLate {
+        node: NodeId,
+        report: Box<Report>,
+    },
 }
 
 /// What happened to a node.

@@ -6,7 +6,7 @@ use crate::controllers::ControllerCard;
 use crate::ids::{ClientToken, ContentId, ControllerId, NodeId, RequestKey};
 use crate::leader_view::LeaderView;
 use crate::loaded::Loaded;
-use crate::message::FromWorker;
+use crate::message::{FromWorker, Report};
 use crate::policy::Scarcity;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
@@ -113,6 +113,12 @@ pub enum Input {
     Provider {
         node: NodeId,
         event: ProviderEvent,
+    },
+    /// This controller has stored its copy of the logs of an attempt that has ended. Only a leader acts on it.
+    LogsSalvaged {
+        node: NodeId,
+        /// It names the logs and the start time.
+        report: Box<Report>,
     },
 }
 

@@ -38,6 +38,9 @@ pub const AUTHORITY_RENEWAL: u32 = 2;
 /// From this version on workspaces have environments.
 pub const ENVIRONMENTS: u32 = 2;
 
+/// From this version on history gets the logs of attempts that were lost.
+pub const LATE_REPORTS: u32 = 3;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;
 

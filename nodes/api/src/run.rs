@@ -343,6 +343,9 @@ pub struct AttemptView {
     /// The resource limits that were enforced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confinement: Option<String>,
+    /// Its node is silent or was lost, so its log is what had reached the controllers until then.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub log_may_lack_end: bool,
 }
 
 /// One element of an array run.

@@ -129,7 +129,7 @@ pub(crate) fn print_both(client: &Client, target: LogTarget<'_>, follow: bool) -
     })
 }
 
-/// Notes on standard error that there are other elements or earlier attempts.
+/// Notes on standard error that there are other elements or earlier attempts, or that the log may be incomplete.
 pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<(), CliError> {
     let query: Vec<_> = target.element.map(|element| ("element", element.to_string())).into_iter().collect();
     let run: RunDetails = match client.get(&format!("/runs/{}", segment(target.name)), &query) {
@@ -149,6 +149,16 @@ pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<
     {
         let last = last.attempt;
         output::note(format_args!("this is attempt {last}; use `{logs} --attempt N` for an earlier one"));
+    }
+    let shown = match target.attempts {
+        LogAttempts::Only(number) => run.attempts.iter().find(|attempt| attempt.attempt == number),
+        LogAttempts::Latest | LogAttempts::All => run.attempts.last(),
+    };
+    if let Some(shown) = shown.filter(|attempt| attempt.log_may_lack_end) {
+        output::note(format_args!(
+            "the log of attempt {} may lack its end: it is what had reached the controllers from node {}",
+            shown.attempt, shown.node
+        ));
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use crate::handles::Handles;
 use crate::piece_reader::PieceReader;
-use crate::secrets;
+use crate::{log_copies, secrets};
 use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
 use tidegate_scheduler::ids::{Fence, NodeId};
@@ -19,6 +19,9 @@ const MAX_BLOB_BYTES: u64 = 1 << 40;
 
 /// Answers a node's requests until the link closes. A node that is no longer a member may transfer nothing.
 pub(crate) async fn serve_node(node: NodeId, link: Link, may_transfer: bool, handles: Arc<Handles>) {
+    if may_transfer {
+        actix_rt::spawn(log_copies::receive(node, link.clone(), handles.clone()));
+    }
     loop {
         match link.accept_bulk::<BulkRequest>().await {
             Ok((request, stream)) => {
@@ -85,7 +88,10 @@ async fn answer_node(
             stream.send.message(&reply).await?;
             return stream.send.delivered().await;
         }
-        BulkRequest::HasBlobs { .. } | BulkRequest::ReadLog { .. } | BulkRequest::Enter { .. } => {}
+        BulkRequest::HasBlobs { .. }
+        | BulkRequest::ReadLog { .. }
+        | BulkRequest::Enter { .. }
+        | BulkRequest::CopyLogs => {}
     }
     answer_locally(request, stream, blobs.local().clone()).await
 }
@@ -117,7 +123,9 @@ pub(crate) async fn answer_locally(
             let small: Vec<Vec<u8>> = small.into_iter().map(|BlobData(bytes)| bytes).collect();
             blocking(move || blobs.put_many(small).map(|_| BulkReply::Stored)).await
         }
-        BulkRequest::ReadLog { .. } => refused("a controller has no logs of attempts"),
+        BulkRequest::ReadLog { .. } | BulkRequest::CopyLogs => {
+            refused("a controller has no logs of attempts")
+        }
         BulkRequest::GetSecrets { .. } => refused("only nodes get secrets"),
         BulkRequest::Enter { .. } => refused("a controller has no attempts"),
     };

@@ -6,6 +6,7 @@ use crate::core_handle::CoreHandle;
 use crate::disk::SnapshotStore;
 use crate::job_specs::JobSpecCache;
 use crate::leadership::Leadership;
+use crate::log_copies::LockedCopies;
 use crate::node_links::NodeLinks;
 use crate::peers::Peers;
 use crate::process::{Process, ProcessView};
@@ -37,6 +38,7 @@ pub(crate) struct Handles {
     /// Run history, for reading. It can be behind the events that the writer has taken.
     pub(crate) history: RunHistory,
     pub(crate) blobs: ReplicatedBlobs,
+    pub(crate) log_copies: LockedCopies,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) job_specs: JobSpecCache,
     pub(crate) node_links: NodeLinks,

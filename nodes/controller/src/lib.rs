@@ -35,6 +35,7 @@ mod joining;
 mod leader_watch;
 mod leadership;
 mod live_log;
+mod log_copies;
 mod machine_links;
 mod membership;
 mod messages;

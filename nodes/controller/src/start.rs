@@ -18,6 +18,7 @@ use crate::environment_blobs::keep_environment_blobs;
 use crate::handles::Handles;
 use crate::job_specs::JobSpecCache;
 use crate::leadership::Leadership;
+use crate::log_copies::{self, LockedCopies};
 use crate::membership::{self, Membership};
 use crate::messages::CopyHistory;
 use crate::network::{self, Network};
@@ -41,7 +42,7 @@ use tidegate_scheduler::record::Start;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::version;
 use tidegate_scheduler::{Core, Loaded, Member, State};
-use tidegate_store::{BlobStore, RunHistory, StoreOptions};
+use tidegate_store::{BlobStore, LogCopies, RunHistory, StoreOptions};
 use tidegate_transport::tls::ClusterCa;
 use tokio::sync::{broadcast, watch};
 
@@ -191,6 +192,7 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
         core: core_handle,
         history_writer: start_history(&threads, &history, &blobs, &fatal, (behind, alone)),
         history,
+        log_copies: LockedCopies::new(LogCopies::new(folder.store().join("logs"), blobs.local().clone())),
         blobs,
         snapshots,
         job_specs: JobSpecCache::default(),
@@ -217,18 +219,22 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let disk = DiskActor::start_in_arbiter(&threads.disk.handle(), move |_| DiskActor::new(log, shared));
     let effects = Effects::new(handles.clone(), disk, folder.format(), addresses, pools);
     start_core(&threads, mailbox, core, clock, effects);
-    threads.net.spawn(connections::accept(endpoint.clone(), handles.clone()));
-    let keeper = CertificateKeeper {
-        folder: folder.tls(),
-        certificate,
-        endpoint: endpoint.clone(),
-        handles: handles.clone(),
-    };
-    threads.net.spawn(keeper.run());
+    let (tls, shared) = (folder.tls(), handles.clone());
+    start_tasks(
+        &threads,
+        CertificateKeeper { folder: tls, certificate, endpoint: endpoint.clone(), handles: shared },
+    );
     let (fatal, removed) = (handles.fatal.clone(), handles.removed.clone());
     let controller = Controller::new(handles, endpoint, config, member, folder);
     wait_if_alone(&controller, &fatal).await?;
     Ok(RunningController { controller, fatal, removed, notices, arbiters: threads.into_arbiters() })
+}
+
+/// Starts the tasks of the network's thread.
+fn start_tasks(threads: &Threads, keeper: CertificateKeeper) {
+    threads.net.spawn(connections::accept(keeper.endpoint.clone(), keeper.handles.clone()));
+    threads.net.spawn(log_copies::settle(keeper.handles.clone()));
+    threads.net.spawn(keeper.run());
 }
 
 /// Says which blobs the store keeps for environments, and when it drops those of outputs.

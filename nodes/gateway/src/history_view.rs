@@ -6,11 +6,12 @@ use tidegate_api::{RunState, format_wall};
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::forecast::money;
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
-use tidegate_scheduler::message::End;
+use tidegate_scheduler::message::{End, Report};
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_store::{AttemptRow, Digest, EventFilter, HistoryError, RunHistory, RunRow};
 use tidegate_wire::artifacts::{Artifacts, StoredLog};
 use tidegate_wire::bulk::LogStream;
+use tidegate_wire::log_copy::LOG_MAY_LACK_END;
 
 /// A run can have any number of events. Notes are made from the latest ones only.
 const MAX_EVENTS: u32 = 1000;
@@ -160,7 +161,30 @@ pub(crate) async fn missing_result_notes(app: &App, run: RunId, count: u32) -> R
 
 /// All attempts of an element, oldest first.
 pub(crate) async fn attempts(app: &App, slot: Slot) -> Result<Vec<HistoryAttempt>, ApiError> {
-    query(app, move |history| history.attempts(slot)?.into_iter().map(HistoryAttempt::read).collect()).await
+    let mut attempts = Vec::new();
+    for mut row in query(app, move |history| Ok(history.attempts(slot)?)).await? {
+        // History gets the logs of a lost attempt a moment after its end, and only once all controllers are upgraded.
+        if let (Some(ended), None) = (row.ended, &row.report) {
+            row.report = copied_logs(app, row.fence).await.map(|report| Report { ended, ..report });
+        }
+        attempts.push(HistoryAttempt::read(row)?);
+    }
+    Ok(attempts)
+}
+
+/// An attempt whose node is silent, with the logs that this controller has copied. `None` if it has no copy.
+pub(crate) async fn silent_attempt(app: &App, fence: Fence) -> Result<Option<HistoryAttempt>, ApiError> {
+    let Some(report) = copied_logs(app, fence).await else { return Ok(None) };
+    let row = query(app, move |history| Ok(history.attempt(fence)?)).await?;
+    row.map(|row| HistoryAttempt::read(AttemptRow { report: Some(report), ..row })).transpose()
+}
+
+/// A full disk must not keep a client from all else that is known about a run.
+async fn copied_logs(app: &App, fence: Fence) -> Option<Report> {
+    app.controller.copied_logs(fence).await.unwrap_or_else(|error| {
+        tracing::warn!(%fence, %error, "the copy of an attempt's logs cannot be read now");
+        None
+    })
 }
 
 /// How these elements of a run ended, in the same order.
@@ -192,7 +216,7 @@ pub(crate) struct HistoryAttempt {
     pub(crate) ended: Option<WallMicros>,
     pub(crate) cpu_micros: Option<u64>,
     pub(crate) max_rss_kib: Option<u64>,
-    /// Logs and outputs. `None` while the attempt runs, and if its node was lost.
+    /// Logs and outputs. `None` while the attempt runs, and if its node was lost before any log was copied.
     pub(crate) artifacts: Option<Artifacts>,
     pub(crate) notes: Vec<String>,
     end: Option<End>,
@@ -203,6 +227,8 @@ impl HistoryAttempt {
     fn read(row: AttemptRow) -> Result<HistoryAttempt, ApiError> {
         let accepted = row.accepted();
         let report = row.report;
+        // Of a lost attempt only the logs and the start time are known.
+        let measured = report.as_ref().filter(|report| !report.end.is_system() || report.max_rss_kib > 0);
         let artifacts = report.as_ref().map(|report| Artifacts::decode(&report.artifacts)).transpose();
         Ok(HistoryAttempt {
             attempt: row.attempt,
@@ -211,8 +237,8 @@ impl HistoryAttempt {
             accepted,
             started: report.as_ref().map(|report| report.started),
             ended: report.as_ref().map(|report| report.ended).or(row.ended),
-            cpu_micros: report.as_ref().map(|report| report.cpu_micros),
-            max_rss_kib: report.as_ref().map(|report| report.max_rss_kib),
+            cpu_micros: measured.map(|report| report.cpu_micros),
+            max_rss_kib: measured.map(|report| report.max_rss_kib),
             artifacts: artifacts.map_err(|error| internal(format!("attempt {}: {error}", row.fence)))?,
             notes: report.as_ref().map(|report| report.notes.clone()).unwrap_or_default(),
             end: report.map(|report| report.end),
@@ -243,6 +269,10 @@ impl HistoryAttempt {
             None if self.ended.is_some() => RunState::Failed,
             None => RunState::Preparing,
         }
+    }
+
+    pub(crate) fn log_may_lack_end(&self) -> bool {
+        self.notes.iter().any(|note| note == LOG_MAY_LACK_END)
     }
 
     pub(crate) fn log(&self, stream: LogStream) -> Option<StoredLog> {

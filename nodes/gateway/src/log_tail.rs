@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 
 /// Pause before a node is asked again for a log.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Without `follow`, the log counts as unavailable after this many failures.
+/// After this many failures the controller's copy is sent. Without one and without `follow`, the log counts as unavailable.
 const MAX_TRIES: u32 = 40;
 
 /// A part of the output, or the reason why the stream ends.
@@ -178,7 +178,7 @@ impl RunLogTail {
         if let Some(lines) = self.lines {
             match self.find_live_lines(node, fence, lines).await {
                 Ok(start) => (self.skip, self.lines) = (start, None),
-                Err(error) => return self.retry_later(Some(error)).await,
+                Err(error) => return self.retry_later(fence, Some(error)).await,
             }
         }
         let mut offset = self.start_attempt(fence, u64::MAX).await?;
@@ -213,14 +213,21 @@ impl RunLogTail {
             Ok(_) if !self.follow => Ok(false),
             // The log ends shortly before the core learns that the attempt has ended.
             Ok(true) => self.wait().await,
-            Ok(false) => self.retry_later(None).await,
-            Err(error) => self.retry_later(Some(error)).await,
+            Ok(false) => self.retry_later(fence, None).await,
+            Err(error) => self.retry_later(fence, Some(error)).await,
         }
     }
 
-    /// Tries again after a pause: the node may not know the attempt yet, or no longer.
-    async fn retry_later(&mut self, error: Option<LogUnavailable>) -> Result<bool, TailStop> {
+    /// Tries again after a pause: the node may not know the attempt yet, or no longer. If it stays silent, the client gets
+    /// what this controller has copied.
+    async fn retry_later(&mut self, fence: Fence, error: Option<LogUnavailable>) -> Result<bool, TailStop> {
         self.tries += 1;
+        if self.tries == MAX_TRIES
+            && let Some(silent) = history_view::silent_attempt(&self.app, fence).await?
+        {
+            self.send_stored(&silent).await?;
+            return Ok(self.follow);
+        }
         if !self.follow && self.tries > MAX_TRIES {
             let detail =
                 error.map_or_else(|| "the log ended too early".to_owned(), |error| error.to_string());

@@ -81,6 +81,7 @@ fn concerns(what: &What, wanted: RunId) -> bool {
         | What::PoolDeleted { .. }
         | What::WorkspaceSet { .. }
         | What::QuotaSet { .. }
+        | What::ReportedLate { .. }
         | What::Node { .. } => false,
     }
 }

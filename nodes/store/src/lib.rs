@@ -12,6 +12,7 @@ mod blobs;
 mod code_files;
 mod complete;
 mod history;
+mod log_copies;
 mod materialize;
 mod scan;
 mod sqlite;
@@ -27,6 +28,7 @@ pub use history::{
     AttemptRow, CheckpointRow, CopyError, CopyPiece, ElementRow, EventFilter, HistoryCursor, HistoryError,
     HistoryPage, NotACursor, ReadOtherTexts, RunFilter, RunHistory, RunRow, SelectExpired,
 };
+pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
 pub use scan::{
     IgnoreRules, IgnoredPath, LargestFiles, ScanError, ScanOptions, ScannedFolder, UnsupportedFiles,

@@ -12,6 +12,7 @@
 //! | `ReadLog` | | `Data`…, then `LogEnd`; or `Missing`, or `Refused` |
 //! | `GetSecrets` | | `Secrets` or `Refused` |
 //! | `Enter` | as [`enter`](crate::enter) says | as there |
+//! | `CopyLogs` | as [`log_copy`](crate::log_copy) says | as there |
 //!
 //! A failure after `Found` is a `Refused` in place of the next `Data`.
 
@@ -87,6 +88,8 @@ pub enum BulkRequest {
         fence: u64,
         order: EnterOrder,
     },
+    /// Asks a node for the logs of all its attempts, as they grow.
+    CopyLogs,
 }
 
 /// A reply to a [`BulkRequest`].
@@ -176,7 +179,7 @@ impl BulkRequest {
             }
             Self::GetSecrets { names, .. } => OverLimit::check("secrets", names.len(), MAX_SECRETS),
             Self::Enter { order, .. } => order.check(),
-            Self::GetBlob { .. } | Self::PutBlob { .. } | Self::ReadLog { .. } => Ok(()),
+            Self::GetBlob { .. } | Self::PutBlob { .. } | Self::ReadLog { .. } | Self::CopyLogs => Ok(()),
         }
     }
 

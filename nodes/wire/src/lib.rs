@@ -15,6 +15,7 @@ pub mod bulk;
 mod digest;
 pub mod enter;
 pub mod history;
+pub mod log_copy;
 pub mod node;
 pub mod peer;
 

@@ -10,6 +10,7 @@ use crate::mutants::{self, Mutant};
 use crate::node_monitor::ObservedPhase;
 use crate::state::nodes::NodePhase;
 use crate::time::WallMicros;
+use crate::version;
 use std::collections::BTreeSet;
 
 impl Core {
@@ -37,6 +38,11 @@ impl Core {
             // The lease counts from the last message, so the end of a connection changes nothing.
             Input::WorkerDisconnected { node: _ } => {}
             Input::Provider { node, event } => self.on_provider(node, event),
+            Input::LogsSalvaged { node, report } => {
+                if self.is_leading() && self.state.version() >= version::LATE_REPORTS {
+                    self.observe(Observation::LogsSalvaged { node, report });
+                }
+            }
         }
     }
 

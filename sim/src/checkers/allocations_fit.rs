@@ -154,6 +154,7 @@ impl Checker for AllocationsFit {
                 | What::QuotaSet { .. }
                 | What::PrerequisiteNotMet { .. }
                 | What::Promoted { .. }
+                | What::ReportedLate { .. }
                 | What::Moved { .. }
                 | What::Incomplete { .. }
                 | What::Checkpointed { .. }

@@ -161,6 +161,7 @@ impl DependenciesAreKept {
             | What::Canceled { .. }
             | What::Abandoned { .. }
             | What::Promoted { .. }
+            | What::ReportedLate { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }
             | What::Checkpointed { .. }

@@ -104,6 +104,7 @@ impl Checker for OneAttemptIsAccepted {
                 | What::Forgotten { .. }
                 | What::PrerequisiteNotMet { .. }
                 | What::Promoted { .. }
+                | What::ReportedLate { .. }
                 | What::Moved { .. }
                 | What::Incomplete { .. }
                 | What::Checkpointed { .. }

@@ -205,6 +205,7 @@ impl StatesFollowTheGraph {
             What::Forgotten { runs } => self.forgotten(runs, index, problems),
             What::CancelRequested { .. }
             | What::Promoted { .. }
+            | What::ReportedLate { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }
             | What::Checkpointed { .. }

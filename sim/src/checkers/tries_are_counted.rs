@@ -174,6 +174,7 @@ impl TriesAreCounted {
             }
             What::PrerequisiteNotMet { .. }
             | What::Promoted { .. }
+            | What::ReportedLate { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }
             | What::Checkpointed { .. }

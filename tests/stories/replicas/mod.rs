@@ -4,6 +4,7 @@ mod failover;
 mod kept;
 mod large_data;
 mod lost_data;
+mod lost_log;
 mod members;
 mod parity;
 mod rolling;

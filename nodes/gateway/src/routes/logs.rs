@@ -88,7 +88,8 @@ impl LogQuery {
 /// Returns what a run has printed. By default, that is the output of its latest attempt.
 ///
 /// With `follow`, the response continues until the run has ended, and includes later attempts. Nothing is lost between
-/// the live log on the node and the stored one.
+/// the live log on the node and the stored one. Of an attempt whose node is silent or lost, the response has what had reached
+/// the controllers; `log_may_lack_end` in the run's `attempts` says so.
 ///
 /// To tell stdout and stderr apart, request server-sent events with `Accept: text/event-stream`. The events are
 /// `stdout` and `stderr` with `{"text", "offset"}`, `attempt` with `{"stream", "fence"}`, `problem` and `end`. `offset` is

@@ -167,5 +167,6 @@ fn view(run: &LiveRun, attempt: &HistoryAttempt, position: ElementPosition) -> A
             .as_ref()
             .map(|artifacts| artifacts.confinement.clone())
             .filter(|text| !text.is_empty()),
+        log_may_lack_end: live == Some(tidegate_api::RunState::NotResponding) || attempt.log_may_lack_end(),
     }
 }

@@ -12,6 +12,7 @@ mod copy;
 mod elements;
 mod gap;
 mod labels;
+mod late_report;
 mod project;
 mod query;
 mod referenced;

@@ -11,10 +11,10 @@ use tidegate_scheduler::event::{Ending, Event, What};
 use tidegate_scheduler::ids::{ContentId, Fence, NodeId, RunId, Slot};
 use tidegate_scheduler::message::Report;
 
-use super::labels;
 use super::query::integer;
 use super::removed::{self, RemovedRows};
-use super::rows::{ending_name, pack};
+use super::rows::{self, ending_name, pack};
+use super::{labels, late_report};
 
 type SqlResult = rusqlite::Result<()>;
 
@@ -38,6 +38,7 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> SqlResult 
         What::Requeued { slot, fence, reason, report } => {
             at.end_attempt(*slot, *fence, Some(reason), report.as_deref())
         }
+        What::ReportedLate { node, report } => at.reported_late(*node, report),
         What::Canceled { run, from, to } => {
             at.canceled(*run, *from, *to)?;
             at.event(Some(*run), None, event)
@@ -163,6 +164,25 @@ impl EventWriter<'_> {
                 "UPDATE OR FAIL attempts SET ended = ?2, reason = ?3, report = ?4, changed = ?5 WHERE fence = ?1",
             )?
             .execute((fence.0, self.wall, reason, packed, self.index))?;
+        self.note_start(slot, report)
+    }
+
+    /// A node's report counts only for an attempt that was on this node.
+    fn reported_late(&self, node: NodeId, late: &Report) -> SqlResult {
+        let query = format!("SELECT {} FROM attempts WHERE fence = ?1 AND node = ?2", rows::ATTEMPT_COLUMNS);
+        let key = (integer(late.fence.0), node.0);
+        let Some(attempt) = self.db.prepare_cached(&query)?.query_row(key, rows::attempt).optional()? else {
+            return Ok(());
+        };
+        let Some(report) = late_report::merge(&attempt, late) else { return Ok(()) };
+        self.db
+            .prepare_cached("UPDATE OR FAIL attempts SET report = ?2, changed = ?3 WHERE fence = ?1")?
+            .execute((attempt.fence.0, pack(&report)?, self.index))?;
+        self.note_start(attempt.slot, Some(&report))
+    }
+
+    /// A run starts with its first command.
+    fn note_start(&self, slot: Slot, report: Option<&Report>) -> SqlResult {
         let started = report.map(|report| report.started.0).filter(|started| *started > 0);
         if let Some(started) = started {
             self.db

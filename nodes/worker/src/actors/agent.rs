@@ -25,6 +25,7 @@ use crate::{
     folder::DiskSpace,
     health::HealthChecks,
     keeper::protocol::{AttemptStatus, FromKeeper, ToKeeper},
+    link::PrintingAttempts,
     prepare::Preparer,
     setup::Setup,
     threads::FileThreads,
@@ -346,6 +347,24 @@ impl Handler<IsOver> for AgentActor {
 
     fn handle(&mut self, IsOver(fence): IsOver, _: &mut Context<AgentActor>) -> Self::Result {
         MessageResult(self.attempts.is_over(fence))
+    }
+}
+
+/// Asks for the attempts whose logs are not stored yet.
+#[derive(Message)]
+#[rtype(result = "PrintingAttempts")]
+pub(super) struct ListPrinting;
+
+impl Handler<ListPrinting> for AgentActor {
+    type Result = MessageResult<ListPrinting>;
+
+    fn handle(&mut self, _: ListPrinting, _: &mut Context<AgentActor>) -> Self::Result {
+        let limit_bytes = self.preparer.config.log_limit_mib << 20;
+        MessageResult(PrintingAttempts {
+            now: self.clock.now().wall,
+            attempts: self.attempts.printing(),
+            limit_bytes,
+        })
     }
 }
 

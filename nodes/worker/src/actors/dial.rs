@@ -23,7 +23,7 @@ use tidegate_wire::{
 use tokio::sync::watch;
 
 use super::{
-    agent::{AgentActor, AgentEvent, FindCommand, IsOver},
+    agent::{AgentActor, AgentEvent, FindCommand, IsOver, ListPrinting},
     copy_refusals::CopyRefusals,
     link::{ControllerLinksActor, LinkClosed, LinkOpened},
 };
@@ -31,7 +31,7 @@ use crate::{
     attempts::LinkId,
     enter,
     folder::WorkerFolder,
-    link::{LogRequest, serve},
+    link::{LogRequest, copy_logs, serve},
 };
 
 /// Most messages taken from the link at once.
@@ -131,6 +131,18 @@ impl ControllerDialer {
 async fn serve_bulk(link: Link, node: WorkerFolder, agent: Addr<AgentActor>) {
     loop {
         match link.accept_bulk::<BulkRequest>().await {
+            Ok((BulkRequest::CopyLogs, stream)) => {
+                let (link, node, agent) = (link.clone(), node.clone(), agent.clone());
+                actix::spawn(async move {
+                    // A node without attempts sends nothing, and would never notice the end of the link.
+                    let printing = || async {
+                        agent.send(ListPrinting).await.ok().filter(|_| link.close_reason().is_none())
+                    };
+                    if let Err(error) = copy_logs(stream, &node, printing).await {
+                        tracing::debug!(%error, "logs are no longer copied on this link");
+                    }
+                });
+            }
             Ok((request, stream)) => {
                 let (node, agent) = (node.clone(), agent.clone());
                 actix::spawn(async move {

@@ -363,6 +363,16 @@ impl Attempts {
         }
     }
 
+    /// The attempts whose logs are not stored yet, each with the start of its command while that runs.
+    pub(crate) fn printing(&self) -> BTreeMap<Fence, Option<WallMicros>> {
+        let printing = |(fence, attempt): (&Fence, &AgentAttempt)| match attempt.stage {
+            AttemptStage::Running => Some((*fence, Some(attempt.since))),
+            AttemptStage::Finalizing => Some((*fence, None)),
+            _ => None,
+        };
+        self.known.iter().filter_map(printing).collect()
+    }
+
     /// The process id of the attempt's command, while it runs.
     ///
     /// # Errors

@@ -8,17 +8,12 @@ use std::{
 };
 
 use tidegate_store::{Digest, DigestWriter};
-use tidegate_wire::artifacts::StoredLog;
+use tidegate_wire::{artifacts::StoredLog, log_copy::hole_text};
 
 use crate::link::{ContentSource, FilePart, UploadContents};
 
 /// Logs up to this size are read into memory at once.
 const SMALL_BYTES: u64 = 64 << 10;
-
-/// The text in place of the missing middle of a stored or live log.
-pub(crate) fn hole_text(bytes: u64) -> String {
-    format!("\n[tidegate: {bytes} bytes are left out here, since the log grew past its limit]\n")
-}
 
 /// Adds a log to the contents to store, unless it is empty or missing. `cut` is the limit that it grew past, if any.
 ///

@@ -8,7 +8,7 @@ mod report;
 mod tree_collector;
 
 pub(crate) use checkpoint::LastCheckpoint;
-pub(crate) use logs::{hole_text, open_parts};
+pub(crate) use logs::open_parts;
 pub(crate) use outputs::collect_folder;
 pub(crate) use report::{
     CollectedResults, Effort, FinishedReport, collect, make_report, store, without_results,

@@ -8,9 +8,12 @@ use std::{fs::File, future::Future, io, os::unix::fs::FileExt, time::Duration};
 use rustix::fs::{SeekFrom, seek};
 use tidegate_scheduler::ids::Fence;
 use tidegate_transport::{bulk::BulkStream, error::BulkError};
-use tidegate_wire::bulk::{BlobData, BulkReply, LogStream, MAX_DATA};
+use tidegate_wire::{
+    bulk::{BlobData, BulkReply, LogStream, MAX_DATA},
+    log_copy::hole_text,
+};
 
-use crate::{finish::hole_text, folder::AttemptFolder};
+use crate::folder::AttemptFolder;
 
 /// How often a log is checked while a controller follows it.
 const POLL: Duration = Duration::from_millis(50);

@@ -7,6 +7,7 @@ use crate::ids::{Fence, NodeId, PoolId};
 use crate::message::{Report, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::state::nodes::NodePhase;
+use crate::version;
 
 impl State {
     pub(super) fn apply_observed(&mut self, observation: &Observation, context: &mut ApplyContext<'_>) {
@@ -38,6 +39,7 @@ impl State {
             Observation::NodeLost { node } => self.node_lost(*node, context),
             Observation::NodeGone { node } => self.node_gone(*node, context),
             Observation::Ended { node, report } => self.attempt_ended(*node, report, context),
+            Observation::LogsSalvaged { node, report } => self.reported_late(*node, report, context),
             Observation::AttemptLost { fence } => {
                 self.attempt_lost(*fence, "its agent no longer knows it", context);
             }
@@ -162,6 +164,15 @@ impl State {
             && let Some(fence) = self.nodes.get(&node).and_then(|node| node.attempts.first().copied())
         {
             self.accept_report(&Report { fence, ..report.clone() }, context);
+        } else {
+            self.reported_late(node, report, context);
+        }
+    }
+
+    /// The state has forgotten where the attempt ran, so history checks that it was on this node.
+    fn reported_late(&self, node: NodeId, report: &Report, context: &mut ApplyContext<'_>) {
+        if self.version >= version::LATE_REPORTS && self.attempts.get(&report.fence).is_none() {
+            context.event(What::ReportedLate { node, report: Box::new(report.clone()) });
         }
     }
 

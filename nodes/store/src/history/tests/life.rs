@@ -46,6 +46,28 @@ fn a_run_is_recorded_from_submission_to_end() {
 }
 
 #[test]
+fn a_late_report_counts_from_its_machine_version_on_and_only_from_the_attempts_node() {
+    let mut fixture = HistoryFixture::new();
+    let run = fixture.submit(submission("lost", 1, "{}"));
+    let fence = fixture.start(run, 0);
+    fixture.apply(vec![Command::Observed(Observation::AttemptLost { fence })]);
+    let late = report(fence, End::Succeeded);
+    let started_after = |fixture: &mut HistoryFixture, node| {
+        let ended = Observation::Ended { node: NodeId(node), report: Box::new(late.clone()) };
+        fixture.apply(vec![Command::Observed(ended)]);
+        let attempt = fixture.history().attempt(fence).unwrap().unwrap();
+        assert!(!attempt.accepted());
+        attempt.report.map(|report| report.started)
+    };
+    assert_eq!(started_after(&mut fixture, 1), None);
+    for to in 2..=tidegate_scheduler::version::LATE_REPORTS {
+        fixture.apply(vec![Command::Plan(PlanCommand::RaiseVersion { to })]);
+    }
+    assert_eq!(started_after(&mut fixture, 2), None);
+    assert_eq!(started_after(&mut fixture, 1), Some(late.started));
+}
+
+#[test]
 fn lost_attempts_are_recorded_with_a_reason() {
     let mut fixture = HistoryFixture::new();
     let run = fixture.submit(submission("lost", 1, "{}"));

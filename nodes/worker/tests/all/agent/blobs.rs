@@ -78,9 +78,10 @@ async fn answer(
             blobs.put_many(small.into_iter().map(|BlobData(bytes)| bytes).collect()).unwrap();
             BulkReply::Stored
         }
-        BulkRequest::ReadLog { .. } | BulkRequest::GetSecrets { .. } | BulkRequest::Enter { .. } => {
-            BulkReply::Missing
-        }
+        BulkRequest::ReadLog { .. }
+        | BulkRequest::GetSecrets { .. }
+        | BulkRequest::Enter { .. }
+        | BulkRequest::CopyLogs => BulkReply::Missing,
     };
     stream.send.message(&reply).await?;
     stream.send.delivered().await

@@ -1,0 +1,187 @@
+//! Copies the logs of running attempts from their nodes, and stores the copy of an attempt whose own log does not come.
+
+use crate::controller::Controller;
+use crate::handles::Handles;
+use crate::messages::SettleHistory;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tidegate_scheduler::ids::{Fence, NodeId};
+use tidegate_scheduler::message::{End, Report};
+use tidegate_scheduler::{Core, Input, version};
+use tidegate_store::{AttemptRow, HistoryError, LogCopies, RunHistory};
+use tidegate_transport::error::BulkError;
+use tidegate_transport::link::Link;
+use tidegate_wire::artifacts::Artifacts;
+use tidegate_wire::bulk::{BulkRequest, LogStream};
+use tidegate_wire::log_copy::{CopiedPiece, LOG_MAY_LACK_END, LogPieces, PiecesTaken};
+
+/// How often the copies of ended attempts are stored or removed.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after that has failed.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+
+/// The copies, with a lock for each group of attempts: storing a long log holds up few others.
+pub(crate) struct LockedCopies {
+    copies: LogCopies,
+    locks: [Mutex<()>; 32],
+}
+
+impl LockedCopies {
+    pub(crate) fn new(copies: LogCopies) -> LockedCopies {
+        LockedCopies { copies, locks: Default::default() }
+    }
+
+    fn with<T>(&self, fence: Fence, work: impl FnOnce(&LogCopies) -> T) -> T {
+        let lock = &self.locks[(fence.0 % self.locks.len() as u64) as usize];
+        let _held = lock.lock().unwrap_or_else(PoisonError::into_inner);
+        work(&self.copies)
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    handles: &Arc<Handles>,
+    work: impl FnOnce(&Handles) -> Result<T, HistoryError> + Send + 'static,
+) -> Result<T, String> {
+    let handles = handles.clone();
+    let done = actix_rt::task::spawn_blocking(move || work(&handles)).await;
+    done.map_err(|panicked| panicked.to_string())?.map_err(|error| error.to_string())
+}
+
+/// Asks a node for pieces of its logs, and takes them until the link closes.
+pub(crate) async fn receive(node: NodeId, link: Link, handles: Arc<Handles>) {
+    // An agent of an earlier release drops the request.
+    if let Err(error) = take_pieces(node, &link, &handles).await {
+        tracing::debug!(%node, %error, "logs are no longer copied on this link");
+    }
+}
+
+async fn take_pieces(node: NodeId, link: &Link, handles: &Arc<Handles>) -> Result<(), BulkError> {
+    let mut stream = link.open_bulk(&BulkRequest::CopyLogs).await?;
+    let mut has_warned = false;
+    loop {
+        let LogPieces { limit, pieces } = stream.recv.message().await?;
+        let count = pieces.len();
+        let taken = blocking(handles, move |handles| {
+            let take = |piece| take(&handles.log_copies, &handles.history, node, piece, limit);
+            pieces.iter().map(take).collect()
+        });
+        let ends = taken.await.unwrap_or_else(|error| {
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(%node, %error, "logs of running attempts cannot be copied now; the node keeps them");
+            }
+            vec![None; count]
+        });
+        stream.send.message(&PiecesTaken { ends }).await?;
+    }
+}
+
+/// Takes a piece if its attempt is or was on this node, and has no stored logs yet.
+fn take(
+    copies: &LockedCopies,
+    history: &RunHistory,
+    node: NodeId,
+    piece: &CopiedPiece,
+    limit: u64,
+) -> Result<Option<u64>, HistoryError> {
+    copies.with(Fence(piece.fence), |copies| match history.attempt(Fence(piece.fence))? {
+        Some(attempt) if attempt.node == node && attempt.report.is_none() => {
+            Ok(Some(copies.append(piece, limit)?))
+        }
+        _ => Ok(None),
+    })
+}
+
+/// Stores or removes the copies of ended attempts, as long as the controller runs.
+pub(crate) async fn settle(handles: Arc<Handles>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if let Err(error) = settle_once(&handles).await {
+            tracing::warn!(%error, "the logs of lost attempts cannot be stored now; their copies are kept");
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+}
+
+async fn settle_once(handles: &Arc<Handles>) -> Result<(), String> {
+    let mut fences = blocking(handles, |handles| Ok(handles.log_copies.copies.attempts()?)).await?;
+    if fences.is_empty() {
+        return Ok(());
+    }
+    let ended = move |core: &Core| {
+        let state = core.state();
+        // After a restart the entry that started an attempt may not be applied yet.
+        fences.retain(|fence| fence.index() <= state.applied() && state.attempt(*fence).is_none());
+        (fences, state.version() >= version::LATE_REPORTS)
+    };
+    let Ok((fences, is_supported)) = handles.core.read(ended).await else { return Ok(()) };
+    // Only a complete history tells that a run is gone.
+    if fences.is_empty() || !matches!(handles.history_writer.send(SettleHistory).await, Ok(true)) {
+        return Ok(());
+    }
+    let stores = is_supported && handles.leadership.borrow().leading;
+    let mut result = Ok(());
+    for fence in fences {
+        result = result.and(settle_attempt(handles, fence, stores).await);
+    }
+    result
+}
+
+/// A copy stays until history names logs that are at least as long, so that any later leader can store it.
+async fn settle_attempt(handles: &Arc<Handles>, fence: Fence, stores: bool) -> Result<(), String> {
+    let salvaged = blocking(handles, move |handles| {
+        handles.log_copies.with(fence, |copies| match handles.history.attempt(fence)? {
+            None if handles.history.is_behind() => Ok(None),
+            Some(attempt) if attempt.ended.is_none() => Ok(None),
+            Some(attempt) if adds_to(copies, &attempt)? => match stores {
+                true => Ok(report_of(copies, fence)?.map(|report| (attempt.node, report))),
+                false => Ok(None),
+            },
+            _ => Ok(copies.remove(fence).map(|()| None)?),
+        })
+    });
+    let Some((node, report)) = salvaged.await? else { return Ok(()) };
+    let artifacts = Artifacts::decode(&report.artifacts).map_err(|error| error.to_string())?;
+    let digests: Vec<_> = artifacts.digests().collect();
+    handles.blobs.spread(&digests).await.map_err(|error| error.to_string())?;
+    handles.core.input(Input::LogsSalvaged { node, report: Box::new(report) });
+    Ok(())
+}
+
+/// Whether the copy has more than history. A machine that has lost its power can report less than it had sent.
+fn adds_to(copies: &LogCopies, attempt: &AttemptRow) -> Result<bool, HistoryError> {
+    let Some(report) = &attempt.report else { return Ok(copies.started(attempt.fence)?.is_some()) };
+    let Ok(Artifacts { stdout, stderr, .. }) = Artifacts::decode(&report.artifacts) else { return Ok(false) };
+    for (stream, log) in [(LogStream::Stdout, stdout), (LogStream::Stderr, stderr)] {
+        if copies.written(attempt.fence, stream)? > log.map_or(0, |log| log.written) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Stores the copy on this controller, and makes a report that has only its logs and its start time.
+fn report_of(copies: &LogCopies, fence: Fence) -> Result<Option<Report>, HistoryError> {
+    let Some(started) = copies.started(fence)? else { return Ok(None) };
+    let (stdout, stderr) = (copies.store(fence, LogStream::Stdout)?, copies.store(fence, LogStream::Stderr)?);
+    Ok(Some(Report {
+        fence,
+        end: End::System { reason: "its node was lost".to_owned() },
+        started,
+        ended: started,
+        cpu_micros: 0,
+        max_rss_kib: 0,
+        artifacts: Artifacts { stdout, stderr, ..Artifacts::default() }.encode(),
+        notes: vec![LOG_MAY_LACK_END.to_owned()],
+    }))
+}
+
+impl Controller {
+    /// This controller's copy of an attempt's logs, as a report that names them in its store, and has the start time. `None` if
+    /// there is no copy: the attempt was too short, or history has its logs.
+    pub async fn copied_logs(&self, fence: Fence) -> Result<Option<Report>, String> {
+        blocking(&self.0.handles, move |handles| {
+            handles.log_copies.with(fence, |copies| report_of(copies, fence))
+        })
+        .await
+    }
+}

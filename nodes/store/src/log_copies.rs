@@ -1,0 +1,235 @@
+//! A controller's copies of the logs of running attempts.
+//!
+//! Each attempt has a folder `FENCE`, with an empty file `started.MICROS` and the segments `stdout.OFFSET` and `stderr.OFFSET`.
+//! A log past its limit loses segments from its middle. Nothing is synced: the node and the other controllers have the same.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Cursor, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use tidegate_scheduler::ids::Fence;
+use tidegate_scheduler::time::WallMicros;
+use tidegate_wire::artifacts::StoredLog;
+use tidegate_wire::bulk::LogStream;
+use tidegate_wire::log_copy::{CopiedPiece, hole_text};
+
+use crate::{BlobStore, StoreError};
+
+const STARTED: &str = "started";
+/// A log at its limit has about so many segments.
+const SEGMENTS: u64 = 8;
+/// The most segments of a log. Each gap begins one, and all are open while the log is stored.
+const MAX_SEGMENTS: usize = 32;
+
+/// The folder of the copies. Its owner must not let two threads use the copy of one attempt at once.
+#[derive(Debug, Clone)]
+pub struct LogCopies {
+    folder: PathBuf,
+    blobs: BlobStore,
+}
+
+/// A file of a copy: the number in its name, and its size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Segment {
+    offset: u64,
+    len: u64,
+}
+
+impl Segment {
+    fn end(&self) -> u64 {
+        self.offset.saturating_add(self.len)
+    }
+}
+
+fn name(stream: LogStream) -> &'static str {
+    match stream {
+        LogStream::Stdout => "stdout",
+        LogStream::Stderr => "stderr",
+    }
+}
+
+impl LogCopies {
+    /// The folder is made with the first piece. It is on the disk of `blobs`, and leaves as much space free.
+    pub fn new(folder: PathBuf, blobs: BlobStore) -> Self {
+        Self { folder, blobs }
+    }
+
+    /// Adds what is new in a piece, and returns the offset at which its log continues.
+    ///
+    /// # Errors
+    /// [`StoreError::DiskFull`] or another write error.
+    pub fn append(&self, piece: &CopiedPiece, limit: u64) -> Result<u64, StoreError> {
+        self.blobs.check_disk_space_for(piece.bytes.0.len() as u64)?;
+        let folder = self.folder_of(Fence(piece.fence));
+        append(&folder, piece, limit).map_err(|error| StoreError::io("write", &folder, error))
+    }
+
+    /// The attempts that have a copy.
+    ///
+    /// # Errors
+    /// A read error.
+    pub fn attempts(&self) -> Result<Vec<Fence>, StoreError> {
+        let found =
+            numbered(&self.folder, "").map_err(|error| StoreError::io("read", &self.folder, error))?;
+        Ok(found.into_iter().map(|(fence, _)| Fence(fence)).collect())
+    }
+
+    /// When the attempt's command started; `None` if it has no copy.
+    ///
+    /// # Errors
+    /// A read error.
+    pub fn started(&self, fence: Fence) -> Result<Option<WallMicros>, StoreError> {
+        Ok(self.segments(fence, STARTED)?.first().map(|file| WallMicros(file.offset)))
+    }
+
+    /// How many bytes the command had written to a log, as far as it is copied.
+    ///
+    /// # Errors
+    /// A read error.
+    pub fn written(&self, fence: Fence, stream: LogStream) -> Result<u64, StoreError> {
+        Ok(self.segments(fence, name(stream))?.last().map_or(0, Segment::end))
+    }
+
+    /// Stores the copy of a log as a blob, unless it is empty.
+    ///
+    /// # Errors
+    /// A read error, or as [`BlobStore::put_stream`].
+    pub fn store(&self, fence: Fence, stream: LogStream) -> Result<Option<StoredLog>, StoreError> {
+        let mut all: Box<dyn Read + Send> = Box::new(io::empty());
+        let (mut kept, mut written) = (0, 0);
+        for segment in self.segments(fence, name(stream))? {
+            let path = self.folder_of(fence).join(format!("{}.{}", name(stream), segment.offset));
+            let file = File::open(&path).map_err(|error| StoreError::io("read", &path, error))?;
+            let hole =
+                if segment.offset > written { hole_text(segment.offset - written) } else { String::new() };
+            kept += hole.len() as u64 + segment.len;
+            written = segment.end();
+            all = Box::new(all.chain(Cursor::new(hole)).chain(file.take(segment.len)));
+        }
+        if written == 0 {
+            return Ok(None);
+        }
+        let (digest, _) = self.blobs.put_stream(all, None, kept)?;
+        Ok(Some(StoredLog { digest, kept, written }))
+    }
+
+    /// Removes the copy of an attempt.
+    ///
+    /// # Errors
+    /// An error of the operating system.
+    pub fn remove(&self, fence: Fence) -> Result<(), StoreError> {
+        let folder = self.folder_of(fence);
+        fs::remove_dir_all(&folder).map_err(|error| StoreError::io("remove", &folder, error))
+    }
+
+    fn folder_of(&self, fence: Fence) -> PathBuf {
+        self.folder.join(fence.0.to_string())
+    }
+
+    fn segments(&self, fence: Fence, name: &str) -> Result<Vec<Segment>, StoreError> {
+        let folder = self.folder_of(fence);
+        segments(&folder, name).map_err(|error| StoreError::io("read", &folder, error))
+    }
+}
+
+fn append(folder: &Path, piece: &CopiedPiece, limit: u64) -> io::Result<u64> {
+    let path = |name: &str, number: u64| folder.join(format!("{name}.{number}"));
+    let open = |path| OpenOptions::new().create(true).append(true).mode(0o600).open(path);
+    let name = name(piece.stream);
+    let mut all = segments(folder, name)?;
+    if all.is_empty() && segments(folder, STARTED)?.is_empty() {
+        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        open(path(STARTED, piece.started))?;
+    }
+    let end = all.last().map_or(0, Segment::end);
+    let known = usize::try_from(end.saturating_sub(piece.offset)).unwrap_or(usize::MAX);
+    let Some(new) = piece.bytes.0.get(known..).filter(|new| !new.is_empty()) else { return Ok(end) };
+    let offset = end.max(piece.offset);
+    let continued = all.pop_if(|last| offset == end && last.len < limit / SEGMENTS);
+    let mut last = continued.unwrap_or(Segment { offset, len: 0 });
+    open(path(name, last.offset))?.write_all(new)?;
+    last.len += new.len() as u64;
+    while all.len() >= MAX_SEGMENTS || last.len + all.iter().map(|segment| segment.len).sum::<u64>() > limit {
+        let middle = all.iter().position(|segment| segment.offset >= limit / 2);
+        let Some(at) = middle.or(all.len().checked_sub(1)) else { break };
+        fs::remove_file(path(name, all.remove(at).offset))?;
+    }
+    Ok(last.end())
+}
+
+/// The files `name.NUMBER` of a folder, in the order of their numbers.
+fn segments(folder: &Path, name: &str) -> io::Result<Vec<Segment>> {
+    let mut all = Vec::new();
+    for (offset, entry) in numbered(folder, &format!("{name}."))? {
+        all.push(Segment { offset, len: entry.metadata()?.len() });
+    }
+    all.sort_unstable();
+    Ok(all)
+}
+
+/// The entries of a folder whose names are `prefix` and a number. A missing folder has none.
+fn numbered(folder: &Path, prefix: &str) -> io::Result<Vec<(u64, fs::DirEntry)>> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?.collect::<io::Result<Vec<_>>>()?,
+    };
+    let with_number =
+        |entry: fs::DirEntry| Some((entry.file_name().to_str()?.strip_prefix(prefix)?.parse().ok()?, entry));
+    Ok(entries.into_iter().filter_map(with_number).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use tidegate_wire::bulk::BlobData;
+
+    use super::*;
+    use crate::StoreOptions;
+
+    fn copies(folder: &Path, options: StoreOptions) -> LogCopies {
+        LogCopies::new(folder.join("copies"), BlobStore::open(folder.join("blobs"), options).unwrap())
+    }
+
+    fn piece(offset: u64, text: &str) -> CopiedPiece {
+        CopiedPiece { fence: 7, started: 5, stream: LogStream::Stdout, offset, bytes: BlobData(text.into()) }
+    }
+
+    fn text(copies: &LogCopies) -> String {
+        let log = copies.store(Fence(7), LogStream::Stdout).unwrap().unwrap();
+        let bytes = copies.blobs.get(&log.digest).unwrap().unwrap();
+        assert_eq!(bytes.len() as u64, log.kept);
+        String::from_utf8(bytes).unwrap()
+    }
+
+    #[test]
+    fn a_repeated_piece_adds_only_what_is_new() {
+        let folder = tempfile::tempdir().unwrap();
+        let copies = copies(folder.path(), StoreOptions::default());
+        let ends = [(0, ""), (0, "ab"), (0, ""), (1, "bcd"), (0, "a")]
+            .map(|(offset, text)| copies.append(&piece(offset, text), 1000).unwrap());
+        assert_eq!((ends, text(&copies).as_str()), ([0, 2, 2, 4, 4], "abcd"));
+        assert_eq!(copies.started(Fence(7)).unwrap(), Some(WallMicros(5)));
+        assert_eq!(copies.store(Fence(7), LogStream::Stderr).unwrap(), None);
+        copies.remove(Fence(7)).unwrap();
+        assert!(copies.attempts().unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_copy_past_its_limit_keeps_its_start_and_its_end() {
+        let folder = tempfile::tempdir().unwrap();
+        let copies = copies(folder.path(), StoreOptions::default());
+        for (offset, letter) in (0..).zip('a'..='z') {
+            copies.append(&piece(offset, &letter.to_string()), 8).unwrap();
+        }
+        assert_eq!(text(&copies), format!("abcd{}wxyz", hole_text(18)));
+    }
+
+    #[test]
+    fn a_full_disk_takes_no_piece() {
+        let folder = tempfile::tempdir().unwrap();
+        let copies =
+            copies(folder.path(), StoreOptions { keep_free: u64::MAX / 2, ..StoreOptions::default() });
+        assert!(matches!(copies.append(&piece(0, "a"), 8), Err(StoreError::DiskFull { .. })));
+        assert!(copies.attempts().unwrap().is_empty());
+    }
+}

@@ -1,0 +1,45 @@
+//! Pieces of logs, which a node sends to each controller while its attempts run.
+//!
+//! The controller asks once on each link, with `BulkRequest::CopyLogs`, so one of an earlier release gets nothing. The node then
+//! sends [`LogPieces`] on that stream, and waits for [`PiecesTaken`] after each.
+
+use serde::{Deserialize, Serialize};
+
+use crate::bulk::{BlobData, LogStream};
+
+/// The note of an attempt whose logs are made from pieces.
+pub const LOG_MAY_LACK_END: &str =
+    "the log may lack its end: it is what had reached the controllers from its node";
+
+/// What attempts have printed since the last message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogPieces {
+    /// The size limit of each log on this node, in bytes.
+    pub limit: u64,
+    pub pieces: Vec<CopiedPiece>,
+}
+
+/// A piece of one log. The first one on a link is empty: it asks how much the controller has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopiedPiece {
+    /// The attempt's fencing number.
+    pub fence: u64,
+    /// When its command started, in microseconds since 1970.
+    pub started: u64,
+    pub stream: LogStream,
+    /// The position of the first byte. The middle of a log past its limit is skipped.
+    pub offset: u64,
+    pub bytes: BlobData,
+}
+
+/// The answer to [`LogPieces`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PiecesTaken {
+    /// For each piece, the offset at which its log continues. `None` if it was not taken; it may be sent again later.
+    pub ends: Vec<Option<u64>>,
+}
+
+/// The text in place of the missing middle of a stored or live log.
+pub fn hole_text(bytes: u64) -> String {
+    format!("\n[tidegate: {bytes} bytes are left out here, since the log grew past its limit]\n")
+}

@@ -1,0 +1,188 @@
+//! Sends what attempts print to one controller, so that a log outlives its node.
+//!
+//! It only reads the log files: a slow controller delays the copy, and never a command.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    future::Future,
+    io,
+    os::unix::fs::FileExt,
+    time::Duration,
+};
+
+use rustix::fs::{SeekFrom, seek};
+use tidegate_scheduler::{ids::Fence, time::WallMicros};
+use tidegate_transport::{bulk::BulkStream, error::BulkError};
+use tidegate_wire::{
+    bulk::{BlobData, LogStream, MAX_DATA},
+    log_copy::{CopiedPiece, LogPieces, PiecesTaken},
+};
+
+use crate::folder::WorkerFolder;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A command is copied once it has run for so long. Shorter ones cost nothing.
+const FIRST_COPY_MICROS: u64 = 2_000_000;
+const PIECE_BYTES: u64 = 64 << 10;
+/// About what a piece takes in a message beside its bytes.
+const HEAD_BYTES: usize = 48;
+/// So many messages at most are sent without a pause, which leaves the link to others when a command floods its log.
+const MAX_MESSAGES: usize = 64;
+
+/// The attempts whose logs are not stored yet.
+#[derive(Debug)]
+pub(crate) struct PrintingAttempts {
+    pub(crate) now: WallMicros,
+    /// Each with the start of its command; `None` once that has ended.
+    pub(crate) attempts: BTreeMap<Fence, Option<WallMicros>>,
+    /// The size limit of each log; 0 for none.
+    pub(crate) limit_bytes: u64,
+}
+
+type LogId = (Fence, LogStream);
+
+#[derive(Debug, Clone, Copy)]
+struct CopyPosition {
+    started: WallMicros,
+    /// How much the controller has, once it has said so.
+    end: Option<u64>,
+}
+
+/// Sends pieces of logs until the link closes, or `printing` says that the agent has ended.
+///
+/// # Errors
+///
+/// The connection to the controller has failed.
+pub(crate) async fn copy_logs<F: Future<Output = Option<PrintingAttempts>>>(
+    mut stream: BulkStream,
+    node: &WorkerFolder,
+    printing: impl Fn() -> F,
+) -> Result<(), BulkError> {
+    let mut logs: BTreeMap<LogId, CopyPosition> = BTreeMap::new();
+    // Logs that may have more to send. They take turns, so that none holds up the others.
+    let mut due: Vec<LogId> = Vec::new();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let Some(printing) = printing().await else { return Ok(()) };
+        let limit = if printing.limit_bytes == 0 { u64::MAX } else { printing.limit_bytes };
+        select(&mut logs, &printing);
+        due.retain(|id| logs.contains_key(id));
+        let waiting: BTreeSet<LogId> = due.iter().copied().collect();
+        due.extend(logs.keys().filter(|id| !waiting.contains(id)));
+        for _ in 0..MAX_MESSAGES {
+            if due.is_empty() {
+                break;
+            }
+            let wanted: Vec<_> = due.iter().map(|id| (*id, logs[id])).collect();
+            let node = node.clone();
+            let read = tokio::task::spawn_blocking(move || read_pieces(&node, &wanted, limit)).await;
+            let Ok((count, pieces)) = read else { return Ok(()) };
+            due.drain(..count);
+            if pieces.is_empty() {
+                continue;
+            }
+            let message = LogPieces { limit, pieces };
+            stream.send.message(&message).await?;
+            let PiecesTaken { ends } = stream.recv.message().await?;
+            for (piece, end) in message.pieces.iter().zip(ends) {
+                let id = (Fence(piece.fence), piece.stream);
+                let Some(log) = logs.get_mut(&id).filter(|_| end.is_some()) else { continue };
+                if log.end.is_none() || piece.bytes.0.len() as u64 == PIECE_BYTES {
+                    due.push(id);
+                }
+                log.end = end;
+            }
+        }
+    }
+}
+
+/// Adds the logs of commands that have run long enough, and drops those that are stored.
+fn select(logs: &mut BTreeMap<LogId, CopyPosition>, printing: &PrintingAttempts) {
+    logs.retain(|(fence, _), _| printing.attempts.contains_key(fence));
+    for (fence, started) in &printing.attempts {
+        // The clock may have been set back.
+        let is_old = |started: &WallMicros| started.0.abs_diff(printing.now.0) >= FIRST_COPY_MICROS;
+        let Some(started) = started.filter(is_old) else { continue };
+        for stream in [LogStream::Stdout, LogStream::Stderr] {
+            logs.entry((*fence, stream)).or_insert(CopyPosition { started, end: None });
+        }
+    }
+}
+
+/// Reads the next piece of each log until a message is full. Returns how many logs it has looked at, too.
+fn read_pieces(node: &WorkerFolder, logs: &[(LogId, CopyPosition)], limit: u64) -> (usize, Vec<CopiedPiece>) {
+    let (mut pieces, mut size) = (Vec::new(), 0);
+    for (count, ((fence, stream), position)) in logs.iter().enumerate() {
+        if size + PIECE_BYTES as usize > MAX_DATA {
+            return (count, pieces);
+        }
+        let folder = node.attempt(*fence);
+        let path = if *stream == LogStream::Stdout { folder.stdout() } else { folder.stderr() };
+        let read = match position.end {
+            None => Ok(Some((0, Vec::new()))),
+            Some(end) => folder.open_log(&path).and_then(|file| read_piece(&file, end, limit)),
+        };
+        match read {
+            Ok(Some((offset, bytes))) => {
+                size += HEAD_BYTES + bytes.len();
+                let (fence, started) = (fence.0, position.started.0);
+                pieces.push(CopiedPiece { fence, started, stream: *stream, offset, bytes: BlobData(bytes) });
+            }
+            Ok(None) => {}
+            // The report of the attempt tells its owner of a log that cannot be read.
+            Err(error) => tracing::debug!(%fence, %error, "a log cannot be copied now"),
+        }
+    }
+    (logs.len(), pieces)
+}
+
+/// The next piece after `end`, and its offset. It skips the middle of a log past its limit, which the keeper cuts out.
+fn read_piece(file: &File, end: u64, limit: u64) -> io::Result<Option<(u64, Vec<u8>)>> {
+    let (len, half) = (file.metadata()?.len(), limit / 2);
+    let (offset, until) = match (len > limit, end < half) {
+        (true, true) => (end, half),
+        (true, false) => (end.max(len - half), len),
+        (false, _) => (end, len),
+    };
+    if offset >= until {
+        return Ok(None);
+    }
+    let mut bytes = vec![0; (until - offset).min(PIECE_BYTES) as usize];
+    file.read_exact_at(&mut bytes, offset)?;
+    // What the keeper has cut out meanwhile was read as zeros.
+    let hole = seek(file, SeekFrom::Hole(offset))?;
+    bytes.truncate(usize::try_from(hole - offset).unwrap_or(usize::MAX));
+    Ok((!bytes.is_empty()).then_some((offset, bytes)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    #[test]
+    fn a_command_is_copied_from_its_third_second_until_its_logs_are_stored() {
+        let mut logs = BTreeMap::new();
+        let mut selected = |now, attempts: &[(u64, Option<u64>)]| {
+            let attempts = attempts.iter().map(|(fence, at)| (Fence(*fence), at.map(WallMicros))).collect();
+            select(&mut logs, &PrintingAttempts { now: WallMicros(now), attempts, limit_bytes: 0 });
+            logs.keys().map(|(fence, _)| fence.0).collect::<Vec<_>>()
+        };
+        assert_eq!(selected(2_000_000, &[(1, Some(0)), (2, Some(1))]), [1, 1]);
+        assert_eq!(selected(3_000_000, &[(1, None), (2, None)]), [1, 1]);
+        assert!(selected(4_000_000, &[(2, None)]).is_empty());
+    }
+
+    #[test]
+    fn the_middle_of_a_log_past_its_limit_is_skipped() {
+        let mut file = tempfile::tempfile().unwrap();
+        file.write_all(b"0123456789").unwrap();
+        let piece = |end, limit| read_piece(&file, end, limit).unwrap();
+        assert_eq!(piece(3, 10), Some((3, b"3456789".to_vec())));
+        assert_eq!(piece(0, 4), Some((0, b"01".to_vec())));
+        assert_eq!(piece(2, 4), Some((8, b"89".to_vec())));
+        assert_eq!(piece(10, 4), None);
+    }
+}
