@@ -53,6 +53,9 @@ pub const AUDIT_DETAILS: u32 = 3;
 /// From this version on every controller notes who uploads content, so content is refused to other workspaces.
 pub const CONTENT_OF_WORKSPACES: u32 = 3;
 
+/// From this version on history gets the logs of attempts that were lost.
+pub const LATE_REPORTS: u32 = 3;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;
 

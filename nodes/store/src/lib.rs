@@ -12,6 +12,7 @@ mod blobs;
 mod code_files;
 mod complete;
 mod history;
+mod log_copies;
 mod materialize;
 mod scan;
 mod sqlite;
@@ -28,6 +29,7 @@ pub use history::{
     HistoryCursor, HistoryError, HistoryPage, NotACursor, ReadOtherTexts, RunFilter, RunHistory, RunRow,
     SelectExpired,
 };
+pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
 pub use scan::{
     IgnoreRules, IgnoredPath, LargestFiles, ScanError, ScanOptions, ScannedFolder, UnsupportedFiles,

@@ -13,6 +13,7 @@ mod elements;
 mod gap;
 mod holdings;
 mod labels;
+mod late_report;
 mod project;
 mod query;
 mod referenced;
