@@ -1,7 +1,9 @@
-//! The table of controllers: the role that each should have, and its addresses.
+//! The table of controllers: the role that each should have, and its addresses; and what each lacks of files and history.
 
 use crate::ids::{ContentId, ControllerId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt;
 
 /// A controller's addresses and supported version, as it reports them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +38,70 @@ pub enum DesiredRole {
 pub struct Controller {
     pub card: ControllerCard,
     pub wish: DesiredRole,
-    /// The controller that this one replaces. It leaves when this one votes.
+    /// The controller that this one replaces. It leaves once this one votes.
     pub replaces: Option<ControllerId>,
+}
+
+/// The members of the group at one time. A survey holds only as long as they stay the same.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Roster {
+    /// The term in which this controller leads; `None` if it does not.
+    pub term: Option<u64>,
+    pub voters: Vec<u64>,
+    pub learners: Vec<u64>,
+    /// The controllers that are to be removed.
+    pub leaving: Vec<u64>,
+    /// Whether every controller has the role that it should have.
+    pub is_settled: bool,
+}
+
+impl Roster {
+    /// Voters and learners.
+    pub fn members(&self) -> impl Iterator<Item = u64> {
+        self.voters.iter().chain(&self.learners).copied()
+    }
+}
+
+/// What the leader's driver has found on the disks of the controllers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survey {
+    /// The members when the survey began.
+    pub roster: Roster,
+    /// What each controller that has answered still lacks.
+    pub missing: BTreeMap<ControllerId, Missing>,
+    /// Files that runs refer to, and that none of these controllers has. They delay nothing.
+    pub lost: u64,
+}
+
+/// What one controller lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Missing {
+    /// Files that another controller has.
+    pub files: u64,
+    /// Whether it lacks a part of run history.
+    pub history: bool,
+    /// Why files cannot be copied to it.
+    pub error: Option<String>,
+}
+
+impl Missing {
+    /// Whether the controller has everything.
+    pub fn is_nothing(&self) -> bool {
+        *self == Missing::default()
+    }
+}
+
+impl fmt::Display for Missing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.files, self.history) {
+            (0, true) => write!(f, "history")?,
+            (0, false) => write!(f, "an unknown number of files")?,
+            (files, history) => {
+                let (plural, more) =
+                    (if files == 1 { "" } else { "s" }, if history { " and history" } else { "" });
+                write!(f, "{files} file{plural}{more}")?;
+            }
+        }
+        self.error.iter().try_for_each(|error| write!(f, " ({error})"))
+    }
 }

@@ -2,7 +2,7 @@
 
 use crate::command::ClientCommand;
 use crate::consensus::{PeerMessage, SnapshotPoint};
-use crate::controllers::ControllerCard;
+use crate::controllers::{ControllerCard, Survey};
 use crate::ids::{ClientToken, ContentId, ControllerId, NodeId, RequestKey};
 use crate::leader_view::LeaderView;
 use crate::loaded::Loaded;
@@ -113,6 +113,11 @@ pub enum Input {
     Provider {
         node: NodeId,
         event: ProviderEvent,
+    },
+    /// What the controllers lack of files and history. It replaces the last survey, and counts while its roster is
+    /// `Core::roster`.
+    Surveyed {
+        survey: Box<Survey>,
     },
 }
 

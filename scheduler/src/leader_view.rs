@@ -1,6 +1,7 @@
 //! What only the leader knows. Controllers that follow it ask for that, and then answer clients as the leader would.
 
 use crate::consensus::Progress;
+use crate::controllers::Survey;
 use crate::ids::{ControllerId, NodeId};
 use crate::node_monitor::AttemptChanges;
 use crate::time::Millis;
@@ -21,6 +22,12 @@ pub struct LeaderStatus {
     pub pressure: Option<String>,
     /// How far the log of each controller is. Only the leader knows.
     pub progress: BTreeMap<ControllerId, Progress>,
+    /// What the controllers lack of files and history.
+    #[serde(default)]
+    pub survey: Survey,
+    /// Why a controller does not vote yet, or is not removed yet.
+    #[serde(default)]
+    pub delays: BTreeMap<ControllerId, String>,
 }
 
 /// The leader's answer to a follower.

@@ -27,12 +27,32 @@ pub struct ControllerView {
     /// Whether the leader has heard from the controller within the last election time-out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heard: Option<bool>,
-    /// Number of the controller that this one replaces. The old one is removed when this one becomes a voter.
+    /// Number of the controller that this one replaces. The old one is removed once this one votes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
     /// The highest machine version that the controller's program supports. 0 until the controller has connected once.
     #[serde(default)]
     pub supports: u32,
+    /// What the controller lacked when the leader last compared the controllers. Absent if it did not answer, and until then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<MissingData>,
+    /// Why a joining controller does not vote yet, or a leaving one is not removed yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<String>,
+}
+
+/// What a controller lacks beside log entries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MissingData {
+    /// Number of files (code, inputs, logs, outputs, checkpoints) that are still to be copied from other controllers.
+    pub files: u64,
+    /// Whether a part of run history is still to be copied.
+    pub history: bool,
+    /// Number of files that runs refer to, and that no connected controller has. No change of members waits for them.
+    pub lost_files: u64,
+    /// Why files cannot be copied to the controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// Role of a controller.
@@ -67,7 +87,7 @@ pub struct Invite {
     /// `true` (default): the controller votes once it has caught up. `false`: it only receives the log.
     #[serde(default = "default_voter")]
     pub voter: bool,
-    /// Number of a controller to replace. It is removed when the new one becomes a voter.
+    /// Number of a controller to replace. It is removed once the new one votes and has all files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
 }

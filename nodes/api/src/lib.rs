@@ -29,7 +29,7 @@ mod user;
 mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
-pub use controller::{ControllerRole, ControllerView, Drain, DrainView, Invite};
+pub use controller::{ControllerRole, ControllerView, Drain, DrainView, Invite, MissingData};
 pub use environment::{EnvironmentPut, EnvironmentView};
 pub use exec::{ExecEvent, ExecRequest, ExecStart, ExecTerminal, STDERR_BYTE, STDOUT_BYTE, TerminalSize};
 pub use folder::UploadedFolder;

@@ -206,13 +206,18 @@ impl Client {
 
     /// Sends a POST request and ignores the body of the answer.
     pub(crate) fn command(&self, path: &str) -> Result<(), CliError> {
-        self.command_with(path, &serde_json::json!({}))
+        self.command_with(path, &[], &serde_json::json!({}))
     }
 
     /// Like `command`, with a body.
-    pub(crate) fn command_with(&self, path: &str, body: &impl Serialize) -> Result<(), CliError> {
+    pub(crate) fn command_with(
+        &self,
+        path: &str,
+        query: &[(&str, String)],
+        body: &impl Serialize,
+    ) -> Result<(), CliError> {
         let body = RequestBody::json(body)?;
-        self.sender.send(&self.request(Method::POST, path, &[]).with(body), |_| Ok(()))
+        self.sender.send(&self.request(Method::POST, path, query).with(body), |_| Ok(()))
     }
 
     pub(crate) fn put<T: DeserializeOwned>(

@@ -6,6 +6,7 @@ use crate::membership::{self, Membership};
 use crate::start_error::StartError;
 use tidegate_scheduler::State;
 use tidegate_scheduler::consensus::{HardState, Restored};
+use tidegate_store::{BlobStore, RunHistory};
 
 /// The most bytes of log entries that are read at once.
 const MAX_READ: usize = 8 << 20;
@@ -87,4 +88,37 @@ pub(crate) fn load(
     }
     let restored = Restored { hard_state: recovered.hard_state, point, entries };
     Ok(DurableState { log, snapshots, state, restored, notices })
+}
+
+/// Opens run history. The log cannot give it the events up to the snapshot at entry `snapshot` again: if it lacks them,
+/// another controller must have them, or the operator must have given them up.
+pub(crate) fn open_history(
+    folder: &DataFolder,
+    blobs: &BlobStore,
+    snapshot: u64,
+    is_alone: bool,
+) -> Result<RunHistory, StartError> {
+    let (path, consent) = (folder.store().join("history.db"), folder.store().join("accept-history-loss"));
+    let history = RunHistory::open(&path, blobs.clone())?;
+    // No blob is removed while history has a gap.
+    let is_behind = history.set_gap(snapshot)?;
+    if consent.exists() {
+        if is_behind {
+            tracing::warn!(snapshot, "run history up to this log entry is given up");
+            history.accept_loss(snapshot)?;
+            history.flush()?;
+        }
+        // It must not hold for a later loss.
+        std::fs::remove_file(&consent).map_err(|source| StartError::Consent { path: consent, source })?;
+    } else if is_behind && is_alone {
+        return Err(StartError::HistoryLost { path, consent });
+    } else if is_behind {
+        tracing::warn!(
+            "{} lacks earlier runs, which are copied from another controller; if none has them, restore the file from a \
+             backup, or give them up: create the file {} and restart",
+            path.display(),
+            consent.display()
+        );
+    }
+    Ok(history)
 }

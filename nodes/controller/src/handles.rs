@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tidegate_scheduler::Input;
+use tidegate_scheduler::controllers::Roster;
 use tidegate_scheduler::event::Event;
 use tidegate_scheduler::ids::ControllerId;
 use tidegate_scheduler::state::authority::Authority;
@@ -44,8 +45,8 @@ pub(crate) struct Handles {
     pub(crate) forwarder: Forwarder,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) process: Process,
-    /// The controllers that vote. A blob is stored once a majority of them has it.
-    pub(crate) voters: watch::Sender<Vec<u64>>,
+    /// The members. A blob is stored once a majority of the voters has it.
+    pub(crate) roster: watch::Sender<Roster>,
     /// The cluster's users, as of the last entry that this controller applied.
     pub(crate) users: watch::Sender<Users>,
     /// Events of the log, in order.

@@ -3,6 +3,7 @@
 use crate::certificate_names::node_name;
 use crate::controller::Controller;
 use crate::core_handle::Stopping;
+use crate::machine_links::other_boot;
 use crate::node_links::NodeLinks;
 use std::time::Duration;
 use thiserror::Error;
@@ -34,6 +35,14 @@ pub enum MachineError {
          `tidegate token create --for worker` on a controller"
     )]
     Unknown,
+    /// A copy of a connected machine wants to leave.
+    #[error(
+        "{node} is connected from {place}, and this machine is a copy of that one: leaving would remove the original. Stop \
+         `tidegate worker run` here and delete its data folder, or make the copy a machine of its own with `tidegate worker \
+         join TOKEN --new`. To remove the original: `tidegate node revoke {node}`. If this is the original, just rebooted, \
+         try again in some seconds"
+    )]
+    Copy { node: NodeId, place: String },
     #[error(transparent)]
     Stopping(#[from] Stopping),
 }
@@ -97,11 +106,21 @@ impl Controller {
         self.certify(nodes, request).await
     }
 
-    /// Ends the membership of the machine that has signed `request`.
-    pub async fn leave_machine(&self, key: RequestKey, request: &str) -> Result<(), MachineError> {
+    /// Ends the membership of the machine that has signed `request`. Refused if the machine is connected with another
+    /// `boot`, because a copy has the same key. Earlier releases do not name their boot.
+    pub async fn leave_machine(
+        &self,
+        key: RequestKey,
+        request: &str,
+        boot: Option<&str>,
+    ) -> Result<(), MachineError> {
         let of = machine_key(request)?;
         let nodes = self.read(move |core| core.state().machines().nodes_with_key(of)).await?;
         let node = *nodes.first().ok_or(MachineError::Unknown)?;
+        let links = &self.0.handles.node_links;
+        if let Some(place) = nodes.iter().find_map(|node| other_boot(&links.get(*node)?, boot?)) {
+            return Err(MachineError::Copy { node, place });
+        }
         self.ask_leader(Some(key), ClientCommand::RevokeMachine { node }).await?;
         Ok(())
     }

@@ -42,21 +42,25 @@ pub(crate) fn may_transfer(state: &State, node: NodeId) -> bool {
 /// Refuses a machine with the same keys as one that is connected now. A machine that was started anew is no copy: its
 /// earlier link closes within seconds, and its agent dials until then.
 pub(crate) fn refuse_copy(node: NodeId, present: &NodeLink, new: &NodeLink) -> Result<(), LinkRefusal> {
-    let (Some(first), Some(second)) = (&present.machine, &new.machine) else { return Ok(()) };
-    if first.boot == second.boot || present.link.close_reason().is_some() {
-        return Ok(());
-    }
-    let place = |hello: &MachineHello, link: &NodeLink| {
-        let host: String = hello.host.chars().filter(|letter| !letter.is_control()).take(64).collect();
-        format!("{host} ({})", link.link.remote_addr().ip())
-    };
+    let Some(second) = &new.machine else { return Ok(()) };
+    let Some(first) = other_boot(present, &second.boot) else { return Ok(()) };
     let reason = format!(
-        "{node} is connected from {}, and {} is a copy of that machine; `tidegate worker join TOKEN --new` there, with a new token from \
+        "{node} is connected from {first}, and {} is a copy of that machine; `tidegate worker join TOKEN --new` there, with a new token from \
          `tidegate token create --for worker`, makes the copy a machine of its own",
-        place(first, present),
         place(second, new)
     );
     Err(LinkRefusal { code: CloseCode::Copy, reason })
+}
+
+/// Where a machine is connected from, if its link is open and is not of this boot.
+pub(crate) fn other_boot(link: &NodeLink, boot: &str) -> Option<String> {
+    let hello = link.machine.as_ref()?;
+    (hello.boot != boot && link.link.close_reason().is_none()).then(|| place(hello, link))
+}
+
+fn place(hello: &MachineHello, link: &NodeLink) -> String {
+    let host: String = hello.host.chars().filter(|letter| !letter.is_control()).take(64).collect();
+    format!("{host} ({})", link.link.remote_addr().ip())
 }
 
 /// Names the setup command of the node's pool, if there is one, before the leader asks for the node's attempts.

@@ -50,6 +50,10 @@ impl NodeLinks {
         self.0.remove_if(&node, |_, link| link.number == number).is_some()
     }
 
+    pub(crate) fn get(&self, node: NodeId) -> Option<NodeLink> {
+        self.0.get(&node).map(|link| link.clone())
+    }
+
     pub(crate) fn actor(&self, node: NodeId) -> Option<Recipient<SendToNode>> {
         self.0.get(&node).map(|link| link.actor.clone())
     }

@@ -30,6 +30,7 @@ use crate::recorder::Recorder;
 use crate::replicate::blobs::ReplicatedBlobs;
 use crate::replicate::controller_addresses::ControllerAddresses;
 use crate::replicate::forward::Forwarder;
+use crate::replicate::survey;
 use crate::start_error::StartError;
 use crate::stop_signals::{FatalSignal, RemovalSignal};
 use actix::dev::channel::{AddressReceiver, channel};
@@ -40,7 +41,7 @@ use tidegate_scheduler::controllers::ControllerCard;
 use tidegate_scheduler::record::Start;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::version;
-use tidegate_scheduler::{Core, Loaded, Member, State};
+use tidegate_scheduler::{Core, Limits, Loaded, Member, State};
 use tidegate_store::{BlobStore, RunHistory, StoreOptions};
 use tidegate_transport::tls::ClusterCa;
 use tokio::sync::{broadcast, watch};
@@ -111,7 +112,7 @@ fn make_core(
         member: Member { id: member.id, founders: member.founders.clone() },
         loaded: Loaded::of(state),
         restored,
-        limits: config.limits.clone(),
+        limits: Limits { awaits_surveys: true, ..config.limits.clone() },
         moment: clock.moment(),
     };
     let recorder = match &config.record {
@@ -154,6 +155,11 @@ fn start_core(
     });
 }
 
+/// Surveys compare large sets, which must not delay the messages of Raft: they run on the thread of history.
+fn start_surveys(threads: &Threads, handles: Arc<Handles>) {
+    threads.history.spawn_fn(move || drop(actix_rt::spawn(survey::run(handles))));
+}
+
 /// What this controller tells the others about itself.
 fn card(address: String, config: &ControllerConfig, authority: &ClusterCa) -> ControllerCard {
     let authority = authority.former().is_some().then(|| id_of(authority));
@@ -167,7 +173,9 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let DurableState { log, snapshots, state, restored, notices } =
         durable_state::load(&folder, &config, &member)?;
     let blobs = BlobStore::open(folder.store().join("blobs"), StoreOptions::default())?;
-    let history = RunHistory::open(&folder.store().join("history.db"), blobs.clone())?;
+    let seeds = membership::read_peers(folder.path())?;
+    let alone = seeds.iter().all(|(id, _)| *id == member.id);
+    let history = durable_state::open_history(&folder, &blobs, restored.point.index, alone)?;
     let threads = Threads::new();
     let network = network::open(&folder, &config, &member, &threads.net).await?;
     let Network { endpoint, authority, certificate, controllers, address } = network;
@@ -178,10 +186,8 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let card = card(address.clone(), &config, &authority);
     let authority = HeldAuthority::new(authority);
     let peers = Peers::new(member.id, card, endpoint.clone(), threads.net.handle());
-    let voters = watch::Sender::new(core.0.members().voters.clone());
-    let blobs = ReplicatedBlobs::new(blobs, member.id, peers.clone(), voters.subscribe());
-    let seeds = membership::read_peers(folder.path())?;
-    let alone = seeds.iter().all(|(id, _)| *id == member.id);
+    let roster = watch::Sender::new(core.0.roster());
+    let blobs = ReplicatedBlobs::new(blobs, member.id, peers.clone(), roster.subscribe());
     let (sender, mailbox) = channel(MAILBOX);
     let core_handle = CoreHandle::new(Addr::<CoreActor>::new(sender).recipient());
     keep_and_expire_blobs(&history, &core_handle, config.outputs_retention);
@@ -199,7 +205,7 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
         peers,
         leadership: watch::Sender::new(Leadership::of(&core.0)),
         process: Process::new(folder.path()),
-        voters,
+        roster,
         users: watch::Sender::new(core.0.state().users().clone()),
         events: broadcast::channel(MAX_EVENTS_BEHIND).0,
         progress: watch::channel(0).0,
@@ -218,6 +224,7 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let effects = Effects::new(handles.clone(), disk, folder.format(), addresses, pools);
     start_core(&threads, mailbox, core, clock, effects);
     threads.net.spawn(connections::accept(endpoint.clone(), handles.clone()));
+    start_surveys(&threads, handles.clone());
     let keeper = CertificateKeeper {
         folder: folder.tls(),
         certificate,

@@ -34,6 +34,18 @@ pub enum StartError {
          folder from a backup"
     )]
     LogLost { id: u64 },
+    /// Run history ends before the snapshot, and there is no other controller.
+    #[error(
+        "{} was deleted, emptied or replaced by an older file: it lacks earlier runs, the log no longer has them, and \
+         there is no other controller to copy them from. Put the file back, or restore the whole data folder from a \
+         backup. To start without these runs, and have their logs and outputs deleted: touch {}",
+        path.display(),
+        consent.display()
+    )]
+    HistoryLost { path: PathBuf, consent: PathBuf },
+    /// The file by which the operator gives up lost history cannot be removed.
+    #[error("cannot remove {}: {source}", path.display())]
+    Consent { path: PathBuf, source: std::io::Error },
     /// Raft refuses the restored state.
     #[error(transparent)]
     Consensus(#[from] ConsensusError),

@@ -236,6 +236,9 @@ impl From<MachineError> for ApiError {
             MachineError::Refused(refusal) => refusal.into(),
             MachineError::Stopping(stopping) => self::stopping(stopping),
             MachineError::Request(_) => bad_request(error.to_string()),
+            MachineError::Copy { .. } => {
+                ApiError::new(409, "copy-of-a-machine", "The machine is a copy", error.to_string())
+            }
             MachineError::Unknown => {
                 ApiError::new(403, "unknown-machine", "The machine is no member", error.to_string())
             }

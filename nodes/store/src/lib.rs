@@ -4,7 +4,7 @@
 //! - [`FolderTree`] describes a folder. [`scan_folder`] reads it from disk, [`materialize`] writes it to disk, and [`MissingEntries`]
 //!   resumes an interrupted download.
 //! - [`read_archive`] reads a tar or zip file as a tree.
-//! - [`RunHistory`] records what happened to runs, derived from the log.
+//! - [`RunHistory`] records what happened to runs. It outlasts the log entries that it was written from.
 
 mod archive;
 mod beneath;

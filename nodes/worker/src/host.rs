@@ -11,7 +11,7 @@ pub(crate) fn hello(node: u64) -> MachineHello {
 }
 
 /// The kernel's number of its boot. Containers on one host share it, but each has a network of its own.
-fn boot() -> String {
+pub fn boot() -> String {
     let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let network = fs::read_link("/proc/self/ns/net").unwrap_or_default();
     format!("{} {}", kernel.trim(), network.display())

@@ -55,6 +55,7 @@ pub use containers::run_contained;
 pub use contract::progress;
 pub use environments::HOST_PROGRAMS;
 pub use error::WorkerError;
+pub use host::boot;
 pub use link::own_address;
 pub use machine::Machine;
 pub use reach::unreachable_controllers;

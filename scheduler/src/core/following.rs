@@ -54,6 +54,8 @@ impl Core {
             is_draining: self.is_draining(),
             pressure: self.pressure.clone(),
             progress,
+            survey: self.present_survey(),
+            delays: self.membership_delays(),
         }
     }
 

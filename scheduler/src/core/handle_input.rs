@@ -37,6 +37,7 @@ impl Core {
             // The lease counts from the last message, so the end of a connection changes nothing.
             Input::WorkerDisconnected { node: _ } => {}
             Input::Provider { node, event } => self.on_provider(node, event),
+            Input::Surveyed { survey } => self.survey = *survey,
         }
     }
 

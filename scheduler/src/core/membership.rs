@@ -3,10 +3,11 @@
 use super::Core;
 use crate::command::{Command, Observation, PlanCommand};
 use crate::consensus::{LogEntry, PeerMessageKind};
-use crate::controllers::ControllerCard;
+use crate::controllers::{ControllerCard, DesiredRole, Roster, Survey};
 use crate::effect::Effect;
 use crate::ids::ControllerId;
 use crate::plan::membership::{self, LeaderView, MembershipStep};
+use std::collections::BTreeMap;
 
 impl Core {
     pub(super) fn apply_membership(&mut self, entry: &LogEntry) {
@@ -29,15 +30,11 @@ impl Core {
         if self.leading.is_none() || self.consensus.is_changing() || self.consensus.is_transferring() {
             return false;
         }
-        let consensus = &self.consensus;
-        let members = consensus.members();
+        let members = self.consensus.members();
         if !members.is_joint() && membership::is_settled(&self.state, members) {
             return false;
         }
-        let progress = |id: ControllerId| consensus.progress(id.0);
-        let standing =
-            LeaderView { own: self.id(), members, committed: consensus.committed(), progress: &progress };
-        match membership::next(&self.state, &standing) {
+        match self.with_standing(|standing| membership::next(&self.state, standing)) {
             Some(MembershipStep::Change(change)) => self.consensus.propose_membership(&change),
             Some(MembershipStep::Transfer(to)) => self.consensus.transfer(to.0),
             Some(MembershipStep::Forget(id)) => {
@@ -49,6 +46,47 @@ impl Core {
             None => {}
         }
         self.consensus.is_changing() || self.consensus.is_transferring()
+    }
+
+    /// The present members, for a survey.
+    pub fn roster(&self) -> Roster {
+        let members = self.consensus.members();
+        let leaving =
+            self.state.controllers().filter(|(_, controller)| controller.wish == DesiredRole::Leaving);
+        Roster {
+            term: self.leading_term(),
+            voters: members.voters.clone(),
+            learners: members.learners.clone(),
+            leaving: leaving.map(|(id, _)| id.0).collect(),
+            is_settled: membership::is_settled(&self.state, members),
+        }
+    }
+
+    /// The survey of the present members. It is empty until the driver has reported one.
+    pub(super) fn present_survey(&self) -> Survey {
+        match self.survey.roster == self.roster() {
+            true => self.survey.clone(),
+            false => Survey::default(),
+        }
+    }
+
+    /// Why controllers do not vote yet, or are not removed yet. Only the leader knows.
+    pub(super) fn membership_delays(&self) -> BTreeMap<ControllerId, String> {
+        match self.is_leading() {
+            true => self.with_standing(|standing| membership::delays(&self.state, standing)),
+            false => BTreeMap::new(),
+        }
+    }
+
+    fn with_standing<T>(&self, decide: impl FnOnce(&LeaderView<'_>) -> T) -> T {
+        let survey = self.limits.awaits_surveys.then(|| self.present_survey());
+        decide(&LeaderView {
+            own: self.id(),
+            members: self.consensus.members(),
+            committed: self.consensus.committed(),
+            progress: &|id| self.consensus.progress(id.0),
+            survey: survey.as_ref(),
+        })
     }
 
     /// Transfers leadership to `to`, or to the most advanced voter.

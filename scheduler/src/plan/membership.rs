@@ -1,16 +1,17 @@
 //! Finds the next step from the present members of the Raft group to the desired ones.
 //!
 //! A new controller follows as a learner first, and votes once it has caught up, so that it never delays a majority. A
-//! controller that leaves is removed in the same change in which its successor begins to vote. A leader transfers
-//! leadership before it leaves.
+//! controller that leaves is removed once its successor votes: in the same change, unless files must be copied (`copies.rs`).
+//! A leader transfers leadership before it leaves.
 
+use super::copies;
 use crate::consensus::{Members, MembershipChange, Progress, Role};
-use crate::controllers::{Controller, DesiredRole};
+use crate::controllers::{Controller, DesiredRole, Survey};
 use crate::ids::ControllerId;
 use crate::mutants::{self, Mutant};
 use crate::state::State;
 use crate::version;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A learner at most this many entries behind the committed ones has caught up.
 const CAUGHT_UP: u64 = 100;
@@ -23,6 +24,14 @@ pub struct LeaderView<'a> {
     pub committed: u64,
     /// How far each member's log has come, if that is known.
     pub progress: &'a dyn Fn(ControllerId) -> Option<Progress>,
+    /// What the present members lack of files and history; `None` if the driver stores neither.
+    pub survey: Option<&'a Survey>,
+}
+
+impl LeaderView<'_> {
+    fn hears(&self, id: u64) -> bool {
+        id == self.own.0 || (self.progress)(ControllerId(id)).is_some_and(|progress| progress.active)
+    }
 }
 
 /// A step towards the desired membership.
@@ -66,10 +75,10 @@ pub fn next(state: &State, standing: &LeaderView<'_>) -> Option<MembershipStep> 
             DesiredRole::Voter if !votes && !follows => steps.push((id.0, Role::Learner)),
             DesiredRole::Voter
                 if follows
-                    && supports_version(state, controller)
                     && !mutants::is(Mutant::NeverPromote)
-                    && (standing.progress)(id)
-                        .is_some_and(|progress| has_caught_up(&progress, standing.committed)) =>
+                    // Two new voters could be a majority without the files that arrived after the survey.
+                    && (standing.survey.is_none() || steps.iter().all(|(_, role)| *role != Role::Voter))
+                    && delays_vote(state, standing, id, controller).is_none() =>
             {
                 steps.push((id.0, Role::Voter))
             }
@@ -80,12 +89,8 @@ pub fn next(state: &State, standing: &LeaderView<'_>) -> Option<MembershipStep> 
     let mut gone = None;
     let leaving = |(_, controller): &(ControllerId, &Controller)| controller.wish == DesiredRole::Leaving;
     for (id, _) in state.controllers().filter(leaving) {
-        let awaits = state.controllers().any(|(other, successor)| {
-            let votes = members.voters.contains(&other.0) || steps.contains(&(other.0, Role::Voter));
-            successor.replaces == Some(id) && successor.wish == DesiredRole::Voter && !votes
-        });
         match members.contains(id.0) {
-            true if awaits => {}
+            true if delays_removal(state, standing, id, &steps).is_some() => {}
             true => steps.push((id.0, Role::Gone)),
             false => gone = Some(id),
         }
@@ -113,6 +118,62 @@ pub fn next(state: &State, standing: &LeaderView<'_>) -> Option<MembershipStep> 
     }
 }
 
+/// Why controllers do not vote yet, or are not removed yet, as text for people.
+pub fn delays(state: &State, standing: &LeaderView<'_>) -> BTreeMap<ControllerId, String> {
+    let delay = |id: ControllerId, controller: &Controller| match controller.wish {
+        DesiredRole::Voter if standing.members.learners.contains(&id.0) => {
+            delays_vote(state, standing, id, controller)
+        }
+        DesiredRole::Leaving if standing.members.contains(id.0) => {
+            let is_needed = standing.members.voters.contains(&id.0)
+                && !leaves_a_majority(&[(id.0, Role::Gone)], standing);
+            delays_removal(state, standing, id, &[]).or_else(|| {
+                is_needed.then(|| "a majority of the remaining voters must be connected".to_owned())
+            })
+        }
+        DesiredRole::Voter | DesiredRole::Learner | DesiredRole::Leaving => None,
+    };
+    state.controllers().filter_map(|(id, controller)| Some((id, delay(id, controller)?))).collect()
+}
+
+/// Why a learner may not vote yet.
+fn delays_vote(
+    state: &State,
+    standing: &LeaderView<'_>,
+    id: ControllerId,
+    controller: &Controller,
+) -> Option<String> {
+    if !(standing.progress)(id).is_some_and(|progress| has_caught_up(&progress, standing.committed)) {
+        return Some("it is not connected, or has not caught up with the log".to_owned());
+    }
+    if !supports_version(state, controller) {
+        return Some("its release is older than the cluster's".to_owned());
+    }
+    copies::delays_vote(standing.survey?, id)
+}
+
+/// Why a member may not be removed in one change with `steps`.
+fn delays_removal(
+    state: &State,
+    standing: &LeaderView<'_>,
+    id: ControllerId,
+    steps: &[(u64, Role)],
+) -> Option<String> {
+    let voters = &standing.members.voters;
+    let awaited = state.controllers().find(|(other, successor)| {
+        let votes = voters.contains(&other.0) || steps.contains(&(other.0, Role::Voter));
+        successor.replaces == Some(id) && successor.wish == DesiredRole::Voter && !votes
+    });
+    if let Some((successor, _)) = awaited {
+        return Some(format!("c{}, which replaces it, does not vote yet", successor.0));
+    }
+    let survey = standing.survey.filter(|_| voters.contains(&id.0))?;
+    if steps.iter().any(|(other, role)| *role == Role::Voter || voters.contains(other)) {
+        return Some("another voter changes first".to_owned());
+    }
+    copies::delays_removal(survey, standing.members, id, standing.hears(id.0))
+}
+
 /// Whether a controller can apply entries of the version in force. One that cannot stops as soon as it learns of that
 /// version, and never votes.
 fn supports_version(state: &State, controller: &Controller) -> bool {
@@ -129,11 +190,7 @@ fn leaves_a_majority(steps: &[(u64, Role)], standing: &LeaderView<'_>) -> bool {
         .copied()
         .filter(|id| !steps.iter().any(|(step, role)| step == id && *role != Role::Voter));
     let voters: BTreeSet<u64> = left.chain(promoted).collect();
-    let heard = |id: &&u64| {
-        **id == standing.own.0
-            || (standing.progress)(ControllerId(**id)).is_some_and(|progress| progress.active)
-    };
-    voters.iter().filter(heard).count() * 2 > voters.len()
+    voters.iter().filter(|id| standing.hears(**id)).count() * 2 > voters.len()
 }
 
 /// Whether a member is heard, and has nearly all committed entries.

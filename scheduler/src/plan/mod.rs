@@ -6,6 +6,7 @@
 
 pub mod authority;
 mod band_promotion;
+mod copies;
 mod deadlines;
 mod excluded_nodes;
 mod fair_share_drain;

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
 use tidegate_scheduler::consensus::{Members, MembershipChange, Progress, Restored, Role};
+use tidegate_scheduler::controllers::{Missing, Survey};
 use tidegate_scheduler::ids::{ClientToken, ControllerId};
-use tidegate_scheduler::plan::membership::{LeaderView, MembershipStep, is_settled, next};
+use tidegate_scheduler::plan::membership::{LeaderView, MembershipStep, delays, is_settled, next};
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
 use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member, Refusal, State};
 
@@ -15,6 +16,8 @@ struct TestMembership {
     leader: u64,
     /// The connected members, with the last log entry that each has.
     connected: BTreeMap<u64, u64>,
+    /// `None` for a driver that stores no files. A change of members empties it.
+    survey: Option<Survey>,
 }
 
 impl TestMembership {
@@ -25,6 +28,7 @@ impl TestMembership {
             members: Members::of(founders),
             leader: founders[0],
             connected,
+            survey: None,
         }
     }
 
@@ -51,7 +55,13 @@ impl TestMembership {
                 })
             };
             let own = ControllerId(self.leader);
-            let standing = LeaderView { own, members: &self.members, committed: 500, progress: &progress };
+            let standing = LeaderView {
+                own,
+                members: &self.members,
+                committed: 500,
+                progress: &progress,
+                survey: self.survey.as_ref(),
+            };
             let Some(step) = next(&self.state, &standing) else { return steps };
             match step {
                 MembershipStep::Transfer(to) => {
@@ -68,10 +78,29 @@ impl TestMembership {
                 MembershipStep::Change(change) => {
                     steps.push(format!("{:?}", change.steps));
                     self.change(&change);
+                    self.survey = self.survey.take().map(|_| Survey::default());
                 }
             }
         }
         panic!("the steps do not end: {steps:#?}");
+    }
+
+    /// Reports how many files each controller lacks, and takes the steps that this allows.
+    fn surveyed(&mut self, lacking: &[(u64, u64)]) -> Vec<String> {
+        let missing =
+            lacking.iter().map(|&(id, files)| (ControllerId(id), Missing { files, ..Missing::default() }));
+        // Files that no controller has must delay nothing.
+        self.survey = Some(Survey { missing: missing.collect(), lost: 1, ..Survey::default() });
+        self.take_all_steps()
+    }
+
+    fn delay_of(&self, id: u64) -> String {
+        let progress =
+            |id: ControllerId| self.connected.get(&id.0).map(|&matched| Progress { matched, active: true });
+        let (own, survey) = (ControllerId(self.leader), self.survey.as_ref());
+        let standing =
+            LeaderView { own, members: &self.members, committed: 500, progress: &progress, survey };
+        delays(&self.state, &standing).remove(&ControllerId(id)).unwrap_or_default()
     }
 
     fn change(&mut self, change: &MembershipChange) {
@@ -102,6 +131,48 @@ fn a_single_controller_can_be_replaced() {
     assert_eq!(membership.take_all_steps(), ["[(2, Voter)]", "c2 leads", "[(1, Gone)]", "forget c1"]);
     assert!(is_settled(&membership.state, &membership.members));
     assert_eq!(membership.add(false, Some(2)), Err(Refusal::LastVoter(ControllerId(2))));
+}
+
+#[test]
+fn a_successor_votes_and_the_only_controller_goes_once_files_are_copied() {
+    let mut membership = TestMembership::of(&[1]);
+    membership.add(true, Some(1)).unwrap();
+    membership.connected.insert(2, 500);
+    assert_eq!(membership.surveyed(&[]), ["[(2, Learner)]"]);
+    assert!(membership.surveyed(&[(1, 0), (2, 20)]).is_empty());
+    assert_eq!(membership.delay_of(2), "c2 lacks 20 files");
+    assert_eq!(membership.delay_of(1), "c2, which replaces it, does not vote yet");
+    assert_eq!(membership.surveyed(&[(1, 0), (2, 0)]), ["[(2, Voter)]"]);
+    assert!(membership.surveyed(&[(1, 0), (2, 1)]).is_empty(), "a file has arrived meanwhile");
+    assert!(membership.delay_of(1).ends_with("but c2 lacks 1 file"));
+    assert!(membership.surveyed(&[(2, 0)]).is_empty(), "c1 may have files that nobody has seen");
+    assert_eq!(membership.surveyed(&[(1, 0), (2, 0)]), ["c2 leads", "[(1, Gone)]", "forget c1"]);
+}
+
+#[test]
+fn a_dead_controller_goes_once_a_majority_of_the_others_has_files_and_history() {
+    let mut membership = TestMembership::of(&[1, 2, 3]);
+    membership.connected.remove(&3);
+    membership.execute(ClientCommand::RemoveController { id: ControllerId(3) }).unwrap();
+    assert!(membership.surveyed(&[(1, 0)]).is_empty());
+    let survey = membership.survey.as_mut().unwrap();
+    survey.missing.insert(ControllerId(2), Missing { history: true, ..Missing::default() });
+    assert!(membership.take_all_steps().is_empty());
+    assert!(membership.delay_of(3).ends_with("but c2 lacks history"));
+    assert_eq!(membership.surveyed(&[(1, 0), (2, 0)]), ["[(3, Gone)]", "forget c3"]);
+}
+
+#[test]
+fn each_change_of_the_voters_needs_a_survey_of_its_own() {
+    let mut membership = TestMembership::of(&[1, 2, 3]);
+    for old in [2, 3] {
+        membership.add(true, Some(old)).unwrap();
+    }
+    membership.surveyed(&[]);
+    membership.connected.extend([(4, 500), (5, 500)]);
+    let all = [(1, 0), (2, 0), (3, 0), (4, 0), (5, 0)];
+    let steps = [(); 4].map(|()| membership.surveyed(&all).join(" "));
+    assert_eq!(steps, ["[(4, Voter)]", "[(5, Voter)]", "[(2, Gone)] forget c2", "[(3, Gone)] forget c3"]);
 }
 
 #[test]

@@ -29,7 +29,7 @@ compute: azureml:busy
 "#;
 
 /// The uploaded text of a run. For every second run it is too large for the store's table of small blobs.
-fn content(run: usize) -> String {
+pub(super) fn content(run: usize) -> String {
     (0..1_000 + 9_000 * (run % 2)).map(|line| format!("line {line} of {run}\n")).collect()
 }
 
@@ -39,7 +39,7 @@ fn made_by(run: usize) -> String {
 }
 
 /// Writes a job to a new folder and submits it.
-fn submit(replicas: &Replicas, at: usize, run: usize) -> Result<String> {
+pub(super) fn submit(replicas: &Replicas, at: usize, run: usize) -> Result<String> {
     let (name, folder) = (format!("kept-{run}"), replicas.home().path().join(format!("kept-{run}")));
     fs::create_dir(&folder)?;
     let file: PathBuf = folder.join("job.yml");
@@ -54,7 +54,7 @@ fn submit(replicas: &Replicas, at: usize, run: usize) -> Result<String> {
     Ok(name)
 }
 
-fn wait_for_end(caller: &TestCaller, run: &str) -> Result<()> {
+pub(super) fn wait_for_end(caller: &TestCaller, run: &str) -> Result<()> {
     wait::until(&format!("{run} to end"), || {
         let state: Value = caller.get(&format!("/runs/{run}"))?.json()?;
         Ok(["Completed", "Failed"].iter().any(|end| state["state"] == *end).then_some(()))
@@ -62,7 +62,7 @@ fn wait_for_end(caller: &TestCaller, run: &str) -> Result<()> {
 }
 
 /// All that a controller returns about an ended run, by path.
-fn told(caller: &TestCaller, run: &str) -> Result<BTreeMap<String, String>> {
+pub(super) fn told(caller: &TestCaller, run: &str) -> Result<BTreeMap<String, String>> {
     let mut told = BTreeMap::new();
     let mut ask = |path: String| -> Result<String> {
         let answer = caller.get(&format!("/runs/{run}{path}"))?;
@@ -87,7 +87,7 @@ fn told(caller: &TestCaller, run: &str) -> Result<BTreeMap<String, String>> {
 }
 
 /// Uploads a blob and returns its path.
-fn upload(caller: &TestCaller, content: &str) -> Result<String> {
+pub(super) fn upload(caller: &TestCaller, content: &str) -> Result<String> {
     let path = format!("/blobs/{}", Digest::of(content.as_bytes()));
     let answer = caller.send(&format!("PUT /api/v1{path}"), content.as_bytes())?;
     ensure!(answer.status == 201, "{answer:?}");

@@ -6,6 +6,7 @@ mod large_data;
 mod lost_data;
 mod members;
 mod parity;
+mod replaced;
 mod rolling;
 
 use std::time::Duration;

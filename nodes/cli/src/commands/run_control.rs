@@ -118,7 +118,7 @@ pub(crate) struct RunSetArgs {
 impl RunSetArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let change = change(&self.settings).map_err(CliError::Usage)?;
-        client.command_with(&format!("/runs/{}/set", segment(&self.name)), &change)?;
+        client.command_with(&format!("/runs/{}/set", segment(&self.name)), &[], &change)?;
         note(format_args!("run {}: {}", self.name, self.settings.join(", ")));
         format.print(&change, |_| String::new())
     }

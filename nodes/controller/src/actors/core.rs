@@ -74,16 +74,12 @@ impl CoreActor {
         self.set_timer(ctx);
     }
 
-    /// Publishes the voters and the users if they have changed.
+    /// Publishes the members and the users if they have changed.
     fn publish_tables(&self) {
         let handles = self.effects.handles();
-        handles.voters.send_if_modified(|known| {
-            let voters = &self.core.members().voters;
-            let differs = known != voters;
-            if differs {
-                known.clone_from(voters);
-            }
-            differs
+        handles.roster.send_if_modified(|known| {
+            let before = std::mem::replace(known, self.core.roster());
+            before != *known
         });
         handles.users.send_if_modified(|known| {
             let users = self.core.state().users();

@@ -66,15 +66,6 @@ impl HistoryActor {
     fn copy_up_to(&mut self, index: u64, ctx: &mut Context<HistoryActor>) {
         self.pending.forget(index);
         match self.history.set_gap(index) {
-            Ok(true) if self.has_no_peers() => {
-                tracing::error!(
-                    index,
-                    "run history lacks the events up to this log entry, and no other controller has them"
-                );
-                if let Err(error) = self.history.accept_loss(index) {
-                    self.fatal.report(format!("run history cannot be written: {error}"));
-                }
-            }
             Ok(true) if !self.copying => {
                 self.copying = true;
                 let copying = copy(self.history.clone(), self.blobs.peers().clone());

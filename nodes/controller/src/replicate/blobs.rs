@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use thiserror::Error;
+use tidegate_scheduler::controllers::Roster;
 use tidegate_store::{BlobReader, BlobStore, Digest, StoreError};
 use tidegate_transport::link::Link;
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS, lacks_room};
@@ -48,7 +49,7 @@ pub struct ReplicatedBlobs {
     local: BlobStore,
     own: u64,
     peers: Peers,
-    voters: watch::Receiver<Vec<u64>>,
+    roster: watch::Receiver<Roster>,
     majorities: MajorityCache,
     /// Results of runs that were refused for lack of disk space.
     results: Shortage,
@@ -61,11 +62,11 @@ impl ReplicatedBlobs {
         local: BlobStore,
         own: u64,
         peers: Peers,
-        voters: watch::Receiver<Vec<u64>>,
+        roster: watch::Receiver<Roster>,
     ) -> ReplicatedBlobs {
         let (majorities, results, uploads) =
             (MajorityCache::default(), Shortage::default(), Shortage::default());
-        ReplicatedBlobs { local, own, peers, voters, majorities, results, uploads }
+        ReplicatedBlobs { local, own, peers, roster, majorities, results, uploads }
     }
 
     pub(crate) fn peers(&self) -> &Peers {
@@ -99,7 +100,7 @@ impl ReplicatedBlobs {
 
     /// The reason why this controller should give leadership away: it refused a blob that another one may have space for.
     pub(crate) fn should_yield(&self, leads: bool) -> Option<String> {
-        if self.voters.borrow().len() < 2 {
+        if self.roster.borrow().voters.len() < 2 {
             return None;
         }
         let refused = [&self.results, &self.uploads].into_iter();
@@ -169,7 +170,7 @@ impl ReplicatedBlobs {
 
     /// Sends blobs of this store to the other voters, and returns once a majority has them.
     pub async fn spread(&self, digests: &[Digest]) -> Result<(), BlobError> {
-        let voters = self.voters.borrow().clone();
+        let Roster { voters, leaving, .. } = self.roster.borrow().clone();
         let needed = voters.len() / 2 + 1;
         let mut have = usize::from(voters.contains(&self.own));
         let digests = match have >= needed {
@@ -192,7 +193,10 @@ impl ReplicatedBlobs {
         }
         let mut seen = 0;
         let mut why = "no other controller has answered".to_owned();
-        while have < needed {
+        // Copies on voters that leave are soon gone. The wait is for a majority without them, while voters can give it.
+        let leaving = voters.iter().filter(|voter| leaving.contains(voter)).count();
+        let wanted = needed.max((voters.len() - leaving) / 2 + 1 + leaving);
+        while have < wanted {
             match tokio::time::timeout(PATIENCE, pushes.join_next()).await {
                 Ok(Some(Ok(Ok(())))) => have += 1,
                 Ok(Some(Ok(Err(reason)))) => {
@@ -201,13 +205,16 @@ impl ReplicatedBlobs {
                     why = if lacks_room(&why) { why } else { reason };
                 }
                 Ok(Some(Err(panicked))) => why = panicked.to_string(),
-                Ok(None) => return Err(self.no_majority(have, needed, why)),
+                Ok(None) => break,
                 // A large blob takes long. The wait goes on while bytes are sent.
                 Err(_) => match progress.load(Ordering::Relaxed) {
                     sent if sent > seen => seen = sent,
-                    _ => return Err(self.no_majority(have, needed, why)),
+                    _ => break,
                 },
             }
+        }
+        if have < needed {
+            return Err(self.no_majority(have, needed, why));
         }
         // The remaining voters get the blobs in the background.
         pushes.detach_all();
@@ -279,7 +286,7 @@ impl ReplicatedBlobs {
 }
 
 /// Sends the blobs that the other controller lacks, and returns once it has synced them.
-async fn push(
+pub(super) async fn push(
     link: &Link,
     store: &BlobStore,
     digests: Vec<Digest>,

@@ -5,6 +5,7 @@ use crate::replicate::blobs::ReplicatedBlobs;
 use std::time::Duration;
 use tidegate_store::{CopyPiece, HistoryError, RunHistory};
 use tidegate_transport::bulk::BulkStream;
+use tidegate_transport::link::Link;
 use tidegate_wire::history::CopyCursor;
 use tidegate_wire::peer::{PeerReply, PeerRequest};
 use tokio::io::AsyncReadExt;
@@ -108,8 +109,21 @@ pub(super) async fn send(
     }
 }
 
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, HistoryError> + Send + 'static,
+/// Whether another controller's history is complete up to `cursor`. One that is not refuses to continue a copy from there.
+pub(super) async fn reaches(link: &Link, cursor: CopyCursor) -> Result<bool, String> {
+    let mut stream =
+        link.open_bulk(&PeerRequest::History { cursor }).await.map_err(|error| error.to_string())?;
+    let reply: PeerReply = stream.recv.message().await.map_err(|error| error.to_string())?;
+    reply.check().map_err(|error| error.to_string())?;
+    let PeerReply::Piece { len } = reply else { return Ok(false) };
+    // The other controller would warn of a piece that is not read.
+    let mut body = stream.recv.body(len).await.map_err(|error| error.to_string())?;
+    tokio::io::copy(&mut body, &mut tokio::io::sink()).await.map_err(|error| error.to_string())?;
+    Ok(true)
+}
+
+pub(super) async fn blocking<T: Send + 'static, E: ToString + Send + 'static>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, String> {
     match actix_rt::task::spawn_blocking(work).await {
         Ok(result) => result.map_err(|error| error.to_string()),

@@ -12,3 +12,4 @@ mod majority_cache;
 pub(crate) mod peer_requests;
 mod shortage;
 pub(crate) mod snapshots;
+pub(crate) mod survey;

@@ -207,3 +207,36 @@ fn three_controllers_replicate_fail_over_and_replace_one() {
         }
     });
 }
+
+#[test]
+fn new_voters_have_all_files_and_a_deleted_history_is_copied() {
+    let temp = tempfile::tempdir().unwrap();
+    let (addresses, data) = (free_addresses(3), |id: usize| temp.path().join(format!("c{id}")));
+    let limits = || Limits { entries_per_snapshot: 5, ..Limits::default() };
+    actix::System::new().block_on(async {
+        let bundle = &found("test", &[addresses[0].to_string()]).unwrap()[0];
+        let mut running = vec![install_and_start(&data(1), bundle, addresses[0], limits()).await];
+        let first = running[0].controller.clone();
+        wait_for_address(&running[0], 1).await;
+        // No run names them yet.
+        let uploads = first.blobs().put_many(vec![b"small".to_vec(), vec![7; 3 << 20]]).await.unwrap();
+        for id in [2, 3] {
+            let invite = first.invite(None, None, true, None).await.unwrap();
+            running.push(install_and_start(&data(id), &invite, addresses[id - 1], limits()).await);
+        }
+        crate::machines::until(&first, "three vote", |core| core.members().voters.len() == 3).await;
+        for one in &running {
+            assert_eq!(one.controller.blobs().local().missing(&uploads).unwrap(), []);
+        }
+
+        let count = crate::restart::submit_until_snapshot(&running[0], &data(3)).await;
+        wait_for_history(&running[2], count).await;
+        running.pop().unwrap().stop().await;
+        std::fs::remove_file(data(3).join("store/history.db")).unwrap();
+        running.push(start_controller(&data(3), addresses[2], limits()).await);
+        wait_for_history(&running[2], count).await;
+        for one in running {
+            one.stop().await;
+        }
+    });
+}

@@ -43,6 +43,10 @@ pub(crate) async fn until(
 
 /// Lets one machine join the pool `lab`, as node `n1`.
 pub(crate) async fn join(controller: &Controller) {
+    join_with_key(controller, ContentId([1; 32])).await;
+}
+
+async fn join_with_key(controller: &Controller, key: ContentId) {
     until(controller, "machines can join", |core| core.state().version() >= 2).await;
     let admits = Admits::Workers { workspace: "default".into(), pool: "lab".into(), node: None };
     let token = JoinToken { admits, expires: WallMicros(u64::MAX >> 1), uses: 1 };
@@ -50,7 +54,7 @@ pub(crate) async fn join(controller: &Controller) {
     let machine = JoiningMachine {
         token: TOKEN,
         name: "gpu1".into(),
-        key: ContentId([1; 32]),
+        key,
         capacity: Resources { vcpu: 8, memory_mib: 32_768, gpu_milli: 0 },
         labels: Labels::new(),
     };
@@ -133,6 +137,30 @@ fn a_copy_of_a_connected_machine_is_refused_and_a_reboot_is_not() {
         // After a reboot the machine dials until its earlier link is known to be closed.
         first.close("the machine reboots").await;
         while attach(&copy, address).await.is_err() {}
+        running.stop().await;
+    });
+}
+
+#[test]
+fn a_copy_cannot_leave_while_the_original_is_connected() {
+    let folder = tempfile::tempdir().unwrap();
+    actix::System::new().block_on(async {
+        let running = start(config(folder.path(), Limits::default())).await.unwrap();
+        let request = tidegate_transport::tls::MachineKey::generate().unwrap().request("gpu1").unwrap();
+        let controller = &running.controller;
+        join_with_key(controller, tidegate_controller::machine_key(&request).unwrap()).await;
+        let original = machine(folder.path(), "a", "gpu1");
+        let link = attach(&original, address(&running).await).await.unwrap();
+        let leave = |boot| {
+            controller.leave_machine(tidegate_scheduler::ids::RequestKey([1; 16]), &request, Some(boot))
+        };
+        let refused = leave("b").await.unwrap_err().to_string();
+        for part in ["n1 is connected from gpu1", "delete its data folder", "worker join TOKEN --new"] {
+            assert!(refused.contains(part), "{refused}");
+        }
+        assert!(link.close_reason().is_none());
+        leave("a").await.unwrap();
+        link.closed().await;
         running.stop().await;
     });
 }

@@ -60,6 +60,54 @@ fn a_controller_without_its_log_does_not_start() {
 }
 
 #[test]
+fn the_only_controller_does_not_start_without_its_history_until_that_is_given_up() {
+    let folder = tempfile::tempdir().unwrap();
+    let begin = || start(config(folder.path(), Limits { entries_per_snapshot: 5, ..Limits::default() }));
+    let (file, consent) =
+        (folder.path().join("store/history.db"), folder.path().join("store/accept-history-loss"));
+    actix::System::new().block_on(async {
+        let running = begin().await.unwrap();
+        submit_until_snapshot(&running, folder.path()).await;
+        running.stop().await;
+    });
+    let whole = std::fs::read(&file).unwrap();
+    for damage in [|file| std::fs::remove_file(file), |file| std::fs::write(file, "")] as [fn(_) -> _; 2] {
+        damage(&file).unwrap();
+        for _ in 0..2 {
+            let refused = actix::System::new().block_on(begin()).err().expect("refused").to_string();
+            assert!(refused.starts_with(file.to_str().unwrap()), "{refused}");
+            assert!(refused.ends_with(&format!("touch {}", consent.display())), "{refused}");
+        }
+    }
+    let has_first_run = || {
+        actix::System::new().block_on(async {
+            let running = begin().await.unwrap();
+            let page = running.controller.history().runs(&RunFilter::default(), None, 1000).unwrap();
+            running.stop().await;
+            page.items.iter().any(|run| run.submit.name == "run-0")
+        })
+    };
+    std::fs::write(&file, whole).unwrap();
+    assert!(has_first_run());
+    std::fs::remove_file(&file).unwrap();
+    std::fs::write(&consent, "").unwrap();
+    assert!(!has_first_run() && !consent.exists());
+}
+
+/// Submits runs until the folder `data` has a snapshot with some of them. Returns their number.
+pub(crate) async fn submit_until_snapshot(leader: &RunningController, data: &std::path::Path) -> usize {
+    leader.controller.ask(None, pool()).await.unwrap();
+    let is_saved = || std::fs::read_dir(data.join("snapshots")).unwrap().count() > 1;
+    let mut count = 0;
+    while count < 20 || !is_saved() {
+        assert!(count < 1000, "no snapshot is saved");
+        leader.controller.ask(None, submit(&format!("run-{count}"), "body")).await.unwrap();
+        count += 1;
+    }
+    count
+}
+
+#[test]
 fn the_error_for_a_folder_in_use_names_the_process() {
     let folder = tempfile::tempdir().unwrap();
     actix::System::new().block_on(async {

@@ -8,7 +8,7 @@ use crate::problem::{self, ApiError, ApiResult};
 use actix_web::http::header;
 use actix_web::{HttpResponse, delete, get, post, web};
 use std::time::Duration;
-use tidegate_api::{ControllerRole, ControllerView, Invite, Page};
+use tidegate_api::{ControllerRole, ControllerView, Invite, MissingData, Page};
 use tidegate_controller::Leadership;
 use tidegate_scheduler::access::Act;
 use tidegate_scheduler::command::ClientCommand;
@@ -64,6 +64,8 @@ pub(crate) async fn invite(
 }
 
 /// Removes a controller from the cluster. Its data folder is kept. The last voter cannot be removed.
+///
+/// A voter stays until a majority of the remaining ones has all files and history: see `waiting` in the list.
 #[utoipa::path(tag = "controllers", params(("id" = u64, Path, description = "The controller's number")), responses(
     (status = 204, description = "The controller is being removed"),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
@@ -148,6 +150,13 @@ fn view(core: &Core, leader: &LeaderStatus, id: ControllerId, controller: &Contr
         heard: leader.progress.get(&id).map(|progress| progress.active || id == leader.controller),
         replaces: controller.replaces.map(|replaced| replaced.0),
         supports: controller.card.supports,
+        missing: leader.survey.missing.get(&id).map(|missing| MissingData {
+            files: missing.files,
+            history: missing.history,
+            lost_files: leader.survey.lost,
+            error: missing.error.clone(),
+        }),
+        waiting: leader.delays.get(&id).cloned(),
     }
 }
 

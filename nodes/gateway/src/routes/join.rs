@@ -74,10 +74,19 @@ pub(crate) async fn renew(app: web::Data<App>, wanted: JsonBody<RenewRequest>) -
     Ok(HttpResponse::Ok().json(RenewAnswer { machine: member(&app, joined).await? }))
 }
 
+#[derive(serde::Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct LeaveQuery {
+    /// The machine's boot, as its agents name it. While the machine is connected with another one, the sender is a copy,
+    /// and is refused.
+    boot: Option<String>,
+}
+
 /// Ends the membership of the machine that sends this. Needs no client token.
 ///
 /// Its runs are stopped and queued again.
-#[utoipa::path(tag = "machines", security(()), request_body = RenewRequest, responses(
+#[utoipa::path(tag = "machines", security(()), params(LeaveQuery), request_body = RenewRequest, responses(
     (status = 204, description = "The machine is no member any more"),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
@@ -85,10 +94,11 @@ pub(crate) async fn renew(app: web::Data<App>, wanted: JsonBody<RenewRequest>) -
 pub(crate) async fn leave(
     app: web::Data<App>,
     key: IdempotencyKey,
+    query: web::Query<LeaveQuery>,
     wanted: JsonBody<RenewRequest>,
 ) -> ApiResult {
     check_length(&wanted.request)?;
-    app.controller.leave_machine(key.request(), &wanted.request).await?;
+    app.controller.leave_machine(key.request(), &wanted.request, query.boot.as_deref()).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 

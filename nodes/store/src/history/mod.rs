@@ -1,4 +1,4 @@
-//! The history of runs in SQLite, derived from the replicated log.
+//! The history of runs in SQLite. It is written from the replicated log, and outlasts the entries that a snapshot replaces.
 //!
 //! [`RunHistory::apply`] takes the scheduler's events in the order of the log. The position in the log is written in the same
 //! transaction as the rows, so repeated events after a restart change nothing. The runs' specifications go into the blob

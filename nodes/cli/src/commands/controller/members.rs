@@ -9,8 +9,9 @@ use anyhow::Context as _;
 use clap::Args;
 use serde::Serialize;
 use std::path::PathBuf;
-use tidegate_api::{ControllerView, Invite, Page};
+use tidegate_api::{ControllerRole, ControllerView, Invite, Page};
 use tidegate_controller::{BundleFile, JoinBundle};
+use tidegate_scheduler::controllers::Missing;
 
 const ADD_EXAMPLES: &str = "\
 Examples:
@@ -115,7 +116,11 @@ struct NewLeader {
 impl ControllerRemoveArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         client.delete(&format!("/controllers/{}", segment(&self.id.to_string())), &[])?;
-        note(format_args!("controller c{} is being removed; its process will end by itself", self.id));
+        note(format_args!(
+            "controller c{} is being removed; its process will end by itself once the others have all files and history. \
+             Keep its folder until then: `tidegate controller list` says what the removal waits for",
+            self.id
+        ));
         format.print(&RemovedController { id: self.id, removing: true }, |_| String::new())
     }
 }
@@ -131,12 +136,38 @@ impl ControllerLeadArgs {
 pub(crate) fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let page: Page<ControllerView> = client.get("/controllers", &[])?;
     format.print(&page, |page| {
-        let headings = ["NAME", "ROLE", "STATE", "BEHIND", "ADDRESS", "HTTP"];
-        table(headings, page.items.iter().map(row))
+        let headings = ["NAME", "ROLE", "STATE", "BEHIND", "ADDRESS", "HTTP", "MISSING"];
+        let table = table(headings, page.items.iter().map(row));
+        [table].into_iter().chain(remarks(&page.items)).collect::<Vec<_>>().join("\n")
     })
 }
 
-fn row(controller: &ControllerView) -> [String; 6] {
+/// What changes of members wait for, and what cannot be copied.
+fn remarks(controllers: &[ControllerView]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for ControllerView { id, role, waiting, missing, .. } in controllers {
+        let delayed = if *role == ControllerRole::Leaving { "is not removed" } else { "does not vote" };
+        lines.extend(waiting.iter().map(|why| format!("Controller c{id} {delayed} yet: {why}")));
+        let error = missing.iter().flat_map(|missing| &missing.error);
+        lines.extend(error.map(|why| format!("Files cannot be copied to c{id}: {why}")));
+    }
+    let lost =
+        controllers.iter().filter_map(|controller| Some(controller.missing.as_ref()?.lost_files)).max();
+    lines.extend(lost.filter(|lost| *lost > 0).map(|lost| {
+        format!("Files that runs refer to, and that no connected controller has: {lost}. No removal waits for them")
+    }));
+    lines
+}
+
+fn missing(controller: &ControllerView) -> String {
+    match controller.missing.as_ref().map(|missing| (missing.files, missing.history)) {
+        None => "-".to_owned(),
+        Some((0, false)) => "nothing".to_owned(),
+        Some((files, history)) => Missing { files, history, error: None }.to_string(),
+    }
+}
+
+fn row(controller: &ControllerView) -> [String; 7] {
     let state = match (controller.leader, controller.heard) {
         (true, _) => "leads",
         (false, Some(false)) => "silent",
@@ -155,6 +186,7 @@ fn row(controller: &ControllerView) -> [String; 6] {
         controller.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
         or_dash(&controller.address),
         or_dash(&controller.http),
+        missing(controller),
     ]
 }
 
@@ -178,18 +210,29 @@ mod tests {
     #[test]
     fn controller_rows() {
         let views = json!([
-            {"id": 1, "address": "10.0.0.1:1", "http": "http://h:1", "role": "voter", "leader": true, "lag": 0, "heard": true},
-            {"id": 2, "address": "", "http": "", "role": "leaving", "leader": false, "lag": 9, "heard": false},
-            {"id": 4, "address": "10.0.0.4:1", "http": "", "role": "joining", "leader": false, "replaces": 2},
+            {"id": 1, "address": "10.0.0.1:1", "http": "http://h:1", "role": "voter", "leader": true, "lag": 0, "heard": true,
+             "missing": {"files": 0, "history": false, "lost_files": 3}},
+            {"id": 2, "address": "", "http": "", "role": "leaving", "leader": false, "lag": 9, "heard": false,
+             "waiting": "c4 lacks history"},
+            {"id": 4, "address": "10.0.0.4:1", "http": "", "role": "joining", "leader": false, "replaces": 2,
+             "missing": {"files": 2, "history": true, "lost_files": 3, "error": "the disk is full"}},
         ]);
         let views: Vec<ControllerView> = serde_json::from_value(views).unwrap();
         let rows: Vec<String> = views.iter().map(|view| row(view).join(" ")).collect();
         assert_eq!(
             rows,
             [
-                "c1 voter leads 0 10.0.0.1:1 http://h:1",
-                "c2 leaving silent 9 - -",
-                "c4 joining for c2 unknown - 10.0.0.4:1 -"
+                "c1 voter leads 0 10.0.0.1:1 http://h:1 nothing",
+                "c2 leaving silent 9 - - -",
+                "c4 joining for c2 unknown - 10.0.0.4:1 - 2 files and history"
+            ]
+        );
+        assert_eq!(
+            remarks(&views),
+            [
+                "Controller c2 is not removed yet: c4 lacks history",
+                "Files cannot be copied to c4: the disk is full",
+                "Files that runs refer to, and that no connected controller has: 3. No removal waits for them"
             ]
         );
     }

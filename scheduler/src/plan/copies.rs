@@ -1,0 +1,43 @@
+//! Decides whether the copies of files and history allow a change of members.
+//!
+//! A file is acknowledged once a majority of the voters has it. A new controller votes only when it has all files, and a voter
+//! is removed only when a majority of the remaining ones has them. Each such step is a change of its own, with a survey of its
+//! own: so a successor already votes, and gets what arrives, while the survey for the removal is made.
+
+use crate::consensus::Members;
+use crate::controllers::Survey;
+use crate::ids::ControllerId;
+
+/// Why a learner may not vote yet; `None` if it may.
+pub(super) fn delays_vote(survey: &Survey, id: ControllerId) -> Option<String> {
+    lacks(survey, id.0)
+}
+
+/// Why a voter may not be removed yet; `None` if it may. `is_heard` says whether that voter is connected.
+pub(super) fn delays_removal(
+    survey: &Survey,
+    members: &Members,
+    id: ControllerId,
+    is_heard: bool,
+) -> Option<String> {
+    // It may have the only copy of a file. If it is dead, a majority of the others has each acknowledged file between them.
+    if is_heard && !survey.missing.contains_key(&id) {
+        return Some("the leader has not compared the controllers' files yet".to_owned());
+    }
+    let remaining = members.voters.iter().filter(|voter| **voter != id.0);
+    let reasons: Vec<String> = remaining.clone().filter_map(|voter| lacks(survey, *voter)).collect();
+    (reasons.len() * 2 >= remaining.count()).then(|| {
+        format!(
+            "a majority of the remaining voters must have all files and history, but {}",
+            reasons.join(", and ")
+        )
+    })
+}
+
+fn lacks(survey: &Survey, id: u64) -> Option<String> {
+    match survey.missing.get(&ControllerId(id)) {
+        None => Some(format!("c{id} has not listed its files")),
+        Some(missing) if missing.is_nothing() => None,
+        Some(missing) => Some(format!("c{id} lacks {missing}")),
+    }
+}
