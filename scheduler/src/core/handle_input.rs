@@ -43,6 +43,7 @@ impl Core {
                     self.observe(Observation::LogsSalvaged { node, report });
                 }
             }
+            Input::Surveyed { survey } => self.survey = *survey,
         }
     }
 

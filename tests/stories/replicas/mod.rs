@@ -7,6 +7,7 @@ mod lost_data;
 mod lost_log;
 mod members;
 mod parity;
+mod replaced;
 mod rolling;
 
 use std::time::Duration;
