@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
+use tidegate_scheduler::version::NEWEST;
 use tidegate_tests::{
     ExecutionTally, Replicas,
     faults::{ClientModel, ExpectedExecutions},
@@ -67,6 +68,8 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
     let lasting = clients("lasts").pool("lasting").body(LASTS);
     let model = clients("it").body("sleep 0.1").pause(Duration::from_millis(50));
     lasting.submit(LONG_RUNS, 1)?;
+    let newest = u64::from(NEWEST);
+    wait::until_value("the released machine version", || machine_version(&replicas), |now| *now == newest - 1)?;
 
     model.submit_during(3, || {
         model.wait_for_more(BETWEEN)?;
@@ -78,7 +81,7 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
         for at in 0..replicas.count() {
             model.wait_for_more(BETWEEN)?;
             ensure!(
-                machine_version(&replicas)? == 1,
+                machine_version(&replicas)? < newest,
                 "the machine version must not rise before all controllers support it"
             );
             let away = exchange(&mut replicas, at, new.clone())?;
@@ -86,7 +89,7 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
         }
         model.wait_for_more(BETWEEN)
     })?;
-    wait::until_value("the new machine version", || machine_version(&replicas), |version| *version == 2)?;
+    wait::until_value("the new machine version", || machine_version(&replicas), |now| *now == newest)?;
 
     let job = json!({
         "name": "owned",
