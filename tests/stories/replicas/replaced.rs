@@ -6,12 +6,16 @@ use anyhow::Result;
 use tidegate_tests::{Replicas, wait};
 
 use super::kept::{content, submit, told, upload, wait_for_end};
-use crate::replicas::cluster;
+use crate::replicas::clients;
 
 /// Replaces the leader of so many controllers. Returns after all that was stored has been read from the new one.
 fn replace_the_leader(controllers: usize) -> Result<()> {
-    let (mut replicas, model) = cluster(controllers)?;
+    let mut replicas = Replicas::found(controllers)?;
+    replicas.start_all()?;
     let old = replicas.wait_for_all()?.at;
+    // Invited first, so that the clients know it. It starts later.
+    let new = replicas.add(old, Some(old))?;
+    let model = clients(&replicas)?;
     let caller = replicas.caller(old);
     let mut runs = Vec::new();
     for run in 0..2 {
@@ -21,7 +25,6 @@ fn replace_the_leader(controllers: usize) -> Result<()> {
     }
     let mut uploads = vec![(upload(&caller, &content(100))?, content(100))];
     let mut voters: Vec<usize> = (0..controllers).filter(|at| *at != old).collect();
-    let new = replicas.add(old, Some(old))?;
     model.submit_during(2, || {
         model.wait_for_more(5)?;
         replicas.start(new)?;
