@@ -24,12 +24,12 @@ install -m 755 debian/{postinst,prerm,postrm} "$root/DEBIAN"
 # dpkg-shlibdeps finds the packages of the libraries that the program needs. It expects the control file of a source.
 echo 'Source: tidegate' >"$work/debian/control"
 libraries=$(cd "$work" && dpkg-shlibdeps -O debian/tidegate/usr/bin/tidegate)
-version=$("$program" --version)
+version=$("$program" --version | cut -d ' ' -f 2)
 # Releases are commits with the same version number. Without the commit, apt would not take a new build for an upgrade.
 commit=$(TZ=UTC git log -1 --date=format-local:%Y%m%d%H%M%S --format=+%cd.%h 2>/dev/null || true)
 cat >"$root/DEBIAN/control" <<END
 Package: tidegate
-Version: ${version#tidegate }$commit
+Version: $version$commit
 Architecture: $(dpkg --print-architecture)
 Maintainer: The Tidegate authors
 Installed-Size: $(du -sk "$root" | cut -f 1)

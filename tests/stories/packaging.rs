@@ -97,7 +97,7 @@ fn the_debian_package_has_a_program_that_runs_and_the_libraries_that_it_needs() 
 
     output(Command::new("dpkg-deb").arg("-x").args([package, &unpacked]))?;
     let version = output(home.command(&unpacked.join("usr/bin/tidegate")).arg("--version"))?;
-    let version = version.trim().strip_prefix("tidegate ").context("no version")?;
+    let version = version.split_whitespace().nth(1).context("no version")?;
     let field = |name: &str| output(Command::new("dpkg-deb").arg("-f").arg(package).arg(name));
     assert!(field("Version")?.starts_with(version));
     assert!(field("Depends")?.contains("libc6 (>= 2."));

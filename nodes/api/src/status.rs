@@ -10,6 +10,9 @@ use utoipa::ToSchema;
 pub struct StatusView {
     /// The leader's release.
     pub version: String,
+    /// The commit that the leader was built from. Absent if it is not known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// The machine version in force. It rises when all controllers support the next one.
     #[serde(default)]
     pub machine_version: u32,

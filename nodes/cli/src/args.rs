@@ -26,7 +26,7 @@ For scripts, use `-o json`; /openapi.json on the server describes the output.";
 
 /// Run machine-learning jobs on pools of nodes that grow and shrink with the work.
 #[derive(Debug, Parser)]
-#[command(name = "tidegate", version, after_help = EXAMPLES, max_term_width = 100)]
+#[command(name = "tidegate", version = env!("BUILD_VERSION"), after_help = EXAMPLES, max_term_width = 100)]
 #[command(disable_help_subcommand = true, propagate_version = true)]
 pub(crate) struct Cli {
     #[command(flatten)]

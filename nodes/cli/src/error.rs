@@ -6,6 +6,8 @@ use std::borrow::Cow;
 use std::fmt;
 use std::io::{IsTerminal, Write};
 use tidegate_api::Problem;
+use tidegate_scheduler::forecast::in_workspace;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_spec::SpecError;
 
 /// The exit code of a controller whose data folder must not be used again.
@@ -64,9 +66,10 @@ impl CliError {
         }
     }
 
-    /// Prints the error on standard error, unless it was already reported.
-    pub(crate) fn print(&self) {
-        let text = self.to_string();
+    /// Prints the error on standard error, unless it was already reported. The commands that it suggests name the
+    /// workspace.
+    pub(crate) fn print_in(&self, workspace: Option<&str>) {
+        let text = in_workspace(&self.to_string(), workspace.unwrap_or(DEFAULT_WORKSPACE));
         if !text.is_empty() {
             // Nothing can be done if standard error is closed.
             drop(writeln!(std::io::stderr(), "{text}"));

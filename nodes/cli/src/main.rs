@@ -37,10 +37,15 @@ use std::process::ExitCode;
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 fn main() -> ExitCode {
-    match args::Cli::parse_from(commands::plan::mark_questions(std::env::args_os())).run() {
+    if let Some(commit) = option_env!("BUILD_COMMIT") {
+        tidegate_controller::set_commit(commit);
+    }
+    let cli = args::Cli::parse_from(commands::plan::mark_questions(std::env::args_os()));
+    let workspace = cli.global.workspace.clone();
+    match cli.run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            failure.print();
+            failure.print_in(workspace.as_deref());
             ExitCode::from(failure.code())
         }
     }

@@ -69,7 +69,7 @@ pub use leadership::Leadership;
 pub use live_log::{LiveLog, LogPiece, LogUnavailable};
 pub use membership::{Membership, MembershipError, read as membership};
 pub use network::{NetworkError, stored_authority};
-pub use process::ProcessView;
+pub use process::{ProcessView, set_commit};
 pub use replicate::blobs::{BlobError, ReplicatedBlobs};
 pub use replicate::forward::{
     BodyReceiver, BodySender, ForwardError, ForwardHandler, ForwardedRequest, OutgoingRequest,

@@ -18,6 +18,16 @@ pub struct ProcessView {
     pub environments: Vec<String>,
     /// Why results of runs cannot be stored now, if disks are full.
     pub shortage: Option<String>,
+    /// The commit that the program was built from, if it is known.
+    #[serde(default)]
+    pub commit: Option<String>,
+}
+
+static COMMIT: OnceLock<&str> = OnceLock::new();
+
+/// Tells the controllers of this process which commit the program was built from. Later calls have no effect.
+pub fn set_commit(commit: &'static str) {
+    COMMIT.get_or_init(|| commit);
 }
 
 pub(crate) struct Process {
@@ -48,6 +58,7 @@ impl Process {
             uptime_seconds: self.started.elapsed().as_secs_f64(),
             environments: self.environments.get().cloned().unwrap_or_default(),
             shortage,
+            commit: COMMIT.get().map(|commit| (*commit).to_owned()),
         }
     }
 }

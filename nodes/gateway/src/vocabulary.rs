@@ -5,6 +5,7 @@ use tidegate_api::{BandName, DependsOnName, ElementCounts, NodeCounts, NodeState
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::DependsOn;
 use tidegate_scheduler::event::Ending;
+use tidegate_scheduler::forecast::in_workspace;
 use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_scheduler::message::{Phase, StopCause};
 use tidegate_scheduler::policy::Topology;
@@ -126,7 +127,10 @@ pub(crate) fn node_state(core: &Core, id: NodeId, node: &Node) -> (NodeState, Op
         NodePhase::Cordoned { with_pool, reason } => {
             let pool = core.state().pool(node.pool).filter(|_| *with_pool);
             let ends = match pool {
-                Some(pool) => format!("`tidegate pool resume {}` ends this", pool.settings.name),
+                Some(pool) => {
+                    let ends = format!("`tidegate pool resume {}` ends this", pool.settings.name);
+                    in_workspace(&ends, &pool.settings.workspace)
+                }
                 None => format!("`tidegate node resume {id}` ends this"),
             };
             let why = if reason.is_empty() { ends } else { format!("{reason}; {ends}") };

@@ -4,6 +4,7 @@ use super::blocker::{Blocker, TeamShare};
 use super::change::quota_command;
 use super::fork::IndexedFork;
 use super::wording::amount;
+use super::workspace_view::pool_name;
 use crate::command::{After, DependsOn, PoolSettings, QuotaKey};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::PoolNodes;
@@ -353,7 +354,7 @@ fn growth_limits(
     let exhausted = state.quota().exhausted(&pool.account(), needed, now);
     if !exhausted.is_empty() {
         reasons.extend(exhausted.into_iter().map(|exhausted| quota(state, exhausted, lacks, needed)));
-        reasons.extend(leaving_quota(state, pool));
+        reasons.extend(leaving_quota(state, id, pool));
     }
     if let Some(error) = &pool.last_failure {
         reasons.push(Blocker::BootFailed {
@@ -374,7 +375,7 @@ fn growth_limits(
 }
 
 /// Nodes of other pools that are being given up, so that this pool can use their quota.
-fn leaving_quota(state: &State, pool: &Pool) -> impl Iterator<Item = Blocker> {
+fn leaving_quota(state: &State, id: PoolId, pool: &Pool) -> impl Iterator<Item = Blocker> {
     let family = state.quota().rivals(&pool.account());
     let of = |why: Draining| {
         let (mut nodes, mut pools) = (0, BTreeSet::new());
@@ -384,12 +385,15 @@ fn leaving_quota(state: &State, pool: &Pool) -> impl Iterator<Item = Blocker> {
                 (&of.region, of.tier) == (&pool.settings.region, pool.settings.tier)
                     && family.as_ref().is_none_or(|family| *family == of.size.family)
             };
-            if let Some(of) = of.filter(near) {
+            if of.filter(near).is_some() {
                 nodes += 1;
-                pools.insert(of.name.clone());
+                pools.insert(node.pool);
             }
         }
-        (nodes, pools.into_iter().collect::<Vec<String>>())
+        let mut names: Vec<String> =
+            pools.into_iter().filter_map(|pool| pool_name(state, id, pool)).collect();
+        names.sort_unstable();
+        (nodes, names)
     };
     let (reclaimed, by) = of(Draining::Reclaimed);
     let (gives_way, of) = of(Draining::GivesWay);

@@ -22,6 +22,7 @@ mod simulation;
 mod start_range;
 mod suggest;
 mod wording;
+mod workspace_view;
 
 pub use advice::{Advice, Position, explain};
 pub use blocker::{Blocker, TeamShare};
@@ -37,6 +38,7 @@ pub use simulation::Simulation;
 pub use start_range::StartRange;
 pub use suggest::Suggestion;
 pub use wording::money;
+pub use workspace_view::{OTHER_RUN, in_workspace};
 /// The names at release 0037fe1.
 #[doc(hidden)]
 pub use {blocker::Blocker as Blocked, change::Resubmission as Instead, dry_run::DryRun as Preview};

@@ -79,6 +79,7 @@ fn raise_one(
 }
 
 /// Raises what another account lends, if that account keeps quota that it does not use: the one that keeps the most.
+/// Teams of other workspaces are left out, since the change would name them.
 fn raise_lending(
     quota: &Quota,
     account: &Account,
@@ -89,7 +90,9 @@ fn raise_lending(
     let same =
         |key: &QuotaKey| (&key.region, &key.family, key.tier) == (&tree.region, &tree.family, tree.tier);
     let others = quota.keys().filter(|key| key.workspace.is_some() && same(key) && !own.contains(key));
-    let keeps = others.filter_map(|key| {
+    let is_visible =
+        |key: &QuotaKey| key.team.is_none() || own.iter().any(|own| own.workspace == key.workspace);
+    let keeps = others.filter(is_visible).filter_map(|key| {
         let allowance = quota.allowance(&key)?;
         let lends = allowance.lending_limit.filter(|lends| *lends < allowance.nominal)?;
         let spare = allowance.nominal.saturating_sub(lends.max(quota.usage(&key).total()));

@@ -5,6 +5,7 @@ use super::expected_durations::{LikelyDurations, UnknownDuration, UnknownEnds};
 use super::fork::IndexedFork;
 use super::simulation::Simulation;
 use super::wording::{list_runs, span};
+use super::workspace_view::run_name;
 use crate::ids::RunId;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ pub struct StartRange {
     pub earliest_ms: u64,
     /// The start if they never end; absent if the run does not start then.
     pub latest_ms: Option<u64>,
-    /// Runs of unknown duration that decide when the run starts.
+    /// Runs of unknown duration that decide when the run starts. Those of other workspaces are not named.
     pub depends_on: Vec<String>,
     /// Why the duration of the first of them is unknown.
     pub unknown: Option<UnknownDuration>,
@@ -119,7 +120,7 @@ impl RangeSearch<'_> {
         }
         let causes = self.decisive(causes, &sooner);
         let state = self.present.state();
-        let names = causes.iter().filter_map(|(run, _)| Some(state.run(*run)?.name.to_string()));
+        let names = causes.iter().filter_map(|(run, _)| run_name(state, self.run, *run));
         Some(StartRange {
             earliest_ms: earliest.0,
             latest_ms: latest.map(|latest| latest.0),

@@ -1,6 +1,7 @@
 //! Writes the reasons why a run waits as sentences.
 
 use super::blocker::{Blocker, TeamShare};
+use super::workspace_view::{OTHER_POOL, OTHER_RUN};
 use crate::command::{After, DependsOn};
 use crate::resources::Resources;
 use std::fmt;
@@ -333,13 +334,13 @@ impl Blocker {
                 "{} with borrowed quota {} being released by {}: the owner of the quota reclaims it",
                 count(*nodes, "node"),
                 if *nodes == 1 { "is" } else { "are" },
-                pools.join(", ")
+                list_pools(pools)
             ),
             Blocker::GivingWay { nodes, pools } => write!(
                 f,
                 "{} of {}, which {} a larger share, take{} no new runs, and will be released when the present ones end",
                 count(*nodes, "node"),
-                pools.join(", "),
+                list_pools(pools),
                 if pools.len() == 1 { "has" } else { "have" },
                 if *nodes == 1 { "s" } else { "" },
             ),
@@ -413,12 +414,33 @@ fn run_count(running: u32) -> String {
     format!("{} {}", count(running.into(), "element"), if running == 1 { "runs" } else { "run" })
 }
 
-/// For example `run a`, `runs a and b`, `runs a, b and c`.
+/// For example `run a`, `runs a and b`, `runs a, b and c`, `run a and 2 runs of other workspaces`.
 pub(super) fn list_runs(runs: &[&str]) -> String {
-    match runs {
-        [] => "other runs".to_owned(),
-        [one] => format!("run {one}"),
-        [first @ .., last] => format!("runs {} and {last}", first.join(", ")),
+    let named: Vec<&str> = runs.iter().copied().filter(|run| *run != OTHER_RUN).collect();
+    let others = unnamed(runs.len() - named.len(), OTHER_RUN, "runs");
+    match (named.as_slice(), others) {
+        ([], None) => "other runs".to_owned(),
+        ([], Some(others)) => others,
+        ([one], None) => format!("run {one}"),
+        ([one], Some(others)) => format!("run {one} and {others}"),
+        ([first @ .., last], None) => format!("runs {} and {last}", first.join(", ")),
+        (named, Some(others)) => format!("runs {} and {others}", named.join(", ")),
+    }
+}
+
+/// For example `a, b`, `a, 2 pools of other workspaces`.
+fn list_pools(pools: &[String]) -> String {
+    let mut named: Vec<String> = pools.iter().filter(|pool| *pool != OTHER_POOL).cloned().collect();
+    named.extend(unnamed(pools.len() - named.len(), OTHER_POOL, "pools"));
+    named.join(", ")
+}
+
+/// The words for this many runs or pools of other workspaces.
+fn unnamed(number: usize, one: &str, several: &str) -> Option<String> {
+    match number {
+        0 => None,
+        1 => Some(one.to_owned()),
+        _ => Some(format!("{number} {several} of other workspaces")),
     }
 }
 

@@ -27,3 +27,4 @@ mod sharing;
 mod stored_types;
 mod users;
 mod version;
+mod workspace_view;

@@ -53,6 +53,10 @@ fn the_json_output_of_all_commands_has_the_documented_keys() -> Result<()> {
     has(&cluster.json(["quota", "list"])?["items"][0], &["family", "tier", "region", "used"]);
     let status = cluster.json(["status"])?;
     has(&status, &["version", "data", "leader", "applied", "uptime_seconds", "pools", "nodes", "open_runs"]);
+    // Sources without git give a program without a commit.
+    let commit = status["commit"].as_str().map(|commit| format!(" ({commit})")).unwrap_or_default();
+    let version = cluster.tidegate(["--version"])?.succeeded()?.stdout;
+    assert_eq!(version.trim(), format!("tidegate {}{commit}", env!("CARGO_PKG_VERSION")));
     has(&cluster.json(["run", "explain", "shape"])?, &["name", "state", "summary", "reasons"]);
     let waited = cluster.json(["run", "wait", "shape"])?;
     has(&waited, &["name", "state", "count", "elements", "exit_code"]);

@@ -25,6 +25,7 @@ mod scaling;
 mod this_machine;
 mod typed_command;
 mod warnings;
+mod workspace_advice;
 
 use anyhow::Result;
 use tidegate_tests::{ApiResponse, TestCluster};

@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use tidegate_api::{DrainReason, Page, PoolView};
+use tidegate_scheduler::forecast::in_workspace;
 use tidegate_spec::{Document, PoolSpec, read_file, unsupported_pool};
 
 const EXAMPLES: &str = "\
@@ -290,15 +291,16 @@ fn pool_table(pool: &PoolView) -> String {
         ("boot time", pool.boot_seconds.map(span)),
         ("boot failed", failing),
         ("evictions", (pool.evictions > 0).then(|| format!("{} nodes", pool.evictions))),
-        ("drained", pool.drained.as_ref().map(|why| drained(&pool.name, why))),
+        ("drained", pool.drained.as_ref().map(|why| drained(pool, why))),
         ("deleting", pool.deleting.then(|| "yes, when its nodes are released".to_owned())),
     ])
 }
 
 /// Why a pool is drained, and the command that ends it.
-fn drained(name: &str, why: &str) -> String {
+fn drained(pool: &PoolView, why: &str) -> String {
     let why = if why.is_empty() { "yes" } else { why };
-    format!("{why}; `tidegate pool resume {name}` lets runs start there again")
+    let resume = format!("`tidegate pool resume {}`", pool.name);
+    format!("{why}; {} lets runs start there again", in_workspace(&resume, &pool.workspace))
 }
 
 /// The preemption policy, with the run time after which runs can be preempted.

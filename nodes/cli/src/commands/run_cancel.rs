@@ -76,7 +76,7 @@ impl RunCancelArgs {
             return Ok(());
         }
         let mut canceled = Canceled::default();
-        let result = for_each(&names, |name| match self.cancel(client, name) {
+        let result = for_each(client, &names, |name| match self.cancel(client, name) {
             // The run ended after it was selected.
             Err(CliError::Refused(problem)) if is_filtered && problem.word() == "already-ended" => Ok(()),
             Err(error) => Err(error),

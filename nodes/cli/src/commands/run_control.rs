@@ -61,7 +61,7 @@ impl RunNamesArgs {
         mut change: impl FnMut(&str) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         let mut changed = ChangedRuns::default();
-        let result = for_each(&self.names, |name| {
+        let result = for_each(client, &self.names, |name| {
             change(name)?;
             changed.runs.push(name.to_owned());
             Ok(())
@@ -80,10 +80,11 @@ struct ChangedRuns {
 /// Calls `change` for each run. If a run is refused, the others are changed all the same; any other error ends the loop.
 /// Returns the last error after the earlier ones were printed.
 pub(crate) fn for_each(
+    client: &Client,
     names: &[String],
     change: impl FnMut(&str) -> Result<(), CliError>,
 ) -> Result<(), CliError> {
-    for_each_with(names, change, CliError::print)
+    for_each_with(names, change, |error| error.print_in(client.workspace().as_deref()))
 }
 
 fn for_each_with(

@@ -66,8 +66,9 @@ impl RunLogsArgs {
             };
             exit_with_reader(printed);
             interrupt::detach_with(format!(
-                "the run continues; use `tidegate run logs -f {}` to follow it again",
-                self.name
+                "the run continues; use `tidegate run logs -f {}{}` to follow it again",
+                self.name,
+                client.workspace_option()
             ))?;
         }
         let attempts = self.attempt.map_or(LogAttempts::Latest, LogAttempts::Only);

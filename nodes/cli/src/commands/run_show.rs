@@ -13,6 +13,7 @@ use tidegate_api::{
     AfterView, AttemptView, BandName, DependsOnName, NeedView, ProgressView, RunDetails, RunSettings,
     Timestamp,
 };
+use tidegate_scheduler::forecast::in_workspace;
 use tidegate_spec::{CommandReference, Literal, Template};
 
 #[derive(Debug, Args)]
@@ -77,7 +78,15 @@ fn page(details: &RunDetails) -> String {
         ("name", Some(run.name.clone())),
         ("display name", run.display_name.as_deref().map(|name| one_line(name).into_owned())),
         ("state", Some(run.state.to_string())),
-        ("held", run.held.then(|| format!("yes; `tidegate run release {}` lets it start", run.name))),
+        (
+            "held",
+            run.held.then(|| {
+                in_workspace(
+                    &format!("yes; `tidegate run release {}` lets it start", run.name),
+                    &run.workspace,
+                )
+            }),
+        ),
         ("progress", run.progress.as_ref().map(progress)),
         ("result", run.result.clone().or_else(|| element_result.cloned())),
         ("instances", details.gang.as_ref().map(|near| instances(run.count, near))),

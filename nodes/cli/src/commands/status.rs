@@ -22,6 +22,7 @@ fn table(server: &str, status: &StatusView) -> String {
     pairs([
         ("server", Some(server.to_owned())),
         ("version", Some(status.version.clone())),
+        ("commit", status.commit.clone()),
         ("data", Some(status.data.clone())),
         (
             "controller",

@@ -42,6 +42,7 @@ pub(crate) async fn dry_run(
     secrets::check(&app, &submit.workspace, secrets).await?;
     submission::choose_this_machine(&app, &mut submit).await?;
     let fork = app.read(explain::forecast_fork).await?;
+    let workspace = submit.workspace.clone();
     let preview =
         blocking(move || forecast::dry_run_job(fork, Job::new(submit, settings)).map_err(ApiError::from))
             .await?;
@@ -54,7 +55,7 @@ pub(crate) async fn dry_run(
         known: preview.known,
         stops: preview.stops,
         price: price(&preview.price, low_priority_price),
-        advice: explain::view(&preview.advice),
+        advice: explain::view(&preview.advice, &workspace),
     }))
 }
 

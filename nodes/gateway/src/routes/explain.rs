@@ -7,7 +7,7 @@ use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
 use serde_json::json;
 use tidegate_api::{AdviceView, EstimateView, Explanation, PositionView, Reason, RunState, SuggestionView};
-use tidegate_scheduler::forecast::{self, Advice, Blocker, Fork, Suggestion};
+use tidegate_scheduler::forecast::{self, Advice, Blocker, Fork, Suggestion, in_workspace};
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::{Core, Refusal};
 
@@ -36,7 +36,7 @@ pub(crate) async fn explain(
         .await?;
     let (fork, id, name, state, summary) = found?;
     let advice = blocking(move || Ok::<Advice, ApiError>(forecast::explain(fork, id))).await?;
-    Ok(HttpResponse::Ok().json(Explanation { name, state, summary, advice: view(&advice) }))
+    Ok(HttpResponse::Ok().json(Explanation { name, state, summary, advice: view(&advice, &scope.name()) }))
 }
 
 /// A fork that knows how long nodes take which have not booted in their pool yet.
@@ -44,8 +44,11 @@ pub(crate) fn forecast_fork(core: &Core) -> Fork {
     Fork::of(core).with_boot_times(tidegate_controller::usual_boot_time)
 }
 
-pub(crate) fn view(advice: &Advice) -> AdviceView {
-    let reason = |blocked: &Blocker| Reason { text: blocked.to_string(), details: json!(blocked) };
+pub(crate) fn view(advice: &Advice, workspace: &str) -> AdviceView {
+    let reason = |blocked: &Blocker| Reason {
+        text: in_workspace(&blocked.to_string(), workspace),
+        details: json!(blocked),
+    };
     let suggestion = |suggestion: &Suggestion| SuggestionView {
         text: suggestion.text.clone(),
         commands: suggestion.commands.clone(),

@@ -28,6 +28,7 @@ pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
             let queues = state.pools().filter_map(|(id, _)| core.index().queue(id));
             StatusView {
                 version: process.version,
+                commit: process.commit,
                 machine_version: state.version(),
                 data: process.data,
                 controller: leader.controller.0,

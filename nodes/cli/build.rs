@@ -1,0 +1,43 @@
+//! Finds the commit that the program is built from. Only this crate knows it, so a new commit recompiles no other.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+/// How many digits of a commit are shown.
+const DIGITS: usize = 7;
+
+fn main() {
+    println!("cargo::rerun-if-changed=build.rs");
+    let mut version = env!("CARGO_PKG_VERSION").to_owned();
+    if let Some(commit) = packed().or_else(checked_out).as_ref().and_then(|commit| commit.get(..DIGITS)) {
+        println!("cargo::rustc-env=BUILD_COMMIT={commit}");
+        version = format!("{version} ({commit})");
+    }
+    println!("cargo::rustc-env=BUILD_VERSION={version}");
+}
+
+/// The commit that `cargo package` has noted.
+fn packed() -> Option<String> {
+    let note = fs::read_to_string(".cargo_vcs_info.json").ok()?;
+    note.split('"').skip_while(|word| *word != "sha1").nth(2).map(str::to_owned)
+}
+
+fn checked_out() -> Option<String> {
+    // Sources without git may lie in a folder of some other repository.
+    git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
+    let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
+    for name in ["HEAD"].into_iter().chain(branch.as_deref()) {
+        let file = git(&["rev-parse", "--git-path", name])?;
+        // A packed branch has no file until its next commit, and cargo takes a missing file for a changed one.
+        let watched = Path::new(&file).ancestors().find(|path| path.exists())?;
+        println!("cargo::rerun-if-changed={}", watched.display());
+    }
+    git(&["rev-parse", "HEAD"])
+}
+
+/// What git prints; `None` if it is missing or fails.
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
