@@ -64,7 +64,7 @@ impl Roster {
 
 /// What the leader's driver has found on the disks of the controllers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Survey {
+pub struct FileSurvey {
     /// The members when the survey began.
     pub roster: Roster,
     /// What each controller that has answered still lacks.

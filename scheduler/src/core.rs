@@ -24,7 +24,7 @@ mod version;
 
 use crate::command::Command;
 use crate::consensus::{Consensus, ConsensusError, ConsensusOutput, Members, Restored};
-use crate::controllers::{ControllerCard, Survey};
+use crate::controllers::{ControllerCard, FileSurvey};
 use crate::effect::Effect;
 use crate::ids::{ClientToken, ControllerId, NodeId, PoolId};
 use crate::index::{Index, TakenCapacity};
@@ -85,7 +85,7 @@ pub struct Core {
     pressure: Option<String>,
     disk_space: DiskSpaceReports,
     /// The driver's last survey. It may be of earlier members.
-    survey: Survey,
+    survey: FileSurvey,
     /// This controller was removed, or met an entry that it cannot read. It ignores all input from then on.
     stopped: bool,
 }
@@ -130,7 +130,7 @@ impl Core {
             drain: DrainMode::No,
             pressure: None,
             disk_space: DiskSpaceReports::default(),
-            survey: Survey::default(),
+            survey: FileSurvey::default(),
             stopped: false,
         };
         core.advance();

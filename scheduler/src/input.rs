@@ -2,7 +2,7 @@
 
 use crate::command::ClientCommand;
 use crate::consensus::{PeerMessage, SnapshotPoint};
-use crate::controllers::{ControllerCard, Survey};
+use crate::controllers::{ControllerCard, FileSurvey};
 use crate::ids::{ClientToken, ContentId, ControllerId, NodeId, RequestKey};
 use crate::leader_view::LeaderView;
 use crate::loaded::Loaded;
@@ -123,7 +123,7 @@ pub enum Input {
     /// What the controllers lack of files and history. It replaces the last survey, and counts while its roster is
     /// `Core::roster`.
     Surveyed {
-        survey: Box<Survey>,
+        survey: Box<FileSurvey>,
     },
 }
 

@@ -1,7 +1,7 @@
 //! What only the leader knows. Controllers that follow it ask for that, and then answer clients as the leader would.
 
 use crate::consensus::Progress;
-use crate::controllers::Survey;
+use crate::controllers::FileSurvey;
 use crate::ids::{ControllerId, NodeId};
 use crate::node_monitor::AttemptChanges;
 use crate::time::Millis;
@@ -24,7 +24,7 @@ pub struct LeaderStatus {
     pub progress: BTreeMap<ControllerId, Progress>,
     /// What the controllers lack of files and history.
     #[serde(default)]
-    pub survey: Survey,
+    pub survey: FileSurvey,
     /// Why a controller does not vote yet, or is not removed yet.
     #[serde(default)]
     pub delays: BTreeMap<ControllerId, String>,

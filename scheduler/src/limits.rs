@@ -42,7 +42,7 @@ pub struct Limits {
     pub machine_version: u32,
     /// Whether the driver stores files and history beside the log. Changes of members then wait for its `Input::Surveyed`.
     #[serde(default)]
-    pub awaits_surveys: bool,
+    pub needs_surveys: bool,
 }
 
 fn patience() -> Millis {
@@ -72,7 +72,7 @@ impl Default for Limits {
             retention: Millis::seconds(30 * 24 * 3600),
             retained_runs: 1_000_000,
             machine_version: version::NEWEST,
-            awaits_surveys: false,
+            needs_surveys: false,
         }
     }
 }

@@ -69,7 +69,11 @@ fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
     let model = clients("it").body("sleep 0.1").pause(Duration::from_millis(50));
     lasting.submit(LONG_RUNS, 1)?;
     let newest = u64::from(NEWEST);
-    wait::until_value("the released machine version", || machine_version(&replicas), |now| *now == newest - 1)?;
+    wait::until_value(
+        "the released machine version",
+        || machine_version(&replicas),
+        |now| *now == newest - 1,
+    )?;
 
     model.submit_during(3, || {
         model.wait_for_more(BETWEEN)?;

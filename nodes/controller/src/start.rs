@@ -113,7 +113,7 @@ fn make_core(
         member: Member { id: member.id, founders: member.founders.clone() },
         loaded: Loaded::of(state),
         restored,
-        limits: Limits { awaits_surveys: true, ..config.limits.clone() },
+        limits: Limits { needs_surveys: true, ..config.limits.clone() },
         moment: clock.moment(),
     };
     let recorder = match &config.record {
@@ -154,11 +154,6 @@ fn start_core(
     threads.core.spawn_fn(move || {
         Context::with_receiver(mailbox).run(CoreActor::new(core, clock, effects, recorder));
     });
-}
-
-/// Surveys compare large sets, which must not delay the messages of Raft: they run on the thread of history.
-fn start_surveys(threads: &Threads, handles: Arc<Handles>) {
-    threads.history.spawn_fn(move || drop(actix_rt::spawn(survey::run(handles))));
 }
 
 /// What this controller tells the others about itself.
@@ -225,20 +220,20 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let disk = DiskActor::start_in_arbiter(&threads.disk.handle(), move |_| DiskActor::new(log, shared));
     let effects = Effects::new(handles.clone(), disk, folder.format(), addresses, pools);
     start_core(&threads, mailbox, core, clock, effects);
-    start_surveys(&threads, handles.clone());
     let (tls, shared) = (folder.tls(), handles.clone());
-    start_tasks(
-        &threads,
-        CertificateKeeper { folder: tls, certificate, endpoint: endpoint.clone(), handles: shared },
-    );
+    let keeper = CertificateKeeper { folder: tls, certificate, endpoint: endpoint.clone(), handles: shared };
+    start_tasks(&threads, keeper);
     let (fatal, removed) = (handles.fatal.clone(), handles.removed.clone());
     let controller = Controller::new(handles, endpoint, config, member, folder);
     wait_if_alone(&controller, &fatal).await?;
     Ok(RunningController { controller, fatal, removed, notices, arbiters: threads.into_arbiters() })
 }
 
-/// Starts the tasks of the network's thread.
+/// Starts the tasks that are no actors.
 fn start_tasks(threads: &Threads, keeper: CertificateKeeper) {
+    // Surveys compare large sets, which must not delay the messages of Raft: they run on the thread of history.
+    let handles = keeper.handles.clone();
+    threads.history.spawn_fn(move || drop(actix_rt::spawn(survey::run(handles))));
     threads.net.spawn(connections::accept(keeper.endpoint.clone(), keeper.handles.clone()));
     threads.net.spawn(log_copies::settle(keeper.handles.clone()));
     threads.net.spawn(keeper.run());

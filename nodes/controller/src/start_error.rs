@@ -38,7 +38,7 @@ pub enum StartError {
     #[error(
         "{} was deleted, emptied or replaced by an older file: it lacks earlier runs, the log no longer has them, and \
          there is no other controller to copy them from. Put the file back, or restore the whole data folder from a \
-         backup. To start without these runs, and have their logs and outputs deleted: touch {}",
+         backup. To start without these runs, their usage and the audit log, and have their logs and outputs deleted: touch {}",
         path.display(),
         consent.display()
     )]

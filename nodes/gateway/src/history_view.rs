@@ -65,7 +65,10 @@ pub(crate) fn check_complete(app: &App) -> Result<(), ApiError> {
 pub(crate) async fn run(app: &App, run: RunId) -> Result<(RunRow, Vec<u8>), ApiError> {
     let found = query(app, move |history| Ok(history.run(run)?.zip(history.body(run)?))).await?;
     found.ok_or_else(|| {
-        not_found(format!("run {run} was removed just now, because its retention time is over"))
+        not_found(
+            "run history has no record of this run: it was removed a moment ago, or given up with a lost `history.db`. In that \
+             case `tidegate run delete NAME` frees its name",
+        )
     })
 }
 

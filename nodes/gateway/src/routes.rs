@@ -59,9 +59,9 @@ use utoipa::openapi::{
 static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     // These tell only whether the server is up and which program it is, or a secret or a signature proves the request.
     Open => [health::healthz, health::readyz, join::join, join::renew, join::leave, program::program],
-    User => [health::openapi, users::make_token],
+    User => [health::openapi, users::whoami, users::make_token],
     Anywhere(Reader) => [
-        status::status, sizes::list, controllers::list, workspaces::list, quotas::list, users::whoami,
+        status::status, sizes::list, controllers::list, workspaces::list, quotas::list,
         blobs::get, blobs::head, nodes::show,
     ],
     Anywhere(Contributor) => [

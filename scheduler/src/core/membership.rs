@@ -3,7 +3,7 @@
 use super::Core;
 use crate::command::{Command, Observation, PlanCommand};
 use crate::consensus::{LogEntry, PeerMessageKind};
-use crate::controllers::{ControllerCard, DesiredRole, Roster, Survey};
+use crate::controllers::{ControllerCard, DesiredRole, FileSurvey, Roster};
 use crate::effect::Effect;
 use crate::ids::ControllerId;
 use crate::plan::membership::{self, LeaderView, MembershipStep};
@@ -63,10 +63,10 @@ impl Core {
     }
 
     /// The survey of the present members. It is empty until the driver has reported one.
-    pub(super) fn present_survey(&self) -> Survey {
+    pub(super) fn present_survey(&self) -> FileSurvey {
         match self.survey.roster == self.roster() {
             true => self.survey.clone(),
-            false => Survey::default(),
+            false => FileSurvey::default(),
         }
     }
 
@@ -79,7 +79,7 @@ impl Core {
     }
 
     fn with_standing<T>(&self, decide: impl FnOnce(&LeaderView<'_>) -> T) -> T {
-        let survey = self.limits.awaits_surveys.then(|| self.present_survey());
+        let survey = self.limits.needs_surveys.then(|| self.present_survey());
         decide(&LeaderView {
             own: self.id(),
             members: self.consensus.members(),

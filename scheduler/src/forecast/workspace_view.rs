@@ -36,7 +36,7 @@ pub fn in_workspace(text: &str, workspace: &str) -> String {
         let command = part.split_once('`').map_or("", |(command, _)| command);
         // What follows `--` belongs to the user's program.
         let options = command.split_once(" -- ").map_or(command, |(options, _)| options);
-        let is_scoped = SCOPED.iter().any(|start| options.starts_with(start));
+        let is_scoped = SCOPED.iter().any(|start| format!("{options} ").starts_with(start));
         fitted.extend([START, options]);
         if is_scoped && workspace != DEFAULT_WORKSPACE && !options.contains(" --workspace ") {
             fitted.extend([" --workspace ", workspace]);

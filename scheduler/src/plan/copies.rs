@@ -5,17 +5,17 @@
 //! own: so a successor already votes, and gets what arrives, while the survey for the removal is made.
 
 use crate::consensus::Members;
-use crate::controllers::Survey;
+use crate::controllers::FileSurvey;
 use crate::ids::ControllerId;
 
 /// Why a learner may not vote yet; `None` if it may.
-pub(super) fn delays_vote(survey: &Survey, id: ControllerId) -> Option<String> {
+pub(super) fn delays_vote(survey: &FileSurvey, id: ControllerId) -> Option<String> {
     lacks(survey, id.0)
 }
 
 /// Why a voter may not be removed yet; `None` if it may. `is_heard` says whether that voter is connected.
 pub(super) fn delays_removal(
-    survey: &Survey,
+    survey: &FileSurvey,
     members: &Members,
     id: ControllerId,
     is_heard: bool,
@@ -34,7 +34,7 @@ pub(super) fn delays_removal(
     })
 }
 
-fn lacks(survey: &Survey, id: u64) -> Option<String> {
+fn lacks(survey: &FileSurvey, id: u64) -> Option<String> {
     match survey.missing.get(&ControllerId(id)) {
         None => Some(format!("c{id} has not listed its files")),
         Some(missing) if missing.is_nothing() => None,

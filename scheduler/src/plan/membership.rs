@@ -6,7 +6,7 @@
 
 use super::copies;
 use crate::consensus::{Members, MembershipChange, Progress, Role};
-use crate::controllers::{Controller, DesiredRole, Survey};
+use crate::controllers::{Controller, DesiredRole, FileSurvey};
 use crate::ids::ControllerId;
 use crate::mutants::{self, Mutant};
 use crate::state::State;
@@ -25,7 +25,7 @@ pub struct LeaderView<'a> {
     /// How far each member's log has come, if that is known.
     pub progress: &'a dyn Fn(ControllerId) -> Option<Progress>,
     /// What the present members lack of files and history; `None` if the driver stores neither.
-    pub survey: Option<&'a Survey>,
+    pub survey: Option<&'a FileSurvey>,
 }
 
 impl LeaderView<'_> {

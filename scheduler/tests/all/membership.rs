@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use tidegate_scheduler::command::{ClientCommand, Command, Entry};
 use tidegate_scheduler::consensus::{Members, MembershipChange, Progress, Restored, Role};
-use tidegate_scheduler::controllers::{Missing, Survey};
+use tidegate_scheduler::controllers::{FileSurvey, Missing};
 use tidegate_scheduler::ids::{ClientToken, ControllerId};
 use tidegate_scheduler::plan::membership::{LeaderView, MembershipStep, delays, is_settled, next};
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
@@ -17,7 +17,7 @@ struct TestMembership {
     /// The connected members, with the last log entry that each has.
     connected: BTreeMap<u64, u64>,
     /// `None` for a driver that stores no files. A change of members empties it.
-    survey: Option<Survey>,
+    survey: Option<FileSurvey>,
 }
 
 impl TestMembership {
@@ -78,7 +78,7 @@ impl TestMembership {
                 MembershipStep::Change(change) => {
                     steps.push(format!("{:?}", change.steps));
                     self.change(&change);
-                    self.survey = self.survey.take().map(|_| Survey::default());
+                    self.survey = self.survey.take().map(|_| FileSurvey::default());
                 }
             }
         }
@@ -90,7 +90,7 @@ impl TestMembership {
         let missing =
             lacking.iter().map(|&(id, files)| (ControllerId(id), Missing { files, ..Missing::default() }));
         // Files that no controller has must delay nothing.
-        self.survey = Some(Survey { missing: missing.collect(), lost: 1, ..Survey::default() });
+        self.survey = Some(FileSurvey { missing: missing.collect(), lost: 1, ..FileSurvey::default() });
         self.take_all_steps()
     }
 

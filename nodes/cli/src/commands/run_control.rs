@@ -28,7 +28,7 @@ pub(crate) struct RunNamesArgs {
 
 impl RunNamesArgs {
     pub(crate) fn hold(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        self.change(format, |name| {
+        self.change(format, client, |name| {
             client.command(&format!("/runs/{}/hold", segment(name)))?;
             let workspace = client.workspace_option();
             note(format_args!(
@@ -39,7 +39,7 @@ impl RunNamesArgs {
     }
 
     pub(crate) fn release(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        self.change(format, |name| {
+        self.change(format, client, |name| {
             client.command(&format!("/runs/{}/release", segment(name)))?;
             note(format_args!("run {name} is released"));
             Ok(())
@@ -47,7 +47,7 @@ impl RunNamesArgs {
     }
 
     pub(crate) fn delete(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        self.change(format, |name| {
+        self.change(format, client, |name| {
             client.delete(&format!("/runs/{}", segment(name)), &[])?;
             note(format_args!("run {name} is deleted, with its logs and outputs"));
             Ok(())
@@ -58,6 +58,7 @@ impl RunNamesArgs {
     fn change(
         &self,
         format: OutputFormat,
+        client: &Client,
         mut change: impl FnMut(&str) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         let mut changed = ChangedRuns::default();

@@ -74,19 +74,12 @@ fn page(details: &RunDetails) -> String {
     let command = command.map(|text| with_inputs(text, &run.name, &details.job).trim().to_owned());
     let last = details.attempts.last();
     let element_result = last.filter(|_| run.count > 1).and_then(|attempt| attempt.result.as_ref());
+    let release = format!("yes; `tidegate run release {}` lets it start", run.name);
     let head = pairs([
         ("name", Some(run.name.clone())),
         ("display name", run.display_name.as_deref().map(|name| one_line(name).into_owned())),
         ("state", Some(run.state.to_string())),
-        (
-            "held",
-            run.held.then(|| {
-                in_workspace(
-                    &format!("yes; `tidegate run release {}` lets it start", run.name),
-                    &run.workspace,
-                )
-            }),
-        ),
+        ("held", run.held.then(|| in_workspace(&release, &run.workspace))),
         ("progress", run.progress.as_ref().map(progress)),
         ("result", run.result.clone().or_else(|| element_result.cloned())),
         ("instances", details.gang.as_ref().map(|near| instances(run.count, near))),

@@ -237,11 +237,11 @@ impl UserTokenArgs {
 /// Prints the token alone, so that a script can save it.
 fn print_token(format: OutputFormat, client: &Client, made: &UserToken) -> Result<(), CliError> {
     format.print(made, |made| made.token.clone())?;
-    let expiry = made.expires_at.as_ref().map(|at| format!("expires at {}, and ", at.0));
+    let expiry = made.expires_at.as_ref().map(|at| format!("expires at {}", at.0));
     note(format_args!(
-        "this token of {} {}is not shown again; the user gives it to `tidegate login {}`",
+        "this token of {} {}, and is not shown again; the user gives it to `tidegate login {}`",
         made.name,
-        expiry.unwrap_or_default(),
+        expiry.as_deref().unwrap_or("never expires"),
         client.servers().join(",")
     ));
     Ok(())
@@ -251,6 +251,11 @@ fn set_role(format: OutputFormat, client: &Client, name: &str, change: RolePut) 
     let change = RolePut { workspace: change.workspace.or_else(|| client.workspace()), ..change };
     let user: UserView = client.put(&format!("/users/{}/role", segment(name)), &[], &change)?;
     format.print(&user, |user| format!("{}: {}", user.name, roles(user)))?;
+    if let (None, None, Some(workspace)) = (change.role, &change.workspace, user.workspaces.keys().next()) {
+        note(format_args!(
+            "{name} keeps its roles in single workspaces; `tidegate user revoke {name} --in {workspace}` takes one away"
+        ));
+    }
     if let (None, Some(workspace), Some(role)) = (change.role, &change.workspace, user.cluster) {
         note(format_args!(
             "{name} is still {} in {workspace}, by a role for all workspaces; `tidegate user revoke {name}` without a workspace takes that away",

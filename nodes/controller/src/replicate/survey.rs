@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tidegate_scheduler::Input;
-use tidegate_scheduler::controllers::{Missing, Roster, Survey};
+use tidegate_scheduler::controllers::{FileSurvey, Missing, Roster};
 use tidegate_scheduler::ids::ControllerId;
 use tidegate_store::Digest;
 use tidegate_transport::link::Link;
@@ -81,20 +81,20 @@ async fn repeat(handles: &Handles, roster: &Roster, is_changing: &mut bool) {
     }
 }
 
-/// One survey.
+/// Makes one survey, and reports each step of it to the core.
 struct Surveyor<'a> {
     handles: &'a Handles,
     roster: &'a Roster,
-    survey: RefCell<Survey>,
+    survey: RefCell<FileSurvey>,
 }
 
 impl<'a> Surveyor<'a> {
     fn new(handles: &'a Handles, roster: &'a Roster) -> Surveyor<'a> {
-        let survey = Survey { roster: roster.clone(), missing: BTreeMap::new(), lost: 0 };
+        let survey = FileSurvey { roster: roster.clone(), missing: BTreeMap::new(), lost: 0 };
         Surveyor { handles, roster, survey: RefCell::new(survey) }
     }
 
-    fn report(&self, change: impl FnOnce(&mut Survey)) {
+    fn report(&self, change: impl FnOnce(&mut FileSurvey)) {
         change(&mut self.survey.borrow_mut());
         self.handles.core.input(Input::Surveyed { survey: Box::new(self.survey.borrow().clone()) });
     }

@@ -11,6 +11,7 @@ use tidegate_api::{
 };
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, QuotaKey};
+use tidegate_scheduler::state::machines::MACHINES_REGION;
 use tidegate_scheduler::state::quota::{Allowance, Budget, Period};
 
 /// Lists all allowances, and the usage that counts against them.
@@ -19,9 +20,9 @@ use tidegate_scheduler::state::quota::{Allowance, Budget, Period};
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/quotas")]
-pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
+pub(crate) async fn list(app: web::Data<App>, caller: Caller) -> ApiResult {
     let views = app
-        .read(|core| {
+        .read(move |core| {
             let state = core.state();
             // Usage of a family is always shown for the whole region. Workspaces and teams are shown if one of them or
             // of their siblings has an allowance.
@@ -31,10 +32,20 @@ pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
                 let whole_region = key.workspace.is_none() && key.family.is_some();
                 whole_region || granted.iter().any(|other| are_siblings(key, other))
             };
-            state.quota().keys().filter(shown).map(|key| view(state, &key)).collect::<Vec<_>>()
+            let visible = state.quota().keys().filter(|key| is_visible(state, caller.user(), key));
+            visible.filter(shown).map(|key| view(state, &key)).collect::<Vec<_>>()
         })
         .await?;
     Ok(HttpResponse::Ok().json(Page::whole(views)))
+}
+
+/// The family of a pool of machines has the pool's name, which users without a role there must not learn.
+fn is_visible(state: &State, user: &str, key: &QuotaKey) -> bool {
+    let Some(family) = key.family.as_ref().filter(|_| key.region == MACHINES_REGION) else { return true };
+    let pools = state.pools().map(|(_, pool)| &pool.settings);
+    let mut of_family = pools.filter(|pool| pool.region == MACHINES_REGION && pool.size.family == *family);
+    let reads = |workspace| state.users().role(user, workspace).is_some();
+    reads(None) || of_family.any(|pool| reads(Some(&pool.workspace)))
 }
 
 /// Whether both keys are equal or siblings: accounts of the same level under the same parent.

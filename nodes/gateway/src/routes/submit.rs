@@ -11,6 +11,7 @@ use crate::problem::{ApiError, ApiResult};
 use crate::stored_tree;
 use crate::submission::{self, ContentReference, ImageDigests, ParsedSubmission, local_inputs};
 use actix_web::{HttpResponse, post, web};
+use serde_json::Value;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
@@ -59,7 +60,7 @@ pub(crate) struct CheckedRun {
     job: Box<Job>,
     name: String,
     workspace: String,
-    warning: Option<String>,
+    warnings: Vec<String>,
 }
 
 /// Checks one run, and completes its job. `position` is its index in the request.
@@ -76,6 +77,7 @@ pub(crate) async fn check_run(
     if !app.config.outside.mirrors.is_empty() {
         Box::pin(local_inputs::fill(app, caller, &mut request.job)).await?;
     }
+    let password = password_warning(&request.job);
     let warning =
         submission::complete_environment(app, &mut request, images, || key.run_name(position)).await?;
     let choices = |job: &_, tier, need: &_| submission::choices(&app.controller, job, tier, need);
@@ -86,7 +88,24 @@ pub(crate) async fn check_run(
     contents.check(app, caller, &references).await?;
     let (name, workspace) = (submit.name.clone(), submit.workspace.clone());
     settings.owner = Some(caller.user().to_owned());
-    Ok(CheckedRun { job: Box::new(Job::new(submit, settings)), name, workspace, warning })
+    Ok(CheckedRun {
+        job: Box::new(Job::new(submit, settings)),
+        name,
+        workspace,
+        warnings: warning.into_iter().chain(password).collect(),
+    })
+}
+
+/// Answers hide such a password, so its user would take it for safe.
+fn password_warning(job: &Value) -> Option<String> {
+    let environment = job.get("code").and(job.get("environment"))?;
+    let mut hidden = environment.clone();
+    tidegate_spec::hide_passwords_in(&mut hidden);
+    (hidden != *environment).then(|| {
+        "a URL of the environment has a password. If its file is in `code`, every reader of the workspace can download it; \
+         write `${{secrets.NAME}}` in its place"
+            .to_owned()
+    })
 }
 
 /// Comes before all else: a refusal must not tell what the workspace has.
@@ -100,11 +119,11 @@ pub(crate) async fn queue_run(
     key: IdempotencyKey,
     run: CheckedRun,
 ) -> Result<SubmitAnswer, ApiError> {
-    let CheckedRun { job, name, workspace, warning } = run;
+    let CheckedRun { job, name, workspace, warnings } = run;
     let outcome = app.ask(caller, key, ClientCommand::SubmitJob(job)).await?;
     let known = matches!(outcome, Outcome::Submitted { known: true, .. });
     let url = format!("/api/v1/runs/{name}?workspace={workspace}");
-    Ok(SubmitAnswer { name, workspace, known, url, warnings: warning.into_iter().collect() })
+    Ok(SubmitAnswer { name, workspace, known, url, warnings })
 }
 
 /// The content that was checked during one request.

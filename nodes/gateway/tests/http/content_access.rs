@@ -8,11 +8,11 @@ use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
 /// A user at one controller.
 #[derive(Clone, Copy)]
-struct Person<'a>(&'a TestGateway, &'a str);
+struct ContentUser<'a>(&'a TestGateway, &'a str);
 
-impl Person<'_> {
+impl ContentUser<'_> {
     fn send(self, request: &str, body: &str) -> (u16, String) {
-        let (Person(server, token), length) = (self, body.len());
+        let (ContentUser(server, token), length) = (self, body.len());
         let head = format!(
             "{request} HTTP/1.1\nHost: {}\nAuthorization: Bearer {token}\nContent-Length: {length}",
             server.address
@@ -59,7 +59,7 @@ fn input(content: &str) -> Value {
 fn an_upload_belongs_to_its_user_until_a_run_names_it() {
     let cluster = GatewayCluster::start();
     let tokens = with_pools(cluster.server(cluster.leader()));
-    let at = |id| [0, 1, 2].map(|user| Person(cluster.server(id), &tokens[user]));
+    let at = |id| [0, 1, 2].map(|user| ContentUser(cluster.server(id), &tokens[user]));
     let ([ann, ..], [ann_elsewhere, ..], [_, abe, bob]) = (at(1), at(2), at(3));
     assert_eq!(ann.upload("data", ""), 201);
     assert!(ann_elsewhere.reads("data") && !abe.reads("data") && !bob.reads("data"));
@@ -76,7 +76,7 @@ fn an_upload_belongs_to_its_user_until_a_run_names_it() {
 fn a_digest_gives_nothing_to_another_workspace() {
     let server = TestGateway::start();
     let tokens = with_pools(&server);
-    let [ann, abe, bob] = [0, 1, 2].map(|user| Person(&server, &tokens[user]));
+    let [ann, abe, bob] = [0, 1, 2].map(|user| ContentUser(&server, &tokens[user]));
     let digest = Digest::of(b"data");
     let file = TreeEntry { path: "f".into(), kind: TreeKind::File { digest, size: 4, executable: false } };
     let tree =

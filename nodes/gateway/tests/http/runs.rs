@@ -229,7 +229,7 @@ fn an_ended_run_shows_when_it_will_be_removed() {
     assert!(outputs.is_string());
     // A new leader raises the machine version at once.
     let started = Instant::now();
-    while server.get("/status").json()["machine_version"] != json!(2) {
+    while server.get("/status").json()["machine_version"] != tidegate_scheduler::version::NEWEST {
         assert!(started.elapsed() < Duration::from_secs(60), "the machine version did not rise in time");
     }
     let keep = |body: Value| server.post("/runs/one/keep", &body);

@@ -80,14 +80,7 @@ impl State {
             ClientCommand::JoinController { token } => self.join_controller(token, context),
             ClientCommand::RevokeMachine { node } => self.revoke_machine(*node, context),
             ClientCommand::Requested(request) => self.apply_client(&request.command, context),
-            ClientCommand::ChangeUser(change) => {
-                let had_unix_user = self.users.unix_user(change.name()).is_some();
-                self.users.change(change, self.wall)?;
-                if had_unix_user && self.users.unix_user(change.name()).is_none() {
-                    self.note_unmapped(change.name());
-                }
-                Ok(Outcome::Done)
-            }
+            ClientCommand::ChangeUser(change) => self.change_user(change),
             ClientCommand::Act(act) => self.permit(act),
             ClientCommand::RenewAuthority(new) => self.renew_authority(new, context),
             ClientCommand::EndAuthorityRenewal { id } => Ok(self.end_renewal(*id, context)),

@@ -2,7 +2,7 @@
 
 use super::State;
 use crate::access::{AccessRole, Act, SERVER_USER, UserChange};
-use crate::command::{ClientCommand, UserRequest};
+use crate::command::{ClientCommand, Outcome, UserRequest};
 use crate::ids::{ContentId, Fence, NodeId, RunId};
 use crate::machine::Admits;
 use crate::refusal::Refusal;
@@ -95,11 +95,18 @@ impl State {
         self.users.unix_user(owner).is_some() || self.users.unmapped.get(owner).is_some_and(goes_on)
     }
 
-    /// Remembers the attempts of a user who has just lost the Unix user.
-    pub(super) fn note_unmapped(&mut self, owner: &str) {
-        if self.version < version::FORMER_UNIX_USERS {
-            return;
+    /// Changes a user. If the user loses a Unix user, the attempts that still have it are remembered.
+    pub(super) fn change_user(&mut self, change: &UserChange) -> Result<Outcome, Refusal> {
+        let owner = change.name();
+        let had = self.users.unix_user(owner).is_some();
+        self.users.change(change, self.wall)?;
+        if had && self.users.unix_user(owner).is_none() && self.version >= version::FORMER_UNIX_USERS {
+            self.note_unmapped(owner);
         }
+        Ok(Outcome::Done)
+    }
+
+    fn note_unmapped(&mut self, owner: &str) {
         let mut unmapped = (*self.users.unmapped).clone();
         unmapped.retain(|name, _| self.has_unix_user(name, None));
         let own = self.attempts().filter(|(_, attempt)| self.owner(attempt.slot.run) == owner);

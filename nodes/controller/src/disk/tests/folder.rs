@@ -50,9 +50,9 @@ fn the_error_for_a_locked_folder_names_the_process() {
 fn an_unsupported_format_is_refused() {
     let dir = tempfile::tempdir().expect("a temporary folder");
     drop(DataFolder::open(dir.path()).expect("the data folder opens"));
-    fs::write(dir.path().join("format"), "tidegate 7\n").expect("the file can be written");
+    fs::write(dir.path().join("format"), "tidegate 99\n").expect("the file can be written");
     let error = DataFolder::open(dir.path()).expect_err("a newer format is refused");
-    assert!(matches!(error, FolderError::NewerFormat { found: 7, supported: 6, .. }), "{error:?}");
+    assert!(matches!(error, FolderError::NewerFormat { found: 99, .. }), "{error:?}");
     fs::write(dir.path().join("format"), "tidegate 1\n").expect("the file can be written");
     let error = DataFolder::open(dir.path()).expect_err("an older format is refused");
     assert!(matches!(error, FolderError::OlderFormat { found: 1, oldest: 5, .. }), "{error:?}");

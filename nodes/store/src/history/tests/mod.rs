@@ -41,8 +41,12 @@ struct HistoryFixture {
 impl HistoryFixture {
     /// Starts with one pool that has one node of 64 vCPUs.
     fn new() -> Self {
+        Self::of(State::new())
+    }
+
+    fn of(state: State) -> Self {
         let folder = TempDir::new().unwrap();
-        let mut fixture = Self { state: State::new(), folder, history: None, events: Vec::new() };
+        let mut fixture = Self { state, folder, history: None, events: Vec::new() };
         fixture.reopen();
         let size = VmSize {
             name: "Test_D64".into(),
