@@ -193,3 +193,16 @@ fn missing_blob(digest: &Digest) -> ApiError {
     let detail = format!("blob {digest} is not stored; upload it first with `PUT /api/v1/blobs/{digest}`");
     ApiError::new(400, "missing-blob", "Content that the run needs is not stored", detail)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_password_that_may_be_in_the_code_too_gets_a_warning() {
+        let job = |password| json!({"code": "c", "environment": {"conda_file": format!("https://ann:{password}@index/")}});
+        assert!(password_warning(&job("plain")).is_some());
+        assert_eq!(password_warning(&job("${{secrets.index}}")), None);
+    }
+}

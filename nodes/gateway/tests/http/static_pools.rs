@@ -1,6 +1,7 @@
 //! Pools whose nodes are machines that join.
 
 use crate::harness::{TestGateway, job};
+use crate::users::{create, send};
 use serde_json::{Value, json};
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::command::ClientCommand;
@@ -77,6 +78,19 @@ fn the_name_of_a_machine_stands_for_its_nodes() {
         assert_eq!(server.post(path, &json!({})).json()["name"], "n1");
     }
     assert_eq!(server.post("/nodes/gpu-bax/drain", &json!({})).problem(), "not-found");
+}
+
+#[test]
+fn machines_and_their_pools_are_unknown_in_other_workspaces() {
+    let server = TestGateway::with_pool();
+    server.put("/pools/lab", &pool(json!({"provider": "static", "cpus": 8, "memory": "32Gi", "gpus": 1})));
+    join(&server);
+    for (workspace, is_known) in [("default", true), ("other", false)] {
+        let token = create(&server, workspace, "operator", &[workspace]);
+        let get = |path| send(&server, &token, "GET", path, &Value::Null);
+        assert_eq!(get("/quotas").1.contains(r#""lab""#), is_known);
+        assert_eq!([get("/nodes/n1").0, get("/nodes/gpu-box").0], [if is_known { 200 } else { 404 }; 2]);
+    }
 }
 
 #[test]

@@ -14,7 +14,13 @@ pub(crate) fn create(server: &TestGateway, name: &str, role: &str, workspaces: &
 }
 
 /// Sends a request with a user's token. Returns the status and the whole response.
-fn send(server: &TestGateway, token: &str, method: &str, path: &str, body: &Value) -> (u16, String) {
+pub(crate) fn send(
+    server: &TestGateway,
+    token: &str,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> (u16, String) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let head = format!(
         "{method} /api/v1{path} HTTP/1.1\nHost: {}\nAuthorization: Bearer {token}\nContent-Length: {}",
