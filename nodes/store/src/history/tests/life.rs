@@ -47,7 +47,7 @@ fn a_run_is_recorded_from_submission_to_end() {
 
 #[test]
 fn a_late_report_counts_from_its_machine_version_on_and_only_from_the_attempts_node() {
-    let mut fixture = HistoryFixture::of(tidegate_scheduler::State::founded(&[1]));
+    let mut fixture = HistoryFixture::of(State::founded(&[1]));
     let run = fixture.submit(submission("lost", 1, "{}"));
     let fence = fixture.start(run, 0);
     fixture.apply(vec![Command::Observed(Observation::AttemptLost { fence })]);
