@@ -17,6 +17,7 @@ fn outputs_are_read_through_their_workspace_also_after_a_restart() -> Result<()>
     let line = format!("GET /api/v1/blobs/{}", Digest::of(b"model\n"));
     for restart in [false, true] {
         if restart {
+            cluster.kill_controller()?;
             cluster.restart()?;
         }
         for (token, status) in [(&bob, 404), (&ann, 200)] {
