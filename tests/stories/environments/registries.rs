@@ -153,9 +153,10 @@ fn a_machine_loads_an_image_that_another_one_has_fetched() -> Result<()> {
     setting.registry.log_in(&first, TestRegistry::LOGIN)?;
     run(&first, "fetches", &job(&image, "true", ""))?.succeeded()?;
     let pinned = first.run("fetches")?["job"]["environment"]["image"].take();
+    let second = other.server(&config)?.up()?;
+    setting.registry.log_in(&second, TestRegistry::LOGIN)?;
     drop(setting.registry);
 
-    let second = other.server(&config)?.up()?;
     let loaded =
         run(&second, "loads", &job(pinned.as_str().unwrap_or_default(), "cat /marker", ""))?.succeeded()?;
     ensure!(

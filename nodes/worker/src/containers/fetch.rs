@@ -64,13 +64,20 @@ impl ImageFetch<'_> {
         let facts = self.find().await?;
         let facts = facts
             .ok_or_else(|| cannot_start(format!("{engine} has fetched {name}, but does not know it")))?;
-        let is_shared_as_private = || self.shared_file().is_some_and(|file| private_mark(&file).exists());
-        if login.is_some() || (!is_pulled && is_shared_as_private()) {
-            let fingerprint = login.as_ref().map_or("", LoginFile::fingerprint);
+        let private = match is_pulled {
+            true => login.map(|login| login.fingerprint().to_owned()),
+            // A mark that cannot be read admits no login.
+            false => self
+                .shared_file()
+                .map(|file| private_mark(&file))
+                .filter(|mark| mark.exists())
+                .map(|mark| fs::read_to_string(mark).unwrap_or_default()),
+        };
+        if let Some(fingerprint) = &private {
             ImageLogins::of(&self.folder.join(facts.id_digits())).restrict(fingerprint)?;
         }
         if is_pulled {
-            self.share(login.is_some()).await;
+            self.share(private.as_deref()).await;
         }
         let shared_name = self.shared_file().map(|_| self.shared_name());
         Ok(EngineImage {
@@ -113,15 +120,15 @@ impl ImageFetch<'_> {
     }
 
     /// The run does not need the shared copy, so a failure is only logged.
-    async fn share(&self, is_private: bool) {
+    async fn share(&self, fingerprint: Option<&str>) {
         let Some(file) = self.shared_file() else { return };
         let (log, tag) = (self.requester.log, self.shared_name());
         let partial = file.with_extension(format!("{:016x}", rand::random::<u64>()));
         let save = async {
             self.engine.execute(&["tag", &self.name.to_string(), &tag], None, log).await?;
             make_private(file.parent().unwrap_or(&file), None).map_err(|error| error.to_string())?;
-            if is_private {
-                fs::write(private_mark(&file), "").map_err(|error| error.to_string())?;
+            if let Some(fingerprint) = fingerprint {
+                fs::write(private_mark(&file), fingerprint).map_err(|error| error.to_string())?;
             }
             self.engine
                 .execute(&["save", "--output", &partial.display().to_string(), &tag], None, log)
@@ -136,7 +143,7 @@ impl ImageFetch<'_> {
     }
 }
 
-/// The file that says that a shared image was fetched with the login of a workspace.
+/// The file with the fingerprint of the login with which a shared image was fetched.
 fn private_mark(shared: &Path) -> PathBuf {
     shared.with_extension("private")
 }
