@@ -160,7 +160,9 @@ fn a_controller_without_data_is_replaced() {
     let c2_pid = pid(&up, "c2");
     fs::rename(up.data.join("c2"), home.path().join("robbed")).unwrap();
     kill(&c2_pid);
-    home.until("controller list -o json", |list| voters(list) == [1, 3, 4]);
+    // Until c2 is off the list there are four voters, and the two that this story leaves would be no majority.
+    let is_replaced = |list: &Value| list["items"].as_array().map(Vec::len) == Some(3);
+    home.until("controller list -o json", |list| voters(list) == [1, 3, 4] && is_replaced(list));
     assert!(up.log().contains("c4 in place of c2"), "{}", up.log());
     up.signal("INT");
     assert_eq!(up.ended(), 0, "{}", up.log());
