@@ -49,17 +49,22 @@ fn exchange(replicas: &mut Replicas, at: usize, program: PathBuf) -> Result<Dura
     Ok(begun.elapsed())
 }
 
-#[test]
-fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
-    let (old, new) = (released()?, tidegate_binary()?);
-    let mut replicas = Replicas::found_by(old.clone(), 3)?;
-    replicas.start_all()?;
+fn apply_pools(replicas: &Replicas) -> Result<()> {
     for (pool, instances) in [("busy", 2), ("lasting", 1)] {
         let size = json!({
             "type": "amlcompute", "size": "Standard_D4s_v3", "min_instances": instances, "max_instances": instances,
         });
         replicas.caller(0).apply_pool(pool, &size)?;
     }
+    Ok(())
+}
+
+#[test]
+fn controllers_are_upgraded_one_by_one_under_load() -> Result<()> {
+    let (old, new) = (released()?, tidegate_binary()?);
+    let mut replicas = Replicas::found_by(old.clone(), 3)?;
+    replicas.start_all()?;
+    apply_pools(&replicas)?;
     let tally = ExecutionTally::new(&replicas.home().path().join("tally"))?;
     let clients = |prefix: &str| {
         let callers = replicas.callers().into_iter().map(|caller| caller.patience(PATIENCE));

@@ -47,24 +47,20 @@ fn a_run_is_recorded_from_submission_to_end() {
 
 #[test]
 fn a_late_report_counts_from_its_machine_version_on_and_only_from_the_attempts_node() {
-    let mut fixture = HistoryFixture::of(State::founded(&[1]));
-    let run = fixture.submit(submission("lost", 1, "{}"));
-    let fence = fixture.start(run, 0);
-    fixture.apply(vec![Command::Observed(Observation::AttemptLost { fence })]);
-    let late = report(fence, End::Succeeded);
-    let started_after = |fixture: &mut HistoryFixture, node| {
+    for (state, node, counts) in
+        [(State::founded(&[1]), 1, false), (State::new(), 2, false), (State::new(), 1, true)]
+    {
+        let mut fixture = HistoryFixture::of(state);
+        let run = fixture.submit(submission("lost", 1, "{}"));
+        let fence = fixture.start(run, 0);
+        fixture.apply(vec![Command::Observed(Observation::AttemptLost { fence })]);
+        let late = report(fence, End::Succeeded);
         let ended = Observation::Ended { node: NodeId(node), report: Box::new(late.clone()) };
         fixture.apply(vec![Command::Observed(ended)]);
         let attempt = fixture.history().attempt(fence).unwrap().unwrap();
         assert!(!attempt.accepted());
-        attempt.report.map(|report| report.started)
-    };
-    assert_eq!(started_after(&mut fixture, 1), None);
-    for to in 2..=tidegate_scheduler::version::LATE_REPORTS {
-        fixture.apply(vec![Command::Plan(PlanCommand::RaiseVersion { to })]);
+        assert_eq!(attempt.report.map(|report| report.started), counts.then_some(late.started));
     }
-    assert_eq!(started_after(&mut fixture, 2), None);
-    assert_eq!(started_after(&mut fixture, 1), Some(late.started));
 }
 
 #[test]
