@@ -263,7 +263,7 @@ impl ClusterCa {
         self.sealing_key(b"keys of stored secrets")
     }
 
-    /// The secret of a token. All who have the authority's key derive the same from the same `seed`, and nobody else can.
+    /// The secret of a token. It depends only on the CA's key and `seed`, so every controller derives the same one.
     pub fn token_secret(&self, seed: &[u8]) -> SealingKey {
         self.sealing_key(&[b"tidegate token ", seed].concat())
     }
