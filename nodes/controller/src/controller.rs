@@ -1,17 +1,17 @@
 //! The public handle of a running controller.
 
-use crate::bundle::{BundleError, JoinBundle};
 use crate::config::ControllerConfig;
 use crate::core_handle::Stopping;
 use crate::disk::DataFolder;
 use crate::handles::Handles;
 use crate::leadership::Leadership;
-use crate::live_log::{LiveLog, LogUnavailable};
+use crate::links::live_log::{LiveLog, LogUnavailable};
 use crate::membership::Membership;
 use crate::messages::{CoreMessage, FlushHistory, SettleHistory};
 use crate::replicate::blobs::ReplicatedBlobs;
 use crate::replicate::forward::{ForwardError, ForwardHandler, OutgoingRequest};
 use crate::replicate::leader_questions::LeaderQuestions;
+use crate::trust::bundle::{BundleError, JoinBundle};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -3,13 +3,13 @@
 use crate::actors::disk::DiskActor;
 use crate::actors::pool::Pools;
 use crate::actors::snapshot;
-use crate::authority_renewal::ask_to_renew;
 use crate::disk::{FolderError, Format};
 use crate::handles::Handles;
 use crate::messages::{CompactLog, CopyHistory, RecordEvent, SendToNode, WriteLog};
 use crate::pending_replies::PendingReplies;
 use crate::replicate::controller_addresses::ControllerAddresses;
 use crate::replicate::snapshots;
+use crate::trust::ca_renewal::ask_to_renew;
 use actix::Addr;
 use std::sync::Arc;
 use tidegate_scheduler::event::{Event, What};

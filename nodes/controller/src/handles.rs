@@ -1,18 +1,18 @@
 //! The handles that the controller's actors and links share.
 
 use crate::actors::history::HistoryActor;
-use crate::authority::HeldAuthority;
+use crate::blobs::job_specs::JobSpecCache;
+use crate::blobs::log_copies::LockedCopies;
 use crate::core_handle::CoreHandle;
 use crate::disk::SnapshotStore;
-use crate::job_specs::JobSpecCache;
 use crate::leadership::Leadership;
-use crate::log_copies::LockedCopies;
-use crate::node_links::NodeLinks;
-use crate::peers::Peers;
+use crate::links::nodes::NodeLinks;
+use crate::links::peers::Peers;
 use crate::process::{Process, ProcessView};
 use crate::replicate::blobs::ReplicatedBlobs;
 use crate::replicate::forward::Forwarder;
 use crate::stop_signals::{FatalSignal, RemovalSignal};
+use crate::trust::ca::HeldAuthority;
 use actix::Addr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

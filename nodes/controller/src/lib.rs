@@ -12,65 +12,40 @@
 //! share one value of `handles`.
 
 mod actors;
-mod authority;
-mod authority_renewal;
-mod blob_requests;
-mod bundle;
-mod bundle_file;
-mod certificate;
-mod certificate_names;
+mod blobs;
 mod clock;
 mod config;
-mod connections;
 mod controller;
 mod core_handle;
 pub mod disk;
-mod durable_state;
 mod effects;
-mod enter;
 mod environment_blobs;
 mod handles;
-mod job_specs;
-mod joining;
 mod leader_watch;
 mod leadership;
-mod live_log;
-mod log_copies;
-mod machine_links;
+mod links;
 mod membership;
 mod messages;
-mod network;
-mod node_links;
-mod output_expiry;
-mod peers;
 mod pending_replies;
-mod piece_reader;
 mod process;
 mod providers;
 mod recorder;
-mod refusal_log;
 mod replicate;
-mod run_results;
-mod secrets;
 mod start;
-mod start_error;
 mod stop_signals;
-mod upload_receipts;
+mod trust;
 
-pub use authority_renewal::RenewalError;
-pub use bundle::{BundleError, JoinBundle, found};
-pub use bundle_file::BundleFile;
+pub use blobs::upload_receipts::Uploader;
 pub use clock::wall;
 pub use config::{ControllerConfig, NodeSetup, SetUpNode};
 pub use controller::{Controller, InviteError, usual_boot_time};
 pub use core_handle::Stopping;
-pub use enter::NotEntered;
-pub use joining::{JoinedMachine, MachineError, machine_key};
 pub use leader_watch::{LEADER_TIMEOUT, LeaderWatch};
 pub use leadership::Leadership;
-pub use live_log::{LiveLog, LogPiece, LogUnavailable};
+pub use links::enter::NotEntered;
+pub use links::live_log::{LiveLog, LogPiece, LogUnavailable};
+pub use links::network::{NetworkError, stored_authority};
 pub use membership::{Membership, MembershipError, read as membership};
-pub use network::{NetworkError, stored_authority};
 pub use process::{ProcessView, set_commit};
 pub use replicate::blobs::{BlobError, ReplicatedBlobs};
 pub use replicate::forward::{
@@ -78,12 +53,15 @@ pub use replicate::forward::{
     PendingResponse, ResponseSender,
 };
 pub use replicate::leader_view::NotCaughtUp;
-pub use secrets::SecretError;
+pub use start::error::StartError;
 pub use start::{RunningController, start};
-pub use start_error::StartError;
 pub use stop_signals::{FatalSignal, RemovalSignal};
 pub use tidegate_provider::MachineSettings;
-pub use upload_receipts::Uploader;
+pub use trust::bundle::{BundleError, JoinBundle, found};
+pub use trust::bundle_file::BundleFile;
+pub use trust::ca_renewal::RenewalError;
+pub use trust::joining::{JoinedMachine, MachineError, machine_key};
+pub use trust::secrets::SecretError;
 
 /// The program name and version that a controller sends in each handshake.
 pub(crate) const BUILD: &str = concat!("tidegate ", env!("CARGO_PKG_VERSION"));

@@ -1,8 +1,8 @@
 //! Makes the provider of a pool from the pool's settings.
 
-use crate::authority::HeldAuthority;
-use crate::certificate_names::node_name;
 use crate::config::{ControllerConfig, NodeSetup, SetUpNode};
+use crate::trust::ca::HeldAuthority;
+use crate::trust::certificate_names::node_name;
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::PathBuf;

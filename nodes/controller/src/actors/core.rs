@@ -1,13 +1,13 @@
 //! The actor that owns the core: it gives the core its inputs and carries out the effects.
 
-use crate::authority_renewal;
 use crate::clock::Clock;
 use crate::effects::Effects;
 use crate::leadership::Leadership;
-use crate::machine_links::{LinkRefusal, may_transfer, refuse_removed, send_setup};
+use crate::links::machines::{LinkRefusal, may_transfer, refuse_removed, send_setup};
 use crate::messages::{CoreMessage, NodeLink};
 use crate::recorder::Recorder;
 use crate::stop_signals::PanicGuard;
+use crate::trust::ca_renewal;
 use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
 use std::time::{Duration, Instant};
 use tidegate_scheduler::ids::{ControllerId, NodeId};
@@ -114,8 +114,8 @@ impl CoreActor {
         let mut certified = None;
         if let Input::Worker { node, message: FromWorker::Attach { .. } } = &input {
             let (state, handles) = (self.core.state(), self.effects.handles());
-            crate::joining::tell_node(*node, state, &handles.node_links);
-            certified = authority_renewal::certified(*node, state, handles);
+            crate::trust::joining::tell_node(*node, state, &handles.node_links);
+            certified = ca_renewal::certified(*node, state, handles);
         }
         if let Input::Worker { message: FromWorker::Phase { .. } | FromWorker::Attach { .. }, .. } = &input {
             self.effects.handles().progress.send_modify(|count| *count += 1);

@@ -1,9 +1,9 @@
 //! The actor of one node's link: it passes messages between the core and the node, and serves the node's blob requests.
 
-use crate::blob_requests;
+use crate::blobs::requests;
+use crate::blobs::run_results;
 use crate::handles::Handles;
 use crate::messages::{SendToNode, SettleHistory};
-use crate::run_results;
 use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Actor for NodeLinkActor {
         let served = async move {
             let Some(admitted) = admitted else { return };
             let Ok(may_transfer) = admitted.await else { return };
-            let serving = blob_requests::serve_node(node, link.clone(), may_transfer, handles.clone());
+            let serving = requests::serve_node(node, link.clone(), may_transfer, handles.clone());
             actix_rt::spawn(serving);
             read(node, link, handles).await;
         };

@@ -1,8 +1,8 @@
 //! Blobs that are replicated between controllers. A put is acknowledged once a majority of the voters has synced the blob. A
 //! blob that is missing here is fetched from another controller.
 
-use crate::peers::Peers;
-use crate::piece_reader::PieceReader;
+use crate::blobs::piece_reader::PieceReader;
+use crate::links::peers::Peers;
 use crate::replicate::majority_cache::MajorityCache;
 use crate::replicate::shortage::Shortage;
 use std::collections::VecDeque;

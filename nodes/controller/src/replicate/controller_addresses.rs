@@ -1,10 +1,10 @@
 //! The addresses of the controllers: from the state, and before that from the bundle with which this controller joined.
 
-use crate::joining;
+use crate::links::network::ControllersFile;
+use crate::links::nodes::NodeLinks;
+use crate::links::peers::Peers;
 use crate::membership;
-use crate::network::ControllersFile;
-use crate::node_links::NodeLinks;
-use crate::peers::Peers;
+use crate::trust::joining;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use tidegate_scheduler::State;

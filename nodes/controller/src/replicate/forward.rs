@@ -1,7 +1,7 @@
 //! Forwards HTTP requests of clients to another controller, and answers forwarded ones. Heads and bodies are sent on
 //! a bulk stream.
 
-use crate::peers::Peers;
+use crate::links::peers::Peers;
 use futures_util::future::BoxFuture;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

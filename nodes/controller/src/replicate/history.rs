@@ -1,6 +1,6 @@
 //! Copies run history between controllers, piece by piece. A controller needs that after a snapshot skipped log entries.
 
-use crate::peers::Peers;
+use crate::links::peers::Peers;
 use crate::replicate::blobs::ReplicatedBlobs;
 use std::time::Duration;
 use tidegate_store::{CopyPiece, HistoryError, RunHistory};

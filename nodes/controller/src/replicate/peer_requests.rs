@@ -1,7 +1,7 @@
 //! Answers the requests of other controllers on bulk streams.
 
 use super::{history, leader_requests, leader_view, snapshots};
-use crate::blob_requests;
+use crate::blobs::requests;
 use crate::handles::Handles;
 use crate::messages::SettleHistory;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ async fn answer(
         Err(over) => Err(over.to_string()),
         Ok(()) => match request {
             PeerRequest::Blobs(request) => {
-                return blob_requests::answer_locally(request, stream, handles.blobs.local().clone()).await;
+                return requests::answer_locally(request, stream, handles.blobs.local().clone()).await;
             }
             PeerRequest::ListBlobs { after, limit } => {
                 let listed = list(handles.blobs.local().clone(), after, limit.min(MAX_LISTED)).await;

@@ -1,8 +1,8 @@
 //! Join bundles. A bundle holds what a controller needs to join a cluster: its number, its certificate, the key of the
 //! cluster's authority, and the addresses of the other controllers. It is installed into an empty data folder.
 
-use crate::certificate_names::controller_name;
 use crate::membership::{self, Membership, MembershipError};
+use crate::trust::certificate_names::controller_name;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;

@@ -1,9 +1,9 @@
 //! Encrypts secrets before the core gets them, and decrypts those that an attempt needs for its node.
 
-use crate::authority::id_of;
 use crate::controller::Controller;
 use crate::core_handle::Stopping;
 use crate::handles::Handles;
+use crate::trust::ca::id_of;
 use std::sync::Arc;
 use thiserror::Error;
 use tidegate_scheduler::access::Requester;

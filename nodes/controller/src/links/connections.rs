@@ -1,11 +1,11 @@
 //! Accepts connections of nodes and of other controllers, and reads what other controllers send.
 
 use crate::actors::node_link::NodeLinkActor;
-use crate::certificate_names::{controller_of, node_name};
 use crate::handles::Handles;
+use crate::links::peers::PeerEvents;
 use crate::messages::{CoreMessage, NodeLink};
-use crate::peers::PeerEvents;
 use crate::replicate::peer_requests;
+use crate::trust::certificate_names::{controller_of, node_name};
 use actix::Actor;
 use std::sync::Arc;
 use tidegate_scheduler::Input;

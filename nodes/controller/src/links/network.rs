@@ -1,9 +1,9 @@
 //! Opens the port for nodes and other controllers, with the cluster's certificates.
 
-use crate::certificate::Certificate;
 use crate::config::ControllerConfig;
 use crate::disk::{DataFolder, TLS_FOLDER};
 use crate::membership::{self, Membership};
+use crate::trust::certificate::Certificate;
 use actix::Arbiter;
 use std::fs::DirBuilder;
 use std::io;

@@ -1,7 +1,7 @@
 //! The controller's own certificate. It stays the same over restarts, and is renewed while the controller runs.
 
-use crate::bundle::VALID;
-use crate::certificate_names::controller_name;
+use crate::trust::bundle::VALID;
+use crate::trust::certificate_names::controller_name;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use tidegate_transport::endpoint::Endpoint;

@@ -3,7 +3,7 @@
 use crate::config::ControllerConfig;
 use crate::disk::{DataFolder, DurableLog, SnapshotStore};
 use crate::membership::{self, Membership};
-use crate::start_error::StartError;
+use crate::start::error::StartError;
 use tidegate_scheduler::State;
 use tidegate_scheduler::consensus::{HardState, Restored};
 use tidegate_store::{BlobStore, RunHistory};

@@ -1,8 +1,8 @@
 //! Answers requests on bulk streams: for blobs, from nodes and other controllers, and for secrets, from nodes.
 
+use crate::blobs::piece_reader::PieceReader;
 use crate::handles::Handles;
-use crate::piece_reader::PieceReader;
-use crate::{log_copies, secrets};
+use crate::{blobs::log_copies, trust::secrets};
 use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
 use tidegate_scheduler::ids::{Fence, NodeId};

@@ -1,8 +1,8 @@
 //! The links to the other controllers. This controller dials each of them, and each of them dials this one. Either link
 //! serves both directions, so a controller that comes back is connected as soon as one side has dialled.
 
-use crate::certificate_names::controller_name;
-use crate::refusal_log::RefusalLog;
+use crate::links::refusal_log::RefusalLog;
+use crate::trust::certificate_names::controller_name;
 use actix::ArbiterHandle;
 use dashmap::DashMap;
 use futures_util::future::{AbortHandle, abortable};

@@ -1,10 +1,10 @@
 //! Machines that join with a token: their certificates, and where they find the controllers.
 
-use crate::certificate_names::node_name;
 use crate::controller::Controller;
 use crate::core_handle::Stopping;
-use crate::machine_links::other_boot;
-use crate::node_links::NodeLinks;
+use crate::links::machines::other_boot;
+use crate::links::nodes::NodeLinks;
+use crate::trust::certificate_names::node_name;
 use std::time::Duration;
 use thiserror::Error;
 use tidegate_scheduler::command::ClientCommand;

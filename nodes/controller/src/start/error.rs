@@ -1,8 +1,8 @@
 //! The errors of starting a controller.
 
 use crate::disk::{FolderError, LogError, SnapshotError};
+use crate::links::network::NetworkError;
 use crate::membership::MembershipError;
-use crate::network::NetworkError;
 use std::path::PathBuf;
 use thiserror::Error;
 use tidegate_scheduler::consensus::ConsensusError;

@@ -3,12 +3,12 @@
 //! Each controller reads the new authority with the key of the former one, stores it, and uses it from then on. Then it tells
 //! the others. The leader gives new certificates to the nodes that still have old ones.
 
-use crate::authority::{HeldAuthority, id_of};
-use crate::certificate::Certificate;
 use crate::controller::Controller;
 use crate::core_handle::Stopping;
 use crate::handles::Handles;
-use crate::node_links::NodeLinks;
+use crate::links::nodes::NodeLinks;
+use crate::trust::ca::{HeldAuthority, id_of};
+use crate::trust::certificate::Certificate;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};

@@ -1,6 +1,6 @@
 //! The links of the nodes that are connected now.
 
-use crate::machine_links::{LinkRefusal, may_transfer, refuse_copy, refuse_removed};
+use crate::links::machines::{LinkRefusal, may_transfer, refuse_copy, refuse_removed};
 use crate::messages::{NodeLink, SendToNode};
 use actix::Recipient;
 use dashmap::DashMap;

@@ -1,7 +1,7 @@
 //! The file of a join bundle. It is created before the cluster adds the controller, because a bundle that cannot be written
 //! would be lost, and the new controller could not join.
 
-use crate::bundle::{BundleError, JoinBundle, file};
+use crate::trust::bundle::{BundleError, JoinBundle, file};
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -57,8 +57,8 @@ impl Drop for BundleFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bundle::found;
     use crate::membership;
+    use crate::trust::bundle::found;
 
     #[test]
     fn a_bundle_is_installed_only_into_an_empty_folder() {

@@ -1,0 +1,9 @@
+//! The blobs that nodes and clients store and fetch: job specifications, results, copies of logs, upload receipts.
+
+pub(crate) mod job_specs;
+pub(crate) mod log_copies;
+pub(crate) mod output_expiry;
+pub(crate) mod piece_reader;
+pub(crate) mod requests;
+pub(crate) mod run_results;
+pub(crate) mod upload_receipts;

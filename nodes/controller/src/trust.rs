@@ -1,0 +1,10 @@
+//! Who may connect and read: the CA and its rotation, certificates, join bundles, joining machines and secrets.
+
+pub(crate) mod bundle;
+pub(crate) mod bundle_file;
+pub(crate) mod ca;
+pub(crate) mod ca_renewal;
+pub(crate) mod certificate;
+pub(crate) mod certificate_names;
+pub(crate) mod joining;
+pub(crate) mod secrets;
