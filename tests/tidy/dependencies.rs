@@ -61,9 +61,14 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ),
     ("tidegate-api", "nodes/api", &["scheduler"]),
     (
+        "tidegate-admission",
+        "nodes/admission",
+        &["api", "controller", "spec", "store", "transport", "wire", "scheduler"],
+    ),
+    (
         "tidegate-gateway",
         "nodes/gateway",
-        &["api", "controller", "spec", "store", "transport", "wire", "scheduler"],
+        &["admission", "api", "controller", "spec", "store", "transport", "wire", "scheduler"],
     ),
     (
         "tidegate",

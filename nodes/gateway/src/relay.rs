@@ -49,7 +49,7 @@ pub(crate) async fn relay(request: HttpRequest, body: web::Payload, app: web::Da
     }
     let body = body.into_inner();
     // The client of a command inside a run may send nothing for long.
-    let body = if routes::exec::is_exec(request.path()) { body } else { paced(body) };
+    let body = if routes::runs::exec::is_exec(request.path()) { body } else { paced(body) };
     // The right is watched here and not with the routes: only this controller knows its own first token.
     let need = table::find(&request.method, request.path()).map_or(RouteNeed::Open, |route| route.need);
     let permit = match request.workspace(need, &app.controller.users()) {

@@ -2,49 +2,25 @@
 
 #![allow(unused_qualifications, reason = "the macros of utoipa generate qualified paths")]
 
-mod agent_rights;
-mod audit;
-mod authority;
-mod batch;
-mod blobs;
-mod change;
-mod controllers;
-mod drain;
-mod dry_run;
-mod elements;
+mod access;
+pub(crate) mod cluster;
+mod content;
 mod environments;
-pub(crate) mod exec;
-mod explain;
-mod folders;
-pub(crate) mod health;
-mod join;
-mod keep;
-mod list;
-mod logs;
-mod machine_pools;
-mod new_secret;
-mod nodes;
-mod outputs;
 pub(crate) mod parameters;
 mod pools;
-mod program;
-mod quotas;
-mod run_control;
-mod secrets;
-mod show;
-mod sizes;
-mod status;
-mod submit;
+pub(crate) mod runs;
 pub(crate) mod table;
-mod tokens;
 pub(crate) mod unmatched;
-mod usage;
-mod users;
-mod wait;
-mod workspaces;
 
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
+use access::{audit, secrets, usage, users, workspaces};
+use cluster::{ca, controllers, drain, health, join, program, status, tokens};
+use content::{blobs, folders};
+use pools::{nodes, quotas, sizes};
+use runs::{
+    batch, change, control, dry_run, elements, exec, explain, keep, list, logs, outputs, show, submit, wait,
+};
 use std::sync::LazyLock;
 use table::Route;
 use tidegate_scheduler::access::AccessRole::{Contributor, Operator, Owner, Reader};
@@ -75,8 +51,8 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         outputs::file, pools::show, secrets::list, environments::list, environments::show,
     ],
     InWorkspace(Contributor) => [
-        change::cancel, change::retry, keep::keep, run_control::hold, run_control::release, run_control::set,
-        run_control::delete, exec::exec, secrets::put, secrets::delete, environments::put,
+        change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
+        control::delete, exec::exec, secrets::put, secrets::delete, environments::put,
         environments::delete,
     ],
     InWorkspace(Operator) => [pools::put, pools::delete, pools::drain, pools::resume, tokens::create],
@@ -86,7 +62,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     InCluster(Operator) => [quotas::put, workspaces::put, drain::drain, drain::resume],
     InCluster(Owner) => [
         users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,
-        authority::renew, authority::end_renewal,
+        ca::renew, ca::end_renewal,
     ],
 };
 

@@ -66,7 +66,7 @@ impl Drop for StartupResponder {
 
 async fn answer(request: HttpRequest) -> HttpResponse {
     match request.path() {
-        "/healthz" => crate::routes::health::healthy(),
+        "/healthz" => crate::routes::cluster::health::healthy(),
         _ => starting().error_response(),
     }
 }

@@ -1,7 +1,7 @@
 //! Lists, shows, adds and deletes environments of workspaces.
 
 use super::parameters::WorkspaceQuery;
-use super::submit::CheckedContents;
+use super::runs::submit::CheckedContents;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;

@@ -1,9 +1,12 @@
 //! Lists, shows, creates, changes and deletes pools.
 
-use super::agent_rights;
-use super::machine_pools;
+mod agent_rights;
+pub(crate) mod machine_pools;
+pub(crate) mod nodes;
+pub(crate) mod quotas;
+pub(crate) mod sizes;
+
 use super::parameters::WorkspaceQuery;
-use super::sizes::catalogue_size;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
@@ -12,6 +15,7 @@ use crate::problem::{self, ApiError, ApiResult};
 use crate::vocabulary::{self, gpus};
 use actix_web::{HttpResponse, delete, get, post, put, web};
 use serde_json::{Map, Value, json};
+use sizes::catalogue_size;
 use tidegate_api::{DrainReason, Page, PoolDelete, PoolView, read_region};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::ids::PoolId;

@@ -1,11 +1,11 @@
 //! Lists, shows, evicts and drains nodes.
 
-use super::parameters;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
+use crate::routes::parameters;
 use crate::vocabulary::{self, gpus};
 use actix_web::{HttpResponse, get, post, web};
 use serde::Deserialize;

@@ -1,13 +1,13 @@
 //! Submits a single run.
 
-use super::parameters::WorkspaceQuery;
-use super::secrets;
 use crate::app::{App, blocking};
 use crate::caller::Caller;
 use crate::content_access;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult};
+use crate::routes::access::secrets;
+use crate::routes::parameters::WorkspaceQuery;
 use crate::stored_tree;
 use crate::submission::{self, ContentReference, ImageDigests, ParsedSubmission, local_inputs};
 use actix_web::{HttpResponse, post, web};

@@ -1,12 +1,12 @@
 //! Starts commands inside runs.
 
-use super::parameters::WorkspaceQuery;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::exec_session;
 use crate::guard::{Permit, RouteNeed};
 use crate::live_view::{self, ElementPosition};
 use crate::problem::{ApiError, ApiResult};
+use crate::routes::parameters::WorkspaceQuery;
 use crate::websocket;
 use actix_web::{HttpRequest, get, web};
 use serde::Deserialize;

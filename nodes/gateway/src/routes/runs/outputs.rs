@@ -1,12 +1,12 @@
 //! Lists the outputs of runs and returns their files.
 
-use super::parameters::WorkspaceQuery;
 use crate::app::App;
 use crate::body_stream::blob_body;
 use crate::history_view;
 use crate::live_view;
 use crate::problem::{self, ApiError, ApiResult};
 use crate::request_memory::TakenMemory;
+use crate::routes::parameters::WorkspaceQuery;
 use crate::stored_tree;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
@@ -51,7 +51,7 @@ pub(crate) async fn list(
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"),
     ("path" = String, Path, description = "The output's name, then the path of a file in it"), OutputQuery, WorkspaceQuery), responses(
     (status = 200, description = "The file's content, or the list of entries", content(
-        (super::parameters::Bytes = "application/octet-stream"), (super::parameters::Text = "application/json"))),
+        (crate::routes::parameters::Bytes = "application/octet-stream"), (crate::routes::parameters::Text = "application/json"))),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/runs/{name}/outputs/{path:.*}")]

@@ -1,11 +1,11 @@
 //! Sets how long a run is kept.
 
-use super::parameters::WorkspaceQuery;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request};
+use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
 use tidegate_api::{KeepAnswer, KeepRequest, Timestamp};
 use tidegate_scheduler::command::ClientCommand;

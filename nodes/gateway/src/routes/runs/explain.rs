@@ -1,8 +1,8 @@
 //! Explains why a run waits.
 
-use super::parameters::WorkspaceQuery;
 use crate::app::{App, blocking};
 use crate::problem::{ApiError, ApiResult};
+use crate::routes::parameters::WorkspaceQuery;
 use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
 use serde_json::json;

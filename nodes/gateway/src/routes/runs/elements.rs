@@ -1,10 +1,10 @@
 //! Lists the elements of a run.
 
-use super::parameters::{self, WorkspaceQuery};
 use crate::app::App;
 use crate::history_view;
 use crate::live_view::LiveRun;
 use crate::problem::{self, ApiError, ApiResult};
+use crate::routes::parameters::{self, WorkspaceQuery};
 use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;

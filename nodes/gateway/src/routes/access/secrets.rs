@@ -1,11 +1,11 @@
 //! Lists, stores and deletes secrets. No route returns the value of a secret.
 
-use super::parameters::WorkspaceQuery;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request, too_large};
+use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, delete, get, put, web};
 use std::collections::BTreeSet;
 use tidegate_api::{Page, SecretPut, SecretView, Timestamp};

@@ -1,11 +1,11 @@
 //! Uploads folders as archives.
 
-use super::parameters::UploadQuery;
 use crate::app::{App, blocking};
 use crate::body_stream::store_body;
 use crate::caller::Caller;
 use crate::content_access;
 use crate::problem::{self, ApiError, ApiResult};
+use crate::routes::parameters::UploadQuery;
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use tidegate_api::UploadedFolder;
 use tidegate_store::ArchiveError;
@@ -21,7 +21,7 @@ use tidegate_store::ArchiveError;
 /// A folder has files, folders and symbolic links to paths inside it; of a file's permissions, only whether its owner may
 /// execute it is kept. When the response arrives, the folder is durable on a majority of the controllers. A folder to which
 /// no run refers may be removed after a day.
-#[utoipa::path(tag = "blobs", params(UploadQuery), request_body(content = super::parameters::Bytes, content_type = "application/octet-stream"), responses(
+#[utoipa::path(tag = "blobs", params(UploadQuery), request_body(content = crate::routes::parameters::Bytes, content_type = "application/octet-stream"), responses(
     (status = 201, description = "The folder is stored", body = UploadedFolder),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]

@@ -1,12 +1,12 @@
 //! Routes for blobs: the content that runs read and write, addressed by digest.
 
-use super::parameters::UploadQuery;
 use crate::app::{App, blocking};
 use crate::body_stream::{blob_body, store_body};
 use crate::caller::Caller;
 use crate::content_access;
 use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
+use crate::routes::parameters::UploadQuery;
 use actix_web::http::{StatusCode, header};
 use actix_web::{HttpRequest, HttpResponse, get, head, post, put, web};
 use std::collections::HashSet;
@@ -50,7 +50,7 @@ pub(crate) async fn missing(
 /// Content that does not match the digest is refused and not kept. A blob to which no run refers may be removed
 /// after a day.
 #[utoipa::path(operation_id = "put_blob", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits"), UploadQuery),
-    request_body(content = super::parameters::Bytes, content_type = "application/octet-stream"), responses(
+    request_body(content = crate::routes::parameters::Bytes, content_type = "application/octet-stream"), responses(
     (status = 201, description = "The blob is stored"),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
@@ -76,8 +76,8 @@ pub(crate) async fn put(
 
 /// Returns a blob, or the part that begins at byte N with the header `Range: bytes=N-`.
 #[utoipa::path(operation_id = "get_blob", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits")), responses(
-    (status = 200, description = "The blob's bytes", body = super::parameters::Bytes, content_type = "application/octet-stream"),
-    (status = 206, description = "The requested part of the blob", body = super::parameters::Bytes, content_type = "application/octet-stream"),
+    (status = 200, description = "The blob's bytes", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
+    (status = 206, description = "The requested part of the blob", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/blobs/{digest}")]

@@ -1,13 +1,13 @@
 //! Tells what would happen to a run without submitting it.
 
 use super::explain;
-use super::parameters::WorkspaceQuery;
-use super::secrets;
 use crate::app::{App, blocking};
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult};
+use crate::routes::access::secrets;
+use crate::routes::parameters::WorkspaceQuery;
 use crate::submission::{self, ParsedSubmission, local_inputs};
 use actix_web::{HttpResponse, post, web};
 use tidegate_api::{Preview, PriceView, SubmitRequest};

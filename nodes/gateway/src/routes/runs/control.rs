@@ -1,11 +1,11 @@
 //! Holds, releases, changes and deletes runs.
 
-use super::parameters::WorkspaceQuery;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request};
+use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, delete, post, web};
 use tidegate_api::RunChange;
 use tidegate_scheduler::command::ClientCommand;

@@ -1,6 +1,6 @@
 //! Shows the status of the cluster.
 
-use super::{authority, controllers};
+use super::{ca, controllers};
 use crate::app::App;
 use crate::problem::ApiResult;
 use crate::vocabulary;
@@ -16,7 +16,7 @@ use tidegate_scheduler::state::pools::Pool;
 #[get("/api/v1/status")]
 pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
     let process = app.controller.leader_process();
-    let authority = authority::view(&app).await?;
+    let authority = ca::view(&app).await?;
     let preparation = PreparationView {
         conda: app.config.conda,
         containers: app.config.containers,

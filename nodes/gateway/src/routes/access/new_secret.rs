@@ -15,7 +15,7 @@ const DAY_MICROS: u64 = 24 * 3600 * 1_000_000;
 
 /// Executes the command that stores the digest of a new secret. `make` gets the secret as hexadecimal digits, and returns the
 /// command with a value for the answer. Secrets for another `subject` differ.
-pub(super) async fn store<T>(
+pub(crate) async fn store<T>(
     app: &App,
     caller: &Caller,
     key: IdempotencyKey,

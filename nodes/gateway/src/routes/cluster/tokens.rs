@@ -1,14 +1,14 @@
 //! Creates, lists and deletes join tokens. The secret of a token is only in the answer that creates it.
 
 use super::join::{offer, resources};
-use super::new_secret;
-use super::parameters::WorkspaceQuery;
 use super::program;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request, not_found};
+use crate::routes::access::new_secret;
+use crate::routes::parameters::WorkspaceQuery;
 use actix_web::http::header;
 use actix_web::{HttpRequest, HttpResponse, delete, get, post, web};
 use tidegate_api::{

@@ -1,10 +1,10 @@
 //! Cancels runs and retries them.
 
-use super::parameters::WorkspaceQuery;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::ApiResult;
+use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
 use serde::Deserialize;
 use tidegate_api::Touched;

@@ -1,10 +1,10 @@
 //! Shows a run in full.
 
-use super::parameters::WorkspaceQuery;
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, ElementPosition, LiveRun};
 use crate::problem::ApiResult;
+use crate::routes::parameters::WorkspaceQuery;
 use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;

@@ -1,6 +1,5 @@
 //! Streams the logs of runs.
 
-use super::parameters::WorkspaceQuery;
 use crate::app::App;
 use crate::body_stream::body_of;
 use crate::history_view::{self, HistoryAttempt};
@@ -9,6 +8,7 @@ use crate::live_view;
 use crate::log_position::OutputPosition;
 use crate::log_tail::{LogOutput, LogTailOptions, RunLogTail};
 use crate::problem::{self, ApiError, ApiResult};
+use crate::routes::parameters::WorkspaceQuery;
 use crate::sse;
 use actix_web::http::header;
 use actix_web::web::{self, Bytes};
@@ -100,7 +100,7 @@ impl LogQuery {
 /// that event. Browsers do this by themselves. After `end`, the response is 204, with which they stop.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), LogQuery, WorkspaceQuery,
     ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event that the client has; the response continues after it")), responses(
-    (status = 200, description = "The output of the run", content((super::parameters::Text = "text/plain"), (super::parameters::Text = "text/event-stream"))),
+    (status = 200, description = "The output of the run", content((crate::routes::parameters::Text = "text/plain"), (crate::routes::parameters::Text = "text/event-stream"))),
     (status = 204, description = "The client has all events, up to `end`"),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]

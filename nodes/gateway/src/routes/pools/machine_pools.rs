@@ -90,7 +90,7 @@ pub(super) fn file_settings(stored: &[u8]) -> Value {
 }
 
 /// The settings for the agents of a pool's machines. The pool's file can turn the making of environments on or off.
-pub(super) fn agent_settings(mut settings: Value, stored: &[u8]) -> Value {
+pub(crate) fn agent_settings(mut settings: Value, stored: &[u8]) -> Value {
     let pool = MachineSettings::parse(stored).unwrap_or_default();
     for (key, choice) in [("conda", pool.conda), ("containers", pool.containers)] {
         if let (Some(choice), Some(table)) =

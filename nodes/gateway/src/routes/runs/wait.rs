@@ -1,9 +1,9 @@
 //! Waits for a run to reach a state.
 
-use super::parameters::WorkspaceQuery;
 use crate::app::App;
 use crate::live_view;
 use crate::problem::{self, ApiResult};
+use crate::routes::parameters::WorkspaceQuery;
 use crate::run_watch::RunWatcher;
 use crate::sse;
 use actix_web::http::header;
@@ -66,7 +66,7 @@ impl WaitQuery {
 /// have ended. If the leader changes, the stream ends early and asks the client to reconnect.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), WaitQuery, WorkspaceQuery), responses(
     (status = 200, description = "The run's status", content((RunStatus = "application/json"),
-     (super::parameters::Text = "text/event-stream"))),
+     (crate::routes::parameters::Text = "text/event-stream"))),
     (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/runs/{name}/wait")]

@@ -1,6 +1,5 @@
 //! Submits many runs in one request.
 
-use super::parameters::WorkspaceQuery;
 use super::submit;
 use crate::app::App;
 use crate::caller::Caller;
@@ -8,6 +7,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::NamedFields;
 use crate::problem::{self, ApiError, ApiResult, bad_json};
 use crate::request_memory::receive;
+use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use serde::Deserialize;

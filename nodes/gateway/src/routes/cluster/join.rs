@@ -2,11 +2,11 @@
 //!
 //! These routes need no client token. A token's secret or the signature of a machine's key proves each request.
 
-use super::machine_pools::agent_settings;
 use crate::app::App;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, bad_request, too_large};
+use crate::routes::pools::machine_pools::agent_settings;
 use crate::vocabulary::gpus;
 use actix_web::http::header;
 use actix_web::{HttpResponse, post, web};

@@ -1,0 +1,1 @@
+//! Admission: turns a submitted job into a checked and pinned one. It knows nothing of HTTP.

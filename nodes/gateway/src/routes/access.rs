@@ -1,0 +1,8 @@
+//! Routes of users, workspaces and secrets, and of what users have done.
+
+pub(crate) mod audit;
+pub(crate) mod new_secret;
+pub(crate) mod secrets;
+pub(crate) mod usage;
+pub(crate) mod users;
+pub(crate) mod workspaces;

@@ -1,0 +1,16 @@
+//! Routes of runs: submitting, watching and changing them.
+
+pub(crate) mod batch;
+pub(crate) mod change;
+pub(crate) mod control;
+pub(crate) mod dry_run;
+pub(crate) mod elements;
+pub(crate) mod exec;
+pub(crate) mod explain;
+pub(crate) mod keep;
+pub(crate) mod list;
+pub(crate) mod logs;
+pub(crate) mod outputs;
+pub(crate) mod show;
+pub(crate) mod submit;
+pub(crate) mod wait;
