@@ -168,7 +168,13 @@ fn delays_removal(
         return Some(format!("c{}, which replaces it, does not vote yet", successor.0));
     }
     let survey = standing.survey.filter(|_| voters.contains(&id.0))?;
-    if steps.iter().any(|(other, role)| *role == Role::Voter || voters.contains(other)) {
+    // A voter that is not heard goes as its successor comes: one more voter in between would only raise the majority.
+    let is_swap = |other: u64| {
+        !standing.hears(id.0)
+            && state.controller(ControllerId(other)).is_some_and(|new| new.replaces == Some(id))
+    };
+    if steps.iter().any(|(other, role)| (*role == Role::Voter && !is_swap(*other)) || voters.contains(other))
+    {
         return Some("another voter changes first".to_owned());
     }
     copies::delays_removal(survey, standing.members, id, standing.hears(id.0))

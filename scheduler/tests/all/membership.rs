@@ -163,6 +163,17 @@ fn a_dead_controller_goes_once_a_majority_of_the_others_has_files_and_history() 
 }
 
 #[test]
+fn a_dead_controller_is_swapped_for_its_successor_in_one_change() {
+    let mut membership = TestMembership::of(&[1, 2, 3]);
+    membership.connected.remove(&3);
+    membership.add(true, Some(3)).unwrap();
+    membership.surveyed(&[]);
+    membership.connected.insert(4, 500);
+    let steps = membership.surveyed(&[(1, 0), (2, 0), (4, 0)]);
+    assert_eq!(steps, ["[(4, Voter), (3, Gone)]", "[]", "forget c3"]);
+}
+
+#[test]
 fn each_change_of_the_voters_needs_a_survey_of_its_own() {
     let mut membership = TestMembership::of(&[1, 2, 3]);
     for old in [2, 3] {
