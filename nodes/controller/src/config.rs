@@ -13,6 +13,7 @@ use tidegate_transport::tls::{CaCert, Identity};
 /// The data from which a local node's folder is prepared.
 pub struct NodeSetup<'a> {
     pub order: &'a NodeOrder,
+    pub settings: tidegate_provider::LocalSettings,
     /// The node's folder, which exists.
     pub folder: &'a Path,
     /// The node's certificate and key.
@@ -25,7 +26,7 @@ pub struct NodeSetup<'a> {
 }
 
 /// Writes a node's configuration files into its folder. A node that exists only gets its new certificates.
-pub type SetUpNode = Arc<dyn Fn(NodeSetup<'_>) -> Result<(), String> + Send + Sync>;
+pub type SetUpNode = Arc<dyn Fn(NodeSetup<'_>) -> Result<(), Box<dyn std::error::Error>> + Send + Sync>;
 
 #[derive(Clone)]
 pub struct ControllerConfig {

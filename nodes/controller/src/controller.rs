@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use thiserror::Error;
-use tidegate_provider::{Catalogue, LocalSettings};
+use tidegate_provider::{Catalogue, InvalidSettings, LocalSettings};
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::event::Event;
@@ -238,8 +238,8 @@ impl Controller {
 
     /// Checks a pool's provider settings, and returns them with all defaults filled in. Empty settings stand
     /// for the defaults.
-    pub fn provider_settings(&self, given: &[u8]) -> Result<Vec<u8>, String> {
-        LocalSettings::parse(given).map(|settings| settings.to_json()).map_err(|error| error.to_string())
+    pub fn provider_settings(&self, given: &[u8]) -> Result<Vec<u8>, InvalidSettings> {
+        LocalSettings::parse(given).map(|settings| settings.to_json())
     }
 
     pub fn folder(&self) -> &Path {

@@ -2,7 +2,7 @@
 
 use crate::actors::history::HistoryActor;
 use crate::blobs::job_specs::JobSpecCache;
-use crate::blobs::log_copies::LockedCopies;
+use crate::blobs::locked_copies::LockedCopies;
 use crate::core_handle::CoreHandle;
 use crate::disk::SnapshotStore;
 use crate::leadership::Leadership;

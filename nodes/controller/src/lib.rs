@@ -33,6 +33,7 @@ mod recorder;
 mod replicate;
 mod start;
 mod stop_signals;
+mod transfer_error;
 mod trust;
 
 pub use blobs::upload_receipts::Uploader;
@@ -47,7 +48,7 @@ pub use links::live_log::{LiveLog, LogPiece, LogUnavailable};
 pub use links::network::{NetworkError, stored_authority};
 pub use membership::{Membership, MembershipError, read as membership};
 pub use process::{ProcessView, set_commit};
-pub use replicate::blobs::{BlobError, ReplicatedBlobs};
+pub use replicate::blobs::ReplicatedBlobs;
 pub use replicate::forward::{
     BodyReceiver, BodySender, ForwardError, ForwardHandler, ForwardedRequest, OutgoingRequest,
     PendingResponse, ResponseSender,
@@ -56,7 +57,8 @@ pub use replicate::leader_view::NotCaughtUp;
 pub use start::error::StartError;
 pub use start::{RunningController, start};
 pub use stop_signals::{FatalSignal, RemovalSignal};
-pub use tidegate_provider::MachineSettings;
+pub use tidegate_provider::{InvalidSettings, MachineSettings, ProviderSettings};
+pub use transfer_error::{BlobError, TransferError};
 pub use trust::bundle::{BundleError, JoinBundle, found};
 pub use trust::bundle_file::BundleFile;
 pub use trust::ca_renewal::RenewalError;

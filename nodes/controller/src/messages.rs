@@ -1,5 +1,6 @@
 //! The messages that the controller's actors send to each other.
 
+use crate::transfer_error::TransferError;
 use actix::{Message, Recipient};
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,5 +94,5 @@ pub(crate) struct CopyHistory(pub(crate) u64);
 /// To the history's actor: makes all events that were recorded before durable. With an index, the sender states that these
 /// are all events up to that log entry.
 #[derive(Message)]
-#[rtype(result = "Result<(), String>")]
+#[rtype(result = "Result<(), TransferError>")]
 pub(crate) struct FlushHistory(pub(crate) Option<u64>);

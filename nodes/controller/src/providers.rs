@@ -8,14 +8,31 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 use tidegate_provider::local::PrepareNode;
-use tidegate_provider::{LocalConfig, LocalProvider, LocalSettings, MachineProvider, Provider};
+use tidegate_provider::{
+    InvalidSettings, LocalConfig, LocalProvider, LocalSettings, MachineProvider, Provider, ProviderError,
+    ProviderSettings,
+};
 use tidegate_scheduler::State;
-use tidegate_scheduler::command::PoolSettings;
 use tidegate_scheduler::ids::PoolId;
 use tidegate_transport::tls::PeerRole;
 
 /// The validity of a node's certificate. It is not renewed, so it must outlast the node.
 const VALID: Duration = Duration::from_secs(20 * 365 * 24 * 3600);
+
+/// Why a pool has no provider.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NoProvider {
+    /// The next leader would not find the nodes: it would make new ones, and their runs would be lost.
+    #[error(
+        "with several controllers, local nodes need a folder that all of them share: they run on one machine, and each has \
+         the same `nodes = \"FOLDER\"` in its configuration"
+    )]
+    NotShared,
+    #[error(transparent)]
+    Settings(#[from] InvalidSettings),
+    #[error(transparent)]
+    Provider(#[from] ProviderError),
+}
 
 pub(crate) struct Providers {
     folder: PathBuf,
@@ -57,39 +74,21 @@ impl Providers {
     }
 
     /// Makes the provider of a pool.
-    pub(crate) fn make(&self, id: PoolId, state: &State) -> Result<Box<dyn Provider>, String> {
-        match state.machines().has_pool(id) {
-            true => Ok(Box::new(MachineProvider::default())),
-            false => {
-                let settings = state.pool(id).map(|pool| &pool.settings);
-                self.make_local(id, settings, state.controllers().count())
-            }
+    pub(crate) fn make(&self, id: PoolId, state: &State) -> Result<Box<dyn Provider>, NoProvider> {
+        match ProviderSettings::of(state, id)? {
+            ProviderSettings::Machines(_) => Ok(Box::new(MachineProvider::default())),
+            ProviderSettings::Local(_) => self.make_local(id, state.controllers().count()),
         }
     }
 
-    /// Makes the provider of a pool of local nodes. Without settings the pool is deleted, and its provider only removes
-    /// what is left.
-    fn make_local(
-        &self,
-        id: PoolId,
-        settings: Option<&PoolSettings>,
-        controllers: usize,
-    ) -> Result<Box<dyn Provider>, String> {
+    fn make_local(&self, id: PoolId, controllers: usize) -> Result<Box<dyn Provider>, NoProvider> {
         if controllers > 1 && !self.is_shared {
-            // The next leader would not find the nodes: it would make new ones, and their runs would be lost.
-            return Err("with several controllers, local nodes need a folder that all of them share: they run on one \
-                        machine, and each has the same `nodes = \"FOLDER\"` in its configuration"
-                .to_owned());
-        }
-        if let Some(settings) = settings {
-            // This only checks the settings. The provider reads them again for each node.
-            LocalSettings::parse(&settings.provider).map_err(|error| error.to_string())?;
+            return Err(NoProvider::NotShared);
         }
         let folder = self.folder.join(id.to_string());
         let mut config = LocalConfig::new(folder, &self.program, self.node.prepare());
         config.arguments = self.arguments.clone();
-        let provider = LocalProvider::new(config).map_err(|error| error.to_string())?;
-        Ok(Box::new(provider))
+        Ok(Box::new(LocalProvider::new(config)?))
     }
 }
 
@@ -99,10 +98,10 @@ impl NodeKit {
         Box::new(move |order, folder| {
             let name = node_name(order.node);
             let authority = kit.authority.now();
-            let identity =
-                authority.issue(PeerRole::Worker, &name, VALID).map_err(|error| error.to_string())?;
+            let identity = authority.issue(PeerRole::Worker, &name, VALID)?;
             (kit.set_up)(NodeSetup {
                 order,
+                settings: LocalSettings::parse(&order.pool.provider)?,
                 folder,
                 identity,
                 ca: authority.cert(),

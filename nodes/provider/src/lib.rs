@@ -7,8 +7,10 @@ pub mod catalogue;
 pub mod local;
 pub mod machines;
 mod provider;
+mod settings;
 
 pub use catalogue::Catalogue;
 pub use local::{LocalConfig, LocalProvider, LocalSettings};
 pub use machines::{MachineProvider, MachineSettings};
-pub use provider::{NodeOrder, Provider, ProviderError};
+pub use provider::{InvalidSettings, NodeOrder, Provider, ProviderError};
+pub use settings::ProviderSettings;

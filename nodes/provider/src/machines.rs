@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Instant};
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::{ids::NodeId, input::ProviderEvent};
 
-use crate::{NodeOrder, Provider, ProviderError};
+use crate::{InvalidSettings, NodeOrder, Provider, ProviderError};
 
 /// Settings of a pool of machines, as the pool stores them: `{"kind":"static"}`, and the values that are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,11 +37,11 @@ impl MachineSettings {
     /// # Errors
     ///
     /// Invalid JSON, an unknown key or a wrong type.
-    pub fn parse(json: &[u8]) -> Result<MachineSettings, String> {
+    pub fn parse(json: &[u8]) -> Result<MachineSettings, InvalidSettings> {
         if json.is_empty() {
             return Ok(MachineSettings::default());
         }
-        serde_json::from_slice(json).map_err(|error| error.to_string())
+        Ok(serde_json::from_slice(json)?)
     }
 
     /// The settings as JSON, as a pool stores them.
@@ -95,10 +95,15 @@ mod tests {
 
     #[test]
     fn settings_are_parsed_and_written() {
-        assert_eq!(MachineSettings::parse(b""), Ok(MachineSettings::default()));
+        assert_eq!(MachineSettings::parse(b"").unwrap(), MachineSettings::default());
         let settings = MachineSettings { setup: Some("apt-get update".into()), ..MachineSettings::default() };
-        assert_eq!(MachineSettings::parse(&settings.to_json()), Ok(settings));
+        assert_eq!(MachineSettings::parse(&settings.to_json()).unwrap(), settings);
         assert_eq!(MachineSettings::default().to_json(), br#"{"kind":"static"}"#);
-        assert!(MachineSettings::parse(br#"{"kind":"static","stock":1}"#).unwrap_err().contains("`stock`"));
+        assert!(
+            MachineSettings::parse(br#"{"kind":"static","stock":1}"#)
+                .unwrap_err()
+                .to_string()
+                .contains("`stock`")
+        );
     }
 }

@@ -84,3 +84,12 @@ pub enum ProviderError {
     )]
     StillThere { nodes: Vec<NodeId> },
 }
+
+/// A pool's provider cannot use its settings.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidSettings {
+    #[error("the pool's provider settings are invalid: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("the pool's provider settings are invalid: {key} is {value}, but must be from 0 to {most}")]
+    Range { key: &'static str, value: f64, most: f64 },
+}

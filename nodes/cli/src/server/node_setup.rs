@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidegate_controller::{NodeSetup, SetUpNode};
-use tidegate_provider::LocalSettings;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_transport::tls::CaCert;
 use tidegate_worker::{MachineGpus, WorkerConfig, program};
@@ -22,7 +21,7 @@ pub(crate) fn set_up_node(config: Arc<ServerConfig>, shared: PathBuf) -> SetUpNo
         if program::is_replaced() && !reported.swap(true, Ordering::Relaxed) {
             report_replaced_program();
         }
-        write(&config, &shared, setup)
+        Ok(write(&config, &shared, setup)?)
     })
 }
 
@@ -71,8 +70,7 @@ fn write(config: &ServerConfig, shared: &Path, setup: NodeSetup<'_>) -> Result<(
     worker.pass_environment = config.workers.pass_environment.iter().filter_map(with_value).collect();
     worker.uv = config.workers.uv.clone();
     worker.preparation = config.preparation();
-    // The provider has checked them when the pool was made.
-    let pool = LocalSettings::parse(&setup.order.pool.provider).unwrap_or_default();
+    let pool = &setup.settings;
     worker.preparation.conda = pool.conda.unwrap_or(worker.preparation.conda);
     worker.preparation.containers = pool.containers.unwrap_or(worker.preparation.containers);
     if let Some(limit) = config.logs.limit_mib {

@@ -5,6 +5,7 @@ use crate::messages::{CopyHistory, FlushHistory, RecordEvent, SettleHistory};
 use crate::replicate::blobs::ReplicatedBlobs;
 use crate::replicate::history::{copy, fetch_missing};
 use crate::stop_signals::FatalSignal;
+use crate::transfer_error::TransferError;
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture};
 use std::sync::Arc;
 use std::time::Duration;
@@ -200,20 +201,20 @@ impl Handler<CopyHistory> for HistoryActor {
 }
 
 impl Handler<FlushHistory> for HistoryActor {
-    type Result = Result<(), String>;
+    type Result = Result<(), TransferError>;
 
     fn handle(
         &mut self,
         FlushHistory(index): FlushHistory,
         _: &mut Context<HistoryActor>,
-    ) -> Result<(), String> {
+    ) -> Result<(), TransferError> {
         self.write();
         if !self.pending.is_settled() {
-            return Err(format!("{} events wait to be written", self.pending.len()));
+            return Err(TransferError::EventsPending(self.pending.len()));
         }
         if let Some(index) = index {
-            self.history.mark(index).map_err(|error| error.to_string())?;
+            self.history.mark(index)?;
         }
-        self.history.flush().map_err(|error| error.to_string())
+        self.history.flush().map_err(TransferError::from)
     }
 }

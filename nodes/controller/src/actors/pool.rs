@@ -6,6 +6,7 @@ use actix::{Actor, ActorContext, Addr, ArbiterHandle, AsyncContext, Context, Han
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tidegate_provider::ProviderError;
 use tidegate_provider::{NodeOrder, Provider};
 use tidegate_scheduler::ids::{NodeId, PoolId};
 use tidegate_scheduler::state::nodes::NodePhase;
@@ -68,20 +69,20 @@ impl Handler<DesiredNodes> for PoolActor {
 
 /// Stops driving the provider. Its nodes keep running.
 #[derive(Message)]
-#[rtype(result = "Result<(), String>")]
-struct DetachNodes;
+#[rtype(result = "Result<(), ProviderError>")]
+struct DetachProvider;
 
-impl Handler<DetachNodes> for PoolActor {
-    type Result = Result<(), String>;
+impl Handler<DetachProvider> for PoolActor {
+    type Result = Result<(), ProviderError>;
 
-    fn handle(&mut self, _: DetachNodes, ctx: &mut Context<PoolActor>) -> Result<(), String> {
+    fn handle(&mut self, _: DetachProvider, ctx: &mut Context<PoolActor>) -> Result<(), ProviderError> {
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
         (self.wanted, self.released) = (Vec::new(), Vec::new());
         // Otherwise a timer would keep this actor alive, and it would drive nodes that belong to the next leader.
         ctx.stop();
-        self.provider.shutdown(true).map_err(|error| error.to_string())
+        self.provider.shutdown(true)
     }
 }
 
@@ -156,7 +157,7 @@ impl Pools {
                 Some(actor)
             }
             Err(reason) => {
-                report_failed(desired, &reason, &self.core);
+                report_failed(desired, &reason.to_string(), &self.core);
                 None
             }
         }
@@ -167,7 +168,7 @@ impl Pools {
         let actors: Vec<_> = self.actors.values().cloned().collect();
         async move {
             for actor in actors {
-                match actor.send(DetachNodes).await {
+                match actor.send(DetachProvider).await {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => {
                         tracing::warn!(%error, "a pool's provider could not be detached from its nodes")

@@ -1,8 +1,9 @@
 //! Saves snapshots of the state, off the core's thread.
 
-use crate::disk::SnapshotStore;
+use crate::core_handle::Stopping;
 use crate::handles::Handles;
 use crate::messages::FlushHistory;
+use crate::transfer_error::blocking;
 use std::sync::Arc;
 use tidegate_scheduler::consensus::SnapshotPoint;
 use tidegate_scheduler::{Input, State};
@@ -14,8 +15,11 @@ pub(crate) fn save(point: SnapshotPoint, state: State, handles: &Arc<Handles>) {
     let index = point.index;
     actix_rt::spawn(async move {
         let flushed = handles.history_writer.send(FlushHistory(Some(index))).await;
-        let saved = match flushed.unwrap_or_else(|gone| Err(gone.to_string())) {
-            Ok(()) => write(point.clone(), state, handles.snapshots.clone()).await,
+        let saved = match flushed.unwrap_or_else(|_| Err(Stopping.into())) {
+            Ok(()) => {
+                let (store, point) = (handles.snapshots.clone(), point.clone());
+                blocking(move || store.save(&point, state.encode().as_slice())).await
+            }
             Err(error) => Err(error),
         };
         match saved {
@@ -27,15 +31,4 @@ pub(crate) fn save(point: SnapshotPoint, state: State, handles: &Arc<Handles>) {
             }
         }
     });
-}
-
-async fn write(point: SnapshotPoint, state: State, store: SnapshotStore) -> Result<(), String> {
-    let writing = actix_rt::task::spawn_blocking(move || {
-        let image = state.encode();
-        store.save(&point, image.as_slice())
-    });
-    match writing.await {
-        Ok(result) => result.map_err(|error| error.to_string()),
-        Err(panicked) => Err(panicked.to_string()),
-    }
 }

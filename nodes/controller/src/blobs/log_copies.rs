@@ -1,9 +1,11 @@
 //! Copies the logs of running attempts from their nodes, and stores the copy of an attempt whose own log does not come.
 
+use crate::blobs::locked_copies::LockedCopies;
 use crate::controller::Controller;
 use crate::handles::Handles;
 use crate::messages::SettleHistory;
-use std::sync::{Arc, Mutex, PoisonError};
+use crate::transfer_error::{self, TransferError};
+use std::sync::Arc;
 use std::time::Duration;
 use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_scheduler::message::{End, Report};
@@ -20,31 +22,12 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after that has failed.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// The copies, with a lock for each group of attempts: storing a long log holds up few others.
-pub(crate) struct LockedCopies {
-    copies: LogCopies,
-    locks: [Mutex<()>; 32],
-}
-
-impl LockedCopies {
-    pub(crate) fn new(copies: LogCopies) -> LockedCopies {
-        LockedCopies { copies, locks: Default::default() }
-    }
-
-    fn with<T>(&self, fence: Fence, work: impl FnOnce(&LogCopies) -> T) -> T {
-        let lock = &self.locks[(fence.0 % self.locks.len() as u64) as usize];
-        let _held = lock.lock().unwrap_or_else(PoisonError::into_inner);
-        work(&self.copies)
-    }
-}
-
 async fn blocking<T: Send + 'static>(
     handles: &Arc<Handles>,
     work: impl FnOnce(&Handles) -> Result<T, HistoryError> + Send + 'static,
-) -> Result<T, String> {
+) -> Result<T, TransferError> {
     let handles = handles.clone();
-    let done = actix_rt::task::spawn_blocking(move || work(&handles)).await;
-    done.map_err(|panicked| panicked.to_string())?.map_err(|error| error.to_string())
+    transfer_error::blocking(move || work(&handles)).await
 }
 
 /// Asks a node for pieces of its logs, and takes them until the link closes.
@@ -102,7 +85,7 @@ pub(crate) async fn settle(handles: Arc<Handles>) {
     }
 }
 
-async fn settle_once(handles: &Arc<Handles>) -> Result<(), String> {
+async fn settle_once(handles: &Arc<Handles>) -> Result<(), TransferError> {
     let mut fences = blocking(handles, |handles| Ok(handles.log_copies.copies.attempts()?)).await?;
     if fences.is_empty() {
         return Ok(());
@@ -127,7 +110,7 @@ async fn settle_once(handles: &Arc<Handles>) -> Result<(), String> {
 }
 
 /// A copy stays until history names logs that are at least as long, so that any later leader can store it.
-async fn settle_attempt(handles: &Arc<Handles>, fence: Fence, stores: bool) -> Result<(), String> {
+async fn settle_attempt(handles: &Arc<Handles>, fence: Fence, stores: bool) -> Result<(), TransferError> {
     let salvaged = blocking(handles, move |handles| {
         handles.log_copies.with(fence, |copies| match handles.history.attempt(fence)? {
             None if handles.history.is_behind() => Ok(None),
@@ -140,9 +123,9 @@ async fn settle_attempt(handles: &Arc<Handles>, fence: Fence, stores: bool) -> R
         })
     });
     let Some((node, report)) = salvaged.await? else { return Ok(()) };
-    let artifacts = Artifacts::decode(&report.artifacts).map_err(|error| error.to_string())?;
+    let artifacts = Artifacts::decode(&report.artifacts)?;
     let digests: Vec<_> = artifacts.digests().collect();
-    handles.blobs.spread(&digests).await.map_err(|error| error.to_string())?;
+    handles.blobs.spread(&digests).await?;
     handles.core.input(Input::LogsSalvaged { node, report: Box::new(report) });
     Ok(())
 }
@@ -178,7 +161,7 @@ fn report_of(copies: &LogCopies, fence: Fence) -> Result<Option<Report>, History
 impl Controller {
     /// This controller's copy of an attempt's logs, as a report that names them in its store, and has the start time. `None` if
     /// there is no copy: the attempt was too short, or history has its logs.
-    pub async fn copied_logs(&self, fence: Fence) -> Result<Option<Report>, String> {
+    pub async fn copied_logs(&self, fence: Fence) -> Result<Option<Report>, TransferError> {
         blocking(&self.0.handles, move |handles| {
             handles.log_copies.with(fence, |copies| report_of(copies, fence))
         })

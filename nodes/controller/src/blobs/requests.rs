@@ -2,6 +2,7 @@
 
 use crate::blobs::piece_reader::PieceReader;
 use crate::handles::Handles;
+use crate::transfer_error::{TransferError, blocking};
 use crate::{blobs::log_copies, trust::secrets};
 use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
@@ -62,7 +63,8 @@ async fn answer_node(
             return stream.send.delivered().await;
         }
         BulkRequest::GetBlob { digest, .. } => {
-            if let Ok(true) = is_missing(blobs.local().clone(), digest).await
+            let local = blobs.local().clone();
+            if blocking(move || local.missing(&[digest])).await.is_ok_and(|missing| !missing.is_empty())
                 && let Err(error) = blobs.fetch(digest).await
             {
                 stream.send.message(&refused(error)).await?;
@@ -70,21 +72,19 @@ async fn answer_node(
             }
         }
         BulkRequest::PutBlob { digest, len } => {
-            let mut reply = take_blob(digest, len, blobs.local().clone(), &mut stream.recv).await;
-            if let BulkReply::Refused { reason } = &reply {
-                blobs.not_stored(reason, len);
-            } else if let Err(error) = blobs.spread(&[digest]).await {
-                reply = refused(error);
-            }
+            let taken = take_blob(digest, len, blobs.local().clone(), &mut stream.recv).await;
+            let reply = match taken.inspect_err(|error| blobs.not_stored(error, len)) {
+                Ok(()) => blobs.spread(&[digest]).await.map_or_else(refused, |()| BulkReply::Stored),
+                Err(error) => refused(error),
+            };
             stream.send.message(&reply).await?;
             return stream.send.delivered().await;
         }
         BulkRequest::PutSmall { blobs: small } => {
             let small: Vec<Vec<u8>> = small.into_iter().map(|BlobData(bytes)| bytes).collect();
-            let reply = blobs.put_many(small).await.map_or_else(refused, |_| BulkReply::Stored);
-            if let BulkReply::Refused { reason } = &reply {
-                blobs.not_stored(reason, 0);
-            }
+            let stored = blobs.put_many(small).await.map_err(TransferError::from);
+            let stored = stored.inspect_err(|error| blobs.not_stored(error, 0));
+            let reply = stored.map_or_else(refused, |_| BulkReply::Stored);
             stream.send.message(&reply).await?;
             return stream.send.delivered().await;
         }
@@ -96,15 +96,6 @@ async fn answer_node(
     answer_locally(request, stream, blobs.local().clone()).await
 }
 
-async fn is_missing(blobs: BlobStore, digest: Digest) -> Result<bool, String> {
-    let missing = actix_rt::task::spawn_blocking(move || blobs.missing(&[digest]));
-    match missing.await {
-        Ok(Ok(missing)) => Ok(!missing.is_empty()),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(panicked) => Err(panicked.to_string()),
-    }
-}
-
 /// Answers one request from this controller's own store only. All requests of other controllers are answered like this.
 pub(crate) async fn answer_locally(
     request: BulkRequest,
@@ -114,14 +105,17 @@ pub(crate) async fn answer_locally(
     let BulkStream { mut send, mut recv } = stream;
     let reply = match request {
         BulkRequest::HasBlobs { digests } if digests.len() <= MAX_DIGESTS => {
-            blocking(move || blobs.hold(&digests).map(|digests| BulkReply::MissingBlobs { digests })).await
+            let missing = blocking(move || blobs.hold(&digests)).await;
+            missing.map_or_else(refused, |digests| BulkReply::MissingBlobs { digests })
         }
         BulkRequest::HasBlobs { .. } => refused("too many digests in one request"),
         BulkRequest::GetBlob { digest, offset } => return send_blob(digest, offset, blobs, &mut send).await,
-        BulkRequest::PutBlob { digest, len } => take_blob(digest, len, blobs, &mut recv).await,
+        BulkRequest::PutBlob { digest, len } => {
+            take_blob(digest, len, blobs, &mut recv).await.map_or_else(refused, |()| BulkReply::Stored)
+        }
         BulkRequest::PutSmall { blobs: small } => {
             let small: Vec<Vec<u8>> = small.into_iter().map(|BlobData(bytes)| bytes).collect();
-            blocking(move || blobs.put_many(small).map(|_| BulkReply::Stored)).await
+            blocking(move || blobs.put_many(small)).await.map_or_else(refused, |_| BulkReply::Stored)
         }
         BulkRequest::ReadLog { .. } | BulkRequest::CopyLogs => {
             refused("a controller has no logs of attempts")
@@ -135,16 +129,6 @@ pub(crate) async fn answer_locally(
 
 fn refused(reason: impl ToString) -> BulkReply {
     BulkReply::Refused { reason: reason.to_string() }
-}
-
-async fn blocking<E: ToString + Send + 'static>(
-    work: impl FnOnce() -> Result<BulkReply, E> + Send + 'static,
-) -> BulkReply {
-    match actix_rt::task::spawn_blocking(work).await {
-        Ok(Ok(reply)) => reply,
-        Ok(Err(error)) => refused(error),
-        Err(panicked) => refused(panicked),
-    }
 }
 
 async fn send_blob(
@@ -164,40 +148,42 @@ async fn send_blob(
 /// Reads a blob in pieces. Stops early when the receiver is gone.
 fn read_blob(digest: Digest, offset: u64, blobs: &BlobStore, pieces: &mpsc::Sender<BulkReply>) {
     let give = |piece| pieces.blocking_send(piece).is_ok();
-    let read = || -> Result<(), String> {
-        let Some(mut reader) = blobs.open_blob(&digest).map_err(|error| error.to_string())? else {
+    let read = || -> Result<(), TransferError> {
+        let Some(mut reader) = blobs.open_blob(&digest)? else {
             give(BulkReply::Missing);
             return Ok(());
         };
         let len = reader.len();
-        reader.seek(SeekFrom::Start(offset.min(len))).map_err(|error| error.to_string())?;
+        reader.seek(SeekFrom::Start(offset.min(len)))?;
         let mut wanted = give(BulkReply::Found { len });
         let mut left = len.saturating_sub(offset);
         while wanted && left > 0 {
             let mut piece = vec![0; left.min(MAX_DATA as u64) as usize];
-            reader.read_exact(&mut piece).map_err(|error| error.to_string())?;
+            reader.read_exact(&mut piece)?;
             left -= piece.len() as u64;
             wanted = give(BulkReply::Data(BlobData(piece)));
         }
         Ok(())
     };
     if let Err(reason) = read() {
-        give(BulkReply::Refused { reason });
+        give(refused(reason));
     }
 }
 
-async fn take_blob(digest: Digest, len: u64, blobs: BlobStore, recv: &mut BulkRecv) -> BulkReply {
+async fn take_blob(
+    digest: Digest,
+    len: u64,
+    blobs: BlobStore,
+    recv: &mut BulkRecv,
+) -> Result<(), TransferError> {
     let probe = blobs.clone();
     let look = move || match probe.hold(&[digest]) {
         Ok(missing) if missing.is_empty() => Ok(true),
         // A blob that does not fit is refused before it is sent, because its bytes would take the space of others.
         Ok(_) | Err(_) => probe.check_disk_space_for(len).map(|()| false),
     };
-    match actix_rt::task::spawn_blocking(look).await {
-        Ok(Ok(true)) => return BulkReply::Stored,
-        Ok(Ok(false)) => {}
-        Ok(Err(error)) => return refused(error),
-        Err(panicked) => return refused(panicked),
+    if blocking(look).await? {
+        return Ok(());
     }
     let (pieces, arriving) = mpsc::channel::<Vec<u8>>(4);
     let reader = PieceReader::new(arriving);
@@ -212,9 +198,6 @@ async fn take_blob(digest: Digest, len: u64, blobs: BlobStore, recv: &mut BulkRe
         }
     }
     drop(pieces);
-    match storing.await {
-        Ok(Ok(_)) => BulkReply::Stored,
-        Ok(Err(error)) => refused(error),
-        Err(panicked) => refused(panicked),
-    }
+    storing.await??;
+    Ok(())
 }

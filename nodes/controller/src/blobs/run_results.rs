@@ -2,6 +2,7 @@
 
 use crate::handles::Handles;
 use crate::replicate::blobs::ReplicatedBlobs;
+use crate::transfer_error::{TransferError, blocking};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,6 @@ use tidegate_transport::close::CloseCode;
 use tidegate_transport::link::Link;
 use tidegate_wire::Digest;
 use tidegate_wire::artifacts::Artifacts;
-use tidegate_wire::bulk::lacks_room;
 
 /// The pause before results are stored again after the disk was full.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
@@ -49,11 +49,11 @@ async fn store_with_retries(
     blobs: Vec<Vec<u8>>,
     link: &Link,
     store: &ReplicatedBlobs,
-) -> Result<(), String> {
+) -> Result<(), TransferError> {
     let mut tries = 1;
     loop {
         match store_once(report, blobs.clone(), store).await {
-            Err(reason) if lacks_room(&reason) && tries < MAX_TRIES && link.close_reason().is_none() => {
+            Err(reason) if reason.is_disk_full() && tries < MAX_TRIES && link.close_reason().is_none() => {
                 store.not_stored(&reason, 0);
                 tries += 1;
                 tokio::time::sleep(RETRY_AFTER).await;
@@ -63,13 +63,16 @@ async fn store_with_retries(
     }
 }
 
-async fn store_once(report: &Report, blobs: Vec<Vec<u8>>, store: &ReplicatedBlobs) -> Result<(), String> {
+async fn store_once(
+    report: &Report,
+    blobs: Vec<Vec<u8>>,
+    store: &ReplicatedBlobs,
+) -> Result<(), TransferError> {
     if !blobs.is_empty() {
         let local = store.local().clone();
-        let stored = actix_rt::task::spawn_blocking(move || local.put_many(blobs)).await;
-        stored.map_err(|panicked| panicked.to_string())?.map_err(|error| error.to_string())?;
+        blocking(move || local.put_many(blobs)).await?;
     }
-    let artifacts = Artifacts::decode(&report.artifacts).map_err(|error| error.to_string())?;
+    let artifacts = Artifacts::decode(&report.artifacts)?;
     let mut digests: Vec<Digest> = artifacts.digests().collect();
     if digests.is_empty() {
         return Ok(());
@@ -79,28 +82,28 @@ async fn store_once(report: &Report, blobs: Vec<Vec<u8>>, store: &ReplicatedBlob
     hold(store, &contents).await?;
     digests.extend(contents);
     // Blobs that came with the report are only on this controller, and so may be those that the node has put before.
-    store.spread(&digests).await.map_err(|error| error.to_string())
+    store.spread(&digests).await.map_err(TransferError::from)
 }
 
 /// Protects these blobs from removal. Fails if one is missing on all controllers.
-async fn hold(store: &ReplicatedBlobs, digests: &[Digest]) -> Result<(), String> {
-    let missing = store.hold(digests.to_vec()).await.map_err(|error| error.to_string())?;
+async fn hold(store: &ReplicatedBlobs, digests: &[Digest]) -> Result<(), TransferError> {
+    let missing = store.hold(digests.to_vec()).await?;
     match missing.first() {
         None => Ok(()),
-        Some(digest) => Err(format!("the node's report names blob {digest}, which the node has not sent")),
+        Some(digest) => Err(TransferError::Missing(*digest)),
     }
 }
 
 /// The blobs in the attempt's output folders.
-async fn folder_contents(blobs: BlobStore, artifacts: Artifacts) -> Result<Vec<Digest>, String> {
+async fn folder_contents(blobs: BlobStore, artifacts: Artifacts) -> Result<Vec<Digest>, TransferError> {
     let read = move || {
         let mut contents = BTreeSet::new();
         for tree in artifacts.default.iter().chain(artifacts.named.iter().map(|(_, tree)| tree)) {
-            let bytes = blobs.get(tree).map_err(|error| error.to_string())?;
-            let bytes = bytes.ok_or_else(|| format!("folder {tree} is not stored"))?;
-            contents.extend(FolderTree::decode(&bytes).map_err(|error| error.to_string())?.contents());
+            let bytes = blobs.get(tree)?;
+            let bytes = bytes.ok_or(TransferError::Missing(*tree))?;
+            contents.extend(FolderTree::decode(&bytes)?.contents());
         }
-        Ok(contents.into_iter().collect())
+        Ok::<_, TransferError>(contents.into_iter().collect())
     };
-    actix_rt::task::spawn_blocking(read).await.map_err(|panicked| panicked.to_string())?
+    blocking(read).await
 }

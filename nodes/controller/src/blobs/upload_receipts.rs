@@ -4,7 +4,8 @@
 //! derived from the cluster's key: no user can make one, or tell its digest.
 
 use crate::controller::Controller;
-use crate::replicate::blobs::{BlobError, blocking};
+use crate::replicate::blobs::blocking;
+use crate::transfer_error::{BlobError, TransferError};
 use std::collections::HashSet;
 use tidegate_store::Digest;
 use tidegate_wire::bulk::{BulkReply, BulkRequest, MAX_DIGESTS};
@@ -78,12 +79,11 @@ impl Controller {
                     for (receipts, digests) in receipts.chunks(MAX_DIGESTS).zip(digests.chunks(MAX_DIGESTS)) {
                         let request =
                             PeerRequest::Blobs(BulkRequest::HasBlobs { digests: receipts.to_vec() });
-                        let mut stream = link.open_bulk(&request).await.map_err(|error| error.to_string())?;
-                        let missing: HashSet<Digest> =
-                            match stream.recv.message().await.map_err(|error| error.to_string())? {
-                                BulkReply::MissingBlobs { digests } => digests.into_iter().collect(),
-                                other => return Err(format!("unexpected reply: {other:?}")),
-                            };
+                        let mut stream = link.open_bulk(&request).await?;
+                        let missing: HashSet<Digest> = match stream.recv.message().await? {
+                            BulkReply::MissingBlobs { digests } => digests.into_iter().collect(),
+                            other => return Err(TransferError::unexpected(other)),
+                        };
                         for (_, digest) in
                             receipts.iter().zip(digests).filter(|(one, _)| !missing.contains(one))
                         {
@@ -95,6 +95,8 @@ impl Controller {
             };
             failure = asked.await.err().or(failure);
         }
-        failure.filter(|_| !wanted.is_empty()).map_or(Ok(wanted), |why| Err(BlobError::NotCopied(why)))
+        failure
+            .filter(|_| !wanted.is_empty())
+            .map_or(Ok(wanted), |why| Err(BlobError::NotCopied(Box::new(why))))
     }
 }

@@ -1,5 +1,6 @@
 //! Checks a batch of writes and computes the log's next state, before anything is written.
 
+use super::error::LogError;
 use tidegate_scheduler::consensus::{HardState, Persist};
 
 /// The largest accepted entry. The engine's own limit is 2 GiB for a whole write.
@@ -18,13 +19,14 @@ pub(super) struct BatchPlan {
 
 impl BatchPlan {
     /// Checks that `persists` continue a log of `first..=last`. The engine checks this only after it has written,
-    /// and then panics. The error is text for the operator.
+    /// and then panics.
     pub(super) fn of(
         persists: &[Persist],
         first: u64,
         last: u64,
         hard_state: HardState,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, LogError> {
+        let refuse = |detail| Err(LogError::OutOfOrder { detail });
         let committed = hard_state.commit;
         let mut plan = Self { last, hard_state, must_sync: false };
         let mut bytes = 0usize;
@@ -33,7 +35,7 @@ impl BatchPlan {
             plan.hard_state = persist.hard_state.unwrap_or(plan.hard_state);
             if let Some(start) = persist.entries.first() {
                 if start.index <= committed || start.index < first || start.index > plan.last + 1 {
-                    return Err(format!(
+                    return refuse(format!(
                         "entry {} does not continue the log, which holds entries {first} to {}, committed up to {committed}",
                         start.index, plan.last
                     ));
@@ -42,10 +44,10 @@ impl BatchPlan {
             }
             for entry in &persist.entries {
                 if entry.index != plan.last + 1 {
-                    return Err(format!("entry {} comes directly after entry {}", entry.index, plan.last));
+                    return refuse(format!("entry {} comes directly after entry {}", entry.index, plan.last));
                 }
                 if entry.data.len() > ENTRY_BYTES_MAX {
-                    return Err(format!(
+                    return refuse(format!(
                         "entry {} has {} bytes; at most {ENTRY_BYTES_MAX} are allowed",
                         entry.index,
                         entry.data.len()
@@ -56,10 +58,10 @@ impl BatchPlan {
             }
         }
         if bytes > WRITE_BYTES_MAX {
-            return Err(format!("one write has {bytes} bytes; at most {WRITE_BYTES_MAX} are allowed"));
+            return refuse(format!("one write has {bytes} bytes; at most {WRITE_BYTES_MAX} are allowed"));
         }
         if plan.hard_state.commit > plan.last {
-            return Err(format!(
+            return refuse(format!(
                 "entry {} is marked as committed, but the log would end at entry {}",
                 plan.hard_state.commit, plan.last
             ));

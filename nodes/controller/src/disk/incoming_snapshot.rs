@@ -6,6 +6,7 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use tidegate_scheduler::consensus::SnapshotPoint;
+use tidegate_scheduler::state::snapshot::ImageError;
 use tidegate_store::Digest;
 
 /// The file of a snapshot that is being received.
@@ -76,8 +77,9 @@ impl IncomingSnapshot {
     ///
     /// # Errors
     /// When the file has another digest or snapshot point than announced, or cannot be decoded. The file is removed then.
-    pub fn finish<T>(self, read: impl FnOnce(&[u8]) -> Result<T, String>) -> Result<T, SnapshotError> {
-        let checked = self.check().and_then(|image| read(&image).map_err(SnapshotError::Damaged));
+    pub fn finish<T>(self, read: impl FnOnce(&[u8]) -> Result<T, ImageError>) -> Result<T, SnapshotError> {
+        let checked =
+            self.check().and_then(|image| read(&image).map_err(|error| SnapshotError::Damaged(error.into())));
         if checked.is_err()
             && let Err(error) = fs::remove_file(&self.path)
         {
@@ -94,7 +96,7 @@ impl IncomingSnapshot {
         if Digest::of(&bytes) != self.digest {
             return Err(SnapshotError::Mismatch);
         }
-        let (point, image) = read(bytes).map_err(SnapshotError::Damaged)?;
+        let (point, image) = read(bytes)?;
         match point == self.point {
             true => Ok(image),
             false => Err(SnapshotError::Mismatch),

@@ -74,7 +74,7 @@ impl DurableLog {
         let (first_index, last_index) = findings
             .summary
             .bounds()
-            .map_err(|detail| LogError::Incomplete { folder: path.clone(), detail })?;
+            .map_err(|found| LogError::Incomplete { folder: path.clone(), detail: found.to_string() })?;
         let mut log = Self {
             engine,
             reserve,
@@ -104,8 +104,7 @@ impl DurableLog {
     /// After [`LogError::DiskFull`] and [`LogError::OutOfOrder`], nothing was written and the log can still be used. After
     /// [`LogError::Broken`], it accepts no more writes.
     pub fn append(&mut self, persists: &[Persist]) -> Result<(), LogError> {
-        let plan = BatchPlan::of(persists, self.first_index(), self.last, self.hard_state)
-            .map_err(|detail| LogError::OutOfOrder { detail })?;
+        let plan = BatchPlan::of(persists, self.first_index(), self.last, self.hard_state)?;
         let changed = plan.hard_state != self.hard_state || self.hard_state_unwritten;
         if !plan.must_sync {
             (self.hard_state, self.hard_state_unwritten) = (plan.hard_state, changed);

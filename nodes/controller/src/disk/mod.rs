@@ -38,4 +38,4 @@ pub use log::{DurableLog, RecoveredLog};
 pub use options::LogOptions;
 pub use recovery::TornTail;
 pub use reserve::DiskPressure;
-pub use snapshot::{LatestSnapshot, RefusedSnapshot, SnapshotError, SnapshotStore};
+pub use snapshot::{LatestSnapshot, RefusedSnapshot, SnapshotDamage, SnapshotError, SnapshotStore};

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::error::LogError;
-use super::log_summary::{GROUP, LogSummary};
+use super::log_summary::{Contradiction, GROUP, LogSummary};
 use super::newest_file;
 use super::record::{self, FILE_HEADER};
 
@@ -81,7 +81,10 @@ pub(super) fn inspect(folder: &Path) -> Result<LogFindings, LogError> {
         .rev()
         .map(|(_, path)| path.clone())
         .find(|path| !findings.cuts.contains(&Cut::Remove(path.clone())));
-    findings.summary.bounds().map_err(|detail| LogError::Incomplete { folder: folder.into(), detail })?;
+    findings
+        .summary
+        .bounds()
+        .map_err(|found| LogError::Incomplete { folder: folder.into(), detail: found.to_string() })?;
     Ok(findings)
 }
 
@@ -158,7 +161,7 @@ fn read_records(
     while let Some(record) = record::parse(&bytes[offset..], number) {
         let applied = match record.items(GROUP) {
             Some(items) => findings.summary.apply(items),
-            None => Err("a record cannot be parsed although its checksum is valid".into()),
+            None => Err(Contradiction::Unparsable),
         };
         applied.map_err(|detail| LogError::Incomplete {
             folder: folder.into(),

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 use tidegate_scheduler::consensus::SnapshotPoint;
+use tidegate_scheduler::state::snapshot::ImageError;
 
 use super::folder::DataFolder;
 use super::sync::sync_folder;
@@ -33,9 +34,26 @@ pub enum SnapshotError {
     Mismatch,
     /// The file from another controller is not a valid snapshot.
     #[error("the snapshot from another controller cannot be used: {0}")]
-    Damaged(String),
+    Damaged(#[from] SnapshotDamage),
     #[error("cannot encode the log position of a snapshot: {0}")]
     Encode(#[from] rmp_serde::encode::Error),
+}
+
+/// Why a file is no valid snapshot.
+#[derive(Debug, Error)]
+pub enum SnapshotDamage {
+    #[error("the file is too short")]
+    TooShort,
+    #[error("the file does not begin like a snapshot of a known format")]
+    UnknownFormat,
+    #[error("the checksum does not match: the file is truncated or was changed")]
+    Checksum,
+    #[error("a length in the file is wrong")]
+    Length,
+    #[error("the log position cannot be decoded: {0}")]
+    Position(#[from] rmp_serde::decode::Error),
+    #[error(transparent)]
+    Image(#[from] ImageError),
 }
 
 /// A stored snapshot that cannot be used.
@@ -121,7 +139,7 @@ impl SnapshotStore {
                     latest.found = Some(found);
                     break;
                 }
-                Err(reason) => latest.refused.push(rename_damaged(&path, reason)?),
+                Err(reason) => latest.refused.push(rename_damaged(&path, reason.to_string())?),
             }
         }
         Ok(latest)
@@ -218,26 +236,25 @@ fn write(path: &Path, point: &[u8], mut image: impl Read) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Parses a snapshot file. The error says why the file is not valid.
-pub(super) fn read(mut bytes: Vec<u8>) -> Result<(SnapshotPoint, Vec<u8>), String> {
-    let (checked, checksum) = bytes.split_last_chunk::<4>().ok_or("the file is too short")?;
+/// Parses a snapshot file.
+pub(super) fn read(mut bytes: Vec<u8>) -> Result<(SnapshotPoint, Vec<u8>), SnapshotDamage> {
+    let (checked, checksum) = bytes.split_last_chunk::<4>().ok_or(SnapshotDamage::TooShort)?;
     if !checked.starts_with(MAGIC) {
-        return Err("the file does not begin like a snapshot of a known format".into());
+        return Err(SnapshotDamage::UnknownFormat);
     }
     if crc32fast::hash(checked) != u32::from_le_bytes(*checksum) {
-        return Err("the checksum does not match: the file is truncated or was changed".into());
+        return Err(SnapshotDamage::Checksum);
     }
-    let wrong_length = "a length in the file is wrong";
     let rest = &checked[MAGIC.len()..];
-    let (point_len, rest) = rest.split_first_chunk::<4>().ok_or(wrong_length)?;
-    let (point, rest) = rest.split_at_checked(u32::from_le_bytes(*point_len) as usize).ok_or(wrong_length)?;
-    let (image, image_len) = rest.split_last_chunk::<8>().ok_or(wrong_length)?;
+    let (point_len, rest) = rest.split_first_chunk::<4>().ok_or(SnapshotDamage::Length)?;
+    let (point, rest) =
+        rest.split_at_checked(u32::from_le_bytes(*point_len) as usize).ok_or(SnapshotDamage::Length)?;
+    let (image, image_len) = rest.split_last_chunk::<8>().ok_or(SnapshotDamage::Length)?;
     if image.len() as u64 != u64::from_le_bytes(*image_len) {
-        return Err(wrong_length.into());
+        return Err(SnapshotDamage::Length);
     }
     let start = MAGIC.len() + 4 + point.len();
-    let point = rmp_serde::from_slice(point)
-        .map_err(|error| format!("the log position cannot be decoded: {error}"))?;
+    let point = rmp_serde::from_slice(point)?;
     bytes.truncate(bytes.len() - TRAILER);
     bytes.drain(..start);
     Ok((point, bytes))

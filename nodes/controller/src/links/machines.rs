@@ -2,7 +2,7 @@
 //! begin with the setup command of the pool.
 
 use crate::messages::NodeLink;
-use tidegate_provider::MachineSettings;
+use tidegate_provider::ProviderSettings;
 use tidegate_scheduler::State;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_transport::close::CloseCode;
@@ -65,9 +65,12 @@ fn place(hello: &MachineHello, link: &NodeLink) -> String {
 
 /// Names the setup command of the node's pool, if there is one, before the leader asks for the node's attempts.
 pub(crate) fn send_setup(state: &State, node: NodeId, link: &NodeLink) {
-    let pool = state.node(node).filter(|_| link.machine.is_some()).and_then(|node| state.pool(node.pool));
-    let settings = pool.map(|pool| MachineSettings::parse(&pool.settings.provider));
-    let Some(command) = settings.and_then(Result::ok).and_then(|settings| settings.setup) else { return };
+    let Some(pool) = state.node(node).filter(|_| link.machine.is_some()).map(|node| node.pool) else {
+        return;
+    };
+    // Settings that cannot be read fail the pool's nodes, with that reason.
+    let settings = ProviderSettings::of(state, pool).ok();
+    let Some(command) = settings.and_then(|settings| settings.setup().map(str::to_owned)) else { return };
     if let Err(error) = link.link.try_send(MessageClass::Control, &ToNode::SetUp { command }) {
         tracing::debug!(%node, %error, "a machine was not told its setup command");
     }

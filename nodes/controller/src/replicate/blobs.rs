@@ -5,16 +5,16 @@ use crate::blobs::piece_reader::PieceReader;
 use crate::links::peers::Peers;
 use crate::replicate::majority_cache::MajorityCache;
 use crate::replicate::shortage::Shortage;
+use crate::transfer_error::{BlobError, TransferError};
 use std::collections::VecDeque;
 use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use thiserror::Error;
 use tidegate_scheduler::controllers::Roster;
 use tidegate_store::{BlobReader, BlobStore, Digest, StoreError};
 use tidegate_transport::link::Link;
-use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS, lacks_room};
+use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS};
 use tidegate_wire::peer::PeerRequest;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -23,25 +23,6 @@ use tokio::task::JoinSet;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The largest blob that is fetched from another controller, in bytes.
 const MAX_BLOB_BYTES: u64 = 1 << 40;
-
-#[derive(Debug, Error)]
-pub enum BlobError {
-    /// This controller's own store failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error("only {have} controllers could store the blob, but a majority needs {needed} ({why}); try again")]
-    NoMajority {
-        have: usize,
-        needed: usize,
-        /// The error of one of the other controllers.
-        why: String,
-    },
-    /// Another controller may have the blob. The text is the error of the last one that was asked.
-    #[error("the blob is not on this controller, and could not be copied from another one: {0}")]
-    NotCopied(String),
-    #[error("storing the blob was interrupted: {0}")]
-    BrokenOff(String),
-}
 
 /// This controller's part of the cluster's blobs. Clones share it.
 #[derive(Clone)]
@@ -92,9 +73,9 @@ impl ReplicatedBlobs {
     }
 
     /// Notes that results of a run were refused. `bytes` is 0 if the disks of other controllers are full.
-    pub(crate) fn not_stored(&self, reason: &str, bytes: u64) {
-        if lacks_room(reason) {
-            self.results.add(reason, bytes, Instant::now());
+    pub(crate) fn not_stored(&self, error: &TransferError, bytes: u64) {
+        if error.is_disk_full() {
+            self.results.add(&error.to_string(), bytes, Instant::now());
         }
     }
 
@@ -186,13 +167,13 @@ impl ReplicatedBlobs {
             let (store, link, digests) = (self.local.clone(), self.peers.link(voter), digests.clone());
             let progress = progress.clone();
             pushes.spawn(async move {
-                let link = link.ok_or_else(|| format!("controller {voter} is not connected"))?;
-                let pushed = push(&link, &store, digests, &progress).await;
-                pushed.map_err(|error| format!("controller {voter}: {error}"))
+                let link = link.ok_or(TransferError::NotConnected);
+                let pushed = async { push(&link?, &store, digests, &progress).await };
+                pushed.await.map_err(|error| TransferError::Peer(voter, Box::new(error)))
             });
         }
         let mut seen = 0;
-        let mut why = "no other controller has answered".to_owned();
+        let mut why = TransferError::Protocol("no other controller has answered");
         // Copies on voters that leave are soon gone. The wait is for a majority without them, while voters can give it.
         let leaving = voters.iter().filter(|voter| leaving.contains(voter)).count();
         let wanted = needed.max((voters.len() - leaving) / 2 + 1 + leaving);
@@ -202,9 +183,9 @@ impl ReplicatedBlobs {
                 Ok(Some(Ok(Err(reason)))) => {
                     tracing::debug!(%reason, "blobs were not pushed");
                     // A full disk is the most useful reason to show: people can free space.
-                    why = if lacks_room(&why) { why } else { reason };
+                    why = if why.is_disk_full() { why } else { reason };
                 }
-                Ok(Some(Err(panicked))) => why = panicked.to_string(),
+                Ok(Some(Err(panicked))) => why = panicked.into(),
                 Ok(None) => break,
                 // A large blob takes long. The wait goes on while bytes are sent.
                 Err(_) => match progress.load(Ordering::Relaxed) {
@@ -222,10 +203,13 @@ impl ReplicatedBlobs {
         Ok(())
     }
 
-    fn no_majority(&self, have: usize, needed: usize, why: String) -> BlobError {
-        let error = BlobError::NoMajority { have, needed, why };
+    fn no_majority(&self, have: usize, needed: usize, why: TransferError) -> BlobError {
+        let is_disk_full = why.is_disk_full();
+        let error = BlobError::NoMajority { have, needed, why: Box::new(why) };
         // The disks of other controllers are full, not this one.
-        self.not_stored(&error.to_string(), 0);
+        if is_disk_full {
+            self.results.add(&error.to_string(), 0, Instant::now());
+        }
         error
     }
 
@@ -246,42 +230,39 @@ impl ReplicatedBlobs {
                 }
             }
         }
-        failure.map_or(Ok(false), |error| Err(BlobError::NotCopied(error)))
+        failure.map_or(Ok(false), |error| Err(BlobError::NotCopied(Box::new(error))))
     }
 
     /// Fetches a blob from one controller. Returns `false` if that controller does not have it.
-    async fn pull(&self, link: &Link, digest: Digest) -> Result<bool, String> {
+    async fn pull(&self, link: &Link, digest: Digest) -> Result<bool, TransferError> {
         let request = PeerRequest::Blobs(BulkRequest::GetBlob { digest, offset: 0 });
-        let mut stream = link.open_bulk(&request).await.map_err(|error| error.to_string())?;
-        let len = match stream.recv.message().await.map_err(|error| error.to_string())? {
+        let mut stream = link.open_bulk(&request).await?;
+        let len = match stream.recv.message().await? {
             BulkReply::Found { len } => len,
             BulkReply::Missing => return Ok(false),
-            other => return Err(format!("unexpected reply: {other:?}")),
+            other => return Err(TransferError::unexpected(other)),
         };
         // A leader without space for the blob gives leadership away.
-        self.check_room_for(len).map_err(|error| error.to_string())?;
+        self.check_room_for(len)?;
         let (pieces, arriving) = mpsc::channel::<Vec<u8>>(4);
         let (reader, local) = (PieceReader::new(arriving), self.local.clone());
         let storing =
             actix_rt::task::spawn_blocking(move || local.put_stream(reader, Some(digest), MAX_BLOB_BYTES));
         let mut left = len;
         while left > 0 {
-            match stream.recv.message().await.map_err(|error| error.to_string())? {
+            match stream.recv.message().await? {
                 BulkReply::Data(BlobData(piece)) if !piece.is_empty() => {
                     left = left.saturating_sub(piece.len() as u64);
                     if pieces.send(piece).await.is_err() {
                         break;
                     }
                 }
-                other => return Err(format!("unexpected reply: {other:?}")),
+                other => return Err(TransferError::unexpected(other)),
             }
         }
         drop(pieces);
-        match storing.await {
-            Ok(Ok(_)) => Ok(true),
-            Ok(Err(error)) => Err(error.to_string()),
-            Err(panicked) => Err(panicked.to_string()),
-        }
+        storing.await??;
+        Ok(true)
     }
 }
 
@@ -291,20 +272,20 @@ pub(super) async fn push(
     store: &BlobStore,
     digests: Vec<Digest>,
     progress: &AtomicU64,
-) -> Result<(), String> {
+) -> Result<(), TransferError> {
     for asked in digests.chunks(MAX_DIGESTS) {
         let request = PeerRequest::Blobs(BulkRequest::HasBlobs { digests: asked.to_vec() });
-        let mut stream = link.open_bulk(&request).await.map_err(|error| error.to_string())?;
-        let missing = match stream.recv.message().await.map_err(|error| error.to_string())? {
+        let mut stream = link.open_bulk(&request).await?;
+        let missing = match stream.recv.message().await? {
             BulkReply::MissingBlobs { digests } => digests,
-            other => return Err(format!("unexpected reply: {other:?}")),
+            other => return Err(TransferError::unexpected(other)),
         };
         let mut missing = VecDeque::from(missing);
         while !missing.is_empty() {
             let local = store.clone();
             let read = blocking(move || take_small(&local, &mut missing).map(|small| (small, missing)));
             let small;
-            (small, missing) = read.await.map_err(|error| error.to_string())?;
+            (small, missing) = read.await?;
             if !small.is_empty() {
                 push_small(link, small).await?;
                 progress.fetch_add(1, Ordering::Relaxed);
@@ -330,17 +311,17 @@ fn take_small(store: &BlobStore, digests: &mut VecDeque<Digest>) -> Result<Vec<B
     Ok(small)
 }
 
-async fn push_small(link: &Link, blobs: Vec<BlobData>) -> Result<(), String> {
+async fn push_small(link: &Link, blobs: Vec<BlobData>) -> Result<(), TransferError> {
     let request = PeerRequest::Blobs(BulkRequest::PutSmall { blobs });
-    let mut stream = link.open_bulk(&request).await.map_err(|error| error.to_string())?;
-    stored(stream.recv.message().await.map_err(|error| error.to_string())?)
+    let mut stream = link.open_bulk(&request).await?;
+    stored(stream.recv.message().await?)
 }
 
-fn stored(reply: BulkReply) -> Result<(), String> {
+fn stored(reply: BulkReply) -> Result<(), TransferError> {
     match reply {
         BulkReply::Stored => Ok(()),
-        BulkReply::Refused { reason } => Err(reason),
-        other => Err(format!("an answer that does not fit: {other:?}")),
+        BulkReply::Refused { reason } => Err(TransferError::Refused(reason)),
+        other => Err(TransferError::unexpected(other)),
     }
 }
 
@@ -349,13 +330,13 @@ async fn push_one(
     store: &BlobStore,
     digest: Digest,
     progress: &AtomicU64,
-) -> Result<(), String> {
-    let (local, gone) = (store.clone(), "the blob was removed from this controller");
-    let opened = blocking(move || local.open_blob(&digest)).await.map_err(|error| error.to_string())?;
-    let mut reader = opened.ok_or(gone)?;
+) -> Result<(), TransferError> {
+    let local = store.clone();
+    let opened = blocking(move || local.open_blob(&digest)).await?;
+    let mut reader = opened.ok_or(TransferError::Missing(digest))?;
     let len = reader.len();
     let request = PeerRequest::Blobs(BulkRequest::PutBlob { digest, len });
-    let mut stream = link.open_bulk(&request).await.map_err(|error| error.to_string())?;
+    let mut stream = link.open_bulk(&request).await?;
     let (pieces, mut read) = mpsc::channel::<Vec<u8>>(4);
     let reading = actix_rt::task::spawn_blocking(move || -> std::io::Result<()> {
         reader.seek(SeekFrom::Start(0))?;
@@ -375,15 +356,12 @@ async fn push_one(
         progress.fetch_add(1, Ordering::Relaxed);
     }
     drop(read);
-    reading.await.map_err(|panicked| panicked.to_string())?.map_err(|error| error.to_string())?;
-    stored(stream.recv.message().await.map_err(|error| error.to_string())?)
+    reading.await??;
+    stored(stream.recv.message().await?)
 }
 
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, BlobError> {
-    match actix_rt::task::spawn_blocking(work).await {
-        Ok(result) => Ok(result?),
-        Err(panicked) => Err(BlobError::BrokenOff(panicked.to_string())),
-    }
+    Ok(actix_rt::task::spawn_blocking(work).await??)
 }

@@ -2,6 +2,7 @@
 
 use crate::links::peers::Peers;
 use crate::replicate::blobs::ReplicatedBlobs;
+use crate::transfer_error::{TransferError, blocking};
 use std::time::Duration;
 use tidegate_store::{CopyPiece, HistoryError, RunHistory};
 use tidegate_transport::bulk::BulkStream;
@@ -42,7 +43,7 @@ pub(crate) async fn copy(history: RunHistory, peers: Peers) {
             let request = PeerRequest::History { cursor: history.copy_cursor() };
             let copied = match link.open_bulk(&request).await {
                 Ok(stream) => import(stream, &history).await,
-                Err(error) => Err(error.to_string()),
+                Err(error) => Err(error.into()),
             };
             match copied {
                 Ok(()) => tracing::info!(peer, behind = history.is_behind(), "history was copied"),
@@ -56,19 +57,19 @@ pub(crate) async fn copy(history: RunHistory, peers: Peers) {
     }
 }
 
-async fn import(mut stream: BulkStream, history: &RunHistory) -> Result<(), String> {
+async fn import(mut stream: BulkStream, history: &RunHistory) -> Result<(), TransferError> {
     loop {
-        let reply: PeerReply = stream.recv.message().await.map_err(|error| error.to_string())?;
-        reply.check().map_err(|error| error.to_string())?;
+        let reply: PeerReply = stream.recv.message().await?;
+        reply.check()?;
         let len = match reply {
             PeerReply::Piece { len } => len,
-            PeerReply::Behind => return Err("its own history is behind too".to_owned()),
-            PeerReply::Refused { reason } => return Err(reason),
-            other => return Err(format!("unexpected reply: {other:?}")),
+            PeerReply::Behind => return Err(TransferError::Behind),
+            PeerReply::Refused { reason } => return Err(TransferError::Refused(reason)),
+            other => return Err(TransferError::unexpected(other)),
         };
         let mut bytes = Vec::new();
-        let mut body = stream.recv.body(len).await.map_err(|error| error.to_string())?;
-        body.read_to_end(&mut bytes).await.map_err(|error| error.to_string())?;
+        let mut body = stream.recv.body(len).await?;
+        body.read_to_end(&mut bytes).await?;
         let history = history.clone();
         let last = blocking(move || {
             let piece = CopyPiece::decode(&bytes)?;
@@ -87,21 +88,19 @@ pub(super) async fn send(
     complete: u64,
     history: RunHistory,
     stream: &mut BulkStream,
-) -> Result<(), String> {
+) -> Result<(), TransferError> {
     loop {
         let (from, at) = (history.clone(), cursor);
-        let piece = match actix_rt::task::spawn_blocking(move || from.export(&at, complete)).await {
-            Ok(Ok(piece)) => piece,
-            Ok(Err(HistoryError::Behind { .. })) => {
-                return stream.send.message(&PeerReply::Behind).await.map_err(|error| error.to_string());
+        let piece = match blocking(move || from.export(&at, complete)).await {
+            Err(TransferError::History(HistoryError::Behind { .. })) => {
+                return Ok(stream.send.message(&PeerReply::Behind).await?);
             }
-            Ok(Err(error)) => return Err(error.to_string()),
-            Err(panicked) => return Err(panicked.to_string()),
+            piece => piece?,
         };
         let bytes = piece.encode();
         let len = bytes.len() as u64;
-        stream.send.message(&PeerReply::Piece { len }).await.map_err(|error| error.to_string())?;
-        stream.send.copy_body(bytes.as_slice(), len).await.map_err(|error| error.to_string())?;
+        stream.send.message(&PeerReply::Piece { len }).await?;
+        stream.send.copy_body(bytes.as_slice(), len).await?;
         if piece.is_last() {
             return Ok(());
         }
@@ -110,23 +109,13 @@ pub(super) async fn send(
 }
 
 /// Whether another controller's history is complete up to `cursor`. One that is not refuses to continue a copy from there.
-pub(super) async fn reaches(link: &Link, cursor: CopyCursor) -> Result<bool, String> {
-    let mut stream =
-        link.open_bulk(&PeerRequest::History { cursor }).await.map_err(|error| error.to_string())?;
-    let reply: PeerReply = stream.recv.message().await.map_err(|error| error.to_string())?;
-    reply.check().map_err(|error| error.to_string())?;
+pub(super) async fn reaches(link: &Link, cursor: CopyCursor) -> Result<bool, TransferError> {
+    let mut stream = link.open_bulk(&PeerRequest::History { cursor }).await?;
+    let reply: PeerReply = stream.recv.message().await?;
+    reply.check()?;
     let PeerReply::Piece { len } = reply else { return Ok(false) };
     // The other controller would warn of a piece that is not read.
-    let mut body = stream.recv.body(len).await.map_err(|error| error.to_string())?;
-    tokio::io::copy(&mut body, &mut tokio::io::sink()).await.map_err(|error| error.to_string())?;
+    let mut body = stream.recv.body(len).await?;
+    tokio::io::copy(&mut body, &mut tokio::io::sink()).await?;
     Ok(true)
-}
-
-pub(super) async fn blocking<T: Send + 'static, E: ToString + Send + 'static>(
-    work: impl FnOnce() -> Result<T, E> + Send + 'static,
-) -> Result<T, String> {
-    match actix_rt::task::spawn_blocking(work).await {
-        Ok(result) => result.map_err(|error| error.to_string()),
-        Err(panicked) => Err(panicked.to_string()),
-    }
 }

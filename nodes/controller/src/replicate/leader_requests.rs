@@ -5,6 +5,7 @@ use crate::core_handle::CoreHandle;
 use crate::handles::Handles;
 use crate::leader_watch::{LEADER_TIMEOUT, LeaderWatch};
 use crate::messages::CoreMessage;
+use crate::transfer_error::TransferError;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{ControllerId, RequestKey};
 use tidegate_scheduler::{Outcome, Refusal, stored};
@@ -99,8 +100,8 @@ impl Controller {
 }
 
 /// Executes a command for another controller. It is not sent on: if this controller does not lead, the reply says so.
-pub(super) async fn execute(command: &BlobData, core: &CoreHandle) -> Result<PeerReply, String> {
-    let (key, command): KeyedCommand = stored::read(&command.0).map_err(|error| error.to_string())?;
+pub(super) async fn execute(command: &BlobData, core: &CoreHandle) -> Result<PeerReply, TransferError> {
+    let (key, command): KeyedCommand = stored::read(&command.0)?;
     let reply = core.request(|reply| CoreMessage::Command { key, command, reply }).await;
     let reply: CommandReply = reply.unwrap_or(Err(Refusal::NotLeader));
     Ok(PeerReply::Replied(BlobData(stored::write(&reply))))

@@ -6,6 +6,7 @@ use crate::handles::Handles;
 use crate::leader_watch::LeaderWatch;
 use crate::messages::CoreMessage;
 use crate::process::ProcessView;
+use crate::transfer_error::TransferError;
 use futures_util::future::pending;
 use std::convert::Infallible;
 use std::sync::atomic::Ordering;
@@ -171,10 +172,9 @@ impl Controller {
 }
 
 /// Answers a follower, once a round of the followers has confirmed that this controller leads.
-pub(super) async fn answer(term: u64, after: u64, handles: &Handles) -> Result<PeerReply, String> {
-    let stopping = |stopping: Stopping| stopping.to_string();
-    handles.core.request(CoreMessage::AwaitReadable).await.map_err(stopping)?;
-    let view = handles.core.read(move |core| core.leader_view(term, after)).await.map_err(stopping)?;
+pub(super) async fn answer(term: u64, after: u64, handles: &Handles) -> Result<PeerReply, TransferError> {
+    handles.core.request(CoreMessage::AwaitReadable).await?;
+    let view = handles.core.read(move |core| core.leader_view(term, after)).await?;
     let Some(view) = view else { return Ok(PeerReply::NotLeading) };
     let process = BlobData(stored::write(&handles.process_view()));
     Ok(PeerReply::View { view: BlobData(stored::write(&view)), process })

@@ -2,8 +2,10 @@
 
 use super::{history, leader_requests, leader_view, snapshots};
 use crate::blobs::requests;
+use crate::core_handle::Stopping;
 use crate::handles::Handles;
 use crate::messages::SettleHistory;
+use crate::transfer_error::{TransferError, blocking};
 use std::sync::Arc;
 use tidegate_scheduler::ids::ControllerId;
 use tidegate_store::{BlobStore, Digest};
@@ -38,51 +40,40 @@ async fn answer(
     mut stream: BulkStream,
     handles: Arc<Handles>,
 ) -> Result<(), BulkError> {
-    let done = match request.check() {
-        Err(over) => Err(over.to_string()),
-        Ok(()) => match request {
-            PeerRequest::Blobs(request) => {
-                return requests::answer_locally(request, stream, handles.blobs.local().clone()).await;
-            }
-            PeerRequest::ListBlobs { after, limit } => {
-                let listed = list(handles.blobs.local().clone(), after, limit.min(MAX_LISTED)).await;
-                match listed {
-                    Ok(reply) => stream.send.message(&reply).await.map_err(|error| error.to_string()),
-                    Err(reason) => Err(reason),
-                }
-            }
-            PeerRequest::History { cursor } => match complete_up_to(&handles).await {
-                Some(complete) => history::send(cursor, complete, handles.history.clone(), &mut stream).await,
-                None => Err("this controller is stopping".to_owned()),
-            },
-            PeerRequest::Snapshot { message, len, digest } => {
-                let taken = snapshots::receive(id.0, &message, len, digest, &mut stream, &handles).await;
-                match taken {
-                    Ok(()) => {
-                        stream.send.message(&PeerReply::Stored).await.map_err(|error| error.to_string())
-                    }
-                    Err(reason) => Err(reason),
-                }
-            }
-            PeerRequest::Command { command } => {
-                reply(&mut stream, leader_requests::execute(&command, &handles.core)).await
-            }
-            PeerRequest::View { term, after } => {
-                reply(&mut stream, leader_view::answer(term, after, &handles)).await
-            }
-            PeerRequest::Order(order) => {
-                let ordered = async {
-                    let done = leader_requests::carry_out(order, &handles).await;
-                    Ok(done.map_or(PeerReply::NotLeading, |done| PeerReply::Ordered { done }))
-                };
-                reply(&mut stream, ordered).await
-            }
-            PeerRequest::Http(head) => return handles.forwarder.answer(id, head, stream).await,
+    let done = match request.check().map(|()| request) {
+        Err(over) => Err(over.into()),
+        Ok(PeerRequest::Blobs(request)) => {
+            return requests::answer_locally(request, stream, handles.blobs.local().clone()).await;
+        }
+        Ok(PeerRequest::ListBlobs { after, limit }) => {
+            reply(&mut stream, list(handles.blobs.local().clone(), after, limit.min(MAX_LISTED))).await
+        }
+        Ok(PeerRequest::History { cursor }) => match complete_up_to(&handles).await {
+            Some(complete) => history::send(cursor, complete, handles.history.clone(), &mut stream).await,
+            None => Err(Stopping.into()),
         },
+        Ok(PeerRequest::Snapshot { message, len, digest }) => {
+            let taken = snapshots::receive(id.0, &message, len, digest, &mut stream, &handles).await;
+            reply(&mut stream, async { taken.map(|()| PeerReply::Stored) }).await
+        }
+        Ok(PeerRequest::Command { command }) => {
+            reply(&mut stream, leader_requests::execute(&command, &handles.core)).await
+        }
+        Ok(PeerRequest::View { term, after }) => {
+            reply(&mut stream, leader_view::answer(term, after, &handles)).await
+        }
+        Ok(PeerRequest::Order(order)) => {
+            let ordered = async {
+                let done = leader_requests::carry_out(order, &handles).await;
+                Ok(done.map_or(PeerReply::NotLeading, |done| PeerReply::Ordered { done }))
+            };
+            reply(&mut stream, ordered).await
+        }
+        Ok(PeerRequest::Http(head)) => return handles.forwarder.answer(id, head, stream).await,
     };
     if let Err(reason) = done {
         tracing::warn!(controller = %id, %reason, "a controller's request was refused");
-        stream.send.message(&PeerReply::Refused { reason }).await?;
+        stream.send.message(&PeerReply::Refused { reason: reason.to_string() }).await?;
     }
     stream.send.delivered().await
 }
@@ -90,10 +81,10 @@ async fn answer(
 /// Sends an answer when it is known, unless the other controller has stopped waiting for it.
 async fn reply(
     stream: &mut BulkStream,
-    answer: impl Future<Output = Result<PeerReply, String>>,
-) -> Result<(), String> {
+    answer: impl Future<Output = Result<PeerReply, TransferError>>,
+) -> Result<(), TransferError> {
     tokio::select! {
-        answer = answer => stream.send.message(&answer?).await.map_err(|error| error.to_string()),
+        answer = answer => stream.send.message(&answer?).await.map_err(TransferError::from),
         () = stream.send.left() => Ok(()),
     }
 }
@@ -105,9 +96,8 @@ async fn complete_up_to(handles: &Handles) -> Option<u64> {
     handles.history_writer.send(SettleHistory).await.ok()?.then_some(applied)
 }
 
-async fn list(blobs: BlobStore, after: Option<Digest>, limit: u32) -> Result<PeerReply, String> {
-    let listed = actix_rt::task::spawn_blocking(move || blobs.digests_after(after, limit));
-    let listed = listed.await.map_err(|panicked| panicked.to_string())?.map_err(|error| error.to_string())?;
+async fn list(blobs: BlobStore, after: Option<Digest>, limit: u32) -> Result<PeerReply, TransferError> {
+    let listed = blocking(move || blobs.digests_after(after, limit)).await?;
     let more = listed.len() == limit as usize;
     let blobs = listed.into_iter().map(|blob| ListedBlob { digest: blob.digest, len: blob.size }).collect();
     Ok(PeerReply::Blobs { blobs, more })

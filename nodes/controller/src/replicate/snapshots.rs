@@ -3,6 +3,7 @@
 
 use crate::disk::SnapshotStore;
 use crate::handles::Handles;
+use crate::transfer_error::{TransferError, blocking};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub(crate) fn send(to: u64, message: PeerMessage, handles: &Arc<Handles>) {
     actix_rt::spawn(async move {
         let sent = match link {
             Some(link) => deliver(&message, handles.snapshots.clone(), &link).await,
-            None => Err("the controller is not connected".to_owned()),
+            None => Err(TransferError::NotConnected),
         };
         match &sent {
             Ok(bytes) => tracing::info!(to, bytes, "a snapshot was sent"),
@@ -32,36 +33,36 @@ pub(crate) fn send(to: u64, message: PeerMessage, handles: &Arc<Handles>) {
     });
 }
 
-async fn deliver(message: &PeerMessage, store: SnapshotStore, link: &Link) -> Result<u64, String> {
-    let point = message.snapshot.clone().ok_or("the message names no snapshot")?;
+async fn deliver(message: &PeerMessage, store: SnapshotStore, link: &Link) -> Result<u64, TransferError> {
+    let point = message.snapshot.clone().ok_or(TransferError::Protocol("the message names no snapshot"))?;
     let opened = actix_rt::task::spawn_blocking(move || measure(&store, &point));
-    let (file, len, digest) = opened.await.map_err(|panicked| panicked.to_string())??;
-    let encoded = rmp_serde::to_vec(message).map_err(|error| error.to_string())?;
+    let (file, len, digest) = opened.await??;
+    let encoded = rmp_serde::to_vec(message)?;
     let request = PeerRequest::Snapshot { message: BlobData(encoded), len, digest };
-    request.check().map_err(|error| error.to_string())?;
-    let mut stream = link.open_bulk(&request).await.map_err(|error| error.to_string())?;
-    let offset = match stream.recv.message::<PeerReply>().await.map_err(|error| error.to_string())? {
+    request.check()?;
+    let mut stream = link.open_bulk(&request).await?;
+    let offset = match stream.recv.message::<PeerReply>().await? {
         PeerReply::SendFrom { offset } if offset <= len => offset,
-        PeerReply::Refused { reason } => return Err(reason),
-        other => return Err(format!("unexpected reply: {other:?}")),
+        PeerReply::Refused { reason } => return Err(TransferError::Refused(reason)),
+        other => return Err(TransferError::unexpected(other)),
     };
     let (pieces, mut read) = mpsc::channel::<Vec<u8>>(4);
     let reading = actix_rt::task::spawn_blocking(move || read_pieces(file, offset, &pieces));
     while let Some(piece) = read.recv().await {
-        stream.send.message(&BlobData(piece)).await.map_err(|error| error.to_string())?;
+        stream.send.message(&BlobData(piece)).await?;
     }
-    reading.await.map_err(|panicked| panicked.to_string())?.map_err(|error| error.to_string())?;
-    match stream.recv.message::<PeerReply>().await.map_err(|error| error.to_string())? {
+    reading.await??;
+    match stream.recv.message::<PeerReply>().await? {
         PeerReply::Stored => Ok(len - offset),
-        PeerReply::Refused { reason } => Err(reason),
-        other => Err(format!("unexpected reply: {other:?}")),
+        PeerReply::Refused { reason } => Err(TransferError::Refused(reason)),
+        other => Err(TransferError::unexpected(other)),
     }
 }
 
-fn measure(store: &SnapshotStore, point: &SnapshotPoint) -> Result<(File, u64, Digest), String> {
-    let mut file = store.open(point).map_err(|error| error.to_string())?;
+fn measure(store: &SnapshotStore, point: &SnapshotPoint) -> Result<(File, u64, Digest), TransferError> {
+    let mut file = store.open(point)?;
     let mut sum = DigestWriter::new();
-    let len = std::io::copy(&mut file, &mut sum).map_err(|error| error.to_string())?;
+    let len = std::io::copy(&mut file, &mut sum)?;
     Ok((file, len, sum.finish()))
 }
 
@@ -85,11 +86,11 @@ pub(super) async fn receive(
     digest: Digest,
     stream: &mut BulkStream,
     handles: &Handles,
-) -> Result<(), String> {
-    let message: PeerMessage = rmp_serde::from_slice(&message.0).map_err(|error| error.to_string())?;
-    let point = message.snapshot.clone().ok_or("the message names no snapshot")?;
+) -> Result<(), TransferError> {
+    let message: PeerMessage = rmp_serde::from_slice(&message.0)?;
+    let point = message.snapshot.clone().ok_or(TransferError::Protocol("the message names no snapshot"))?;
     if message.from != from {
-        return Err("the message names another sender than the certificate".to_owned());
+        return Err(TransferError::Protocol("the message names another sender than the certificate"));
     }
     let store = handles.snapshots.clone();
     let mut incoming = {
@@ -97,27 +98,17 @@ pub(super) async fn receive(
         blocking(move || store.receive(&point, digest, len)).await?
     };
     let offset = incoming.len();
-    stream.send.message(&PeerReply::SendFrom { offset }).await.map_err(|error| error.to_string())?;
+    stream.send.message(&PeerReply::SendFrom { offset }).await?;
     while incoming.len() < len {
-        let BlobData(piece) = stream.recv.message().await.map_err(|error| error.to_string())?;
+        let BlobData(piece) = stream.recv.message().await?;
         if piece.is_empty() {
-            return Err("the sender has sent an empty piece".to_owned());
+            return Err(TransferError::Protocol("the sender has sent an empty piece"));
         }
         incoming = blocking(move || incoming.write(&piece).map(|()| incoming)).await?;
     }
     // Decoding a large state takes long, so it runs on a blocking thread. A snapshot that cannot be decoded is not kept.
-    let read = |image: &[u8]| Loaded::decode(image).map_err(|error| error.to_string());
-    let loaded = blocking(move || incoming.finish(read)).await?;
+    let loaded = blocking(move || incoming.finish(Loaded::decode)).await?;
     let arrived = Input::SnapshotArrived { message: Box::new(message), loaded: Box::new(loaded) };
     handles.core.input(arrived);
     Ok(())
-}
-
-async fn blocking<T: Send + 'static, E: ToString + Send + 'static>(
-    work: impl FnOnce() -> Result<T, E> + Send + 'static,
-) -> Result<T, String> {
-    match actix_rt::task::spawn_blocking(work).await {
-        Ok(result) => result.map_err(|error| error.to_string()),
-        Err(panicked) => Err(panicked.to_string()),
-    }
 }

@@ -2,8 +2,9 @@
 //! core. It uses only requests that every release answers.
 
 use super::blobs::push;
-use super::history::{self, blocking};
+use super::history;
 use crate::handles::Handles;
+use crate::transfer_error::{TransferError, blocking};
 use futures_util::future::join_all;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashSet};
@@ -103,16 +104,16 @@ impl<'a> Surveyor<'a> {
         self.report(|survey| change(survey.missing.entry(ControllerId(id)).or_default()));
     }
 
-    fn fail(&self, id: u64, reason: String) {
+    fn fail(&self, id: u64, reason: TransferError) {
         tracing::warn!(controller = id, %reason, "files cannot be copied to a controller");
-        self.update(id, |missing| missing.error = Some(reason));
+        self.update(id, |missing| missing.error = Some(reason.to_string()));
     }
 
     /// Returns whether every connected member has everything now.
     ///
     /// A change of members concerns `all` blobs, because no run names an upload or a result that is under way. At other times
     /// only those count that are referred to: controllers would otherwise give each other back what they have removed.
-    async fn survey(&self, all: bool) -> Result<bool, String> {
+    async fn survey(&self, all: bool) -> Result<bool, TransferError> {
         let (own, history) = (self.handles.peers.own().0, &self.handles.history);
         let lacks_history = history.is_behind();
         let cursor = history.copy_cursor();
@@ -123,8 +124,9 @@ impl<'a> Surveyor<'a> {
         let here = blocking(listing).await?;
         let links = self.roster.members().filter_map(|id| Some((id, self.handles.peers.link(id)?)));
         let asked = links.map(|(id, link)| async move {
-            let found =
-                async { Ok::<_, String>((list(&link).await?, history::reaches(&link, cursor).await?)) };
+            let found = async {
+                Ok::<_, TransferError>((list(&link).await?, history::reaches(&link, cursor).await?))
+            };
             (id, found.await, link)
         });
         let (mut others, mut are_all_listed) = (Vec::new(), true);
@@ -169,7 +171,7 @@ impl<'a> Surveyor<'a> {
             for digest in batch {
                 match self.handles.blobs.fetch(*digest).await {
                     Ok(found) => fetched += u64::from(found),
-                    Err(error) => failure = Some(error.to_string()),
+                    Err(error) => failure = Some(error.into()),
                 }
             }
             self.update(own, |missing| missing.files -= fetched);
@@ -188,12 +190,12 @@ impl<'a> Surveyor<'a> {
 }
 
 /// All blobs of another controller.
-async fn list(link: &Link) -> Result<HashSet<Digest>, String> {
+async fn list(link: &Link) -> Result<HashSet<Digest>, TransferError> {
     let (mut all, mut after) = (HashSet::new(), None);
     loop {
         let request = PeerRequest::ListBlobs { after, limit: MAX_LISTED };
-        let mut stream = link.open_bulk(&request).await.map_err(|error| error.to_string())?;
-        match stream.recv.message().await.map_err(|error| error.to_string())? {
+        let mut stream = link.open_bulk(&request).await?;
+        match stream.recv.message().await? {
             PeerReply::Blobs { blobs, more } => {
                 after = blobs.last().map(|blob| blob.digest);
                 all.extend(blobs.iter().map(|blob| blob.digest));
@@ -201,8 +203,8 @@ async fn list(link: &Link) -> Result<HashSet<Digest>, String> {
                     return Ok(all);
                 }
             }
-            PeerReply::Refused { reason } => return Err(reason),
-            other => return Err(format!("unexpected reply: {other:?}")),
+            PeerReply::Refused { reason } => return Err(TransferError::Refused(reason)),
+            other => return Err(TransferError::unexpected(other)),
         }
     }
 }

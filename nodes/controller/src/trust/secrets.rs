@@ -95,8 +95,8 @@ pub(crate) async fn answer(
     let id = id_of(&authority);
     let found = handles.core.read(move |core| sealed(core, (node, fence), &wanted, id)).await;
     let Sealed { workspace, key, values, gang } = match found {
-        Ok(Ok(sealed)) => sealed,
-        Ok(Err(reason)) => return refused(reason),
+        Ok(Some(sealed)) => sealed,
+        Ok(None) => return refused(format!("attempt {fence} is not on this node")),
         Err(stopping) => return refused(stopping.to_string()),
     };
     let gang = gang.map(|start| SecretText(authority.gang_key(start.as_bytes()).to_text()));
@@ -130,15 +130,14 @@ fn sealed(
     (node, fence): (NodeId, Fence),
     names: &[String],
     authority: ContentId,
-) -> Result<Sealed, String> {
+) -> Option<Sealed> {
     let state = core.state();
     let attempt = state.attempt(fence).filter(|attempt| attempt.node == node);
-    let run = attempt.and_then(|attempt| state.run(attempt.slot.run));
-    let run = run.ok_or_else(|| format!("attempt {fence} is not on this node"))?;
+    let run = attempt.and_then(|attempt| state.run(attempt.slot.run))?;
     let workspace = state.workspace_name(run.workspace).to_owned();
     let secrets = state.secrets();
     let values = names.iter().map(|name| Some(secrets.get(&workspace, name)?.value.clone())).collect();
     let first = run.elements.placed().next().filter(|_| run.gang().is_some());
     let gang = first.map(|(_, fence)| fence.to_string());
-    Ok(Sealed { key: state.secrets_key(authority).map(<[u8]>::to_vec), workspace, values, gang })
+    Some(Sealed { key: state.secrets_key(authority).map(<[u8]>::to_vec), workspace, values, gang })
 }

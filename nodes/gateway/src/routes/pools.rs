@@ -253,7 +253,7 @@ fn provider_settings(app: &App, given: Option<Map<String, Value>>) -> Result<Vec
         keys.entry("kind").or_insert_with(|| json!("local"));
         Value::Object(keys).to_string().into_bytes()
     });
-    app.controller.provider_settings(&bytes).map_err(|error| settings_error(&error, &names))
+    app.controller.provider_settings(&bytes).map_err(|error| settings_error(&error.to_string(), &names))
 }
 
 /// The name of an enum's value, as in job and pool files.

@@ -70,7 +70,7 @@ pub(crate) fn config(data: &Path, listen: SocketAddr) -> ControllerConfig {
         catalogue: Catalogue::builtin(),
         // Not used: no pool in these tests ever gets a node.
         worker_program: ("/nonexistent".into(), Vec::new()),
-        set_up_node: Arc::new(|_| Err("these tests have no nodes".to_owned())),
+        set_up_node: Arc::new(|_| Err("these tests have no nodes".into())),
     }
 }
 

@@ -101,7 +101,7 @@ fn invalid_custom_sizes_are_refused() {
 
 #[test]
 fn errors_in_the_catalogue_name_the_line() {
-    let broken = |text| text::parse(text).find_map(Result::err).unwrap();
+    let broken = |text| text::parse(text).find_map(Result::err).unwrap().to_string();
     assert!(broken("X 1 1 1").starts_with("line 1: a size before"));
     assert!(broken("[f]\nX 1 1").starts_with("line 2: needs a size"));
     assert!(broken("[f]\nX 1 1 0.1234567").contains("more than six decimals"));

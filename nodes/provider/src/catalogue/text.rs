@@ -6,8 +6,30 @@ use super::CatalogueEntry;
 
 const PREFIX: &str = "Standard_";
 
+#[derive(Debug, thiserror::Error)]
+#[error("line {number}: {fault}: {line}")]
+pub(super) struct BadLine {
+    number: usize,
+    fault: LineFault,
+    line: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum LineFault {
+    #[error("a size before the first [family]")]
+    NoFamily,
+    #[error("needs a size, vCPUs, GiB and a price")]
+    Short,
+    #[error("GPUs are a number and a model")]
+    Gpus,
+    #[error("{0} is not a number of {1}")]
+    Number(String, &'static str),
+    #[error("the price has more than six decimals")]
+    Decimals,
+}
+
 /// Parses each size, or returns an error with the line.
-pub(super) fn parse(text: &str) -> impl Iterator<Item = Result<CatalogueEntry, String>> {
+pub(super) fn parse(text: &str) -> impl Iterator<Item = Result<CatalogueEntry, BadLine>> {
     let mut family = None;
     text.lines().enumerate().filter_map(move |(number, line)| {
         let line = line.trim();
@@ -18,22 +40,19 @@ pub(super) fn parse(text: &str) -> impl Iterator<Item = Result<CatalogueEntry, S
             family = Some(name.to_owned());
             return None;
         }
-        let parsed = family.as_deref().ok_or("a size before the first [family]".to_owned());
+        let parsed = family.as_deref().ok_or(LineFault::NoFamily);
         let parsed = parsed.and_then(|family| size(family, line));
-        Some(parsed.map_err(|error| format!("line {}: {error}: {line}", number + 1)))
+        Some(parsed.map_err(|fault| BadLine { number: number + 1, fault, line: line.to_owned() }))
     })
 }
 
-fn size(family: &str, line: &str) -> Result<CatalogueEntry, String> {
+fn size(family: &str, line: &str) -> Result<CatalogueEntry, LineFault> {
     let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-    let (facts, gpus) = fields.split_at_checked(4).ok_or("needs a size, vCPUs, GiB and a price")?;
-    let &[name, vcpu, memory, price] = facts else {
-        return Err("needs a size, vCPUs, GiB and a price".to_owned());
-    };
+    let (&[name, vcpu, memory, price], gpus) = fields.split_first_chunk().ok_or(LineFault::Short)?;
     let (gpus, gpu_model) = match gpus {
         [] => (0, None),
         [count, model] => (number(count, "GPUs")?, Some((*model).to_owned())),
-        _ => return Err("GPUs are a number and a model".to_owned()),
+        _ => return Err(LineFault::Gpus),
     };
     let (price, low_priority) = match price.split_once('/') {
         Some((price, low_priority)) => (price, Some(micros(low_priority)?)),
@@ -52,15 +71,15 @@ fn size(family: &str, line: &str) -> Result<CatalogueEntry, String> {
     Ok(CatalogueEntry { size, gpu_model, low_priority_price_micros: low_priority })
 }
 
-fn number<T: std::str::FromStr>(text: &str, what: &str) -> Result<T, String> {
-    text.parse().map_err(|_| format!("{text} is not a number of {what}"))
+fn number<T: std::str::FromStr>(text: &str, what: &'static str) -> Result<T, LineFault> {
+    text.parse().map_err(|_| LineFault::Number(text.to_owned(), what))
 }
 
 /// Parses a decimal number exactly, in millionths.
-fn micros(text: &str) -> Result<u64, String> {
+fn micros(text: &str) -> Result<u64, LineFault> {
     let (whole, part) = text.split_once('.').unwrap_or((text, "0"));
     if part.len() > 6 {
-        return Err(format!("the price {text} has more than six decimals"));
+        return Err(LineFault::Decimals);
     }
     let whole: u64 = number(whole, "the price")?;
     let part: u64 = number(&format!("{part:0<6}"), "the price")?;

@@ -11,6 +11,7 @@
 //! with its keeper, when a controller tells it to leave.
 
 mod agent;
+mod boot_error;
 mod cgroups;
 mod eviction;
 mod folder;
@@ -41,8 +42,9 @@ use self::{
 };
 use crate::{NodeOrder, Provider, ProviderError};
 
+use boot_error::BootError;
 pub use rate::EvictionRate;
-pub use settings::{InvalidSettings, LocalKind, LocalSettings};
+pub use settings::{LocalKind, LocalSettings};
 
 /// Extra time at shutdown, beyond the grace periods, until all nodes must be gone.
 const SHUTDOWN_SLACK: Duration = Duration::from_secs(15);
@@ -50,7 +52,7 @@ const SHUTDOWN_POLL: Duration = Duration::from_millis(20);
 
 /// Writes the files that a node's agent needs (its identity and configuration) into the node's folder, readable only by
 /// the owner. May be called again after an interrupted call, and replaces the identity of a node that exists. An error becomes the reason why the node failed.
-pub type PrepareNode = Box<dyn Fn(&NodeOrder, &Path) -> Result<(), String> + Send>;
+pub type PrepareNode = Box<dyn Fn(&NodeOrder, &Path) -> Result<(), Box<dyn std::error::Error>> + Send>;
 
 /// Settings for creating local nodes.
 pub struct LocalConfig {
@@ -388,18 +390,13 @@ impl LocalNodeContext {
         LocalNodeFolder::new(self.folder.join(node.0.to_string()))
     }
 
-    fn check_disk(&self) -> Result<(), String> {
-        let path = self.folder.display();
+    fn check_disk(&self) -> Result<(), BootError> {
         let disk = rustix::fs::statvfs(&self.folder)
-            .map_err(|error| format!("cannot read the free disk space of {path}: {error}"))?;
+            .map_err(BootError::io("read the free disk space of", &self.folder))?;
         let (free, reserve) = (disk.f_bavail.saturating_mul(disk.f_frsize), self.disk_reserve);
-        match free < reserve {
-            true => Err(format!(
-                "the file system of {path} has only {} MiB left, but {} MiB must stay free: delete some files",
-                free >> 20,
-                reserve >> 20
-            )),
-            false => Ok(()),
+        if free < reserve {
+            return Err(BootError::DiskFull { folder: self.folder.clone(), free, reserve });
         }
+        Ok(())
     }
 }

@@ -8,8 +8,8 @@ use std::{
 use tidegate_scheduler::{input::ProviderEvent, policy::Scarcity, time::Millis};
 
 use super::{
-    LocalNodeContext, agent::AgentProcess, folder::LocalNodeFolder, process_table::ProcessTable,
-    removal::NodeRemoval, restarts::QuickDeaths,
+    LocalNodeContext, agent::AgentProcess, boot_error::BootError, folder::LocalNodeFolder,
+    process_table::ProcessTable, removal::NodeRemoval, restarts::QuickDeaths,
 };
 use crate::NodeOrder;
 
@@ -207,14 +207,14 @@ impl LocalNode {
         match &mut self.phase {
             LocalNodePhase::Booting { due, order, must_fail } if *due <= now => {
                 let made = match must_fail {
-                    true => Err("the pool's settings demand this boot failure".to_owned()),
+                    true => Err(BootError::Demanded),
                     false => make(&self.folder, order, context),
                 };
                 self.phase = match made {
                     Ok(agent) => {
                         LocalNodePhase::Running { agent, since: now, deaths: QuickDeaths::default() }
                     }
-                    Err(reason) => LocalNodePhase::Failed { reason },
+                    Err(error) => LocalNodePhase::Failed { reason: error.to_string() },
                 };
             }
             LocalNodePhase::Running { agent, since, deaths } => match agent.ended() {
@@ -269,7 +269,7 @@ impl LocalNode {
         match context.agent.start(&self.folder) {
             Ok(agent) => self.phase = LocalNodePhase::Running { agent, since: now, deaths },
             Err(error) => {
-                let how = cannot_start(context, &error);
+                let how = cannot_start(context, error).to_string();
                 self.died(deaths.after(Duration::ZERO), &how, context, now);
             }
         }
@@ -328,15 +328,14 @@ fn make(
     folder: &LocalNodeFolder,
     order: &NodeOrder,
     context: &LocalNodeContext,
-) -> Result<AgentProcess, String> {
+) -> Result<AgentProcess, BootError> {
     context.check_disk()?;
-    let cannot = |what: &str, error: io::Error| format!("cannot {what} {}: {error}", folder.path().display());
-    folder.make().map_err(|error| cannot("create the node's folder", error))?;
-    (context.prepare)(order, folder.path())?;
-    folder.set_prepared().map_err(|error| cannot("write to the node's folder", error))?;
-    context.agent.start(folder).map_err(|error| cannot_start(context, &error))
+    folder.make().map_err(BootError::io("create the node's folder", folder.path()))?;
+    (context.prepare)(order, folder.path()).map_err(BootError::Prepare)?;
+    folder.set_prepared().map_err(BootError::io("write to the node's folder", folder.path()))?;
+    context.agent.start(folder).map_err(|error| cannot_start(context, error))
 }
 
-fn cannot_start(context: &LocalNodeContext, error: &io::Error) -> String {
-    format!("cannot start the agent {}: {error}", context.agent.program.display())
+fn cannot_start(context: &LocalNodeContext, error: io::Error) -> BootError {
+    BootError::io("start the agent", &context.agent.program)(error)
 }

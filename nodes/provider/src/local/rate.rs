@@ -26,17 +26,25 @@ impl EvictionRate {
     }
 }
 
-impl TryFrom<String> for EvictionRate {
-    type Error = String;
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "`{text}` is not a valid rate: write a percentage of the nodes per s, min, h or d, for example `20%/h`"
+)]
+pub struct InvalidRate {
+    text: String,
+}
 
-    fn try_from(text: String) -> Result<EvictionRate, String> {
+impl TryFrom<String> for EvictionRate {
+    type Error = InvalidRate;
+
+    fn try_from(text: String) -> Result<EvictionRate, InvalidRate> {
         let read = || {
             let (percent, unit) = text.split_once("%/")?;
             let percent: f64 = percent.trim().parse().ok()?;
             let unit = UNITS.iter().position(|(name, _)| *name == unit.trim())?;
             (percent.is_finite() && percent >= 0.0).then_some(EvictionRate { percent, unit })
         };
-        read().ok_or_else(|| format!("`{text}` is not a valid rate: write a percentage of the nodes per s, min, h or d, for example `20%/h`"))
+        read().ok_or(InvalidRate { text })
     }
 }
 
@@ -65,7 +73,10 @@ mod tests {
         assert_eq!(rate("20%/h").to_string(), "20%/h");
         assert_eq!(rate("0.5 %/ min").to_string(), "0.5%/min");
         for wrong in ["20", "20%", "20%/y", "-1%/h", "NaN%/h", "20/h"] {
-            assert!(EvictionRate::try_from(wrong.to_owned()).unwrap_err().contains("`20%/h`"), "{wrong}");
+            assert!(
+                EvictionRate::try_from(wrong.to_owned()).unwrap_err().to_string().contains("`20%/h`"),
+                "{wrong}"
+            );
         }
     }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use tidegate_scheduler::ids::NodeId;
 
 use super::rate::EvictionRate;
+use crate::InvalidSettings;
 
 /// How long an agent takes from its start until it is connected.
 const AGENT_START: Duration = Duration::from_millis(300);
@@ -66,11 +67,6 @@ pub enum LocalKind {
     Local,
 }
 
-/// The settings of a pool are invalid for the local provider.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the pool's provider settings are invalid: {0}")]
-pub struct InvalidSettings(String);
-
 impl Default for LocalSettings {
     fn default() -> Self {
         LocalSettings {
@@ -100,11 +96,10 @@ impl LocalSettings {
         if json.is_empty() {
             return Ok(LocalSettings::default());
         }
-        let settings: LocalSettings =
-            serde_json::from_slice(json).map_err(|error| InvalidSettings(error.to_string()))?;
-        let within = |what: &str, value: f64, most: f64| match (0.0..=most).contains(&value) {
+        let settings: LocalSettings = serde_json::from_slice(json)?;
+        let within = |key: &'static str, value: f64, most: f64| match (0.0..=most).contains(&value) {
             true => Ok(()),
-            false => Err(InvalidSettings(format!("{what} is {value}, but must be from 0 to {most}"))),
+            false => Err(InvalidSettings::Range { key, value, most }),
         };
         within("boot_delay_s", settings.boot_delay_s, MAX_DELAY_S)?;
         within("boot_failure_rate", settings.boot_failure_rate, 1.0)?;
@@ -163,14 +158,14 @@ mod tests {
 
     #[test]
     fn settings_are_parsed_and_written() {
-        assert_eq!(LocalSettings::parse(b""), Ok(LocalSettings::default()));
-        assert_eq!(LocalSettings::parse(br#"{"kind":"local"}"#), Ok(LocalSettings::default()));
+        assert_eq!(LocalSettings::parse(b"").unwrap(), LocalSettings::default());
+        assert_eq!(LocalSettings::parse(br#"{"kind":"local"}"#).unwrap(), LocalSettings::default());
         let json =
             br#"{"kind":"local","boot_delay_s":1.5,"boot_failure_rate":0.25,"boot_failures":2,"seed":7,
             "eviction_rate":"20%/h","eviction_notice_s":0,"pool_eviction_share":0.1,"stock":3,"domains":2}"#;
         let settings = LocalSettings::parse(json).unwrap();
         assert_eq!(settings.boot_delay(), Duration::from_millis(1500));
-        assert_eq!(LocalSettings::parse(&settings.to_json()), Ok(settings));
+        assert_eq!(LocalSettings::parse(&settings.to_json()).unwrap(), settings);
     }
 
     #[test]

@@ -63,9 +63,8 @@ pub(crate) fn config(root: &Path) -> LocalConfig {
     let prepare = |order: &NodeOrder, folder: &Path| {
         let count = folder.join("prepared-how-often");
         let before = fs::read_to_string(&count).unwrap_or_default();
-        fs::write(count, before + "x").map_err(|error| error.to_string())?;
-        fs::write(folder.join("worker.toml"), format!("node = {}\n", order.node.0))
-            .map_err(|error| error.to_string())
+        fs::write(count, before + "x")?;
+        Ok(fs::write(folder.join("worker.toml"), format!("node = {}\n", order.node.0))?)
     };
     let mut config = LocalConfig::new(root.join("nodes"), "/bin/sh", Box::new(prepare));
     config.arguments = vec![root.join("worker.sh").into()];

@@ -27,7 +27,7 @@ pub(crate) fn config(data: &Path, limits: Limits) -> ControllerConfig {
         log: LogOptions { reserve_bytes: 1 << 20, ..LogOptions::default() },
         catalogue: Catalogue::builtin(),
         worker_program: ("/bin/false".into(), Vec::new()),
-        set_up_node: Arc::new(|_| Err("this test must not create nodes".to_owned())),
+        set_up_node: Arc::new(|_| Err("this test must not create nodes".into())),
     }
 }
 

@@ -1,0 +1,45 @@
+//! The settings of a pool's provider, which the core stores as JSON and does not read.
+
+use tidegate_scheduler::{State, ids::PoolId};
+
+use crate::{InvalidSettings, LocalSettings, MachineSettings};
+
+/// The provider of a pool, with its settings.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ProviderSettings {
+    Local(LocalSettings),
+    Machines(MachineSettings),
+}
+
+impl ProviderSettings {
+    /// Those of a pool. A deleted pool has the defaults, since its provider only removes what is left.
+    ///
+    /// # Errors
+    ///
+    /// The stored settings are those of a later release.
+    pub fn of(state: &State, pool: PoolId) -> Result<ProviderSettings, InvalidSettings> {
+        let stored = state.pool(pool).map_or(&[][..], |pool| &pool.settings.provider);
+        // The state tells the kind: a pool that was made for its first machine has stored nothing.
+        if state.machines().has_pool(pool) {
+            MachineSettings::parse(stored).map(ProviderSettings::Machines)
+        } else {
+            LocalSettings::parse(stored).map(ProviderSettings::Local)
+        }
+    }
+
+    /// Whether nodes make conda environments, and whether container images; `None` leaves it to the server's file.
+    pub fn preparation(&self) -> (Option<bool>, Option<bool>) {
+        match self {
+            ProviderSettings::Local(LocalSettings { conda, containers, .. })
+            | ProviderSettings::Machines(MachineSettings { conda, containers, .. }) => (*conda, *containers),
+        }
+    }
+
+    /// The shell command that each node executes before its first run.
+    pub fn setup(&self) -> Option<&str> {
+        match self {
+            ProviderSettings::Local(_) => None,
+            ProviderSettings::Machines(machines) => machines.setup.as_deref(),
+        }
+    }
+}
