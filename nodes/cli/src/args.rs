@@ -1,11 +1,11 @@
 //! The command line: all commands and how each is started.
 
 use crate::client::Client;
-use crate::commands::{
-    audit, completions, contained, context, controller, drill, environment, inside, keeper, login, man, node,
-    plan, pool, progress, quota, ranks, run, secret, server_drain, sim, size, spec, ssh, status, submit,
-    token, up, usage, user, worker, workspace,
-};
+use crate::commands::access::{audit, context, login, secret, token, usage, user, workspace};
+use crate::commands::capacity::{node, pool, quota, size};
+use crate::commands::cluster::{controller, drill, server_drain, status, up, worker};
+use crate::commands::internal::{contained, inside, keeper, ranks};
+use crate::commands::{completions, environment, man, plan, progress, run, sim, spec, ssh, submit};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::other_servers;

@@ -1,17 +1,30 @@
 //! `tidegate run` manages runs.
 
-use super::run_cancel::RunCancelArgs;
-use super::run_control::{RunNamesArgs, RunSetArgs};
-use super::run_copy::RunCopyArgs;
-use super::run_download::RunDownloadArgs;
-use super::run_exec::RunExecArgs;
-use super::run_explain::RunExplainArgs;
-use super::run_keep::RunKeepArgs;
-use super::run_list::RunListArgs;
-use super::run_logs::RunLogsArgs;
-use super::run_retry::RunRetryArgs;
-use super::run_show::RunShowArgs;
-use super::run_wait::RunWaitArgs;
+mod cancel;
+mod control;
+mod copy;
+mod download;
+pub(super) mod exec;
+pub(super) mod explain;
+mod keep;
+pub(super) mod list;
+mod logs;
+mod retry;
+mod show;
+mod wait;
+
+use self::cancel::RunCancelArgs;
+use self::control::{RunNamesArgs, RunSetArgs};
+use self::copy::RunCopyArgs;
+use self::download::RunDownloadArgs;
+use self::exec::RunExecArgs;
+use self::explain::RunExplainArgs;
+use self::keep::RunKeepArgs;
+use self::list::RunListArgs;
+use self::logs::RunLogsArgs;
+use self::retry::RunRetryArgs;
+use self::show::RunShowArgs;
+use self::wait::RunWaitArgs;
 use crate::client::Client;
 use crate::error::CliError;
 use crate::output::OutputFormat;

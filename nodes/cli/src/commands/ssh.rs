@@ -1,7 +1,7 @@
 //! `tidegate ssh-config` lets `ssh` and all programs that use it into runs, by a configuration whose connections
 //! `tidegate ssh-proxy` makes.
 
-use super::run_exec::exit_with;
+use super::run::exec::exit_with;
 use crate::client::Client;
 use crate::context::{user_folder, write_private};
 use crate::error::CliError;

@@ -1,7 +1,7 @@
 //! `tidegate submit --dry-run` shows what would happen to a run.
 
 use crate::client::Client;
-use crate::commands::run_explain::advice;
+use crate::commands::run::explain::advice;
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::count;

@@ -1,7 +1,7 @@
 //! `tidegate audit` lists the changes that users have made.
 
-use super::run_list::note_next_page;
 use crate::client::Client;
+use crate::commands::run::list::note_next_page;
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::table;

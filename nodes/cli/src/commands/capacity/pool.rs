@@ -1,9 +1,9 @@
 //! `tidegate pool` creates, changes, lists, drains and deletes pools.
 
-use super::status::nodes;
-use super::submit::{scalar, set};
-use super::warnings::ClusterNames;
 use crate::client::{Client, segment};
+use crate::commands::cluster::status::nodes;
+use crate::commands::submit::{scalar, set};
+use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{mib, pairs, span, table};

@@ -5,8 +5,8 @@ mod quota_table;
 
 use self::import::QuotaImportArgs;
 use self::quota_table::quota_table;
-use super::warnings::ClusterNames;
 use crate::client::Client;
+use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::{Args, Subcommand};

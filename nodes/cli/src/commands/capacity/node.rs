@@ -53,7 +53,7 @@ impl NodeListArgs {
         query.extend(self.pool.iter().map(|pool| ("pool", pool.clone())));
         query.extend(self.cursor.iter().map(|cursor| ("cursor", cursor.clone())));
         let page: Page<NodeView> = client.get("/nodes", &query)?;
-        super::run_list::note_next_page(&page.next_cursor);
+        crate::commands::run::list::note_next_page(&page.next_cursor);
         format.print(&page, |page| list(&page.items))
     }
 }

@@ -1,6 +1,6 @@
 //! `tidegate run cancel` cancels runs by name or by filter.
 
-use super::run_control::for_each;
+use super::control::for_each;
 use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};

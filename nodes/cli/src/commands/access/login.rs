@@ -1,7 +1,7 @@
 //! `tidegate login` saves the address, token and authority of a cluster for other commands.
 
 use crate::client::{Client, ServerTrust, Servers, parse_fingerprint, untrusted_authority};
-use crate::commands::context::ContextView;
+use crate::commands::access::context::ContextView;
 use crate::context::{Context, Contexts};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;

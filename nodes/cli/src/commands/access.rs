@@ -1,0 +1,10 @@
+//! Commands about users, their tokens and secrets, and the clusters that they log in to.
+
+pub(crate) mod audit;
+pub(crate) mod context;
+pub(crate) mod login;
+pub(crate) mod secret;
+pub(crate) mod token;
+pub(crate) mod usage;
+pub(crate) mod user;
+pub(crate) mod workspace;

@@ -1,0 +1,6 @@
+//! Commands about pools, their nodes, sizes and quota.
+
+pub(crate) mod node;
+pub(crate) mod pool;
+pub(crate) mod quota;
+pub(crate) mod size;

@@ -1,0 +1,8 @@
+//! Commands that start servers and machines, and that show or drain a whole cluster.
+
+pub(crate) mod controller;
+pub(crate) mod drill;
+pub(crate) mod server_drain;
+pub(crate) mod status;
+pub(crate) mod up;
+pub(crate) mod worker;

@@ -1,0 +1,6 @@
+//! Hidden commands, which nodes start.
+
+pub(crate) mod contained;
+pub(crate) mod inside;
+pub(crate) mod keeper;
+pub(crate) mod ranks;
