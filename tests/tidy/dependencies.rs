@@ -63,7 +63,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
     (
         "tidegate-admission",
         "nodes/admission",
-        &["api", "controller", "spec", "store", "transport", "wire", "scheduler"],
+        &["api", "controller", "provider", "spec", "store", "transport", "wire", "scheduler"],
     ),
     (
         "tidegate-gateway",

@@ -1,8 +1,8 @@
 //! Adds the digest to the tag of a job's image, so that all nodes and attempts of the run have the same image.
 
-use super::registry::{TagAnswer, TagQuestion};
-use crate::app::{App, blocking};
-use crate::problem::ApiError;
+use crate::admission::{Admission, blocking};
+use crate::error::{AdmissionError, ImageError};
+use crate::registry::{TagAnswer, TagQuestion};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use tidegate_spec::ImageName;
@@ -19,39 +19,30 @@ pub(crate) struct ImageDigests {
 impl ImageDigests {
     /// Adds the digest to the image of an environment. Returns a warning if the registry does not name the digest; the nodes may get
     /// the image all the same.
-    pub(super) async fn pin(
+    pub(crate) async fn pin(
         &self,
-        app: &App,
+        admission: &Admission,
         workspace: String,
         environment: &mut Value,
-    ) -> Result<Option<String>, ApiError> {
+    ) -> Result<Option<String>, AdmissionError> {
         let Some(written) = environment["image"].as_str().map(str::to_owned) else { return Ok(None) };
-        let image =
-            ImageName::resolve(&written, &app.config.outside).map_err(|error| no_image(error.to_string()))?;
+        let image = ImageName::resolve(&written, &admission.config.outside)
+            .map_err(|error| no_image(ImageError::Forbidden(error)))?;
         if image.digest.is_some() || image.has_no_registry() {
             return Ok(None);
         }
         let (registry, secret) = (&image.registry, image.login_secret());
-        let why = match self.ask(app, workspace, &image).await? {
+        let why = match self.ask(admission, workspace, &image).await? {
             (TagAnswer::Digest(digest), _) => {
                 environment["image"] = format!("{written}@{digest}").into();
                 return Ok(None);
             }
-            (TagAnswer::Absent, _) => {
-                return Err(no_image(format!(
-                    "the registry {registry} has no image {image}: check its name and tag"
-                )));
-            }
-            (TagAnswer::Refused, true) => {
-                return Err(no_image(format!(
-                    "the registry {registry} refuses to give the image {image}. Either it does not exist, or the login in the secret \
-                     {secret} is wrong: `tidegate secret set {secret}` replaces it with another USER:PASSWORD"
-                )));
-            }
+            (TagAnswer::Absent, _) => return Err(no_image(ImageError::Absent { image })),
+            (TagAnswer::Refused, true) => return Err(no_image(ImageError::LoginRefused { image, secret })),
             (TagAnswer::Refused, false) => {
                 format!("the image does not exist, or needs USER:PASSWORD in `tidegate secret set {secret}`")
             }
-            (TagAnswer::Unknown(why), _) => why,
+            (TagAnswer::Unknown(why), _) => why.to_string(),
         };
         Ok(Some(format!(
             "the registry {registry} does not name the digest of {image} ({why}), so each node uses what it finds under this tag"
@@ -61,32 +52,32 @@ impl ImageDigests {
     /// The registry's answer, and whether the workspace has a login for it.
     async fn ask(
         &self,
-        app: &App,
+        admission: &Admission,
         workspace: String,
         image: &ImageName,
-    ) -> Result<(TagAnswer, bool), ApiError> {
+    ) -> Result<(TagAnswer, bool), AdmissionError> {
         let mut answers = self.answers.lock().await;
         let key = (workspace, image.clone());
         if let Some(known) = answers.get(&key) {
             return Ok(known.clone());
         }
-        let login = app.controller.secret(&key.0, &image.login_secret()).await?;
+        let login = admission.controller.secret(&key.0, &image.login_secret()).await?;
         let has_login = login.is_some();
         let question =
-            TagQuestion { image: image.clone(), login, may_ask_outside: app.config.outside.allowed };
-        let answer = blocking(move || Ok::<_, ApiError>(question.ask())).await?;
+            TagQuestion { image: image.clone(), login, may_ask_outside: admission.config.outside.allowed };
+        let answer = blocking(move || Ok(question.ask())).await?;
         Ok(answers.entry(key).or_insert((answer, has_login)).clone())
     }
 }
 
 /// Gives the image of a request that is sent again the digest that it got at first.
-pub(super) fn keep_digest(environment: &mut Value, mut earlier: Value) {
+pub(crate) fn keep_digest(environment: &mut Value, mut earlier: Value) {
     let tagged = earlier["image"].as_str().and_then(|image| image.split_once('@'));
     if tagged.is_some_and(|(tagged, _)| environment["image"] == tagged) {
         environment["image"] = earlier["image"].take();
     }
 }
 
-fn no_image(detail: String) -> ApiError {
-    ApiError::new(422, "no-image", "The image cannot be used", detail).at(KEY)
+fn no_image(error: ImageError) -> AdmissionError {
+    AdmissionError::new(error, KEY)
 }

@@ -15,7 +15,7 @@ fn job(extra: Value) -> Value {
     job
 }
 
-fn read_one(request: SubmitRequest) -> Result<ParsedSubmission, ApiError> {
+fn read_one(request: SubmitRequest) -> Result<ParsedSubmission, AdmissionError> {
     read(request, tidegate_api::friendly_name, |job, tier, _| {
         let size = VmSize {
             name: job.instance_type().unwrap_or("any").into(),
@@ -23,9 +23,16 @@ fn read_one(request: SubmitRequest) -> Result<ParsedSubmission, ApiError> {
             capacity: Resources::default(),
             hourly_price_micros: 0,
         };
-        let tier = crate::vocabulary::tier_of(tier);
+        let tier = tier.into();
         Ok(Serverless { tier, region: "local".into(), sizes: vec![size], provider: Vec::new() })
     })
+}
+
+/// The schema of jobs in the OpenAPI document.
+fn schema() -> Value {
+    let mut schemas = Vec::new();
+    <SubmitRequest as utoipa::ToSchema>::schemas(&mut schemas);
+    json!(schemas.into_iter().find(|(name, _)| name == "Job").unwrap().1)
 }
 
 #[test]
@@ -39,16 +46,14 @@ fn a_minimal_job_gets_a_whole_node_of_the_default_pool() {
 
 #[test]
 fn the_example_of_the_openapi_document_is_accepted() {
-    let document = serde_json::to_value(crate::openapi()).unwrap();
-    let example = document["components"]["schemas"]["Job"]["examples"][0].clone();
+    let example = schema()["examples"][0].clone();
     let submit = read_one(request(example)).unwrap().submit;
     assert_eq!((submit.retries, submit.pool.as_deref()), (2, Some("default")));
 }
 
 #[test]
 fn a_job_needs_only_the_keys_that_the_openapi_document_requires() {
-    let document = serde_json::to_value(crate::openapi()).unwrap();
-    assert_eq!(document["components"]["schemas"]["Job"]["required"], json!(["command"]));
+    assert_eq!(schema()["required"], json!(["command"]));
     assert!(read_one(request(json!({"command": "true"}))).is_ok());
 }
 
@@ -92,8 +97,8 @@ fn several_instances_form_a_gang() {
     assert_eq!((submit.count, submit.scheduling.gang, submit.need), (3, gang, Need::WholeNode));
     assert_eq!(read_one(SubmitRequest { count: Some(1), ..request(three.clone()) }).unwrap().submit.count, 3);
     let both = read_one(SubmitRequest { count: Some(5), ..request(three) }).err().unwrap();
-    assert_eq!((both.word(), both.key.as_deref()), ("array-of-gangs", Some("count")));
-    assert!(both.detail.contains("3 instances") && both.detail.contains("array of 5"), "{both}");
+    assert!(matches!(*both.cause, Cause::ArrayOfGangs { instances: 3, elements: 5 }), "{both}");
+    assert_eq!(both.key.as_deref(), Some("count"));
     let array = SubmitRequest { count: Some(5), ..request(job(json!({}))) };
     let array = read_one(array).unwrap().submit;
     assert_eq!((array.count, array.scheduling.gang), (5, None));
@@ -148,36 +153,30 @@ fn only_content_addresses_are_accepted() {
     let extra = json!({"code": tree, "inputs": {"data": {"path": blob}, "rate": 0.1}});
     let references = read_one(request(job(extra))).unwrap().references;
     assert_eq!(
-        references,
+        references.into_iter().map(Result::unwrap).collect::<Vec<_>>(),
         [
             ContentReference { key: "job.code".into(), digest: Digest::of(b"t"), tree: true },
             ContentReference { key: "job.inputs.data.path".into(), digest: Digest::of(b"b"), tree: false },
         ]
     );
-    let problem = read_one(request(job(json!({"code": "./src"})))).err().unwrap();
-    assert_eq!((problem.word(), problem.key.as_deref()), ("local-path", Some("job.code")));
+    let local = read_one(request(job(json!({"code": "./src"})))).unwrap().references.remove(0).unwrap_err();
+    assert!(matches!(*local.cause, Cause::Path(_)) && local.key.as_deref() == Some("job.code"), "{local}");
 }
 
 #[test]
 fn unsupported_jobs_are_refused_with_the_wrong_key() {
-    for (extra, key, word) in [
-        (json!({"resources": {"max_instance_count": 2}}), "job.resources.max_instance_count", "unsupported"),
-        (json!({"comand": "x"}), "job.comand", "bad-specification"),
-        (json!({"command": "echo ${{inputs.nope}}"}), "job.command", "bad-specification"),
-        (
-            json!({"tidegate": {"after": [{"run": "a", "on": "done"}]}}),
-            "job.tidegate.after[0].on",
-            "bad-specification",
-        ),
-        (json!({"limits": {"timeout": "soon"}}), "job.limits.timeout", "bad-specification"),
+    for (extra, key, is_unsupported) in [
+        (json!({"resources": {"max_instance_count": 2}}), "job.resources.max_instance_count", true),
+        (json!({"comand": "x"}), "job.comand", false),
+        (json!({"command": "echo ${{inputs.nope}}"}), "job.command", false),
+        (json!({"tidegate": {"after": [{"run": "a", "on": "done"}]}}), "job.tidegate.after[0].on", false),
+        (json!({"limits": {"timeout": "soon"}}), "job.limits.timeout", false),
     ] {
-        let problem = read_one(request(job(extra))).err().unwrap();
-        assert_eq!(
-            (problem.key.as_deref(), problem.word(), problem.status),
-            (Some(key), word, 422),
-            "{problem}"
-        );
+        let cause = *read_one(request(job(extra))).err().unwrap().cause;
+        let Cause::Spec { prefix, errors } = cause else { panic!("{cause}") };
+        let found = format!("{prefix}{}", errors[0].place().key.as_ref().unwrap());
+        assert_eq!((found.as_str(), errors[0].is_unsupported()), (key, is_unsupported));
     }
     let huge = job(json!({"description": "x".repeat(70_000)}));
-    assert_eq!(read_one(request(huge)).err().unwrap().status, 413);
+    assert!(matches!(*read_one(request(huge)).err().unwrap().cause, Cause::JobTooLarge(_)));
 }

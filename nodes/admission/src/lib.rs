@@ -1,1 +1,27 @@
 //! Admission: turns a submitted job into a checked and pinned one. It knows nothing of HTTP.
+//!
+//! Single runs, batches and dry runs all go through [`Submissions::admit`]. It checks the user's role, replaces names by
+//! what they mean now (environments, tags of images, mirrored inputs), and checks secrets and content. Only the core can
+//! still refuse the result. Nothing is queued here: the caller sends the job to the core, or to a forecast.
+
+mod admission;
+mod content_access;
+mod environment;
+mod error;
+mod image_digest;
+mod job;
+mod local_inputs;
+mod passwords;
+mod provided;
+mod reference;
+mod registry;
+mod serverless;
+mod stored_content;
+mod submissions;
+mod this_machine;
+
+pub use admission::{Admission, AdmissionConfig};
+pub use environment::{EnvironmentDefinition, read_definition};
+pub use error::{AdmissionError, Cause, EnvironmentError, ImageError, LocalCopyError, PathError, TreeFault};
+pub use reference::ContentReference;
+pub use submissions::{AdmittedJob, Purpose, Submissions};

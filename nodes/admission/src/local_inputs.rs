@@ -1,14 +1,10 @@
 //! Gives runs the local content that stands in for inputs from outside addresses. The table `mirrors` of the server's
 //! configuration says which files and folders these are.
 
-use crate::app::{App, blocking};
-use crate::caller::Caller;
-use crate::config::BodyLimits;
-use crate::content_access;
-use crate::problem::{ApiError, too_large};
+use crate::admission::{Admission, blocking};
+use crate::error::{AdmissionError, Cause, LocalCopyError};
 use serde_json::{Value, json};
 use std::fs::{self, File};
-use std::io;
 use std::path::{Path, PathBuf};
 use tidegate_spec::{DataKind, DataPath, OutsideAccess};
 use tidegate_store::{
@@ -34,26 +30,26 @@ struct StoredInput {
     digests: Vec<Digest>,
 }
 
-/// Stores the local content of a job's inputs, and puts its address into the job. Inputs that the table does not know stay.
-pub(crate) async fn fill(app: &App, caller: &Caller, job: &mut Value) -> Result<(), ApiError> {
-    for input in find(&app.config.outside, job) {
-        let at_its_key = |error: ApiError| error.at(format!("job.inputs.{}.path", input.name));
-        let (store, limits, wanted) =
-            (app.controller.blobs().local().clone(), app.config.limits, input.clone());
-        let stored = blocking(move || put(&store, &wanted, &limits)).await.map_err(at_its_key)?;
-        app.controller.blobs().spread(&stored.digests).await?;
-        content_access::note_upload(app, caller, None, stored.digests.clone()).await?;
+/// Puts the local content of a job's inputs into the job. Inputs that the table does not know stay. Without an `uploader`
+/// nothing is stored, and the job gets the local paths.
+pub(crate) async fn fill(
+    admission: &Admission,
+    uploader: Option<&str>,
+    job: &mut Value,
+) -> Result<(), AdmissionError> {
+    let (blobs, config) = (admission.controller.blobs(), &admission.config);
+    for input in find(&config.outside, job) {
+        let (store, wanted) = (uploader.map(|_| blobs.local().clone()), input.clone());
+        let limits = (config.file_limit, config.folder_limit);
+        let stored = blocking(move || put(store.as_ref(), &wanted, limits)).await;
+        let stored = stored.map_err(|error| error.at(format!("job.inputs.{}.path", input.name)))?;
+        if let Some(user) = uploader {
+            blobs.spread(&stored.digests).await?;
+            admission.note_upload(user, None, stored.digests.clone()).await?;
+        }
         replace(job, &input.name, stored);
     }
     Ok(())
-}
-
-/// The same for a job that is not submitted: nothing is read or stored.
-pub(crate) fn fill_for_dry_run(app: &App, job: &mut Value) {
-    for LocalInput { name, address, kind, .. } in find(&app.config.outside, job) {
-        let path = format!("tree:{}", Digest::of(address.as_bytes()));
-        replace(job, &name, StoredInput { path, kind, digests: Vec::new() });
-    }
 }
 
 /// The inputs for which the table has a local file or folder: data from an address, and values that are such an address.
@@ -93,46 +89,47 @@ fn replace(job: &mut Value, name: &str, stored: StoredInput) {
     }
 }
 
-/// Stores a file or folder as `tidegate submit` uploads it. Blocks.
-fn put(store: &BlobStore, input: &LocalInput, limits: &BodyLimits) -> Result<StoredInput, ApiError> {
+/// Stores a file or folder as `tidegate submit` uploads it. Without a store, only checks that it is there. Blocks.
+fn put(
+    store: Option<&BlobStore>,
+    input: &LocalInput,
+    (file_limit, folder_limit): (u64, u64),
+) -> Result<StoredInput, AdmissionError> {
     let LocalInput { address, path, kind, .. } = input;
-    let refuse = |what: &str| {
-        let detail = format!("the server's configuration has `{}` for `{address}`, {what}", path.display());
-        ApiError::new(422, "no-local-content", "The local copy of an input cannot be used", detail)
+    let refuse = |error| Cause::LocalCopy { address: address.clone(), path: path.clone(), error };
+    let unreadable = |error| refuse(LocalCopyError::Unreadable(error));
+    let unstorable = |error| match error {
+        ScanError::TooLarge { .. } => Cause::LocalCopyTooLarge(error),
+        error => refuse(LocalCopyError::Scan(error)),
     };
-    let unreadable = |error: io::Error| refuse(&format!("which cannot be read: {error}"));
     let is = |data: DataKind| kind.as_deref() == Some(data.name());
-    if fs::metadata(path).map_err(unreadable)?.is_dir() {
-        if is(DataKind::UriFile) {
-            return Err(refuse("which is a folder, but the input is a file"));
-        }
-        let options = ScanOptions::input(limits.folder);
-        let scanned = scan_folder(path, &options).map_err(|error| scan_error(&error, &refuse))?;
-        let tree = scanned.store_in(store).map_err(|error| scan_error(&error, &refuse))?;
+    let is_folder = fs::metadata(path).map_err(unreadable)?.is_dir();
+    if is_folder && is(DataKind::UriFile) {
+        return Err(refuse(LocalCopyError::IsFolder).into());
+    }
+    if !is_folder && (is(DataKind::UriFolder) || is(DataKind::Mltable)) {
+        return Err(refuse(LocalCopyError::IsFile).into());
+    }
+    let Some(store) = store else {
+        return Ok(StoredInput { path: path.display().to_string(), kind: kind.clone(), digests: Vec::new() });
+    };
+    if is_folder {
+        let scanned = scan_folder(path, &ScanOptions::input(folder_limit)).map_err(unstorable)?;
+        let tree = scanned.store_in(store).map_err(unstorable)?;
         let digests = scanned.tree.contents().into_iter().chain([tree]).collect();
         return Ok(StoredInput { path: format!("tree:{tree}"), kind: kind.clone(), digests });
     }
-    if is(DataKind::UriFolder) || is(DataKind::Mltable) {
-        return Err(refuse("which is a file, but the input is a folder"));
-    }
-    let (digest, size) = store.put_stream(File::open(path).map_err(unreadable)?, None, limits.blob)?;
+    let (digest, size) = store.put_stream(File::open(path).map_err(unreadable)?, None, file_limit)?;
     // Of a model that is a single file, the command gets the path without a name.
     if kind.is_some() && !is(DataKind::UriFile) {
         return Ok(StoredInput { path: format!("blob:{digest}"), kind: kind.clone(), digests: vec![digest] });
     }
     let kind = TreeKind::File { digest, size, executable: false };
     let tree = FolderTree::new(vec![TreeEntry { path: file_name(address, path), kind }]);
-    let tree = tree.map_err(|error| refuse(&format!("whose name cannot be used: {error}")))?;
+    let tree = tree.map_err(|error| refuse(LocalCopyError::Name(error)))?;
     let tree = store.put(tree.encode())?;
     let kind = Some(DataKind::UriFile.name().to_owned());
     Ok(StoredInput { path: format!("tree:{tree}"), kind, digests: vec![digest, tree] })
-}
-
-fn scan_error(error: &ScanError, refuse: &impl Fn(&str) -> ApiError) -> ApiError {
-    match error {
-        ScanError::TooLarge { .. } => too_large(error.to_string()),
-        error => refuse(&format!("which cannot be stored: {error}")),
-    }
 }
 
 /// The name that the file has at its address, since programs may need its ending. Names of data assets say nothing about files.

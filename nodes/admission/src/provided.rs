@@ -1,20 +1,20 @@
 //! Refuses environments that the nodes of a run would have to make, and cannot.
 
-use crate::problem::ApiError;
+use crate::error::{AdmissionError, EnvironmentError};
 use serde::Deserialize;
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{CondaFile, DataPath, EnvironmentRef, ImageName, azure_environment, nearest};
 
 /// What a pool's file says about making environments. All providers store it under the same keys.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
-pub(super) struct PoolPreparation {
-    pub(super) conda: Option<bool>,
-    pub(super) containers: Option<bool>,
+pub(crate) struct PoolPreparation {
+    pub(crate) conda: Option<bool>,
+    pub(crate) containers: Option<bool>,
 }
 
 impl PoolPreparation {
     /// That of the named pool, or of the workspace's default pool.
-    pub(super) fn of(state: &State, workspace: &str, pool: Option<&str>) -> PoolPreparation {
+    pub(crate) fn of(state: &State, workspace: &str, pool: Option<&str>) -> PoolPreparation {
         let found = state.workspace(workspace).and_then(|workspace| match pool {
             Some(pool) => state.find_pool(workspace, pool),
             None => state.default_pool(workspace),
@@ -24,44 +24,37 @@ impl PoolPreparation {
 }
 
 /// Checks an environment that neither the server's table nor the workspace has under a name.
-pub(super) fn check(environment: &EnvironmentRef, workspace: &str, containers: bool) -> Result<(), ApiError> {
-    let refuse = |key: &str, detail: String| {
-        let problem = ApiError::new(422, "no-environment", "The environment cannot be made", detail);
-        Err(problem.at(format!("job.environment.{key}")))
+pub(crate) fn check(
+    environment: &EnvironmentRef,
+    workspace: &str,
+    containers: bool,
+) -> Result<(), AdmissionError> {
+    let refuse = |key: &str, error: EnvironmentError| {
+        Err(AdmissionError::new(error, format!("job.environment.{key}")))
     };
     let inline = match environment {
         EnvironmentRef::Inline(inline) => inline,
         known if azure_environment(known).is_some() => return Ok(()),
         unknown => {
             let name = unknown.lookup_keys().pop().unwrap_or_default();
-            return Err(ApiError::from(Refusal::UnknownEnvironment {
-                workspace: workspace.to_owned(),
-                name,
-            })
-            .at("job.environment"));
+            let refusal = Refusal::UnknownEnvironment { workspace: workspace.to_owned(), name };
+            return Err(AdmissionError::new(refusal, "job.environment"));
         }
     };
-    let missing = |path: &DataPath| {
-        format!(
-            "the content of `{}` was not sent with the job; correct the path, or update `tidegate`",
-            path.as_str()
-        )
-    };
+    let missing = |path: &DataPath| EnvironmentError::NotSent(path.as_str().to_owned());
     match &inline.conda_file {
         Some(CondaFile::Path(path)) => return refuse("conda_file", missing(path)),
         Some(CondaFile::Inline(content)) if !content.contains_key("dependencies") => {
-            let misspelt = content.keys().find(|key| nearest(key, ["dependencies"]).is_some());
-            let advice = misspelt.map(|key| format!("; write it in place of `{key}`")).unwrap_or_default();
-            return refuse("conda_file", format!("the conda file has no key `dependencies`{advice}"));
+            let misspelt = content.keys().find(|key| nearest(key, ["dependencies"]).is_some()).cloned();
+            return refuse("conda_file", EnvironmentError::NoDependencies { misspelt });
         }
         _ => {}
     }
     match (inline.build.as_ref().and_then(|build| build.path.as_ref()), &inline.image) {
         (Some(path @ DataPath::Local(_)), _) if containers => refuse("build.path", missing(path)),
-        (_, Some(image)) if containers && !ImageName::parse(image).is_valid() => refuse(
-            "image",
-            format!("`{image}` is no name of an image; write it in lower case, such as `python:3.12-slim`"),
-        ),
+        (_, Some(image)) if containers && !ImageName::parse(image).is_valid() => {
+            refuse("image", EnvironmentError::ImageName(image.clone()))
+        }
         _ => Ok(()),
     }
 }

@@ -6,6 +6,7 @@ use tidegate_spec::ImageName;
 use tidegate_store::Digest;
 use tidegate_transport::tls::web::{HttpsConnector, WebTrust};
 use tidegate_wire::bulk::SecretText;
+use ureq::http::uri::InvalidUri;
 use ureq::http::{Response, Uri};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
@@ -18,48 +19,69 @@ const MAX_TOKEN_BYTES: u64 = 64 << 10;
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, \
                          application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json";
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum TagAnswer {
+#[derive(Debug, Clone)]
+pub(crate) enum TagAnswer {
     Digest(String),
     Absent,
     /// The registry wants a login, or another one. Many say so also of images that do not exist.
     Refused,
     /// There is no answer, for this reason.
-    Unknown(String),
+    Unknown(Arc<RegistryError>),
+}
+
+/// Why a registry has not said what a tag means.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RegistryError {
+    #[error("the name is invalid: {0}")]
+    Name(#[from] InvalidUri),
+    #[error(transparent)]
+    Request(#[from] ureq::Error),
+    #[error("it names no digest")]
+    NoDigest,
+    #[error("it answers with status {0}")]
+    Status(u16),
+    #[error("it names no valid address for tokens")]
+    IssuerAddress,
+    #[error("its tokens come from an address that may not be asked")]
+    IssuerForbidden,
+    #[error("the issuer of its tokens answers with status {0}")]
+    IssuerStatus(u16),
+    #[error("the issuer of its tokens answers in an unknown form")]
+    IssuerAnswer,
 }
 
 /// One question to a registry.
-pub(super) struct TagQuestion {
-    pub(super) image: ImageName,
+pub(crate) struct TagQuestion {
+    pub(crate) image: ImageName,
     /// `USER:PASSWORD` of the workspace.
-    pub(super) login: Option<SecretText>,
+    pub(crate) login: Option<SecretText>,
     /// Whether the registry may name another host that issues its tokens.
-    pub(super) may_ask_outside: bool,
+    pub(crate) may_ask_outside: bool,
 }
 
 impl TagQuestion {
     /// Blocks until the registry has answered.
-    pub(super) fn ask(&self) -> TagAnswer {
+    pub(crate) fn ask(&self) -> TagAnswer {
         let answer = match self.ask_by("https") {
             // A login is sent without encryption only within this machine.
             Err(_) if self.image.is_on_loopback() => self.ask_by("http"),
             answer => answer,
         };
-        answer.unwrap_or_else(TagAnswer::Unknown)
+        answer.unwrap_or_else(|error| TagAnswer::Unknown(error.into()))
     }
 
-    fn ask_by(&self, scheme: &str) -> Result<TagAnswer, String> {
+    fn ask_by(&self, scheme: &str) -> Result<TagAnswer, RegistryError> {
         let ImageName { registry, repository, tag, .. } = &self.image;
         let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
         let manifest = format!("{scheme}://{host}/v2/{repository}/manifests/{tag}");
-        let manifest: Uri = manifest.parse().map_err(|error| format!("the name is invalid: {error}"))?;
+        let manifest: Uri = manifest.parse()?;
         let agent = self.agent();
         let head = |authorization: Option<String>| {
             let request = agent.head(&manifest).header("Accept", MANIFESTS);
             let request = authorization
                 .into_iter()
                 .fold(request, |request, value| request.header("Authorization", value));
-            request.call().map_err(|error| error.to_string())
+            request.call()
         };
         let mut response = head(None)?;
         if response.status() == 401 {
@@ -77,10 +99,10 @@ impl TagQuestion {
             200 if digest.replacen(':', "-", 1).parse::<Digest>().is_ok() => {
                 Ok(TagAnswer::Digest(digest.to_owned()))
             }
-            200 => Ok(TagAnswer::Unknown("it names no digest".to_owned())),
+            200 => Ok(TagAnswer::Unknown(RegistryError::NoDigest.into())),
             404 => Ok(TagAnswer::Absent),
             401 | 403 => Ok(TagAnswer::Refused),
-            status => Ok(TagAnswer::Unknown(format!("it answers with status {status}"))),
+            status => Ok(TagAnswer::Unknown(RegistryError::Status(status).into())),
         }
     }
 
@@ -91,25 +113,25 @@ impl TagQuestion {
         manifest: &Uri,
         realm: &str,
         service: Option<&str>,
-    ) -> Result<Option<String>, String> {
-        let issuer: Uri = realm.parse().map_err(|_| "it names no valid address for tokens")?;
+    ) -> Result<Option<String>, RegistryError> {
+        let issuer: Uri = realm.parse().map_err(|_| RegistryError::IssuerAddress)?;
         let is_same = issuer.host() == manifest.host() && issuer.scheme() == manifest.scheme();
         let is_allowed = self.may_ask_outside && issuer.scheme_str() == Some("https");
         if !is_same && !is_allowed {
-            return Err("its tokens come from an address that may not be asked".to_owned());
+            return Err(RegistryError::IssuerForbidden);
         }
         let request = agent.get(issuer).query("scope", format!("repository:{}:pull", self.image.repository));
         let request = request.query_pairs(service.map(|service| ("service", service)));
         let request =
             self.basic().into_iter().fold(request, |request, value| request.header("Authorization", value));
-        let mut response = request.call().map_err(|error| error.to_string())?;
+        let mut response = request.call()?;
         match response.status().as_u16() {
             200 => {}
             401 | 403 => return Ok(None),
-            status => return Err(format!("the issuer of its tokens answers with status {status}")),
+            status => return Err(RegistryError::IssuerStatus(status)),
         }
         let body = response.body_mut().with_config().limit(MAX_TOKEN_BYTES).read_json::<serde_json::Value>();
-        let body = body.map_err(|_| "the issuer of its tokens answers in an unknown form")?;
+        let body = body.map_err(|_| RegistryError::IssuerAnswer)?;
         let token = body["token"].as_str().or_else(|| body["access_token"].as_str());
         Ok(token.map(|token| format!("Bearer {token}")))
     }

@@ -52,14 +52,19 @@ fn ask(registry: &str, tag: &str, login: Option<&str>) -> TagAnswer {
 #[test]
 fn a_login_is_exchanged_for_a_token() {
     let registry = registry("127.0.0.1");
-    assert_eq!(ask(&registry, "1", Some("ada:secret\n")), TagAnswer::Digest(DIGEST.to_owned()));
-    assert_eq!(ask(&registry, "2", Some("ada:secret")), TagAnswer::Absent);
-    assert_eq!(ask(&registry, "1", Some("ada:wrong")), TagAnswer::Refused);
-    assert_eq!(ask(&registry, "1", None), TagAnswer::Refused);
+    assert!(
+        matches!(ask(&registry, "1", Some("ada:secret\n")), TagAnswer::Digest(digest) if digest == DIGEST)
+    );
+    assert!(matches!(ask(&registry, "2", Some("ada:secret")), TagAnswer::Absent));
+    assert!(matches!(ask(&registry, "1", Some("ada:wrong")), TagAnswer::Refused));
+    assert!(matches!(ask(&registry, "1", None), TagAnswer::Refused));
 }
 
 #[test]
 fn a_login_is_not_sent_to_another_host_without_encryption() {
     let answer = ask(&registry("localhost"), "1", Some("ada:secret"));
-    assert!(matches!(&answer, TagAnswer::Unknown(why) if why.contains("may not be asked")), "{answer:?}");
+    assert!(
+        matches!(&answer, TagAnswer::Unknown(why) if matches!(**why, RegistryError::IssuerForbidden)),
+        "{answer:?}"
+    );
 }

@@ -1,7 +1,6 @@
 //! Selects VM sizes for runs that name no pool. The core then chooses one of them.
 
-use crate::problem::ApiError;
-use crate::vocabulary;
+use crate::error::{AdmissionError, Cause};
 use std::collections::BTreeSet;
 use tidegate_api::read_region;
 use tidegate_controller::Controller;
@@ -11,26 +10,21 @@ use tidegate_scheduler::resources::{Need, Resources, VmSize};
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_spec::{CommandJob, DEFAULT_SIZE};
 
+const KEY: &str = "job.resources.instance_type";
+
 /// The VM size that the job names, or all suitable ones if it names none.
 pub(crate) fn choices(
     controller: &Controller,
     job: &CommandJob,
     tier: tidegate_spec::Tier,
     need: &Need,
-) -> Result<Serverless, ApiError> {
+) -> Result<Serverless, AdmissionError> {
     let catalogue = controller.catalogue();
-    let find = |name: &str| {
-        catalogue.find(name).map_err(|error| {
-            let problem = ApiError::new(422, "unknown-size", "There is no such VM size", error.to_string());
-            problem.at("job.resources.instance_type")
-        })
-    };
+    let find = |name: &str| catalogue.find(name).map_err(|error| AdmissionError::new(error, KEY));
     let sizes = match job.instance_type() {
         // Other pools of this size would offer the machine several times.
         Some(name) if name.eq_ignore_ascii_case(THIS_MACHINE) => {
-            let detail = format!("use `compute: {THIS_MACHINE}` in place of `instance_type`");
-            let problem = ApiError::new(422, "unknown-size", "The size is that of one pool only", detail);
-            return Err(problem.at("job.resources.instance_type"));
+            return Err(AdmissionError::new(Cause::SizeOfThisMachine, KEY));
         }
         Some(name) => vec![find(name)?],
         None => {
@@ -38,10 +32,10 @@ pub(crate) fn choices(
         }
     };
     Ok(Serverless {
-        tier: vocabulary::tier_of(tier),
+        tier: tier.into(),
         region: read_region(None),
         sizes,
-        provider: controller.provider_settings(&[]).map_err(crate::problem::internal)?,
+        provider: controller.provider_settings(&[]).map_err(AdmissionError::internal)?,
     })
 }
 

@@ -1,24 +1,74 @@
-//! Reads folder trees from the store, within the memory that requests may use.
+//! Checks that content is stored completely, and reads folder trees within a budget of memory.
 
-use crate::app::{App, blocking};
-use crate::problem::ApiError;
-use crate::request_memory::TakenMemory;
-use std::fmt::Display;
+use crate::admission::{Admission, TREE_MEMORY, blocking};
+use crate::error::{AdmissionError, Cause, TreeFault};
+use crate::reference::ContentReference;
 use tidegate_store::{Digest, FolderTree, MAX_TREE_BYTES};
+use tokio::sync::OwnedSemaphorePermit;
 
-/// The tree, and the memory that it takes; `None` if it is not stored.
-pub(crate) async fn read(app: &App, digest: Digest) -> Result<Option<(FolderTree, TakenMemory)>, ApiError> {
-    let not_a_tree = move |why: &dyn Display| {
-        ApiError::new(422, "not-a-tree", "The content is no folder", format!("blob {digest}: {why}"))
-    };
-    let blobs = app.controller.blobs();
-    let Some(length) = blobs.open_blob(digest).await?.map(|blob| blob.len()) else { return Ok(None) };
-    // A client can name any blob as a folder.
-    if length > MAX_TREE_BYTES as u64 {
-        return Err(not_a_tree(&format_args!("the list of a folder has at most {MAX_TREE_BYTES} bytes")));
+/// The most bytes of memory for one byte of a stored tree.
+const DECODED_BYTES: usize = 4;
+
+impl Admission {
+    /// The tree, and the memory that it takes; `None` if it is not stored.
+    pub async fn read_tree(
+        &self,
+        digest: Digest,
+    ) -> Result<Option<(FolderTree, OwnedSemaphorePermit)>, AdmissionError> {
+        let blobs = self.controller.blobs();
+        let Some(length) = blobs.open_blob(digest).await?.map(|blob| blob.len()) else { return Ok(None) };
+        // A client can name any blob as a folder.
+        if length > MAX_TREE_BYTES as u64 {
+            return Err(TreeFault::TooLong(digest).into());
+        }
+        let needed = (length as usize * DECODED_BYTES).min(TREE_MEMORY) as u32;
+        let memory =
+            self.tree_memory.clone().acquire_many_owned(needed).await.map_err(AdmissionError::internal)?;
+        let Some(bytes) = blobs.get(digest).await? else { return Ok(None) };
+        let decode =
+            move || Ok(FolderTree::decode(&bytes).map_err(|error| TreeFault::Malformed(digest, error))?);
+        Ok(Some((blocking(decode).await?, memory)))
     }
-    let memory = app.memory.decode(length as usize).await;
-    let Some(bytes) = blobs.get(digest).await? else { return Ok(None) };
-    let tree = blocking(move || FolderTree::decode(&bytes).map_err(|error| not_a_tree(&error))).await?;
-    Ok(Some((tree, memory)))
+
+    /// Checks that content is stored completely and that the user may read it, and protects it until the change that refers to
+    /// it is made.
+    pub async fn check_content(
+        &self,
+        user: &str,
+        reference: &ContentReference,
+    ) -> Result<(), AdmissionError> {
+        let digest = reference.digest;
+        let check = async {
+            self.check_readable(user, &[digest]).await?;
+            if !reference.tree {
+                return self.hold(vec![digest]).await;
+            }
+            let (tree, _memory) = self.read_tree(digest).await?.ok_or(Cause::MissingBlob(digest))?;
+            let mut digests = tree.contents();
+            // Anybody can upload a tree that lists the files of others.
+            self.check_readable(user, &digests).await?;
+            digests.push(digest);
+            self.hold(digests).await
+        };
+        check.await.map_err(|error| error.at(&reference.key))
+    }
+
+    async fn check_readable(&self, user: &str, digests: &[Digest]) -> Result<(), AdmissionError> {
+        let foreign = self.foreign(user, digests).await?;
+        foreign.into_iter().min().map_or(Ok(()), |digest| Err(Cause::MissingBlob(digest).into()))
+    }
+
+    /// Protects blobs from removal until the run is queued, and makes sure that a majority of the controllers has them. An
+    /// upload that failed may have reached only one controller. Blobs that this controller lacks are looked for on the
+    /// others. If none has one, the client must upload it.
+    async fn hold(&self, digests: Vec<Digest>) -> Result<(), AdmissionError> {
+        let blobs = self.controller.blobs();
+        let (local, asked) = (blobs.local().clone(), digests.clone());
+        for digest in blocking(move || Ok(local.hold(&asked)?)).await? {
+            if !blobs.hold(vec![digest]).await?.is_empty() {
+                return Err(Cause::MissingBlob(digest).into());
+            }
+        }
+        Ok(blobs.spread(&digests).await?)
+    }
 }

@@ -1,7 +1,6 @@
 //! Sends runs that name an amount of resources to the machine of `tidegate up`.
 
-use crate::app::App;
-use crate::problem::ApiError;
+use tidegate_controller::{Controller, Stopping};
 use tidegate_scheduler::command::Submit;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::state::pools::{Pool, THIS_MACHINE};
@@ -9,7 +8,10 @@ use tidegate_scheduler::{Core, State};
 
 /// Chooses the pool `this-machine`, if there is one, for a run that names `cpus`, `memory` or `gpus`, but no pool, VM
 /// size or tier.
-pub(crate) async fn choose_this_machine(app: &App, submit: &mut Submit) -> Result<(), ApiError> {
+pub(crate) async fn choose_this_machine(
+    controller: &Controller,
+    submit: &mut Submit,
+) -> Result<(), Stopping> {
     if submit.pool.is_some() || submit.scheduling.serverless.is_some() {
         return Ok(());
     }
@@ -21,7 +23,7 @@ pub(crate) async fn choose_this_machine(app: &App, submit: &mut Submit) -> Resul
         }
         Need::WholeNode => in_place_of_this_machine(core.state(), &workspace),
     };
-    submit.pool = app.read(choose).await?;
+    submit.pool = controller.read(choose).await?;
     Ok(())
 }
 

@@ -30,6 +30,9 @@ pub struct Preview {
     pub stops: Vec<String>,
     /// What the run would cost.
     pub price: PriceView,
+    /// What the submitter should know about the run, such as content that must be uploaded first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Reasons, queue position, estimate and suggestions.
     #[serde(flatten)]
     pub advice: AdviceView,

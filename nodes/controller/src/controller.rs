@@ -49,6 +49,17 @@ pub(crate) struct ControllerInner {
     pub(crate) questions: LeaderQuestions,
 }
 
+/// Why this controller cannot answer from its run history now. Another one may.
+#[derive(Debug, Error)]
+pub enum IncompleteHistory {
+    #[error("this controller is still copying earlier run history; try again in a moment")]
+    Copying,
+    #[error("this controller cannot write its run history now; see its server log")]
+    Unwritable,
+    #[error(transparent)]
+    Stopping(#[from] Stopping),
+}
+
 /// Why a controller could not be invited.
 #[derive(Debug, Error)]
 pub enum InviteError {
@@ -219,6 +230,23 @@ impl Controller {
     /// possible now, because the disk is full or earlier history is still being copied.
     pub async fn settle_history(&self) -> Result<bool, Stopping> {
         self.0.handles.history_writer.send(SettleHistory).await.map_err(|_| Stopping)
+    }
+
+    /// Run history, once it contains every change that the core has announced.
+    pub async fn complete_history(&self) -> Result<RunHistory, IncompleteHistory> {
+        self.check_history()?;
+        // A controller without others answers with what it has: no other controller could know more.
+        if !self.settle_history().await? && !self.read(|core| core.members().is_alone(core.id().0)).await? {
+            return Err(IncompleteHistory::Unwritable);
+        }
+        // Meanwhile another controller's snapshot may have replaced the state, which leaves a gap in history.
+        self.check_history()?;
+        Ok(self.history().clone())
+    }
+
+    /// Fails if run history has gaps.
+    pub fn check_history(&self) -> Result<(), IncompleteHistory> {
+        if self.history().is_behind() { Err(IncompleteHistory::Copying) } else { Ok(()) }
     }
 
     /// The blobs, which the controllers replicate.

@@ -39,7 +39,7 @@ mod trust;
 pub use blobs::upload_receipts::Uploader;
 pub use clock::wall;
 pub use config::{ControllerConfig, NodeSetup, SetUpNode};
-pub use controller::{Controller, InviteError, usual_boot_time};
+pub use controller::{Controller, IncompleteHistory, InviteError, usual_boot_time};
 pub use core_handle::Stopping;
 pub use leader_watch::{LEADER_TIMEOUT, LeaderWatch};
 pub use leadership::Leadership;

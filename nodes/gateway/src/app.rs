@@ -10,6 +10,7 @@ use actix_web::web;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_admission::{Admission, AdmissionConfig};
 use tidegate_controller::{Controller, NotCaughtUp};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::Outcome;
@@ -25,6 +26,7 @@ const USERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct App {
     pub(crate) controller: Controller,
+    pub(crate) admission: Admission,
     pub(crate) config: GatewayConfig,
     pub(crate) guard: Guard,
     pub(crate) memory: RequestMemory,
@@ -40,7 +42,16 @@ impl App {
         (listen, secure): (SocketAddr, bool),
         openapi: OpenApi,
     ) -> App {
+        let admission = AdmissionConfig {
+            environments: config.environments.clone(),
+            conda: config.conda,
+            containers: config.containers,
+            outside: config.outside.clone(),
+            file_limit: config.limits.blob,
+            folder_limit: config.limits.folder,
+        };
         App {
+            admission: Admission::new(controller.clone(), admission),
             guard: Guard::new(listen, secure, &config),
             memory: RequestMemory::default(),
             openapi: Arc::new(openapi),

@@ -1,14 +1,14 @@
 //! Reads runs and attempts from run history, on threads that may block.
 
 use crate::app::{App, blocking};
-use crate::problem::{ApiError, history_behind, internal, not_found, stopping};
+use crate::problem::{ApiError, internal, not_found};
 use tidegate_api::{RunState, format_wall};
 use tidegate_scheduler::event::What;
 use tidegate_scheduler::forecast::money;
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
 use tidegate_scheduler::message::{End, Report};
 use tidegate_scheduler::time::{Millis, WallMicros};
-use tidegate_store::{AttemptRow, Digest, EventFilter, HistoryError, RunHistory, RunRow};
+use tidegate_store::{AttemptRow, Digest, EventFilter, RunHistory, RunRow};
 use tidegate_wire::artifacts::{Artifacts, StoredLog};
 use tidegate_wire::bulk::LogStream;
 use tidegate_wire::log_copy::LOG_MAY_LACK_END;
@@ -23,42 +23,13 @@ const RUN_NOTE_WORDS: [&str; 3] = ["kept", "incomplete", FIRST_FAILURE];
 /// For an array run, missing results are reported for this many elements at most.
 const MAX_ELEMENTS: u32 = 10;
 
-impl From<HistoryError> for ApiError {
-    fn from(error: HistoryError) -> ApiError {
-        match error {
-            HistoryError::Store(error) => error.into(),
-            HistoryError::Behind { .. } => history_behind(error),
-            other => internal(other),
-        }
-    }
-}
-
 /// Queries history once it contains every change that the core has announced.
 pub(crate) async fn query<T: Send + 'static>(
     app: &App,
     read: impl FnOnce(&RunHistory) -> Result<T, ApiError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    check_complete(app)?;
-    let settled = app.controller.settle_history().await.map_err(stopping)?;
-    // A controller without others answers with what it has: no other controller could know more.
-    if !settled && !app.read(|core| core.members().is_alone(core.id().0)).await? {
-        return Err(history_behind("this controller cannot write its run history now; see its server log"));
-    }
-    // Check again: meanwhile the state may have been replaced by another controller's snapshot, which leaves a
-    // gap in history.
-    check_complete(app)?;
-    let history = app.controller.history().clone();
+    let history = app.controller.complete_history().await?;
     blocking(move || read(&history)).await
-}
-
-/// Returns an error if this controller's history has gaps. The relay then asks another controller.
-pub(crate) fn check_complete(app: &App) -> Result<(), ApiError> {
-    match app.controller.history().is_behind() {
-        true => {
-            Err(history_behind("this controller is still copying earlier run history; try again in a moment"))
-        }
-        false => Ok(()),
-    }
 }
 
 /// The history row of a run, and its job as submitted.

@@ -20,7 +20,6 @@ mod body_pace;
 mod body_stream;
 mod caller;
 mod config;
-mod content_access;
 mod exec_session;
 mod guard;
 mod history_view;
@@ -40,8 +39,6 @@ mod run_watch;
 mod server;
 mod sse;
 mod startup_responder;
-mod stored_tree;
-mod submission;
 mod vocabulary;
 mod websocket;
 

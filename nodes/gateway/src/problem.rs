@@ -5,11 +5,12 @@ use actix_web::http::{StatusCode, header};
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use std::fmt;
 use std::ops::Deref;
+use tidegate_admission::{AdmissionError, Cause};
 use tidegate_api::{Finding, Problem};
-use tidegate_controller::{BlobError, InviteError, MachineError, SecretError, Stopping};
+use tidegate_controller::{BlobError, IncompleteHistory, InviteError, MachineError, SecretError, Stopping};
 use tidegate_scheduler::Refusal;
 use tidegate_spec::SpecError;
-use tidegate_store::StoreError;
+use tidegate_store::{HistoryError, StoreError};
 
 const NOT_LEADER: &str = "not-leader";
 const UNCERTAIN: &str = "uncertain";
@@ -124,7 +125,7 @@ pub(crate) fn uncertain(detail: impl fmt::Display) -> ApiError {
 }
 
 /// 503: this controller's run history has gaps, which are being filled.
-pub(crate) fn history_behind(detail: impl fmt::Display) -> ApiError {
+fn history_behind(detail: impl fmt::Display) -> ApiError {
     ApiError::new(503, BEHIND, "Run history is not complete here yet", detail.to_string())
 }
 
@@ -289,6 +290,60 @@ impl From<BlobError> for ApiError {
             }
             BlobError::BrokenOff(_) => internal(error),
         }
+    }
+}
+
+impl From<HistoryError> for ApiError {
+    fn from(error: HistoryError) -> ApiError {
+        match error {
+            HistoryError::Store(error) => error.into(),
+            HistoryError::Behind { .. } => history_behind(error),
+            other => internal(other),
+        }
+    }
+}
+
+impl From<IncompleteHistory> for ApiError {
+    fn from(error: IncompleteHistory) -> ApiError {
+        match error {
+            IncompleteHistory::Stopping(error) => stopping(error),
+            IncompleteHistory::Copying | IncompleteHistory::Unwritable => history_behind(error),
+        }
+    }
+}
+
+impl From<AdmissionError> for ApiError {
+    fn from(AdmissionError { cause, key }: AdmissionError) -> ApiError {
+        let detail = cause.to_string();
+        let wrong = |word, title| ApiError::new(422, word, title, &detail);
+        let problem = match *cause {
+            Cause::Refused(refusal) => refusal.into(),
+            Cause::Spec { prefix, errors } => bad_spec(prefix, &errors),
+            Cause::NoDefinition => bad_request(detail),
+            Cause::JobTooLarge(_) | Cause::LocalCopyTooLarge(_) => too_large(detail),
+            Cause::ArrayOfGangs { .. } => {
+                wrong("array-of-gangs", "A run is an array or has several instances")
+            }
+            Cause::HiddenPassword => wrong("hidden-password", "A password is missing"),
+            Cause::UnknownSize(_) => wrong("unknown-size", "There is no such VM size"),
+            Cause::SizeOfThisMachine => wrong("unknown-size", "The size is that of one pool only"),
+            Cause::Path(_) => wrong("local-path", "The path is local to another machine"),
+            Cause::NoTree(_) => wrong("not-a-tree", "The content is no folder"),
+            Cause::MissingBlob(_) => {
+                ApiError::new(400, "missing-blob", "Content that the run needs is not stored", detail)
+            }
+            Cause::Environment(_) => wrong("no-environment", "The environment cannot be made"),
+            Cause::Image(_) => wrong("no-image", "The image cannot be used"),
+            Cause::LocalCopy { .. } => wrong("no-local-content", "The local copy of an input cannot be used"),
+            Cause::Stopping(error) => stopping(error),
+            Cause::Store(error) => error.into(),
+            Cause::Blob(error) => error.into(),
+            Cause::Secret(error) => error.into(),
+            Cause::History(error) => error.into(),
+            Cause::IncompleteHistory(error) => error.into(),
+            Cause::Internal(error) => internal(error),
+        };
+        key.into_iter().fold(problem, ApiError::at)
     }
 }
 

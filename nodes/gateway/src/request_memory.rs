@@ -63,8 +63,6 @@ pub(crate) struct RequestMemory {
     parsed: MemoryBudget,
     /// The lists of files of folders that arrive.
     archives: MemoryBudget,
-    /// The lists of files of folders that are stored.
-    trees: MemoryBudget,
 }
 
 impl Default for RequestMemory {
@@ -75,7 +73,6 @@ impl Default for RequestMemory {
             batches: MemoryBudget::new(128 * MIB),
             parsed: MemoryBudget::new(192 * MIB),
             archives: MemoryBudget::new(256 * MIB),
-            trees: MemoryBudget::new(192 * MIB),
         }
     }
 }
@@ -94,11 +91,6 @@ impl RequestMemory {
         let length = declared_length(headers).unwrap_or(usize::MAX);
         let most = length.saturating_mul(if is_plain_tar { 2 } else { COMPRESSION });
         self.archives.take(most.min(2 * MAX_TREE_BYTES)).await
-    }
-
-    /// Takes the memory for decoding a stored folder tree of so many bytes.
-    pub(crate) async fn decode(&self, bytes: usize) -> TakenMemory {
-        self.trees.take_when_free(bytes * 4).await
     }
 }
 

@@ -9,7 +9,6 @@ use tidegate_scheduler::forecast::in_workspace;
 use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_scheduler::message::{Phase, StopCause};
 use tidegate_scheduler::policy::Topology;
-use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::state::elements::{Counts, ElementState};
 use tidegate_scheduler::state::nodes::{Draining, Node, NodePhase};
 use tidegate_scheduler::state::runs::{Band, Run};
@@ -170,13 +169,6 @@ pub(crate) fn topology(topology: Topology) -> String {
         Topology::Required => "required",
     }
     .to_owned()
-}
-
-pub(crate) fn tier_of(tier: tidegate_spec::Tier) -> Tier {
-    match tier {
-        tidegate_spec::Tier::Dedicated => Tier::Dedicated,
-        tidegate_spec::Tier::LowPriority => Tier::LowPriority,
-    }
 }
 
 /// Number of GPUs from thousandths.

@@ -98,6 +98,15 @@ pub enum Tier {
     LowPriority,
 }
 
+impl From<Tier> for tidegate_scheduler::resources::Tier {
+    fn from(tier: Tier) -> Self {
+        match tier {
+            Tier::Dedicated => Self::Dedicated,
+            Tier::LowPriority => Self::LowPriority,
+        }
+    }
+}
+
 /// The user account for logging in to the nodes.
 #[derive(Clone, PartialEq, Eq, Serialize)]
 pub struct SshSettings {

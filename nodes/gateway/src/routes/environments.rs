@@ -1,14 +1,13 @@
 //! Lists, shows, adds and deletes environments of workspaces.
 
 use super::parameters::WorkspaceQuery;
-use super::runs::submit::CheckedContents;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, internal};
-use crate::submission::{EnvironmentDefinition, read_definition};
 use actix_web::{HttpResponse, delete, get, put, web};
+use tidegate_admission::{EnvironmentDefinition, read_definition};
 use tidegate_api::{EnvironmentPut, EnvironmentView, Page, Timestamp};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::state::environments::{EnvironmentVersion, LATEST};
@@ -76,7 +75,9 @@ pub(crate) async fn put(
     let (name, workspace) = (name.into_inner(), scope.name());
     let EnvironmentPut { version, definition } = wanted.into_inner().0;
     let EnvironmentDefinition { text, references } = read_definition(&definition)?;
-    CheckedContents::default().check(&app, &caller, &references).await?;
+    for reference in &references {
+        app.admission.check_content(caller.user(), reference).await?;
+    }
     let add = ClientCommand::AddEnvironment {
         workspace: workspace.clone(),
         name: name.clone(),

@@ -198,7 +198,7 @@ fn settings(app: &App, spec: &PoolSpec, workspace: String) -> Result<PoolSetting
         team: spec.team().map(str::to_owned),
         region: read_region(spec.location.as_deref()),
         size: catalogue_size(app, spec)?,
-        tier: vocabulary::tier_of(spec.tier()),
+        tier: spec.tier().into(),
         min_instances: spec.min_instances(),
         max_instances: spec.max_instances(),
         idle_time_before_scale_down: Millis::seconds(spec.idle_time_before_scale_down()),

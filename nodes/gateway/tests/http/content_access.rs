@@ -100,6 +100,32 @@ fn a_digest_gives_nothing_to_another_workspace() {
 }
 
 #[test]
+fn a_dry_run_checks_content_as_a_submission_does() {
+    let server = TestGateway::start();
+    let tokens = with_pools(&server);
+    let [ann, _, bob] = [0, 1, 2].map(|user| ContentUser(&server, &tokens[user]));
+    let dry_run = |user: ContentUser<'_>, workspace: &str, key: &str, value: Value| {
+        let request = json!({"name": "r", "workspace": workspace, "job": {"command": "true", key: value}});
+        user.send("POST /api/v1/runs:dry-run", &request.to_string())
+    };
+    let missing =
+        format!("would be refused now. job.inputs.data.path: blob {} is not stored", Digest::of(b"data"));
+    let warns = |user, workspace| {
+        let (status, answer) = dry_run(user, workspace, "inputs", input("data"));
+        assert_eq!(status, 200, "{answer}");
+        answer.contains(&missing)
+    };
+    assert!(warns(ann, "a"));
+    assert_eq!(ann.upload("data", ""), 201);
+    assert!(!warns(ann, "a"));
+    assert!(warns(bob, "b"), "the content of others looks as if it were not stored");
+    let file_as_folder = json!(format!("tree:{}", Digest::of(b"data")));
+    let (status, answer) = dry_run(ann, "a", "code", file_as_folder.clone());
+    assert!(status == 422 && answer.contains("not-a-tree"), "{answer}");
+    assert_eq!(ann.submit("a", "code", file_as_folder).0, 422);
+}
+
+#[test]
 fn passwords_in_urls_are_hidden_and_secrets_are_checked() {
     let server = TestGateway::with_pool();
     let environment = |password: &str| {

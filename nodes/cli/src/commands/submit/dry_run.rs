@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::commands::run::explain::advice;
 use crate::error::CliError;
-use crate::output::OutputFormat;
+use crate::output::{OutputFormat, note};
 use crate::table::count;
 use tidegate_api::{Preview, PriceView, SubmitRequest};
 use tidegate_scheduler::forecast::{SUBMIT, quoted};
@@ -13,6 +13,7 @@ pub(super) fn run(format: OutputFormat, client: &Client, request: &SubmitRequest
     let typed_command = typed_command(std::env::args());
     let commands = preview.advice.suggestions.iter_mut().flat_map(|suggestion| &mut suggestion.commands);
     commands.for_each(|command| *command = repeated(command, &typed_command));
+    preview.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
     format.print(&preview, text)
 }
 
@@ -124,6 +125,7 @@ mod tests {
             depends_on: Vec::new(),
         };
         let preview = Preview {
+            warnings: Vec::new(),
             pool: "gpus".into(),
             known: false,
             stops: vec!["sweep".into(), "night-job".into()],

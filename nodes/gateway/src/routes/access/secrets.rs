@@ -4,12 +4,10 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
-use crate::problem::{ApiError, ApiResult, bad_request, too_large};
+use crate::problem::{ApiResult, bad_request, too_large};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, delete, get, put, web};
-use std::collections::BTreeSet;
 use tidegate_api::{Page, SecretPut, SecretView, Timestamp};
-use tidegate_scheduler::Refusal;
 use tidegate_scheduler::command::ClientCommand;
 
 /// The largest value. Linux lets a process have no longer environment variable.
@@ -85,22 +83,4 @@ pub(crate) async fn delete(
     app.ask(&caller, key, ClientCommand::DeleteSecret { workspace: scope.name(), name: name.into_inner() })
         .await?;
     Ok(HttpResponse::NoContent().finish())
-}
-
-/// Refuses a run that needs a secret which its workspace does not have.
-pub(crate) async fn check(app: &App, workspace: &str, names: BTreeSet<String>) -> Result<(), ApiError> {
-    if names.is_empty() {
-        return Ok(());
-    }
-    let of = workspace.to_owned();
-    let unknown = app
-        .read(move |core| names.into_iter().find(|name| core.state().secrets().get(&of, name).is_none()))
-        .await?;
-    match unknown {
-        None => Ok(()),
-        Some(name) => {
-            let refusal = Refusal::UnknownSecret { workspace: workspace.to_owned(), name };
-            Err(ApiError::from(refusal).at("job.environment_variables"))
-        }
-    }
 }

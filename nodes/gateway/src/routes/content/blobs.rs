@@ -3,7 +3,6 @@
 use crate::app::{App, blocking};
 use crate::body_stream::{blob_body, store_body};
 use crate::caller::Caller;
-use crate::content_access;
 use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
 use crate::routes::parameters::UploadQuery;
@@ -40,7 +39,7 @@ pub(crate) async fn missing(
     let asked = digests.clone();
     let absent: HashSet<Digest> = blocking(move || blobs.missing(&asked)).await?.into_iter().collect();
     let stored: Vec<Digest> = digests.iter().copied().filter(|digest| !absent.contains(digest)).collect();
-    let foreign = content_access::foreign(&app, &caller, &stored).await?;
+    let foreign = app.admission.foreign(caller.user(), &stored).await?;
     let missing = digests.iter().filter(|digest| absent.contains(digest) || foreign.contains(digest));
     Ok(HttpResponse::Ok().json(MissingBlobs { digests: missing.map(Digest::to_string).collect() }))
 }
@@ -70,7 +69,7 @@ pub(crate) async fn put(
         app.controller.blobs().put_stream(reader, Some(digest), limit)
     })
     .await?;
-    content_access::note_upload(&app, &caller, workspace, vec![digest]).await?;
+    app.admission.note_upload(caller.user(), workspace, vec![digest]).await?;
     Ok(HttpResponse::Created().finish())
 }
 
@@ -136,7 +135,7 @@ fn first_byte(request: &HttpRequest) -> u64 {
 /// The digest, if the user may read its blob.
 async fn readable(app: &App, caller: &Caller, text: &str) -> Result<Digest, ApiError> {
     let digest = digest(text)?;
-    let foreign = content_access::foreign(app, caller, &[digest]).await?;
+    let foreign = app.admission.foreign(caller.user(), &[digest]).await?;
     if foreign.is_empty() { Ok(digest) } else { Err(not_stored(&digest)) }
 }
 

@@ -3,7 +3,6 @@
 use crate::app::{App, blocking};
 use crate::body_stream::store_body;
 use crate::caller::Caller;
-use crate::content_access;
 use crate::problem::{self, ApiError, ApiResult};
 use crate::routes::parameters::UploadQuery;
 use actix_web::{HttpRequest, HttpResponse, post, web};
@@ -43,7 +42,7 @@ pub(crate) async fn upload(
     })
     .await?;
     app.controller.blobs().spread(&stored.contents).await?;
-    content_access::note_upload(&app, &caller, workspace, stored.contents).await?;
+    app.admission.note_upload(caller.user(), workspace, stored.contents).await?;
     let folder = UploadedFolder {
         path: format!("tree:{}", stored.tree),
         files: stored.files as u64,

@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use std::fmt;
+use tidegate_admission::{Purpose, Submissions};
 use tidegate_api::{BatchAnswer, BatchItem, BatchSubmit, SubmitRequest};
 
 /// Largest number of runs in a batch.
@@ -43,19 +44,23 @@ pub(crate) async fn submit_batch(
         || problem::too_large(format!("a batch has at most {limit} bytes; send several smaller ones"));
     let (bytes, _memory) =
         receive(&app.memory.batches, request.headers(), &mut body, limit, too_long).await?;
-    let runs = split(&app, &bytes, &request).await?;
-    let (app, caller, scope, shared) = (&app, &caller, &scope, &submit::SharedChecks::default());
+    let runs = split(&bytes, app.config.limits.json, &request)?;
+    let submissions = &Submissions::new(&app.admission, caller.user(), Purpose::Run);
+    let (app, caller, scope) = (&app, &caller, &scope);
     // Runs take their memory one after another, so that none waits for memory that a later one holds.
-    let runs = stream::iter(runs).then(async |run| (run, app.memory.parse(run.get().len()).await));
+    let runs = stream::iter(runs).then(async |run| {
+        let bytes = run.as_ref().map_or(0, |run| run.job.get().len());
+        (run, app.memory.parse(bytes).await)
+    });
     let checks = runs.enumerate().map(|(position, (run, memory))| async move {
         let check = async {
-            let run = scope.of_run(parse(run, position, app.config.limits.json)?);
-            submit::check_run(app, caller, key, position, run, shared).await
+            let run = scope.of_run(run?.parse(position)?);
+            Ok::<_, ApiError>(submissions.admit(run, || key.run_name(position)).await?)
         };
         (check.await, memory)
     });
     // Some checks take longer than others, but the core gets the runs in the order of the request.
-    let submissions = checks.buffered(CONCURRENT_RUNS).map(|(checked, memory)| async move {
+    let answers = checks.buffered(CONCURRENT_RUNS).map(|(checked, memory)| async move {
         let queued = async { submit::queue_run(app, caller, key, checked?).await }.await;
         drop(memory);
         match queued {
@@ -65,12 +70,12 @@ pub(crate) async fn submit_batch(
             Err(problem) => Ok(BatchItem::Refused { problem: problem.0 }),
         }
     });
-    let runs = submissions.buffered(CONCURRENT_RUNS).try_collect().await?;
+    let runs = answers.buffered(CONCURRENT_RUNS).try_collect().await?;
     Ok(HttpResponse::Ok().json(BatchAnswer { runs }))
 }
 
-/// The text of each run. All are read once here, so that a malformed batch submits nothing.
-async fn split<'a>(app: &App, body: &'a [u8], request: &HttpRequest) -> Result<Vec<&'a RawValue>, ApiError> {
+/// Each run, with its job as text. A malformed batch submits nothing. A run of more than `limit` bytes is refused by itself.
+fn split<'a>(body: &'a [u8], limit: usize, request: &HttpRequest) -> ApiResult<Vec<ApiResult<RawRun<'a>>>> {
     let NamedFields(RawBatch { runs: RawRuns { first, count } }) = serde_json::from_slice(body)
         .map_err(|error| bad_json(actix_web::error::JsonPayloadError::Deserialize(error), request))?;
     if count > MAX_RUNS {
@@ -79,24 +84,39 @@ async fn split<'a>(app: &App, body: &'a [u8], request: &HttpRequest) -> Result<V
         );
         return Err(problem::too_large(detail).at("runs"));
     }
-    let limit = app.config.limits.json;
-    // A run that is too long is refused by itself, later.
-    for (position, run) in first.iter().enumerate().filter(|(_, run)| run.get().len() <= limit) {
-        let _memory = app.memory.parse(run.get().len()).await;
-        parse(run, position, limit)?;
-    }
-    Ok(first)
+    let read = |(position, run): (usize, &'a RawValue)| {
+        if run.get().len() > limit {
+            return Ok(Err(problem::too_large(format!("a run has at most {limit} bytes")).at("job")));
+        }
+        let NamedFields(run) = serde_json::from_str(run.get()).map_err(|error| invalid(position, &error))?;
+        Ok(Ok(run))
+    };
+    first.into_iter().enumerate().map(read).collect()
 }
 
-fn parse(run: &RawValue, position: usize, limit: usize) -> Result<SubmitRequest, ApiError> {
-    if run.get().len() > limit {
-        return Err(problem::too_large(format!("a run has at most {limit} bytes")).at("job"));
+fn invalid(position: usize, error: &serde_json::Error) -> ApiError {
+    problem::bad_request(format!("run {position} of the batch is not valid: {error}"))
+        .at(format!("runs.{position}"))
+}
+
+/// A [`SubmitRequest`] whose job is not parsed yet.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "struct SubmitRequest")]
+struct RawRun<'a> {
+    name: Option<String>,
+    #[serde(borrow)]
+    job: &'a RawValue,
+    count: Option<u32>,
+    experiment: Option<String>,
+    workspace: Option<String>,
+}
+
+impl RawRun<'_> {
+    fn parse(self, position: usize) -> ApiResult<SubmitRequest> {
+        let RawRun { name, job, count, experiment, workspace } = self;
+        let job = serde_json::from_str(job.get()).map_err(|error| invalid(position, &error))?;
+        Ok(SubmitRequest { name, job, count, experiment, workspace })
     }
-    let read = serde_json::from_str::<NamedFields<SubmitRequest>>(run.get());
-    read.map(|run| run.0).map_err(|error| {
-        problem::bad_request(format!("run {position} of the batch is not valid: {error}"))
-            .at(format!("runs.{position}"))
-    })
 }
 
 /// A [`BatchSubmit`] whose runs are not parsed yet: parsed JSON can take a hundred times the memory of its text.

@@ -5,19 +5,17 @@ use crate::app::{App, blocking};
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
-use crate::problem::{ApiError, ApiResult};
-use crate::routes::access::secrets;
+use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
-use crate::submission::{self, ParsedSubmission, local_inputs};
 use actix_web::{HttpResponse, post, web};
+use tidegate_admission::{AdmittedJob, Purpose, Submissions};
 use tidegate_api::{Preview, PriceView, SubmitRequest};
 use tidegate_scheduler::forecast::{self, Price};
-use tidegate_scheduler::job::Job;
 use tidegate_scheduler::resources::Tier;
 
 /// Predicts what would happen to a run: whether it is accepted, in which pool, when it starts and what it costs.
 ///
-/// Nothing is queued. The job may refer to content that is not stored yet.
+/// Nothing is queued. The job may refer to content that is not stored yet; `warnings` then names it.
 #[utoipa::path(tag = "runs", params(WorkspaceQuery), request_body = SubmitRequest, responses(
     (status = 200, description = "The run would be accepted", body = Preview),
     (status = "4XX", description = "The run would be refused, for this reason", body = tidegate_api::Problem, content_type = "application/problem+json"),
@@ -30,21 +28,12 @@ pub(crate) async fn dry_run(
     scope: web::Query<WorkspaceQuery>,
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
-    let choices = |job: &_, tier, need: &_| submission::choices(&app.controller, job, tier, need);
-    let mut request = scope.of_run(request.into_inner().0);
-    super::submit::check_role(&app, &caller, &request)?;
-    local_inputs::fill_for_dry_run(&app, &mut request.job);
-    let images = submission::ImageDigests::default();
-    submission::complete_environment(&app, &mut request, &images, || key.run_name(0)).await?;
-    let ParsedSubmission { mut submit, settings, secrets, .. } =
-        submission::read_for_dry_run(request, || key.run_name(0), choices)?;
-    secrets::check(&app, &submit.workspace, secrets).await?;
-    submission::choose_this_machine(&app, &mut submit).await?;
+    let request = scope.of_run(request.into_inner().0);
+    let submissions = Submissions::new(&app.admission, caller.user(), Purpose::DryRun);
+    let AdmittedJob { job, warnings } = submissions.admit(request, || key.run_name(0)).await?;
     let fork = app.read(explain::forecast_fork).await?;
-    let workspace = submit.workspace.clone();
-    let preview =
-        blocking(move || forecast::dry_run_job(fork, Job::new(submit, settings)).map_err(ApiError::from))
-            .await?;
+    let workspace = job.submit.workspace.clone();
+    let preview = blocking(move || forecast::dry_run_job(fork, *job)).await?;
     let low_priority_price = match preview.price.tier {
         Tier::Dedicated => None,
         Tier::LowPriority => app.controller.catalogue().low_priority_price(&preview.price.size),
@@ -54,6 +43,7 @@ pub(crate) async fn dry_run(
         known: preview.known,
         stops: preview.stops,
         price: price(&preview.price, low_priority_price),
+        warnings,
         advice: explain::view(&preview.advice, &workspace),
     }))
 }

@@ -118,7 +118,7 @@ pub(crate) async fn logs(
     if position.ended {
         return Ok(HttpResponse::NoContent().finish());
     }
-    history_view::check_complete(&app)?;
+    app.controller.check_history()?;
     let run = live_view::run(&app, scope.name(), name.into_inner()).await?;
     let slot = live_view::element(&run, query.element)?;
     let attempt = match query.attempt {

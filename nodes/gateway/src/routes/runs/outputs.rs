@@ -7,7 +7,6 @@ use crate::live_view;
 use crate::problem::{self, ApiError, ApiResult};
 use crate::request_memory::TakenMemory;
 use crate::routes::parameters::WorkspaceQuery;
-use crate::stored_tree;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{OutputList, OutputView};
@@ -104,7 +103,7 @@ async fn outputs(
 }
 
 async fn tree(app: &App, digest: Digest) -> Result<(FolderTree, TakenMemory), ApiError> {
-    stored_tree::read(app, digest).await?.ok_or_else(|| not_stored(app, digest))
+    app.admission.read_tree(digest).await?.ok_or_else(|| not_stored(app, digest))
 }
 
 /// The error for an output that is missing. Outputs can be removed before their run.

@@ -1,0 +1,177 @@
+//! Why a job or a definition is not admitted.
+
+use std::error::Error;
+use std::io;
+use std::path::PathBuf;
+use thiserror::Error;
+use tidegate_controller::{BlobError, IncompleteHistory, SecretError, Stopping};
+use tidegate_provider::UnknownVmSize;
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::limits::agreed::BODY_BYTES;
+use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_spec::{ImageName, OutsideForbidden, SpecError};
+use tidegate_store::{Digest, HistoryError, MAX_TREE_BYTES, ScanError, StoreError, TreeError};
+
+const UPLOAD: &str = "upload a folder as a tar or zip file with `POST /api/v1/folders`, or a file with \
+    `PUT /api/v1/blobs/DIGEST`, and use its address: `tree:sha256-…` for a folder, `blob:sha256-…` for a file. \
+    `tidegate submit` does this for you";
+
+/// What is wrong, and where.
+#[derive(Debug, Error)]
+#[error("{cause}")]
+pub struct AdmissionError {
+    pub cause: Box<Cause>,
+    /// Dotted path of the wrong key in the request.
+    pub key: Option<String>,
+}
+
+impl AdmissionError {
+    #[must_use]
+    pub(crate) fn at(self, key: impl Into<String>) -> AdmissionError {
+        AdmissionError { key: Some(key.into()), ..self }
+    }
+
+    pub(crate) fn new(cause: impl Into<Cause>, key: impl Into<String>) -> AdmissionError {
+        AdmissionError::from(cause).at(key)
+    }
+
+    pub(crate) fn internal(error: impl Into<Box<dyn Error + Send + Sync>>) -> AdmissionError {
+        Cause::Internal(error.into()).into()
+    }
+}
+
+impl<T: Into<Cause>> From<T> for AdmissionError {
+    fn from(cause: T) -> AdmissionError {
+        AdmissionError { cause: Box::new(cause.into()), key: None }
+    }
+}
+
+/// What is wrong. The variants from `Stopping` on are no fault of the request.
+#[derive(Debug, Error)]
+pub enum Cause {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// `errors` is not empty. `prefix` comes before their keys.
+    #[error("{}", .errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
+    Spec { prefix: &'static str, errors: Vec<SpecError> },
+    #[error("a definition is an object with `image`, `build`, `conda_file` or `project`")]
+    NoDefinition,
+    #[error(
+        "the job has {0} bytes, but the limit is {BODY_BYTES}; move large values into a file in `code` or in an input"
+    )]
+    JobTooLarge(usize),
+    #[error(
+        "the job has {instances} instances that start together, so it cannot also be an array of {elements} elements; omit \
+         `count` and submit the job several times, or set `resources.instance_count` to 1"
+    )]
+    ArrayOfGangs { instances: u32, elements: u32 },
+    #[error(
+        "a URL has `****` for its password, as Tidegate shows it; write the password again. A package list or a variable \
+         can take it from a secret, as `${{{{secrets.NAME}}}}`, and such a job can be copied"
+    )]
+    HiddenPassword,
+    #[error(transparent)]
+    UnknownSize(#[from] UnknownVmSize),
+    #[error("use `compute: {THIS_MACHINE}` in place of `instance_type`")]
+    SizeOfThisMachine,
+    #[error(transparent)]
+    Path(#[from] PathError),
+    #[error(transparent)]
+    NoTree(#[from] TreeFault),
+    /// Content that the user may not read looks the same.
+    #[error("blob {0} is not stored; upload it first with `PUT /api/v1/blobs/{0}`")]
+    MissingBlob(Digest),
+    #[error(transparent)]
+    Environment(#[from] EnvironmentError),
+    #[error(transparent)]
+    Image(#[from] ImageError),
+    #[error("the server's configuration has `{}` for `{address}`, {error}", .path.display())]
+    LocalCopy { address: String, path: PathBuf, error: LocalCopyError },
+    #[error(transparent)]
+    LocalCopyTooLarge(ScanError),
+    #[error(transparent)]
+    Stopping(#[from] Stopping),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Blob(#[from] BlobError),
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error(transparent)]
+    History(#[from] HistoryError),
+    #[error(transparent)]
+    IncompleteHistory(#[from] IncompleteHistory),
+    #[error(transparent)]
+    Internal(Box<dyn Error + Send + Sync>),
+}
+
+/// A path at which the server cannot get content.
+#[derive(Debug, Error)]
+pub enum PathError {
+    #[error("it is not a content address; {UPLOAD}")]
+    NoAddress,
+    #[error("`{0}` is a local path, which the server cannot read; {UPLOAD}")]
+    Local(String),
+    #[error("`{0}` is a URI, which the server cannot fetch; {UPLOAD}")]
+    Uri(String),
+    #[error("`{0}` is a path; send the content of the file as an object")]
+    CondaFile(String),
+}
+
+/// Content that must be a folder is none.
+#[derive(Debug, Error)]
+pub enum TreeFault {
+    #[error(
+        "`{0}` is a file, but `code` must be a folder; upload the folder as a tar or zip file with `POST /api/v1/folders`, \
+         and use the address in the response, `tree:sha256-…`. `tidegate submit` does this for you"
+    )]
+    CodeIsFile(String),
+    #[error("blob {0}: the list of a folder has at most {MAX_TREE_BYTES} bytes")]
+    TooLong(Digest),
+    #[error("blob {0}: {1}")]
+    Malformed(Digest, TreeError),
+}
+
+/// No node can make the environment.
+#[derive(Debug, Error)]
+pub enum EnvironmentError {
+    #[error("the content of `{0}` was not sent with the job; correct the path, or update `tidegate`")]
+    NotSent(String),
+    #[error(
+        "the conda file has no key `dependencies`{}",
+        .misspelt.as_ref().map(|key| format!("; write it in place of `{key}`")).unwrap_or_default()
+    )]
+    NoDependencies { misspelt: Option<String> },
+    #[error("`{0}` is no name of an image; write it in lower case, such as `python:3.12-slim`")]
+    ImageName(String),
+}
+
+/// No node can get the image.
+#[derive(Debug, Error)]
+pub enum ImageError {
+    #[error(transparent)]
+    Forbidden(OutsideForbidden),
+    #[error("the registry {} has no image {image}: check its name and tag", .image.registry)]
+    Absent { image: ImageName },
+    #[error(
+        "the registry {} refuses to give the image {image}. Either it does not exist, or the login in the secret {secret} is \
+         wrong: `tidegate secret set {secret}` replaces it with another USER:PASSWORD",
+        .image.registry
+    )]
+    LoginRefused { image: ImageName, secret: String },
+}
+
+/// The file or folder that stands in for an address cannot be used.
+#[derive(Debug, Error)]
+pub enum LocalCopyError {
+    #[error("which cannot be read: {0}")]
+    Unreadable(io::Error),
+    #[error("which is a folder, but the input is a file")]
+    IsFolder,
+    #[error("which is a file, but the input is a folder")]
+    IsFile,
+    #[error("whose name cannot be used: {0}")]
+    Name(TreeError),
+    #[error("which cannot be stored: {0}")]
+    Scan(ScanError),
+}

@@ -1,0 +1,38 @@
+//! Passwords in the URLs of jobs.
+
+use crate::error::{AdmissionError, Cause};
+use serde_json::Value;
+
+/// Refuses a copy of a job or an environment whose password an answer has hidden. It would fail much later.
+pub(crate) fn check_passwords(value: &Value, key: &str) -> Result<(), AdmissionError> {
+    if tidegate_spec::has_hidden_password(value) {
+        Err(AdmissionError::new(Cause::HiddenPassword, key))
+    } else {
+        Ok(())
+    }
+}
+
+/// Answers hide such a password, so its user would take it for safe.
+pub(crate) fn password_warning(job: &Value) -> Option<String> {
+    let environment = job.get("code").and(job.get("environment"))?;
+    let mut hidden = environment.clone();
+    tidegate_spec::hide_passwords_in(&mut hidden);
+    (hidden != *environment).then(|| {
+        "a URL of the environment has a password. If its file is in `code`, every reader of the workspace can download it; \
+         write `${{secrets.NAME}}` in its place"
+            .to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_password_that_may_be_in_the_code_too_gets_a_warning() {
+        let job = |password| json!({"code": "c", "environment": {"conda_file": format!("https://ann:{password}@index/")}});
+        assert!(password_warning(&job("plain")).is_some());
+        assert_eq!(password_warning(&job("${{secrets.index}}")), None);
+    }
+}

@@ -1,0 +1,131 @@
+//! The steps of admission, in their order.
+
+use crate::admission::Admission;
+use crate::environment::complete_environment;
+use crate::error::{AdmissionError, Cause, PathError};
+use crate::image_digest::ImageDigests;
+use crate::job::{self, ParsedSubmission};
+use crate::passwords::password_warning;
+use crate::reference::ContentReference;
+use crate::this_machine::choose_this_machine;
+use crate::{local_inputs, serverless};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, PoisonError};
+use tidegate_api::SubmitRequest;
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::access::AccessRole;
+use tidegate_scheduler::job::Job;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_store::HeldContent;
+use tokio::sync::OnceCell;
+
+/// The command line uploads a long lock file with a real run, and sends only its address with a dry run.
+const LOCK_KEY: &str = "job.environment.project.lock";
+
+/// What the jobs are admitted for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Run,
+    /// Nothing new is stored. A dry run comes before the upload, so local paths pass, and content that is missing or that the
+    /// user may not read is a warning. All else is refused as for a run.
+    DryRun,
+}
+
+/// A job that only the core can still refuse.
+#[derive(Debug)]
+pub struct AdmittedJob {
+    pub job: Box<Job>,
+    /// What the user should know about it.
+    pub warnings: Vec<String>,
+}
+
+/// The jobs of one request of a user. They share the checks of their images and their content.
+pub struct Submissions<'a> {
+    admission: &'a Admission,
+    user: &'a str,
+    purpose: Purpose,
+    images: ImageDigests,
+    contents: Mutex<HashMap<HeldContent, Arc<OnceCell<()>>>>,
+}
+
+impl<'a> Submissions<'a> {
+    pub fn new(admission: &'a Admission, user: &'a str, purpose: Purpose) -> Submissions<'a> {
+        Submissions { admission, user, purpose, images: ImageDigests::default(), contents: Mutex::default() }
+    }
+
+    /// Checks a job, and pins what it refers to. `default_name` names a run that has no name, and must always give the same.
+    pub async fn admit(
+        &self,
+        mut request: SubmitRequest,
+        default_name: impl Fn() -> String,
+    ) -> Result<AdmittedJob, AdmissionError> {
+        let (admission, controller) = (self.admission, &self.admission.controller);
+        self.check_role(request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE))?;
+        // Rare steps are in boxes, since their size would count for each run of a batch.
+        if !admission.config.outside.mirrors.is_empty() {
+            let uploader = (self.purpose == Purpose::Run).then_some(self.user);
+            Box::pin(local_inputs::fill(admission, uploader, &mut request.job)).await?;
+        }
+        let password = password_warning(&request.job);
+        let image = complete_environment(admission, &mut request, &self.images, &default_name).await?;
+        let mut warnings: Vec<String> = image.into_iter().chain(password).collect();
+        let choices = |job: &_, tier, need: &_| serverless::choices(controller, job, tier, need);
+        let ParsedSubmission { mut submit, mut settings, references, secrets } =
+            job::read(request, default_name, choices)?;
+        let references = references.into_iter().filter(|found| !self.is_uploaded_later(found));
+        let references = references.collect::<Result<Vec<_>, _>>()?;
+        self.check_secrets(&submit.workspace, secrets).await?;
+        choose_this_machine(controller, &mut submit).await?;
+        for reference in &references {
+            warnings.extend(self.check_content(reference).await?);
+        }
+        settings.owner = Some(self.user.to_owned());
+        Ok(AdmittedJob { job: Box::new(Job::new(submit, settings)), warnings })
+    }
+
+    /// Comes before all else: a refusal must not tell what the workspace has.
+    fn check_role(&self, workspace: &str) -> Result<(), Refusal> {
+        let role = AccessRole::Contributor;
+        if self.admission.controller.users().role(self.user, Some(workspace)) >= Some(role) {
+            return Ok(());
+        }
+        Err(Refusal::NotAllowed { user: self.user.to_owned(), role, workspace: Some(workspace.to_owned()) })
+    }
+
+    fn is_uploaded_later(&self, found: &Result<ContentReference, AdmissionError>) -> bool {
+        self.purpose == Purpose::DryRun
+            && match found {
+                Ok(reference) => reference.key == LOCK_KEY,
+                Err(error) => matches!(*error.cause, Cause::Path(PathError::Local(_))),
+            }
+    }
+
+    async fn check_secrets(&self, workspace: &str, names: BTreeSet<String>) -> Result<(), AdmissionError> {
+        if names.is_empty() {
+            return Ok(());
+        }
+        let workspace = workspace.to_owned();
+        let unknown = self.admission.controller.read(move |core| {
+            let name =
+                names.into_iter().find(|name| core.state().secrets().get(&workspace, name).is_none())?;
+            Some(Refusal::UnknownSecret { workspace, name })
+        });
+        unknown
+            .await?
+            .map_or(Ok(()), |refusal| Err(AdmissionError::new(refusal, "job.environment_variables")))
+    }
+
+    /// Returns a warning, if there is one.
+    async fn check_content(&self, reference: &ContentReference) -> Result<Option<String>, AdmissionError> {
+        let contents = || self.contents.lock().unwrap_or_else(PoisonError::into_inner);
+        let once = contents().entry(reference.content()).or_default().clone();
+        match once.get_or_try_init(|| Box::pin(self.admission.check_content(self.user, reference))).await {
+            Err(error)
+                if self.purpose == Purpose::DryRun && matches!(*error.cause, Cause::MissingBlob(_)) =>
+            {
+                Ok(Some(format!("a submission would be refused now. {}: {error}", reference.key)))
+            }
+            checked => checked.map(|()| None),
+        }
+    }
+}
