@@ -118,7 +118,7 @@ soak: build $(TOOLS)/nextest $(PYTHON_TOOLS) ## Search for bugs for an hour (SOA
 	.ci/needs soak
 	$(TOOLS)/python/bin/pip install --quiet --disable-pip-version-check ray==$(RAY)
 	$(TARGET)/release/tidegate sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
-	TIDEGATE_BIN=$(TARGET)/release/tidegate cargo nextest run --locked --cargo-profile release --profile soak -p tidegate-tests -p tidegate-sim \
+	TIDEGATE_BIN=$(TARGET)/release/tidegate cargo nextest run --locked --cargo-profile release --profile soak -p tidegate-tests -p tidegate-planner \
 		-p tidegate-gateway
 
 RELEASED = $(shell grep -v '^\#' RELEASES | tail -n 1)

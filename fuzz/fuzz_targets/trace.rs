@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use tidegate_sim::plan::workload::{DateOrder, TraceOptions, read, read_spot};
+use tidegate_planner::workload::{DateOrder, TraceOptions, read, read_spot};
 
 fuzz_target!(|bytes: &[u8]| {
     for dates in [None, Some(DateOrder::DayFirst)] {

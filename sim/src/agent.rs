@@ -3,13 +3,13 @@
 
 mod lease;
 
-use crate::clock::Micros;
 use lease::MachineLease;
 use std::collections::BTreeMap;
 use tidegate_scheduler::command::OnDisconnect;
 use tidegate_scheduler::ids::{ContentId, Fence, NodeId};
 use tidegate_scheduler::message::{Assignment, End, FromWorker, Phase, Report, ToWorker};
 use tidegate_scheduler::time::WallMicros;
+use tidegate_sim_base::Micros;
 
 /// After this time without a controller, attempts stop if their run asks for it.
 const LEASE: Micros = Micros::seconds(3);

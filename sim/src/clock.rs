@@ -1,43 +1,7 @@
-//! Virtual time, and the clocks of simulated hosts, which differ from it.
+//! The clocks of simulated hosts, which differ from virtual time.
 
-use std::fmt;
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
-
-/// Microseconds of virtual time: a moment since the start of the play, or a duration.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Micros(pub u64);
-
-impl Micros {
-    pub const fn millis(millis: u64) -> Micros {
-        Micros(millis * 1000)
-    }
-
-    pub const fn seconds(seconds: u64) -> Micros {
-        Micros(seconds * 1_000_000)
-    }
-
-    /// The moment `span` later.
-    pub fn after(self, span: Micros) -> Micros {
-        Micros(self.0.saturating_add(span.0))
-    }
-
-    /// Time since `earlier`; 0 if `earlier` is in the future.
-    pub fn since(self, earlier: Micros) -> Micros {
-        Micros(self.0.saturating_sub(earlier.0))
-    }
-}
-
-impl fmt::Debug for Micros {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{:06}s", self.0 / 1_000_000, self.0 % 1_000_000)
-    }
-}
-
-impl fmt::Display for Micros {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:>4}.{:06}", self.0 / 1_000_000, self.0 % 1_000_000)
-    }
-}
+use tidegate_sim_base::Micros;
 
 /// The rate of an exact clock, in millionths.
 pub const TRUE_RATE: u64 = 1_000_000;

@@ -1,9 +1,9 @@
 //! The real VMs of a simulated cloud. Callers see them late and incompletely.
 
-use crate::clock::Micros;
-use crate::random::Random;
 use std::collections::BTreeMap;
 use tidegate_scheduler::ids::NodeId;
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 /// Behaviour of the simulated cloud. Rates are in millionths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

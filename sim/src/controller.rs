@@ -4,11 +4,11 @@ use crate::clock::HostClock;
 use crate::disk::{Disk, DiskDamage};
 use crate::events::ToController;
 use crate::provider::ProviderLoop;
-use crate::random::Random;
 use std::collections::{BTreeMap, VecDeque};
 use tidegate_scheduler::consensus::{Members, SnapshotPoint};
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::{Core, Member, version};
+use tidegate_sim_base::Random;
 
 /// State of a controller's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(crate) struct SimulatedController {
     /// Messages that arrived while the controller was paused.
     pub(crate) mailbox: Vec<ToController>,
     /// When the next wake-up is scheduled.
-    pub(crate) armed: Option<crate::clock::Micros>,
+    pub(crate) armed: Option<tidegate_sim_base::Micros>,
     /// Terms of the entries in the log, by index.
     pub(crate) terms: BTreeMap<u64, u64>,
     /// The last entry that was compared with the reference.
@@ -58,7 +58,7 @@ pub(crate) struct SimulatedController {
     /// A replacement was requested.
     pub(crate) replacing: bool,
     /// Since when the controller has been removed without knowing it.
-    pub(crate) left_since: Option<crate::clock::Micros>,
+    pub(crate) left_since: Option<tidegate_sim_base::Micros>,
     /// The newest membership that the controller knew.
     pub(crate) members: Members,
 }

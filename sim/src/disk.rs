@@ -11,12 +11,12 @@ mod snapshots;
 
 pub use snapshots::{DamagedSnapshot, SnapshotFlaw, StoredSnapshot};
 
-use crate::clock::Micros;
-use crate::random::{MILLION, Random};
 use snapshots::StoredSnapshots;
 use std::collections::VecDeque;
 use thiserror::Error;
 use tidegate_scheduler::consensus::{HardState, LogEntry, Persist, Restored, SnapshotPoint};
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::{MILLION, Random};
 
 /// A slow disk takes at most this long for a sync.
 const SLOWEST_SYNC: Micros = Micros::seconds(3);

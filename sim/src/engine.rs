@@ -1,7 +1,7 @@
 //! The event loop: a clock that jumps from event to event.
 
-use crate::clock::Micros;
 use crate::queue::EventQueue;
+use tidegate_sim_base::Micros;
 
 /// Virtual time, and the events still to come.
 #[derive(Debug)]

@@ -5,9 +5,9 @@ mod kinds;
 
 pub use kinds::{FaultKind, FaultTiming};
 
-use crate::clock::Micros;
-use crate::random::Random;
 use std::collections::BTreeMap;
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 /// A fault of the schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,9 +4,6 @@
 //! A play has two phases. First the faults that the seed drew happen, and the promises in `checkers/` are
 //! checked after each entry. Then a quorum is healed, all other controllers stay broken, and the demands in
 //! `liveness/` must be met in time.
-//!
-//! [`clock`], [`queue`], [`engine`], [`random`], [`cloud`], [`provider`], [`agent`] and [`workload`] do not
-//! depend on networks, disks or replicas, so that capacity planning can use them.
 
 pub mod agent;
 pub mod clock;
@@ -17,10 +14,8 @@ pub mod engine;
 pub mod faults;
 pub mod network;
 pub mod options;
-pub mod plan;
 pub mod provider;
 pub mod queue;
-pub mod random;
 pub mod swarm;
 pub mod sweep;
 pub mod verdict;

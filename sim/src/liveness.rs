@@ -10,8 +10,8 @@ mod requests_are_answered;
 mod runs_end;
 mod vms_match_nodes;
 
-use crate::clock::Micros;
 use crate::world::SimulatedWorld;
+use tidegate_sim_base::Micros;
 
 /// A demand on the second phase.
 pub(crate) trait LivenessDemand {

@@ -9,11 +9,11 @@ mod host;
 pub use blocks::Block;
 pub use host::{HostSet, SimulatedHost};
 
-use crate::clock::Micros;
-use crate::random::Random;
 use blocks::Blocks;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 /// Quality of all paths. Rates are in millionths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,5 @@
 //! Plays one seed: faults and safety first, then healing and liveness.
 
-use crate::clock::Micros;
 use crate::coverage::{Coverage, Mark};
 use crate::faults::FaultKind;
 use crate::liveness;
@@ -10,6 +9,7 @@ use crate::world::SimulatedWorld;
 use std::any::Any;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use tidegate_sim_base::Micros;
 
 /// Limit on the length of the second phase.
 const REST: Micros = Micros::seconds(1900);

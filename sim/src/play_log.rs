@@ -1,6 +1,6 @@
 //! The log of a play, and its hash: a seed gives the same hash on every machine.
 
-use crate::clock::Micros;
+use tidegate_sim_base::Micros;
 
 /// Lines are kept on request only; the hash is always updated.
 #[derive(Debug, Default)]

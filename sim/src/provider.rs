@@ -1,7 +1,6 @@
 //! The leader's reconcile loop: compares the nodes that it must keep or release with the VMs that the cloud
 //! lists. A new leader is told of every node again.
 
-use crate::clock::Micros;
 use crate::cloud::{Cloud, CloudError};
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::ids::NodeId;
@@ -9,6 +8,7 @@ use tidegate_scheduler::policy::Scarcity;
 use tidegate_scheduler::state::nodes::NodePhase;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{ProviderEvent, State};
+use tidegate_sim_base::Micros;
 
 /// How long a VM must be missing from listings before it counts as gone. Longer than any listing lags.
 pub const SETTLED: Micros = Micros::seconds(8);

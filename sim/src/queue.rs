@@ -1,8 +1,8 @@
 //! Pending events, ordered by time. Events at the same moment keep the order in which they were added.
 
-use crate::clock::Micros;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use tidegate_sim_base::Micros;
 
 /// The heap orders small keys; the events stay in their slots.
 #[derive(Debug)]

@@ -1,17 +1,17 @@
 //! Settings of one play, all drawn from its seed (swarm testing): which faults happen and how often, how fast
 //! hosts are, what clients request, and the core's limits.
 
-use crate::clock::Micros;
 use crate::cloud::CloudSettings;
 use crate::disk::Speed;
 use crate::faults::{FaultKind, FaultTiming};
 use crate::network::Quality;
-use crate::random::Random;
 use crate::workload::WorkloadMix;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use tidegate_scheduler::Limits;
 use tidegate_scheduler::time::Millis;
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 #[derive(Clone, Debug)]
 pub struct Swarm {

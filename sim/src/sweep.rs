@@ -1,12 +1,12 @@
 //! Plays many seeds. This crate starts no threads: each thread of the caller plays the next seed until none
 //! is left, and the caller adds up the results.
 
-use crate::clock::Micros;
 use crate::coverage::Coverage;
 use crate::options::PlayOptions;
 use crate::play::{PlayResult, play};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
+use tidegate_sim_base::Micros;
 
 /// Hands out seeds to any number of threads.
 #[derive(Debug)]

@@ -1,10 +1,10 @@
 //! A running VM, and the links of its agent to controllers.
 
 use crate::agent::SimulatedAgent;
-use crate::clock::Micros;
 use crate::events::ToVm;
 use std::collections::{BTreeMap, VecDeque};
 use tidegate_scheduler::message::{FromWorker, ToWorker};
+use tidegate_sim_base::Micros;
 
 /// A VM whose agent has started.
 pub(crate) struct RunningVm {

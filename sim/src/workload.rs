@@ -3,11 +3,11 @@
 pub mod draw;
 
 use crate::agent::AttemptScript;
-use crate::clock::Micros;
-use crate::random::Random;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{Fence, RequestKey};
 use tidegate_scheduler::message::{Assignment, End};
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 /// An action of a client.
 #[derive(Clone, Debug, PartialEq)]

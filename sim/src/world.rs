@@ -14,12 +14,11 @@ mod requests;
 mod snapshots;
 mod vms;
 
-use crate::checkers::lost_nodes_were_silent::LostNodesWereSilent;
-use crate::checkers::one_leader_per_term::OneLeaderPerTerm;
-use crate::checkers::possible_work::{PossibleWork, ScanContext};
-use crate::checkers::vms_are_known::VmsAreKnown;
+use crate::checkers::placement::possible_work::{PossibleWork, ScanContext};
+use crate::checkers::pools::lost_nodes_were_silent::LostNodesWereSilent;
+use crate::checkers::pools::vms_are_known::VmsAreKnown;
+use crate::checkers::replication::one_leader_per_term::OneLeaderPerTerm;
 use crate::client_request::ClientRequest;
-use crate::clock::Micros;
 use crate::cloud::Cloud;
 use crate::controller::SimulatedController;
 use crate::coverage::Coverage;
@@ -29,7 +28,6 @@ use crate::faults::{self, ScheduledFault};
 use crate::network::{SimulatedHost, SimulatedNetwork};
 use crate::options::PlayOptions;
 use crate::play_log::PlayLog;
-use crate::random::Random;
 use crate::reference::ReferenceReplica;
 use crate::swarm::Swarm;
 use crate::vm::RunningVm;
@@ -37,6 +35,8 @@ use crate::workload::{self, PlannedRequest};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tidegate_scheduler::consensus::{Members, PeerMessage};
 use tidegate_scheduler::ids::{ClientToken, RequestKey};
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 /// Once a leader has led for this long, it must have seen to all that waits.
 const STEADY: Micros = Micros::seconds(25);

@@ -48,7 +48,9 @@ fn packages() -> Vec<Package> {
 const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-scheduler", "scheduler", &[]),
     ("tidegate-transport", "transport", &[]),
-    ("tidegate-sim", "sim", &["scheduler"]),
+    ("tidegate-sim-base", "sim/base", &[]),
+    ("tidegate-sim", "sim", &["scheduler", "sim-base"]),
+    ("tidegate-planner", "sim/planner", &["scheduler", "sim-base"]),
     ("tidegate-spec", "nodes/spec", &["scheduler"]),
     ("tidegate-provider", "nodes/provider", &["scheduler"]),
     ("tidegate-wire", "nodes/wire", &["scheduler"]),
@@ -84,6 +86,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
             "scheduler",
             "transport",
             "sim",
+            "planner",
         ],
     ),
     (
@@ -105,7 +108,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("tidegate-skip", "tests/skip", &[]),
-    ("tidegate-bench", "tests/bench", &["tests", "scheduler", "sim"]),
+    ("tidegate-bench", "tests/bench", &["tests", "scheduler", "planner"]),
 ];
 
 #[test]

@@ -2,10 +2,10 @@
 //! killed at the end.
 
 use super::{AgentAction, SimulatedAgent, SimulatedAttempt};
-use crate::clock::Micros;
 use tidegate_scheduler::ids::Fence;
 use tidegate_scheduler::message::{FromWorker, Phase};
 use tidegate_scheduler::time::Millis;
+use tidegate_sim_base::Micros;
 
 /// The part of `lost_after` that is left at the end.
 const MARGIN: u64 = 20;

@@ -1,8 +1,8 @@
 //! The newest two snapshots on a disk. Faults damage their bytes, and a checksum finds the damage, as in
 //! the real file.
 
-use crate::random::Random;
 use tidegate_scheduler::consensus::SnapshotPoint;
+use tidegate_sim_base::Random;
 
 /// The newest snapshot, and the one before it in case the newest is damaged.
 const KEPT: usize = 2;

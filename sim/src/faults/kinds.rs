@@ -5,7 +5,7 @@
 //! controller cannot tell this from a write that a crash cut short, so the majority that counted on the write
 //! never existed. Neither Raft nor anything else that stores data once can cope with such a disk.
 
-use crate::clock::Micros;
+use tidegate_sim_base::Micros;
 
 /// When faults of a kind happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! L1: a controller of the healed quorum leads, within a few election timeouts.
 
 use super::LivenessDemand;
-use crate::clock::Micros;
 use crate::world::SimulatedWorld;
+use tidegate_sim_base::Micros;
 
 #[derive(Default)]
 pub(super) struct ALeaderIsElected {

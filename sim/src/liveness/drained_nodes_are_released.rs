@@ -1,8 +1,8 @@
 //! A drained cluster releases all nodes.
 
 use super::LivenessDemand;
-use crate::clock::Micros;
 use crate::world::SimulatedWorld;
+use tidegate_sim_base::Micros;
 
 pub(super) struct DrainedNodesAreReleased;
 

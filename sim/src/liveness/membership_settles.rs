@@ -2,13 +2,13 @@
 //! and leaving controllers go. A leaving controller may stay only if the remaining voters could not decide without it.
 
 use super::LivenessDemand;
-use crate::clock::Micros;
 use crate::world::SimulatedWorld;
 use std::collections::BTreeSet;
 use tidegate_scheduler::State;
 use tidegate_scheduler::consensus::Members;
 use tidegate_scheduler::controllers::DesiredRole;
 use tidegate_scheduler::ids::ControllerId;
+use tidegate_sim_base::Micros;
 
 /// A controller that is at most this many entries behind has caught up.
 const CAUGHT_UP: u64 = 50;

@@ -1,9 +1,9 @@
-//! L3 and L7: the scheduler does what is possible. The scan is in `checkers/possible_work.rs`.
+//! L3 and L7: the scheduler does what is possible. The scan is in `checkers/placement/possible_work.rs`.
 
 use super::LivenessDemand;
-use crate::checkers::possible_work::PossibleWork;
-use crate::clock::Micros;
+use crate::checkers::placement::possible_work::PossibleWork;
 use crate::world::SimulatedWorld;
+use tidegate_sim_base::Micros;
 
 #[derive(Default)]
 pub(super) struct PossibleWorkIsDone(PossibleWork);

@@ -1,8 +1,8 @@
 //! All members of the healed quorum reach the same entry.
 
 use super::LivenessDemand;
-use crate::clock::Micros;
 use crate::world::SimulatedWorld;
+use tidegate_sim_base::Micros;
 
 pub(super) struct ReplicasCatchUp;
 

@@ -1,8 +1,8 @@
 //! L2: every request is answered.
 
 use super::LivenessDemand;
-use crate::clock::Micros;
 use crate::world::SimulatedWorld;
+use tidegate_sim_base::Micros;
 
 pub(super) struct RequestsAreAnswered;
 

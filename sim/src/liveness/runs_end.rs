@@ -1,7 +1,6 @@
 //! L4 and L6: without new requests the queue drains, and runs from lost nodes are queued again or end.
 
 use super::LivenessDemand;
-use crate::clock::Micros;
 use crate::naive::capacity::hosted;
 use crate::naive::demand::NaiveDemand;
 use crate::naive::quota::NaiveQuota;
@@ -12,6 +11,7 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::policy::{Backfill, Topology};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
+use tidegate_sim_base::Micros;
 
 pub(super) struct RunsEnd;
 

@@ -1,11 +1,11 @@
 //! L10: every VM has a node that needs it, every released node goes, and every ready node has its VM.
 
 use super::LivenessDemand;
-use crate::clock::Micros;
 use crate::world::SimulatedWorld;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::state::nodes::NodePhase;
+use tidegate_sim_base::Micros;
 
 #[derive(Default)]
 pub(super) struct VmsMatchNodes {

@@ -4,8 +4,6 @@ mod capacity;
 mod controls;
 
 use super::{ClientAction, PlannedRequest, WorkloadMix};
-use crate::clock::Micros;
-use crate::random::Random;
 use tidegate_scheduler::command::{
     After, ClientCommand, DependsOn, OnDisconnect, PoolSettings, RunLimits, RunSelector, Scheduling, Submit,
 };
@@ -14,6 +12,8 @@ use tidegate_scheduler::job::{Job, JobSettings};
 use tidegate_scheduler::resources::{Need, Resources, VmSize};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 const MILLION: u64 = 1_000_000;
 /// VM sizes, by vCPU.

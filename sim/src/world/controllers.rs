@@ -1,20 +1,21 @@
 //! Controllers' processes: starting, stepping, pausing, crashing.
 
 use super::SimulatedWorld;
-use crate::clock::{HostClock, Micros, TRUE_RATE};
+use crate::clock::{HostClock, TRUE_RATE};
 use crate::controller::{SimulatedController, Status};
 use crate::coverage::Mark;
 use crate::disk::{CrashedWrite, DamagedSnapshot, Disk, DiskDamage, ReadBack};
 use crate::events::{ClusterEvent, ToController};
 use crate::faults::FaultKind;
 use crate::network::SimulatedHost;
-use crate::random::Random;
 use tidegate_scheduler::consensus::Restored;
 use tidegate_scheduler::controllers::ControllerCard;
 use tidegate_scheduler::ids::ControllerId;
 use tidegate_scheduler::message::FromWorker;
 use tidegate_scheduler::version::Unsupported;
 use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member, State, version};
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 /// How many messages wait for a paused controller; more are lost.
 const MAILBOX: usize = 2000;

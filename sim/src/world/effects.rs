@@ -1,8 +1,7 @@
 //! Carries out the effects of a core, without any decision.
 
 use super::SimulatedWorld;
-use crate::checkers::promises_are_durable;
-use crate::clock::Micros;
+use crate::checkers::replication::promises_are_durable;
 use crate::controller::Status;
 use crate::coverage::Mark;
 use crate::events::{ClusterEvent, ToController};
@@ -12,6 +11,7 @@ use tidegate_scheduler::consensus::PeerMessage;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::message::ToWorker;
 use tidegate_scheduler::{Effect, Input};
+use tidegate_sim_base::Micros;
 
 /// Interval at which a provider compares orders with the cloud.
 const LOOK_EVERY: Micros = Micros::seconds(2);

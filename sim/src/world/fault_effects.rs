@@ -1,11 +1,11 @@
 //! Which faults took effect: a fault that changed nothing proves nothing.
 
 use super::SimulatedWorld;
-use crate::clock::Micros;
 use crate::coverage::Mark;
 use crate::faults::FaultKind;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::ids::ControllerId;
+use tidegate_sim_base::Micros;
 
 /// A later change of leader has another cause than the transfer.
 const TRANSFER: Micros = Micros::seconds(3);

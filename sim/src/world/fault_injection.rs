@@ -2,15 +2,16 @@
 
 use super::SimulatedWorld;
 use crate::agent::SimulatedAgent;
-use crate::clock::{Micros, TRUE_RATE};
+use crate::clock::TRUE_RATE;
 use crate::cloud::CloudError;
 use crate::disk::SnapshotFlaw;
 use crate::events::{ClusterEvent, ToController, ToVm};
 use crate::faults::{FaultKind, ScheduledFault};
 use crate::network::{Block, HostSet, SimulatedHost};
-use crate::random::Random;
 use crate::vm::RunningVm;
 use tidegate_scheduler::Input;
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 /// Controllers have smaller numbers in every play.
 const NUMBERS: u64 = 64;

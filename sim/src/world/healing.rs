@@ -2,15 +2,16 @@
 
 use super::SimulatedWorld;
 use crate::agent::AgentAction;
-use crate::clock::{Micros, TRUE_RATE};
+use crate::clock::TRUE_RATE;
 use crate::controller::Status;
 use crate::events::ToController;
 use crate::network::{Block, HostSet, SimulatedHost};
-use crate::random::Random;
 use std::collections::BTreeSet;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey, RunLimits};
 use tidegate_scheduler::consensus::Members;
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 /// The number of blocks that are never lifted.
 const FOR_EVER: u32 = u32::MAX;

@@ -1,11 +1,11 @@
 //! Impossible messages of agents and providers: the core must refuse them and never panic.
 
 use super::SimulatedWorld;
-use crate::random::Random;
 use tidegate_scheduler::ids::{Fence, NodeId};
 use tidegate_scheduler::message::{End, FromWorker, Phase, Report};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_scheduler::{Input, ProviderEvent};
+use tidegate_sim_base::Random;
 
 impl SimulatedWorld {
     /// Sends a few impossible messages to the leader.

@@ -2,13 +2,13 @@
 //! when a side dies or when nothing gets through for a while.
 
 use super::SimulatedWorld;
-use crate::clock::Micros;
 use crate::events::{ClusterEvent, ToController, ToVm};
 use crate::network::SimulatedHost;
 use crate::vm::{LinkLane, SimulatedLink};
 use tidegate_scheduler::Input;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::message::{FromWorker, ToWorker};
+use tidegate_sim_base::Micros;
 
 /// A link breaks after this many seconds without a way through.
 const PATIENCE: u32 = 3;

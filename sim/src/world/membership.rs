@@ -2,14 +2,14 @@
 
 use super::SimulatedWorld;
 use crate::client_request::ClientRequest;
-use crate::clock::Micros;
 use crate::controller::Status;
 use crate::events::CallKind;
-use crate::random::Random;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::controllers::DesiredRole;
 use tidegate_scheduler::ids::ControllerId;
 use tidegate_scheduler::plan::membership::is_settled;
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 /// The operator's client.
 const OPERATOR: u64 = 99;

@@ -1,7 +1,8 @@
 //! Checks a controller after each step: what it wrote, applied and recorded must agree with all other controllers.
 
 use super::SimulatedWorld;
-use crate::checkers::{committed_is_durable, compare_index, replicas_agree};
+use crate::checkers::compare_index;
+use crate::checkers::replication::{committed_is_durable, replicas_agree};
 use crate::coverage::Mark;
 use tidegate_scheduler::{Core, Effect};
 

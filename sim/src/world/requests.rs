@@ -1,9 +1,8 @@
 //! Clients' requests: each is repeated with the same key, also at other controllers, until it is answered.
 
 use super::SimulatedWorld;
-use crate::checkers::acknowledged_is_visible::{self, is_undecided};
+use crate::checkers::replication::acknowledged_is_visible::{self, is_undecided};
 use crate::client_request::ClientRequest;
-use crate::clock::Micros;
 use crate::controller::{SimulatedController, Status};
 use crate::coverage::Mark;
 use crate::events::{Call, CallKind, ClusterEvent, CommandAnswer, RequestStep, ToController};
@@ -13,6 +12,7 @@ use crate::workload::ClientAction;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{ClientToken, ControllerId};
 use tidegate_scheduler::{Input, Outcome, Refusal};
+use tidegate_sim_base::Micros;
 
 /// How long a client waits for an answer before it repeats the request.
 const PATIENCE: Micros = Micros::millis(2500);

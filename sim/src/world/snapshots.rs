@@ -1,12 +1,12 @@
 //! Saves snapshots, and sends them to other controllers.
 
 use super::SimulatedWorld;
-use crate::clock::Micros;
 use crate::coverage::Mark;
 use crate::events::{ClusterEvent, SnapshotTransfer, ToController};
 use crate::network::SimulatedHost;
 use tidegate_scheduler::consensus::{PeerMessage, SnapshotPoint};
 use tidegate_scheduler::{Input, Loaded, State};
+use tidegate_sim_base::Micros;
 
 /// The sender gives up a transfer that does not get through after this time.
 const GIVEN_UP: Micros = Micros::seconds(2);

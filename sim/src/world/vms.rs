@@ -2,7 +2,6 @@
 
 use super::SimulatedWorld;
 use crate::agent::{AgentAction, SimulatedAgent};
-use crate::clock::Micros;
 use crate::cloud::CloudEvent;
 use crate::coverage::Mark;
 use crate::events::{ClusterEvent, ToVm};
@@ -11,6 +10,7 @@ use crate::vm::RunningVm;
 use std::collections::BTreeMap;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::{Input, ProviderEvent};
+use tidegate_sim_base::Micros;
 
 impl SimulatedWorld {
     /// Schedules the next event of the cloud.

@@ -3,10 +3,10 @@
 #![cfg(feature = "mutants")]
 
 use tidegate_scheduler::mutants::Mutant;
-use tidegate_sim::{Options, Verdict, play, shrink};
+use tidegate_sim::{PlayOptions, PlayVerdict, play, shrink};
 
-fn with(mutant: Mutant) -> Options {
-    Options { mutant: Some(mutant), ..Options::default() }
+fn with(mutant: Mutant) -> PlayOptions {
+    PlayOptions { mutant: Some(mutant), ..PlayOptions::default() }
 }
 
 #[test]
@@ -19,9 +19,9 @@ fn each_kind_of_verdict_occurs() {
     let wrong = verdict(Mutant::SkipRefund, 129);
     let crashed = verdict(Mutant::SnapshotOffByOne, 127);
     let stuck = verdict(Mutant::MuteFollower, 128);
-    assert!(matches!(&wrong, Verdict::Wrong { broken } if broken[0].starts_with("S3 quota")), "{wrong}");
-    assert!(matches!(&crashed, Verdict::Crashed { .. }), "{crashed}");
-    assert!(matches!(&stuck, Verdict::Stuck { what } if what[0].starts_with("L1 leader")), "{stuck}");
+    assert!(matches!(&wrong, PlayVerdict::Wrong { broken } if broken[0].starts_with("S3 quota")), "{wrong}");
+    assert!(matches!(&crashed, PlayVerdict::Crashed { .. }), "{crashed}");
+    assert!(matches!(&stuck, PlayVerdict::Stuck { what } if what[0].starts_with("L1 leader")), "{stuck}");
     assert_eq!([wrong.exit_code(), crashed.exit_code(), stuck.exit_code()], [129, 127, 128]);
 }
 

@@ -6,7 +6,7 @@ mod region;
 use std::ops::ControlFlow;
 
 use anyhow::Result;
-use tidegate_sim::plan::cluster::{Fate, play};
+use tidegate_planner::cluster::{Fate, play};
 
 use crate::cpu::{own_micros, resident_bytes};
 use crate::report::{BenchFigure, BenchReport, FigureBound};

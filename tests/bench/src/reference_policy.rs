@@ -6,9 +6,9 @@ use std::io::BufReader;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use tidegate_sim::clock::Micros;
-use tidegate_sim::plan::policies::{Policy, PolicyOptions, replay};
-use tidegate_sim::plan::workload::{TraceOptions, Workload, WorkloadJob, read};
+use tidegate_planner::Micros;
+use tidegate_planner::policies::{Policy, PolicyOptions, replay};
+use tidegate_planner::workload::{TraceOptions, Workload, WorkloadJob, read};
 use tidegate_tests::shared_folder;
 
 use crate::cpu::own_micros;

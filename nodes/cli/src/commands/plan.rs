@@ -31,8 +31,8 @@ use sizes::Sizes;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use study::{Study, StudyArgs};
-use tidegate_sim::plan::policies::Policy;
-use tidegate_sim::plan::study::{Case, Jobs, PlayedBy, StudyWorkload};
+use tidegate_planner::policies::Policy;
+use tidegate_planner::study::{Case, Jobs, PlayedBy, StudyWorkload};
 use trace::TraceArgs;
 
 const EXAMPLES: &str = "\

@@ -1,14 +1,14 @@
 //! Draws holds, changes and deletions of runs, drains of nodes and pools, secrets and environments. They have a
 //! generator of their own, so they shift no other draw.
 
-use crate::clock::Micros;
-use crate::random::Random;
 use crate::workload::{ClientAction, PlannedRequest, WorkloadMix};
 use tidegate_scheduler::command::{ClientCommand, Submit};
 use tidegate_scheduler::ids::{NodeId, RequestKey};
 use tidegate_scheduler::job::RunSetting;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::time::Millis;
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 /// Nodes up to this number may be drained. Not all of them exist.
 const NODES: u64 = 16;

@@ -11,7 +11,7 @@ use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_scheduler::{Input, Outcome, Refusal, State};
 use tidegate_sim::agent::SimulatedAgent;
-use tidegate_sim::clock::Micros;
+use tidegate_sim_base::Micros;
 
 const MACHINES: u8 = 4;
 /// Every second run survives silence.

@@ -12,10 +12,11 @@ use tidegate_scheduler::message::{Assignment, End, ToWorker};
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Effect, Input, Limits, State};
 use tidegate_sim::agent::{AgentAction, AttemptScript};
-use tidegate_sim::clock::{HostClock, Micros, TRUE_RATE};
+use tidegate_sim::clock::{HostClock, TRUE_RATE};
 use tidegate_sim::engine::Engine;
 use tidegate_sim::network::{Quality, SimulatedHost, SimulatedNetwork};
-use tidegate_sim::random::Random;
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
 
 /// Largest deviation of a controller's clock, in millionths. A lease ends 5 % early.
 const DRIFT: u64 = 10_000;

@@ -6,7 +6,8 @@ use tidegate_scheduler::controllers::ControllerCard;
 use tidegate_scheduler::ids::{ControllerId, NodeId};
 use tidegate_scheduler::message::FromWorker;
 use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member, State, version};
-use tidegate_sim::clock::{HostClock, Micros};
+use tidegate_sim::clock::HostClock;
+use tidegate_sim_base::Micros;
 
 pub(crate) const FOUNDERS: [u64; 3] = [1, 2, 3];
 

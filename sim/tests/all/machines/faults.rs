@@ -4,8 +4,8 @@ use super::cluster::{LeaseEvent, MachineCluster};
 use super::controller::FOUNDERS;
 use super::machine::ToMachine;
 use tidegate_scheduler::ids::NodeId;
-use tidegate_sim::clock::Micros;
 use tidegate_sim::network::{Block, HostSet, SimulatedHost};
+use tidegate_sim_base::Micros;
 
 /// Mean time between two faults.
 const GAP: Micros = Micros::seconds(7);

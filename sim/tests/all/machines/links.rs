@@ -6,8 +6,8 @@ use super::controller::{ControllerInput, FOUNDERS};
 use super::machine::{TestLink, ToMachine};
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::message::{FromWorker, ToWorker};
-use tidegate_sim::clock::Micros;
 use tidegate_sim::network::SimulatedHost;
+use tidegate_sim_base::Micros;
 
 /// A link breaks after this many seconds in which nothing gets through.
 const PATIENCE: u32 = 3;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use tidegate_scheduler::ids::Fence;
 use tidegate_scheduler::message::{FromWorker, ToWorker};
 use tidegate_sim::agent::SimulatedAgent;
-use tidegate_sim::clock::Micros;
+use tidegate_sim_base::Micros;
 
 /// What happens on a machine.
 pub(crate) enum ToMachine {

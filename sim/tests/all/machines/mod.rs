@@ -10,7 +10,7 @@ mod machine;
 
 use cluster::MachineCluster;
 use tidegate_scheduler::State;
-use tidegate_sim::clock::Micros;
+use tidegate_sim_base::Micros;
 
 /// How long faults happen.
 const FAULTS: Micros = Micros::seconds(400);

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use tidegate_scheduler::resources::{Resources, Tier};
-use tidegate_scheduler::time::Millis;
-use tidegate_sim::clock::Micros;
-use tidegate_sim::plan::scenario::{
+use tidegate_planner::Micros;
+use tidegate_planner::Random;
+use tidegate_planner::scenario::{
     Checkpoints, Evictions, PlannedPool, PlannedQuota, PricedSize, Scenario, Spread,
 };
-use tidegate_sim::plan::workload::{Workload, WorkloadJob};
-use tidegate_sim::random::Random;
+use tidegate_planner::workload::{Workload, WorkloadJob};
+use tidegate_scheduler::resources::{Resources, Tier};
+use tidegate_scheduler::time::Millis;
 
 const TEAMS: u32 = 10;
 /// Each VM has this many vCPU, and 8 GPUs.

@@ -5,9 +5,9 @@ use super::study::{Study, StudyArgs};
 use crate::error::CliError;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use tidegate_sim::plan::question::{Answer, Question, SearchProgress, answer, list_of_forms};
-use tidegate_sim::plan::scenario::Scenario;
-use tidegate_sim::plan::study::{Case, StudyWorkload};
+use tidegate_planner::question::{Answer, Question, SearchProgress, answer, list_of_forms};
+use tidegate_planner::scenario::Scenario;
+use tidegate_planner::study::{Case, StudyWorkload};
 
 /// What stands on the command line beside the options.
 pub(super) struct Asked {

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use tidegate_api::{PoolView, RunDetails, Timestamp};
+use tidegate_planner::scenario::Spread;
 use tidegate_scheduler::time::Millis;
-use tidegate_sim::plan::scenario::Spread;
 
 /// The shortest and the longest boot are shown, and this many steps of equal probability between them.
 const STEPS: usize = 10;

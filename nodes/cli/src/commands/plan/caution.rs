@@ -1,10 +1,10 @@
 //! What a reader must know of a replay, because its jobs were recorded elsewhere.
 
+use tidegate_planner::report::{PlanPart, words::span};
+use tidegate_planner::scenario::Scenario;
+use tidegate_planner::summary::Figure;
+use tidegate_planner::workload::Workload;
 use tidegate_scheduler::time::Millis;
-use tidegate_sim::plan::report::{PlanPart, words::span};
-use tidegate_sim::plan::scenario::Scenario;
-use tidegate_sim::plan::summary::Figure;
-use tidegate_sim::plan::workload::Workload;
 
 /// Shorter records have no warm-up: too little would be left.
 const LONG: Millis = Millis::seconds(2 * 24 * 3600);

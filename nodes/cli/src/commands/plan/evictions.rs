@@ -4,10 +4,10 @@ use crate::error::CliError;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
+use tidegate_planner::scenario::{Evictions, HazardPhase, TraceStep};
+use tidegate_planner::workload::read_spot;
+use tidegate_planner::workload::spot::Series;
 use tidegate_scheduler::time::Millis;
-use tidegate_sim::plan::scenario::{Evictions, HazardPhase, TraceStep};
-use tidegate_sim::plan::workload::read_spot;
-use tidegate_sim::plan::workload::spot::Series;
 use tidegate_spec::PlanEvictions;
 
 pub(super) fn read(reason: &PlanEvictions, folder: &Path) -> Result<Evictions, CliError> {

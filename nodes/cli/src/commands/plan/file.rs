@@ -6,16 +6,16 @@ use crate::error::CliError;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tidegate_scheduler::resources::{Resources, Tier};
-use tidegate_scheduler::time::{Millis, WallMicros};
-use tidegate_sim::clock::Micros;
-use tidegate_sim::plan::policies::Policy;
-use tidegate_sim::plan::scenario::{
+use tidegate_planner::Micros;
+use tidegate_planner::policies::Policy;
+use tidegate_planner::scenario::{
     Checkpoints, PlannedPool, PlannedQuota, Scenario, Seeds, Spread, StockOuts, TeamWeight,
 };
-use tidegate_sim::plan::study::{Case, Jobs, PlayedBy, StudyWorkload};
-use tidegate_sim::plan::workload::generate::{JobSize, RunTimes};
-use tidegate_sim::plan::workload::{Generator, TraceOptions, Workload};
+use tidegate_planner::study::{Case, Jobs, PlayedBy, StudyWorkload};
+use tidegate_planner::workload::generate::{JobSize, RunTimes};
+use tidegate_planner::workload::{Generator, TraceOptions, Workload};
+use tidegate_scheduler::resources::{Resources, Tier};
+use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::{
     PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanQuota, PlanRunTimes, PlanSpec, PlanWorkload,
     read_plan,

@@ -9,13 +9,13 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tidegate_api::{Page, PoolView, QuotaView, RunDetails, RunSummary};
+use tidegate_planner::report::words::span;
+use tidegate_planner::scenario::{Evictions, PlannedPool, PlannedQuota, PricedSize, Scenario, Spread};
+use tidegate_planner::workload::{TraceFormat, TraceOptions, Workload, read};
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::Millis;
-use tidegate_sim::plan::report::words::span;
-use tidegate_sim::plan::scenario::{Evictions, PlannedPool, PlannedQuota, PricedSize, Scenario, Spread};
-use tidegate_sim::plan::workload::{TraceFormat, TraceOptions, Workload, read};
 
 /// Runs that the server lists at once.
 const PAGE: usize = 1000;

@@ -3,10 +3,10 @@
 use super::sizes::Sizes;
 use crate::error::CliError;
 use clap::Args;
+use tidegate_planner::scenario::{PlannedPool, Scenario, Spread};
+use tidegate_planner::workload::Workload;
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
-use tidegate_sim::plan::scenario::{PlannedPool, Scenario, Spread};
-use tidegate_sim::plan::workload::Workload;
 
 /// Each seed submits each job up to this much later, so that no figure hangs on a coincidence.
 pub(super) const SHAKE: Millis = Millis::seconds(60);

@@ -4,8 +4,8 @@ use super::file::tier;
 use super::sizes::Sizes;
 use crate::error::CliError;
 use std::path::Path;
+use tidegate_planner::scenario::{PlannedPool, Scenario};
 use tidegate_scheduler::time::Millis;
-use tidegate_sim::plan::scenario::{PlannedPool, Scenario};
 use tidegate_spec::{Document, PoolSpec, read_file};
 
 /// The scenario with the pool of this file.

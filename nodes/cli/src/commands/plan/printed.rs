@@ -1,9 +1,9 @@
 //! A report as text for a terminal, with small charts.
 
 use crate::table::table;
-use tidegate_sim::plan::report::{GroupPart, PlanPart, PlanReport, words};
-use tidegate_sim::plan::study::PoolSupply;
-use tidegate_sim::plan::summary::{Figure, SeedBand};
+use tidegate_planner::report::{GroupPart, PlanPart, PlanReport, words};
+use tidegate_planner::study::PoolSupply;
+use tidegate_planner::summary::{Figure, SeedBand};
 
 /// The characters of a small chart, the lowest first.
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];

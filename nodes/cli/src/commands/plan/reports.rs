@@ -5,7 +5,7 @@ use crate::output::note;
 use anyhow::Context;
 use clap::Args;
 use std::path::{Path, PathBuf};
-use tidegate_sim::plan::report::{PlanReport, page, rows};
+use tidegate_planner::report::{PlanReport, page, rows};
 
 #[derive(Debug, Args)]
 pub(super) struct ReportArgs {

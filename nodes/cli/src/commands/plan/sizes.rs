@@ -2,10 +2,10 @@
 
 use crate::error::CliError;
 use std::path::Path;
+use tidegate_planner::scenario::PricedSize;
+use tidegate_planner::workload::WorkloadJob;
 use tidegate_provider::Catalogue;
 use tidegate_scheduler::resources::{Resources, VmSize};
-use tidegate_sim::plan::scenario::PricedSize;
-use tidegate_sim::plan::workload::WorkloadJob;
 use tidegate_spec::{PlanPrice, PlanSpec, SpecError, read_prices};
 
 /// All known sizes, and the prices that replace those of the catalogue.

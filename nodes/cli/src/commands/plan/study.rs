@@ -12,14 +12,14 @@ use clap::Args;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
+use tidegate_planner::back_test::{BackTest, back_test};
+use tidegate_planner::cluster::play;
+use tidegate_planner::question::Answer;
+use tidegate_planner::report::{JobsPart, PlanPart, PlanReport, StepPart, words};
+use tidegate_planner::scenario::{Scenario, Seeds};
+use tidegate_planner::study::{Case, Jobs, Played, PlayedBy, StudyWorkload, play_cases, steps};
+use tidegate_planner::workload::Workload;
 use tidegate_scheduler::time::Millis;
-use tidegate_sim::plan::back_test::{BackTest, back_test};
-use tidegate_sim::plan::cluster::play;
-use tidegate_sim::plan::question::Answer;
-use tidegate_sim::plan::report::{JobsPart, PlanPart, PlanReport, StepPart, words};
-use tidegate_sim::plan::scenario::{Scenario, Seeds};
-use tidegate_sim::plan::study::{Case, Jobs, Played, PlayedBy, StudyWorkload, play_cases, steps};
-use tidegate_sim::plan::workload::Workload;
 
 #[derive(Debug, Args)]
 pub(super) struct StudyArgs {

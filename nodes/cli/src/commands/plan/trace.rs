@@ -6,7 +6,7 @@ use clap::Args;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
-use tidegate_sim::plan::workload::{DateOrder, TraceFormat, TraceOptions, Workload, read};
+use tidegate_planner::workload::{DateOrder, TraceFormat, TraceOptions, Workload, read};
 
 #[derive(Debug, Args)]
 pub(super) struct TraceArgs {

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use tidegate_api::{RunDetails, Timestamp};
-use tidegate_sim::clock::Micros;
-use tidegate_sim::plan::workload::WorkloadJob;
+use tidegate_planner::Micros;
+use tidegate_planner::workload::WorkloadJob;
 
 /// A longer pause has another reason than the change of runs.
 const LONGEST: u64 = 60_000_000;

@@ -1,0 +1,73 @@
+//! A record of how many VMs a provider had, played from one of its moments on and repeated.
+//!
+//! VMs have places from 0 on, and one at place 3 exists only while there are more than three.
+
+use tidegate_scheduler::time::Millis;
+
+use crate::scenario::TraceStep;
+
+#[derive(Debug)]
+pub(super) struct Availability<'a> {
+    steps: &'a [TraceStep],
+    length: Millis,
+    /// For how many VMs each one of the record stands.
+    times: u32,
+    begins: Millis,
+}
+
+impl<'a> Availability<'a> {
+    pub(super) fn new(
+        steps: &'a [TraceStep],
+        length: Millis,
+        times: u32,
+        begins: Millis,
+    ) -> Availability<'a> {
+        Availability { steps, length, times, begins }
+    }
+
+    /// The step in force at `now`, and when it began in the record.
+    fn step(&self, now: Millis) -> (usize, Millis) {
+        let at = Millis((self.begins.0 + now.0) % self.length.0);
+        (self.steps.partition_point(|step| step.from <= at) - 1, at)
+    }
+
+    fn count(&self, step: usize) -> u32 {
+        self.steps[step].available.saturating_mul(self.times)
+    }
+
+    /// How many VMs there are at `now`.
+    pub(super) fn at(&self, now: Millis) -> u32 {
+        self.count(self.step(now).0)
+    }
+
+    /// How long the VM at this place still exists; `None` for ever.
+    pub(super) fn lacks_in(&self, place: u32, now: Millis) -> Option<Millis> {
+        let (first, at) = self.step(now);
+        let steps = self.steps.len();
+        let lacks = |step: &usize| self.count(step % steps) <= place;
+        let step = (first..=first + steps).find(lacks)?;
+        let begins = self.steps[step % steps].from.0 + (step / steps) as u64 * self.length.0;
+        Some(Millis(begins.saturating_sub(at.0)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vm_exists_until_the_record_lacks_its_place() {
+        let step = |from, available| TraceStep { from: Millis(from), available };
+        let steps = [step(0, 2), step(10, 0), step(20, 1), step(30, 3)];
+        let record = |times, begins| Availability::new(&steps, Millis(40), times, Millis(begins));
+        let plain = record(1, 0);
+        assert_eq!([0, 9, 10, 25, 39, 40, 50].map(|now| plain.at(Millis(now))), [2, 2, 0, 1, 3, 2, 0]);
+        assert_eq!(plain.lacks_in(0, Millis(3)), Some(Millis(7)));
+        assert_eq!(plain.lacks_in(0, Millis(25)), Some(Millis(25)), "in the next round");
+        assert_eq!(plain.lacks_in(2, Millis(35)), Some(Millis(5)));
+        assert_eq!(record(3, 35).at(Millis(0)), 9);
+        assert_eq!(record(3, 35).lacks_in(5, Millis(0)), Some(Millis(15)));
+        let always = [step(0, 4)];
+        assert_eq!(Availability::new(&always, Millis(40), 1, Millis(0)).lacks_in(3, Millis(5)), None);
+    }
+}

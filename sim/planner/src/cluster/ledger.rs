@@ -1,0 +1,403 @@
+//! Follows the jobs of a play through the events of the core, and tells the simulation how long everything takes.
+
+use std::collections::BTreeMap;
+
+use tidegate_scheduler::State;
+use tidegate_scheduler::event::{Ending, Event, What};
+use tidegate_scheduler::forecast::{DurationModel, NodeLoss};
+use tidegate_scheduler::ids::{NodeId, RunId, Slot};
+use tidegate_scheduler::message::StopCause;
+use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::runs::Attempt;
+use tidegate_scheduler::time::Millis;
+
+use super::outcome::{Fate, PlayedJob};
+use super::teams::Teams;
+use super::vms::Vms;
+use super::waits::{Limit, WaitsByLimit};
+use super::work::{AttemptWork, WorkDone};
+use crate::scenario::Scenario;
+use crate::workload::{Workload, WorkloadJob};
+use tidegate_sim_base::Micros;
+
+/// How long an attempt takes to end if it saves nothing.
+const STOPS: Millis = Millis::seconds(1);
+
+/// The jobs and VMs of a play.
+#[derive(Debug)]
+pub(super) struct Ledger<'a> {
+    pub(super) workload: &'a Workload,
+    pub(super) scenario: &'a Scenario,
+    pub(super) teams: Teams<'a>,
+    pub(super) vms: Vms<'a>,
+    pub(super) jobs: Vec<PlayedJob>,
+    /// How much of each job is left to do.
+    left: Vec<u64>,
+    /// The job of each run, from the first run on.
+    of_run: Vec<u32>,
+    pub(super) open: BTreeMap<u32, OpenJob>,
+    /// How long instances were on VMs, in total.
+    pub(super) held: u64,
+    /// Runs that have ended.
+    pub(super) ended: u64,
+    now: Millis,
+    /// When a job was last queued or started.
+    pub(super) last_change: Millis,
+    /// All entries, from which a test derives the state again.
+    #[cfg(test)]
+    pub(super) log: Vec<tidegate_scheduler::command::Entry>,
+}
+
+/// How an instance leaves its VM.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Leaves {
+    Done,
+    Failed,
+    /// It is queued again.
+    Queued,
+}
+
+/// A job that was submitted and has not ended.
+#[derive(Debug)]
+pub(super) struct OpenJob {
+    pub(super) pool: usize,
+    /// The part of a VM that an instance takes, in thousandths.
+    part: u64,
+    /// When it was last queued, with the pool's clocks then.
+    queued: (Millis, WaitsByLimit),
+    pub(super) attempt: Option<JobAttempt>,
+}
+
+/// A job whose instances are on VMs.
+#[derive(Debug)]
+pub(super) struct JobAttempt {
+    began: Millis,
+    work: AttemptWork,
+    /// The VM of each instance, and `None` for one that has ended.
+    vms: Vec<Option<NodeId>>,
+    /// How many instances have not ended.
+    open: u32,
+    /// How long the instances that have ended were on their VMs.
+    held: u64,
+    /// Set once the attempt can no longer succeed.
+    stopped: Option<WorkDone>,
+    /// When the VM was requested for which the job waited last, with the pool's clocks then.
+    booted: Option<(Millis, WaitsByLimit)>,
+}
+
+impl<'a> Ledger<'a> {
+    pub(super) fn new(
+        (workload, scenario): (&'a Workload, &'a Scenario),
+        teams: Teams<'a>,
+        vms: Vms<'a>,
+    ) -> Ledger<'a> {
+        Ledger {
+            workload,
+            scenario,
+            teams,
+            vms,
+            jobs: vec![PlayedJob::default(); workload.jobs.len()],
+            left: workload.jobs.iter().map(|job| work_of(job, scenario).0).collect(),
+            of_run: Vec::new(),
+            open: BTreeMap::new(),
+            held: 0,
+            ended: 0,
+            now: Millis(0),
+            last_change: Millis(0),
+            #[cfg(test)]
+            log: Vec::new(),
+        }
+    }
+
+    /// A time from `now` on, extended so that it ends at a multiple of the resolution.
+    fn until_multiple(&self, now: Millis, span: Millis) -> Millis {
+        self.scenario.next_multiple(now.after(span)).since(now)
+    }
+
+    fn job_of(&self, run: RunId) -> Option<u32> {
+        self.of_run.get(run.0.checked_sub(1)? as usize).copied()
+    }
+
+    fn submitted(&mut self, job: u32, pool: usize, now: Millis) {
+        self.of_run.push(job);
+        self.jobs[job as usize].fate = Fate::Waiting;
+        self.open
+            .insert(job, OpenJob { pool, part: 0, queued: (now, WaitsByLimit::default()), attempt: None });
+        self.queue(job, pool, now);
+    }
+
+    /// Counts a job as waiting in this pool from now on.
+    fn queue(&mut self, number: u32, pool: usize, now: Millis) {
+        let (Some(open), job) = (self.open.get_mut(&number), &self.workload.jobs[number as usize]) else {
+            return;
+        };
+        let ledger = &mut self.vms.pools[pool];
+        let part = part_of_vm(job, &ledger.size.capacity);
+        self.last_change = now;
+        ledger.gauge.advance(now);
+        ledger.gauge.jobs_waiting += 1;
+        ledger.gauge.waiting += part * u64::from(job.instances);
+        ledger.gauge.has_changed = true;
+        (open.pool, open.part, open.queued) = (pool, part, (now, ledger.gauge.waits));
+    }
+
+    /// Counts a job as no longer waiting in its pool, and the time that it has waited there.
+    fn unqueue(&mut self, number: u32, booted: Option<(Millis, WaitsByLimit)>, now: Millis) {
+        let (Some(open), job) = (self.open.get(&number), &self.workload.jobs[number as usize]) else {
+            return;
+        };
+        let gauge = &mut self.vms.pools[open.pool].gauge;
+        gauge.advance(now);
+        gauge.jobs_waiting -= 1;
+        gauge.waiting -= open.part * u64::from(job.instances);
+        gauge.has_changed = true;
+        let waits = waits(job, open.queued, booted, (now, gauge.waits));
+        self.jobs[number as usize].waits.add_all(&waits);
+    }
+
+    fn started(&mut self, slot: Slot, vm: NodeId, now: Millis) {
+        let Some(number) = self.job_of(slot.run) else { return };
+        let booted = self.vms.start_job(vm, now);
+        let (job, played) = (&self.workload.jobs[number as usize], &mut self.jobs[number as usize]);
+        let Some(open) = self.open.get_mut(&number) else { return };
+        self.vms.pools[open.pool].gauge.running += open.part;
+        self.last_change = now;
+        let left = self.left[number as usize];
+        let attempt = open.attempt.get_or_insert_with(|| JobAttempt {
+            began: now,
+            work: AttemptWork::new(
+                left,
+                left == work_of(job, self.scenario).0,
+                self.scenario.checkpoints.as_ref(),
+            ),
+            vms: Vec::with_capacity(job.instances as usize),
+            open: 0,
+            held: 0,
+            stopped: None,
+            booted: None,
+        });
+        attempt.vms.push(Some(vm));
+        attempt.open += 1;
+        attempt.booted = attempt.booted.or(booted);
+        if attempt.open < job.instances {
+            return;
+        }
+        played.outcome.started.get_or_insert(micros(now));
+        played.fate = Fate::Running;
+        let booted = attempt.booted;
+        self.unqueue(number, booted, now);
+    }
+
+    /// An instance has left its VM.
+    fn left(&mut self, slot: Slot, how: Leaves, now: Millis) {
+        let Some(number) = self.job_of(slot.run) else { return };
+        let Some(open) = self.open.get_mut(&number) else { return };
+        let Some(attempt) = &mut open.attempt else { return };
+        let Some(vm) = attempt.vms.get_mut(slot.element as usize).and_then(Option::take) else { return };
+        let span = now.since(attempt.began);
+        attempt.open -= 1;
+        attempt.held += span.0;
+        if how != Leaves::Done {
+            // An instance that was not told to stop was lost at once, and the others with it.
+            attempt.stopped.get_or_insert_with(|| attempt.work.after(span, false));
+        }
+        let (is_last, pool, part) = (attempt.open == 0, open.pool, open.part);
+        self.vms.end_job(vm, now);
+        self.vms.pools[pool].gauge.running -= part;
+        self.held += span.0;
+        if is_last {
+            self.close_attempt(number, how == Leaves::Queued, now);
+        }
+    }
+
+    /// Counts what an attempt has done, and perhaps queues the job again.
+    fn close_attempt(&mut self, number: u32, is_queued: bool, now: Millis) {
+        let Some(open) = self.open.get_mut(&number) else { return };
+        let Some(attempt) = open.attempt.take() else { return };
+        let (pool, part) = (open.pool, open.part);
+        let job = &self.workload.jobs[number as usize];
+        let left = &mut self.left[number as usize];
+        let progress = attempt.stopped.unwrap_or(WorkDone { kept: *left, lost: 0 });
+        *left -= progress.kept.min(*left);
+        let used = &mut self.vms.pools[pool].teams[self.teams.of_job(job)];
+        let instances = u64::from(job.instances);
+        let (kept, lost) = (progress.kept * instances, progress.lost * instances);
+        used.work += part * kept;
+        used.lost += part * lost;
+        used.checkpoints += part * attempt.held.saturating_sub(kept + lost);
+        let played = &mut self.jobs[number as usize];
+        played.lost = played.lost.after(Millis(progress.lost));
+        if is_queued {
+            played.stops += 1;
+            played.fate = Fate::Waiting;
+            self.queue(number, pool, now);
+        }
+    }
+
+    fn job_ended(&mut self, run: RunId, ending: Ending, now: Millis) {
+        let Some(number) = self.job_of(run) else { return };
+        self.ended += 1;
+        if self.open.get(&number).is_some_and(|open| open.attempt.is_none())
+            && self.jobs[number as usize].fate == Fate::Waiting
+        {
+            self.unqueue(number, None, now);
+        }
+        self.open.remove(&number);
+        let (job, played) = (&self.workload.jobs[number as usize], &mut self.jobs[number as usize]);
+        played.outcome.ended = Some(micros(now));
+        played.fate = match ending {
+            Ending::Failed | Ending::Canceled => Fate::Failed,
+            Ending::Completed if work_of(job, self.scenario) < Millis(job.runs.0.div_ceil(1000)) => {
+                Fate::StoppedAtLimit
+            }
+            Ending::Completed => Fate::Completed,
+        };
+    }
+
+    /// Counts everything until the end of the play.
+    pub(super) fn finish(&mut self, end: Millis) {
+        self.vms.finish(end);
+        for (number, open) in &self.open {
+            let job = &self.workload.jobs[*number as usize];
+            let Some(attempt) = &open.attempt else {
+                let waits = waits(job, open.queued, None, (end, self.vms.pools[open.pool].gauge.waits));
+                self.jobs[*number as usize].waits.add_all(&waits);
+                continue;
+            };
+            let span = end.since(attempt.began);
+            let running = span.0 * u64::from(attempt.open);
+            self.held += running;
+            // What a running job has done counts as work, since nothing has taken it away.
+            let used = &mut self.vms.pools[open.pool].teams[self.teams.of_job(job)];
+            used.work += open.part * (attempt.held + running);
+        }
+    }
+}
+
+/// How long a job works in all: perhaps no longer than its user has requested.
+fn work_of(job: &WorkloadJob, scenario: &Scenario) -> Millis {
+    let runs = if scenario.stops_at_requested { job.runs_within_limit() } else { job.runs };
+    Millis(runs.0.div_ceil(1000).max(1))
+}
+
+/// The part of a VM that each instance takes, in thousandths.
+pub(super) fn part_of_vm(job: &WorkloadJob, capacity: &Resources) -> u64 {
+    let whole = if job.whole_node { capacity } else { &job.needs };
+    (whole.dominant_part(capacity) / 1000).clamp(1, 1000)
+}
+
+pub(super) fn micros(at: Millis) -> Micros {
+    Micros::millis(at.0)
+}
+
+/// The wait of a job from one reading of its pool's clocks to another. From the request for the VM that the job waited for
+/// last, the boot of that VM is what it waited for.
+fn waits(
+    job: &WorkloadJob,
+    queued: (Millis, WaitsByLimit),
+    booted: Option<(Millis, WaitsByLimit)>,
+    now: (Millis, WaitsByLimit),
+) -> WaitsByLimit {
+    let waits = match booted {
+        None => now.1.since(&queued.1),
+        Some((requested, clocks)) => {
+            let mut waits =
+                if requested > queued.0 { clocks.since(&queued.1) } else { WaitsByLimit::default() };
+            waits.add(Limit::Boot, now.0.since(requested.max(queued.0)));
+            waits
+        }
+    };
+    if job.instances > 1 { waits.of_gang() } else { waits }
+}
+
+impl DurationModel for Ledger<'_> {
+    #[cfg(test)]
+    fn applies(&mut self, entry: &tidegate_scheduler::command::Entry) {
+        self.log.push(entry.clone());
+    }
+
+    fn boots_in(&mut self, _: &State, node: NodeId, _: &Pool) -> Option<Millis> {
+        let (requested, takes) = self.vms.boots_in(node)?;
+        Some(self.until_multiple(requested, takes))
+    }
+
+    fn is_out_of_stock(&mut self, _: &State, node: NodeId, _: Millis) -> bool {
+        self.vms.is_refused(node)
+    }
+
+    fn lost_in(&mut self, _: &State, node: NodeId, now: Millis) -> Option<(Millis, NodeLoss)> {
+        let (after, loss) = self.vms.lost_in(node, now)?;
+        Some((self.until_multiple(now, after), loss))
+    }
+
+    fn gone_in(&self, node: NodeId) -> Millis {
+        self.until_multiple(self.now, self.vms.gone_in(node))
+    }
+
+    fn ends_in(&mut self, _: &State, attempt: &Attempt, now: Millis) -> Option<Millis> {
+        let open = self.open.get(&self.job_of(attempt.slot.run)?)?;
+        open.attempt.as_ref().map(|attempt| self.until_multiple(now, attempt.work.takes()))
+    }
+
+    fn stops_in(&mut self, _: &State, attempt: &Attempt, now: Millis) -> Millis {
+        let cause = attempt.stopping;
+        let Some(number) = self.job_of(attempt.slot.run) else { return STOPS };
+        let Some(open) = self.open.get_mut(&number) else { return STOPS };
+        let notice = match cause {
+            Some(StopCause::Evicted) => self.vms.pools[open.pool].plan.notice,
+            // The other instances cannot save the state of one that is lost.
+            Some(StopCause::GangBroken) => Millis(0),
+            _ => Millis::NEVER,
+        };
+        let checkpoints = self.scenario.checkpoints.as_ref();
+        let saves = checkpoints.filter(|checkpoints| {
+            checkpoints.on_notice && checkpoints.cost <= notice && cause != Some(StopCause::GangBroken)
+        });
+        if let Some(attempt) = &mut open.attempt {
+            let span = now.since(attempt.began);
+            attempt.stopped.get_or_insert_with(|| attempt.work.after(span, saves.is_some()));
+        }
+        let takes = saves.map_or(STOPS, |checkpoints| checkpoints.cost);
+        self.until_multiple(now, takes)
+    }
+
+    fn sees(&mut self, event: &Event, now: Millis) {
+        self.now = now;
+        match &event.what {
+            What::Submitted { pool, submit, .. } => {
+                if let (Ok(job), Some(pool)) = (submit.name.parse(), pool_number(pool)) {
+                    self.submitted(job, pool, now);
+                }
+            }
+            What::Started { slot, node, .. } => self.started(*slot, *node, now),
+            What::Ended { slot, ending: Ending::Completed, .. } => self.left(*slot, Leaves::Done, now),
+            What::Ended { slot, .. } | What::Abandoned { slot, .. } => self.left(*slot, Leaves::Failed, now),
+            What::Requeued { slot, .. } => self.left(*slot, Leaves::Queued, now),
+            What::Canceled { run, from, to } => {
+                let slots = (*from..*to).map(|element| Slot { run: *run, element });
+                slots.for_each(|slot| self.left(slot, Leaves::Failed, now));
+            }
+            What::RunEnded { run, ending } => self.job_ended(*run, *ending, now),
+            What::Moved { run, pool } => {
+                if let Some((job, pool)) = self.job_of(*run).zip(pool_number(pool)) {
+                    self.unqueue(job, None, now);
+                    self.queue(job, pool, now);
+                }
+            }
+            What::Node { node, pool, change } => {
+                pool_number(pool).into_iter().for_each(|pool| self.vms.sees(*node, pool, change, now));
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The core knows pools by their number in the scenario, since it allows fewer names.
+pub(super) fn pool_name(number: usize) -> String {
+    format!("p{number}")
+}
+
+fn pool_number(name: &str) -> Option<usize> {
+    name.strip_prefix('p')?.parse().ok()
+}

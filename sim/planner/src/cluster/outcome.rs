@@ -1,0 +1,130 @@
+//! What a play of a cluster gives.
+
+use std::fmt;
+use std::sync::Arc;
+
+use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::time::Millis;
+
+use super::costs::ByReason;
+use super::gauge::QUANTITIES;
+use super::series::LoadSeries;
+use super::waits::WaitsByLimit;
+use crate::outcome::JobOutcome;
+use tidegate_sim_base::Micros;
+
+/// The result of one play.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClusterOutcome {
+    pub seed: u64,
+    /// What became of each job, in the order of the workload.
+    pub jobs: Vec<PlayedJob>,
+    /// In the order of the scenario.
+    pub pools: Vec<PoolOutcome>,
+    /// Teams by name; jobs without a team come first.
+    pub teams: Vec<TeamOutcome>,
+    /// The last moment of the play, counted from the begin of the workload.
+    pub ended: Micros,
+    /// Whether the play came to its end. If not, it was stopped, and later jobs are missing.
+    pub is_complete: bool,
+}
+
+/// What became of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct PlayedJob {
+    pub outcome: JobOutcome,
+    pub fate: Fate,
+    /// How often it was stopped and queued again.
+    pub stops: u32,
+    /// How long it waited, also after it was stopped, by limit.
+    pub waits: WaitsByLimit,
+    /// Work of each instance that was done more than once.
+    pub lost: Millis,
+}
+
+/// The state of a job at the end of a play.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fate {
+    /// It is submitted only after the end of the play.
+    #[default]
+    Later,
+    /// It can never start, so it was not submitted.
+    NeverFits(Misfit),
+    Waiting,
+    Running,
+    Completed,
+    /// It ran into the time that its user had requested.
+    StoppedAtLimit,
+    /// Its VMs broke too often.
+    Failed,
+}
+
+/// Why a job can never start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Misfit {
+    TooLarge,
+    TooManyAtOnce,
+    BeyondQuota,
+    /// The core refuses such a job, however large the cluster is.
+    TooManyInstances,
+}
+
+impl fmt::Display for Misfit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Misfit::TooLarge => f.write_str("no VM of its pool is large enough for an instance"),
+            Misfit::TooManyAtOnce => f.write_str("it needs more VMs at once than its pool may have"),
+            Misfit::BeyondQuota => {
+                f.write_str("it needs more vCPU at once than the quota of its pool allows")
+            }
+            Misfit::TooManyInstances => {
+                write!(f, "it has more than {} instances, the most that can start at once", agreed::MEMBERS)
+            }
+        }
+    }
+}
+
+/// What became of a pool.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PoolOutcome {
+    pub name: String,
+    /// What its VMs did while they were paid for, in milliseconds of VMs.
+    pub vm_time: ByReason,
+    /// In millionths of a dollar; `None` if the price is unknown.
+    pub cost: Option<ByReason>,
+    /// VMs that existed.
+    pub vms: u64,
+    /// The most VMs at one moment.
+    pub most_vms: u32,
+    pub evictions: u64,
+    /// VMs that the provider did not have.
+    pub refused: u64,
+    /// The average number of VMs, and the demand of running and of waiting jobs, in thousandths of a VM.
+    pub series: LoadSeries<QUANTITIES>,
+}
+
+/// What a team used in all pools. Boots, idle VMs and drains are divided by what the teams used of each pool.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TeamOutcome {
+    /// `None` for jobs without a team.
+    pub team: Option<Arc<str>>,
+    /// In milliseconds of VMs.
+    pub vm_time: u64,
+    /// In millionths of a dollar; `None` if the price of a pool that it used is unknown.
+    pub cost: Option<u64>,
+}
+
+impl ClusterOutcome {
+    /// The cost of all pools by reason, or the names of those whose price is unknown.
+    ///
+    /// # Errors
+    /// The price of some pools that had VMs is unknown, so that any sum would be too low.
+    pub fn cost(&self) -> Result<ByReason, Vec<&str>> {
+        let unknown = self.pools.iter().filter(|pool| pool.cost.is_none()).map(|pool| &*pool.name);
+        let unknown: Vec<&str> = unknown.collect();
+        if !unknown.is_empty() {
+            return Err(unknown);
+        }
+        Ok(self.pools.iter().filter_map(|pool| pool.cost).sum())
+    }
+}

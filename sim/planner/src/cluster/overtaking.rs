@@ -1,0 +1,82 @@
+//! Finds jobs that waited because later ones of other teams came first. From then on the order kept them waiting, and neither
+//! a quota nor a lack of machines.
+
+use tidegate_scheduler::time::Millis;
+
+use super::ledger::{Ledger, part_of_vm};
+use tidegate_sim_base::Micros;
+
+/// Jobs are compared by size in steps of a factor of two.
+const SIZES: usize = 40;
+
+/// When a later job first started, by team: the first one, and the first one of any other team.
+#[derive(Clone, Copy, Debug, Default)]
+struct FirstStarts {
+    first: Option<(Micros, usize)>,
+    other: Option<(Micros, usize)>,
+}
+
+impl FirstStarts {
+    fn add(&mut self, at: Micros, team: usize) {
+        let is_earlier = |known: Option<(Micros, usize)>| known.is_none_or(|(known, _)| at < known);
+        match self.first {
+            Some((_, first)) if first != team => {
+                if is_earlier(self.first) {
+                    (self.first, self.other) = (Some((at, team)), self.first);
+                } else if is_earlier(self.other) {
+                    self.other = Some((at, team));
+                }
+            }
+            _ if is_earlier(self.first) => self.first = Some((at, team)),
+            _ => {}
+        }
+    }
+
+    fn of_others(&self, team: usize) -> Option<Micros> {
+        self.first.filter(|(_, first)| *first != team).or(self.other).map(|(at, _)| at)
+    }
+}
+
+/// Ascribes to the order what jobs waited after a later one of another team, no smaller, had started in their pool.
+/// `pools` has the pool of each job that was submitted, and `order` the jobs by submission.
+pub(super) fn blame_overtaking(ledger: &mut Ledger<'_>, pools: &[Option<u16>], order: &[u32], end: Millis) {
+    if ledger.teams.count() < 3 {
+        return;
+    }
+    let mut later = vec![[FirstStarts::default(); SIZES]; ledger.vms.pools.len()];
+    for number in order.iter().rev().map(|number| *number as usize) {
+        let Some(pool) = pools[number] else { continue };
+        let job = &ledger.workload.jobs[number];
+        let capacity = &ledger.vms.pools[usize::from(pool)].size.capacity;
+        let size = part_of_vm(job, capacity) * u64::from(job.instances.max(1));
+        let (size, team) = ((size.ilog2() as usize).min(SIZES - 1), ledger.teams.of_job(job));
+        let later = &mut later[usize::from(pool)];
+        let played = &mut ledger.jobs[number];
+        let started = played.outcome.started.unwrap_or(Micros::millis(end.0));
+        let overtaken = later[size..].iter().filter_map(|starts| starts.of_others(team)).min();
+        if let Some(at) = overtaken.filter(|at| *at < started) {
+            played.waits.blame_order(Millis(started.since(at).0 / 1000));
+        }
+        if let Some(started) = played.outcome.started {
+            later[size].add(started, team);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_start_of_another_team_is_known_for_each_team() {
+        let mut starts = FirstStarts::default();
+        assert_eq!(starts.of_others(1), None);
+        for (at, team) in [(50, 1), (40, 1), (45, 2), (30, 3), (35, 3), (20, 1)] {
+            starts.add(Micros(at), team);
+        }
+        assert_eq!(
+            [1, 2, 3].map(|team| starts.of_others(team)),
+            [Some(Micros(30)), Some(Micros(20)), Some(Micros(20))]
+        );
+    }
+}

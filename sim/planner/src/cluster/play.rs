@@ -1,0 +1,221 @@
+//! Plays a workload under a scenario with one seed.
+
+use std::ops::ControlFlow;
+
+use thiserror::Error;
+use tidegate_scheduler::Limits;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::forecast::{Fork, IndexedFork, Simulation};
+use tidegate_scheduler::time::Millis;
+
+use super::binding::binding_limit;
+use super::identities::{self, BrokenIdentity, StateCounts};
+use super::ledger::{Ledger, micros};
+use super::outcome::{ClusterOutcome, Fate};
+use super::overtaking::blame_overtaking;
+use super::results;
+use super::set_up::set_up;
+use super::shakes::shakes;
+use super::submission::PoolChoice;
+use super::teams::Teams;
+use super::vms::Vms;
+use crate::scenario::{Scenario, ScenarioError};
+use crate::workload::{Workload, WorkloadJob};
+
+/// After so many jobs the caller is told how far the play is, and ended runs are dropped.
+const ROUND: u64 = 4096;
+/// A play ends when jobs wait but nothing has happened to any for this long: what they wait for does not come.
+const PATIENCE: Millis = Millis::seconds(30 * 24 * 3600);
+
+/// How far a play is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PlayProgress {
+    pub seed: u64,
+    /// Jobs that have ended or can never start.
+    pub done: u64,
+    pub jobs: u64,
+}
+
+/// Called now and then by a play, on its thread. `Break` ends the play early.
+pub type Watch<'a> = &'a (dyn Fn(PlayProgress) -> ControlFlow<()> + Sync);
+
+/// Why there is no outcome.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum PlayError {
+    #[error(transparent)]
+    Scenario(#[from] ScenarioError),
+    #[error(transparent)]
+    Identity(#[from] BrokenIdentity),
+}
+
+struct Play<'a> {
+    simulation: Simulation<Ledger<'a>>,
+    counts: StateCounts,
+    choice: PoolChoice<'a>,
+    /// The jobs by the moment of their submission, the latest first.
+    coming: Vec<(Millis, u32)>,
+    /// The pool of each job that was submitted.
+    pools: Vec<Option<u16>>,
+    /// Jobs that can never start.
+    misfits: u64,
+    /// Runs that have ended when the caller was last told.
+    told: u64,
+    seed: u64,
+}
+
+/// Plays a workload under a scenario. The same arguments give the same outcome on every machine.
+///
+/// # Errors
+/// The scenario is refused, or the simulator has counted wrongly.
+pub fn play(
+    workload: &Workload,
+    scenario: &Scenario,
+    seed: u64,
+    watch: Watch<'_>,
+) -> Result<ClusterOutcome, PlayError> {
+    scenario.check()?;
+    let mut play = Play::begin(workload, scenario, seed)?;
+    let end = scenario.length.unwrap_or(Millis::NEVER);
+    let is_complete = play.go_on(end, watch).is_continue();
+    play.finish(scenario.length.filter(|_| is_complete), is_complete)
+}
+
+impl<'a> Play<'a> {
+    fn begin(workload: &'a Workload, scenario: &'a Scenario, seed: u64) -> Result<Play<'a>, PlayError> {
+        let teams = Teams::of(workload, scenario);
+        let vms = Vms::new(scenario, seed, teams.count());
+        let mut ledger = Ledger::new((workload, scenario), teams, vms);
+        let state = set_up(scenario, &mut ledger, workload.begins.unwrap_or_default())?;
+        // Runs are dropped after each round, not by the planner.
+        let limits = Limits { retained_runs: u64::MAX, retention: Millis::NEVER, ..Limits::default() };
+        Ok(Play {
+            simulation: Simulation::from(IndexedFork::of(Fork::of_state(&state, limits)), ledger),
+            counts: StateCounts::default(),
+            choice: PoolChoice::of(scenario),
+            coming: submissions(workload, scenario, seed),
+            pools: vec![None; workload.jobs.len()],
+            misfits: 0,
+            told: 0,
+            seed,
+        })
+    }
+
+    /// Plays until this moment, or until all jobs have ended.
+    fn go_on(&mut self, end: Millis, watch: Watch<'_>) -> ControlFlow<()> {
+        loop {
+            let next = self.coming.last().map_or(Millis::NEVER, |(at, _)| *at);
+            while self.simulation.step_until(next.min(end)).is_some() {
+                self.count();
+                self.tell(watch)?;
+                if next == Millis::NEVER && end == Millis::NEVER && self.is_over() {
+                    return ControlFlow::Continue(());
+                }
+            }
+            if next >= end {
+                return ControlFlow::Continue(());
+            }
+            let requests = self.requests(next);
+            self.simulation.ask_at(next, requests);
+            self.count();
+        }
+    }
+
+    /// The submissions at this moment.
+    fn requests(&mut self, now: Millis) -> Vec<ClientCommand> {
+        let mut requests = Vec::new();
+        while let Some((_, number)) = self.coming.pop_if(|(at, _)| *at == now) {
+            let ledger = self.simulation.outside_mut();
+            let job = &ledger.workload.jobs[number as usize];
+            match self.choice.pool(job) {
+                Ok(pool) => {
+                    self.pools[number as usize] = Some(pool as u16);
+                    requests.push(self.choice.submission(number, job, pool, &ledger.teams));
+                }
+                Err(misfit) => {
+                    ledger.jobs[number as usize].fate = Fate::NeverFits(misfit);
+                    self.misfits += 1;
+                }
+            }
+        }
+        requests
+    }
+
+    /// Counts the time since the last step, and finds what jobs wait for from now on.
+    fn count(&mut self) {
+        let now = self.simulation.now();
+        self.counts.advance(now);
+        self.counts.read(self.simulation.state());
+        let pools = self.simulation.outside().vms.pools.len();
+        for number in 0..pools {
+            let gauge = &self.simulation.outside().vms.pools[number].gauge;
+            if !gauge.has_changed {
+                continue;
+            }
+            let state = self.simulation.state();
+            let pool = state.pools().nth(number).filter(|_| gauge.jobs_waiting > 0);
+            let limit = pool.map(|(_, pool)| binding_limit(state, pool, gauge, now));
+            let gauge = &mut self.simulation.outside_mut().vms.pools[number].gauge;
+            gauge.advance(now);
+            (gauge.limit, gauge.has_changed) = (limit, false);
+        }
+    }
+
+    /// Tells the caller how far the play is, once per round.
+    fn tell(&mut self, watch: Watch<'_>) -> ControlFlow<()> {
+        let ended = self.simulation.outside().ended;
+        if ended < self.told + ROUND {
+            return ControlFlow::Continue(());
+        }
+        self.told = ended;
+        self.simulation.forget_ended();
+        watch(PlayProgress { seed: self.seed, done: ended + self.misfits, jobs: self.pools.len() as u64 })
+    }
+
+    /// Whether nothing more will happen that matters: all jobs have ended and surplus VMs are gone, or none can start.
+    fn is_over(&self) -> bool {
+        let ledger = self.simulation.outside();
+        if ledger.open.is_empty() {
+            let at_rest = |pool: &super::vms::PoolLedger<'_>| {
+                pool.plan.idle == Millis::NEVER || pool.gauge.size() <= pool.plan.min_nodes
+            };
+            return ledger.vms.pools.iter().all(at_rest);
+        }
+        ledger.open.values().all(|job| job.attempt.is_none())
+            && self.simulation.now().since(ledger.last_change) > PATIENCE
+    }
+
+    fn finish(mut self, end: Option<Millis>, is_complete: bool) -> Result<ClusterOutcome, PlayError> {
+        let end = end.unwrap_or(self.simulation.now()).max(self.simulation.now());
+        self.counts.advance(end);
+        let ledger = self.simulation.outside_mut();
+        ledger.finish(end);
+        let submitted = submissions(ledger.workload, ledger.scenario, self.seed);
+        let mut moments = vec![Millis(0); submitted.len()];
+        submitted.iter().for_each(|(at, number)| moments[*number as usize] = *at);
+        let order: Vec<u32> = submitted.iter().rev().map(|(_, number)| *number).collect();
+        blame_overtaking(ledger, &self.pools, &order, end);
+        let (pools, teams) = (results::pools(ledger), results::teams(ledger));
+        let jobs = std::mem::take(&mut ledger.jobs);
+        let outcome = ClusterOutcome { seed: self.seed, jobs, pools, teams, ended: micros(end), is_complete };
+        let asked = self.pools.iter().flatten().count() as u64;
+        identities::check(ledger, &self.counts, asked, &moments, &outcome)?;
+        Ok(outcome)
+    }
+}
+
+/// When each job is submitted, the latest first. Each seed moves each job by another time of at most the scenario's `shake`.
+fn submissions(workload: &Workload, scenario: &Scenario, seed: u64) -> Vec<(Millis, u32)> {
+    let later = shakes(scenario, seed);
+    let moment = |number: u32, job: &WorkloadJob| {
+        let submitted = job.submitted.after(later(number.into()));
+        scenario.next_multiple(Millis(submitted.0 / 1000))
+    };
+    let jobs = (0..).zip(&workload.jobs);
+    let mut all: Vec<(Millis, u32)> = jobs.map(|(number, job)| (moment(number, job), number)).collect();
+    all.sort_unstable_by(|one, other| other.cmp(one));
+    all
+}
+
+#[cfg(test)]
+#[path = "replay_tests.rs"]
+mod replay_tests;

@@ -1,0 +1,206 @@
+//! What the provider of each pool does: how long its VMs boot, when it has none, and when it takes them away.
+//!
+//! Each VM draws its own numbers, by its pool and its place among the VMs of that pool. So the VMs of two scenarios
+//! have the same fate as far as their pools are alike.
+
+use std::collections::BTreeSet;
+
+use tidegate_scheduler::forecast::NodeLoss;
+use tidegate_scheduler::time::Millis;
+
+use super::availability::Availability;
+use super::periods::{Moments, Periods};
+use crate::scenario::{Evictions, HazardPhase, PlannedPool, Spread};
+use tidegate_sim_base::Random;
+
+/// Fractional bits of the hazard that a VM has survived.
+const UNIT: u64 = 1 << 32;
+
+/// The provider of one pool.
+#[derive(Debug)]
+pub(super) struct PoolProviderModel<'a> {
+    plan: &'a PlannedPool,
+    boots: u64,
+    losses: u64,
+    stock_outs: Option<Periods>,
+    /// One for each entry of the pool's evictions that has shocks.
+    shocks: Vec<Moments>,
+    available: Option<Availability<'a>>,
+    /// Places of the record of available VMs that are taken.
+    taken: BTreeSet<u32>,
+}
+
+impl<'a> PoolProviderModel<'a> {
+    pub(super) fn new(plan: &'a PlannedPool, seed: u64) -> PoolProviderModel<'a> {
+        let stream = |purpose: &str| Random::stream(seed, &format!("{purpose} of pool {}", plan.name));
+        let shocks = plan.evictions.iter().filter_map(|evictions| match evictions {
+            Evictions::Shocks { name, every, .. } => {
+                Some(Moments::new(Random::stream(seed, &format!("shocks {name}")), *every))
+            }
+            _ => None,
+        });
+        let mut available = plan.evictions.iter().filter_map(|evictions| match evictions {
+            Evictions::Trace { steps, length, times, begins } => {
+                let begins = begins.unwrap_or_else(|| Millis(stream("begin").below(length.0)));
+                Some(Availability::new(steps, *length, *times, begins))
+            }
+            _ => None,
+        });
+        PoolProviderModel {
+            plan,
+            boots: stream("boots").bits(),
+            losses: stream("losses").bits(),
+            stock_outs: plan.stock_outs.map(|outs| Periods::new(stream("stock"), outs.every, outs.lasts)),
+            shocks: shocks.collect(),
+            available: available.next(),
+            taken: BTreeSet::new(),
+        }
+    }
+
+    /// Whether the provider has a VM now. If it has a record, the VM gets a place in it.
+    pub(super) fn request(&mut self, now: Millis) -> Result<Option<u32>, OutOfStock> {
+        if self.stock_outs.as_mut().is_some_and(|outs| outs.covers(now)) {
+            return Err(OutOfStock);
+        }
+        let Some(available) = &self.available else { return Ok(None) };
+        let place = (0..available.at(now)).find(|place| !self.taken.contains(place)).ok_or(OutOfStock)?;
+        self.taken.insert(place);
+        Ok(Some(place))
+    }
+
+    /// Gives back the place of a VM that is gone.
+    pub(super) fn give_back(&mut self, place: Option<u32>) {
+        if let Some(place) = place {
+            self.taken.remove(&place);
+        }
+    }
+
+    pub(super) fn boots_in(&self, vm: u64) -> Millis {
+        draw(&self.plan.boot, &mut Random::of_entity(self.boots, vm))
+    }
+
+    /// When a VM that is ready now is lost, and how.
+    pub(super) fn lost_in(&mut self, vm: u64, place: Option<u32>, now: Millis) -> Option<(Millis, NodeLoss)> {
+        let mut random = Random::of_entity(self.losses, vm);
+        let mut shocks = self.shocks.iter_mut();
+        let mut first = Millis::NEVER;
+        for evictions in &self.plan.evictions {
+            let after = match evictions {
+                Evictions::Exponential { mean } => Some(Millis(random.exponential(mean.0))),
+                Evictions::Piecewise { phases } => survives(phases, random.exponential(UNIT)),
+                Evictions::Shocks { percent, .. } => {
+                    shocks.next().map(|shocks| first_hit(shocks, *percent, &mut random, now))
+                }
+                Evictions::Trace { .. } => {
+                    let available = self.available.as_ref().zip(place);
+                    available.and_then(|(available, place)| available.lacks_in(place, now))
+                }
+            };
+            first = first.min(after.unwrap_or(Millis::NEVER));
+        }
+        let breaks = self.plan.breaks_after.map(|mean| Millis(random.exponential(mean.0)));
+        match breaks.filter(|breaks| *breaks < first) {
+            Some(breaks) => Some((breaks, NodeLoss::Failed)),
+            None if first == Millis::NEVER => None,
+            None => Some((first, NodeLoss::Evicted { notice: self.plan.notice })),
+        }
+    }
+}
+
+/// The provider has no VM to give.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct OutOfStock;
+
+/// Draws a time from a spread.
+fn draw(Spread(times): &Spread, random: &mut Random) -> Millis {
+    let steps = times.len().saturating_sub(1) as u64;
+    let at = random.below(steps * UNIT);
+    let (step, part) = ((at / UNIT) as usize, at % UNIT);
+    let from = times.get(step).copied().unwrap_or_default();
+    let to = times.get(step + 1).copied().unwrap_or(from);
+    Millis(from.0 + (u128::from(to.since(from).0) * u128::from(part) / u128::from(UNIT)) as u64)
+}
+
+/// The age at which a VM is evicted that survives this much hazard; `None` if it never is.
+fn survives(phases: &[HazardPhase], mut hazard: u64) -> Option<Millis> {
+    for (at, phase) in phases.iter().enumerate() {
+        let lasts = phases.get(at + 1).map_or(Millis::NEVER, |next| next.from.since(phase.from));
+        let Some(mean) = phase.mean else { continue };
+        let needs = (u128::from(hazard) * u128::from(mean.0) / u128::from(UNIT)) as u64;
+        if needs < lasts.0 {
+            return Some(phase.from.after(Millis(needs)));
+        }
+        hazard -= (u128::from(lasts.0) * u128::from(UNIT) / u128::from(mean.0)) as u64;
+    }
+    None
+}
+
+/// When a shock takes a VM that is ready now.
+fn first_hit(shocks: &mut Moments, percent: u32, random: &mut Random, now: Millis) -> Millis {
+    let mut at = shocks.first_after(now);
+    while !random.chance(percent * 10_000) {
+        at += 1;
+    }
+    shocks.get(at).since(now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3_600_000;
+
+    fn mean(of: impl Iterator<Item = u64>) -> f64 {
+        let (sum, count) = of.fold((0, 0), |(sum, count), one| (sum + one, count + 1));
+        sum as f64 / f64::from(count)
+    }
+
+    #[test]
+    fn a_spread_has_its_ends_and_its_median() {
+        let spread = Spread([40, 60, 180].map(Millis::seconds).to_vec());
+        let mut times: Vec<u64> =
+            (0..10_001).map(|vm| draw(&spread, &mut Random::of_entity(7, vm)).0).collect();
+        times.sort_unstable();
+        assert!(times[0] >= 40_000 && times[0] < 40_100 && times[10_000] > 179_000, "{times:?}");
+        assert!(times[5000].abs_diff(60_000) < 1500, "{}", times[5000]);
+        assert_eq!(draw(&Spread::default(), &mut Random::new(1)), Millis::seconds(60));
+    }
+
+    #[test]
+    fn a_piecewise_rate_holds_in_each_phase() {
+        let phases = [
+            HazardPhase { from: Millis(0), mean: None },
+            HazardPhase { from: Millis(HOUR), mean: Some(Millis(2 * HOUR)) },
+            HazardPhase { from: Millis(3 * HOUR), mean: Some(Millis(HOUR)) },
+        ];
+        let ages = || {
+            (0..40_000)
+                .map(|vm| Random::of_entity(3, vm).exponential(UNIT))
+                .map(|hazard| survives(&phases, hazard))
+        };
+        let ages: Vec<u64> = ages().map(|age| age.expect("each VM is evicted").0).collect();
+        assert!(ages.iter().all(|age| *age >= HOUR));
+        // e^-1 survive the second phase, and live an hour more on average.
+        let old = ages.iter().filter(|age| **age >= 3 * HOUR);
+        let share = old.clone().count() as f64 / ages.len() as f64;
+        assert!((share - 0.367_879).abs() < 0.01, "{share}");
+        let more = mean(old.map(|age| age - 3 * HOUR)) / HOUR as f64;
+        assert!((more - 1.0).abs() < 0.04, "{more}");
+    }
+
+    #[test]
+    fn pools_share_their_shocks_and_a_shock_takes_its_part() {
+        let shocks = || Evictions::Shocks { name: "region".into(), every: Millis(10 * HOUR), percent: 50 };
+        let pool = |name: &str| PlannedPool { evictions: vec![shocks()], ..PlannedPool::new(name, "D", 1) };
+        let (one, other) = (pool("one"), pool("other"));
+        let (mut one, mut other) = (PoolProviderModel::new(&one, 5), PoolProviderModel::new(&other, 5));
+        let moments = |provider: &mut PoolProviderModel<'_>| -> Vec<u64> {
+            (0..1000).filter_map(|vm| Some(provider.lost_in(vm, None, Millis(0))?.0.0)).collect()
+        };
+        let (one, other) = (moments(&mut one), moments(&mut other));
+        let first = *one.iter().min().expect("VMs are evicted");
+        assert_eq!(other.iter().min(), Some(&first), "both pools are hit at the same moments");
+        let hit = one.iter().filter(|at| **at == first).count();
+        assert!((440..560).contains(&hit), "{hit} of 1000 VMs");
+    }
+}

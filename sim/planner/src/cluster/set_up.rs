@@ -1,0 +1,123 @@
+//! Makes the cluster of a scenario, as a client would: quotas, then pools. The VMs that always exist are ready.
+
+use std::collections::BTreeSet;
+
+use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::command::{
+    ClientCommand, Command, Entry, Observation, PlanCommand, PoolSettings, QuotaKey,
+};
+use tidegate_scheduler::event::Event;
+use tidegate_scheduler::forecast::DurationModel;
+use tidegate_scheduler::ids::{NodeId, PoolId};
+use tidegate_scheduler::policy::PoolPolicy;
+use tidegate_scheduler::resources::VmSize;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_scheduler::{Refusal, State};
+
+use super::ledger::{Ledger, pool_name};
+use super::teams::Teams;
+use crate::scenario::{PlannedPool, PricedSize, Scenario, ScenarioError};
+
+/// The state at the begin of a play.
+pub(super) fn set_up(
+    scenario: &Scenario,
+    ledger: &mut Ledger<'_>,
+    wall: WallMicros,
+) -> Result<State, ScenarioError> {
+    let mut state = State::new();
+    for (field, key, allowance) in allowances(scenario, &ledger.teams) {
+        ask(&mut state, wall, ClientCommand::SetQuota { key, allowance: Some(allowance) })
+            .map_err(|refusal| ScenarioError { field, reason: refusal.to_string() })?;
+    }
+    for (number, plan) in scenario.pools.iter().enumerate() {
+        let Some(size) = scenario.size(&plan.size) else { continue };
+        let settings = settings(scenario, (number, plan), size, &ledger.teams);
+        ask(&mut state, wall, ClientCommand::ApplyPool(Box::new(settings))).map_err(|refusal| {
+            ScenarioError { field: format!("pools[{number}]"), reason: refusal.to_string() }
+        })?;
+    }
+    let pools: Vec<(PoolId, u32)> =
+        state.pools().map(|(id, pool)| (id, pool.settings.min_instances)).collect();
+    for (pool, nodes) in pools {
+        let requests = (0..nodes).map(|_| Command::Plan(PlanCommand::RequestNode { pool })).collect();
+        let events = apply(&mut state, wall, requests).1;
+        events.iter().for_each(|event| ledger.sees(event, Millis(0)));
+    }
+    let exist = |node: &NodeId| !ledger.vms.is_refused(*node);
+    let ready = |node| Command::Observed(Observation::NodeReady { node, incarnation: 1 });
+    let nodes: Vec<Command> = state.nodes().map(|(node, _)| node).filter(exist).map(ready).collect();
+    let events = apply(&mut state, wall, nodes).1;
+    events.iter().for_each(|event| ledger.sees(event, Millis(0)));
+    Ok(state)
+}
+
+fn apply(state: &mut State, wall: WallMicros, commands: Vec<Command>) -> (Option<Refusal>, Vec<Event>) {
+    let entry = Entry { now: Millis(0), wall, commands };
+    let changes = state.apply(state.applied() + 1, &entry);
+    (changes.replies.into_iter().find_map(|(_, reply)| reply.err()), changes.events)
+}
+
+fn ask(state: &mut State, wall: WallMicros, command: ClientCommand) -> Result<(), Refusal> {
+    apply(state, wall, vec![Command::Client { key: None, command }]).0.map_or(Ok(()), Err)
+}
+
+fn settings(
+    scenario: &Scenario,
+    (number, plan): (usize, &PlannedPool),
+    size: &PricedSize,
+    teams: &Teams<'_>,
+) -> PoolSettings {
+    let renamed = |name: &String| scenario.pools.iter().position(|pool| pool.name == *name).map(pool_name);
+    let fallbacks = plan.policy.fallbacks.iter().filter_map(renamed).collect();
+    let size = VmSize {
+        name: size.name.clone(),
+        family: size.family.clone(),
+        capacity: size.capacity,
+        hourly_price_micros: plan.hourly_price(size).unwrap_or(0),
+    };
+    PoolSettings {
+        team: plan.team.as_deref().map(|team| Teams::code(teams.number(team))),
+        region: plan.region.clone(),
+        tier: plan.tier,
+        min_instances: plan.min_nodes,
+        idle_time_before_scale_down: plan.idle,
+        order: plan.order,
+        policy: PoolPolicy { fallbacks, ..plan.policy.clone() },
+        ..PoolSettings::new(pool_name(number), size, plan.max_nodes)
+    }
+}
+
+/// All allowances, each with the field that it comes from. The weight of a team holds wherever the team could have VMs.
+fn allowances(scenario: &Scenario, teams: &Teams<'_>) -> Vec<(String, QuotaKey, Allowance)> {
+    let weight = |team: Option<&str>| {
+        let known = scenario.teams.iter().find(|known| Some(&*known.team) == team);
+        known.map_or(1, |known| known.weight)
+    };
+    let key = |region: &str, family: Option<&str>, tier, team: Option<&str>| QuotaKey {
+        region: region.to_owned(),
+        family: family.map(str::to_owned),
+        tier,
+        workspace: team.map(|_| DEFAULT_WORKSPACE.to_owned()),
+        team: team.map(|team| Teams::code(teams.number(team))),
+    };
+    let mut all = Vec::new();
+    for (at, quota) in scenario.quotas.iter().enumerate() {
+        let team = quota.team.as_deref();
+        let allowance = Allowance { weight: weight(team), ..quota.allowance() };
+        let key = key(&quota.region, quota.family.as_deref(), quota.tier, team);
+        all.push((format!("quotas[{at}]"), key, allowance));
+    }
+    let mut known: BTreeSet<QuotaKey> = all.iter().map(|(_, key, _)| key.clone()).collect();
+    for (at, team) in scenario.teams.iter().enumerate() {
+        for pool in &scenario.pools {
+            let Some(size) = scenario.size(&pool.size) else { continue };
+            let key = key(&pool.region, Some(&size.family), pool.tier, Some(&team.team));
+            if known.insert(key.clone()) {
+                let allowance = Allowance { weight: team.weight, ..Allowance::default() };
+                all.push((format!("teams[{at}]"), key, allowance));
+            }
+        }
+    }
+    all
+}

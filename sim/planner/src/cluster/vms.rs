@@ -1,0 +1,249 @@
+//! The VMs of all pools: what each one does, and for how long it is paid for.
+
+use std::collections::BTreeMap;
+
+use tidegate_scheduler::event::NodeChange;
+use tidegate_scheduler::forecast::NodeLoss;
+use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::time::Millis;
+
+use super::costs::TeamUse;
+use super::gauge::{PoolGauge, VmUse};
+use super::provider::PoolProviderModel;
+use super::waits::WaitsByLimit;
+use crate::scenario::{PlannedPool, PricedSize, Scenario};
+
+/// A pool, and what its VMs and jobs have done.
+#[derive(Debug)]
+pub(super) struct PoolLedger<'a> {
+    pub(super) plan: &'a PlannedPool,
+    pub(super) size: &'a PricedSize,
+    pub(super) gauge: PoolGauge,
+    provider: PoolProviderModel<'a>,
+    requested: u64,
+    pub(super) refused: u64,
+    pub(super) evictions: u64,
+    /// How long its VMs were paid for, counted from the begin and the end of each.
+    pub(super) billed: u64,
+    /// By number of the team.
+    pub(super) teams: Vec<TeamUse>,
+    /// The numbers of the quotas that its VMs count against.
+    quotas: Vec<usize>,
+}
+
+/// A VM as the provider sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum VmPhase {
+    /// The provider had none.
+    Refused,
+    Booting,
+    Ready,
+    /// No job starts on it any more.
+    Leaving,
+    /// The provider has taken it away, and nobody pays for it.
+    Taken,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PlayedVm {
+    pool: usize,
+    /// Its number among the VMs of the pool.
+    number: u64,
+    phase: VmPhase,
+    jobs: u32,
+    requested: Millis,
+    /// What the pool's clocks showed then.
+    waits: WaitsByLimit,
+    /// When it became ready; `None` once a job has started on it.
+    fresh: Option<Millis>,
+    was_told: bool,
+    /// Its place in the provider's record, if there is one.
+    place: Option<u32>,
+}
+
+impl PlayedVm {
+    fn what(&self) -> Option<VmUse> {
+        match self.phase {
+            VmPhase::Refused | VmPhase::Taken => None,
+            VmPhase::Booting => Some(VmUse::Boot),
+            VmPhase::Ready | VmPhase::Leaving if self.jobs > 0 => Some(VmUse::Busy),
+            VmPhase::Ready => Some(VmUse::Idle),
+            VmPhase::Leaving => Some(VmUse::Drain),
+        }
+    }
+}
+
+/// All pools and their VMs.
+#[derive(Debug)]
+pub(super) struct Vms<'a> {
+    pub(super) pools: Vec<PoolLedger<'a>>,
+    vms: BTreeMap<NodeId, PlayedVm>,
+    /// The vCPU that count against each quota of the scenario: now, and at most.
+    quotas: Vec<(u64, u64)>,
+}
+
+impl<'a> PoolLedger<'a> {
+    pub(super) fn new(
+        scenario: &Scenario,
+        (plan, size): (&'a PlannedPool, &'a PricedSize),
+        seed: u64,
+        teams: usize,
+    ) -> PoolLedger<'a> {
+        let quotas = scenario.quotas.iter().enumerate().filter(|(_, quota)| quota.counts(plan, size));
+        PoolLedger {
+            plan,
+            size,
+            gauge: PoolGauge::default(),
+            provider: PoolProviderModel::new(plan, seed),
+            requested: 0,
+            refused: 0,
+            evictions: 0,
+            billed: 0,
+            teams: vec![TeamUse::default(); teams],
+            quotas: quotas.map(|(number, _)| number).collect(),
+        }
+    }
+
+    /// VMs that existed.
+    pub(super) fn vms(&self) -> u64 {
+        self.requested - self.refused
+    }
+}
+
+impl<'a> Vms<'a> {
+    pub(super) fn new(scenario: &'a Scenario, seed: u64, teams: usize) -> Vms<'a> {
+        let sized = scenario.pools.iter().filter_map(|plan| Some((plan, scenario.size(&plan.size)?)));
+        Vms {
+            pools: sized.map(|sized| PoolLedger::new(scenario, sized, seed, teams)).collect(),
+            vms: BTreeMap::new(),
+            quotas: vec![(0, 0); scenario.quotas.len()],
+        }
+    }
+
+    /// The most vCPU that counted against a quota of the scenario at once.
+    pub(super) fn most_of_quota(&self, number: usize) -> u64 {
+        self.quotas[number].1
+    }
+
+    fn count_quota(&mut self, pool: usize, exists: bool) {
+        let pool = &self.pools[pool];
+        let vcpu = u64::from(pool.size.capacity.vcpu);
+        for quota in &pool.quotas {
+            let (used, most) = &mut self.quotas[*quota];
+            *used = if exists { *used + vcpu } else { *used - vcpu };
+            *most = (*most).max(*used);
+        }
+    }
+
+    /// Changes a VM, and counts it anew.
+    fn update(&mut self, id: NodeId, now: Millis, change: impl FnOnce(&mut PlayedVm)) {
+        let Some(vm) = self.vms.get_mut(&id) else { return };
+        let before = vm.what();
+        change(vm);
+        let after = vm.what();
+        let (number, pool) = (vm.pool, &mut self.pools[vm.pool]);
+        pool.gauge.change(now, before, after);
+        if before.is_some() && after.is_none() {
+            pool.billed += now.since(vm.requested).0;
+            pool.provider.give_back(vm.place.take());
+            self.count_quota(number, false);
+        }
+    }
+
+    fn request(&mut self, id: NodeId, pool: usize, now: Millis) {
+        let ledger = &mut self.pools[pool];
+        ledger.gauge.advance(now);
+        let place = ledger.provider.request(now);
+        let phase = if place.is_ok() { VmPhase::Booting } else { VmPhase::Refused };
+        ledger.refused += u64::from(place.is_err());
+        let vm = PlayedVm {
+            pool,
+            number: ledger.requested,
+            phase,
+            jobs: 0,
+            requested: now,
+            waits: ledger.gauge.waits,
+            fresh: None,
+            was_told: false,
+            place: place.ok().flatten(),
+        };
+        ledger.requested += 1;
+        ledger.gauge.change(now, None, vm.what());
+        if vm.what().is_some() {
+            self.count_quota(pool, true);
+        }
+        self.vms.insert(id, vm);
+    }
+
+    /// Follows an event. `pool` is the number of the VM's pool.
+    pub(super) fn sees(&mut self, id: NodeId, pool: usize, change: &NodeChange, now: Millis) {
+        match change {
+            NodeChange::Requested => self.request(id, pool, now),
+            NodeChange::Ready => self.update(id, now, |vm| {
+                (vm.phase, vm.fresh) = (VmPhase::Ready, Some(now));
+            }),
+            NodeChange::Stays | NodeChange::Resumed => self.update(id, now, |vm| vm.phase = VmPhase::Ready),
+            NodeChange::Evicted { notice_ms } => {
+                let is_new = self.vms.get(&id).is_some_and(|vm| !vm.was_told);
+                self.pools[pool].evictions += u64::from(is_new);
+                let phase = if *notice_ms == 0 { VmPhase::Taken } else { VmPhase::Leaving };
+                self.update(id, now, |vm| (vm.phase, vm.was_told) = (phase, true));
+            }
+            NodeChange::Gone => {
+                self.update(id, now, |vm| vm.phase = VmPhase::Taken);
+                self.vms.remove(&id);
+            }
+            NodeChange::Failed { .. }
+            | NodeChange::Reclaimed { .. }
+            | NodeChange::GivesWay { .. }
+            | NodeChange::Lost
+            | NodeChange::Released { .. }
+            | NodeChange::Cordoned { .. } => self.update(id, now, |vm| {
+                if !matches!(vm.phase, VmPhase::Refused | VmPhase::Taken) {
+                    vm.phase = VmPhase::Leaving;
+                }
+            }),
+        }
+    }
+
+    /// Puts an instance of a job on a VM. Returns when the VM was requested, with the pool's clocks then, if the job had
+    /// to wait until it was ready.
+    pub(super) fn start_job(&mut self, id: NodeId, now: Millis) -> Option<(Millis, WaitsByLimit)> {
+        let vm = self.vms.get(&id)?;
+        let booted = vm.fresh.filter(|ready| *ready == now).map(|_| (vm.requested, vm.waits));
+        self.update(id, now, |vm| (vm.jobs, vm.fresh) = (vm.jobs + 1, None));
+        booted
+    }
+
+    pub(super) fn end_job(&mut self, id: NodeId, now: Millis) {
+        self.update(id, now, |vm| vm.jobs -= 1);
+    }
+
+    pub(super) fn is_refused(&self, id: NodeId) -> bool {
+        self.vms.get(&id).is_some_and(|vm| vm.phase == VmPhase::Refused)
+    }
+
+    /// When a VM was requested, and how long it boots from then on.
+    pub(super) fn boots_in(&self, id: NodeId) -> Option<(Millis, Millis)> {
+        let vm = self.vms.get(&id)?;
+        Some((vm.requested, self.pools[vm.pool].provider.boots_in(vm.number)))
+    }
+
+    pub(super) fn lost_in(&mut self, id: NodeId, now: Millis) -> Option<(Millis, NodeLoss)> {
+        let vm = self.vms.get(&id)?;
+        self.pools[vm.pool].provider.lost_in(vm.number, vm.place, now)
+    }
+
+    pub(super) fn gone_in(&self, id: NodeId) -> Millis {
+        let vm = self.vms.get(&id).filter(|vm| !matches!(vm.phase, VmPhase::Refused | VmPhase::Taken));
+        vm.map_or(Millis(0), |vm| self.pools[vm.pool].plan.release)
+    }
+
+    /// Counts everything until the end of the play.
+    pub(super) fn finish(&mut self, end: Millis) {
+        self.pools.iter_mut().for_each(|pool| pool.gauge.advance(end));
+        for vm in self.vms.values().filter(|vm| vm.what().is_some()) {
+            self.pools[vm.pool].billed += end.since(vm.requested).0;
+        }
+    }
+}

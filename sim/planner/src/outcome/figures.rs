@@ -1,0 +1,211 @@
+//! Figures over jobs: how long they waited, and how much longer than their run time they took.
+
+use super::sample::{Sample, Span};
+use std::collections::BTreeMap;
+use std::fmt;
+use tidegate_sim_base::Micros;
+
+/// A figure. If jobs had not ended at the end of the play, it may be only a lower bound.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd)]
+pub struct Measured<T> {
+    pub value: T,
+    pub at_least: bool,
+}
+
+impl<T: fmt::Display> fmt::Display for Measured<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.at_least {
+            f.write_str("at least ")?;
+        }
+        self.value.fmt(f)
+    }
+}
+
+/// Figures over some jobs. Means and percentiles take each job as often as its weight says.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Figures {
+    pub jobs: u64,
+    /// Jobs that had not started at the end of the play.
+    pub still_waiting: u64,
+    /// Jobs that had started at the end of the play, but not ended.
+    pub still_running: u64,
+    pub wait: Waits,
+    /// Mean time from submission to end, in seconds.
+    pub turnaround: Measured<f64>,
+    /// Mean of the time from submission to end, divided by the run time. It is at least 1, and run times below 10
+    /// seconds count as 10.
+    pub bounded_slowdown: Measured<f64>,
+    pub worst_bounded_slowdown: Measured<f64>,
+    /// Time from the first submission to the last end.
+    pub makespan: Measured<Micros>,
+}
+
+/// How long jobs waited until they started. A percentile is the shortest wait that so many jobs did not exceed.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Waits {
+    pub p50: Measured<Micros>,
+    pub p90: Measured<Micros>,
+    pub p95: Measured<Micros>,
+    pub p99: Measured<Micros>,
+    pub worst: Measured<Micros>,
+    /// The arithmetic mean, in seconds.
+    pub mean: Measured<f64>,
+}
+
+impl Figures {
+    /// Figures over the jobs that were submitted in this time; `None` if there are none.
+    pub fn of(samples: impl IntoIterator<Item = Sample>, span: Span) -> Option<Figures> {
+        let mut sums = Sums::default();
+        samples.into_iter().filter(|sample| sample.is_in(&span)).for_each(|sample| sums.add(&sample, &span));
+        sums.figures()
+    }
+
+    /// Figures by group, such as a team or a pool.
+    pub fn by_group<K: Ord>(
+        samples: impl IntoIterator<Item = (K, Sample)>,
+        span: Span,
+    ) -> BTreeMap<K, Figures> {
+        let mut groups: BTreeMap<K, Sums> = BTreeMap::new();
+        for (group, sample) in samples.into_iter().filter(|(_, sample)| sample.is_in(&span)) {
+            groups.entry(group).or_default().add(&sample, &span);
+        }
+        groups.into_iter().filter_map(|(group, sums)| Some((group, sums.figures()?))).collect()
+    }
+}
+
+#[derive(Default)]
+struct Sums {
+    still_waiting: u64,
+    still_running: u64,
+    weight: u64,
+    /// The wait of each job, whether it goes on, and the job's weight.
+    waits: Vec<(Micros, bool, u64)>,
+    wait: u128,
+    turnaround: u128,
+    slowdown: f64,
+    worst_slowdown: Measured<f64>,
+    first_submission: Option<Micros>,
+    last_end: Micros,
+}
+
+impl Sums {
+    fn add(&mut self, sample: &Sample, span: &Span) {
+        let weight = sample.weight;
+        let (wait, slowdown) = (sample.wait(span), sample.bounded_slowdown(span));
+        self.still_waiting += u64::from(wait.at_least);
+        self.still_running += u64::from(slowdown.at_least && !wait.at_least);
+        self.weight += weight;
+        self.waits.push((wait.value, wait.at_least, weight));
+        self.wait += u128::from(wait.value.0) * u128::from(weight);
+        self.turnaround += u128::from(sample.turnaround(span).value.0) * u128::from(weight);
+        self.slowdown += slowdown.value * weight as f64;
+        if slowdown.value > self.worst_slowdown.value {
+            self.worst_slowdown = slowdown;
+        }
+        let first = self.first_submission.get_or_insert(sample.submitted);
+        *first = sample.submitted.min(*first);
+        self.last_end = self.last_end.max(sample.outcome.ended.unwrap_or(span.end));
+    }
+
+    fn figures(mut self) -> Option<Figures> {
+        if self.weight == 0 {
+            return None;
+        }
+        self.waits.sort_unstable();
+        let some_wait = self.still_waiting > 0;
+        let unended = some_wait || self.still_running > 0;
+        let weight = self.weight as f64;
+        let seconds = |sum: u128| sum as f64 / 1e6 / weight;
+        let percentile = |share| percentile(&self.waits, self.weight, share);
+        Some(Figures {
+            jobs: self.waits.len() as u64,
+            still_waiting: self.still_waiting,
+            still_running: self.still_running,
+            wait: Waits {
+                p50: percentile(50),
+                p90: percentile(90),
+                p95: percentile(95),
+                p99: percentile(99),
+                worst: percentile(100),
+                mean: Measured { value: seconds(self.wait), at_least: some_wait },
+            },
+            turnaround: Measured { value: seconds(self.turnaround), at_least: unended },
+            bounded_slowdown: Measured { value: self.slowdown / weight, at_least: unended },
+            worst_bounded_slowdown: Measured { at_least: unended, ..self.worst_slowdown },
+            makespan: Measured { value: self.last_end.since(self.first_submission?), at_least: unended },
+        })
+    }
+}
+
+/// The shortest wait that `share` percent of the weight did not exceed. It is a lower bound if a job with no longer wait
+/// still waits: its true wait may be longer.
+fn percentile(sorted: &[(Micros, bool, u64)], weight: u64, share: u64) -> Measured<Micros> {
+    let needed = (u128::from(weight) * u128::from(share)).div_ceil(100);
+    let (mut passed, mut at_least) = (0, false);
+    for (wait, goes_on, weight) in sorted {
+        passed += u128::from(*weight);
+        at_least |= goes_on;
+        if passed >= needed {
+            return Measured { value: *wait, at_least };
+        }
+    }
+    Measured { value: Micros(0), at_least }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outcome::JobOutcome;
+
+    const SPAN: Span = Span { warm_up: Micros::seconds(10), end: Micros::seconds(100) };
+
+    fn sample(submitted: u64, started: Option<u64>, ended: Option<u64>) -> Sample {
+        let outcome = JobOutcome { started: started.map(Micros::seconds), ended: ended.map(Micros::seconds) };
+        Sample { submitted: Micros::seconds(submitted), runs: Micros::seconds(20), weight: 1, outcome }
+    }
+
+    fn seconds(value: u64, at_least: bool) -> Measured<Micros> {
+        Measured { value: Micros::seconds(value), at_least }
+    }
+
+    #[test]
+    fn jobs_that_have_not_ended_make_lower_bounds() {
+        let samples = [
+            sample(10, Some(10), Some(30)),
+            sample(10, Some(30), Some(50)),
+            sample(50, Some(90), None),
+            sample(70, None, None),
+        ];
+        let figures = Figures::of(samples, SPAN).expect("there are jobs");
+        assert_eq!((figures.jobs, figures.still_waiting, figures.still_running), (4, 1, 1));
+        assert_eq!(figures.wait.p50, seconds(20, false));
+        // One of the jobs that waited for no more than 40 seconds still waits, for 30 by now.
+        assert_eq!(figures.wait.worst, seconds(40, true));
+        assert_eq!(figures.wait.mean, Measured { value: 22.5, at_least: true });
+        assert_eq!(figures.makespan, seconds(90, true));
+        // 20, 40, 60 and 50 seconds for a run of 20.
+        assert_eq!(figures.bounded_slowdown, Measured { value: 2.125, at_least: true });
+        assert_eq!(figures.wait.worst.to_string(), "at least   40.000000");
+    }
+
+    #[test]
+    fn weights_count_like_as_many_jobs() {
+        let wide = Sample { weight: 3, ..sample(10, Some(20), Some(40)) };
+        let narrow = sample(10, Some(50), Some(70));
+        let weighted = Figures::of([wide, narrow], SPAN).expect("there are jobs");
+        let alike = sample(10, Some(20), Some(40));
+        let single = Figures::of([alike, narrow, alike, alike], SPAN).expect("there are jobs");
+        assert_eq!((weighted.jobs, single.jobs), (2, 4));
+        assert_eq!(weighted, Figures { jobs: 2, ..single });
+        assert_eq!(weighted.wait.p50, seconds(10, false));
+    }
+
+    #[test]
+    fn the_warm_up_and_what_comes_after_the_end_are_left_out() {
+        let samples = [sample(9, Some(99), None), sample(10, Some(11), Some(31)), sample(101, None, None)];
+        let groups = Figures::by_group(["a", "b", "c"].into_iter().zip(samples), SPAN);
+        assert_eq!(groups.keys().copied().collect::<Vec<_>>(), ["b"]);
+        assert_eq!(groups["b"].wait.worst, seconds(1, false));
+        assert_eq!(Figures::of([], SPAN), None);
+    }
+}

@@ -1,0 +1,189 @@
+//! Conservative backfill: each waiting job has a reservation, and no later job may delay any of them.
+
+use super::freed::FreedTimes;
+use super::machine::ReferenceMachine;
+use super::profile::FreeProfile;
+use super::request::{JobOrder, Request};
+use super::scheduler::Scheduler;
+use super::waiting::{Room, WaitingJobs};
+use std::collections::{BTreeSet, VecDeque};
+use tidegate_sim_base::Micros;
+
+const FOREVER: Micros = Micros(u64::MAX);
+
+/// When a job ends before its estimate, each reservation in turn moves to the earliest time that the others leave. So
+/// none ever moves to a later time.
+pub struct Conservative<'a> {
+    requests: &'a [Request],
+    /// Jobs without a reservation, in the order of submission. They stay there only behind a job that waits for others
+    /// without estimates.
+    unreserved: VecDeque<usize>,
+    /// Jobs with a reservation, in the order of submission.
+    reserved: WaitingJobs,
+    /// The same jobs by the time of their reservation.
+    agenda: BTreeSet<(Micros, usize)>,
+    /// When each job is to begin, or has begun.
+    begins: Vec<Micros>,
+    /// What running jobs and reservations leave free.
+    profile: FreeProfile,
+    /// What has become free since the last pass, or in it, behind jobs that had been looked at.
+    freed: FreedTimes,
+    ended_early: bool,
+}
+
+impl<'a> Conservative<'a> {
+    pub fn new(requests: &'a [Request], processors: u32) -> Conservative<'a> {
+        Conservative {
+            requests,
+            unreserved: VecDeque::new(),
+            reserved: WaitingJobs::new(JobOrder::by_submission(requests)),
+            agenda: BTreeSet::new(),
+            begins: vec![Micros(0); requests.len()],
+            profile: FreeProfile::new(processors),
+            freed: FreedTimes::default(),
+            ended_early: false,
+        }
+    }
+
+    /// Moves each reservation to the earliest possible time.
+    fn move_up(&mut self, now: Micros) {
+        let mut freed = std::mem::take(&mut self.freed);
+        let mut last = None;
+        loop {
+            let room = Room { free: freed.most_before(FOREVER), ends_within: FOREVER, extra: 0 };
+            let Some(job) = self.reserved.next_fitting(last, &room) else { return };
+            last = Some(job);
+            let Request { processors, estimate, .. } = self.requests[job];
+            let begin = self.begins[job];
+            let end = begin.after(estimate);
+            if freed.most_before(end) < processors {
+                continue;
+            }
+            // A place before the present one may overlap it, so the processors from there on count as free.
+            let earlier = self.profile.earliest(now, processors, estimate, begin);
+            if earlier.is_none_or(|earlier| earlier.at >= begin) {
+                continue;
+            }
+            self.profile.give_back(now, begin, end, processors);
+            let found = self.profile.earliest(now, processors, estimate, FOREVER);
+            let at = found.map_or(begin, |found| found.at);
+            self.profile.take(now, at, at.after(estimate), processors);
+            if at != begin {
+                self.agenda.remove(&(begin, job));
+                self.agenda.insert((at, job));
+                self.begins[job] = at;
+                let free = self.profile.most_free(begin, end);
+                freed.add(begin, free);
+                self.freed.add(begin, free);
+            }
+        }
+    }
+
+    fn reserve(&mut self, now: Micros) {
+        while let Some(job) = self.unreserved.front().copied() {
+            let Request { processors, estimate, .. } = self.requests[job];
+            let Some(found) = self.profile.earliest(now, processors, estimate, FOREVER) else { return };
+            self.profile.take(now, found.at, found.at.after(estimate), processors);
+            self.begins[job] = found.at;
+            self.agenda.insert((found.at, job));
+            self.reserved.insert(job, &self.requests[job]);
+            self.unreserved.pop_front();
+        }
+    }
+}
+
+impl Scheduler for Conservative<'_> {
+    fn submitted(&mut self, _: Micros, job: usize) {
+        self.unreserved.push_back(job);
+    }
+
+    fn ended(&mut self, now: Micros, job: usize) {
+        self.profile.advance(now);
+        let Request { processors, estimate, .. } = self.requests[job];
+        let expected = self.begins[job].after(estimate);
+        self.profile.give_back(now, now, expected, processors);
+        if expected > now {
+            self.ended_early = true;
+            self.freed.add(now, self.profile.most_free(now, expected));
+        }
+    }
+
+    fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
+        self.profile.advance(now);
+        if std::mem::take(&mut self.ended_early) {
+            self.move_up(now);
+        }
+        self.reserve(now);
+        while let Some((at, job)) = self.agenda.first().copied() {
+            if at > now {
+                machine.wake_up(at);
+                return;
+            }
+            self.agenda.pop_first();
+            self.reserved.remove(job);
+            machine.start(job);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::policies::play;
+    use tidegate_sim_base::Random;
+
+    /// Looks for an earlier place for each job, without the quick check.
+    struct Thorough<'a>(Conservative<'a>);
+
+    impl Scheduler for Thorough<'_> {
+        fn submitted(&mut self, now: Micros, job: usize) {
+            self.0.submitted(now, job);
+        }
+
+        fn ended(&mut self, now: Micros, job: usize) {
+            self.0.ended(now, job);
+        }
+
+        fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
+            let all = &mut self.0;
+            all.profile.advance(now);
+            let jobs = if std::mem::take(&mut all.ended_early) {
+                all.agenda.iter().map(|(_, job)| *job).collect()
+            } else {
+                BTreeSet::new()
+            };
+            for job in jobs {
+                let Request { processors, estimate, .. } = all.requests[job];
+                let begin = all.begins[job];
+                all.profile.give_back(now, begin, begin.after(estimate), processors);
+                let found = all.profile.earliest(now, processors, estimate, FOREVER).expect("it fits").at;
+                assert!(found <= begin, "a reservation moved to a later time");
+                all.profile.take(now, found, found.after(estimate), processors);
+                all.agenda.remove(&(begin, job));
+                all.agenda.insert((found, job));
+                all.begins[job] = found;
+            }
+            all.pass(now, machine);
+        }
+    }
+
+    #[test]
+    fn reservations_move_to_the_earliest_place_that_the_others_leave() {
+        let mut random = Random::new(11);
+        let mut at = 0;
+        let (requests, runs): (Vec<Request>, Vec<Micros>) = (0..2000)
+            .map(|_| {
+                at += random.below(30);
+                let estimate = random.between(1..=200);
+                let processors = random.between(1..=16) as u32;
+                let request = Request { submitted: Micros(at), processors, estimate: Micros(estimate) };
+                (request, Micros(random.between(1..=estimate)))
+            })
+            .unzip();
+        let mut quick = ReferenceMachine::new(16, &requests, &runs, Micros(0));
+        play(&mut quick, &requests, &mut Conservative::new(&requests, 16), None);
+        let mut thorough = ReferenceMachine::new(16, &requests, &runs, Micros(0));
+        play(&mut thorough, &requests, &mut Thorough(Conservative::new(&requests, 16)), None);
+        assert_eq!(quick.into_outcomes(), thorough.into_outcomes());
+    }
+}

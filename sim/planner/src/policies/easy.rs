@@ -1,0 +1,96 @@
+//! EASY backfill: the first job that does not fit gets a reservation, and later jobs may start if they do not delay it.
+
+use super::machine::ReferenceMachine;
+use super::profile::FreeProfile;
+use super::request::{JobOrder, Request};
+use super::scheduler::Scheduler;
+use super::waiting::{Room, WaitingJobs};
+use tidegate_sim_base::Micros;
+
+/// Counts processors by estimates alone. So no job may run longer than its estimate.
+pub struct Easy<'a> {
+    requests: &'a [Request],
+    /// In the order of submission.
+    queue: WaitingJobs,
+    /// The same jobs in the order in which they may pass the first one, if that is another order.
+    candidates: Option<WaitingJobs>,
+    running: FreeProfile,
+    /// When each job that has started is expected to end.
+    expected_ends: Vec<Micros>,
+}
+
+impl<'a> Easy<'a> {
+    /// Jobs pass the first one in the order of submission.
+    pub fn new(requests: &'a [Request], processors: u32) -> Easy<'a> {
+        Easy {
+            requests,
+            queue: WaitingJobs::new(JobOrder::by_submission(requests)),
+            candidates: None,
+            running: FreeProfile::new(processors),
+            expected_ends: vec![Micros(0); requests.len()],
+        }
+    }
+
+    /// Jobs pass the first one in this order.
+    pub fn passing_in(self, order: JobOrder) -> Easy<'a> {
+        Easy { candidates: Some(WaitingJobs::new(order)), ..self }
+    }
+
+    fn start(&mut self, now: Micros, job: usize, machine: &mut ReferenceMachine) {
+        self.queue.remove(job);
+        if let Some(candidates) = &mut self.candidates {
+            candidates.remove(job);
+        }
+        let end = now.after(self.requests[job].estimate);
+        self.expected_ends[job] = end;
+        self.running.take(now, now, end, self.requests[job].processors);
+        machine.start(job);
+    }
+
+    /// Starts jobs that do not delay `first`, which waits for processors.
+    fn pass_by(&mut self, now: Micros, first: usize, machine: &mut ReferenceMachine) {
+        let needed = self.requests[first].processors;
+        // If nobody knows when the first job can start, nobody knows either what would delay it.
+        let Some(reserved) = self.running.earliest(now, needed, Micros(0), Micros(u64::MAX)) else { return };
+        let mut room = Room {
+            free: self.running.free_now(),
+            ends_within: reserved.at.since(now),
+            extra: reserved.free - needed,
+        };
+        let mut last = None;
+        while let Some(job) = self.candidates.as_ref().unwrap_or(&self.queue).next_fitting(last, &room) {
+            let Request { processors, estimate, .. } = self.requests[job];
+            self.start(now, job, machine);
+            room.free -= processors;
+            if estimate > room.ends_within {
+                room.extra -= processors;
+            }
+            last = Some(job);
+        }
+    }
+}
+
+impl Scheduler for Easy<'_> {
+    fn submitted(&mut self, _: Micros, job: usize) {
+        self.queue.insert(job, &self.requests[job]);
+        if let Some(candidates) = &mut self.candidates {
+            candidates.insert(job, &self.requests[job]);
+        }
+    }
+
+    fn ended(&mut self, now: Micros, job: usize) {
+        self.running.advance(now);
+        self.running.give_back(now, now, self.expected_ends[job], self.requests[job].processors);
+    }
+
+    fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine) {
+        self.running.advance(now);
+        while let Some(first) = self.queue.first() {
+            if self.requests[first].processors > self.running.free_now() {
+                self.pass_by(now, first, machine);
+                return;
+            }
+            self.start(now, first, machine);
+        }
+    }
+}

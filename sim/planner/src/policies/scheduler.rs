@@ -1,0 +1,49 @@
+//! The rule by which a scheduler is told what happens, and asked what to start.
+
+use super::machine::ReferenceMachine;
+use super::request::Request;
+use tidegate_sim_base::Micros;
+
+/// Decides which jobs run. A job is named by its place among the requests, which are in the order of submission.
+pub trait Scheduler {
+    fn submitted(&mut self, now: Micros, job: usize);
+
+    fn ended(&mut self, now: Micros, job: usize);
+
+    /// Starts what should start now.
+    fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine);
+}
+
+/// Plays all jobs, or those that happen until `until`, and returns the time of the last event.
+///
+/// All events of one instant come before its only pass: first ends, in the order in which the jobs started, then
+/// submissions. A job without run time that the pass starts ends in another round of the same instant.
+pub fn play(
+    machine: &mut ReferenceMachine,
+    requests: &[Request],
+    scheduler: &mut (impl Scheduler + ?Sized),
+    until: Option<Micros>,
+) -> Micros {
+    let (mut now, mut next) = (Micros(0), 0);
+    loop {
+        let submission = requests.get(next).map(|request| request.submitted);
+        let Some(at) = submission
+            .into_iter()
+            .chain(machine.next_event())
+            .min()
+            .filter(|at| until.is_none_or(|until| *at <= until))
+        else {
+            return now;
+        };
+        now = at;
+        machine.advance(now);
+        while let Some(job) = machine.end_next() {
+            scheduler.ended(now, job);
+        }
+        while requests.get(next).is_some_and(|request| request.submitted <= now) {
+            scheduler.submitted(now, next);
+            next += 1;
+        }
+        scheduler.pass(now, machine);
+    }
+}

@@ -1,0 +1,92 @@
+//! Figures of plays with several seeds, as bands.
+
+use serde::Serialize;
+
+use super::findings::band;
+use super::measure::PlayFigures;
+use super::obstacle::main_limit;
+use super::plays::{Plays, TargetSet};
+use super::target::Target;
+use crate::cluster::Limit;
+use crate::outcome::{Measured, Waits};
+use crate::scenario::Scenario;
+use crate::summary::SeedBand;
+
+/// What a choice gives. Times are in seconds, money is in dollars for the jobs of a week.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct ChoiceFigures {
+    pub seeds: u32,
+    /// In how many of them all targets are kept.
+    pub met: u32,
+    /// The 90th percentile of the time until jobs start.
+    pub p90_wait: SeedBand,
+    pub mean_wait: SeedBand,
+    /// The 90th percentile of how much later jobs end than on a free cluster.
+    pub p90_delay: SeedBand,
+    /// `None` if a price is unknown.
+    pub cost: Option<SeedBand>,
+    /// Evicted VMs in a week.
+    pub evictions: SeedBand,
+    /// Jobs that need more nodes at once than there are.
+    pub never_start: u64,
+    /// What jobs wait for most, and where; `None` if they do not wait.
+    pub binds: Option<String>,
+}
+
+/// The figures of the plays that are known of a scenario; `None` without any. If all targets are about one team, so are
+/// the times.
+pub(super) fn choice_figures(
+    plays: &Plays<'_>,
+    (scenario, pools): (&Scenario, &[usize]),
+    targets: &[Target],
+) -> Option<ChoiceFigures> {
+    let (subject, figures) = (&plays.subject, plays.known(scenario));
+    let first = figures.first()?;
+    let mut demands = TargetSet::of_pools(subject, pools, targets);
+    demands.push(TargetSet::of_costs(targets));
+    let is_met = |play: &&PlayFigures| demands.iter().all(|demand| demand.is_kept(subject, play));
+    let teams: Vec<Option<usize>> = targets.iter().map(|target| subject.team_number(&target.jobs)).collect();
+    let team =
+        teams.first().copied().flatten().filter(|team| teams.iter().all(|other| *other == Some(*team)));
+    let times = |of: fn(&(Waits, Waits)) -> Measured<f64>| {
+        let all = figures.iter().filter_map(|play| play.so_far(team));
+        SeedBand::of(all.map(|times| of(&times))).unwrap_or_default()
+    };
+    let costs: Option<Vec<f64>> = figures.iter().map(|play| play.cost).collect();
+    Some(ChoiceFigures {
+        seeds: figures.len() as u32,
+        met: figures.iter().filter(is_met).count() as u32,
+        p90_wait: times(|(waits, _)| p90(waits)),
+        mean_wait: times(|(waits, _)| waits.mean),
+        p90_delay: times(|(_, delays)| p90(delays)),
+        cost: costs.map(|costs| band(costs.into_iter())),
+        evictions: band(figures.iter().map(|play| play.evictions)),
+        never_start: first.unfit.values().sum(),
+        binds: binds(scenario, figures),
+    })
+}
+
+fn p90(waits: &Waits) -> Measured<f64> {
+    Measured { value: waits.p90.value.0 as f64 / 1e6, at_least: waits.p90.at_least }
+}
+
+/// The limit of the pool whose jobs wait longest in all.
+fn binds(scenario: &Scenario, figures: &[PlayFigures]) -> Option<String> {
+    let of = |pool: usize| figures.iter().filter_map(move |play| play.limits.get(&pool));
+    let waits = |pool: &usize| of(*pool).flatten().sum::<u64>();
+    let pool = (0..scenario.pools.len()).max_by_key(waits)?;
+    let limit = main_limit(of(pool))?;
+    Some(format!("{} (pool {})", words(limit), scenario.pools[pool].name))
+}
+
+/// What jobs wait for, in words.
+pub(super) fn words(limit: Limit) -> &'static str {
+    match limit {
+        Limit::Quota => "quota",
+        Limit::Capacity => "busy nodes, since the pool may have no more",
+        Limit::Stock => "the provider, which has no VM",
+        Limit::Boot => "VMs that boot",
+        Limit::Gang => "as many free nodes at once as a distributed job needs",
+        Limit::Fairness => "other jobs, which come first",
+    }
+}

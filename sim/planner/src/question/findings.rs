@@ -1,0 +1,74 @@
+//! What a search has found: scenarios, not yet their figures.
+
+use super::measure::PlayFigures;
+use super::plays::{Halt, Plays};
+use super::search::Found;
+use super::target::{JobsOf, Statistic, Target, TargetLimit};
+use crate::outcome::Measured;
+use crate::scenario::Scenario;
+use crate::summary::SeedBand;
+use tidegate_sim_base::Micros;
+
+const MINUTE: f64 = 60.0;
+
+/// The scenarios that answer a question.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Findings {
+    pub(super) targets: Vec<Target>,
+    pub(super) best: Option<Scenario>,
+    pub(super) less: Option<Scenario>,
+    pub(super) why_none: Option<String>,
+    pub(super) others: Vec<Scenario>,
+    pub(super) notes: Vec<String>,
+}
+
+impl Findings {
+    pub(super) fn take(&mut self, found: Found) {
+        self.best = Some(found.scenario);
+        self.less = found.less;
+    }
+}
+
+/// What is promised of a scenario.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Promise {
+    Wait,
+    Delay,
+}
+
+/// The 90th percentiles that the jobs of these pools exceed in no more than one of twenty seeds, and a little more: up to
+/// a whole minute, and then `slack`. A pool whose jobs wait without end promises nothing.
+pub(super) fn promise(
+    plays: &mut Plays<'_>,
+    (scenario, pools): (&Scenario, &[usize]),
+    of: Promise,
+    slack: Micros,
+) -> Result<Vec<Target>, Halt> {
+    plays.play(scenario, plays.seeds_of_answer())?;
+    let (subject, figures) = (&plays.subject, plays.known(scenario));
+    let statistic = Statistic::P90;
+    let with = |below| match of {
+        Promise::Wait => TargetLimit::Wait { statistic, below },
+        Promise::Delay => TargetLimit::Delay { statistic, below },
+    };
+    let mut promised = Vec::new();
+    for pool in pools {
+        let target = Target { limit: with(Micros(0)), jobs: JobsOf::All };
+        let value = |play: &PlayFigures| play.value(subject, &target, Some(*pool));
+        let most = band(figures.iter().map(value)).p95;
+        if most.is_finite() {
+            let minutes = (most / MINUTE).floor() as u64 + 1;
+            let jobs = match pools {
+                [_] => JobsOf::All,
+                _ => JobsOf::Pool(scenario.pools[*pool].name.clone()),
+            };
+            promised.push(Target { limit: with(Micros::seconds(60 * minutes).after(slack)), jobs });
+        }
+    }
+    Ok(promised)
+}
+
+/// The band of some values; all of it is 0 without any.
+pub(super) fn band(values: impl Iterator<Item = f64>) -> SeedBand {
+    SeedBand::of(values.map(|value| Measured { value, at_least: false })).unwrap_or_default()
+}

@@ -1,0 +1,187 @@
+//! What one play gives for the jobs that a question is about.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::subject::Subject;
+use super::target::{JobsOf, Statistic, Target, TargetLimit};
+use crate::cluster::{ClusterOutcome, Fate, Limit, PlayedJob};
+use crate::outcome::{Figures, JobOutcome, Sample, Span, Waits};
+use crate::workload::WorkloadJob;
+use tidegate_sim_base::Micros;
+
+/// The wait of a job that has not started. Sums of it stay far below the limit of their type.
+const ENDLESS: Micros = Micros(u64::MAX / 4);
+/// If more of the jobs still wait, in percent, nothing can be said about their mean.
+const MOST_WAITING: u64 = 5;
+
+/// The jobs of a pool, or of all pools; and of these the jobs of a team, or of all teams. Both are numbers.
+pub(super) type Group = (Option<usize>, Option<usize>);
+
+/// The figures of one play.
+#[derive(Clone, Debug)]
+pub(super) struct PlayFigures {
+    pub(super) is_complete: bool,
+    waits: BTreeMap<Group, Times>,
+    delays: BTreeMap<Group, Times>,
+    /// Pools with jobs that can never start in this scenario, but could with more nodes; and how many such jobs.
+    pub(super) unfit: BTreeMap<usize, u64>,
+    /// How long the jobs of each pool waited, by limit.
+    pub(super) limits: BTreeMap<usize, [u64; Limit::ALL.len()]>,
+    /// In dollars for the jobs of a week; `None` if a price is unknown.
+    pub(super) cost: Option<f64>,
+    /// The part of it that paid for work which was kept.
+    pub(super) work_cost: Option<f64>,
+    team_costs: Vec<Option<f64>>,
+    pool_costs: Vec<Option<f64>>,
+    /// In a week.
+    pub(super) evictions: f64,
+}
+
+/// Times of the jobs of a group.
+#[derive(Clone, Copy, Debug)]
+struct Times {
+    /// As if jobs that still wait would wait for ever.
+    final_: Waits,
+    /// As far as jobs had waited when the play ended.
+    so_far: Waits,
+    /// Whether the mean is known well enough.
+    has_mean: bool,
+}
+
+/// A job as it is measured.
+struct Observed {
+    number: usize,
+    wait: Micros,
+    delay: Micros,
+    has_started: bool,
+}
+
+impl Times {
+    /// In seconds; infinite if too many jobs still wait.
+    fn statistic(&self, statistic: Statistic) -> f64 {
+        let Waits { p50, p90, p95, p99, worst, .. } = self.final_;
+        let time = match statistic {
+            Statistic::Mean if self.has_mean => return self.so_far.mean.value,
+            Statistic::Mean => return f64::INFINITY,
+            Statistic::P50 => p50,
+            Statistic::P90 => p90,
+            Statistic::P95 => p95,
+            Statistic::P99 => p99,
+            Statistic::Worst => worst,
+        };
+        if time.value >= ENDLESS { f64::INFINITY } else { time.value.0 as f64 / 1e6 }
+    }
+}
+
+impl PlayFigures {
+    pub(super) fn of(subject: &Subject<'_>, outcome: &ClusterOutcome) -> PlayFigures {
+        let mut observed = Vec::with_capacity(outcome.jobs.len());
+        let (mut unfit, mut limits) = (BTreeMap::new(), BTreeMap::new());
+        for (number, (job, played)) in subject.workload.jobs.iter().zip(&outcome.jobs).enumerate() {
+            if played.fate == Fate::Later || subject.leaves_out(number) {
+                continue;
+            }
+            let home = subject.homes[number];
+            if matches!(played.fate, Fate::NeverFits(_)) {
+                *unfit.entry(home).or_insert(0) += 1;
+            }
+            let by_limit = limits.entry(home).or_insert([0; Limit::ALL.len()]);
+            for (sum, limit) in by_limit.iter_mut().zip(Limit::ALL) {
+                *sum += played.waits.of(limit).0;
+            }
+            observed.push(observe(number, job, played, outcome.ended));
+        }
+        let weekly = |cost: u64| cost as f64 / 1e6 / subject.weeks;
+        let of_team = |team: &String| outcome.teams.iter().find(|of| of.team.as_deref() == Some(team));
+        let evictions: u64 = outcome.pools.iter().map(|pool| pool.evictions).sum();
+        PlayFigures {
+            is_complete: outcome.is_complete,
+            waits: times(subject, &observed, |job| job.wait),
+            delays: times(subject, &observed, |job| job.delay),
+            unfit,
+            limits,
+            cost: outcome.cost().ok().map(|cost| weekly(cost.total())),
+            work_cost: outcome.cost().ok().map(|cost| weekly(cost.work)),
+            team_costs: subject.teams.iter().map(|team| of_team(team)?.cost.map(weekly)).collect(),
+            pool_costs: outcome.pools.iter().map(|pool| pool.cost.map(|cost| weekly(cost.total()))).collect(),
+            evictions: evictions as f64 / subject.weeks,
+        }
+    }
+
+    /// The figure that a target limits, for the jobs of one pool or of all, in seconds or dollars. It is infinite if it
+    /// cannot be told, and 0 if there are no such jobs.
+    pub(super) fn value(&self, subject: &Subject<'_>, target: &Target, pool: Option<usize>) -> f64 {
+        let team = subject.team_number(&target.jobs);
+        let pool = pool.or_else(|| subject.pool_number(&target.jobs));
+        let of = |times: &BTreeMap<Group, Times>, statistic| {
+            times.get(&(pool, team)).map_or(0.0, |times| times.statistic(statistic))
+        };
+        match target.limit {
+            TargetLimit::Wait { statistic, .. } => of(&self.waits, statistic),
+            TargetLimit::Delay { statistic, .. } => of(&self.delays, statistic),
+            TargetLimit::Cost { per, .. } => {
+                let weekly = match &target.jobs {
+                    JobsOf::All => self.cost,
+                    JobsOf::Team(_) => team.and_then(|team| self.team_costs[team]),
+                    JobsOf::Pool(_) => pool.and_then(|pool| self.pool_costs[pool]),
+                };
+                weekly.map_or(f64::INFINITY, |weekly| weekly * super::weeks_in(per))
+            }
+        }
+    }
+
+    /// The waits and delays of all jobs, or of a team's, as far as they had come.
+    pub(super) fn so_far(&self, team: Option<usize>) -> Option<(Waits, Waits)> {
+        let of = |times: &BTreeMap<Group, Times>| times.get(&(None, team)).map(|times| times.so_far);
+        of(&self.waits).zip(of(&self.delays))
+    }
+
+    /// Pools that have jobs.
+    pub(super) fn pools(&self) -> BTreeSet<usize> {
+        self.waits.keys().filter_map(|(pool, _)| *pool).collect()
+    }
+}
+
+fn observe(number: usize, job: &WorkloadJob, played: &PlayedJob, end: Micros) -> Observed {
+    let waited = Micros::millis(played.waits.total().0);
+    let Some(started) = played.outcome.started else {
+        let wait = waited.max(end.since(job.submitted));
+        return Observed { number, wait, delay: wait, has_started: false };
+    };
+    // A seed may submit the job a little later than the workload says, and later waits follow evictions: the shorter time
+    // is nearer to the first wait.
+    let wait = waited.min(started.since(job.submitted));
+    Observed { number, wait, delay: waited.after(Micros::millis(played.lost.0)), has_started: true }
+}
+
+fn times(
+    subject: &Subject<'_>,
+    jobs: &[Observed],
+    time: impl Fn(&Observed) -> Micros,
+) -> BTreeMap<Group, Times> {
+    let grouped = |is_final: bool| {
+        let samples = jobs.iter().flat_map(|job| {
+            let sample = sample(time(job), job.has_started, is_final);
+            subject.groups(job.number).map(move |group| (group, sample))
+        });
+        Figures::by_group(samples, Span { warm_up: Micros(0), end: ENDLESS })
+    };
+    let so_far = grouped(false);
+    let final_ = grouped(true);
+    let both = so_far.into_iter().zip(final_.into_values());
+    let times = both.map(|((group, so_far), final_)| {
+        let has_mean = so_far.still_waiting * 100 <= so_far.jobs * MOST_WAITING;
+        (group, Times { final_: final_.wait, so_far: so_far.wait, has_mean })
+    });
+    times.collect()
+}
+
+/// A job that was submitted so early that it has waited for `time` at the end of the span, or started after it.
+fn sample(time: Micros, has_started: bool, is_final: bool) -> Sample {
+    let (submitted, started) = match (has_started, is_final) {
+        (true, _) => (Micros(0), Some(time)),
+        (false, true) => (Micros(0), Some(ENDLESS)),
+        (false, false) => (ENDLESS.since(time), None),
+    };
+    Sample { submitted, runs: Micros(0), weight: 1, outcome: JobOutcome { started, ended: started } }
+}

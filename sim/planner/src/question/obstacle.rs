@@ -1,0 +1,97 @@
+//! Says why a question has no answer.
+
+use super::duration;
+use super::findings::band;
+use super::plays::{Halt, Plays, TargetSet, limit};
+use super::survey::Survey;
+use super::target::{JobsOf, Target, TargetLimit};
+use crate::cluster::Limit;
+use crate::scenario::Scenario;
+use crate::summary::{Unit, words};
+use tidegate_sim_base::Micros;
+
+pub(super) const ENDLESS_WAIT: &str = "with any number of nodes, many jobs still wait when the scenario ends; make it longer, or see what they wait for";
+
+/// The target that even unlimited nodes miss, and what jobs wait for then. Also tells whether that is the boot of VMs.
+pub(super) fn missed(
+    plays: &mut Plays<'_>,
+    (free, pools): (&Scenario, &[usize]),
+    targets: &[Target],
+) -> Result<(String, bool), Halt> {
+    let demands = TargetSet::of_pools(&plays.subject, pools, targets);
+    let kept = plays.keeps_in_most(free, &demands)?;
+    let figures = plays.known(free);
+    let missed = demands.iter().zip(kept).find(|(_, kept)| !kept).map(|(demand, _)| demand);
+    let Some((demand, pool)) = missed.and_then(|demand| Some((demand, demand.pool?))) else {
+        return Ok((ENDLESS_WAIT.to_owned(), false));
+    };
+    let value =
+        |target: &Target| band(figures.iter().map(|play| play.value(&plays.subject, target, Some(pool)))).p50;
+    let target = demand.targets.iter().find(|target| value(target) >= limit(target));
+    let main = main_limit(figures.iter().filter_map(|play| play.limits.get(&pool)));
+    let plan = &free.pools[pool];
+    let why = match main {
+        Some(Limit::Boot) => {
+            "they wait for VMs to boot, and only nodes that are kept ready avoid that".to_owned()
+        }
+        Some(Limit::Stock) => "the provider has no VM for them".to_owned(),
+        Some(Limit::Capacity) if plan.is_paid => {
+            format!("its {} machines are paid for, and the planner adds none", plan.max_nodes)
+        }
+        Some(limit) => format!("they wait for {}", super::figures::words(limit)),
+        None => "they lose work to evictions".to_owned(),
+    };
+    let value = target.map_or(f64::INFINITY, value);
+    let statistic = match target.map(|target| target.limit) {
+        Some(TargetLimit::Wait { statistic, .. }) => format!("{statistic} wait"),
+        Some(TargetLimit::Delay { statistic, .. }) => format!("{statistic} delay"),
+        _ => "wait".to_owned(),
+    };
+    let time = match value.is_finite() {
+        true => duration::write(Micros::seconds(value.round() as u64)),
+        false => "without end".to_owned(),
+    };
+    let text =
+        format!("with any number of nodes, the {statistic} of jobs in pool {} is {time}: {why}", plan.name);
+    Ok((text, main == Some(Limit::Boot)))
+}
+
+/// What most of the waiting time was for. The order of jobs binds only if nothing else does: it takes from some jobs what
+/// it gives to others.
+pub(super) fn main_limit<'a>(limits: impl Iterator<Item = &'a [u64; Limit::ALL.len()]>) -> Option<Limit> {
+    let sums = limits.fold([0; Limit::ALL.len()], |mut sums, times| {
+        sums.iter_mut().zip(times).for_each(|(sum, time)| *sum += time);
+        sums
+    });
+    let waits = Limit::ALL.into_iter().zip(sums).filter(|(_, sum)| *sum > 0);
+    waits.rev().max_by_key(|(limit, sum)| (*limit != Limit::Fairness, *sum)).map(|(limit, _)| limit)
+}
+
+/// The sizes whose unknown price keeps a cost from being told.
+pub(super) fn unknown_price(scenario: &Scenario, survey: &Survey) -> Option<String> {
+    let used = scenario.pools.iter().zip(&survey.most_vms).filter(|(_, most)| **most > 0);
+    let sizes = used.filter_map(|(pool, _)| {
+        let size = scenario.size(&pool.size)?;
+        pool.hourly_price(size).is_none().then(|| format!("{} ({})", size.name, pool.tier))
+    });
+    let mut sizes: Vec<String> = sizes.collect();
+    sizes.sort();
+    sizes.dedup();
+    (!sizes.is_empty())
+        .then(|| format!("the cost is unknown, since these sizes have no price: {}", sizes.join(", ")))
+}
+
+/// Says so if dedicated nodes cannot keep the costs, because the work itself takes more money.
+pub(super) fn work_is_too_dear(plays: &Plays<'_>, scenario: &Scenario, costs: &[Target]) -> Option<String> {
+    let work = band(plays.known(scenario).iter().filter_map(|play| play.work_cost)).p50;
+    let is_too_dear = |target: &Target| match target.limit {
+        TargetLimit::Cost { per, .. } => {
+            target.jobs == JobsOf::All && work * super::weeks_in(per) >= limit(target)
+        }
+        _ => false,
+    };
+    costs.iter().any(is_too_dear).then(|| {
+        let work = words::value(Unit::Dollars, work);
+        format!("the work of a week takes {work} on dedicated nodes, without boots and idle time")
+    })
+}

@@ -1,0 +1,200 @@
+//! A report as one HTML file that needs no network.
+
+use std::fmt::Write;
+
+use super::words::{self, band, difference, number, span};
+use super::{PlanPart, PlanReport};
+use crate::back_test::BackTest;
+use crate::summary::{Figure, Group, SeedBand};
+
+mod answers;
+mod caveats;
+mod charts;
+
+/// The page shows so many teams; JSON and CSV have all.
+const MOST_TEAMS: usize = 20;
+
+const STYLE: &str = include_str!("page/style.css");
+
+/// The report as an HTML document. Runs that had not ended come first, then how good the predictions are.
+pub fn page(report: &PlanReport) -> String {
+    let title = escape(&report.title);
+    let mut page = format!(
+        "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
+         <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\
+         <meta name=\"color-scheme\" content=\"light dark\"><title>{title}</title>\n<style>\n{STYLE}</style></head>\n\
+         <body><main>\n<h1>{title}</h1>\n"
+    );
+    page.push_str(&caveats::first_lines(report));
+    if let Some(back_test) = &report.back_test {
+        page.push_str(&predicted_and_happened(back_test));
+    }
+    page.push_str(&answers::answers(report));
+    page.push_str(&plans(report));
+    page.push_str(&charts::supply(report));
+    page.push_str(&charts::waits_by_limit(report));
+    page.push_str(&charts::costs_by_reason(report));
+    page.push_str(&steps(report));
+    page.push_str(&teams(report));
+    page.push_str(&caveats::assumptions(report));
+    page + "</main></body></html>\n"
+}
+
+/// Text that cannot be taken for markup.
+pub(super) fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+/// A table that scrolls by itself on a narrow screen. Cells are markup.
+fn table(headings: &[String], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let cells = |tag: &str, cells: &[String]| {
+        cells.iter().map(|cell| format!("<{tag}>{cell}</{tag}>")).collect::<String>()
+    };
+    let mut text =
+        format!("<div class=\"wide\"><table><thead><tr>{}</tr></thead><tbody>\n", cells("th", headings));
+    for row in rows {
+        let _ = writeln!(text, "<tr>{}</tr>", cells("td", &row));
+    }
+    text + "</tbody></table></div>\n"
+}
+
+fn headings<const N: usize>(names: [&str; N]) -> Vec<String> {
+    names.map(escape).to_vec()
+}
+
+fn predicted_and_happened(test: &BackTest) -> String {
+    let row = |pool: &crate::back_test::ComparedWaits| {
+        let name = pool.pool.as_deref().map_or("all".to_owned(), escape);
+        let (was, is) = (&pool.happened, &pool.predicted);
+        let pairs = [(was.p50, is.p50), (was.p90, is.p90), (was.mean, is.mean)];
+        let pairs = pairs.map(|(was, is)| format!("{} <small>predicted {}</small>", span(was), span(is)));
+        [vec![name, number(pool.jobs as f64)], pairs.to_vec()].concat()
+    };
+    format!(
+        "<section><h2>What was predicted, and what happened</h2>\n<p>The same planner has played the recorded jobs. Half of \
+         {} starts were predicted within {}, nine of ten within {}.</p>\n{}</section>\n",
+        number(test.jobs as f64),
+        span(test.median_error),
+        span(test.p90_error),
+        table(
+            &headings(["pool", "jobs", "median wait", "90th percentile", "mean"]),
+            test.pools.iter().map(row)
+        )
+    )
+}
+
+fn cell(plan: &PlanPart, figure: Figure) -> String {
+    let Some(found) = plan.figure(figure) else { return "<small>unknown</small>".to_owned() };
+    let all = plan.groups.iter().find(|part| part.group == Group::All);
+    let change = all.and_then(|part| part.changes.get(&figure));
+    let change = change.map(|change| match change.is_clear {
+        true => format!("<br><small>{}</small>", difference(figure.unit(), change.difference.p50)),
+        false => "<br><small>no clear change</small>".to_owned(),
+    });
+    with_range(figure, found) + &change.unwrap_or_default()
+}
+
+/// The middle of a band, with its range below.
+fn with_range(figure: Figure, found: &SeedBand) -> String {
+    let text = band(figure.unit(), found);
+    match text.split_once(" (") {
+        Some((middle, range)) => format!("<b>{middle}</b><br><small>{}</small>", range.trim_end_matches(')')),
+        None => format!("<b>{text}</b>"),
+    }
+}
+
+fn plans(report: &PlanReport) -> String {
+    if report.plans.is_empty() {
+        return String::new();
+    }
+    let row = |plan: &PlanPart| {
+        let name = format!("{}<br><small>by {}</small>", escape(&plan.name), escape(&plan.played_by));
+        let figures = [Figure::WaitP50, Figure::WaitP90, Figure::WaitMean, Figure::CostPerWeek, Figure::Use];
+        [vec![name], figures.map(|figure| cell(plan, figure)).to_vec()].concat()
+    };
+    let compared = match report.plans.len() {
+        0 | 1 => "",
+        _ => " Signs show the difference from the first plan, seed by seed.",
+    };
+    format!(
+        "<section><h2>Waits and cost</h2>\n<p>Below each figure is the range of nine in ten seeds.{compared}</p>\n{}</section>\n",
+        table(
+            &headings(["plan", "median wait", "90th percentile", "mean wait", "cost a week", "use of nodes"]),
+            report.plans.iter().map(row)
+        )
+    )
+}
+
+fn steps(report: &PlanReport) -> String {
+    if report.steps.is_empty() {
+        return String::new();
+    }
+    let figures = [Figure::WaitMean, Figure::WaitP90, Figure::CostPerWeek];
+    let row = |step: &super::StepPart| {
+        let change = |figure: Figure| match step.changes.get(&figure) {
+            None => "<small>unknown</small>".to_owned(),
+            Some(change) if !change.is_clear => "<small>no clear change</small>".to_owned(),
+            Some(change) => {
+                let [low, middle, high] =
+                    [change.difference.p5, change.difference.p50, change.difference.p95]
+                        .map(|value| difference(figure.unit(), value));
+                format!("<b>{middle}</b><br><small>{low} to {high}</small>")
+            }
+        };
+        [vec![escape(&step.step)], figures.map(change).to_vec()].concat()
+    };
+    format!(
+        "<section><h2>What a little more or less buys</h2>\n{}</section>\n",
+        table(
+            &headings(["step", "mean wait", "90th percentile", "cost a week"]),
+            report.steps.iter().map(row)
+        )
+    )
+}
+
+/// How many jobs a team has; `None` for other groups.
+fn team_size(part: &super::GroupPart) -> Option<(f64, &Group)> {
+    let jobs = part.figures.get(&Figure::Jobs).map_or(0.0, |jobs| jobs.p50);
+    (part.kind == "team").then_some((jobs, &part.group))
+}
+
+/// The waits and costs of each team, under each plan.
+fn teams(report: &PlanReport) -> String {
+    let Some(first) = report.plans.first() else { return String::new() };
+    let mut teams: Vec<(f64, &Group)> = first.groups.iter().filter_map(team_size).collect();
+    // The largest first; teams of equal size by name.
+    teams.sort_by(|one, other| other.0.total_cmp(&one.0));
+    let more = teams.len().saturating_sub(MOST_TEAMS);
+    teams.truncate(MOST_TEAMS);
+    if teams.is_empty() {
+        return String::new();
+    }
+    let names = report.plans.iter().map(|plan| escape(&plan.title()));
+    let headings: Vec<String> = std::iter::once("team".to_owned()).chain(names).collect();
+    let row = |(_, team): &(f64, &Group)| {
+        let of_plan = |plan: &PlanPart| {
+            let part = plan.groups.iter().find(|part| part.group == **team);
+            let text = |figure: Figure| {
+                part.and_then(|part| part.figures.get(&figure))
+                    .map(|found| words::value(figure.unit(), found.p50))
+            };
+            let wait = text(Figure::WaitP90).unwrap_or_else(|| "-".to_owned());
+            let cost = text(Figure::CostPerWeek).map(|cost| format!("<br><small>{cost} a week</small>"));
+            let stops =
+                part.and_then(|part| part.figures.get(&Figure::Stops)).filter(|stops| stops.p50 > 0.0);
+            let stops = stops.map(|stops| format!("<br><small>{} stops</small>", number(stops.p50)));
+            wait + &cost.unwrap_or_default() + &stops.unwrap_or_default()
+        };
+        let name = if team.name().is_empty() { "no team".to_owned() } else { escape(team.name()) };
+        std::iter::once(name).chain(report.plans.iter().map(of_plan)).collect()
+    };
+    format!(
+        "<section><h2>Teams</h2>\n<p>The wait that nine of ten jobs did not exceed, and the cost.{}</p>\n{}</section>\n",
+        if more > 0 {
+            format!(" {more} smaller teams are only in the JSON and CSV reports.")
+        } else {
+            String::new()
+        },
+        table(&headings, teams.iter().map(row))
+    )
+}

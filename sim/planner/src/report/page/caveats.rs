@@ -1,0 +1,85 @@
+//! What a reader must know before and after the figures.
+
+use std::fmt::Write;
+
+use super::super::words::number;
+use super::super::{PlanPart, PlanReport, ReasonPart};
+use super::escape;
+use crate::summary::Figure;
+
+/// How many jobs were played, and what had not ended.
+pub(super) fn first_lines(report: &PlanReport) -> String {
+    let jobs = &report.jobs;
+    let mut text =
+        format!("<p class=\"lead\">{} jobs from {}", number(jobs.jobs as f64), escape(&jobs.source));
+    if let (Some(from), Some(until)) = (&jobs.from, &jobs.until) {
+        let day = |date: &str| date.split('T').next().unwrap_or_default().to_owned();
+        let _ = write!(text, ", submitted from {} to {} (UTC)", day(from), day(until));
+    }
+    let seeds = match report.seeds.as_slice() {
+        [one] => format!("with seed {one}"),
+        seeds => format!("with {} seeds", seeds.len()),
+    };
+    let _ = writeln!(text, ". Each plan was played {seeds}.</p>");
+    let mut warnings: Vec<String> = report.plans.iter().flat_map(unended).collect();
+    if !report.is_complete {
+        warnings.insert(
+            0,
+            "The plays were stopped before their end, so these figures are preliminary.".to_owned(),
+        );
+    }
+    if jobs.is_doubtful {
+        warnings.push(
+            "More than 5 % of the rows could not be used. The plan may not hold for the whole trace."
+                .to_owned(),
+        );
+    }
+    if warnings.is_empty() {
+        return text + "<p class=\"good\">All jobs had ended, in every plan.</p>\n";
+    }
+    let warnings: String = warnings.iter().map(|warning| format!("<li>{warning}</li>")).collect();
+    text + &format!("<ul class=\"warning\">{warnings}</ul>\n")
+}
+
+/// Jobs that had not ended or could not start, as sentences.
+fn unended(plan: &PlanPart) -> Vec<String> {
+    let count = |figure: Figure| plan.figure(figure).map_or(0.0, |band| band.p50);
+    let name = escape(&plan.name);
+    let (waiting, running) = (count(Figure::StillWaiting), count(Figure::StillRunning));
+    let mut text = Vec::new();
+    if waiting + running > 0.0 {
+        text.push(format!(
+            "<b>{name}</b>: {} jobs still waited at the end, and {} still ran. They count as \u{201c}at least so long\u{201d}.",
+            number(waiting),
+            number(running)
+        ));
+    }
+    let never = count(Figure::NeverFit);
+    if never > 0.0 {
+        text.push(format!(
+            "<b>{name}</b>: {} jobs can never start, because they need more than any pool has.",
+            number(never)
+        ));
+    }
+    text
+}
+
+/// What was assumed, and what became of the rows of the trace.
+pub(super) fn assumptions(report: &PlanReport) -> String {
+    let items: String = report.assumptions.iter().map(|text| format!("<li>{}</li>", escape(text))).collect();
+    let jobs = &report.jobs;
+    let row = |done: &str, part: &ReasonPart| {
+        let lines = part.lines.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+        vec![done.to_owned(), number(part.rows as f64), escape(&part.reason), lines]
+    };
+    let used =
+        vec!["used as they are".to_owned(), number(jobs.rows_used as f64), String::new(), String::new()];
+    let rows = std::iter::once(used)
+        .chain(jobs.rows_repaired.iter().map(|part| row("repaired", part)))
+        .chain(jobs.rows_left_out.iter().map(|part| row("left out", part)));
+    format!(
+        "<section><h2>What was assumed</h2>\n<ul>{items}</ul>\n<h3>Rows of the trace: {}</h3>\n{}</section>\n",
+        number(jobs.rows as f64),
+        super::table(&super::headings(["", "rows", "why", "first lines"]), rows)
+    )
+}

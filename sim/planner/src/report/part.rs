@@ -1,0 +1,177 @@
+//! The parts of a report.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use tidegate_scheduler::time::WallMicros;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+use crate::policies::Policy;
+use crate::study::{Case, Played, PlayedBy, PoolSupply};
+use crate::summary::{Figure, FigureChange, Group, SeedBand, bands};
+use crate::workload::{RowCounts, RowRule, Workload, rows::Rows};
+use tidegate_sim_base::Micros;
+
+/// The jobs that were played.
+#[derive(Clone, Debug, Serialize)]
+pub struct JobsPart {
+    /// The file or the cluster that they come from.
+    pub source: String,
+    pub jobs: usize,
+    /// The first submission; absent if the jobs have no dates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    /// The time from the first submission to the last.
+    pub days: f64,
+    pub rows: u64,
+    pub rows_used: u64,
+    pub rows_repaired: Vec<ReasonPart>,
+    pub rows_left_out: Vec<ReasonPart>,
+    /// So many rows were left out that the others may not stand for all.
+    pub is_doubtful: bool,
+}
+
+/// Rows of a trace that a rule has changed or left out.
+#[derive(Clone, Debug, Serialize)]
+pub struct ReasonPart {
+    pub reason: String,
+    pub rows: u64,
+    /// The numbers of the first lines.
+    pub lines: Vec<u64>,
+}
+
+impl JobsPart {
+    pub fn of(source: String, workload: &Workload) -> JobsPart {
+        let date = |at: Option<Micros>| {
+            let micros = i128::from(workload.begins?.0.checked_add(at?.0)?);
+            OffsetDateTime::from_unix_timestamp_nanos(micros * 1000)
+                .ok()?
+                .replace_nanosecond(0)
+                .ok()?
+                .format(&Rfc3339)
+                .ok()
+        };
+        let submitted = |job: Option<&crate::workload::WorkloadJob>| job.map(|job| job.submitted);
+        let (first, last) = (submitted(workload.jobs.first()), submitted(workload.jobs.last()));
+        let RowCounts { used, repaired, left_out } = &workload.rows;
+        let reasons = |rows: &BTreeMap<RowRule, Rows>| rows.iter().map(ReasonPart::of).collect();
+        JobsPart {
+            source,
+            jobs: workload.jobs.len(),
+            from: date(first),
+            until: date(last),
+            days: last.unwrap_or_default().since(first.unwrap_or_default()).0 as f64 / 86_400e6,
+            rows: workload.rows.total(),
+            rows_used: *used,
+            rows_repaired: reasons(repaired),
+            rows_left_out: reasons(left_out),
+            is_doubtful: workload.rows.are_doubtful(),
+        }
+    }
+}
+
+impl ReasonPart {
+    fn of((reason, rows): (&RowRule, &Rows)) -> ReasonPart {
+        ReasonPart { reason: reason.to_string(), rows: rows.count, lines: rows.first_lines.clone() }
+    }
+}
+
+/// One plan, played by one scheduler.
+#[derive(Clone, Debug, Serialize)]
+pub struct PlanPart {
+    pub name: String,
+    /// The scheduler that made the figures.
+    pub played_by: String,
+    /// Whether that scheduler knew how long jobs would run, which none does in reality.
+    pub knows_the_future: bool,
+    pub groups: Vec<GroupPart>,
+    /// Nodes and demand over time, with the first seed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub supply: Vec<PoolSupply>,
+    #[serde(skip)]
+    pub reference: Option<Policy>,
+    /// The date of the first moment of `supply`, in microseconds since 1970.
+    #[serde(skip)]
+    pub begins: Option<WallMicros>,
+}
+
+/// Figures of all jobs, or of those of a pool or team.
+#[derive(Clone, Debug, Serialize)]
+pub struct GroupPart {
+    /// `all`, `pool` or `team`.
+    pub kind: &'static str,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub name: String,
+    pub figures: BTreeMap<Figure, SeedBand>,
+    /// The difference from the first plan. Absent for figures that only one of them has.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub changes: BTreeMap<Figure, FigureChange>,
+    #[serde(skip)]
+    pub group: Group,
+}
+
+impl PlanPart {
+    /// `base` is the plan to compare with, unless this is the first one.
+    pub fn of(case: &Case, played: &Played, base: Option<&Played>, begins: Option<WallMicros>) -> PlanPart {
+        let changes = |group: &Group, figures: &BTreeMap<Figure, SeedBand>| {
+            let Some(base) = base else { return BTreeMap::new() };
+            let change = |figure: &Figure| {
+                Some((*figure, FigureChange::of(*figure, group, &base.figures, &played.figures)?))
+            };
+            figures.keys().filter_map(change).collect()
+        };
+        let group = |(group, figures): (Group, BTreeMap<Figure, SeedBand>)| GroupPart {
+            kind: group.kind(),
+            name: group.name().to_owned(),
+            changes: changes(&group, &figures),
+            figures,
+            group,
+        };
+        PlanPart {
+            name: case.name.clone(),
+            played_by: case.by.to_string(),
+            knows_the_future: matches!(case.by, PlayedBy::Reference(policy) if Policy::sees_run_times(policy)),
+            groups: bands(&played.figures).into_iter().map(group).collect(),
+            supply: played.supply.clone(),
+            reference: match case.by {
+                PlayedBy::Reference(policy) => Some(policy),
+                PlayedBy::Tidegate => None,
+            },
+            begins,
+        }
+    }
+
+    /// The name for headings, which says so if a reference policy made the figures.
+    pub fn title(&self) -> String {
+        match &self.reference {
+            Some(policy) => format!("{}, by {policy}", self.name),
+            None => self.name.clone(),
+        }
+    }
+
+    /// The band of a figure over all jobs.
+    pub fn figure(&self, figure: Figure) -> Option<&SeedBand> {
+        self.groups.iter().find(|part| part.group == Group::All)?.figures.get(&figure)
+    }
+}
+
+/// What a step of a quota or pool would change, against the first plan.
+#[derive(Clone, Debug, Serialize)]
+pub struct StepPart {
+    /// For example `+8 vCPU of standardDSv2Family`.
+    pub step: String,
+    pub changes: BTreeMap<Figure, FigureChange>,
+}
+
+impl StepPart {
+    pub fn of(step: String, played: &Played, base: &Played) -> StepPart {
+        let change = |figure: Figure| {
+            Some((figure, FigureChange::of(figure, &Group::All, &base.figures, &played.figures)?))
+        };
+        let figures = [Figure::WaitMean, Figure::WaitP50, Figure::WaitP90, Figure::CostPerWeek];
+        StepPart { step, changes: figures.into_iter().filter_map(change).collect() }
+    }
+}

@@ -1,0 +1,48 @@
+//! The same plan with a node more or less, and with the quota for it.
+
+use super::Case;
+use crate::scenario::{PlannedPool, PricedSize, Scenario};
+
+/// Each pool costs two more plays a seed, so only the largest ones are changed.
+const MOST_POOLS: usize = 3;
+
+/// A case for one node more and one for one node less in each of the largest pools.
+pub fn steps(base: &Case) -> Vec<Case> {
+    let scenario = &base.scenario;
+    let size = |pool: &PlannedPool| scenario.size(&pool.size);
+    let mut pools: Vec<usize> = (0..scenario.pools.len()).collect();
+    let vcpu = |at: &usize| {
+        let pool = &scenario.pools[*at];
+        size(pool).map_or(0, |size| u64::from(size.capacity.vcpu) * u64::from(pool.max_nodes))
+    };
+    pools.sort_by_key(|at| std::cmp::Reverse(vcpu(at)));
+    pools.truncate(MOST_POOLS);
+    let changed = |at: usize, more: bool| {
+        let name = in_words(&scenario.pools[at], size(&scenario.pools[at])?, more);
+        Some(Case { name, scenario: changed(scenario, at, more)?, ..base.clone() })
+    };
+    pools.into_iter().flat_map(|at| [changed(at, true), changed(at, false)]).flatten().collect()
+}
+
+fn in_words(pool: &PlannedPool, size: &PricedSize, more: bool) -> String {
+    let (sign, word) = if more { ('+', "more") } else { ('-', "less") };
+    format!("{sign}{} vCPU of {}: one node {word} in pool {}", size.capacity.vcpu, size.family, pool.name)
+}
+
+/// `None` if the pool would have no node. Quotas that already leave room for the node stay as they are.
+fn changed(scenario: &Scenario, at: usize, more: bool) -> Option<Scenario> {
+    let mut changed = scenario.clone();
+    let pool = &mut changed.pools[at];
+    let nodes = if more { pool.max_nodes + 1 } else { pool.max_nodes - 1 };
+    if pool.min_nodes == pool.max_nodes {
+        pool.min_nodes = nodes;
+    }
+    pool.min_nodes = pool.min_nodes.min(nodes);
+    pool.max_nodes = nodes;
+    let (pool, size) = (scenario.pools.get(at)?, scenario.size(&scenario.pools[at].size)?);
+    for quota in changed.quotas.iter_mut().filter(|quota| quota.counts(pool, size)) {
+        let vcpu = u64::from(size.capacity.vcpu);
+        quota.vcpu = if more { quota.vcpu + vcpu } else { quota.vcpu.saturating_sub(vcpu) };
+    }
+    (nodes > 0 && changed.check().is_ok()).then_some(changed)
+}

@@ -1,0 +1,54 @@
+//! Compares a variation with the plan that it varies, seed by seed.
+
+use serde::Serialize;
+
+use super::{Figure, Group, PlayFigures, SeedBand};
+use crate::outcome::Measured;
+
+/// How a figure changes. Both plays of a seed have the same jobs, boots and evictions, so chance mostly cancels out.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub struct FigureChange {
+    /// The difference for each seed, as a band: below 0 if the variation has less.
+    pub difference: SeedBand,
+    /// Whether nine of ten seeds agree on the direction.
+    pub is_clear: bool,
+}
+
+impl FigureChange {
+    /// `None` if one of the plays lacks the figure.
+    pub fn of(
+        figure: Figure,
+        group: &Group,
+        before: &[PlayFigures],
+        after: &[PlayFigures],
+    ) -> Option<FigureChange> {
+        let value = |play: &PlayFigures| play.get(group)?.get(&figure).copied();
+        let pairs = before.iter().zip(after).map(|(before, after)| {
+            let (before, after) = (value(before)?, value(after)?);
+            Some(Measured { value: after.value - before.value, at_least: before.at_least || after.at_least })
+        });
+        let difference = SeedBand::of(pairs.collect::<Option<Vec<_>>>()?)?;
+        Some(FigureChange { difference, is_clear: difference.p5 > 0.0 || difference.p95 < 0.0 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn chance_that_both_plays_share_cancels_out() {
+        let play = |value: f64| {
+            let wait = Measured { value, at_least: false };
+            PlayFigures::from([(Group::All, BTreeMap::from([(Figure::WaitMean, wait)]))])
+        };
+        let before = [10.0, 900.0, 70.0].map(play);
+        let after = [9.0, 890.0, 65.0].map(play);
+        let change = FigureChange::of(Figure::WaitMean, &Group::All, &before, &after).unwrap();
+        assert!(change.is_clear);
+        assert_eq!((change.difference.p5, change.difference.p50, change.difference.p95), (-10.0, -5.0, -1.0));
+        assert!(!FigureChange::of(Figure::WaitMean, &Group::All, &before, &before).unwrap().is_clear);
+        assert_eq!(FigureChange::of(Figure::Cost, &Group::All, &before, &after), None);
+    }
+}

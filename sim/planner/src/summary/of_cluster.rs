@@ -1,0 +1,157 @@
+//! The figures of a play by Tidegate's planner.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tidegate_scheduler::time::Millis;
+
+use super::{Figure, Group, PlayFigures};
+use crate::cluster::{ByReason, ClusterOutcome, Fate, Limit, PlayedJob, WaitsByLimit, shakes};
+use crate::outcome::{Figures, Measured, Sample, Span};
+use crate::scenario::Scenario;
+use crate::workload::{Workload, WorkloadJob};
+use tidegate_sim_base::Micros;
+
+const HOUR_MILLIS: f64 = 3_600_000.0;
+const WEEK_MICROS: f64 = 7.0 * 24.0 * 3_600_000_000.0;
+const DOLLAR_MICROS: f64 = 1e6;
+
+/// Figures of all jobs, and of each pool and team.
+pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOutcome) -> PlayFigures {
+    let span = Span { warm_up: Micros::millis(scenario.warm_up.0), end: outcome.ended };
+    let pools = PoolsByName::of(scenario);
+    let has_teams = workload.jobs.iter().any(|job| job.team.is_some());
+    let mut sums: BTreeMap<Group, JobSums> = BTreeMap::new();
+    let jobs = || workload.jobs.iter().zip(&outcome.jobs);
+    let groups = |job: &WorkloadJob| {
+        let pool = pools.of_job(job).map(Group::Pool);
+        let team = has_teams.then(|| job.team.clone().map_or(Group::NoTeam, Group::Team));
+        std::iter::once(Group::All).chain(pool).chain(team)
+    };
+    for (job, played) in jobs().filter(|(job, _)| job.submitted >= span.warm_up) {
+        groups(job).for_each(|group| sums.entry(group).or_default().add(played));
+    }
+    let played = |played: &PlayedJob| !matches!(played.fate, Fate::Later | Fate::NeverFits(_));
+    let later = shakes(scenario, outcome.seed);
+    let numbered = (0..).zip(jobs()).filter(|(_, (_, job))| played(job));
+    let samples = numbered.flat_map(|(number, (job, played))| {
+        let submitted = job.submitted.after(later(number));
+        let sample = Sample { submitted, ..Sample::of(job, played.outcome) };
+        groups(job).map(move |group| (group, sample))
+    });
+    let waits = Figures::by_group(samples, span);
+    let mut all = PlayFigures::new();
+    for (group, sums) in sums {
+        let figures = all.entry(group.clone()).or_default();
+        sums.write(figures);
+        waits.get(&group).into_iter().for_each(|waits| super::of_policy::write_waits(waits, figures));
+    }
+    write_costs(outcome, weeks(workload, scenario), &mut all);
+    all
+}
+
+/// The pools of a scenario, to which jobs are counted. A job that names none of them counts only if there is one pool.
+struct PoolsByName<'a> {
+    names: BTreeMap<&'a str, Arc<str>>,
+}
+
+impl<'a> PoolsByName<'a> {
+    fn of(scenario: &'a Scenario) -> PoolsByName<'a> {
+        PoolsByName {
+            names: scenario.pools.iter().map(|pool| (&*pool.name, Arc::from(&*pool.name))).collect(),
+        }
+    }
+
+    fn of_job(&self, job: &WorkloadJob) -> Option<Arc<str>> {
+        let named = job.pool.as_deref().and_then(|name| self.names.get(name));
+        let only = || self.names.values().next().filter(|_| self.names.len() == 1);
+        named.or_else(only).cloned()
+    }
+}
+
+/// What only Tidegate's plays know of jobs.
+#[derive(Default)]
+struct JobSums {
+    never_fit: u64,
+    stops: u64,
+    stopped_at_limit: u64,
+    failed: u64,
+    waits: [Millis; Limit::ALL.len()],
+}
+
+impl JobSums {
+    fn add(&mut self, job: &PlayedJob) {
+        self.never_fit += u64::from(matches!(job.fate, Fate::NeverFits(_)));
+        self.stopped_at_limit += u64::from(job.fate == Fate::StoppedAtLimit);
+        self.failed += u64::from(job.fate == Fate::Failed);
+        self.stops += u64::from(job.stops);
+        let waits: &WaitsByLimit = &job.waits;
+        for (sum, limit) in self.waits.iter_mut().zip(Limit::ALL) {
+            *sum = sum.after(waits.of(limit));
+        }
+    }
+
+    fn write(&self, figures: &mut BTreeMap<Figure, Measured<f64>>) {
+        let mut put = |figure, value: f64| figures.insert(figure, exactly(value));
+        put(Figure::NeverFit, self.never_fit as f64);
+        put(Figure::Stops, self.stops as f64);
+        put(Figure::StoppedAtLimit, self.stopped_at_limit as f64);
+        put(Figure::Failed, self.failed as f64);
+        for (figure, waits) in Figure::WAITS_BY_LIMIT.into_iter().zip(self.waits) {
+            put(figure, waits.0 as f64 / HOUR_MILLIS);
+        }
+    }
+}
+
+/// The time in which jobs come, and until the last could have ended. Most plays go on after it, but for no other jobs.
+fn weeks(workload: &Workload, scenario: &Scenario) -> f64 {
+    let ends = workload.jobs.iter().map(|job| job.submitted.after(job.runs)).max().unwrap_or_default();
+    let length = scenario.length.map_or(ends, |length| Micros::millis(length.0));
+    length.0 as f64 / WEEK_MICROS
+}
+
+fn write_costs(outcome: &ClusterOutcome, weeks: f64, all: &mut PlayFigures) {
+    let put_cost = |figures: &mut BTreeMap<Figure, Measured<f64>>, cost: u64| {
+        let cost = cost as f64 / DOLLAR_MICROS;
+        figures.insert(Figure::Cost, exactly(cost));
+        if weeks > 0.0 {
+            figures.insert(Figure::CostPerWeek, exactly(cost / weeks));
+        }
+    };
+    let put_nodes =
+        |figures: &mut BTreeMap<Figure, Measured<f64>>, time: &ByReason, cost: Option<ByReason>| {
+            figures.insert(Figure::VmHours, exactly(time.total() as f64 / HOUR_MILLIS));
+            if time.total() > 0 {
+                figures.insert(Figure::Use, exactly(time.work as f64 / time.total() as f64));
+            }
+            let Some(cost) = cost else { return };
+            put_cost(figures, cost.total());
+            let parts = [cost.work, cost.lost, cost.checkpoints, cost.boot, cost.idle, cost.drain];
+            for (figure, part) in Figure::COSTS_BY_REASON.into_iter().zip(parts) {
+                figures.insert(figure, exactly(part as f64 / DOLLAR_MICROS));
+            }
+        };
+    for pool in &outcome.pools {
+        let figures = all.entry(Group::Pool(Arc::from(&*pool.name))).or_default();
+        put_nodes(figures, &pool.vm_time, pool.cost);
+        figures.insert(Figure::MostVms, exactly(f64::from(pool.most_vms)));
+        figures.insert(Figure::Evictions, exactly(pool.evictions as f64));
+    }
+    let whole = all.entry(Group::All).or_default();
+    put_nodes(whole, &outcome.pools.iter().map(|pool| pool.vm_time).sum(), outcome.cost().ok());
+    whole.insert(
+        Figure::Evictions,
+        exactly(outcome.pools.iter().map(|pool| pool.evictions).sum::<u64>() as f64),
+    );
+    for team in &outcome.teams {
+        let group = team.team.clone().map_or(Group::NoTeam, Group::Team);
+        if let (Some(figures), Some(cost)) = (all.get_mut(&group), team.cost) {
+            put_cost(figures, cost);
+            figures.insert(Figure::VmHours, exactly(team.vm_time as f64 / HOUR_MILLIS));
+        }
+    }
+}
+
+fn exactly(value: f64) -> Measured<f64> {
+    Measured { value, at_least: false }
+}

@@ -1,0 +1,82 @@
+//! The jobs that a plan plays.
+
+use std::sync::Arc;
+
+use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::time::WallMicros;
+
+use tidegate_sim_base::Micros;
+
+pub mod generate;
+pub mod reactions;
+pub mod rows;
+pub mod scale;
+pub mod spot;
+pub mod trace;
+
+pub use generate::Generator;
+pub use reactions::{Reaction, reactions};
+pub use rows::{RowCounts, RowRule};
+pub use spot::{SpotTraces, read_spot};
+pub use trace::{DateOrder, SwfRules, TraceError, TraceFormat, TraceOptions, read, read_swf_rows};
+
+/// Jobs in the order of their submission.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Workload {
+    pub jobs: Vec<WorkloadJob>,
+    /// The date of moment 0, if the trace has dates.
+    pub begins: Option<WallMicros>,
+    /// Number of processors of the machine that the trace was recorded on, if the trace says it.
+    pub processors: Option<u32>,
+    /// What became of each row of the trace.
+    pub rows: RowCounts,
+    /// What a reader of the plan must know about these jobs: assumptions where the trace says nothing, as sentences.
+    pub notes: Vec<String>,
+}
+
+/// A job as it was submitted, and how long it then really ran.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct WorkloadJob {
+    /// The job's name or number in the trace.
+    pub name: Arc<str>,
+    /// Since the begin of the workload.
+    pub submitted: Micros,
+    /// Instances of a distributed job: all of them start, or none.
+    pub instances: u32,
+    /// What each instance needs.
+    pub needs: Resources,
+    /// Each instance gets a node of its own, of any size. `needs` is then empty.
+    pub whole_node: bool,
+    /// How long the job may run, as its user has said. No scheduler sees more than this. Only in Tidegate's own history
+    /// is it an expectation, which a job may exceed.
+    pub requested: Option<Micros>,
+    /// How long the job really runs.
+    pub runs: Micros,
+    pub user: Option<Arc<str>>,
+    /// The account, group or virtual cluster that the job is charged to.
+    pub team: Option<Arc<str>>,
+    /// The pool, partition or queue that the user asked for.
+    pub pool: Option<Arc<str>>,
+    /// From 0 to 100; more urgent jobs have more.
+    pub priority: Option<u8>,
+    /// How long the job waited when the trace was recorded.
+    pub waited: Option<Micros>,
+}
+
+impl WorkloadJob {
+    /// Processors, if each instance needs one and nothing else matters. A node of its own counts as one.
+    pub fn processors(&self) -> u32 {
+        let each = if self.whole_node { 1 } else { self.needs.vcpu };
+        self.instances.saturating_mul(each)
+    }
+
+    /// Microseconds that the job occupies processors, summed over them.
+    pub fn work(&self) -> u128 {
+        u128::from(self.processors()) * u128::from(self.runs.0)
+    }
+
+    /// How long the job runs if it is stopped when the time that its user has asked for is over.
+    pub fn runs_within_limit(&self) -> Micros {
+        self.requested.map_or(self.runs, |limit| self.runs.min(limit))
+    }
+}

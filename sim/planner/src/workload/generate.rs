@@ -1,0 +1,275 @@
+//! Jobs drawn from a seed, for clusters without a history.
+//!
+//! Each property has its own sequence of random numbers: a change of the sizes does not change when jobs arrive.
+
+use std::sync::Arc;
+
+use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::time::WallMicros;
+
+use super::{RowCounts, Workload, WorkloadJob};
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
+
+const HOUR: u64 = 3_600_000_000;
+const HOURS_OF_WEEK: usize = 168;
+/// 1970 began on a Thursday, three days after a Monday.
+const MONDAY_BEFORE_1970: u64 = 3 * 24 * HOUR;
+const MAX_JOBS: f64 = 20e6;
+/// Nine of ten normally distributed numbers are below the mean plus this many standard deviations.
+const NINE_OF_TEN: f64 = 1.281_551_565_544_6;
+
+/// What the jobs of a workload are like.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Generator {
+    /// Jobs are submitted for this long.
+    pub length: Micros,
+    /// The date of moment 0, a Monday at 00:00 UTC by default.
+    pub begins: Option<WallMicros>,
+    /// Jobs for each hour of the week from Monday 00:00 UTC: one number for all hours, 24 for the hours of each day, or 168.
+    pub hourly: Vec<f64>,
+    pub runs: RunTimes,
+    /// Users ask for up to this many times the run time, each factor with the same chance as its half. 0: they ask for none.
+    pub overestimate: u32,
+    /// What a job needs, with how often relative to the others.
+    pub sizes: Vec<(u32, JobSize)>,
+    /// The teams that submit, with how many jobs relative to the others. May be empty.
+    pub teams: Vec<(u32, Arc<str>)>,
+}
+
+/// How long jobs run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RunTimes {
+    Equal(Micros),
+    /// Exponentially distributed with this mean.
+    Exponential(Micros),
+    /// Half of the jobs are shorter than `median`, and nine of ten than `p90`. Between and beyond they are log-normally
+    /// distributed, as in most clusters: many short jobs, and a few very long ones.
+    LogNormal {
+        median: Micros,
+        p90: Micros,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JobSize {
+    pub instances: u32,
+    /// For each instance.
+    pub needs: Resources,
+}
+
+/// Why no jobs can be drawn.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum GeneratorError {
+    #[error(
+        "the rate of jobs has {0} numbers; write one for all hours, 24 for the hours of a day, or 168 for those of a week"
+    )]
+    Hours(usize),
+    #[error("{0} jobs an hour is no rate; write 0 or more")]
+    Rate(f64),
+    #[error("these rates give about {0:.0} jobs; at most 20 million can be drawn")]
+    TooMany(f64),
+    #[error("no size has a weight above 0, so no job can be drawn")]
+    NoSize,
+    #[error("a run time must be longer than 0, and the 90th percentile longer than the median")]
+    RunTimes,
+}
+
+impl Generator {
+    /// Draws the jobs. The same seed gives the same jobs on every machine.
+    pub fn draw(&self, seed: u64) -> Result<Workload, GeneratorError> {
+        self.check()?;
+        let stream = |name| Random::stream(seed, name);
+        let (mut arrivals, mut runs, mut sizes) = (stream("arrivals"), stream("run times"), stream("sizes"));
+        let (mut teams, mut limits) = (stream("teams"), stream("limits"));
+        let mut jobs = Vec::new();
+        let mut now = 0;
+        while let Some(submitted) = self.next_arrival(now, &mut arrivals) {
+            now = submitted;
+            let time = self.runs.draw(&mut runs);
+            let Some(size) = pick(&self.sizes, &mut sizes) else { break };
+            let team = pick(&self.teams, &mut teams);
+            // In hundredths.
+            let factor = limits.scale(100..=u64::from(self.overestimate.max(1)) * 100);
+            let requested = (self.overestimate > 0).then(|| Micros(time.saturating_mul(factor) / 100));
+            jobs.push(WorkloadJob {
+                name: (jobs.len() + 1).to_string().into(),
+                submitted: Micros(submitted),
+                instances: size.instances.max(1),
+                needs: size.needs,
+                requested,
+                runs: Micros(time),
+                team: team.cloned(),
+                ..WorkloadJob::default()
+            });
+        }
+        let rows = RowCounts { used: jobs.len() as u64, ..RowCounts::default() };
+        Ok(Workload { jobs, begins: self.begins, rows, ..Workload::default() })
+    }
+
+    fn check(&self) -> Result<(), GeneratorError> {
+        if !matches!(self.hourly.len(), 1 | 24 | HOURS_OF_WEEK) {
+            return Err(GeneratorError::Hours(self.hourly.len()));
+        }
+        if let Some(rate) = self.hourly.iter().find(|rate| !(0.0..1e9).contains(*rate)) {
+            return Err(GeneratorError::Rate(*rate));
+        }
+        let mean = self.hourly.iter().sum::<f64>() / self.hourly.len() as f64;
+        let jobs = mean * self.length.0 as f64 / HOUR as f64;
+        if jobs > MAX_JOBS {
+            return Err(GeneratorError::TooMany(jobs));
+        }
+        if self.sizes.iter().all(|(weight, _)| *weight == 0) {
+            return Err(GeneratorError::NoSize);
+        }
+        let valid = match self.runs {
+            RunTimes::Equal(time) | RunTimes::Exponential(time) => time.0 > 0,
+            RunTimes::LogNormal { median, p90 } => median.0 > 0 && p90 > median,
+        };
+        if valid { Ok(()) } else { Err(GeneratorError::RunTimes) }
+    }
+
+    /// The next submission after `now`. Each hour has its own rate, and forgets how long nothing came.
+    fn next_arrival(&self, mut now: u64, random: &mut Random) -> Option<u64> {
+        let since_monday = self.begins.map_or(0, |begins| begins.0 + MONDAY_BEFORE_1970);
+        loop {
+            if now >= self.length.0 {
+                return None;
+            }
+            let clock = since_monday + now;
+            let hour = clock / HOUR;
+            let rate = self.hourly[(hour as usize % HOURS_OF_WEEK) % self.hourly.len()];
+            let end = now + (hour + 1) * HOUR - clock;
+            if rate > 0.0 {
+                let gap = random.exponential((HOUR as f64 / rate) as u64);
+                if now.saturating_add(gap) < end.min(self.length.0) {
+                    return Some(now + gap);
+                }
+            }
+            now = end;
+        }
+    }
+}
+
+impl RunTimes {
+    /// A run time in microseconds.
+    fn draw(&self, random: &mut Random) -> u64 {
+        let time = match *self {
+            RunTimes::Equal(time) => time.0,
+            RunTimes::Exponential(mean) => random.exponential(mean.0),
+            RunTimes::LogNormal { median, p90 } => {
+                let spread = libm::log(p90.0 as f64 / median.0 as f64) / NINE_OF_TEN;
+                (median.0 as f64 * libm::exp(spread * normal(random))) as u64
+            }
+        };
+        // Longer than a year is no job but a service.
+        time.clamp(1, 365 * 24 * HOUR)
+    }
+}
+
+/// A normally distributed number by the method of Box and Muller. The functions of `libm` give the same on every machine.
+fn normal(random: &mut Random) -> f64 {
+    let mut uniform = || ((random.bits() >> 11) + 1) as f64 / (1u64 << 53) as f64;
+    let (radius, angle) = (uniform(), uniform());
+    libm::sqrt(-2.0 * libm::log(radius)) * libm::cos(std::f64::consts::TAU * angle)
+}
+
+/// Picks by weight; `None` if there is nothing to pick.
+fn pick<'a, T>(from: &'a [(u32, T)], random: &mut Random) -> Option<&'a T> {
+    let mut left = random.below(from.iter().map(|(weight, _)| u64::from(*weight)).sum());
+    from.iter().find_map(|(weight, item)| match left.checked_sub(u64::from(*weight)) {
+        Some(rest) => {
+            left = rest;
+            None
+        }
+        None => Some(item),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WEEK: u64 = 168 * HOUR;
+
+    fn size(vcpu: u32) -> JobSize {
+        JobSize { instances: 1, needs: Resources { vcpu, ..Resources::default() } }
+    }
+
+    fn generator() -> Generator {
+        Generator {
+            length: Micros(10 * WEEK),
+            begins: None,
+            hourly: vec![10.0],
+            runs: RunTimes::LogNormal { median: Micros::seconds(600), p90: Micros::seconds(7200) },
+            overestimate: 10,
+            sizes: vec![(3, size(4)), (1, size(32)), (0, size(99))],
+            teams: vec![(1, "vision".into()), (1, "speech".into())],
+        }
+    }
+
+    fn share(jobs: &[WorkloadJob], test: impl Fn(&WorkloadJob) -> bool) -> f64 {
+        jobs.iter().filter(|job| test(job)).count() as f64 / jobs.len() as f64
+    }
+
+    #[test]
+    fn jobs_follow_the_parameters() {
+        let jobs = generator().draw(1).unwrap().jobs;
+        // 16,800 are expected, with a standard deviation of 130.
+        assert!((16_300..17_300).contains(&jobs.len()), "{}", jobs.len());
+        assert!(jobs.is_sorted_by_key(|job| job.submitted));
+        let shares = [
+            (share(&jobs, |job| job.runs < Micros::seconds(600)), 0.5),
+            (share(&jobs, |job| job.runs < Micros::seconds(7200)), 0.9),
+            (share(&jobs, |job| job.needs.vcpu == 4), 0.75),
+            (share(&jobs, |job| job.team.as_deref() == Some("vision")), 0.5),
+            (share(&jobs, |job| job.needs.vcpu == 99), 0.0),
+        ];
+        for (at, (ours, expected)) in shares.into_iter().enumerate() {
+            assert!((ours - expected).abs() < 0.016, "share {at} is {ours} instead of {expected}");
+        }
+        assert!(jobs.iter().all(|job| job.requested.is_some_and(|asked| asked.0 >= job.runs.0)));
+        assert!(jobs.iter().all(|job| job.requested.is_some_and(|asked| asked.0 <= 10 * job.runs.0)));
+    }
+
+    #[test]
+    fn the_rate_follows_the_hours_of_the_week() {
+        let mut hourly = vec![0.0; HOURS_OF_WEEK];
+        // Tuesday from 09:00 to 10:00.
+        hourly[33] = 500.0;
+        let in_hour = |jobs: &[WorkloadJob], begins: u64, hour: u64| {
+            jobs.iter().all(|job| (begins + job.submitted.0) / HOUR % 168 == hour)
+        };
+        let monday = Generator { hourly: hourly.clone(), ..generator() }.draw(1).unwrap();
+        assert!((4_700..5_300).contains(&monday.jobs.len()) && in_hour(&monday.jobs, 0, 33));
+        // 2026-12-24 was a Thursday.
+        let begins = 1_798_070_400_000_000 + HOUR / 3;
+        let dated = Generator { hourly, begins: Some(WallMicros(begins)), ..generator() }.draw(1).unwrap();
+        assert!(dated.jobs.len() > 4_000 && in_hour(&dated.jobs, 3 * 24 * HOUR + HOUR / 3, 33));
+    }
+
+    #[test]
+    fn other_sizes_do_not_change_when_jobs_arrive() {
+        let before = generator().draw(5).unwrap().jobs;
+        let after = Generator { sizes: vec![(1, size(64))], ..generator() }.draw(5).unwrap().jobs;
+        let times =
+            |jobs: &[WorkloadJob]| jobs.iter().map(|job| (job.submitted, job.runs)).collect::<Vec<_>>();
+        assert_eq!(times(&before), times(&after));
+        assert_ne!(times(&before), times(&generator().draw(6).unwrap().jobs));
+    }
+
+    #[test]
+    fn impossible_parameters_are_refused() {
+        let wrong = [
+            (Generator { hourly: vec![1.0; 7], ..generator() }, GeneratorError::Hours(7)),
+            (Generator { hourly: vec![-1.0], ..generator() }, GeneratorError::Rate(-1.0)),
+            (Generator { sizes: Vec::new(), ..generator() }, GeneratorError::NoSize),
+            (Generator { runs: RunTimes::Equal(Micros(0)), ..generator() }, GeneratorError::RunTimes),
+        ];
+        for (generator, error) in wrong {
+            assert_eq!(generator.draw(1), Err(error));
+        }
+        let many = Generator { hourly: vec![1e8], ..generator() }.draw(1);
+        assert!(matches!(many, Err(GeneratorError::TooMany(_))));
+    }
+}

@@ -1,0 +1,78 @@
+//! Jobs that were submitted because an earlier one had ended.
+//!
+//! People often wait for a result before they submit the next job. On a slower or faster cluster they would submit it later or
+//! earlier, and a replay with the recorded times would misjudge the load.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::sync::Arc;
+
+use super::Workload;
+use tidegate_sim_base::Micros;
+
+/// A job that is submitted later than this after the end of an earlier one is no reaction to it.
+const LONGEST_THOUGHT: Micros = Micros::seconds(20 * 60);
+
+/// How a job depends on an earlier one of the same user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reaction {
+    /// The place of the earlier job in the workload.
+    pub to: usize,
+    /// Time between the end of the earlier job and the submission of this one.
+    pub after: Micros,
+}
+
+/// When a job ended, and its place in the workload.
+type End = (Micros, usize);
+
+/// For each job, the job to whose end its user reacted. Only traces with users and waits tell it.
+pub fn reactions(workload: &Workload) -> Vec<Option<Reaction>> {
+    let mut running: BTreeMap<&Arc<str>, BinaryHeap<Reverse<End>>> = BTreeMap::new();
+    let mut ended: BTreeMap<&Arc<str>, End> = BTreeMap::new();
+    let mut found = Vec::with_capacity(workload.jobs.len());
+    for (at, job) in workload.jobs.iter().enumerate() {
+        let (Some(user), Some(waited)) = (&job.user, job.waited) else {
+            found.push(None);
+            continue;
+        };
+        let jobs = running.entry(user).or_default();
+        while let Some(Reverse(next)) = jobs.peek().copied().filter(|Reverse((end, _))| *end <= job.submitted)
+        {
+            jobs.pop();
+            ended.insert(user, next);
+        }
+        let reaction =
+            ended.get(user).map(|(end, to)| Reaction { to: *to, after: job.submitted.since(*end) });
+        found.push(reaction.filter(|reaction| reaction.after <= LONGEST_THOUGHT));
+        jobs.push(Reverse((job.submitted.after(waited).after(job.runs), at)));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::workload::WorkloadJob;
+
+    #[test]
+    fn a_job_follows_the_last_one_of_its_user_that_had_ended() {
+        let job = |user: &str, submitted, waited, runs| WorkloadJob {
+            user: Some(user.into()),
+            submitted: Micros::seconds(submitted),
+            waited: Some(Micros::seconds(waited)),
+            runs: Micros::seconds(runs),
+            ..WorkloadJob::default()
+        };
+        let jobs = vec![
+            job("ann", 0, 10, 90),
+            job("ann", 50, 0, 1000),
+            job("bob", 100, 0, 5),
+            job("ann", 160, 0, 10),
+            job("ann", 2000, 0, 10),
+            job("ann", 9000, 0, 10),
+        ];
+        let workload = Workload { jobs, ..Workload::default() };
+        let reaction = |to, after| Some(Reaction { to, after: Micros::seconds(after) });
+        assert_eq!(reactions(&workload), [None, None, None, reaction(0, 60), reaction(1, 950), None]);
+    }
+}

@@ -1,0 +1,234 @@
+//! Traces of spot VMs: how many were available over time, and what they cost. They are no jobs; a simulated cloud uses them
+//! for evictions.
+
+use std::collections::BTreeMap;
+use std::io::BufRead;
+use std::sync::Arc;
+
+use serde::Deserialize;
+
+use super::trace::table::{Header, Row, Table};
+use super::trace::values::Values;
+use super::trace::{JsonText, Lines, RowRefusal, TraceError, json, text};
+use super::{RowCounts, RowRule};
+use tidegate_sim_base::Micros;
+
+const NO_SPAN: RowRule = RowRule("it ends before it begins");
+const NO_VALUE: RowRule = RowRule("a value is missing");
+const OVERLAP: RowRule = RowRule("it begins before the row above it ends");
+
+/// Named series of a file, for example one for each zone and size.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SpotTraces {
+    /// How many VMs were available.
+    pub available: BTreeMap<Arc<str>, Series>,
+    /// In millionths of a US dollar for an hour of a VM.
+    pub prices: BTreeMap<Arc<str>, Series>,
+    pub rows: RowCounts,
+}
+
+/// A number that changes over time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Series {
+    steps: Vec<Step>,
+}
+
+/// A span of time with the same value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// Since the begin of the trace.
+    pub from: Micros,
+    pub until: Micros,
+    pub value: u64,
+}
+
+impl Series {
+    /// In the order of time, without overlap. Neighbours differ in value, or have a gap between them.
+    pub fn steps(&self) -> &[Step] {
+        &self.steps
+    }
+
+    /// The value at a moment; `None` where the trace has a gap or has ended.
+    pub fn at(&self, moment: Micros) -> Option<u64> {
+        let next = self.steps.partition_point(|step| step.from <= moment);
+        let step = self.steps[..next].last()?;
+        (moment < step.until).then_some(step.value)
+    }
+
+    /// The end of the last step.
+    pub fn end(&self) -> Micros {
+        self.steps.last().map_or(Micros(0), |step| step.until)
+    }
+
+    /// `false` if the step begins before the last one ends.
+    fn push(&mut self, step: Step) -> bool {
+        match self.steps.last_mut() {
+            Some(last) if step.from < last.until => return false,
+            Some(last) if step.from == last.until && step.value == last.value => last.until = step.until,
+            _ => self.steps.push(step),
+        }
+        true
+    }
+}
+
+/// Whether a table has a series in its rows.
+pub(crate) fn is_header(header: &Header) -> bool {
+    header.has(&["starts"]) && header.has(&["ends"]) && header.has(&["available", "usdperh"])
+}
+
+/// Reads a trace in the form of SkyPilot's `spot-traces` (JSON), or a table with the columns `trace`, `start_s`, `end_s`, and
+/// `available` or `usd_per_h`. Both may be gzipped.
+pub fn read_spot(reader: impl BufRead) -> Result<SpotTraces, TraceError> {
+    let text = text::decode(reader)?;
+    if text.begins_as_json() {
+        return read_ticks(text.reader());
+    }
+    let table = Table::open(Lines::new(text.reader()), &is_header).map_err(|error| TraceError {
+        problem:
+            "a trace of spot VMs has the columns `trace`, `start_s`, `end_s`, and `available` or `usd_per_h`"
+                .into(),
+        ..error
+    })?;
+    read_steps(table)
+}
+
+fn read_steps<R: BufRead>(mut table: Table<R>) -> Result<SpotTraces, TraceError> {
+    let find = |name| table.header().find(&[name]);
+    let (name, from, until) = (find("trace"), find("starts"), find("ends"));
+    let (available, price) = (find("available"), find("usdperh"));
+    let mut values = Values::new(None, table.separator());
+    let mut row = Row::new();
+    let (mut traces, mut first) = (SpotTraces::default(), None);
+    while table.next(&mut row)? {
+        let cell =
+            |column: Option<usize>| table.cell(&row, column.unwrap_or(usize::MAX)).map_err(RowRefusal::Trace);
+        let mut read = || -> Result<(), RowRefusal> {
+            let from = values.duration(&cell(from)?)?.ok_or(NO_VALUE)?;
+            let until = values.duration(&cell(until)?)?.ok_or(NO_VALUE)?;
+            if from < 0 || until <= from {
+                return Err(NO_SPAN.into());
+            }
+            let (from, until) = (Micros(from.unsigned_abs()), Micros(until.unsigned_abs()));
+            let name = cell(name)?.text;
+            for (column, is_price) in [(available, false), (price, true)] {
+                if column.is_none() {
+                    continue;
+                }
+                let value = match is_price {
+                    true => values.number(&cell(column)?)?.map(dollars),
+                    false => values.count(&cell(column)?)?.map(u64::from),
+                };
+                let series = if is_price { &mut traces.prices } else { &mut traces.available };
+                let step = Step { from, until, value: value.ok_or(NO_VALUE)? };
+                if !series.entry(Arc::from(&*name)).or_default().push(step) {
+                    return Err(OVERLAP.into());
+                }
+            }
+            Ok(())
+        };
+        match read() {
+            Ok(()) => traces.rows.use_row(),
+            Err(RowRefusal::Row(reason)) => traces.rows.leave_out(row.line, reason),
+            Err(RowRefusal::Value(reason, error)) => {
+                traces.rows.leave_out(row.line, reason);
+                first.get_or_insert(error);
+            }
+            Err(RowRefusal::Trace(error)) => return Err(error.with_row(table.last())),
+        }
+    }
+    values.check()?;
+    match traces.available.is_empty() && traces.prices.is_empty() {
+        true => Err(first.unwrap_or_else(|| TraceError::new("the trace has no rows that can be used"))),
+        false => Ok(traces),
+    }
+}
+
+/// A price in millionths of a dollar.
+fn dollars(price: f64) -> u64 {
+    (price.clamp(0.0, 1e9) * 1e6).round() as u64
+}
+
+/// A trace as SkyPilot publishes it: a value for each tick.
+#[derive(Deserialize)]
+struct Ticks {
+    metadata: SpotMetadata,
+    data: Vec<u32>,
+    #[serde(default)]
+    prices: Vec<f64>,
+}
+
+#[derive(Deserialize)]
+struct SpotMetadata {
+    gap_seconds: f64,
+}
+
+fn read_ticks(reader: impl BufRead) -> Result<SpotTraces, TraceError> {
+    let line = std::cell::Cell::new(1);
+    let ticks: Ticks =
+        serde_json::from_reader(JsonText::new(reader, &line)).map_err(|error| json::error(&error))?;
+    let gap = ticks.metadata.gap_seconds;
+    if !(0.001..=1e6).contains(&gap) {
+        return Err(TraceError::new(format!(
+            "`gap_seconds` is {gap}; it is the time between two values, such as 300"
+        )));
+    }
+    let gap = (gap * 1e6).round() as u64;
+    let series = |values: &mut dyn Iterator<Item = u64>| {
+        let mut series = Series::default();
+        for (at, value) in values.enumerate() {
+            let from = (at as u64).saturating_mul(gap);
+            series.push(Step { from: Micros(from), until: Micros(from.saturating_add(gap)), value });
+        }
+        BTreeMap::from([(Arc::from(""), series)])
+    };
+    let prices = match ticks.prices.is_empty() {
+        true => BTreeMap::new(),
+        false => series(&mut ticks.prices.iter().copied().map(dollars)),
+    };
+    Ok(SpotTraces {
+        available: series(&mut ticks.data.iter().copied().map(u64::from)),
+        prices,
+        rows: RowCounts { used: ticks.data.len() as u64, ..RowCounts::default() },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn step(from: u64, until: u64, value: u64) -> Step {
+        Step { from: Micros::seconds(from), until: Micros::seconds(until), value }
+    }
+
+    #[test]
+    fn a_table_gives_a_series_for_each_trace() {
+        let text =
+            "trace,start_s,end_s,available\na,0,10,1\nb,0,5,0\na,10,30,1\na,40,50,0\na,45,60,1\na,9,9,1\n";
+        let traces = read_spot(text.as_bytes()).unwrap();
+        let a = &traces.available["a"];
+        assert_eq!(a.steps(), [step(0, 30, 1), step(40, 50, 0)]);
+        assert_eq!(
+            [0, 29, 30, 45, 50].map(|at| a.at(Micros::seconds(at))),
+            [Some(1), Some(1), None, Some(0), None]
+        );
+        assert_eq!(a.end(), Micros::seconds(50));
+        assert_eq!((traces.rows.used, traces.rows.total()), (4, 6));
+        assert_eq!(traces.rows.left_out[&OVERLAP].first_lines, [6]);
+    }
+
+    #[test]
+    fn ticks_become_steps() {
+        let text =
+            r#"{"metadata": {"gap_seconds": 300}, "data": [0, 16, 16], "prices": [1.2754, 1.2754, 1.3]}"#;
+        let traces = read_spot(text.as_bytes()).unwrap();
+        assert_eq!(traces.available[""].steps(), [step(0, 300, 0), step(300, 900, 16)]);
+        assert_eq!(traces.prices[""].steps(), [step(0, 600, 1_275_400), step(600, 900, 1_300_000)]);
+        assert_eq!(traces.rows.total(), 3);
+    }
+
+    #[test]
+    fn jobs_are_no_spot_trace() {
+        let error = read_spot(&b"job_id,submit_s,procs,run_s\n0,0,1,5\n"[..]).unwrap_err();
+        assert!(error.to_string().starts_with("line 1: a trace of spot VMs has the columns"), "{error}");
+    }
+}

@@ -1,0 +1,220 @@
+//! Runs as Tidegate prints them (`tidegate run list --output json`, `GET /runs`, `GET /runs/NAME`), and the
+//! `cluster_job_log` of Microsoft's Philly clusters. Several lists or runs may follow one another.
+
+use std::cell::Cell as Shared;
+use std::sync::Arc;
+
+use serde::de::DeserializeSeed;
+use tidegate_scheduler::resources::Resources;
+
+use super::super::{RowRule, Workload, WorkloadJob};
+use super::dates::TraceTime;
+use super::drafts::{Draft, Drafts, NEVER_RAN, NOT_SUBMITTED};
+use super::size::{ROUNDED, Size};
+use super::table::TableCell;
+use super::text::TraceText;
+use super::values::Values;
+use super::{JsonText, RowRefusal, TraceError, TraceOptions, json};
+use tidegate_sim_base::Micros;
+
+mod record;
+
+use record::{HistoryRecord, RecordedAttempt, Records};
+
+const NOT_STARTED: RowRule = RowRule("it had not started, so its run time is unknown");
+const ELEMENTS: RowRule = RowRule("it has several elements, and a list does not say how long each ran");
+const ALIKE: RowRule =
+    RowRule("it has several elements; all count with the run time of the one that is described");
+const RESTARTED: RowRule = RowRule("it was started more than once; its run times were added");
+
+pub(crate) fn read(text: TraceText<'_>, options: &TraceOptions) -> Result<Workload, TraceError> {
+    let line = Shared::new(1);
+    let mut parser = serde_json::Deserializer::from_reader(JsonText::new(text.reader(), &line));
+    let mut jobs = HistoryJobs {
+        drafts: Drafts::default(),
+        values: Values::new(options.dates, b','),
+        node_gpus: options.node_gpus,
+        no_needs: false,
+        philly: false,
+    };
+    let mut stopped = None;
+    let mut take =
+        |line: u64, record: HistoryRecord| jobs.take(line, &record).map_err(|error| stopped = Some(error));
+    let parsed = loop {
+        if let Err(error) = (Records { take: &mut take, line: &line }).deserialize(&mut parser) {
+            break Err(error);
+        }
+        if parser.end().is_ok() {
+            break Ok(());
+        }
+    };
+    if let Some(error) = stopped {
+        return Err(error);
+    }
+    parsed.map_err(|error| json::error(&error))?;
+    jobs.finish()
+}
+
+struct HistoryJobs {
+    drafts: Drafts,
+    values: Values,
+    node_gpus: u32,
+    /// A run did not say what it needs.
+    no_needs: bool,
+    philly: bool,
+}
+
+impl HistoryJobs {
+    fn take(&mut self, line: u64, record: &HistoryRecord) -> Result<(), TraceError> {
+        let draft = match record.jobid.is_some() {
+            true => self.philly(line, record),
+            false => self.run(line, record),
+        };
+        self.drafts.add(line, draft)
+    }
+
+    fn finish(mut self) -> Result<Workload, TraceError> {
+        if self.values.no_zone {
+            self.drafts.note("The trace names no time zone; its dates were read as UTC.");
+        }
+        if self.philly {
+            self.drafts
+                .note("The trace does not say how many processors a job has; each GPU counts with one.");
+        }
+        if self.no_needs {
+            self.drafts.note(
+                "A list of runs does not say what they need, so each run gets a whole node. `tidegate run show` says it.",
+            );
+        }
+        self.drafts.finish()
+    }
+
+    fn moment(
+        &mut self,
+        line: u64,
+        column: &str,
+        text: Option<&str>,
+    ) -> Result<Option<TraceTime>, RowRefusal> {
+        let Some(text) = text else { return Ok(None) };
+        let moment = self.values.moment(&TableCell { line, column, text: text.into() })?;
+        if let Some(moment) = moment {
+            self.drafts.see(moment);
+        }
+        Ok(moment)
+    }
+
+    /// A run of Tidegate.
+    fn run(&mut self, line: u64, record: &HistoryRecord) -> Result<Draft, RowRefusal> {
+        let submitted =
+            self.moment(line, "submitted_at", record.submitted.as_deref())?.ok_or(NOT_SUBMITTED)?;
+        let started = self.moment(line, "started_at", record.started.as_deref())?.ok_or(NOT_STARTED)?;
+        let ended = self.moment(line, "ended_at", record.ended.as_deref())?;
+        let (known, open) = self.attempts(line, &record.attempts)?;
+        let count = record.count.unwrap_or(1).max(1);
+        let is_array = count > 1 && record.gang.is_none();
+        if is_array && known == 0 {
+            return Err(ELEMENTS.into());
+        }
+        let runs = match known {
+            0 => {
+                ended.map_or(0, |ended| ended.micros().saturating_sub(started.micros()).max(0).unsigned_abs())
+            }
+            known => known,
+        };
+        let (needs, whole_node) = match &record.need {
+            Some(need) if !need.whole_node => {
+                let gpu_milli = (need.gpus.clamp(0.0, 1e6) * 1000.0).round() as u32;
+                (Resources { vcpu: need.vcpu, memory_mib: need.memory_mib, gpu_milli }, false)
+            }
+            need => {
+                self.no_needs |= need.is_none();
+                (Resources::default(), true)
+            }
+        };
+        let expected =
+            record.expected_seconds.filter(|seconds| (0.0..1e10).contains(seconds) && *seconds > 0.0);
+        let job = WorkloadJob {
+            name: Arc::from(record.name.as_deref().unwrap_or_default()),
+            instances: if is_array { 1 } else { count },
+            needs,
+            whole_node,
+            requested: expected.map(|seconds| Micros((seconds * 1e6) as u64)),
+            runs: Micros(runs),
+            user: self.drafts.name(record.user.as_deref().unwrap_or_default()),
+            team: self.drafts.name(record.team.as_deref().unwrap_or_default()),
+            pool: self.drafts.name(record.pool.as_deref().unwrap_or_default()),
+            priority: record.priority,
+            waited: Some(Micros(started.micros().saturating_sub(submitted.micros()).max(0).unsigned_abs())),
+            ..WorkloadJob::default()
+        };
+        let mut draft = Draft::new(line, submitted, job);
+        if is_array {
+            draft.elements = count;
+            draft.repair(ALIKE);
+        }
+        if record.attempts.len() > 1 && known > 0 {
+            draft.repair(RESTARTED);
+        }
+        if ended.is_none() {
+            draft.runs_since = open.or(Some(started));
+        }
+        Ok(draft)
+    }
+
+    /// A job of Philly. It has the GPUs of its last attempt.
+    fn philly(&mut self, line: u64, record: &HistoryRecord) -> Result<Draft, RowRefusal> {
+        self.philly = true;
+        let submitted =
+            self.moment(line, "submitted_time", record.submitted.as_deref())?.ok_or(NOT_SUBMITTED)?;
+        let last = record.attempts.last().ok_or(NEVER_RAN)?;
+        let (known, open) = self.attempts(line, &record.attempts)?;
+        let started = self.moment(line, "start_time", record.attempts[0].started.as_deref())?;
+        let hosts = u32::try_from(last.detail.len()).unwrap_or(u32::MAX);
+        let gpus = last.detail.iter().map(|host| host.gpus.len()).sum::<usize>();
+        let size =
+            Size { nodes: Some(hosts), gpus: u32::try_from(gpus).unwrap_or(u32::MAX), ..Size::default() };
+        let parts = size.divide(self.node_gpus)?;
+        let waited = started.map(|started| started.micros().saturating_sub(submitted.micros()).max(0));
+        let job = WorkloadJob {
+            name: Arc::from(record.jobid.as_deref().unwrap_or_default()),
+            instances: parts.count,
+            needs: parts.needs,
+            runs: Micros(known),
+            user: self.drafts.name(record.user.as_deref().unwrap_or_default()),
+            team: self.drafts.name(record.team.as_deref().unwrap_or_default()),
+            waited: waited.map(|waited| Micros(waited.unsigned_abs())),
+            ..WorkloadJob::default()
+        };
+        let mut draft = Draft::new(line, submitted, job);
+        draft.runs_since = open;
+        if record.attempts.len() > 1 {
+            draft.repair(RESTARTED);
+        }
+        if parts.rounded {
+            draft.repair(ROUNDED);
+        }
+        Ok(draft)
+    }
+
+    /// The run time of all attempts that have ended, and the start of the last one if it has not.
+    fn attempts(
+        &mut self,
+        line: u64,
+        attempts: &[RecordedAttempt],
+    ) -> Result<(u64, Option<TraceTime>), RowRefusal> {
+        let (mut known, mut open) = (0u64, None);
+        for attempt in attempts {
+            let started = self.moment(line, "attempts.started", attempt.started.as_deref())?;
+            let ended = self.moment(line, "attempts.ended", attempt.ended.as_deref())?;
+            open = if ended.is_none() { started } else { None };
+            if let (Some(started), Some(ended)) = (started, ended) {
+                let span = ended.micros().saturating_sub(started.micros()).max(0);
+                known = known.saturating_add(span.unsigned_abs());
+            }
+        }
+        Ok((known, open))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,227 @@
+//! The Standard Workload Format: comments that begin with `;`, and a job in each line of 18 numbers.
+//!
+//! 1 job, 2 submission, 3 wait, 4 run time, 5 processors used, 8 processors requested, 9 time requested, 10 memory requested
+//! (KiB per processor), 12 user, 13 group, 15 queue, 16 partition. Times are in seconds, and -1 means unknown.
+
+use std::io::BufRead;
+use std::sync::Arc;
+
+use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::time::WallMicros;
+
+use super::super::{RowRule, Workload, WorkloadJob};
+use super::dates::TraceTime;
+use super::drafts::{Draft, Drafts};
+use super::error::excerpt;
+use super::{Lines, RowRefusal, TraceError, TraceOptions, text};
+use tidegate_sim_base::Micros;
+
+const COLUMNS: usize = 18;
+const MAX_SECONDS: f64 = 1e10;
+
+const TOO_LARGE: RowRule = RowRule("it is larger than the machine");
+const NO_PROCESSORS: RowRule = RowRule("it has no number of processors");
+const NO_RUN_TIME: RowRule = RowRule("its run time is 0 or unknown");
+const NO_LIMIT: RowRule = RowRule("it has no requested time, unlike other jobs");
+const BEFORE: RowRule = RowRule("it was submitted before the log begins");
+const COPIED: RowRule = RowRule("only one number of processors was known; it counts as used and requested");
+const TEN_SECONDS: RowRule = RowRule("its run time is negative; it counts as 10 seconds");
+const ASSUMED: RowRule = RowRule("it has no requested time; the run time counts as requested");
+
+/// How the rows of a log are selected and repaired. Published figures depend on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SwfRules {
+    /// Gaussier et al., "Improving Backfilling by using Machine Learning to Predict Running Times" (2015): jobs without run
+    /// time, size or requested time are left out, and run times are cut to the requested time. A log in which no job has a
+    /// requested time is read without.
+    #[default]
+    Gaussier,
+    /// Zhang et al., "RLScheduler" (2020): a job has the larger of both numbers of processors, and its run time counts as
+    /// requested where no time was.
+    Zhang,
+}
+
+/// Whether a text begins like a log in this format.
+pub(crate) fn begins(lines: &[Vec<u8>]) -> bool {
+    let first = lines.iter().map(|line| line.trim_ascii()).find(|line| !line.is_empty());
+    first.is_some_and(|line| {
+        let numbers = fields(line).filter(|field| number(field).is_some()).count();
+        // A table may begin with an unnamed column.
+        let comment = line.starts_with(b";") && (line.starts_with(b"; ") || !line[1..].contains(&b';'));
+        comment || (numbers == COLUMNS && fields(line).count() == COLUMNS)
+    })
+}
+
+pub(crate) fn read<R: BufRead>(mut lines: Lines<R>, options: &TraceOptions) -> Result<Workload, TraceError> {
+    let (mut drafts, mut line, mut header) = (Drafts::default(), Vec::new(), SwfHeader::default());
+    while lines.take(&mut line)? {
+        let text = line.trim_ascii();
+        if let Some(comment) = text.strip_prefix(b";") {
+            header.read(&String::from_utf8_lossy(comment));
+        } else if !text.is_empty() {
+            let number = lines.number();
+            let row = numbers(number, text);
+            let draft = row.and_then(|row| draft(number, &row, header.machine(), options.swf, &mut drafts));
+            drafts.add(number, draft)?;
+        }
+    }
+    if drafts.any(|draft| draft.job.requested.is_some()) {
+        drafts.leave_out(NO_LIMIT, |draft| draft.job.requested.is_none());
+    }
+    drafts.processors = header.machine();
+    drafts.begins = header.unix_start.map(|seconds| WallMicros(seconds.saturating_mul(1_000_000)));
+    match (&header.zone, drafts.begins) {
+        (Some(zone), Some(_)) => drafts.note(format!("The machine stood in {zone}; dates are in UTC.")),
+        (_, None) => drafts.note("The log has no UnixStartTime, so its jobs have no dates.".to_owned()),
+        _ => {}
+    }
+    drafts.finish()
+}
+
+/// Reads the rows of a log as they are, for studies that select and repair jobs by rules of their own.
+pub fn read_swf_rows(reader: impl BufRead) -> Result<Vec<[f64; COLUMNS]>, TraceError> {
+    let mut lines = Lines::new(text::decode(reader)?.reader());
+    let (mut rows, mut line) = (Vec::new(), Vec::new());
+    while lines.take(&mut line)? {
+        let text = line.trim_ascii();
+        if !text.is_empty() && !text.starts_with(b";") {
+            rows.push(numbers(lines.number(), text).map_err(|refusal| match refusal {
+                RowRefusal::Value(_, error) | RowRefusal::Trace(error) => error,
+                RowRefusal::Row(reason) => TraceError::at(lines.number(), reason.0),
+            })?);
+        }
+    }
+    Ok(rows)
+}
+
+/// What the comments say about the machine.
+#[derive(Default)]
+struct SwfHeader {
+    processors: Option<u32>,
+    nodes: Option<u32>,
+    unix_start: Option<u64>,
+    zone: Option<String>,
+}
+
+impl SwfHeader {
+    fn read(&mut self, comment: &str) {
+        let Some((key, value)) = comment.split_once(':') else { return };
+        let value = value.trim();
+        match key.trim() {
+            "MaxProcs" => self.processors = value.parse().ok().filter(|count| *count > 0),
+            "MaxNodes" => self.nodes = value.parse().ok().filter(|count| *count > 0),
+            "UnixStartTime" => self.unix_start = value.parse().ok().filter(|seconds| *seconds > 0),
+            "TimeZoneString" => self.zone = Some(excerpt(value)),
+            _ => {}
+        }
+    }
+
+    fn machine(&self) -> Option<u32> {
+        self.processors.or(self.nodes)
+    }
+}
+
+/// Fields between spaces, or between the commas and semicolons of a spreadsheet.
+fn fields(line: &[u8]) -> impl Iterator<Item = &[u8]> {
+    line.split(|byte| matches!(byte, b' ' | b'\t' | b',' | b';')).filter(|field| !field.is_empty())
+}
+
+fn number(field: &[u8]) -> Option<f64> {
+    std::str::from_utf8(field).ok()?.parse().ok().filter(|number: &f64| number.abs() <= MAX_SECONDS)
+}
+
+fn numbers(line: u64, text: &[u8]) -> Result<[f64; COLUMNS], RowRefusal> {
+    let mut row = [-1.0; COLUMNS];
+    let mut count = 0;
+    for field in fields(text) {
+        if count < COLUMNS {
+            row[count] = number(field).ok_or_else(|| {
+                let problem = format!(
+                    "`{}` is not a number; write -1 for what is unknown",
+                    excerpt(&String::from_utf8_lossy(field))
+                );
+                let column = Some(format!("{}", count + 1));
+                RowRefusal::Value(
+                    RowRule("a value is not a number"),
+                    TraceError { column, ..TraceError::at(line, problem) },
+                )
+            })?;
+        }
+        count += 1;
+    }
+    if count != COLUMNS {
+        let problem =
+            format!("the row has {count} numbers instead of {COLUMNS}; write -1 for what is unknown");
+        let error = TraceError::at(line, problem).with_row(text);
+        return Err(RowRefusal::Value(RowRule("it does not have 18 numbers"), error));
+    }
+    Ok(row)
+}
+
+fn draft(
+    line: u64,
+    row: &[f64; COLUMNS],
+    machine: Option<u32>,
+    rules: SwfRules,
+    drafts: &mut Drafts,
+) -> Result<Draft, RowRefusal> {
+    // By the numbers of the columns, as the format counts them.
+    let column = |number: usize| row[number - 1];
+    let micros = |seconds: f64| Micros((seconds * 1e6).round() as u64);
+    let (submitted, waited, limit) = (column(2), column(3), column(9));
+    let (used, asked) = (column(5), column(8));
+    let instances = size(used, asked, machine, rules)?;
+    let runs = if rules == SwfRules::Zhang && column(4) < 0.0 { 10.0 } else { column(4) };
+    if runs <= 0.0 {
+        return Err(NO_RUN_TIME.into());
+    }
+    if submitted < 0.0 {
+        return Err(BEFORE.into());
+    }
+    let mut name = |number: f64| if number >= 0.0 { drafts.name(&number.to_string()) } else { None };
+    let memory_mib = (column(10).max(0.0) / 1024.0).ceil() as u64;
+    let job = WorkloadJob {
+        name: Arc::from(column(1).to_string()),
+        instances,
+        needs: Resources { vcpu: 1, memory_mib, gpu_milli: 0 },
+        requested: (limit > 0.0).then(|| micros(limit)),
+        runs: micros(runs),
+        user: name(column(12)),
+        team: name(column(13)),
+        pool: name(column(15)).or_else(|| name(column(16))),
+        waited: (waited >= 0.0).then(|| micros(waited)),
+        ..WorkloadJob::default()
+    };
+    let mut draft = Draft::new(line, TraceTime::Elapsed((submitted * 1e6).round() as i64), job);
+    match rules {
+        SwfRules::Gaussier => {
+            if used <= 0.0 || asked <= 0.0 {
+                draft.repair(COPIED);
+            }
+            draft.cut_to_limit();
+        }
+        SwfRules::Zhang => assume_limit(&mut draft, column(4) < 0.0),
+    }
+    Ok(draft)
+}
+
+/// The number of processors of a job.
+fn size(used: f64, asked: f64, machine: Option<u32>, rules: SwfRules) -> Result<u32, RowRule> {
+    let larger = used.max(asked);
+    if rules == SwfRules::Gaussier && machine.is_some_and(|machine| larger > f64::from(machine)) {
+        return Err(TOO_LARGE);
+    }
+    let size = if rules == SwfRules::Gaussier && asked > 0.0 { asked } else { larger };
+    if (1.0..=f64::from(u32::MAX)).contains(&size) { Ok(size as u32) } else { Err(NO_PROCESSORS) }
+}
+
+/// Takes the run time as the requested time where there is none.
+fn assume_limit(draft: &mut Draft, had_no_run_time: bool) {
+    if had_no_run_time {
+        draft.repair(TEN_SECONDS);
+    }
+    if draft.job.requested.is_none() {
+        draft.job.requested = Some(draft.job.runs);
+        draft.repair(ASSUMED);
+    }
+}

@@ -1,0 +1,88 @@
+//! The same scenario and seed give the same outcome, with any number of threads, and what a variation leaves alike
+//! happens alike.
+
+use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use tidegate_planner::cluster::{ClusterOutcome, PlayProgress, play_seeds};
+use tidegate_planner::scenario::{Checkpoints, Evictions, PlannedPool, Scenario, Seeds, Spread, StockOuts};
+use tidegate_planner::workload::Workload;
+use tidegate_scheduler::time::Millis;
+use tidegate_sim_base::Random;
+
+use super::{HOUR, MINUTE, job, played, pool, scenario, unwatched, workload};
+
+fn mixed() -> (Workload, Scenario) {
+    let (mut random, mut now) = (Random::stream(1, "mixed"), 0);
+    let jobs = (0..3000).map(|_| {
+        now += random.exponential(6 * MINUTE);
+        let instances = if random.chance(100_000) { 4 } else { 1 };
+        job(now, instances, random.exponential(HOUR).max(1))
+    });
+    let jobs = workload(jobs);
+    let shocks = Evictions::Shocks { name: "all".into(), every: Millis(50 * HOUR), percent: 40 };
+    let pool = PlannedPool {
+        min_nodes: 1,
+        boot: Spread([1, 3, 10].map(|minutes| Millis(minutes * MINUTE)).to_vec()),
+        evictions: vec![Evictions::Exponential { mean: Millis(10 * HOUR) }, shocks],
+        stock_outs: Some(StockOuts { every: Millis(100 * HOUR), lasts: Millis(HOUR) }),
+        breaks_after: Some(Millis(500 * HOUR)),
+        ..pool(8, 0)
+    };
+    let checkpoints = Checkpoints { interval: Some(Millis(20 * MINUTE)), ..Checkpoints::default() };
+    let seeds = Seeds { first: 7, count: 6 };
+    let scenario =
+        Scenario { checkpoints: Some(checkpoints), shake: Millis(MINUTE), seeds, ..scenario(2, pool) };
+    (jobs, scenario)
+}
+
+#[test]
+fn outcomes_do_not_depend_on_the_number_of_threads() {
+    let (jobs, scenario) = mixed();
+    let all = |threads| -> Vec<ClusterOutcome> {
+        play_seeds(&jobs, &scenario, threads, &unwatched, |outcome| outcome).expect("all seeds are played")
+    };
+    let one = all(1);
+    assert_eq!(one.iter().map(|outcome| outcome.seed).collect::<Vec<_>>(), [7, 8, 9, 10, 11, 12]);
+    assert!(one[0].jobs != one[1].jobs, "seeds differ");
+    assert!(one == all(4), "the outcome with four threads differs");
+    assert!(one[2] == played(&jobs, &scenario, 9));
+}
+
+#[test]
+fn a_stop_keeps_the_seeds_that_had_ended() {
+    let (jobs, scenario) = mixed();
+    let jobs = Workload { jobs: vec![jobs.jobs; 3].concat(), ..Workload::default() };
+    let told = AtomicU64::new(0);
+    let most = |most: u64| {
+        let told = &told;
+        told.store(0, Ordering::Relaxed);
+        move |_: PlayProgress| match told.fetch_add(1, Ordering::Relaxed) + 1 >= most {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    };
+    let stopped = |watch: &(dyn Fn(PlayProgress) -> ControlFlow<()> + Sync)| {
+        play_seeds(&jobs, &scenario, 1, watch, |outcome| (outcome.seed, outcome.is_complete))
+            .expect("no error")
+    };
+    // Each seed tells twice how far it is.
+    assert_eq!(stopped(&most(6)), [(7, true), (8, true)]);
+    assert_eq!(stopped(&most(1)), [(7, false)]);
+}
+
+#[test]
+fn a_larger_pool_has_the_same_vms_and_more() {
+    let (jobs, scenario) = mixed();
+    let mut larger = scenario.clone();
+    larger.pools[0].max_nodes = 9;
+    // The first VM is evicted at the same moment in both plays.
+    let first = |scenario: &Scenario| {
+        let one = Scenario { length: Some(Millis(200 * HOUR)), ..scenario.clone() };
+        played(&jobs, &one, 3)
+    };
+    let (small, large) = (first(&scenario), first(&larger));
+    let early = |outcome: &ClusterOutcome| outcome.jobs[..5].to_vec();
+    assert_eq!(early(&small), early(&large), "the first jobs find the same cluster");
+    assert!(small.jobs != large.jobs);
+}

@@ -1,0 +1,12 @@
+//! Tests of the capacity planner, and of the scheduler's policies in virtual time.
+
+mod cluster;
+mod cluster_model;
+mod damaged_traces;
+mod fgd;
+mod forecast;
+mod plan;
+mod policies;
+mod questions;
+mod reservations;
+mod traces;

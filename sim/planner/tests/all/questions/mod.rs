@@ -1,0 +1,78 @@
+//! Questions to the capacity planner: the commands of an answer do what it promises, and a question without an answer says
+//! why.
+
+mod judge;
+mod no_answer;
+mod promises;
+mod typed_commands;
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use tidegate_planner::question::{Answer, AnswerError, SearchProgress, answer};
+use tidegate_planner::scenario::{PlannedPool, PlannedQuota, PricedSize, Scenario, Seeds};
+use tidegate_planner::workload::{Workload, WorkloadJob};
+use tidegate_scheduler::resources::{Resources, Tier};
+use tidegate_scheduler::time::Millis;
+use tidegate_sim_base::Micros;
+use tidegate_sim_base::Random;
+
+const MINUTE: u64 = 60_000;
+
+/// Two and a half days of jobs that keep five nodes of 8 vCPU busy on average. Each third one is of team vision.
+fn jobs() -> Workload {
+    let (mut random, mut now) = (Random::new(4), 0);
+    let jobs = (0..300).map(|number| {
+        now += random.exponential(12 * MINUTE);
+        let runs = random.exponential(60 * MINUTE).max(1);
+        WorkloadJob {
+            name: Arc::from(format!("job-{number}")),
+            submitted: Micros::millis(now),
+            instances: 1,
+            needs: Resources { vcpu: 8, memory_mib: 0, gpu_milli: 0 },
+            requested: Some(Micros::millis(2 * runs)),
+            runs: Micros::millis(runs),
+            team: Some(Arc::from(if number % 3 == 0 { "vision" } else { "speech" })),
+            ..WorkloadJob::default()
+        }
+    });
+    Workload { jobs: jobs.collect(), ..Workload::default() }
+}
+
+/// Six nodes that are always there, and no more quota.
+fn cluster() -> Scenario {
+    let size = PricedSize {
+        name: "Standard_D8s_v3".into(),
+        family: "standardDSv3Family".into(),
+        capacity: Resources { vcpu: 8, memory_mib: 32_768, gpu_milli: 0 },
+        dedicated: Some(384_000),
+        low_priority: Some(76_800),
+    };
+    let quota = PlannedQuota {
+        region: String::new(),
+        family: Some(size.family.clone()),
+        tier: Tier::Dedicated,
+        team: None,
+        vcpu: 48,
+        borrow: 0,
+        lend: None,
+    };
+    let pool = PlannedPool { min_nodes: 6, ..PlannedPool::new("main", &size.name, 6) };
+    let (sizes, pools, quotas) = (vec![size], vec![pool], vec![quota]);
+    let seeds = Seeds { first: 1, count: 10 };
+    Scenario { sizes, pools, quotas, seeds, shake: Millis(10 * MINUTE), ..Scenario::default() }
+}
+
+fn unwatched(_: SearchProgress) -> ControlFlow<()> {
+    ControlFlow::Continue(())
+}
+
+fn ask(question: &str, scenario: &Scenario, workload: &Workload) -> Result<Answer, AnswerError> {
+    let question = question.parse().unwrap_or_else(|error| panic!("{error}"));
+    let answer = answer(&question, scenario, workload, 2, &unwatched);
+    match &answer {
+        Ok(answer) => println!("{answer}"),
+        Err(error) => println!("{question}: {error}"),
+    }
+    answer
+}

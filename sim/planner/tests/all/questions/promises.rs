@@ -1,0 +1,63 @@
+//! What an answer promises holds with other seeds, and not with one node or one step of quota less.
+
+use std::ops::ControlFlow;
+
+use tidegate_planner::cluster::play_seeds;
+use tidegate_planner::question::{Choice, FORMS, SearchProgress, Target, answer};
+use tidegate_planner::scenario::{Scenario, Seeds};
+
+use super::judge::keeps;
+use super::typed_commands::apply;
+use super::{ask, cluster, jobs};
+
+/// In how many of 20 other seeds the commands of a choice keep the targets.
+fn kept(choice: &Choice, targets: &[Target], scenario: &Scenario) -> usize {
+    let workload = jobs();
+    let applied = apply(scenario, &choice.commands, &choice.scenario);
+    assert_eq!(applied, choice.scenario, "the commands make the scenario that was played");
+    let applied = Scenario { seeds: Seeds { first: 1001, count: 20 }, ..applied };
+    let judge = |outcome| keeps(targets, &workload, &outcome);
+    let kept = play_seeds(&workload, &applied, 2, &|_| ControlFlow::Continue(()), judge);
+    kept.expect("the scenario is valid").into_iter().filter(|kept| *kept).count()
+}
+
+#[test]
+fn each_form_is_answered_with_commands_that_keep_their_promise() {
+    let (workload, scenario) = (jobs(), cluster());
+    for form in FORMS {
+        let answer = ask(form.example, &scenario, &workload).expect("the question can be asked");
+        let best = answer.best.unwrap_or_else(|| panic!("{}: {:?}", form.example, answer.why_none));
+        let less = answer.one_less.expect("there is a smaller scenario");
+        assert!(!answer.targets.is_empty());
+        let (with, without) =
+            (kept(&best, &answer.targets, &scenario), kept(&less, &answer.targets, &scenario));
+        println!("{}: kept with {with} of 20 other seeds, with one less {without}\n", form.example);
+        assert!(with > 10 && without < 10, "{}: {with} and {without} of 20", form.example);
+    }
+}
+
+#[test]
+fn an_answer_does_not_depend_on_the_number_of_threads() {
+    let (workload, scenario) = (jobs(), cluster());
+    let question = "p90 wait < 1h".parse().expect("a question");
+    let [one, four] = [1, 4].map(|threads| {
+        let answer = answer(&question, &scenario, &workload, threads, &super::unwatched);
+        serde_json::to_string(&answer.expect("an answer")).expect("an answer can be written")
+    });
+    assert_eq!(one, four);
+}
+
+#[test]
+fn a_stopped_search_keeps_what_it_has_found() {
+    let (workload, scenario) = (jobs(), cluster());
+    let question = "p90 wait < 1h".parse().expect("a question");
+    let stops = |progress: SearchProgress| match progress.done >= 8.0 {
+        true => ControlFlow::Break(()),
+        false => ControlFlow::Continue(()),
+    };
+    let stopped = answer(&question, &scenario, &workload, 1, &stops).expect("something was found");
+    let best = stopped.best.expect("the best until then");
+    println!("{}", best.what);
+    assert!(!stopped.is_complete);
+    assert!(kept(&best, &question.targets, &scenario) > 10);
+}

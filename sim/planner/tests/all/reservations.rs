@@ -1,0 +1,121 @@
+//! Promises to waiting runs that must hold over time. S14: if all runs take as long as expected, the first waiting run
+//! starts no later than its reservation. L11: after a minute with ten times the load, throughput is as high as before.
+//!
+//! Conservative backfill reserves nodes for each waiting run in turn, and chooses them anew in each pass: a
+//! few runs far back in the queue start later than their first reservation.
+
+use crate::cluster::{cluster, submit};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::command::{QueueOrder, Scheduling};
+use tidegate_scheduler::event::{Event, What};
+use tidegate_scheduler::forecast::{DurationModel, Simulation};
+use tidegate_scheduler::ids::{NodeId, RunId};
+use tidegate_scheduler::index::Index;
+use tidegate_scheduler::plan::{self, DrainMode, ReservedNodes, Situation};
+use tidegate_scheduler::policy::{Backfill, Gang, PoolPolicy};
+use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::runs::Attempt;
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Limits, State};
+use tidegate_sim_base::Random;
+
+/// Every run takes exactly its `expected_time`.
+#[derive(Default)]
+struct Exact {
+    started: BTreeMap<RunId, Millis>,
+    ended: Vec<Millis>,
+}
+
+impl DurationModel for Exact {
+    fn boots_in(&mut self, _: &State, _: NodeId, _: &Pool) -> Option<Millis> {
+        Some(Millis::seconds(30))
+    }
+
+    fn ends_in(&mut self, _: &State, attempt: &Attempt, now: Millis) -> Option<Millis> {
+        Some(attempt.until.since(now))
+    }
+
+    fn sees(&mut self, event: &Event, now: Millis) {
+        match &event.what {
+            What::Started { slot, .. } => drop(self.started.entry(slot.run).or_insert(now)),
+            What::RunEnded { .. } => self.ended.push(now),
+            _ => {}
+        }
+    }
+}
+
+fn scheduling(members: u32, takes: Millis) -> Scheduling {
+    let gang = (members > 1).then(Gang::default);
+    Scheduling { gang, expected_time: Some(takes), ..Scheduling::default() }
+}
+
+/// The reservations at this moment.
+fn reservations(course: &Simulation<Exact>) -> Vec<ReservedNodes> {
+    let (state, limits) = (course.state(), Limits { patience: Millis::NEVER, ..Limits::default() });
+    let silent = BTreeSet::new();
+    let (now, wall) = (course.now(), state.wall());
+    let situation = Situation { state, now, wall, silent: &silent, drain: DrainMode::No, limits: &limits };
+    let pools = state.pools().map(|(id, _)| id).collect();
+    plan::plan(&situation, &mut Index::of(state), &pools).kept
+}
+
+/// Returns how many runs got a reservation, and how many of them started later than reserved.
+fn play(seed: u64, backfill: Backfill) -> (usize, usize) {
+    const NODES: u32 = 6;
+    let policy = PoolPolicy { backfill, ..PoolPolicy::default() };
+    let mut course = cluster((NODES, 1), QueueOrder::Strict, policy, Exact::default());
+    course.advance_to(Millis::seconds(60));
+    let mut random = Random::stream(seed, "promises");
+    let mut reserved: BTreeMap<RunId, Millis> = BTreeMap::new();
+    for number in 0..200 {
+        let takes = Millis::seconds(random.between(60..=3600));
+        let members = random.between(1..=u64::from(NODES)) as u32;
+        submit(&mut course, number.to_string(), (members, 50), scheduling(members, takes));
+        course.advance_to(course.now().after(Millis(random.exponential(1_800_000))));
+        for kept in reservations(&course).into_iter().filter(|kept| kept.from != Millis::NEVER) {
+            let reserved = reserved.entry(kept.run).or_insert(kept.from);
+            *reserved = kept.from.min(*reserved);
+        }
+    }
+    while course.step().is_some() {}
+    let late = reserved.iter().filter(|(run, from)| course.outside().started[run] > **from).count();
+    (reserved.len(), late)
+}
+
+#[test]
+fn runs_start_no_later_than_their_reservation() {
+    let all = |backfill| {
+        let plays = (1..=20).map(|seed| play(seed, backfill));
+        plays.fold((0, 0), |(reserved, late), (more, later)| (reserved + more, late + later))
+    };
+    let (easy, conservative) = (all(Backfill::Easy), all(Backfill::Conservative));
+    println!(
+        "reserved and late runs: {easy:?} with easy backfill, {conservative:?} with conservative backfill"
+    );
+    assert!(easy.0 > 1000 && easy.1 == 0, "{easy:?}");
+    assert!(conservative.0 > 1000 && conservative.1 * 100 < conservative.0, "{conservative:?}");
+}
+
+#[test]
+fn throughput_recovers_after_a_surge() {
+    const MINUTE: u64 = 60_000;
+    let mut course = cluster((8, 4), QueueOrder::Fair, PoolPolicy::default(), Exact::default());
+    course.advance_to(Millis(MINUTE));
+    let mut random = Random::stream(1, "surge");
+    // 32 runs fit at once and take a minute each; 24 arrive per minute, and 240 in the twentieth.
+    let mut number = 0;
+    while course.now() < Millis(40 * MINUTE) {
+        let surge = (20 * MINUTE..21 * MINUTE).contains(&course.now().0);
+        let pause = MINUTE / if surge { 240 } else { 24 };
+        course.advance_to(course.now().after(Millis(random.exponential(pause))));
+        submit(&mut course, number.to_string(), (1, 50), scheduling(1, Millis(MINUTE)));
+        number += 1;
+    }
+    let done = |from: u64, to: u64| {
+        let within = |at: &&Millis| (from * MINUTE..to * MINUTE).contains(&at.0);
+        course.outside().ended.iter().filter(within).count()
+    };
+    let (before, after) = (done(10, 20), done(26, 36));
+    println!("{before} runs ended in ten minutes before the surge, {after} in ten minutes after it");
+    assert!(after * 100 >= before * 95, "{after} runs ended after the surge, {before} before it");
+}

@@ -1,0 +1,10 @@
+//! Promises about which run starts, stops or moves, and where.
+
+pub(super) mod allocations_fit;
+pub(super) mod late_runs_move;
+pub(super) mod moves_are_justified;
+pub(super) mod order_is_kept;
+pub(super) mod placement_matches_naive_pass;
+pub(super) mod plan_is_repeatable;
+pub(crate) mod possible_work;
+pub(super) mod preemption_is_justified;

@@ -1,0 +1,94 @@
+//! A run that waits for a low-priority VM beyond its deadline moves to a dedicated pool that has nodes for
+//! it. That may take some seconds, as it depends on other pools.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::Coverage;
+use crate::naive::runs::{requestable_nodes, startable};
+use std::collections::BTreeMap;
+use tidegate_scheduler::State;
+use tidegate_scheduler::ids::{PoolId, RunId};
+use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::time::Millis;
+
+/// A little longer than the planner's pause between two looks at other pools.
+const LATE: Millis = Millis::seconds(15);
+
+#[derive(Default)]
+pub(crate) struct LateRunsMove {
+    /// Since when late runs have waited although another pool has nodes for them.
+    since: BTreeMap<RunId, Millis>,
+    /// The time of the last check.
+    last: Millis,
+}
+
+fn is_late(run: &Run, now: Millis) -> bool {
+    let deadline = run.terms.as_ref().and_then(|terms| terms.deadline);
+    startable(run) > 0 && deadline.is_some_and(|deadline| run.queued.after(deadline) < now)
+}
+
+/// Whether no run waits for a pool, and it can request a node for each element of the run.
+fn is_free_for(state: &State, run: &Run, (id, pool): (PoolId, &Pool), now: Millis) -> bool {
+    let has_failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
+    pool.settings.tier == Tier::Dedicated
+        && pool.workspace == run.workspace
+        && !has_failed
+        && state.pool(run.pool).is_some_and(|from| pool.capacity().fits(from.capacity()))
+        && !state.runs().iter().any(|(_, other)| other.pool == id && startable(other) > 0)
+        && requestable_nodes(state, id, now) >= run.elements.count()
+}
+
+/// Late runs that should move, each with a possible pool.
+fn late(state: &State, now: Millis) -> BTreeMap<RunId, PoolId> {
+    let is_cheap = |run: &Run| {
+        state.pool(run.pool).is_some_and(|pool| pool.settings.tier == Tier::LowPriority && !pool.deleting)
+    };
+    let late = state.runs().iter().filter(|(_, run)| is_late(run, now) && is_cheap(run));
+    let place = |run: &Run| state.pools().find(|pool| is_free_for(state, run, *pool, now)).map(|(id, _)| id);
+    late.filter_map(|(id, run)| Some((id, place(run)?))).collect()
+}
+
+impl Checker for LateRunsMove {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
+        let now = at.after.now();
+        // Without a leader that plans, or after a long gap between two entries, the scheduler did not look.
+        if at.silent.is_none() || now.since(std::mem::replace(&mut self.last, now)) > Millis::seconds(5) {
+            self.since.clear();
+        }
+        let late = late(at.after, now);
+        self.since.retain(|run, _| late.contains_key(run));
+        for (run, pool) in late {
+            let since = *self.since.entry(run).or_insert(now);
+            if now.since(since) > LATE {
+                problems.push(format!(
+                    "late runs move: entry {}: {run} is late and still waits, although {pool} has had nodes for it since {since}",
+                    at.index
+                ));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::example::{apply, limit, part, request, settings, submit};
+    use tidegate_scheduler::command::{ClientCommand, PoolSettings, Scheduling, Submit};
+
+    #[test]
+    fn a_late_run_that_could_move_is_found() {
+        let mut state = State::new();
+        let cheap = PoolSettings { tier: Tier::LowPriority, ..settings("cheap", 1) };
+        let pool = |settings| request(ClientCommand::ApplyPool(Box::new(settings)));
+        let (deadline, expected_time) = (Some(Millis(2000)), Some(Millis(1000)));
+        let scheduling = Scheduling { deadline, expected_time, ..Scheduling::default() };
+        let run = Submit { pool: Some("cheap".into()), scheduling, ..submit("a", 1, part(1)) };
+        let run = request(ClientCommand::Submit(Box::new(run)));
+        apply(&mut state, vec![pool(cheap), pool(settings("main", 1)), run]);
+        assert!(late(&state, Millis(2000)).is_empty());
+        assert_eq!(late(&state, Millis(2001)), [(RunId(1), PoolId(2))].into());
+        apply(&mut state, vec![request(limit(Some(0)))]);
+        assert!(late(&state, Millis(2001)).is_empty(), "there is no quota for a node");
+    }
+}

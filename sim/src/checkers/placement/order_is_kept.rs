@@ -1,0 +1,50 @@
+//! Runs start in order: among runs of a team that ask a pool for the same, none starts before an earlier one
+//! that could still start. In a pool with strict order this holds for all runs, whatever their team.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::Coverage;
+use crate::naive::demand::NaiveDemand;
+use crate::naive::runs;
+use std::collections::BTreeMap;
+use tidegate_scheduler::command::QueueOrder;
+use tidegate_scheduler::event::What;
+use tidegate_scheduler::ids::RunId;
+
+pub(crate) struct OrderIsKept;
+
+impl Checker for OrderIsKept {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
+        let mut started: BTreeMap<RunId, u32> = BTreeMap::new();
+        for event in &at.changes.events {
+            if let What::Started { slot, .. } = &event.what {
+                *started.entry(slot.run).or_default() += 1;
+            }
+        }
+        if started.is_empty() || at.after.refused() > at.before.refused() {
+            return;
+        }
+        for id in started.keys() {
+            // The leader planned by the state before the entry.
+            let Some(run) = at.before.run(*id) else { continue };
+            let Some(pool) = at.before.pool(run.pool) else { continue };
+            let of = &pool.settings;
+            let passed_over = at.before.runs().iter().find(|(other, entry)| {
+                let still = |all: u32| all > started.get(other).copied().unwrap_or_default();
+                // A run that moves to another pool in this entry is not overtaken.
+                entry.pool == run.pool
+                    && at.after.run(*other).is_some_and(|now| now.pool == run.pool)
+                    && NaiveDemand::of(entry) == NaiveDemand::of(run)
+                    && (of.order == QueueOrder::Strict || entry.team() == run.team())
+                    && runs::queue_position(of, *other, entry) < runs::queue_position(of, *id, run)
+                    && still(runs::startable(entry))
+                    && at.after.run(*other).is_some_and(|now| runs::startable(now) > 0)
+            });
+            if let Some((other, _)) = passed_over {
+                problems.push(format!(
+                    "order is kept: entry {}: {id} starts while {other}, which is before it in the queue, still waits",
+                    at.index
+                ));
+            }
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! S2, checked in a second way: the runs that start, and their nodes, are those that a plain walk over the
+//! previous state chooses. The order is by band, share of the team and waiting time, or by priority alone if
+//! the order is strict, within the limits of the workspace and without delaying a reservation. An element
+//! goes to the fullest node on which it fits, a run that needs a whole node to the one that became idle last,
+//! and a gang as near together as required. Any free GPU is accepted.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::{Coverage, Mark};
+use crate::naive::demand::PassContext;
+use crate::naive::pass::{NaivePass, NextStart};
+use crate::naive::running::NaiveRunningLimit;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{Command, Place, PlanCommand, QueueOrder};
+use tidegate_scheduler::ids::{PoolId, RunId, WorkspaceId};
+use tidegate_scheduler::policy::Topology;
+use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::time::Millis;
+
+pub(crate) struct PlacementMatchesNaivePass;
+
+/// A start: the run, its element (for a gang, the first one), and the placements of all members.
+type PlannedStart = (RunId, u32, Vec<Place>);
+
+/// The starts that a plan contains, by pool.
+fn decided(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDeque<PlannedStart>> {
+    let mut decided: BTreeMap<PoolId, VecDeque<PlannedStart>> = BTreeMap::new();
+    for command in commands {
+        let Command::Plan(plan) = command else { continue };
+        match plan {
+            PlanCommand::Start { slot, node, devices } => {
+                let Some(run) = state.run(slot.run) else { continue };
+                let place = Place { node: *node, devices: *devices };
+                decided.entry(run.pool).or_default().push_back((slot.run, slot.element, vec![place]));
+            }
+            PlanCommand::StartGang { run: id, places } => {
+                let Some(run) = state.run(*id) else { continue };
+                decided.entry(run.pool).or_default().push_back((*id, 0, places.clone()));
+            }
+            PlanCommand::Move { .. }
+            | PlanCommand::RequestNode { .. }
+            | PlanCommand::RequestNodes { .. }
+            | PlanCommand::Preempt { .. }
+            | PlanCommand::ReclaimNode { .. }
+            | PlanCommand::GiveWay { .. }
+            | PlanCommand::Stay { .. }
+            | PlanCommand::Postpone { .. }
+            | PlanCommand::ReleaseNode { .. }
+            | PlanCommand::ForgetController { .. }
+            | PlanCommand::Promote { .. }
+            | PlanCommand::RaiseVersion { .. }
+            | PlanCommand::Forget { .. } => {}
+        }
+    }
+    decided
+}
+
+/// Whether these placements are right for the next start; if so, takes their capacity.
+fn fits(pass: &mut NaivePass<'_>, next_start: &NextStart, places: &[Place], now: Millis) -> bool {
+    if places.len() != next_start.demand.members as usize {
+        return false;
+    }
+    let best = pass.capacity.best(&next_start.demand.need, &next_start.barred);
+    if next_start.demand.members == 1 && best.is_some_and(|best| best != places[0].node) {
+        return false;
+    }
+    let domains: BTreeSet<&str> = places.iter().map(|place| pass.capacity.domain(place.node)).collect();
+    let mut free: Vec<u64> =
+        pass.capacity.by_domain(&next_start.demand.need, &next_start.barred).into_values().collect();
+    free.sort();
+    let mut missing = u64::from(next_start.demand.members);
+    let fewest = free.iter().rev().take_while(|elements| {
+        let more = missing > 0;
+        missing = missing.saturating_sub(**elements);
+        more
+    });
+    let near = match next_start.demand.topology {
+        Topology::Any => true,
+        Topology::Preferred => domains.len() == fewest.count(),
+        Topology::Required => domains.len() == 1,
+    };
+    let until = now.after(next_start.demand.time);
+    near && places.iter().all(|place| {
+        !next_start.barred.contains(&place.node)
+            && pass.capacity.take(place.node, &next_start.demand.need, place.devices, until)
+    })
+}
+
+/// Walks over a pool along with the starts that were planned for it; describes the first difference.
+fn follow(
+    pass: &mut NaivePass<'_>,
+    mut starts: VecDeque<PlannedStart>,
+    may_stop: bool,
+    now: Millis,
+    coverage: &mut Coverage,
+) -> Option<String> {
+    while let Some(next_start) = pass.next() {
+        let Some((run, element, places)) = starts.pop_front() else {
+            // The number of steps in a pass is limited: it may have stopped early.
+            return (!may_stop)
+                .then(|| format!("{next_start:?} could start, and does not: {}", pass.describe()));
+        };
+        if (run, element) != (next_start.run, next_start.element) || !fits(pass, &next_start, &places, now) {
+            return Some(format!(
+                "element {element} of {run} starts on {places:?}; next should be {next_start:?}, with free capacity {:?}",
+                pass.capacity
+            ));
+        }
+        if pass.has_reservations() {
+            coverage.mark(Mark::Backfilled);
+        }
+        pass.start(&next_start);
+    }
+    let (run, element, places) = starts.pop_front()?;
+    Some(format!(
+        "element {element} of {run} starts on {places:?}, although no run can start: {}",
+        pass.describe()
+    ))
+}
+
+fn judge(
+    commands: &[Command],
+    state: &State,
+    context: &PassContext<'_>,
+    budget: usize,
+    coverage: &mut Coverage,
+) -> Vec<String> {
+    let now = context.now;
+    let planned = commands.iter().filter(|command| matches!(command, Command::Plan(_))).count();
+    let mut decided = decided(commands, state);
+    let mut broken = Vec::new();
+    let mut limits: BTreeMap<WorkspaceId, NaiveRunningLimit> = BTreeMap::new();
+    // Each pass begins with another pool.
+    let first = state.turn(now);
+    let mut pools: Vec<(PoolId, &Pool)> = state.pools().collect();
+    pools.sort_by_key(|(id, _)| (*id < first, *id));
+    for (id, pool) in pools {
+        let limit = limits
+            .entry(pool.workspace)
+            .or_insert_with(|| NaiveRunningLimit::of(state, pool.workspace, context));
+        let starts = decided.remove(&id).unwrap_or_default();
+        let any = !starts.is_empty();
+        if !any {
+            // The planner may not have looked at this pool. That it does so soon is demanded by L3.
+            continue;
+        }
+        let Some(mut pass) = NaivePass::of(state, id, context, *limit) else {
+            broken.push(format!("a run starts in {id}, which is being deleted"));
+            continue;
+        };
+        let wrong = follow(&mut pass, starts, planned >= budget, now, coverage);
+        broken.extend(wrong.map(|what| format!("for {id}: {what}")));
+        *limit = pass.running_limit();
+        match pool.settings.order {
+            QueueOrder::Strict => coverage.mark(Mark::StrictOrder),
+            QueueOrder::Fair if pass.is_shared() => coverage.mark(Mark::TeamsShared),
+            QueueOrder::Fair => {}
+        }
+    }
+    broken.extend(decided.into_keys().map(|id| format!("a run starts in {id}, which does not exist")));
+    broken
+}
+
+impl Checker for PlacementMatchesNaivePass {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
+        let Some(silent) = at.silent else { return };
+        let context = PassContext { silent, now: at.after.now(), patience: at.limits.patience };
+        let broken = judge(at.commands, at.before, &context, at.limits.placements_per_pass, coverage);
+        problems.extend(broken.into_iter().map(|what| format!("S2 placement: entry {}: {what}", at.index)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::example::{apply, node, part, pool, request, submit};
+    use tidegate_scheduler::command::{ClientCommand, RunLimits, Scheduling, Submit};
+    use tidegate_scheduler::ids::{NodeId, Slot};
+    use tidegate_scheduler::resources::Need;
+
+    fn start(run: u64, element: u32, node: u64) -> Command {
+        let slot = Slot { run: RunId(run), element };
+        Command::Plan(PlanCommand::Start { slot, node: NodeId(node), devices: Default::default() })
+    }
+
+    /// Two nodes with 4 vCPU; 2 vCPU of the first one are in use.
+    fn initial_state() -> State {
+        let mut state = State::new();
+        let first = Submit { priority: 10, ..submit("a", 1, part(2)) };
+        let submit = |submit| request(ClientCommand::Submit(Box::new(submit)));
+        apply(&mut state, vec![request(pool("main", 4)), submit(first)]);
+        let id = state.pools().next().expect("the pool").0;
+        node(&mut state, id);
+        apply(&mut state, vec![start(1, 0, 1)]);
+        node(&mut state, id);
+        state
+    }
+
+    fn judged(commands: &[Command], state: &State, silent: &BTreeSet<NodeId>, budget: usize) -> Vec<String> {
+        let context = PassContext { silent, now: Millis(0), patience: Millis::seconds(3600) };
+        judge(commands, state, &context, budget, &mut Coverage::default())
+    }
+
+    fn with(need: Need, priorities: &[u8]) -> State {
+        let mut state = initial_state();
+        for priority in priorities {
+            let next = Submit { priority: *priority, ..submit(&format!("p{priority}"), 1, need) };
+            apply(&mut state, vec![request(ClientCommand::Submit(Box::new(next)))]);
+        }
+        state
+    }
+
+    #[test]
+    fn wrong_nodes_and_a_wrong_order_are_found() {
+        let none = BTreeSet::new();
+        let is_right = |state: &State, commands: &[Command]| judged(commands, state, &none, 9).is_empty();
+        let small = with(part(1), &[50, 90]);
+        assert!(is_right(&small, &[start(3, 0, 1), start(2, 0, 1)]));
+        assert!(!is_right(&small, &[start(2, 0, 1), start(3, 0, 1)]), "the wrong order");
+        assert!(!is_right(&small, &[start(3, 0, 2), start(2, 0, 2)]), "not the fullest node");
+        assert!(!is_right(&small, &[start(3, 0, 1)]), "one run is left although it fits");
+        assert!(is_right(&small, &[]), "L3 demands that the planner looks");
+        let whole = with(Need::WholeNode, &[50, 90]);
+        assert!(is_right(&whole, &[start(3, 0, 2)]));
+        assert!(!is_right(&whole, &[start(2, 0, 2)]), "the other run is first");
+    }
+
+    #[test]
+    fn a_pass_may_run_out_of_steps_and_avoids_silent_nodes() {
+        let state = with(part(1), &[50, 90]);
+        assert!(judged(&[start(3, 0, 1)], &state, &BTreeSet::new(), 1).is_empty());
+        assert!(!judged(&[start(2, 0, 1)], &state, &BTreeSet::new(), 1).is_empty());
+        let silent = [NodeId(1)].into();
+        assert!(judged(&[start(3, 0, 2), start(2, 0, 2)], &state, &silent, 9).is_empty());
+        assert!(!judged(&[start(3, 0, 1), start(2, 0, 1)], &state, &silent, 9).is_empty());
+    }
+
+    #[test]
+    fn teams_share_a_pool_and_a_workspace_has_its_limit() {
+        let mut state = State::new();
+        let of_team = |name: &str, team: &str| {
+            let scheduling = Scheduling { team: Some(team.into()), ..Scheduling::default() };
+            request(ClientCommand::Submit(Box::new(Submit { scheduling, ..submit(name, 2, part(1)) })))
+        };
+        let commands = vec![request(pool("main", 4)), of_team("a", "x"), of_team("b", "y")];
+        apply(&mut state, commands);
+        let id = state.pools().next().expect("the pool").0;
+        node(&mut state, id);
+        let none = BTreeSet::new();
+        let pass = [start(1, 0, 1), start(2, 0, 1), start(1, 1, 1), start(2, 1, 1)];
+        assert_eq!(judged(&pass, &state, &none, 9), Vec::<String>::new());
+        let one_team = [start(1, 0, 1), start(1, 1, 1), start(2, 0, 1), start(2, 1, 1)];
+        assert!(!judged(&one_team, &state, &none, 9).is_empty());
+        let limits = RunLimits { max_running: Some(3), max_open: None };
+        apply(&mut state, vec![request(ClientCommand::SetWorkspace { workspace: "default".into(), limits })]);
+        assert!(!judged(&pass, &state, &none, 9).is_empty());
+        assert_eq!(judged(&pass[..3], &state, &none, 9), Vec::<String>::new());
+    }
+}

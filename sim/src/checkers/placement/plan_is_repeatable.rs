@@ -1,0 +1,139 @@
+//! S2: a fresh planner with the same state makes the same decisions as the leader.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::Coverage;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{Command, PlanCommand};
+use tidegate_scheduler::ids::PoolId;
+use tidegate_scheduler::index::Index;
+use tidegate_scheduler::plan::{self, DrainMode, Situation};
+use tidegate_scheduler::time::Millis;
+
+/// How long decisions that depend on other pools may be late: a little longer than the planner's pause
+/// between two looks at them.
+const LATE: Millis = Millis::seconds(15);
+
+#[derive(Default)]
+pub(crate) struct PlanIsRepeatable {
+    /// Since when the leader has not made a decision that a fresh planner would make, for a pool or for several.
+    late: BTreeMap<Option<PoolId>, Millis>,
+    last: Millis,
+}
+
+/// The pool that a decision concerns.
+fn pool_of(command: &PlanCommand, state: &State) -> Option<PoolId> {
+    match command {
+        PlanCommand::Start { slot, .. } => state.run(slot.run).map(|run| run.pool),
+        PlanCommand::StartGang { run, .. } => state.run(*run).map(|run| run.pool),
+        PlanCommand::RequestNode { pool } | PlanCommand::RequestNodes { pool, .. } => Some(*pool),
+        PlanCommand::ReleaseNode { node, .. } => state.node(*node).map(|node| node.pool),
+        PlanCommand::Preempt { .. }
+        | PlanCommand::ReclaimNode { .. }
+        | PlanCommand::GiveWay { .. }
+        | PlanCommand::Stay { .. }
+        | PlanCommand::Postpone { .. }
+        | PlanCommand::Move { .. }
+        | PlanCommand::Forget { .. }
+        | PlanCommand::Promote { .. }
+        | PlanCommand::ForgetController { .. }
+        | PlanCommand::RaiseVersion { .. } => None,
+    }
+}
+
+/// When a decision must be made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DecisionDeadline {
+    /// In the very next entry: each change that it depends on marks its pool.
+    Now,
+    /// Soon: it depends on time, or on other pools.
+    Soon,
+    /// Not checked here: it depends on the clock, or on the group of controllers.
+    Elsewhere,
+}
+
+fn due(command: &PlanCommand) -> DecisionDeadline {
+    match command {
+        PlanCommand::Start { .. }
+        | PlanCommand::StartGang { .. }
+        | PlanCommand::RequestNode { .. }
+        | PlanCommand::RequestNodes { .. }
+        | PlanCommand::ReleaseNode { .. } => DecisionDeadline::Now,
+        PlanCommand::Preempt { .. }
+        | PlanCommand::ReclaimNode { .. }
+        | PlanCommand::GiveWay { .. }
+        | PlanCommand::Stay { .. }
+        | PlanCommand::Postpone { .. }
+        | PlanCommand::Move { .. } => DecisionDeadline::Soon,
+        PlanCommand::Forget { .. }
+        | PlanCommand::Promote { .. }
+        | PlanCommand::ForgetController { .. }
+        | PlanCommand::RaiseVersion { .. } => DecisionDeadline::Elsewhere,
+    }
+}
+
+impl Checker for PlanIsRepeatable {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
+        let Some(silent) = at.silent else {
+            self.late.clear();
+            return;
+        };
+        let planned = |command: &'_ Command| match command {
+            Command::Plan(plan) => Some(plan.clone()),
+            Command::Client { .. } | Command::Observed(_) => None,
+        };
+        let decided: Vec<PlanCommand> = at.commands.iter().filter_map(planned).collect();
+        // All pools are planned again, so that a pool that the leader forgot to mark is found.
+        let mut index = Index::of(at.before);
+        let dirty: BTreeSet<_> = at.before.pools().map(|(id, _)| id).collect();
+        // The leader planned at the time of this entry, not at that of the state before it.
+        let now = at.after.now();
+        let (state, wall, limits) = (at.before, at.after.wall(), at.limits);
+        let situation = Situation { state, now, wall, silent, drain: DrainMode::No, limits };
+        let fresh = plan::plan(&situation, &mut index, &dirty);
+        if !fresh.unfinished.is_empty() || fresh.commands.len() >= at.limits.placements_per_pass {
+            return;
+        }
+        // Free quota may come and go with other pools, and may be held for an earlier run: requests for nodes
+        // are then not due at once.
+        let asks = |plan: &PlanCommand| {
+            matches!(plan, PlanCommand::RequestNode { .. } | PlanCommand::RequestNodes { .. })
+        };
+        let is_due = |plan: &PlanCommand| {
+            due(plan) == DecisionDeadline::Now && (fresh.holds.is_empty() || !asks(plan))
+        };
+        let all = |commands: &[PlanCommand]| {
+            let mut by_pool: BTreeMap<Option<PoolId>, Vec<PlanCommand>> = BTreeMap::new();
+            for command in commands.iter().filter(|plan| due(plan) != DecisionDeadline::Elsewhere) {
+                let pool = if is_due(command) { pool_of(command, at.before) } else { None };
+                by_pool.entry(pool).or_default().push(command.clone());
+            }
+            by_pool
+        };
+        let (is, mut naive) = (all(&decided), all(&fresh.commands));
+        let is_limited = at.before.workspaces().any(|workspace| workspace.limits.max_running.is_some());
+        for (pool, is) in is {
+            let naive = naive.remove(&pool).unwrap_or_default();
+            if is != naive && pool.is_some() && !is_limited {
+                problems.push(format!(
+                    "S2 plan is repeatable: entry {}: the leader decided {is:?}, and a fresh planner decides {naive:?}",
+                    at.index
+                ));
+            }
+        }
+        // After a long gap between two entries, the decisions may have changed.
+        if now.since(std::mem::replace(&mut self.last, now)) > Millis::seconds(5) {
+            self.late.clear();
+        }
+        self.late.retain(|pool, _| naive.contains_key(pool));
+        for (pool, commands) in naive {
+            let since = *self.late.entry(pool).or_insert(now);
+            if now.since(since) > LATE {
+                problems.push(format!(
+                    "S2 plan is repeatable: entry {}: a fresh planner has decided {commands:?} since {since}, and the leader has not",
+                    at.index
+                ));
+            }
+        }
+    }
+}

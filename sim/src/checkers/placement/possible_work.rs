@@ -1,0 +1,248 @@
+//! L3 and L7: a run that fits on a node starts within some seconds, a pool that may grow for waiting runs
+//! does so, and surplus nodes are released. Each pool is judged on its own, by a plain scan over its runs,
+//! nodes and limits. Only a reason that the scan itself finds excuses a pool that does nothing.
+
+use crate::naive::demand::PassContext;
+use crate::naive::pass::NaivePass;
+use crate::naive::quota::NaiveQuota;
+use crate::naive::running::NaiveRunningLimit;
+use crate::naive::runs;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::State;
+use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
+use tidegate_scheduler::policy::Backfill;
+use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::state::nodes::{Node, NodePhase};
+use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::time::Millis;
+use tidegate_sim_base::Micros;
+
+/// How long something may stay possible without being done.
+const SOON: Micros = Micros::seconds(12);
+
+/// How long quota may be held for nodes that are being released.
+const QUOTA_HELD: Millis = Millis::seconds(300);
+
+/// Something that the scheduler could do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Admissible {
+    /// A run fits, and delays no reservation.
+    Place(RunId),
+    /// More elements wait than all nodes on their way could hold.
+    Grow(RunId),
+    /// A gang lacks nodes, and all of them could be requested.
+    Complete(RunId),
+    /// The pool has fewer nodes than its minimum.
+    Refill,
+    /// A node has been idle for too long, or is draining and has no attempts left.
+    GiveBack(NodeId),
+}
+
+/// The newest attempt and node of a pool, and its queue: the planner works on the pool as long as this changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct PoolProgress {
+    attempt: u64,
+    node: u64,
+    waiting: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct PossibleWork {
+    since: BTreeMap<PoolId, (PoolProgress, Micros)>,
+}
+
+/// What the scan looks at besides the state.
+pub(crate) struct ScanContext<'a> {
+    /// Nodes whose agent the leader has not heard for a while, by the messages that really arrived.
+    pub(crate) silent: &'a dyn Fn(NodeId) -> bool,
+    pub(crate) now: Millis,
+    pub(crate) patience: Millis,
+}
+
+fn waiting(state: &State, pool: PoolId) -> impl Iterator<Item = (RunId, &Run)> {
+    state.runs().iter().filter(move |(_, run)| run.pool == pool && runs::startable(run) > 0)
+}
+
+fn nodes(state: &State, pool: PoolId) -> impl Iterator<Item = (NodeId, &Node)> {
+    state.nodes().filter(move |(_, node)| node.pool == pool)
+}
+
+/// Why a pool may not grow now.
+fn reason_not_to_grow(state: &State, id: PoolId, pool: &Pool, now: Millis) -> Option<String> {
+    let all = nodes(state, id).count() as u32;
+    let coming = nodes(state, id).filter(|(_, node)| node.is_coming()).count();
+    if pool.deleting {
+        return Some("it is being deleted".into());
+    }
+    if state.pool_drain(id).is_some() {
+        return Some("a client drained it".into());
+    }
+    if all >= pool.settings.max_instances {
+        return Some(format!("it has {all} of at most {} nodes", pool.settings.max_instances));
+    }
+    let available = NaiveQuota::of(state, |_| true).available(&pool.settings);
+    if available < i64::from(pool.settings.size.capacity.vcpu) {
+        return Some(format!("quota leaves it {available} vCPU"));
+    }
+    if quota_is_on_its_way(state, pool, now) {
+        return Some("quota may be held for another run until released nodes are gone".into());
+    }
+    let failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
+    if failed && (state.retry_at(pool) > now || coming > 0) {
+        return Some("its provider failed, and is only tried now and then".into());
+    }
+    None
+}
+
+/// Whether nodes that count against a limit of this pool are being released, and have been only for a short time.
+fn quota_is_on_its_way(state: &State, pool: &Pool, now: Millis) -> bool {
+    let of = &pool.settings;
+    let is_limited = state
+        .quota()
+        .keys()
+        .any(|key| key.region == of.region && key.tier == of.tier && state.quota().allowance(&key).is_some());
+    let near = |node: &Node| {
+        let other = state.pool(node.pool).map(|pool| &pool.settings);
+        other.is_some_and(|other| other.region == of.region && other.tier == of.tier)
+    };
+    let leaves = |node: &Node| !node.serves() && !node.is_cordoned() && node.since.after(QUOTA_HELD) > now;
+    is_limited && state.nodes().any(|(_, node)| leaves(node) && near(node))
+}
+
+/// Finds a run if the waiting elements, without gangs, could never all fit on this many empty nodes.
+fn overflows(state: &State, id: PoolId, pool: &Pool, nodes: u64) -> Option<RunId> {
+    let size = pool.capacity();
+    let (mut vcpu, mut memory, mut gpu) = (0, 0, 0);
+    let startable: u32 = waiting(state, id).map(|(_, run)| runs::startable(run)).sum();
+    if startable > runs::running_allowance(state, pool.workspace) {
+        // It is unknown which of them may run: only whether there is a node for any of them.
+        let alone = nodes == 0 && !waiting(state, id).any(|(_, run)| runs::is_gang(run));
+        return waiting(state, id).next().map(|(run, _)| run).filter(|_| alone);
+    }
+    for (run, entry) in waiting(state, id).filter(|(_, run)| !runs::is_gang(run)) {
+        let Resources { vcpu: v, memory_mib: m, gpu_milli: g } = match entry.need {
+            Need::WholeNode => *size,
+            Need::Part(part) => part,
+        };
+        let count = u64::from(runs::startable(entry));
+        vcpu += u64::from(v) * count;
+        memory += m * count;
+        gpu += u64::from(g) * count;
+        let has = |each: u64| each * nodes;
+        if vcpu > has(size.vcpu.into()) || memory > has(size.memory_mib) || gpu > has(size.gpu_milli.into()) {
+            return Some(run);
+        }
+    }
+    None
+}
+
+/// The first run that does not fit, if it is a gang whose missing nodes could all be requested.
+fn completable_gang(
+    state: &State,
+    id: PoolId,
+    pass: &NaivePass<'_>,
+    coming: u64,
+    now: Millis,
+) -> Option<RunId> {
+    // A gang that could not get all its nodes waits before it asks again.
+    let (run, demand) = pass.first.filter(|(_, demand)| demand.members > 1)?;
+    state.run(run).filter(|run| run.gang_at() <= now)?;
+    let there: u64 = pass.capacity.by_domain(&demand.need, &BTreeSet::new()).into_values().sum();
+    let missing =
+        u64::from(demand.members).saturating_sub(there).div_ceil(pass.capacity.hosted(&demand.need).into());
+    let more = missing.saturating_sub(coming);
+    (more > 0 && more <= runs::requestable_nodes(state, id, now).into()).then_some(run)
+}
+
+/// L7: a node that should have been released by now.
+fn surplus_node(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Option<NodeId> {
+    let emptied = |node: &Node| matches!(node.phase, NodePhase::Draining { .. }) && node.attempts.is_empty();
+    if let Some((node, _)) = nodes(state, id).find(|(_, node)| emptied(node)) {
+        return Some(node);
+    }
+    let serving = nodes(state, id).filter(|(_, node)| node.is_ready() || node.is_coming()).count() as u32;
+    if waiting(state, id).next().is_some()
+        || serving <= runs::nodes_to_keep(state, id, pool, &BTreeSet::new())
+    {
+        return None;
+    }
+    let is_due = |node: &Node| {
+        node.is_idle() && node.since.after(pool.settings.idle_time_before_scale_down) <= context.now
+    };
+    nodes(state, id).find(|(id, node)| is_due(node) && !(context.silent)(*id)).map(|(node, _)| node)
+}
+
+/// What could be done for a pool and is not.
+fn scan(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Option<Admissible> {
+    if let Some(node) = surplus_node(state, id, pool, context) {
+        return Some(Admissible::GiveBack(node));
+    }
+    let silent: BTreeSet<NodeId> =
+        nodes(state, id).map(|(node, _)| node).filter(|node| (context.silent)(*node)).collect();
+    let seen = PassContext { silent: &silent, now: context.now, patience: context.patience };
+    let limit = NaiveRunningLimit::of(state, pool.workspace, &seen);
+    let mut pass = NaivePass::of(state, id, &seen, limit)?;
+    if let Some(next_start) = pass.next() {
+        return Some(Admissible::Place(next_start.run));
+    }
+    if reason_not_to_grow(state, id, pool, context.now).is_some() {
+        return None;
+    }
+    let coming = nodes(state, id).filter(|(_, node)| node.is_coming()).count() as u64;
+    let serving = nodes(state, id).filter(|(_, node)| node.is_ready()).count() as u64 + coming;
+    if serving < pool.settings.min_instances.into() {
+        return Some(Admissible::Refill);
+    }
+    // Without backfill, runs behind a waiting gang have no use for nodes.
+    let behind = pool.settings.policy.backfill == Backfill::None
+        && pass.first.is_some_and(|(_, demand)| demand.members > 1);
+    let more = overflows(state, id, pool, coming)
+        .filter(|run| state.run(*run).is_some_and(|of| limit.for_run(*run, of) > 0) && !behind)
+        .map(Admissible::Grow);
+    more.or_else(|| completable_gang(state, id, &pass, coming, context.now).map(Admissible::Complete))
+}
+
+impl PossibleWork {
+    /// Forgets what was possible, as when no leader plans.
+    pub(crate) fn reset(&mut self) {
+        self.since.clear();
+    }
+
+    /// Describes what was possible for too long and not done.
+    pub(crate) fn look(&mut self, now: Micros, state: &State, context: &ScanContext<'_>) -> Option<String> {
+        let there: BTreeSet<PoolId> = state.pools().map(|(id, _)| id).collect();
+        self.since.retain(|id, _| there.contains(id));
+        let mut overdue = None;
+        for (id, pool) in state.pools() {
+            let Some(admissible) = scan(state, id, pool, context) else {
+                self.since.remove(&id);
+                continue;
+            };
+            // As long as runs start or nodes are requested, the planner is at work on this pool.
+            let progress = progress(state, id);
+            let (known, since) = self.since.get(&id).copied().unwrap_or((progress, now));
+            let since = if known == progress { since } else { now };
+            self.since.insert(id, (progress, since));
+            if now.since(since) > SOON && overdue.is_none() {
+                overdue = Some(format!(
+                    "L3 admissible: {admissible:?} has been possible for {id} since {since:?} and is not done; {} elements wait",
+                    progress.waiting
+                ));
+            }
+        }
+        overdue
+    }
+}
+
+fn progress(state: &State, id: PoolId) -> PoolProgress {
+    let attempts = nodes(state, id).flat_map(|(_, node)| node.attempts.iter());
+    PoolProgress {
+        attempt: attempts.map(|fence| fence.0).max().unwrap_or_default(),
+        node: nodes(state, id).map(|(node, _)| node.0).max().unwrap_or_default(),
+        waiting: waiting(state, id).map(|(_, run)| u64::from(runs::startable(run))).sum(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,166 @@
+//! S10: a run that is preempted is less entitled than the run that waits, has had its minimum run time, and
+//! is in the way: if it stayed, the waiting run would not fit.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::Coverage;
+use crate::naive::capacity::NaivePoolCapacity;
+use crate::naive::demand::NaiveDemand;
+use crate::naive::runs;
+use std::collections::BTreeSet;
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{Command, PlanCommand, QuotaKey};
+use tidegate_scheduler::ids::{Fence, NodeId, RunId};
+use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::policy::Preemption;
+use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::time::Millis;
+
+pub(crate) struct PreemptionIsJustified;
+
+/// What a team has of a pool, now and lately, with `more` millionths of a node added; and its weight.
+fn share(state: &State, pool: &Pool, team: &str, more: i128, now: Millis) -> (i128, i128) {
+    let of = &pool.settings;
+    let key = QuotaKey {
+        region: of.region.clone(),
+        family: Some(of.size.family.clone()),
+        tier: of.tier,
+        workspace: Some(of.workspace.clone()),
+        team: Some(team.to_owned()),
+    };
+    let weight = state.quota().allowance(&key).map_or(1, |allowance| i128::from(allowance.weight));
+    let history = pool.teams.get(team).copied().unwrap_or_default();
+    ((i128::from(history.rate()) + more) * 1000 + i128::from(history.average_milli(now)), weight)
+}
+
+/// Whether this attempt may be preempted for the waiting run.
+fn may_go(state: &State, pool: &Pool, waits: &Run, victim: Fence, now: Millis) -> Result<(), &'static str> {
+    let attempt = state.attempt(victim).ok_or("it is over")?;
+    let run = state.run(attempt.slot.run).ok_or("it is over")?;
+    let policy = &pool.settings.policy;
+    if attempt.stopping.is_some() {
+        return Err("it is stopping already");
+    }
+    if run.terms.as_ref().is_some_and(|terms| terms.protected) {
+        return Err("it is protected");
+    }
+    if now < attempt.placed.after(policy.min_run_time) || attempt.tries.preempted >= agreed::PREEMPTIONS {
+        return Err("it may not be preempted for now");
+    }
+    if run.band < waits.band {
+        return Ok(());
+    }
+    if policy.preemption != Preemption::Shares || run.band > waits.band || run.team() == waits.team() {
+        return Err("it is as urgent");
+    }
+    let size = pool.capacity();
+    let takes = i128::from(attempt.resources.dominant_part(size));
+    let needs = i128::from(waits.need.on(size).dominant_part(size));
+    let ((has, weight), (mine, own)) =
+        (share(state, pool, run.team(), -takes, now), share(state, pool, waits.team(), needs, now));
+    if has * own >= mine * weight { Ok(()) } else { Err("its team has no more than its share") }
+}
+
+/// Checks the victims of a preemption.
+fn judge(
+    state: &State,
+    silent: &BTreeSet<NodeId>,
+    now: Millis,
+    id: RunId,
+    victims: &[Fence],
+) -> Result<(), String> {
+    let waits = state.run(id).filter(|run| runs::startable(run) > 0).ok_or("it does not wait")?;
+    let pool = state.pool(waits.pool).ok_or("its pool is gone")?;
+    if pool.settings.policy.preemption == Preemption::None {
+        return Err("its pool does not allow preemption".into());
+    }
+    for victim in victims {
+        may_go(state, pool, waits, *victim, now)
+            .map_err(|why| format!("{victim} is preempted, but {why}"))?;
+    }
+    // If one member of a gang stops, all others stop too.
+    let with_gang = |fence: &Fence| {
+        let run = state.attempt(*fence).map(|attempt| attempt.slot.run);
+        let gang = run.and_then(|run| state.run(run)).filter(|run| runs::is_gang(run));
+        let members: Vec<Fence> =
+            gang.iter().flat_map(|run| run.elements.placed()).map(|(_, it)| it).collect();
+        members.into_iter().chain([*fence])
+    };
+    let demand = NaiveDemand::of(waits);
+    let ending: BTreeSet<Fence> =
+        state.attempts().filter(|(_, attempt)| attempt.stopping.is_some()).map(|(fence, _)| fence).collect();
+    let fits = |mut gone: BTreeSet<Fence>, barred: &BTreeSet<NodeId>| {
+        gone.extend(&ending);
+        NaivePoolCapacity::without(state, waits.pool, silent, &gone).have(&demand, barred)
+    };
+    if !fits(victims.iter().flat_map(with_gang).collect(), &BTreeSet::new()) {
+        return Err(format!("the run does not fit even without {victims:?}"));
+    }
+    // If no other run waits and no node is surplus, other free nodes would do as well.
+    let others =
+        |(other, run): (RunId, &Run)| other != id && run.pool == waits.pool && runs::startable(run) > 0;
+    let on: BTreeSet<NodeId> =
+        victims.iter().filter_map(|victim| Some(state.attempt(*victim)?.node)).collect();
+    let elsewhere = pool.nodes <= pool.settings.max_instances && !state.runs().iter().any(others);
+    let barred =
+        state.nodes().map(|(node, _)| node).filter(|node| !elsewhere && !on.contains(node)).collect();
+    // Victims of the same gang stop together, so none of them is useless on its own.
+    let useless = |victim: &&Fence| {
+        let gone: BTreeSet<Fence> =
+            victims.iter().filter(|other| other != victim).flat_map(with_gang).collect();
+        !gone.contains(victim) && fits(gone, &barred)
+    };
+    match victims.iter().find(useless).filter(|_| demand.members == 1) {
+        Some(victim) => Err(format!("{victim} is preempted for nothing")),
+        None => Ok(()),
+    }
+}
+
+impl Checker for PreemptionIsJustified {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
+        let Some(silent) = at.silent else { return };
+        for command in at.commands {
+            if let Command::Plan(PlanCommand::Preempt { run, victims }) = command
+                && let Err(why) = judge(at.before, silent, at.after.now(), *run, victims)
+            {
+                problems.push(format!("S10 preemption: entry {}: for {run}: {why}", at.index));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::example::{apply, node, part, request, settings, submit};
+    use tidegate_scheduler::command::{ClientCommand, PoolSettings, Submit};
+    use tidegate_scheduler::ids::{PoolId, Slot};
+    use tidegate_scheduler::policy::PoolPolicy;
+
+    #[test]
+    fn a_victim_that_is_as_urgent_or_useless_is_found() {
+        let mut state = State::new();
+        let policy = PoolPolicy { preemption: Preemption::Bands, ..PoolPolicy::default() };
+        let pool = PoolSettings { policy, ..settings("main", 1) };
+        let run = |name: &str, priority, vcpu| {
+            request(ClientCommand::Submit(Box::new(Submit { priority, ..submit(name, 1, part(vcpu)) })))
+        };
+        apply(&mut state, vec![request(ClientCommand::ApplyPool(Box::new(pool)))]);
+        let on = node(&mut state, PoolId(1));
+        apply(&mut state, vec![run("a", 0, 2), run("b", 0, 1), run("c", 90, 1)]);
+        let start = |run| PlanCommand::Start {
+            slot: Slot { run: RunId(run), element: 0 },
+            node: on,
+            devices: Default::default(),
+        };
+        apply(&mut state, (1..=3).map(|run| Command::Plan(start(run))).collect());
+        apply(&mut state, vec![run("d", 90, 2)]);
+        let fences: Vec<Fence> = state.attempts().map(|(fence, _)| fence).collect();
+        let [low, small, high] = fences[..] else { panic!("{fences:?}") };
+        let judged = |victims: &[Fence]| judge(&state, &BTreeSet::new(), Millis(0), RunId(4), victims);
+        assert_eq!(judged(&[low]), Ok(()));
+        assert!(judged(&[high]).is_err_and(|why| why.contains("urgent")));
+        assert!(judged(&[small]).is_err_and(|why| why.contains("does not fit")));
+        assert!(judged(&[low, small]).is_err_and(|why| why.contains("for nothing")));
+    }
+}

@@ -1,0 +1,58 @@
+//! A leader gives up a node only after it has led, and has not heard from the node, for `lost_after`. Clocks
+//! may run at double speed, so half of that time is enough here.
+
+use std::collections::BTreeMap;
+use tidegate_scheduler::Limits;
+use tidegate_scheduler::command::{Command, Entry, Observation};
+use tidegate_scheduler::consensus::LogEntry;
+use tidegate_scheduler::ids::NodeId;
+use tidegate_sim_base::Micros;
+
+/// When each leader last heard each node, and since when each controller has led.
+#[derive(Default)]
+pub(crate) struct LostNodesWereSilent {
+    heard: BTreeMap<(u64, NodeId), Micros>,
+    leads_since: BTreeMap<u64, Micros>,
+}
+
+impl LostNodesWereSilent {
+    /// Notes that a message of an agent reached a leader.
+    pub(crate) fn heard(&mut self, controller: u64, node: NodeId, now: Micros) {
+        self.heard.insert((controller, node), now);
+    }
+
+    pub(crate) fn leads(&mut self, controller: u64, now: Micros) {
+        self.leads_since.insert(controller, now);
+    }
+
+    /// Whether no message of this node has reached the controller for so long that a leader may avoid the
+    /// node. Clocks may run at double speed.
+    pub(crate) fn is_silent(&self, controller: u64, node: NodeId, now: Micros, limits: &Limits) -> bool {
+        let heard = self.heard.get(&(controller, node));
+        heard.is_none_or(|heard| now.since(*heard) > Micros::millis(limits.lease.0 / 2))
+    }
+
+    /// Checks an entry that a leader proposes.
+    pub(crate) fn check_proposal(
+        &self,
+        controller: u64,
+        entry: &LogEntry,
+        limits: &Limits,
+        now: Micros,
+        problems: &mut Vec<String>,
+    ) {
+        let Ok(content) = Entry::decode(&entry.data) else { return };
+        for command in &content.commands {
+            let Command::Observed(Observation::NodeLost { node }) = command else { continue };
+            let led = self.leads_since.get(&controller).copied().unwrap_or_default();
+            let heard = self.heard.get(&(controller, *node)).copied().unwrap_or_default();
+            let silent = now.since(led.max(heard));
+            if silent < Micros::millis(limits.lost_after.0 / 2) {
+                problems.push(format!(
+                    "lost nodes were silent: controller {controller} gives up {node} in entry {} after {silent:?} of silence, instead of {}",
+                    entry.index, limits.lost_after
+                ));
+            }
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! A pool never grows beyond `max_instances`, while it is being deleted, while its provider backs off, or
+//! without need. It releases no node that it needs, that is busy, or that has not been idle for long enough.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::{Coverage, Mark};
+use crate::naive::demand::PassContext;
+use crate::naive::running::NaiveRunningLimit;
+use crate::naive::runs;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{Command, PlanCommand, ReleaseReason};
+use tidegate_scheduler::ids::{NodeId, PoolId, RunId, WorkspaceId};
+use tidegate_scheduler::state::nodes::{Draining, Node, NodePhase};
+use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::time::Millis;
+
+pub(crate) struct PoolsKeepTheirBounds;
+
+/// What a pass decided for a pool.
+#[derive(Default)]
+struct PoolDecisions {
+    starts: u64,
+    /// Nodes on which a run starts.
+    busy: BTreeSet<NodeId>,
+    requests: u32,
+    releases: Vec<(NodeId, ReleaseReason)>,
+}
+
+fn decided(commands: &[Command], state: &State) -> BTreeMap<PoolId, PoolDecisions> {
+    let mut decided: BTreeMap<PoolId, PoolDecisions> = BTreeMap::new();
+    for command in commands {
+        let Command::Plan(plan) = command else { continue };
+        match plan {
+            PlanCommand::Start { slot, node, .. } => {
+                if let Some(run) = state.run(slot.run) {
+                    let of_pool = decided.entry(run.pool).or_default();
+                    of_pool.starts += 1;
+                    of_pool.busy.insert(*node);
+                }
+            }
+            PlanCommand::StartGang { run, places } => {
+                if let Some(run) = state.run(*run) {
+                    let of_pool = decided.entry(run.pool).or_default();
+                    of_pool.starts += places.len() as u64;
+                    of_pool.busy.extend(places.iter().map(|place| place.node));
+                }
+            }
+            PlanCommand::RequestNode { pool } => decided.entry(*pool).or_default().requests += 1,
+            PlanCommand::RequestNodes { pool, count } => {
+                decided.entry(*pool).or_default().requests += *count;
+            }
+            PlanCommand::ReleaseNode { node, reason } => {
+                if let Some(entry) = state.node(*node) {
+                    decided.entry(entry.pool).or_default().releases.push((*node, *reason));
+                }
+            }
+            PlanCommand::Preempt { .. }
+            | PlanCommand::ReclaimNode { .. }
+            | PlanCommand::GiveWay { .. }
+            | PlanCommand::Stay { .. }
+            | PlanCommand::Postpone { .. }
+            | PlanCommand::Move { .. }
+            | PlanCommand::ForgetController { .. }
+            | PlanCommand::Promote { .. }
+            | PlanCommand::RaiseVersion { .. }
+            | PlanCommand::Forget { .. } => {}
+        }
+    }
+    decided
+}
+
+fn serves(node: &Node) -> bool {
+    node.is_ready() || node.is_coming()
+}
+
+/// The situation of a pool when one of its nodes is released.
+struct PoolSituation<'a> {
+    pool: &'a Pool,
+    /// Nodes that are ready or on their way.
+    serving: u32,
+    /// Number of nodes that the pool keeps in any case.
+    least: u32,
+    /// Waiting elements that start one by one and fit on any idle node.
+    left: u64,
+    now: Millis,
+}
+
+/// Why this node must not be released for this reason, if so.
+fn release(node: &Node, reason: ReleaseReason, at: &PoolSituation<'_>) -> Option<&'static str> {
+    let idle = node.is_idle() || (at.pool.deleting && node.is_cordoned() && node.attempts.is_empty());
+    let settings = &at.pool.settings;
+    let drained = |reason| node.phase == NodePhase::Draining { why: reason } && node.attempts.is_empty();
+    match reason {
+        ReleaseReason::Unusable if !matches!(node.phase, NodePhase::Unusable { .. }) => {
+            Some("the node is usable")
+        }
+        ReleaseReason::Unusable => None,
+        ReleaseReason::Idle | ReleaseReason::Incomplete { .. } if !idle => Some("the node is not idle"),
+        ReleaseReason::Idle | ReleaseReason::Incomplete { .. }
+            if node.since.after(settings.idle_time_before_scale_down) > at.now =>
+        {
+            Some("the node has not been idle for long enough")
+        }
+        ReleaseReason::Idle | ReleaseReason::Incomplete { .. } if at.left > 0 => {
+            Some("a run waits for its pool")
+        }
+        ReleaseReason::Idle | ReleaseReason::Incomplete { .. }
+            if !at.pool.deleting && at.serving <= at.least =>
+        {
+            Some("its pool has no more nodes than it keeps")
+        }
+        ReleaseReason::PoolShrunk if !at.pool.deleting && at.serving <= settings.max_instances => {
+            Some("its pool is not larger than its maximum")
+        }
+        ReleaseReason::PoolShrunk if !(idle || (at.pool.deleting && node.is_coming())) => {
+            Some("the node is busy")
+        }
+        ReleaseReason::Evicted if !drained(Draining::Evicted) => Some("the node was not evicted, or is busy"),
+        ReleaseReason::Reclaimed if !drained(Draining::Reclaimed) && !drained(Draining::GivesWay) => {
+            Some("the node was not reclaimed, or is busy")
+        }
+        ReleaseReason::Idle
+        | ReleaseReason::PoolShrunk
+        | ReleaseReason::Evicted
+        | ReleaseReason::Reclaimed
+        | ReleaseReason::Incomplete { .. } => None,
+        ReleaseReason::Drained | ReleaseReason::Stopped => Some("the cluster is not being stopped"),
+    }
+}
+
+/// Describes wrong decisions of a leader that was not told to drain the cluster.
+fn judge(commands: &[Command], state: &State, context: &PassContext<'_>) -> Vec<String> {
+    let now = context.now;
+    let mut broken = Vec::new();
+    let decided = decided(commands, state);
+    let mut all_starts: BTreeMap<WorkspaceId, u64> = BTreeMap::new();
+    for (id, PoolDecisions { starts, .. }) in &decided {
+        if let Some(pool) = state.pool(*id) {
+            *all_starts.entry(pool.workspace).or_default() += starts;
+        }
+    }
+    for (id, PoolDecisions { starts, busy, requests, releases }) in decided {
+        let Some(pool) = state.pool(id) else { continue };
+        let nodes: Vec<&Node> = state.nodes().map(|(_, node)| node).filter(|node| node.pool == id).collect();
+        let serving = nodes.iter().filter(|node| serves(node)).count() as u32;
+        let relevant = state.runs().iter().filter(|(_, run)| run.pool == id && runs::startable(run) > 0);
+        let relevant: Vec<(RunId, &Run)> = relevant.collect();
+        // Runs beyond the workspace's limit need no nodes. Other pools of the workspace may have used the
+        // limit before or after this one.
+        let limit = NaiveRunningLimit::of(state, pool.workspace, context);
+        let limit = relevant.iter().map(|(id, run)| u64::from(limit.for_run(*id, run))).max().unwrap_or(0);
+        let (gangs, singles): (Vec<_>, Vec<_>) =
+            relevant.into_iter().partition(|(_, run)| runs::is_gang(run));
+        let count =
+            |runs: &[(_, &Run)]| runs.iter().map(|(_, run)| u64::from(runs::startable(run))).sum::<u64>();
+        let waiting = count(&singles) + count(&gangs);
+        let left = waiting.saturating_sub(starts).min(limit.saturating_sub(starts));
+        let all_taken = limit <= all_starts.get(&pool.workspace).copied().unwrap_or_default();
+        let least = runs::nodes_to_keep(state, id, pool, &busy);
+        // A waiting gang may hold up other runs, and has no use for single nodes.
+        let holds = all_taken || !gangs.is_empty();
+        let mut situation = PoolSituation { pool, serving, least, left: if holds { 0 } else { left }, now };
+        for (node, reason) in releases {
+            let Some(entry) = state.node(node) else { continue };
+            if let Some(why) = release(entry, reason, &situation) {
+                broken.push(format!("{node} of {id} is released as {reason:?}, but {why}"));
+            }
+            situation.serving -= u32::from(serves(entry));
+        }
+        let missing = u64::from(least.saturating_sub(situation.serving)).max(left);
+        let most = pool.settings.max_instances.saturating_sub(nodes.len() as u32);
+        let failed = pool.boot_failures > 0 || state.scarce().of(pool).is_some();
+        let is_closed = pool.deleting || state.pool_drain(id).is_some();
+        let alone = is_closed || state.retry_at(pool) > now || (failed && requests > 1);
+        // A gang without quota requests nodes all the same, as lent quota may be reclaimed for it; so do the
+        // runs behind it.
+        let most = if gangs.is_empty() { most } else { u32::MAX };
+        if requests > 0 && (alone || requests > most || u64::from(requests) > missing) {
+            broken.push(format!(
+                "{id} with {} nodes requests {requests} more for {left} waiting elements: {pool:?}",
+                nodes.len()
+            ));
+        }
+    }
+    broken
+}
+
+impl Checker for PoolsKeepTheirBounds {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
+        let mut broken = Vec::new();
+        if let Some(silent) = at.silent {
+            let context = PassContext { silent, now: at.after.now(), patience: at.limits.patience };
+            broken = judge(at.commands, at.before, &context);
+        }
+        // Whatever was decided, the result must be within bounds.
+        for (id, pool) in at.after.pools() {
+            if let Some(was) = at.before.pool(id) {
+                if was.settings.team != pool.settings.team && pool.nodes > 0 {
+                    coverage.mark(Mark::PoolMoved);
+                }
+                let waits =
+                    |state: &State| state.runs().iter().any(|(_, run)| run.pool == id && run.ended.is_none());
+                if was.settings.order != pool.settings.order && waits(at.before) {
+                    coverage.mark(Mark::OrderChanged);
+                }
+            }
+            let relevant = |state: &State| state.nodes().filter(|(_, node)| node.pool == id).count() as u32;
+            let (was, is) = (relevant(at.before), relevant(at.after));
+            if is > was && is > pool.settings.max_instances {
+                broken.push(format!(
+                    "{id} grows to {is} nodes, and may have at most {}",
+                    pool.settings.max_instances
+                ));
+            }
+        }
+        problems.extend(
+            broken.into_iter().map(|what| format!("pools keep their bounds: entry {}: {what}", at.index)),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::example::{apply, node, request, run, settings};
+    use tidegate_scheduler::command::{ClientCommand, Observation, PoolSettings};
+    use tidegate_scheduler::ids::{RunId, Slot};
+
+    fn grow(times: usize) -> Vec<Command> {
+        vec![Command::Plan(PlanCommand::RequestNode { pool: PoolId(1) }); times]
+    }
+
+    fn give_back(node: u64, reason: ReleaseReason) -> Vec<Command> {
+        vec![Command::Plan(PlanCommand::ReleaseNode { node: NodeId(node), reason })]
+    }
+
+    /// A pool of one to three nodes. It has two, and the first one is busy.
+    fn initial_state() -> State {
+        let mut state = State::new();
+        let settings = PoolSettings { min_instances: 1, ..settings("main", 3) };
+        let pool = request(ClientCommand::ApplyPool(Box::new(settings)));
+        apply(&mut state, vec![pool, request(run("a", 1))]);
+        let first = node(&mut state, PoolId(1));
+        let slot = Slot { run: RunId(1), element: 0 };
+        apply(
+            &mut state,
+            vec![Command::Plan(PlanCommand::Start { slot, node: first, devices: Default::default() })],
+        );
+        node(&mut state, PoolId(1));
+        state
+    }
+
+    fn is_right(state: &State, commands: &[Command], now: u64) -> bool {
+        let context = PassContext { silent: &BTreeSet::new(), now: Millis(now), patience: Millis::NEVER };
+        judge(commands, state, &context).is_empty()
+    }
+
+    #[test]
+    fn a_pool_that_grows_without_need_or_too_far_is_found() {
+        let mut state = initial_state();
+        assert!(!is_right(&state, &grow(1), 0), "nothing waits");
+        apply(&mut state, vec![request(run("b", 5))]);
+        assert!(is_right(&state, &grow(1), 0));
+        assert!(!is_right(&state, &grow(2), 0), "the pool has two of three nodes");
+    }
+
+    #[test]
+    fn a_node_that_is_released_wrongly_is_found() {
+        let state = initial_state();
+        assert!(is_right(&state, &give_back(2, ReleaseReason::Idle), 1000));
+        assert!(!is_right(&state, &give_back(2, ReleaseReason::Idle), 999), "not idle for long enough");
+        assert!(!is_right(&state, &give_back(1, ReleaseReason::Idle), 1000), "the node is busy");
+        assert!(!is_right(&state, &give_back(2, ReleaseReason::Unusable), 1000));
+        assert!(!is_right(&state, &give_back(2, ReleaseReason::PoolShrunk), 1000));
+        assert!(!is_right(&state, &give_back(2, ReleaseReason::Drained), 1000));
+        let mut alone = state.fork();
+        apply(&mut alone, vec![Command::Observed(Observation::NodeGone { node: NodeId(1) })]);
+        assert!(
+            !is_right(&alone, &give_back(2, ReleaseReason::Idle), 1000),
+            "the pool is at its minimum, and a run waits"
+        );
+    }
+}

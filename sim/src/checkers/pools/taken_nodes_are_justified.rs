@@ -1,0 +1,234 @@
+//! S10: nodes are taken for another pool only if it lacks quota otherwise, and no more of them than it lacks. After a
+//! fair-share drain, the account that lost the node has no smaller share than the other account with one more node.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::{Coverage, Mark};
+use crate::naive::quota::NaiveQuota;
+use crate::naive::runs;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{Command, PlanCommand, PoolSettings};
+use tidegate_scheduler::ids::{NodeId, PoolId};
+use tidegate_scheduler::state::nodes::Node;
+
+pub(crate) struct TakenNodesAreJustified;
+
+/// The nodes that are taken for one pool.
+#[derive(Debug, Default)]
+struct TakenNodes {
+    nodes: BTreeSet<NodeId>,
+    /// Those that are only drained for fair share.
+    fair_share: BTreeSet<NodeId>,
+}
+
+fn serves(node: &Node) -> bool {
+    node.is_ready() || node.is_coming() || node.is_cordoned()
+}
+
+/// What becomes of other nodes in the same entry.
+#[derive(Debug, Default)]
+struct OtherNodes {
+    /// Nodes that are released anyway.
+    released: BTreeSet<NodeId>,
+    /// Draining nodes that may stay.
+    stay: BTreeSet<NodeId>,
+}
+
+/// Whether a pool may have more if a node goes than if it stays. Quota of nodes that are already leaving may
+/// be held for other pools: then that much less is available in the trees in which the nodes count.
+fn brings_more(pool: &PoolSettings, on_its_way: i64, stays: &NaiveQuota, goes: &NaiveQuota) -> bool {
+    let ([family, all], [family_then, all_then]) = (stays.available_in(pool), goes.available_in(pool));
+    let binds = |now: i64, then: i64, other: i64| now < then && now - on_its_way < other;
+    binds(family, family_then, all_then) || binds(all, all_then, family_then)
+}
+
+/// Checks the nodes that are taken for a pool.
+fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> Result<(), String> {
+    let OtherNodes { released, stay } = others;
+    let pool = &state.pool(to).ok_or("the pool is gone")?.settings;
+    let vcpu = i64::from(pool.size.capacity.vcpu);
+    // A node in a fair-share drain goes only once it is idle; a reclaimed one has to go at once.
+    let taken_back = |id: &NodeId| taken.nodes.contains(id) && !taken.fair_share.contains(id);
+    let is_there =
+        |id: &NodeId| state.node(*id).is_some_and(|node| serves(node) || node.gives_way() && taken_back(id));
+    let stays = |id: &NodeId| stay.contains(id) || !released.contains(id) && is_there(id);
+    let without = |taken: &BTreeSet<NodeId>| NaiveQuota::of(state, |id| stays(&id) && !taken.contains(&id));
+    // Quota of nodes that are released anyway may be held for others: then it is not known here how much a pool lacks.
+    let exact = released.is_empty() && state.nodes().all(|(_, node)| serves(node));
+    let nodes = |ledger: &NaiveQuota| ledger.available(pool).max(0) / vcpu;
+    let going = state.nodes().filter(|(id, _)| !stays(id) && !taken.nodes.contains(id));
+    let size = |(_, node): (_, &Node)| Some(i64::from(state.pool(node.pool)?.capacity().vcpu));
+    let on_its_way = going.filter_map(size).sum();
+    for node in &taken.nodes {
+        let mut others = taken.nodes.clone();
+        others.remove(node);
+        let (with, without) = (without(&others), without(&taken.nodes));
+        let more = match exact {
+            true => nodes(&with) < nodes(&without),
+            false => brings_more(pool, on_its_way, &with, &without),
+        };
+        if !more {
+            return Err(format!("{node} is taken for nothing"));
+        }
+    }
+    let counts = |id: NodeId| stays(&id) && !taken.nodes.contains(&id);
+    let (after, mut with) = (NaiveQuota::of(state, counts), NaiveQuota::of(state, counts));
+    with.add(pool);
+    // An idle node of a pool without waiting runs counts for no share.
+    let is_idle = |id: &NodeId| {
+        let node = state.node(*id);
+        let waits = |pool| state.runs().iter().any(|(_, run)| run.pool == pool && runs::startable(run) > 0);
+        node.is_some_and(|node| node.is_idle() && !waits(node.pool))
+    };
+    for node in &taken.fair_share {
+        let from =
+            state.node(*node).map(|node| node.pool).filter(|from| *from != to).ok_or("it is its own")?;
+        let giver = &state.pool(from).ok_or("its pool is gone")?.settings;
+        if is_idle(node) {
+            continue;
+        }
+        let is_one = giver.workspace == pool.workspace && giver.team == pool.team;
+        let fair = match is_one {
+            true => {
+                let has =
+                    |of: PoolId| state.nodes().filter(|(id, node)| node.pool == of && counts(*id)).count();
+                has(from) as i64 * i64::from(giver.size.capacity.vcpu) >= (has(to) as i64 + 1) * vcpu
+            }
+            false => {
+                let teams = giver.workspace == pool.workspace;
+                after.share(giver, teams) >= with.share(pool, teams)
+            }
+        };
+        if !fair {
+            return Err(format!(
+                "{node} is drained for fair share, and then {} has less than {}",
+                giver.name, pool.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+impl Checker for TakenNodesAreJustified {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
+        let mut pools: BTreeMap<PoolId, TakenNodes> = BTreeMap::new();
+        let mut others = OtherNodes::default();
+        let mut asks = false;
+        for command in at.commands {
+            match command {
+                Command::Plan(PlanCommand::ReclaimNode { node, pool }) => {
+                    coverage.mark(Mark::Reclaimed);
+                    pools.entry(*pool).or_default().nodes.insert(*node);
+                }
+                Command::Plan(PlanCommand::GiveWay { node, pool }) => {
+                    coverage.mark(Mark::FairShareDrain);
+                    let taken = pools.entry(*pool).or_default();
+                    taken.nodes.insert(*node);
+                    taken.fair_share.insert(*node);
+                }
+                Command::Plan(PlanCommand::ReleaseNode { node, .. }) => drop(others.released.insert(*node)),
+                Command::Plan(PlanCommand::Stay { node }) => drop(others.stay.insert(*node)),
+                Command::Plan(PlanCommand::RequestNode { .. } | PlanCommand::RequestNodes { .. }) => {
+                    asks = true
+                }
+                _ => {}
+            }
+        }
+        // Nodes taken for one pool, or granted in the same pass, change what others lack: an entry is judged
+        // only if it takes nodes for a single pool and requests none.
+        if let Some((pool, taken)) = pools.first_key_value().filter(|_| pools.len() == 1 && !asks) {
+            let judged = judge(at.before, *pool, taken, &others);
+            problems.extend(
+                judged.err().map(|why| format!("S10 taken nodes: entry {}: for {pool}: {why}", at.index)),
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::example::{apply, key, limit, node, request, run, settings};
+    use tidegate_scheduler::command::{ClientCommand, QuotaKey, ReleaseReason};
+    use tidegate_scheduler::state::quota::Allowance;
+
+    #[test]
+    fn a_node_in_a_fair_share_drain_may_be_reclaimed() {
+        let mut state = State::new();
+        let of = |team: &str| PoolSettings { team: Some(team.into()), ..settings(team, 4) };
+        let pool = |team: &str| request(ClientCommand::ApplyPool(Box::new(of(team))));
+        apply(&mut state, vec![pool("a"), pool("b")]);
+        let node = node(&mut state, PoolId(1));
+        apply(&mut state, vec![request(limit(Some(4)))]);
+        apply(&mut state, vec![Command::Plan(PlanCommand::GiveWay { node, pool: PoolId(2) })]);
+        let taken = TakenNodes { nodes: [node].into(), fair_share: BTreeSet::new() };
+        assert_eq!(judge(&state, PoolId(2), &taken, &OtherNodes::default()), Ok(()));
+        let again = TakenNodes { nodes: [node].into(), fair_share: [node].into() };
+        assert!(
+            judge(&state, PoolId(2), &again, &OtherNodes::default()).is_err(),
+            "the node is draining already"
+        );
+    }
+
+    /// Two pools wait. The quota of a leaving node is held for the first pool, in the tree over all families.
+    #[test]
+    fn quota_of_leaving_nodes_may_be_held_for_another_pool() {
+        let mut state = State::new();
+        let pool = |name: &str, family: &str| {
+            let mut settings = settings(name, 4);
+            settings.size.family = family.into();
+            request(ClientCommand::ApplyPool(Box::new(settings)))
+        };
+        let limit = |family: Option<&str>, vcpu| {
+            let key = QuotaKey { family: family.map(str::to_owned), ..key(None, None) };
+            request(ClientCommand::SetQuota { key, allowance: Some(Allowance::limited(vcpu)) })
+        };
+        apply(&mut state, vec![pool("a", "d"), pool("b", "e"), limit(None, 8), limit(Some("e"), 4)]);
+        let [stays, leaves] = [PoolId(1), PoolId(1)].map(|pool| node(&mut state, pool));
+        let taken = TakenNodes { nodes: [stays].into(), fair_share: BTreeSet::new() };
+        assert_eq!(judge(&state, PoolId(2), &taken, &OtherNodes::default()), Ok(()));
+        let reason = ReleaseReason::Idle;
+        apply(&mut state, vec![Command::Plan(PlanCommand::ReleaseNode { node: leaves, reason })]);
+        assert_eq!(
+            judge(&state, PoolId(2), &taken, &OtherNodes::default()),
+            Ok(()),
+            "the quota of the leaving node is held"
+        );
+        apply(&mut state, vec![limit(None, 16)]);
+        let judged = judge(&state, PoolId(2), &taken, &OtherNodes::default());
+        assert!(judged.is_err_and(|why| why.contains("for nothing")), "there is enough for both");
+    }
+
+    #[test]
+    fn a_node_taken_for_nothing_or_against_the_shares_is_found() {
+        let mut state = State::new();
+        let of = |team: &str| PoolSettings { team: Some(team.into()), ..settings(team, 4) };
+        let pool = |team: &str| request(ClientCommand::ApplyPool(Box::new(of(team))));
+        // Without a waiting run, the idle nodes would count for no share.
+        apply(&mut state, vec![pool("a"), pool("b"), request(run("waits", 1))]);
+        let [one, other, third] = [PoolId(1), PoolId(1), PoolId(2)].map(|pool| node(&mut state, pool));
+        let limited = |state: &mut State, vcpu| drop(apply(state, vec![request(limit(vcpu))]));
+        let judged = |state: &State, to: u32, nodes: &[NodeId]| {
+            let nodes: BTreeSet<NodeId> = nodes.iter().copied().collect();
+            judge(state, PoolId(to), &TakenNodes { fair_share: nodes.clone(), nodes }, &OtherNodes::default())
+        };
+        let of_b = |allowance| ClientCommand::SetQuota { key: key(Some("default"), Some("b")), allowance };
+        apply(&mut state, vec![request(of_b(Some(Allowance::limited(4))))]);
+        assert!(
+            judged(&state, 2, &[one]).is_err_and(|why| why.contains("for nothing")),
+            "b may have no more nodes"
+        );
+        apply(&mut state, vec![request(of_b(None))]);
+        limited(&mut state, Some(12));
+        assert!(
+            judged(&state, 2, &[one]).is_err_and(|why| why.contains("less than")),
+            "one node against two"
+        );
+        limited(&mut state, None);
+        let fourth = node(&mut state, PoolId(1));
+        limited(&mut state, Some(16));
+        assert_eq!(judged(&state, 2, &[fourth]), Ok(()));
+        assert!(judged(&state, 2, &[third]).is_err_and(|why| why.contains("its own")));
+        assert!(judged(&state, 2, &[one, other]).is_err());
+    }
+}

@@ -1,0 +1,83 @@
+//! A planned command is checked again when it is applied, as a limit may have been lowered meanwhile. That is
+//! rare in a play, so each plan is applied once more on a fork, after such a change.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::Coverage;
+use crate::naive::runs;
+use std::collections::BTreeMap;
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{ClientCommand, Command, Entry, PlanCommand, RunLimits};
+use tidegate_scheduler::ids::{RunId, WorkspaceId};
+
+pub(crate) struct LimitsAreRechecked;
+
+/// How many elements a plan starts in each workspace.
+fn starts(state: &State, plan: &[Command]) -> BTreeMap<WorkspaceId, u32> {
+    let started = |command: &Command| -> Option<(RunId, u32)> {
+        match command {
+            Command::Plan(PlanCommand::Start { slot, .. }) => Some((slot.run, 1)),
+            Command::Plan(PlanCommand::StartGang { run, places }) => Some((*run, places.len() as u32)),
+            _ => None,
+        }
+    };
+    let mut starts = BTreeMap::new();
+    for (run, elements) in plan.iter().filter_map(started) {
+        if let Some(run) = state.run(run) {
+            *starts.entry(run.workspace).or_default() += elements;
+        }
+    }
+    starts
+}
+
+/// Applies a plan on a fork after lowering the workspace's limit to one element less than would then run.
+fn judge(state: &State, moment: &State, plan: &[Command]) -> Vec<String> {
+    let mut broken = Vec::new();
+    for (workspace, elements) in starts(state, plan) {
+        let most = runs::running(state, workspace) + elements - 1;
+        let lowered = ClientCommand::SetWorkspace {
+            workspace: state.workspace_name(workspace).to_owned(),
+            limits: RunLimits { max_running: Some(most), max_open: None },
+        };
+        let lowered = Command::Client { key: None, command: lowered };
+        let commands = [lowered].into_iter().chain(plan.iter().cloned()).collect();
+        let mut fork = state.fork();
+        fork.apply(state.applied() + 1, &Entry { now: moment.now(), wall: moment.wall(), commands });
+        let running = runs::running(&fork, workspace);
+        if running > most {
+            broken.push(format!("{running} elements of {workspace} would run, and at most {most} may"));
+        }
+    }
+    broken
+}
+
+impl Checker for LimitsAreRechecked {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
+        let planned = at.commands.iter().filter(|command| matches!(command, Command::Plan(_)));
+        let plan: Vec<Command> = planned.cloned().collect();
+        let broken = judge(at.before, at.after, &plan);
+        let titled = |what| format!("limits are rechecked: entry {}: {what}", at.index);
+        problems.extend(broken.into_iter().map(titled));
+    }
+}
+
+#[cfg(all(test, feature = "mutants"))]
+mod tests {
+    use super::*;
+    use crate::example::{apply, node, part, pool, request, submit};
+    use tidegate_scheduler::command::{Place, Scheduling, Submit};
+    use tidegate_scheduler::ids::PoolId;
+    use tidegate_scheduler::mutants::{self, Mutant};
+
+    #[test]
+    fn a_gang_that_would_start_beyond_a_lowered_limit_is_found() {
+        let mut state = State::new();
+        let scheduling = Scheduling { gang: Some(Default::default()), ..Scheduling::default() };
+        let gang = Submit { scheduling, ..submit("a", 2, part(1)) };
+        apply(&mut state, vec![request(pool("main", 1)), request(ClientCommand::Submit(Box::new(gang)))]);
+        let place = Place { node: node(&mut state, PoolId(1)), devices: Default::default() };
+        let start = PlanCommand::StartGang { run: RunId(1), places: vec![place, place] };
+        let judged = || judge(&state, &state, &[Command::Plan(start.clone())]);
+        assert_eq!(judged(), Vec::<String>::new());
+        assert_eq!(mutants::with(Some(Mutant::CrowdWorkspace), judged).len(), 1);
+    }
+}

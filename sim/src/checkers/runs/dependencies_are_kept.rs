@@ -1,0 +1,219 @@
+//! A run starts only after the runs that it depends on have ended as required. If one of them ends otherwise,
+//! the run is cancelled at once. No run waits for one that has ended. This is checked from events alone.
+
+use crate::checkers::{AppliedEntry, Checker, is_due};
+use crate::coverage::{Coverage, Mark};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{DependsOn, Submit};
+use tidegate_scheduler::event::{Ending, What};
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::version::JOB_SETTINGS;
+
+type StartConditions = Vec<(RunId, DependsOn)>;
+
+#[derive(Default)]
+pub(crate) struct DependenciesAreKept {
+    /// How each run ended, if it has, until it is forgotten.
+    ended: BTreeMap<RunId, Option<Ending>>,
+    conditions: BTreeMap<RunId, StartConditions>,
+    /// The runs that each open run still waits for.
+    waits: BTreeMap<RunId, BTreeSet<RunId>>,
+    /// Runs that can no longer start, and the dependencies that ended otherwise; one entry may end several.
+    unmet: BTreeMap<RunId, BTreeSet<RunId>>,
+    /// Runs that were cancelled because nothing was left for them to do. They do not count as failed.
+    not_needed: BTreeSet<RunId>,
+}
+
+fn is_met(on: DependsOn, ending: Ending) -> bool {
+    match (on, ending) {
+        (DependsOn::Ended, _) | (DependsOn::Completed, Ending::Completed) => true,
+        (DependsOn::Failed, Ending::Failed | Ending::Canceled) => true,
+        (DependsOn::Completed, Ending::Failed | Ending::Canceled)
+        | (DependsOn::Failed, Ending::Completed) => false,
+    }
+}
+
+fn named(state: &State, workspace: &str, name: &str) -> Option<RunId> {
+    let is = |(_, run): &(RunId, &tidegate_scheduler::state::runs::Run)| {
+        *run.name == *name && state.workspace_name(run.workspace) == workspace
+    };
+    state.runs().iter().find(is).map(|(id, _)| id)
+}
+
+impl DependenciesAreKept {
+    /// Whether `first`, which ended so, meets the condition of a run that depends on it.
+    fn is_met(&self, first: RunId, on: DependsOn, ending: Ending) -> bool {
+        is_met(on, ending) && !(on == DependsOn::Failed && self.not_needed.contains(&first))
+    }
+
+    /// A run is cancelled because of `first`. If `first` did not fail, or was not needed either, the run
+    /// was not needed.
+    fn canceled_because_of(&mut self, run: RunId, first: RunId, at: &AppliedEntry<'_>) {
+        let well = self.ended.get(&first).copied().flatten() == Some(Ending::Completed);
+        let mut relevant = self.conditions.get(&run).into_iter().flatten().filter(|(id, _)| *id == first);
+        let steps_in = relevant.any(|(_, on)| *on == DependsOn::Failed);
+        if at.after.version() >= JOB_SETTINGS && (self.not_needed.contains(&first) || (well && steps_in)) {
+            self.not_needed.insert(run);
+        }
+    }
+
+    fn submitted(&mut self, run: RunId, submit: &Submit, at: &AppliedEntry<'_>, broken: &mut Vec<String>) {
+        let mut conditions = StartConditions::new();
+        for after in &submit.scheduling.after {
+            match named(at.after, &submit.workspace, &after.run)
+                .or_else(|| named(at.before, &submit.workspace, &after.run))
+            {
+                Some(id) => conditions.push((id, after.on)),
+                None => broken.push(format!("{run} depends on {}, which never existed", after.run)),
+            }
+        }
+        self.ended.insert(run, None);
+        self.conditions.insert(run, conditions);
+        self.begins(run, broken);
+    }
+
+    /// The run now waits for dependencies that have not ended; the others must have ended as required.
+    fn begins(&mut self, run: RunId, broken: &mut Vec<String>) {
+        let mut waits = BTreeSet::new();
+        for (first, on) in self.conditions.get(&run).into_iter().flatten() {
+            match self.ended.get(first) {
+                Some(None) => drop(waits.insert(*first)),
+                Some(Some(ending)) if !self.is_met(*first, *on, *ending) => {
+                    broken.push(format!(
+                        "{run} is accepted although {first}, on which it depends, ended as {ending:?}"
+                    ));
+                }
+                Some(Some(_)) | None => {}
+            }
+        }
+        self.waits.insert(run, waits);
+    }
+
+    fn run_ended(&mut self, run: RunId, ending: Ending, coverage: &mut Coverage) {
+        self.ended.insert(run, Some(ending));
+        self.waits.remove(&run);
+        self.unmet.remove(&run);
+        let not_needed = self.not_needed.contains(&run);
+        let is_met = |on| is_met(on, ending) && !(on == DependsOn::Failed && not_needed);
+        for (other, waits) in &mut self.waits {
+            if !waits.remove(&run) {
+                continue;
+            }
+            let relevant =
+                self.conditions.get(other).into_iter().flatten().filter(|(first, _)| *first == run);
+            if !relevant.clone().all(|(_, on)| is_met(*on)) {
+                self.unmet.entry(*other).or_default().insert(run);
+            } else if waits.is_empty() {
+                coverage.mark(Mark::DependenciesMet);
+            }
+        }
+    }
+
+    fn follow(
+        &mut self,
+        what: &What,
+        at: &AppliedEntry<'_>,
+        coverage: &mut Coverage,
+        broken: &mut Vec<String>,
+    ) {
+        match what {
+            What::Submitted { run, submit, .. } => self.submitted(*run, submit, at, broken),
+            What::Started { slot, .. } => {
+                let waits = self.waits.get(&slot.run).filter(|waits| !waits.is_empty());
+                if let Some(first) = waits {
+                    broken.push(format!("{} starts before {first:?}, on which it depends", slot.run));
+                }
+                if let Some(first) = self.unmet.get(&slot.run) {
+                    broken.push(format!(
+                        "{} starts although {first:?}, on which it depends, did not end as required",
+                        slot.run
+                    ));
+                }
+            }
+            What::RunEnded { run, ending } => self.run_ended(*run, *ending, coverage),
+            What::PrerequisiteNotMet { run, after } => {
+                coverage.mark(Mark::DependencyNotMet);
+                if !self.unmet.get(run).is_some_and(|ended| ended.contains(after)) {
+                    broken.push(format!(
+                        "{run} is cancelled because of {after}, although that still runs or ended as required"
+                    ));
+                }
+                self.canceled_because_of(*run, *after, at);
+            }
+            What::Retried { run, .. } => {
+                self.not_needed.remove(run);
+                if self.ended.get(run).copied().flatten().is_some() {
+                    self.ended.insert(*run, None);
+                    self.begins(*run, broken);
+                }
+            }
+            What::Forgotten { runs } => {
+                for run in runs {
+                    self.ended.remove(run);
+                    self.conditions.remove(run);
+                    self.waits.remove(run);
+                    self.not_needed.remove(run);
+                }
+            }
+            What::Ended { .. }
+            | What::Requeued { .. }
+            | What::Canceled { .. }
+            | What::Abandoned { .. }
+            | What::Promoted { .. }
+            | What::ReportedLate { .. }
+            | What::Moved { .. }
+            | What::Incomplete { .. }
+            | What::Checkpointed { .. }
+            | What::Preempted { .. }
+            | What::WorkspaceSet { .. }
+            | What::CancelRequested { .. }
+            | What::PoolApplied { .. }
+            | What::PoolSettings { .. }
+            | What::Requested { .. }
+            | What::Held { .. }
+            | What::RunSet { .. }
+            | What::PoolDeleted { .. }
+            | What::QuotaSet { .. }
+            | What::Node { .. } => {}
+        }
+    }
+
+    fn compare(&self, state: &State, broken: &mut Vec<String>) {
+        for (id, run) in state.runs().iter() {
+            let waits = self.waits.get(&id).map_or(0, BTreeSet::len);
+            if run.pending as usize != waits {
+                broken.push(format!(
+                    "{id} waits for {} runs by the state, and for {waits} by history: {:?}",
+                    run.pending, self.conditions[&id]
+                ));
+            }
+        }
+    }
+}
+
+impl Checker for DependenciesAreKept {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
+        let mut broken = Vec::new();
+        for event in &at.changes.events {
+            self.follow(&event.what, at, coverage, &mut broken);
+        }
+        for (run, first) in std::mem::take(&mut self.unmet) {
+            broken.push(format!(
+                "{run} is not cancelled although {first:?}, on which it depends, did not end as required"
+            ));
+        }
+        if is_due(at.index, at.after) {
+            self.compare(at.after, &mut broken);
+        }
+        problems.extend(
+            broken.into_iter().map(|what| format!("dependencies are kept: entry {}: {what}", at.index)),
+        );
+    }
+
+    fn at_rest(&mut self, state: &State, problems: &mut Vec<String>) {
+        let mut broken = Vec::new();
+        self.compare(state, &mut broken);
+        problems.extend(broken.into_iter().map(|what| format!("dependencies are kept: {what}")));
+    }
+}

@@ -1,0 +1,93 @@
+//! S9: a stopping attempt ends by itself. An attempt is taken from its agent before its report only for a
+//! cause outside the scheduler: its node is gone, failed, silent or replaced, or the cluster is stopped at
+//! once. Each agent is told the run's own grace period.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::{Coverage, Mark};
+use std::collections::BTreeSet;
+use tidegate_scheduler::command::{Command, Observation, PlanCommand, ReleaseReason};
+use tidegate_scheduler::event::What;
+use tidegate_scheduler::ids::{Fence, NodeId};
+use tidegate_scheduler::message::{StopCause, ToWorker};
+use tidegate_scheduler::time::Millis;
+
+pub(crate) struct GraceIsGiven;
+
+/// Nodes and attempts that an entry reports as lost for such a cause.
+fn lost(commands: &[Command]) -> (BTreeSet<NodeId>, BTreeSet<Fence>) {
+    let (mut nodes, mut attempts) = (BTreeSet::new(), BTreeSet::new());
+    for command in commands {
+        match command {
+            Command::Observed(Observation::NodeEvicted { node, notice }) if *notice == Millis(0) => {
+                nodes.insert(*node);
+            }
+            Command::Observed(
+                Observation::NodeFailed { node, .. }
+                | Observation::NodeRefused { node, .. }
+                | Observation::NodeLost { node }
+                | Observation::NodeGone { node }
+                | Observation::NodeReady { node, .. },
+            )
+            | Command::Plan(PlanCommand::ReleaseNode { node, reason: ReleaseReason::Stopped }) => {
+                nodes.insert(*node);
+            }
+            Command::Observed(Observation::AttemptLost { fence }) => {
+                attempts.insert(*fence);
+            }
+            Command::Client { .. } | Command::Observed(_) | Command::Plan(_) => {}
+        }
+    }
+    (nodes, attempts)
+}
+
+impl Checker for GraceIsGiven {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
+        let (nodes, attempts) = lost(at.commands);
+        for event in &at.changes.events {
+            let What::Requeued { fence, report: None, .. } = &event.what else { continue };
+            let node = at.before.attempt(*fence).map(|attempt| attempt.node);
+            if !attempts.contains(fence) && node.is_some_and(|node| !nodes.contains(&node)) {
+                problems.push(format!(
+                    "S9 grace: entry {}: {fence} is given up, and nothing reported it or its node as lost",
+                    at.index
+                ));
+            }
+        }
+        for (node, message) in &at.changes.sends {
+            match message {
+                ToWorker::Start(start) => {
+                    let asked = at.after.run(start.slot.run).map(|run| run.grace);
+                    if asked.is_some_and(|asked| asked != start.grace) {
+                        problems.push(format!(
+                            "S9 grace: {node} is told a grace period of {:?}, and the run asks for {asked:?}",
+                            start.grace
+                        ));
+                    }
+                }
+                ToWorker::Stop { cause: StopCause::Evicted, .. } => coverage.mark(Mark::EvictedMidRun),
+                ToWorker::Stop { cause: StopCause::Preempted, .. } => coverage.mark(Mark::Preempted),
+                ToWorker::Stop { cause: StopCause::Postponed, .. } => coverage.mark(Mark::Postponed),
+                _ => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_causes_outside_the_scheduler_count() {
+        let node = NodeId(1);
+        let evicted = |notice| Command::Observed(Observation::NodeEvicted { node, notice: Millis(notice) });
+        let release = |reason| Command::Plan(PlanCommand::ReleaseNode { node, reason });
+        assert_eq!(lost(&[evicted(1), release(ReleaseReason::Evicted)]), Default::default());
+        assert_eq!(lost(&[evicted(0)]).0, [node].into());
+        assert_eq!(lost(&[release(ReleaseReason::Stopped)]).0, [node].into());
+        assert_eq!(
+            lost(&[Command::Observed(Observation::AttemptLost { fence: Fence(3) })]).1,
+            [Fence(3)].into()
+        );
+    }
+}

@@ -1,0 +1,172 @@
+//! A held run does not start, and a drained node or pool takes no new run. What is held and drained is kept by
+//! the requests alone.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::{Coverage, Mark};
+use std::collections::BTreeSet;
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::{ClientCommand, Command};
+use tidegate_scheduler::event::What;
+use tidegate_scheduler::ids::{NodeId, PoolId, RequestKey, RunId};
+
+#[derive(Default)]
+pub(crate) struct HoldsAreKept {
+    runs: BTreeSet<RunId>,
+    nodes: BTreeSet<NodeId>,
+    pools: BTreeSet<PoolId>,
+    /// Keys of accepted requests. A repeated request gets the same answer, and has no effect.
+    keys: BTreeSet<RequestKey>,
+}
+
+fn set<T: Ord>(known: &mut BTreeSet<T>, what: Option<T>, is_in: bool) {
+    match (what, is_in) {
+        (Some(what), true) => drop(known.insert(what)),
+        (Some(what), false) => drop(known.remove(&what)),
+        (None, _) => {}
+    }
+}
+
+impl HoldsAreKept {
+    /// Notes a request that was accepted.
+    fn note(&mut self, command: &ClientCommand, at: &AppliedEntry<'_>) {
+        let find_run = |workspace: &str, name: &str| {
+            let found = |state: &State| state.find_run(workspace, name).map(|(run, _)| run);
+            found(at.before).or_else(|| found(at.after))
+        };
+        let find_pool = |workspace: &str, name: &str| {
+            let found = |state: &State| Some(state.find_pool(state.workspace(workspace)?, name)?.0);
+            found(at.before).or_else(|| found(at.after))
+        };
+        match command {
+            ClientCommand::Hold { workspace, run, held } => {
+                set(&mut self.runs, find_run(workspace, run), *held);
+            }
+            ClientCommand::DrainNode { node, .. } => set(&mut self.nodes, Some(*node), true),
+            ClientCommand::ResumeNode { node } => set(&mut self.nodes, Some(*node), false),
+            ClientCommand::DrainPool { workspace, pool, .. } => {
+                set(&mut self.pools, find_pool(workspace, pool), true);
+            }
+            ClientCommand::ResumePool { workspace, pool } => {
+                set(&mut self.pools, find_pool(workspace, pool), false);
+            }
+            ClientCommand::Requested(request) => self.note(&request.command, at),
+            ClientCommand::Submit(_)
+            | ClientCommand::SubmitJob(_)
+            | ClientCommand::Cancel(_)
+            | ClientCommand::Retry(_)
+            | ClientCommand::ApplyPool(_)
+            | ClientCommand::DeletePool { .. }
+            | ClientCommand::AddController { .. }
+            | ClientCommand::RemoveController { .. }
+            | ClientCommand::SetWorkspace { .. }
+            | ClientCommand::EvictNode { .. }
+            | ClientCommand::SetQuota { .. }
+            | ClientCommand::Keep { .. }
+            | ClientCommand::SetRun { .. }
+            | ClientCommand::DeleteRun { .. }
+            | ClientCommand::SetSecret { .. }
+            | ClientCommand::DeleteSecret { .. }
+            | ClientCommand::AddEnvironment { .. }
+            | ClientCommand::DeleteEnvironment { .. }
+            | ClientCommand::ApplyMachinePool(_)
+            | ClientCommand::AddJoinToken { .. }
+            | ClientCommand::RemoveJoinToken { .. }
+            | ClientCommand::JoinMachine(_)
+            | ClientCommand::JoinController { .. }
+            | ClientCommand::RevokeMachine { .. }
+            | ClientCommand::ChangeUser(_)
+            | ClientCommand::Act(_)
+            | ClientCommand::RenewAuthority(_)
+            | ClientCommand::EndAuthorityRenewal { .. } => {}
+        }
+    }
+}
+
+impl Checker for HoldsAreKept {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
+        // An entry has the requests of clients before the plan.
+        for (position, answer) in &at.changes.replies {
+            if let (Ok(_), Some(Command::Client { key, command })) = (answer, at.commands.get(*position))
+                && key.is_none_or(|key| self.keys.insert(key))
+            {
+                self.note(command, at);
+            }
+        }
+        for event in &at.changes.events {
+            let What::Started { slot, node, .. } = &event.what else { continue };
+            let pool = at.after.node(*node).map(|node| node.pool);
+            let why = if self.runs.contains(&slot.run) {
+                "a client holds the run"
+            } else if self.nodes.contains(node) {
+                "a client drained the node"
+            } else if pool.is_some_and(|pool| self.pools.contains(&pool)) {
+                "a client drained the pool"
+            } else {
+                continue;
+            };
+            problems
+                .push(format!("holds are kept: entry {}: {slot:?} starts on {node}, but {why}", at.index));
+        }
+        if self.runs.iter().any(|run| at.after.run(*run).is_some_and(|run| run.ended.is_none())) {
+            coverage.mark(Mark::RunHeld);
+        }
+        if self.nodes.iter().any(|node| at.after.node(*node).is_some()) {
+            coverage.mark(Mark::NodeDrained);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::example::{apply, node, pool, request, run};
+    use tidegate_scheduler::Limits;
+    use tidegate_scheduler::command::{Entry, PlanCommand};
+    use tidegate_scheduler::ids::Slot;
+
+    /// The problems of an entry in which a run starts, after this request.
+    fn problems_after(asked: ClientCommand) -> Vec<String> {
+        let mut state = State::new();
+        apply(&mut state, vec![request(pool("main", 2)), request(run("a", 1))]);
+        let on = node(&mut state, PoolId(1));
+        let slot = Slot { run: RunId(1), element: 0 };
+        let start = Command::Plan(PlanCommand::Start { slot, node: on, devices: Default::default() });
+        let before = state.fork();
+        let commands = vec![start.clone()];
+        let changes = state.apply(
+            state.applied() + 1,
+            &Entry { now: state.now(), wall: state.wall(), commands: commands.clone() },
+        );
+        let limits = Limits::default();
+        let index = state.applied();
+        let at = AppliedEntry {
+            index,
+            commands: &commands,
+            before: &before,
+            after: &state,
+            changes: &changes,
+            silent: None,
+            limits: &limits,
+        };
+        let mut checker = HoldsAreKept::default();
+        checker.note(&asked, &at);
+        let mut problems = Vec::new();
+        checker.check_entry(&at, &mut Coverage::default(), &mut problems);
+        problems
+    }
+
+    #[test]
+    fn a_start_of_a_held_run_or_on_a_drained_node_is_found() {
+        let (workspace, reason) = (|| "default".to_owned(), String::new);
+        let hold = |held| ClientCommand::Hold { workspace: workspace(), run: "a".into(), held };
+        assert!(problems_after(hold(false)).is_empty());
+        assert_eq!(problems_after(hold(true)).len(), 1);
+        let drains = [
+            ClientCommand::DrainNode { node: NodeId(1), reason: reason() },
+            ClientCommand::DrainPool { workspace: workspace(), pool: "main".into(), reason: reason() },
+        ];
+        for drain in drains {
+            assert_eq!(problems_after(drain.clone()).len(), 1, "{drain:?}");
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! Failures of the program use up the run's retries, and failures of the system the agreed number of tries.
+//! Evictions and preemptions use up neither. An element fails exactly when its tries are used up. The members
+//! of a gang share one count: the first failure counts, and the others restart because of it.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::Coverage;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::event::{Ending, NodeChange, What};
+use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
+use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::message::{End, Report, StopCause};
+use tidegate_scheduler::state::runs::Attempt;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct CountedTries {
+    user: u16,
+    system: u16,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct RunTries {
+    retries: u16,
+    is_gang: bool,
+    /// A member of the gang has failed: the others are stopped and start again with it.
+    restarts: bool,
+    is_over: bool,
+}
+
+/// An attempt that has not ended.
+#[derive(Clone, Copy, Debug)]
+struct LiveAttempt {
+    slot: Slot,
+    node: NodeId,
+    /// The attempt was stopped for others, so its end does not count.
+    for_others: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct TriesAreCounted {
+    runs: BTreeMap<RunId, RunTries>,
+    tries: BTreeMap<Slot, CountedTries>,
+    live: BTreeMap<Fence, LiveAttempt>,
+}
+
+fn is_of_the_program(report: Option<&Report>) -> Option<bool> {
+    match report.map(|report| &report.end) {
+        None | Some(End::System { .. } | End::Stopped) => Some(false),
+        Some(End::Exited { .. } | End::Signaled { .. } | End::TimedOut) => Some(true),
+        Some(End::Succeeded | End::CannotStart { .. }) => None,
+    }
+}
+
+impl TriesAreCounted {
+    /// The element whose count applies: for a gang, always the first.
+    fn counted(&self, slot: Slot) -> Slot {
+        match self.runs.get(&slot.run) {
+            Some(RunTries { is_gang: true, .. }) => Slot { element: 0, ..slot },
+            _ => slot,
+        }
+    }
+
+    /// Notes the end of an attempt; returns whether it was stopped for others.
+    fn attempt_ended(&mut self, slot: Slot) -> bool {
+        let fence = self.live.iter().find(|(_, live)| live.slot == slot).map(|(fence, _)| *fence);
+        fence.and_then(|fence| self.live.remove(&fence)).is_some_and(|live| live.for_others)
+    }
+
+    fn requeued(&mut self, slot: Slot, report: Option<&Report>) -> Option<String> {
+        let for_others = self.attempt_ended(slot);
+        let others = self.live.values().any(|live| live.slot.run == slot.run);
+        let run = self.runs.get_mut(&slot.run)?;
+        let RunTries { retries, is_gang, restarts, .. } = *run;
+        run.restarts = is_gang && others;
+        if for_others || restarts {
+            return None;
+        }
+        let counted = self.counted(slot);
+        let tries = self.tries.entry(counted).or_default();
+        match is_of_the_program(report) {
+            Some(true) => tries.user += 1,
+            Some(false) => tries.system += 1,
+            None => return Some(format!("{slot:?} is queued again after {report:?}")),
+        }
+        let used_up = tries.user > retries || tries.system >= agreed::SYSTEM_TRIES;
+        used_up.then(|| {
+            format!("{slot:?} is queued again although its tries are used up: {tries:?}, {retries} retries")
+        })
+    }
+
+    fn failed(&mut self, slot: Slot, report: Option<&Report>) -> Option<String> {
+        let for_others = self.attempt_ended(slot);
+        let RunTries { retries, restarts, .. } = self.runs.get(&slot.run).copied().unwrap_or_default();
+        let tries = self.tries.get(&self.counted(slot)).copied().unwrap_or_default();
+        let used_up = match is_of_the_program(report) {
+            Some(true) => tries.user >= retries,
+            Some(false) => tries.system + 1 >= agreed::SYSTEM_TRIES,
+            None => report.is_some_and(|report| matches!(report.end, End::CannotStart { .. })),
+        };
+        let right = used_up && !for_others && !restarts;
+        (!right).then(|| {
+            format!("{slot:?} failed for good before its tries were used up: {tries:?}, {retries} retries")
+        })
+    }
+
+    fn retried(&mut self, run: RunId, element: Option<u32>, at: &AppliedEntry<'_>) {
+        let Some(of_run) = self.runs.get_mut(&run) else { return };
+        let was_over = std::mem::take(&mut of_run.is_over);
+        if of_run.is_gang {
+            // Otherwise the gang restarts on its own, and its count goes on.
+            if was_over {
+                of_run.restarts = false;
+                self.tries.remove(&Slot { run, element: 0 });
+            }
+            return;
+        }
+        let asked = |slot: &Slot| slot.run == run && element.is_none_or(|only| only == slot.element);
+        // Only elements that had ended start a new count.
+        let over = |slot: &Slot| {
+            use tidegate_scheduler::state::elements::ElementState;
+            matches!(at.before.element(*slot), Some(ElementState::Ended(_)))
+        };
+        self.tries.retain(|slot, _| !(asked(slot) && over(slot)));
+    }
+
+    fn follow(&mut self, what: &What, at: &AppliedEntry<'_>) -> Option<String> {
+        match what {
+            What::Submitted { run, submit, .. } => {
+                let is_gang = submit.scheduling.gang.is_some() && submit.count > 1;
+                self.runs.insert(*run, RunTries { retries: submit.retries, is_gang, ..RunTries::default() });
+            }
+            What::Started { slot, fence, node, .. } => {
+                self.live.insert(*fence, LiveAttempt { slot: *slot, node: *node, for_others: false });
+            }
+            What::Preempted { fence, .. } => {
+                self.live.get_mut(fence)?.for_others = true;
+            }
+            What::Node {
+                node, change: NodeChange::Evicted { .. } | NodeChange::Reclaimed { .. }, ..
+            } => {
+                for (fence, live) in self.live.iter_mut().filter(|(_, live)| live.node == *node) {
+                    // An attempt that was stopping before keeps its earlier cause.
+                    let asked = at.before.attempt(*fence).is_some_and(|attempt| attempt.stopping.is_some());
+                    live.for_others |= !asked;
+                }
+            }
+            What::Requeued { slot, fence, report, .. } => {
+                // A run that is ahead of its deadline continues elsewhere: this is no failure.
+                let has_time = |it: &Attempt| it.stopping == Some(StopCause::Postponed);
+                if let Some(live) = self.live.get_mut(fence) {
+                    live.for_others |= at.before.attempt(*fence).is_some_and(has_time);
+                }
+                return self.requeued(*slot, report.as_deref());
+            }
+            What::Ended { slot, ending: Ending::Failed, report, .. } => {
+                return self.failed(*slot, Some(report));
+            }
+            What::Abandoned { slot, .. } => return self.failed(*slot, None),
+            What::Ended { slot, ending, report, .. } => {
+                self.attempt_ended(*slot);
+                let right = *ending != Ending::Completed || report.end == End::Succeeded;
+                return (!right).then(|| {
+                    format!("{slot:?} counts as completed, and its command ended with: {}", report.end)
+                });
+            }
+            What::Canceled { run, from, to } => {
+                let gone: BTreeSet<u32> = (*from..*to).collect();
+                self.live.retain(|_, live| live.slot.run != *run || !gone.contains(&live.slot.element));
+            }
+            What::RunEnded { run, .. } => self.runs.get_mut(run)?.is_over = true,
+            What::Retried { run, element } => self.retried(*run, *element, at),
+            What::Forgotten { runs } => {
+                self.runs.retain(|run, _| !runs.contains(run));
+                self.tries.retain(|slot, _| !runs.contains(&slot.run));
+            }
+            What::PrerequisiteNotMet { .. }
+            | What::Promoted { .. }
+            | What::ReportedLate { .. }
+            | What::Moved { .. }
+            | What::Incomplete { .. }
+            | What::Checkpointed { .. }
+            | What::WorkspaceSet { .. }
+            | What::CancelRequested { .. }
+            | What::PoolApplied { .. }
+            | What::PoolSettings { .. }
+            | What::Requested { .. }
+            | What::Held { .. }
+            | What::RunSet { .. }
+            | What::PoolDeleted { .. }
+            | What::QuotaSet { .. }
+            | What::Node { .. } => {}
+        }
+        None
+    }
+}
+
+impl Checker for TriesAreCounted {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
+        for event in &at.changes.events {
+            let broken = self.follow(&event.what, at);
+            problems.extend(broken.map(|what| format!("tries are counted: entry {}: {what}", at.index)));
+        }
+    }
+}

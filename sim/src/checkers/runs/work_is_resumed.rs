@@ -1,0 +1,71 @@
+//! S11: an attempt continues from the newest checkpoint of its element that was acknowledged to an agent. A gang
+//! member without a checkpoint continues from that of the first member. A completed element leaves no checkpoint.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::{Coverage, Mark};
+use std::collections::BTreeMap;
+use tidegate_scheduler::event::{Ending, What};
+use tidegate_scheduler::ids::{ContentId, Slot};
+use tidegate_scheduler::message::{Assignment, ToWorker};
+
+#[derive(Default)]
+pub(crate) struct WorkIsResumed {
+    kept: BTreeMap<Slot, ContentId>,
+}
+
+impl WorkIsResumed {
+    fn follow(&mut self, what: &What) {
+        match what {
+            What::Ended { slot, ending: Ending::Completed, .. } => drop(self.kept.remove(slot)),
+            What::Forgotten { runs } => self.kept.retain(|slot, _| !runs.contains(&slot.run)),
+            _ => {}
+        }
+    }
+
+    /// The checkpoint from which an attempt should continue.
+    fn newest(&self, assignment: &Assignment) -> Option<ContentId> {
+        let first = Slot { element: 0, ..assignment.slot };
+        let of_first = self.kept.get(&first).filter(|_| assignment.gang.is_some());
+        self.kept.get(&assignment.slot).or(of_first).copied()
+    }
+}
+
+impl Checker for WorkIsResumed {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, coverage: &mut Coverage, problems: &mut Vec<String>) {
+        for (_, message) in &at.changes.sends {
+            let ToWorker::CheckpointKept { fence, content } = message else { continue };
+            if let Some(attempt) = at.before.attempt(*fence) {
+                self.kept.insert(attempt.slot, *content);
+            }
+        }
+        at.changes.events.iter().for_each(|event| self.follow(&event.what));
+        for (_, message) in &at.changes.sends {
+            let ToWorker::Start(assignment) = message else { continue };
+            let newest = self.newest(assignment);
+            if newest.is_some() {
+                coverage.mark(Mark::Resumed);
+            }
+            if assignment.checkpoint != newest {
+                problems.push(format!(
+                    "S11 work is resumed: entry {}: {} of {:?} continues from {:?}, and the newest checkpoint is {newest:?}",
+                    at.index, assignment.fence, assignment.slot, assignment.checkpoint
+                ));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_scheduler::ids::RunId;
+
+    #[test]
+    fn forgotten_runs_leave_no_checkpoint() {
+        let slot = |run| Slot { run: RunId(run), element: 0 };
+        let mut work = WorkIsResumed::default();
+        work.kept.extend([1, 2].map(|run| (slot(run), ContentId([7; 32]))));
+        work.follow(&What::Forgotten { runs: vec![RunId(1)] });
+        assert_eq!(work.kept.keys().collect::<Vec<_>>(), [&slot(2)]);
+    }
+}
