@@ -54,7 +54,7 @@
 //! | names | stability |
 //! |---|---|
 //! | [`Core`], [`Member`], [`Loaded`], [`Limits`], [`Input`], [`Effect`], [`Outcome`], [`Refusal`] | stable within a major version; minor versions may add variants to enums |
-//! | [`command`], [`job`], [`message`], [`event`], [`ids`], [`resources`], [`policy`], [`gpus`], [`allowance`], [`machine`], [`access`], [`authority`], [`time`] | inputs and outputs: the same |
+//! | [`command`], [`job`], [`message`], [`event`], [`ids`], [`resources`], [`policy`], [`gpus`], [`allowance`], [`machine`], [`access`], [`asset`], [`authority`], [`time`] | inputs and outputs: the same |
 //! | [`consensus::Restored`], [`consensus::Persist`], [`consensus::ConsensusError`] | data on disk: the same |
 //! | [`State`] and what its methods return, [`forecast::Fork`], [`forecast::explain`], [`forecast::dry_run`] | the same |
 //! | [`plan`], [`packing`], [`index`], [`demand`], [`record`], [`node_monitor`], [`leader_view`], [`version`], [`controllers`], [`page_map`], [`mutants`], [`stored`], the rest of [`consensus`] and [`forecast`] | may change in any version |
@@ -63,6 +63,7 @@
 
 pub mod access;
 pub mod allowance;
+pub mod asset;
 pub mod authority;
 pub mod command;
 pub mod consensus;

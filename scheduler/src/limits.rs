@@ -107,6 +107,10 @@ pub mod agreed {
     pub const ENVIRONMENTS: usize = 1000;
     /// The largest definition of an environment. It becomes part of a run's body, which has other parts too.
     pub const ENVIRONMENT_BYTES: usize = 60 << 10;
+    /// The most bytes in the keys and values of the labels of an asset, or of a version.
+    pub const ASSET_LABEL_BYTES: usize = 16 << 10;
+    /// The most blobs that a version of an asset keeps. A folder counts once.
+    pub const KEPT_BLOBS: usize = 1000;
     /// The most bytes of an encrypted certificate authority.
     pub const AUTHORITY_BYTES: usize = 64 << 10;
     /// How much less memory a machine may have than its nodes should offer together.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 const PAGE: usize = 64;
 
 /// A key of a [`PageMap`].
-pub trait Key: Ord + Copy {
+pub trait Key: Ord + Clone {
     /// How far this key is from `first`, for numbers that are assigned one after the other. A lookup then needs no
     /// search, as long as no key between them is gone.
     fn distance(&self, _first: &Self) -> Option<u64> {
@@ -83,7 +83,7 @@ impl<K: Key, V: Clone> PageMap<K, V> {
     /// Sets the value of `key` and returns the previous one.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         if self.pages.is_empty() {
-            self.firsts.push(key);
+            self.firsts.push(key.clone());
             self.pages.push(Arc::new(vec![(key, value)]));
             self.len = 1;
             return None;
@@ -95,10 +95,10 @@ impl<K: Key, V: Clone> PageMap<K, V> {
             Ok(at) => return Some(std::mem::replace(&mut page[at].1, value)),
             Err(at) if page.len() < PAGE => {
                 page.insert(at, (key, value));
-                self.firsts[index] = page[0].0;
+                self.firsts[index] = page[0].0.clone();
             }
             Err(at) if at == PAGE && last_page => {
-                self.firsts.push(key);
+                self.firsts.push(key.clone());
                 // More keys will follow, so the page gets its full size at once.
                 let mut page = Vec::with_capacity(PAGE);
                 page.push((key, value));
@@ -110,8 +110,8 @@ impl<K: Key, V: Clone> PageMap<K, V> {
                     Some(above) => upper.insert(above, (key, value)),
                     None => page.insert(at, (key, value)),
                 }
-                self.firsts[index] = page[0].0;
-                self.firsts.insert(index + 1, upper[0].0);
+                self.firsts[index] = page[0].0.clone();
+                self.firsts.insert(index + 1, upper[0].0.clone());
                 self.pages.insert(index + 1, Arc::new(upper));
             }
         }
@@ -125,7 +125,7 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         let page = Arc::make_mut(&mut self.pages[index]);
         let (_, value) = page.remove(at);
         match page.first() {
-            Some((first, _)) => self.firsts[index] = *first,
+            Some((first, _)) => self.firsts[index] = first.clone(),
             None => {
                 self.firsts.remove(index);
                 self.pages.remove(index);
@@ -135,6 +135,19 @@ impl<K: Key, V: Clone> PageMap<K, V> {
         Some(value)
     }
 
+    /// All entries in the order of their keys, which are borrowed.
+    pub fn entries(&self) -> impl Iterator<Item = &(K, V)> {
+        self.pages.iter().flat_map(|page| page.iter())
+    }
+
+    /// The entries from `first` on, in order.
+    pub fn entries_from(&self, first: K) -> impl Iterator<Item = &(K, V)> {
+        let pages = self.pages.iter().skip(self.page_of(&first));
+        pages.flat_map(|page| page.iter()).skip_while(move |(key, _)| *key < first)
+    }
+}
+
+impl<K: Key + Copy, V: Clone> PageMap<K, V> {
     /// All entries in the order of their keys.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (K, &V)> {
         self.pages.iter().flat_map(|page| page.iter().map(|(key, value)| (*key, value)))

@@ -1,6 +1,7 @@
 //! Why a client's command is refused. Each message says what is wrong and what to do.
 
 use crate::access::AccessRole;
+use crate::asset::{AssetKey, AssetKind};
 use crate::ids::{ControllerId, DEFAULT_WORKSPACE, NodeId, RunId};
 use crate::resources::Tier;
 use serde::{Deserialize, Serialize};
@@ -174,10 +175,50 @@ pub enum Refusal {
         "`{0}` cannot be the name of a Unix user: use letters, digits and `-_.@\\+$`, and begin with a letter, a digit or `_`"
     )]
     BadUnixUser(String),
+    #[error("no {kind} {name} in workspace {workspace}; `tidegate {kind} list` shows them")]
+    UnknownAsset {
+        kind: AssetKind,
+        workspace: String,
+        /// With the version, if one was asked for.
+        name: String,
+    },
+    #[error(
+        "{kind} {name}:{version} exists with another definition, and a version never changes; leave the version out to get \
+         the next one"
+    )]
+    AssetExists { kind: AssetKind, name: String, version: String },
+    #[error("{kind} {name} exists already; choose another name")]
+    AssetNameTaken { kind: AssetKind, name: String },
+    #[error("{kind} {name} has changed since it was read; read it again, then repeat the change")]
+    AssetChanged { kind: AssetKind, name: String },
+}
+
+/// Environments have refusals of their own, which clients and controllers of machine version 2 know.
+impl Refusal {
+    /// There is no such asset, or it lacks the version.
+    pub fn unknown_asset(key: &AssetKey, version: Option<&str>) -> Refusal {
+        let workspace = key.workspace.chars().take(300).collect();
+        let name = version.map_or_else(|| key.name.clone(), |version| format!("{}:{version}", key.name));
+        let name = name.chars().take(600).collect();
+        if key.kind == AssetKind::ENVIRONMENT {
+            Refusal::UnknownEnvironment { workspace, name }
+        } else {
+            Refusal::UnknownAsset { kind: key.kind, workspace, name }
+        }
+    }
+
+    pub(crate) fn asset_exists(key: &AssetKey, version: &str) -> Refusal {
+        let (name, version) = (key.name.clone(), version.to_owned());
+        if key.kind == AssetKind::ENVIRONMENT {
+            Refusal::EnvironmentExists { name, version }
+        } else {
+            Refusal::AssetExists { kind: key.kind, name, version }
+        }
+    }
 }
 
 /// Refuses an amount above its limit.
-pub(crate) fn check_limit(what: &'static str, is: u64, limit: u64) -> Result<(), Refusal> {
+pub(crate) fn check_limit(what: impl Into<Cow<'static, str>>, is: u64, limit: u64) -> Result<(), Refusal> {
     if is > limit { Err(Refusal::TooMuch { what: what.into(), is, limit }) } else { Ok(()) }
 }
 

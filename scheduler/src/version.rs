@@ -56,6 +56,9 @@ pub const CONTENT_OF_WORKSPACES: u32 = 3;
 /// From this version on history gets the logs of attempts that were lost.
 pub const LATE_REPORTS: u32 = 3;
 
+/// From this version on all kinds of assets have one command, and assets have revisions and labels.
+pub const ASSETS: u32 = 3;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;
 

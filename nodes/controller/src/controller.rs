@@ -164,6 +164,7 @@ impl Controller {
             Outcome::Submitted { .. }
             | Outcome::Touched { .. }
             | Outcome::Machine { .. }
+            | Outcome::Asset { .. }
             | Outcome::Environment { .. }
             | Outcome::Done => {
                 return Err(InviteError::Refused(Refusal::Unavailable(

@@ -19,7 +19,6 @@ mod controller;
 mod core_handle;
 pub mod disk;
 mod effects;
-mod environment_blobs;
 mod handles;
 mod leader_watch;
 mod leadership;

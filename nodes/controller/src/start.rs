@@ -7,6 +7,7 @@ use crate::actors::core::CoreActor;
 use crate::actors::disk::DiskActor;
 use crate::actors::history::HistoryActor;
 use crate::actors::pool::Pools;
+use crate::blobs::asset_roots::keep_asset_blobs;
 use crate::blobs::job_specs::JobSpecCache;
 use crate::blobs::output_expiry::expire_outputs;
 use crate::blobs::{locked_copies::LockedCopies, log_copies};
@@ -16,7 +17,6 @@ use crate::controller::Controller;
 use crate::core_handle::CoreHandle;
 use crate::disk::DataFolder;
 use crate::effects::Effects;
-use crate::environment_blobs::keep_environment_blobs;
 use crate::handles::Handles;
 use crate::leadership::Leadership;
 use crate::links::connections::{self, DialledLinks};
@@ -242,10 +242,10 @@ fn start_tasks(threads: &Threads, keeper: CertificateKeeper) {
     threads.net.spawn(keeper.run());
 }
 
-/// Says which blobs the store keeps for environments, and when it drops those of outputs.
+/// Says which blobs the store keeps for assets, and when it drops those of outputs.
 fn keep_and_expire_blobs(history: &RunHistory, core: &CoreHandle, outputs_retention: Option<Millis>) {
     expire_outputs(history, core, outputs_retention);
-    keep_environment_blobs(history, core);
+    keep_asset_blobs(history, core);
 }
 
 /// Waits until the only controller of a cluster can answer. With several, the others may not have started yet.

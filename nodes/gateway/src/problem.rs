@@ -194,6 +194,10 @@ impl From<Refusal> for ApiError {
             Refusal::EnvironmentExists { .. } => {
                 (409, "environment-exists", "The version has another definition")
             }
+            Refusal::UnknownAsset { .. } => (404, "unknown-asset", "There is no such asset"),
+            Refusal::AssetExists { .. } => (409, "asset-exists", "The version has another definition"),
+            Refusal::AssetNameTaken { .. } => (409, "name-conflict", "The name is taken"),
+            Refusal::AssetChanged { .. } => (409, "asset-changed", "The asset has changed"),
             Refusal::BadJoinToken => (403, "bad-join-token", "The join token cannot be used"),
             Refusal::OtherJoinToken { .. } => (403, "other-join-token", "The join token is for others"),
             Refusal::MachineTooSmall { .. } => {

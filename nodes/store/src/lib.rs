@@ -25,9 +25,9 @@ pub use blobs::{
 pub use code_files::{leave_out_code_files, mark_code_files};
 pub use complete::{MissingEntries, ResumableSource};
 pub use history::{
-    AttemptRow, CheckpointRow, ContentOfJob, CopyError, CopyPiece, ElementRow, EventFilter, HeldContent,
-    HistoryCursor, HistoryError, HistoryPage, NotACursor, ReadOtherTexts, RunFilter, RunHistory, RunRow,
-    SelectExpired,
+    AttemptRow, BlobRoot, CheckpointRow, ContentOfJob, CopyError, CopyPiece, ElementRow, EventFilter,
+    HeldContent, HistoryCursor, HistoryError, HistoryPage, NotACursor, ReadRoots, RunFilter, RunHistory,
+    RunRow, SelectExpired,
 };
 pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};

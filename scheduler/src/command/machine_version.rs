@@ -30,6 +30,7 @@ impl ClientCommand {
             ClientCommand::AddEnvironment { .. } | ClientCommand::DeleteEnvironment { .. } => {
                 version::ENVIRONMENTS
             }
+            ClientCommand::Asset(command) => command.key.kind.since.max(version::ASSETS),
             ClientCommand::ApplyMachinePool(_)
             | ClientCommand::AddJoinToken { .. }
             | ClientCommand::RemoveJoinToken { .. }

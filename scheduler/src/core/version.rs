@@ -27,6 +27,9 @@ impl Core {
         if self.state.version() >= command.since() || mutants::is(Mutant::LogTooEarly) {
             return Ok(command);
         }
+        if let Some(older) = command.as_environment_command() {
+            return self.readable_by_all(older);
+        }
         // Before there are users, all requests come from the owner of the cluster.
         if let ClientCommand::Requested(request) = command {
             return self.readable_by_all(request.command);

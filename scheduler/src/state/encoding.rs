@@ -69,7 +69,7 @@ impl State {
             !self.users.is_empty(),
             !self.usage.is_empty(),
             !self.authority.is_empty(),
-            !self.environments.is_empty(),
+            !self.assets.is_empty(),
         ];
         filled.iter().rposition(|filled| *filled).map_or(0, |last| last + 1)
     }
@@ -97,7 +97,7 @@ impl State {
             fields.serialize_field("authority", &self.authority)?;
         }
         if later > 7 {
-            fields.serialize_field("environments", &self.environments)?;
+            fields.serialize_field("assets", &self.assets)?;
         }
         Ok(())
     }
@@ -107,6 +107,7 @@ impl State {
 mod tests {
     use super::*;
     use crate::authority::NewAuthority;
+    use crate::command::AssetCommand;
     use crate::ids::{ContentId, NodeId, PoolId, RunId};
     use crate::job::JobSettings;
     use crate::time::{Millis, WallMicros};
@@ -136,7 +137,11 @@ mod tests {
                 state.authority.begin(&new, Millis(6), [NodeId(7)].into_iter());
             }
             if filled & 32 != 0 {
-                let added = state.environments.add(("default", "torch"), None, b"{}", WallMicros(8));
+                let added = state.assets.apply(
+                    &AssetCommand::add_environment("default", "torch", None, b"{}"),
+                    0,
+                    WallMicros(8),
+                );
                 added.expect("there is no other environment");
             }
             let image = state.encode();

@@ -75,7 +75,8 @@ impl IdempotencyKeys {
 
 /// A hash that tells requests apart: FNV-1a over the encoded command.
 pub fn digest(command: &ClientCommand) -> u64 {
-    let bytes = stored::write(command);
+    // A request that is repeated after the machine version has risen is the same request.
+    let bytes = stored::write(command.as_environment_command().as_ref().unwrap_or(command));
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
     })

@@ -1,6 +1,7 @@
 //! The replicated state. Only `State::apply` changes it, and depends on nothing but the state and the entry.
 
 pub mod apply;
+pub mod assets;
 pub mod authority;
 pub mod check;
 pub mod deadline;
@@ -89,7 +90,7 @@ pub struct State {
     pub(crate) authority: authority::Authority,
     /// Empty before [`ENVIRONMENTS`](version::ENVIRONMENTS).
     #[serde(default)]
-    pub(crate) environments: environments::Environments,
+    pub(crate) assets: assets::Assets,
 }
 
 impl State {
@@ -304,9 +305,14 @@ impl State {
         &self.users
     }
 
-    /// The environments of all workspaces.
-    pub fn environments(&self) -> &environments::Environments {
-        &self.environments
+    /// The assets of all workspaces.
+    pub fn assets(&self) -> &assets::Assets {
+        &self.assets
+    }
+
+    /// The assets of the kind environment.
+    pub fn environments(&self) -> environments::Environments<'_> {
+        environments::Environments(&self.assets)
     }
 
     /// The encrypted secrets of all workspaces.

@@ -1,9 +1,10 @@
 //! Checks the names of runs, pools, workspaces and teams.
 
 use crate::refusal::Refusal;
+use std::borrow::Cow;
 
 /// Names are used in URLs, file names and command lines.
-pub(super) fn check_name(what: &'static str, name: &str) -> Result<(), Refusal> {
+pub(super) fn check_name(what: impl Into<Cow<'static, str>>, name: &str) -> Result<(), Refusal> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let good = name.len() <= 255
         && name.chars().all(plain)

@@ -11,6 +11,7 @@
 //! Names of fields would cost much: a queued run takes 123 bytes of a snapshot, but 335 with names, and nearly twice the
 //! time to read.
 
+mod environments;
 mod read;
 
 pub use read::Unreadable;

@@ -177,7 +177,8 @@ fn a_snapshot_of_another_release_is_read_or_refused_by_name() {
     let (id, secrets_key, new_secrets_key) = (ContentId([4; 32]), vec![1], vec![5]);
     let new = NewAuthority { id, sealed: vec![6], secrets_key, new_secrets_key };
     state.authority.begin(&new, Millis(7), [NodeId(8)].into_iter());
-    state.environments.add(("lab", "torch"), None, b"{}", WallMicros(9)).unwrap();
+    let add = crate::command::AssetCommand::add_environment("lab", "torch", None, b"{}");
+    state.assets.apply(&add, 0, WallMicros(9)).unwrap();
     let image = write(&state);
     assert_eq!(image[2], before[2] + 8);
     // Add a field that this release does not know.

@@ -1,5 +1,6 @@
 //! Tests of the core through its public interface. They are one program, so that the shared code is compiled once.
 
+mod assets;
 mod authority;
 mod backfill;
 mod controls;

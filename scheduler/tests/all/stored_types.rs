@@ -5,9 +5,10 @@ use serde_reflection::{
 };
 use std::fmt::Write;
 use tidegate_scheduler::access::{AccessRole, Act, UserChange};
+use tidegate_scheduler::asset::{AssetKind, KeptBlob};
 use tidegate_scheduler::command::{
-    ClientCommand, Command, DependsOn, Entry, Observation, OnDisconnect, PlanCommand, QueueOrder,
-    ReleaseReason,
+    AssetChange, ClientCommand, Command, DependsOn, Entry, Expected, Observation, OnDisconnect, PlanCommand,
+    QueueOrder, ReleaseReason,
 };
 use tidegate_scheduler::consensus::{EntryKind, HardState, LogEntry, MembershipChange, Role, SnapshotPoint};
 use tidegate_scheduler::controllers::DesiredRole;
@@ -33,6 +34,7 @@ fn stored_types() -> Registry {
     // These types can only be decoded from a fixed number of bytes, so the tracer needs a sample.
     tracer.trace_value(&mut samples, &ContentId([0; 32])).expect("ContentId can be encoded");
     tracer.trace_value(&mut samples, &RequestKey([0; 16])).expect("RequestKey can be encoded");
+    tracer.trace_value(&mut samples, &AssetKind::ENVIRONMENT).expect("AssetKind can be encoded");
     // The tracer finds all variants of an enum only if it traces the enum itself.
     macro_rules! trace {
         ($($stored:ty),* $(,)?) => {
@@ -42,7 +44,7 @@ fn stored_types() -> Registry {
     trace!(DependsOn, QueueOrder, OnDisconnect, ReleaseReason, Tier, Need);
     trace!(Backfill, Preemption, Topology, Scarcity, Source, Period, Band);
     trace!(Draining, NodePhase, DesiredRole, Role, EntryKind, StopCause, End, Ending);
-    trace!(AccessRole, UserChange, Act);
+    trace!(AccessRole, UserChange, Act, KeptBlob, Expected, AssetChange);
     trace!(NodeChange, Outcome, Refusal, RunSetting, Admits);
     trace!(ClientCommand, PlanCommand, Observation, Command, What);
     trace!(Entry, State, Event, LogEntry, HardState, SnapshotPoint, MembershipChange);

@@ -2,6 +2,7 @@
 //! request is read off the states before and after it, and must stay until another request changes it. The
 //! answers and reads of clients must agree with this account.
 
+mod assets;
 mod cascade;
 mod control;
 mod difference;
@@ -251,7 +252,9 @@ impl Requests {
                     Ok(Outcome::Touched { elements }) => done.effect == RequestEffect::Touched(*elements),
                     Ok(Outcome::Controller { id }) => done.effect == RequestEffect::Joins(*id),
                     Ok(Outcome::Machine { .. }) => false,
-                    Ok(Outcome::Environment { .. } | Outcome::Done) => done.effect == RequestEffect::Set,
+                    Ok(Outcome::Asset { .. } | Outcome::Environment { .. } | Outcome::Done) => {
+                        done.effect == RequestEffect::Set
+                    }
                     Err(_) => done.effect == RequestEffect::Nothing,
                 }),
         };

@@ -93,6 +93,7 @@ impl Controller {
             Outcome::Submitted { .. }
             | Outcome::Touched { .. }
             | Outcome::Controller { .. }
+            | Outcome::Asset { .. }
             | Outcome::Environment { .. }
             | Outcome::Done => Vec::new(),
         };

@@ -29,7 +29,7 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
 use rusqlite::{Connection, Transaction, TransactionBehavior};
 use tidegate_scheduler::event::{Event, What};
@@ -38,7 +38,7 @@ pub use checkpoints::CheckpointRow;
 pub use copy::{CopyError, CopyPiece};
 pub use holdings::{ContentOfJob, HeldContent};
 pub use query::{EventFilter, HistoryCursor, HistoryPage, NotACursor};
-pub use referenced::{ReadOtherTexts, SelectExpired};
+pub use referenced::{BlobRoot, ReadRoots, SelectExpired};
 pub use rows::{AttemptRow, ElementRow, RunRow};
 pub use run_list::RunFilter;
 
@@ -104,7 +104,7 @@ struct SharedHistory {
     /// Which ended runs need their outputs no longer. Without this rule all do.
     expired: OnceLock<SelectExpired>,
     /// What refers to blobs besides runs.
-    other_texts: OnceLock<ReadOtherTexts>,
+    roots: RwLock<Vec<referenced::RootSource>>,
     holdings: Mutex<holdings::Holdings>,
     /// A copy of [`HistoryWriter::is_behind`] that can be read without waiting for the writer.
     behind: AtomicBool,
@@ -142,7 +142,7 @@ impl RunHistory {
             readers,
             blobs,
             expired: OnceLock::new(),
-            other_texts: OnceLock::new(),
+            roots: RwLock::default(),
             holdings: Mutex::default(),
             behind,
         };

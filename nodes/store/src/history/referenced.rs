@@ -1,6 +1,7 @@
-//! Finds the blobs that runs and environments refer to, and removes all others.
+//! Finds the blobs that runs and other roots refer to, and removes all others.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use tidegate_scheduler::ids::RunId;
@@ -17,13 +18,26 @@ const PAGE: u32 = 1000;
 /// Selects, from these runs, those whose outputs are no longer needed. It may block.
 pub type SelectExpired = Box<dyn Fn(&[RunId]) -> HashSet<RunId> + Send + Sync>;
 
-/// Reads texts beside those of runs that name blobs. `None` if they cannot be read now. It may block.
-pub type ReadOtherTexts = Box<dyn Fn() -> Option<Vec<Vec<u8>>> + Send + Sync>;
+/// Something besides runs that keeps blobs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BlobRoot {
+    File(Digest),
+    /// A folder tree, with its files.
+    Folder(Digest),
+    /// All that this text names, as the specification of a run does.
+    Text(Vec<u8>),
+}
+
+/// Reads the roots of one source. `None` if they cannot be read now. It may block.
+pub type ReadRoots = Box<dyn Fn() -> Option<Vec<BlobRoot>> + Send + Sync>;
+
+/// A source of roots, with its name for messages.
+pub(super) type RootSource = (&'static str, ReadRoots);
 
 impl RunHistory {
-    /// From now on the blobs that these texts name are kept like those of runs. Only the first call has an effect.
-    pub fn keep_blobs_named_in(&self, texts: ReadOtherTexts) {
-        drop(self.inner.other_texts.set(texts));
+    /// From now on the blobs that `read` returns are kept like those of runs, beside those of all other sources.
+    pub fn add_blob_roots(&self, source: &'static str, read: ReadRoots) {
+        self.inner.roots.write().unwrap_or_else(PoisonError::into_inner).push((source, read));
     }
 
     /// From now on the outputs of the runs that `select` returns count as no longer referred to, although the runs and their
@@ -32,8 +46,9 @@ impl RunHistory {
         drop(self.inner.expired.set(select));
     }
 
-    /// Removes the blobs that no run of this history and no [other text](Self::keep_blobs_named_in) refers to. A run refers to its specification, the blobs named there, the
-    /// logs and outputs of its attempts, its checkpoints, and the files of all folder trees among these.
+    /// Removes the blobs that no run of this history and no [root](Self::add_blob_roots) refers to. A run refers to its
+    /// specification, the blobs named there, the logs and outputs of its attempts, its checkpoints, and the files of all
+    /// folder trees among these. A JSON object that is named without `blob:` refers to the blobs that it names in turn.
     ///
     /// Blobs that were stored within `untouched_for` are kept, because a client may be about to submit a run that refers to
     /// them. Use an hour or more.
@@ -81,9 +96,10 @@ impl RunHistory {
             history: self,
             digests: HashSet::new(),
             trees: HashMap::new(),
+            scanned: HashSet::new(),
             unreadable: None,
         };
-        found.other_texts();
+        found.roots();
         let mut after = 0;
         loop {
             let runs = self.inner.readers.read(|db| {
@@ -109,6 +125,8 @@ struct ReferencedBlobs<'a> {
     digests: HashSet<Digest>,
     /// Folder trees whose files are still to be added. `false` marks a digest that may also be another blob.
     trees: HashMap<Digest, bool>,
+    /// Texts whose digests were added. A text may be in `digests` before that, because another one names it.
+    scanned: HashSet<Digest>,
     /// Why the blobs that something refers to are not known.
     unreadable: Option<HistoryError>,
 }
@@ -156,7 +174,8 @@ impl ReferencedBlobs<'_> {
 
     /// Adds a run's specification and every digest in its text, under any key.
     fn body(&mut self, digest: Digest) -> Result<(), HistoryError> {
-        if !self.digests.insert(digest) {
+        self.digests.insert(digest);
+        if !self.scanned.insert(digest) {
             return Ok(());
         }
         if let Some(body) = self.history.inner.blobs.get(&digest)? {
@@ -175,31 +194,42 @@ impl ReferencedBlobs<'_> {
         }
     }
 
-    fn other_texts(&mut self) {
-        let Some(read) = self.history.inner.other_texts.get() else { return };
-        match read() {
-            Some(texts) => texts.iter().for_each(|text| self.text(text)),
-            None => {
-                let (what, reason) =
-                    ("the definitions of environments".to_owned(), "the server is stopping".to_owned());
+    fn roots(&mut self) {
+        let history = self.history;
+        for (source, read) in history.inner.roots.read().unwrap_or_else(PoisonError::into_inner).iter() {
+            let Some(roots) = read() else {
+                let (what, reason) = ((*source).to_owned(), "the server is stopping".to_owned());
                 self.unreadable.get_or_insert(HistoryError::Unreadable { what, reason });
+                continue;
+            };
+            for root in roots {
+                match root {
+                    BlobRoot::File(digest) => self.digests.extend([digest]),
+                    BlobRoot::Folder(digest) => self.tree(digest, true),
+                    BlobRoot::Text(text) => self.text(&text),
+                }
             }
         }
     }
 
-    /// Adds the files of all folder trees that were found.
+    /// Adds the files of all folder trees that were found, and all that the JSON objects among them name.
     fn add_tree_files(&mut self) -> Result<(), HistoryError> {
         let blobs = &self.history.inner.blobs;
-        for (digest, is_certain) in std::mem::take(&mut self.trees) {
-            // A larger blob cannot be a folder tree.
-            if blobs.len(&digest)?.is_none_or(|length| length > MAX_TREE_BYTES as u64) {
-                continue;
-            }
-            let Some(bytes) = blobs.get(&digest)? else { continue };
-            match FolderTree::decode(&bytes) {
-                Ok(tree) => self.digests.extend(tree.contents()),
-                Err(error) if is_certain => self.cannot_read(format!("the files of folder {digest}"), &error),
-                Err(_) => {}
+        while !self.trees.is_empty() {
+            for (digest, is_certain) in std::mem::take(&mut self.trees) {
+                // A larger blob cannot be a folder tree.
+                if blobs.len(&digest)?.is_none_or(|length| length > MAX_TREE_BYTES as u64) {
+                    continue;
+                }
+                let Some(bytes) = blobs.get(&digest)? else { continue };
+                match FolderTree::decode(&bytes) {
+                    Ok(tree) => self.digests.extend(tree.contents()),
+                    Err(error) if is_certain => {
+                        self.cannot_read(format!("the files of folder {digest}"), &error)
+                    }
+                    Err(_) if bytes.starts_with(b"{") && self.scanned.insert(digest) => self.text(&bytes),
+                    Err(_) => {}
+                }
             }
         }
         Ok(())

@@ -3,7 +3,7 @@
 use super::{ApplyContext, State};
 use crate::access::{Act, Requester, Roles, UserChange};
 use crate::allowance::{Allowance, Period};
-use crate::command::{ClientCommand, Outcome, RunLimits};
+use crate::command::{AssetChange, AssetCommand, ClientCommand, Outcome, RunLimits};
 use crate::event::What;
 use crate::ids::ContentId;
 use crate::job::RunSetting;
@@ -13,7 +13,7 @@ use crate::version;
 /// A change as the audit log names it.
 #[derive(Clone)]
 pub(super) struct Description {
-    action: &'static str,
+    action: String,
     workspace: Option<String>,
     target: String,
 }
@@ -46,12 +46,17 @@ pub(super) fn note(
     outcome: &Outcome,
     context: &mut ApplyContext<'_>,
 ) {
-    if matches!(outcome, Outcome::Submitted { known: true, .. } | Outcome::Environment { known: true, .. }) {
+    if matches!(
+        outcome,
+        Outcome::Submitted { known: true, .. }
+            | Outcome::Asset { known: true, .. }
+            | Outcome::Environment { known: true, .. }
+    ) {
         return;
     }
     for Description { action, workspace, target } in described {
         let (user, from) = (by.user.clone(), by.from.clone());
-        context.event(What::Requested { user, from, action: action.into(), workspace, target });
+        context.event(What::Requested { user, from, action, workspace, target });
     }
 }
 
@@ -100,6 +105,7 @@ impl State {
             | ClientCommand::ResumePool { .. }
             | ClientCommand::SetSecret { .. }
             | ClientCommand::DeleteSecret { .. }
+            | ClientCommand::Asset(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::AddController { .. }
@@ -125,7 +131,7 @@ impl State {
                     here.set(scope, scope.map_or(roles.cluster, |name| roles.workspaces.get(name).copied()));
                     let unix_user = unix_user.as_ref().map(|name| format!(", Unix user {name}"));
                     let target = format!("{name}: {here}{}", unix_user.unwrap_or_default());
-                    Description { action: plain.action, workspace: scope.map(str::to_owned), target }
+                    Description { action: plain.action.clone(), workspace: scope.map(str::to_owned), target }
                 };
                 roles.scopes().map(in_scope).collect()
             }
@@ -176,12 +182,13 @@ fn setting_value(setting: &RunSetting) -> String {
 }
 
 fn summary(command: &ClientCommand) -> Description {
-    let of = |action, workspace: &str, target: &str| Description {
-        action,
+    let of = |action: &str, workspace: &str, target: &str| Description {
+        action: action.to_owned(),
         workspace: Some(workspace.to_owned()),
         target: target.to_owned(),
     };
-    let cluster = |action, target: String| Description { action, workspace: None, target };
+    let cluster =
+        |action: &str, target: String| Description { action: action.to_owned(), workspace: None, target };
     match command {
         ClientCommand::Submit(submit) => of("run.submit", &submit.workspace, &submit.name),
         ClientCommand::SubmitJob(job) => of("run.submit", &job.submit.workspace, &job.submit.name),
@@ -200,12 +207,12 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
         ClientCommand::SetSecret { workspace, name, .. } => of("secret.set", workspace, name),
         ClientCommand::DeleteSecret { workspace, name } => of("secret.delete", workspace, name),
-        ClientCommand::AddEnvironment { workspace, name, version, .. } => match version {
-            Some(version) => of("environment.apply", workspace, &format!("{name}:{version}")),
-            None => of("environment.apply", workspace, name),
-        },
+        ClientCommand::Asset(command) => describe_asset(command),
+        ClientCommand::AddEnvironment { workspace, name, version, .. } => {
+            describe_asset(&AssetCommand::add_environment(workspace, name, version.as_deref(), &[]))
+        }
         ClientCommand::DeleteEnvironment { workspace, name, version } => {
-            of("environment.delete", workspace, &format!("{name}:{version}"))
+            describe_asset(&AssetCommand::delete_environment(workspace, name, version))
         }
         ClientCommand::SetWorkspace { workspace, .. } => of("workspace.set", workspace, ""),
         ClientCommand::SetQuota { key, .. } => cluster("quota.set", key.to_string()),
@@ -232,6 +239,26 @@ fn summary(command: &ClientCommand) -> Description {
     }
 }
 
+fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Description {
+    let target =
+        change.version().map_or_else(|| key.name.clone(), |version| format!("{}:{version}", key.name));
+    let (verb, values) = match change {
+        AssetChange::Put { .. } => ("apply", None),
+        // Without their values, which may be long.
+        AssetChange::Label { labels, .. } => {
+            ("label", Some(labels.keys().cloned().collect::<Vec<_>>().join(", ")))
+        }
+        AssetChange::Rename { to } => ("rename", Some(to.clone())),
+        AssetChange::Delete { .. } => ("delete", None),
+    };
+    let plain = Description {
+        action: format!("{}.{verb}", key.kind),
+        workspace: Some(key.workspace.clone()),
+        target,
+    };
+    values.iter().fold(plain, |plain, values| plain.with(values))
+}
+
 /// Names the rights that the user has got, too.
 fn describe_user_change(change: &UserChange) -> Description {
     let none = || "none".to_owned();
@@ -253,7 +280,7 @@ fn describe_user_change(change: &UserChange) -> Description {
     };
     let name = change.name();
     let target = if given.is_empty() { name.to_owned() } else { format!("{name}: {given}") };
-    Description { action: user_action(change), workspace, target }
+    Description { action: user_action(change).to_owned(), workspace, target }
 }
 
 fn user_action(change: &UserChange) -> &'static str {

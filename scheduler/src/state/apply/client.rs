@@ -2,7 +2,7 @@
 
 use super::{ApplyContext, IndexUpdate, State};
 use crate::access::Act;
-use crate::command::{ClientCommand, Outcome, PoolSettings, QuotaKey, RunLimits, RunSelector};
+use crate::command::{AssetCommand, ClientCommand, Outcome, PoolSettings, QuotaKey, RunLimits, RunSelector};
 use crate::event::{Ending, What};
 use crate::ids::{PoolId, RunId, Slot, WorkspaceId};
 use crate::message::StopCause;
@@ -10,7 +10,6 @@ use crate::mutants::{self, Mutant};
 use crate::refusal::Refusal;
 use crate::resources::VmSize;
 use crate::state::elements::{ElementState, Tries};
-use crate::state::environments::LATEST;
 use crate::state::names::check_name;
 use crate::state::pools::{self, Pool};
 use crate::state::quota::{self, Account, Allowance};
@@ -66,12 +65,16 @@ impl State {
                 self.secrets.delete(workspace, name)?;
                 Ok(Outcome::Done)
             }
-            ClientCommand::AddEnvironment { workspace, name, version, definition } => {
-                self.add_environment((workspace, name), version.as_deref(), definition)
-            }
+            ClientCommand::Asset(command) => self.change_asset(command, self.applied),
+            ClientCommand::AddEnvironment { workspace, name, version, definition } => self
+                .change_environment(&AssetCommand::add_environment(
+                    workspace,
+                    name,
+                    version.as_deref(),
+                    definition,
+                )),
             ClientCommand::DeleteEnvironment { workspace, name, version } => {
-                self.environments.delete(workspace, name, version)?;
-                Ok(Outcome::Done)
+                self.change_environment(&AssetCommand::delete_environment(workspace, name, version))
             }
             ClientCommand::ApplyMachinePool(settings) => self.apply_machine_pool(settings, context),
             ClientCommand::AddJoinToken { id, token } => self.add_join_token(*id, token),
@@ -95,21 +98,19 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    fn add_environment(
-        &mut self,
-        (workspace, name): (&str, &str),
-        version: Option<&str>,
-        definition: &[u8],
-    ) -> CommandReply {
-        check_name("workspace", workspace)?;
-        check_name("name of an environment", name)?;
-        version.map_or(Ok(()), |version| check_name("version of an environment", version))?;
-        if version == Some(LATEST) {
-            return Err(Refusal::BadName { what: "version of an environment".into(), name: LATEST.into() });
-        }
-        let (version, known) = self.environments.add((workspace, name), version, definition, self.wall)?;
-        self.workspace_or_new(workspace);
-        Ok(Outcome::Environment { version, known })
+    fn change_asset(&mut self, command: &AssetCommand, revision: u64) -> CommandReply {
+        let outcome = self.assets.apply(command, revision, self.wall)?;
+        self.workspace_or_new(&command.key.workspace);
+        Ok(outcome)
+    }
+
+    /// Applies a command of machine version 2, which has no revisions and another reply.
+    fn change_environment(&mut self, command: &AssetCommand) -> CommandReply {
+        let revision = if self.version < version::ASSETS { 0 } else { self.applied };
+        Ok(match self.change_asset(command, revision)? {
+            Outcome::Asset { version, known } => Outcome::Environment { version, known },
+            other => other,
+        })
     }
 
     /// The right was checked before. Only a run that exists can be entered.

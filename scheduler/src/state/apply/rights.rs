@@ -191,6 +191,7 @@ impl State {
             | ClientCommand::DeleteEnvironment { workspace, .. } => {
                 within(AccessRole::Contributor, workspace)
             }
+            ClientCommand::Asset(command) => within(command.key.kind.role, &command.key.workspace),
             ClientCommand::EvictNode { node, .. }
             | ClientCommand::DrainNode { node, .. }
             | ClientCommand::ResumeNode { node }

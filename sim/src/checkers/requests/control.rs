@@ -1,14 +1,13 @@
-//! The effects of holds, changes and deletions of runs, of drains by clients, of secrets, and of environments.
+//! The effects of holds, changes and deletions of runs, of drains by clients, of secrets, and of assets.
 
 use super::difference::Difference;
 use super::effect::{Judged, RequestEffect};
 use super::lookup::{find, find_pool};
-use super::reasons;
+use super::{assets, reasons};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
 use tidegate_scheduler::job::RunSetting;
-use tidegate_scheduler::state::environments::LATEST;
 use tidegate_scheduler::state::nodes::{Node, NodePhase};
 use tidegate_scheduler::state::runs::Run;
 
@@ -47,8 +46,11 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         ClientCommand::DeleteSecret { workspace, name } => {
             (Difference::default(), after.secrets().get(workspace, name).is_none())
         }
-        ClientCommand::AddEnvironment { .. } | ClientCommand::DeleteEnvironment { .. } => {
-            of_environment(command, before, after)
+        ClientCommand::Asset(_)
+        | ClientCommand::AddEnvironment { .. }
+        | ClientCommand::DeleteEnvironment { .. } => {
+            let Some(change) = command.asset() else { return Ok(RequestEffect::Nothing) };
+            (new_workspace(&change.key.workspace, before), assets::is_done(&change, before, after))
         }
         ClientCommand::Submit(_)
         | ClientCommand::Cancel(_)
@@ -81,22 +83,6 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         true => Ok(RequestEffect::Set),
         false => Err(format!("the state is not as requested by {command:?}")),
     }
-}
-
-/// What a change of registered environments may change besides them, and whether they are as requested.
-fn of_environment(command: &ClientCommand, before: &State, after: &State) -> (Difference, bool) {
-    let version = |workspace: &str, name: &str, version: &str| {
-        after.environments().get(workspace, name).and_then(|known| known.version(version))
-    };
-    if let ClientCommand::AddEnvironment { workspace, name, version: asked, definition } = command {
-        let added = version(workspace, name, asked.as_deref().unwrap_or(LATEST));
-        let is_so = added.is_some_and(|version| version.definition == *definition);
-        return (new_workspace(workspace, before), is_so);
-    }
-    let ClientCommand::DeleteEnvironment { workspace, name, version: gone } = command else {
-        return (Difference::default(), false);
-    };
-    (Difference::default(), version(workspace, name, gone).is_none())
 }
 
 /// What a drain of a pool or its end may change, and whether all nodes follow it.

@@ -76,6 +76,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::ResumePool { .. }
         | ClientCommand::SetSecret { .. }
         | ClientCommand::DeleteSecret { .. }
+        | ClientCommand::Asset(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. }
         | ClientCommand::ApplyMachinePool(_)

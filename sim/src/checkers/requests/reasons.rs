@@ -13,7 +13,6 @@ use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::state::elements::ElementState;
-use tidegate_scheduler::state::environments::LATEST;
 use tidegate_scheduler::state::quota::Allowance;
 use tidegate_scheduler::state::runs::Run;
 
@@ -66,11 +65,10 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
             may_refuse_secret((workspace, name), key, value, state)
         }
         ClientCommand::DeleteSecret { workspace, name } => state.secrets().get(workspace, name).is_none(),
-        ClientCommand::AddEnvironment { workspace, name, version, definition } => {
-            may_refuse_environment((workspace, name), version.as_deref(), definition, state)
-        }
-        ClientCommand::DeleteEnvironment { workspace, name, version } => {
-            !has_environment((workspace, name), version, state)
+        ClientCommand::Asset(_)
+        | ClientCommand::AddEnvironment { .. }
+        | ClientCommand::DeleteEnvironment { .. } => {
+            command.asset().is_some_and(|change| super::assets::may_refuse(&change, state))
         }
         ClientCommand::Requested(request) => may_refuse(&request.command, state),
         // No machine joins in a simulation so far, and there are no users and no renewals of the authority.
@@ -85,11 +83,6 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => true,
     }
-}
-
-fn has_environment((workspace, name): (&str, &str), version: &str, state: &State) -> bool {
-    let known = state.environments().get(workspace, name);
-    known.is_some_and(|known| known.versions().iter().any(|known| known.version == version))
 }
 
 fn may_refuse_retry(which: &RunSelector, state: &State) -> bool {
@@ -112,25 +105,6 @@ fn may_refuse_secret((workspace, name): (&str, &str), key: &[u8], value: &[u8], 
     let full = state.secrets().of(workspace).count() >= agreed::SECRETS;
     let large = value.len() > agreed::SECRET_BYTES;
     !is_name(workspace) || !is_name(name) || other_key || full || large
-}
-
-fn may_refuse_environment(
-    (workspace, name): (&str, &str),
-    version: Option<&str>,
-    definition: &[u8],
-    state: &State,
-) -> bool {
-    let known = state.environments().get(workspace, name);
-    let is_other = |version: &str| {
-        let known = known.and_then(|known| known.version(version));
-        !is_name(version) || version == LATEST || known.is_some_and(|known| known.definition != definition)
-    };
-    let count: usize = state.environments().of(workspace).map(|(_, known)| known.versions().len()).sum();
-    !is_name(workspace)
-        || !is_name(name)
-        || version.is_some_and(is_other)
-        || count >= agreed::ENVIRONMENTS
-        || definition.len() > agreed::ENVIRONMENT_BYTES
 }
 
 /// Whether runs may start on a node, or a client drained it.

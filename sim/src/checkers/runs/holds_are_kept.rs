@@ -66,6 +66,7 @@ impl HoldsAreKept {
             | ClientCommand::DeleteRun { .. }
             | ClientCommand::SetSecret { .. }
             | ClientCommand::DeleteSecret { .. }
+            | ClientCommand::Asset(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::ApplyMachinePool(_)

@@ -1,8 +1,9 @@
-//! Draws holds, changes and deletions of runs, drains of nodes and pools, secrets and environments. They have a
+//! Draws holds, changes and deletions of runs, drains of nodes and pools, secrets and assets. They have a
 //! generator of their own, so they shift no other draw.
 
 use crate::workload::{ClientAction, PlannedRequest, WorkloadMix};
-use tidegate_scheduler::command::{ClientCommand, Submit};
+use tidegate_scheduler::asset::{AssetKey, AssetKind};
+use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Expected, Submit};
 use tidegate_scheduler::ids::{NodeId, RequestKey};
 use tidegate_scheduler::job::RunSetting;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
@@ -67,9 +68,9 @@ fn commands(random: &mut Random, mix: &WorkloadMix, submit: &Submit) -> Vec<Clie
             let number = random.below(4);
             let name = format!("secret-{number}");
             let value = random.bits().to_be_bytes().to_vec();
-            // An environment takes the place of the last secret, so that it shifts no draw.
+            // An asset takes the place of the last secret, so that it shifts no draw.
             if number == 3 {
-                return environment(workspace, &value, ends);
+                return asset(&workspace, &value, ends);
             }
             let set = ClientCommand::SetSecret {
                 workspace: workspace.clone(),
@@ -88,19 +89,27 @@ fn commands(random: &mut Random, mix: &WorkloadMix, submit: &Submit) -> Vec<Clie
     }
 }
 
-/// A version of an environment, and perhaps its end. Different definitions want the same versions.
-fn environment(workspace: String, value: &[u8], ends: bool) -> Vec<ClientCommand> {
-    let (choice, definition) = (value[0] % 4, vec![value[1] % 2]);
-    let (name, version) = ("torch".to_owned(), (choice % 2 + 1).to_string());
-    let wanted = (choice < 2).then(|| version.clone());
-    let add = ClientCommand::AddEnvironment {
-        workspace: workspace.clone(),
-        name: name.clone(),
-        version: wanted,
-        definition,
+/// A version of an asset of any kind, and perhaps a second change. Different definitions want the same names and versions.
+fn asset(workspace: &str, bits: &[u8], changes_again: bool) -> Vec<ClientCommand> {
+    let kind = AssetKind::ALL[usize::from(bits[0]) % AssetKind::ALL.len()];
+    let name = |bits: u8| format!("asset-{}", bits % 2);
+    let version = |bits: u8| (bits % 4 < 2).then(|| (bits % 2 + 1).to_string());
+    let command = |expected, change| {
+        let key = AssetKey::new(workspace, kind, &name(bits[1]));
+        ClientCommand::Asset(Box::new(AssetCommand { key, expected, change }))
     };
-    let delete = ClientCommand::DeleteEnvironment { workspace, name, version };
-    if ends { vec![add, delete] } else { vec![add] }
+    let put =
+        AssetChange::Put { version: version(bits[2]), definition: vec![bits[3] % 2], blobs: Vec::new() };
+    let put = command((bits[4] < 32).then_some(Expected::Absent), put);
+    let second = match bits[5] % 4 {
+        0 => AssetChange::Rename { to: name(bits[6]) },
+        1 => {
+            let labels = [("stage".to_owned(), version(bits[7]))].into();
+            AssetChange::Label { version: version(bits[6]), labels }
+        }
+        _ => AssetChange::Delete { version: version(bits[6]) },
+    };
+    if changes_again { vec![put, command(None, second)] } else { vec![put] }
 }
 
 fn settings(random: &mut Random) -> Vec<RunSetting> {

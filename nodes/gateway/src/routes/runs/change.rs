@@ -69,6 +69,7 @@ async fn touch(app: &App, caller: &Caller, key: IdempotencyKey, command: ClientC
         Outcome::Submitted { .. }
         | Outcome::Controller { .. }
         | Outcome::Machine { .. }
+        | Outcome::Asset { .. }
         | Outcome::Environment { .. }
         | Outcome::Done => 0,
     };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tidegate_scheduler::event::Ending;
 
 use super::*;
-use crate::{FolderTree, TreeEntry, TreeKind};
+use crate::{BlobRoot, FolderTree, TreeEntry, TreeKind};
 use tidegate_wire::artifacts::StoredLog;
 
 /// Ends an attempt with a log and a folder as artifacts. Returns the digests of the folder's file, the folder and the log.
@@ -107,24 +107,50 @@ fn outputs_can_expire_before_their_run() {
 }
 
 #[test]
-fn blobs_that_other_texts_name_are_kept() {
+fn blobs_of_every_source_of_roots_are_kept() {
     let fixture = HistoryFixture::new();
     let blobs = fixture.history().inner.blobs.clone();
-    let file = blobs.put(b"FROM python".to_vec()).unwrap();
-    let kind = TreeKind::File { digest: file, size: 11, executable: false };
-    let tree = FolderTree::new(vec![TreeEntry { path: "Dockerfile".into(), kind }]).unwrap();
-    let tree = blobs.put(tree.encode()).unwrap();
+    let folder = |text: &str| {
+        let file = blobs.put(text.into()).unwrap();
+        let kind = TreeKind::File { digest: file, size: text.len() as u64, executable: false };
+        let tree = FolderTree::new(vec![TreeEntry { path: "file".into(), kind }]).unwrap();
+        [blobs.put(tree.encode()).unwrap(), file]
+    };
+    let (build, model, table) =
+        (folder("FROM python"), folder("weights"), blobs.put(b"1,2".to_vec()).unwrap());
+    let definition = BlobRoot::Text(format!(r#"{{"build": {{"path": "tree:{}"}}}}"#, build[0]).into_bytes());
+    fixture.history().add_blob_roots("the first", Box::new(move || Some(vec![definition.clone()])));
     let is_stopping = Arc::new(AtomicBool::new(false));
-    let definition = format!(r#"{{"build": {{"path": "tree:{tree}"}}}}"#).into_bytes();
     let stopping = Arc::clone(&is_stopping);
-    let read = move || (!stopping.load(Ordering::Relaxed)).then(|| vec![definition.clone()]);
-    fixture.history().keep_blobs_named_in(Box::new(read));
-    let loose = blobs.put(b"loose".to_vec()).unwrap();
+    let read = move || {
+        (!stopping.load(Ordering::Relaxed)).then(|| vec![BlobRoot::Folder(model[0]), BlobRoot::File(table)])
+    };
+    fixture.history().add_blob_roots("the second", Box::new(read));
+    let kept = [&build[..], &model, &[table]].concat();
+    blobs.put(b"loose".to_vec()).unwrap();
     assert_eq!(fixture.history().sweep_blobs(Duration::ZERO).unwrap().blobs, 1);
-    assert_eq!(blobs.missing(&[file, tree, loose]).unwrap(), [loose]);
     is_stopping.store(true, Ordering::Relaxed);
-    assert!(fixture.history().sweep_blobs(Duration::ZERO).is_err());
-    assert!(blobs.missing(&[file, tree]).unwrap().is_empty());
+    let error = fixture.history().sweep_blobs(Duration::ZERO).unwrap_err();
+    assert!(error.to_string().contains("the second"), "{error}");
+    assert!(blobs.missing(&kept).unwrap().is_empty());
+}
+
+#[test]
+fn an_object_that_a_specification_names_keeps_what_it_names() {
+    let mut fixture = HistoryFixture::new();
+    let blobs = fixture.history().inner.blobs.clone();
+    let put = |text: &str| blobs.put(text.into()).unwrap();
+    let (input, later_input, mentioned) =
+        (put("input"), put("later input"), put("only named in a user's file"));
+    let step = put(&format!(r#"{{"path": "blob:{input}"}}"#));
+    let plan = put(&format!(r#"{{"steps": ["{step}"]}}"#));
+    let data = put(&format!(r#"{{"checksum": "{mentioned}"}}"#));
+    let later = format!(r#"{{"path": "blob:{later_input}"}}"#);
+    let body = format!(r#"{{"plan": "{plan}", "data": "blob:{data}", "job": "blob:{}"}}"#, put(&later));
+    fixture.submit(submission("parent", 1, &body));
+    fixture.submit(submission("named-before", 1, &later));
+    fixture.history().sweep_blobs(Duration::ZERO).unwrap();
+    assert_eq!(blobs.missing(&[plan, step, input, data, later_input, mentioned]).unwrap(), [mentioned]);
 }
 
 #[test]

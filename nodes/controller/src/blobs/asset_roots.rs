@@ -1,0 +1,38 @@
+//! Keeps the content that assets refer to, such as the folder from which an image is built.
+
+use crate::core_handle::CoreHandle;
+use crate::messages::CoreMessage;
+use std::sync::mpsc::channel;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::asset::KeptBlob;
+use tidegate_scheduler::state::assets::AssetVersion;
+use tidegate_store::{BlobRoot, RunHistory};
+
+/// Keeps the blobs of each version of an asset for as long as it exists.
+pub(crate) fn keep_asset_blobs(history: &RunHistory, core: &CoreHandle) {
+    let core = core.clone();
+    let read_roots = move || {
+        let (reply, assets) = channel();
+        let read = move |core: &Core| drop(reply.send(core.state().assets().clone()));
+        core.send(CoreMessage::Read(Box::new(read)));
+        // No reply means that the controller is stopping.
+        let assets = assets.recv().ok()?;
+        Some(
+            assets
+                .iter()
+                .flat_map(|(_, asset)| asset.versions())
+                .flat_map(|version| roots(version))
+                .collect(),
+        )
+    };
+    history.add_blob_roots("the assets", Box::new(read_roots));
+}
+
+/// The definition counts too, because environments of machine version 2 have no list of blobs.
+fn roots(version: &AssetVersion) -> impl Iterator<Item = BlobRoot> {
+    let listed = version.blobs.iter().map(|blob| match *blob {
+        KeptBlob::File(content) => BlobRoot::File(content.into()),
+        KeptBlob::Folder(content) => BlobRoot::Folder(content.into()),
+    });
+    listed.chain([BlobRoot::Text(version.definition.clone())])
+}

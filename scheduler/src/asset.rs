@@ -1,0 +1,100 @@
+//! Assets: all that a workspace keeps by name and version. What differs between their kinds is in one table here.
+
+use crate::access::AccessRole;
+use crate::ids::ContentId;
+use crate::version;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The version that means the one that was added last. No version can have this name.
+pub const LATEST: &str = "latest";
+
+/// Labels of an asset or of a version. Unlike a definition, they can change.
+pub type Labels = BTreeMap<String, String>;
+
+/// A kind of asset, with its rules. All replicas decide by them, so a released rule changes only with the machine version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct AssetKind {
+    /// Stored, and shown in commands, messages and the audit log.
+    pub name: &'static str,
+    pub plural: &'static str,
+    /// The first machine version that knows the kind.
+    pub since: u32,
+    /// The role in the workspace that a change needs.
+    pub role: AccessRole,
+    /// The most versions in a workspace, of all names together.
+    pub max_versions: u32,
+    pub max_definition_bytes: u32,
+}
+
+impl AssetKind {
+    /// The software that a run executes in.
+    pub const ENVIRONMENT: AssetKind = AssetKind {
+        name: "environment",
+        plural: "environments",
+        since: version::ENVIRONMENTS,
+        role: AccessRole::Contributor,
+        max_versions: crate::limits::agreed::ENVIRONMENTS as u32,
+        max_definition_bytes: crate::limits::agreed::ENVIRONMENT_BYTES as u32,
+    };
+
+    /// All kinds. An asset may refer only to kinds before its own.
+    pub const ALL: &[AssetKind] = &[AssetKind::ENVIRONMENT];
+
+    /// Such as `an environment`.
+    pub fn with_article(self) -> String {
+        let article = if self.name.starts_with(['a', 'e', 'i', 'o']) { "an" } else { "a" };
+        format!("{article} {self}")
+    }
+}
+
+impl fmt::Display for AssetKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name)
+    }
+}
+
+/// A kind is stored as its name, so a new kind changes no stored type.
+#[derive(Serialize, Deserialize)]
+struct AssetKindName(String);
+
+impl Serialize for AssetKind {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        AssetKindName(self.name.to_owned()).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for AssetKind {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<AssetKind, D::Error> {
+        let AssetKindName(name) = AssetKindName::deserialize(deserializer)?;
+        let known = AssetKind::ALL.iter().find(|kind| kind.name == name);
+        known.copied().ok_or_else(|| de::Error::unknown_variant(&name, &[]))
+    }
+}
+
+/// Names an asset with all its versions.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct AssetKey {
+    pub workspace: String,
+    pub kind: AssetKind,
+    pub name: String,
+}
+
+impl AssetKey {
+    /// The key of `name` in a workspace.
+    pub fn new(workspace: &str, kind: AssetKind, name: &str) -> AssetKey {
+        AssetKey { workspace: workspace.to_owned(), kind, name: name.to_owned() }
+    }
+}
+
+impl crate::page_map::Key for AssetKey {}
+
+/// Content that stays in the store for as long as a version exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeptBlob {
+    File(ContentId),
+    /// A folder tree, with its files.
+    Folder(ContentId),
+}

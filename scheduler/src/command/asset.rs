@@ -1,0 +1,69 @@
+//! The one command for assets of all kinds.
+
+use crate::asset::{AssetKey, KeptBlob};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A change of an asset.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssetCommand {
+    pub key: AssetKey,
+    /// The change is refused unless the asset is as its sender read it.
+    pub expected: Option<Expected>,
+    pub change: AssetChange,
+}
+
+/// What the sender of a change knows about the asset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expected {
+    Absent,
+    /// See [`Asset::revision`](crate::state::assets::Asset::revision).
+    Revision(u64),
+}
+
+/// What happens to an asset.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AssetChange {
+    /// Adds a version, and the workspace if it is new. The same version with the same definition again changes nothing.
+    Put {
+        /// The next number when absent, unless the latest version has this definition.
+        version: Option<String>,
+        /// Opaque to the core.
+        #[serde(with = "serde_bytes")]
+        definition: Vec<u8>,
+        /// The content that the definition names.
+        blobs: Vec<KeptBlob>,
+    },
+    /// Sets labels, and removes those without a value. Others stay.
+    Label {
+        /// The asset itself when absent.
+        version: Option<String>,
+        labels: BTreeMap<String, Option<String>>,
+    },
+    /// Gives all versions a name that is not in use.
+    Rename { to: String },
+    /// The last version takes the asset with it.
+    Delete {
+        /// All versions when absent.
+        version: Option<String>,
+    },
+}
+
+impl AssetCommand {
+    /// A change that expects nothing.
+    pub fn new(key: AssetKey, change: AssetChange) -> AssetCommand {
+        AssetCommand { key, expected: None, change }
+    }
+}
+
+impl AssetChange {
+    /// The version that the change names.
+    pub fn version(&self) -> Option<&str> {
+        match self {
+            AssetChange::Put { version, .. }
+            | AssetChange::Label { version, .. }
+            | AssetChange::Delete { version } => version.as_deref(),
+            AssetChange::Rename { .. } => None,
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! What clients request, and what they get back.
+
+use super::asset::AssetCommand;
+use super::settings::{PoolSettings, QuotaKey, RunLimits};
+use crate::access::{Act, Requester, UserChange};
+use crate::allowance::Allowance;
+use crate::authority::NewAuthority;
+use crate::ids::{ContentId, ControllerId, NodeId, RunId};
+use crate::job::{Job, RunSetting, Submit};
+use crate::machine::{JoinToken, JoiningMachine};
+use crate::time::{Millis, WallMicros};
+use serde::{Deserialize, Serialize};
+
+/// What a client may request.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum ClientCommand {
+    /// Submits a run. The same name and digest again are the same run.
+    Submit(Box<Submit>),
+    Cancel(RunSelector),
+    /// Queues failed and cancelled elements again.
+    Retry(RunSelector),
+    /// Creates a pool, or changes one.
+    ApplyPool(Box<PoolSettings>),
+    DeletePool {
+        workspace: String,
+        pool: String,
+        /// Cancel the pool's runs instead of refusing.
+        force: bool,
+    },
+    /// Lets a new controller join.
+    AddController {
+        /// The controller votes once it has caught up. Otherwise it stays a learner.
+        voter: bool,
+        /// This controller leaves when the new one votes.
+        replaces: Option<ControllerId>,
+    },
+    RemoveController {
+        id: ControllerId,
+    },
+    /// Sets or lifts the limits on a workspace's runs.
+    SetWorkspace {
+        /// Created if it does not exist.
+        workspace: String,
+        limits: RunLimits,
+    },
+    /// A drill: drains a node as if its provider evicted it.
+    EvictNode {
+        node: NodeId,
+        /// How long the node stays.
+        notice: Millis,
+    },
+    SetQuota {
+        key: QuotaKey,
+        /// `None` removes the allowance.
+        allowance: Option<Allowance>,
+    },
+    /// Submits a run with settings that the first release did not know.
+    SubmitJob(Box<Job>),
+    /// Sets until when an ended run, its logs and its outputs are kept.
+    Keep {
+        workspace: String,
+        run: String,
+        /// At least until this moment; as long as other runs when absent.
+        until: Option<WallMicros>,
+    },
+    /// Holds a run, so that none of its waiting elements starts, or releases it.
+    Hold {
+        workspace: String,
+        run: String,
+        held: bool,
+    },
+    /// Changes settings of a run that has not ended: all of them, or none.
+    SetRun {
+        workspace: String,
+        run: String,
+        settings: Vec<RunSetting>,
+    },
+    /// Removes an ended run with its logs and outputs.
+    DeleteRun {
+        workspace: String,
+        run: String,
+    },
+    /// Cordons a node: no run starts there until it is resumed. Its runs end by themselves, and it is not released.
+    DrainNode {
+        node: NodeId,
+        /// Shown to users; may be empty.
+        reason: String,
+    },
+    ResumeNode {
+        node: NodeId,
+    },
+    /// Cordons all nodes of a pool, also those on their way. The pool requests no more.
+    DrainPool {
+        workspace: String,
+        pool: String,
+        /// Shown to users; may be empty.
+        reason: String,
+    },
+    ResumePool {
+        workspace: String,
+        pool: String,
+    },
+    /// Stores an encrypted secret of a workspace, or replaces it.
+    SetSecret {
+        /// Created if it does not exist.
+        workspace: String,
+        name: String,
+        /// The encrypted key of all secrets. The first one is stored; a command with another one is refused.
+        #[serde(with = "serde_bytes")]
+        key: Vec<u8>,
+        /// The value, encrypted with that key.
+        #[serde(with = "serde_bytes")]
+        value: Vec<u8>,
+    },
+    DeleteSecret {
+        workspace: String,
+        name: String,
+    },
+    /// [`AssetChange::Put`](super::AssetChange::Put) for an environment, as machine version 2 logs it.
+    AddEnvironment {
+        /// Created if it does not exist.
+        workspace: String,
+        name: String,
+        /// The next number when absent, unless the latest version has this definition.
+        version: Option<String>,
+        /// The environment as a job defines it, in JSON.
+        #[serde(with = "serde_bytes")]
+        definition: Vec<u8>,
+    },
+    /// [`AssetChange::Delete`](super::AssetChange::Delete) for an environment, as machine version 2 logs it.
+    DeleteEnvironment {
+        workspace: String,
+        name: String,
+        version: String,
+    },
+    /// Creates a pool whose nodes are machines that join, or changes one. The number of its nodes follows from them.
+    ApplyMachinePool(Box<PoolSettings>),
+    AddJoinToken {
+        /// Digest of the token's secret.
+        id: ContentId,
+        token: JoinToken,
+    },
+    RemoveJoinToken {
+        id: ContentId,
+    },
+    /// A machine joins a pool. The same machine again gets the same nodes.
+    JoinMachine(Box<JoiningMachine>),
+    /// A controller joins with a token.
+    JoinController {
+        /// Digest of the token's secret.
+        token: ContentId,
+    },
+    /// Ends the membership of a machine, with all its nodes.
+    RevokeMachine {
+        /// One of its nodes.
+        node: NodeId,
+    },
+    /// A command that a user sent. It is refused if the user lacks the right, and is part of the audit log.
+    Requested(Box<UserRequest>),
+    ChangeUser(UserChange),
+    /// Asks whether the user may do something that changes no state, and notes it in the audit log. The caller does it
+    /// afterwards, unless this is refused.
+    Act(Act),
+    /// Introduces a new certificate authority. Until the renewal ends, the present one is trusted too.
+    RenewAuthority(Box<NewAuthority>),
+    /// Ends the renewal of the certificate authority, even if some members still have certificates of the former one. The leader
+    /// sends this itself once no member has any.
+    EndAuthorityRenewal {
+        /// The new authority. If it is that of another renewal, nothing changes.
+        id: ContentId,
+    },
+    /// Changes an asset of any kind.
+    Asset(Box<AssetCommand>),
+}
+
+/// A command with the user who sent it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UserRequest {
+    pub by: Requester,
+    pub command: ClientCommand,
+}
+
+impl ClientCommand {
+    /// The command with the user who sent it. `None` is the program itself, which needs no right.
+    #[must_use]
+    pub fn requested_by(self, requester: Option<Requester>) -> ClientCommand {
+        match requester {
+            Some(by) => ClientCommand::Requested(Box::new(UserRequest { by, command: self })),
+            None => self,
+        }
+    }
+
+    /// The command without the user who sent it.
+    pub fn bare(&self) -> &ClientCommand {
+        if let ClientCommand::Requested(request) = self { request.command.bare() } else { self }
+    }
+
+    /// The run that this command submits, if any.
+    pub fn submission(&self) -> Option<&Submit> {
+        match self {
+            ClientCommand::Submit(submit) => Some(submit),
+            ClientCommand::SubmitJob(job) => Some(&job.submit),
+            ClientCommand::Requested(request) => request.command.submission(),
+            ClientCommand::Cancel(_)
+            | ClientCommand::Retry(_)
+            | ClientCommand::ApplyPool(_)
+            | ClientCommand::DeletePool { .. }
+            | ClientCommand::AddController { .. }
+            | ClientCommand::RemoveController { .. }
+            | ClientCommand::SetWorkspace { .. }
+            | ClientCommand::EvictNode { .. }
+            | ClientCommand::SetQuota { .. }
+            | ClientCommand::Keep { .. }
+            | ClientCommand::Hold { .. }
+            | ClientCommand::SetRun { .. }
+            | ClientCommand::DeleteRun { .. }
+            | ClientCommand::DrainNode { .. }
+            | ClientCommand::ResumeNode { .. }
+            | ClientCommand::DrainPool { .. }
+            | ClientCommand::ResumePool { .. }
+            | ClientCommand::SetSecret { .. }
+            | ClientCommand::DeleteSecret { .. }
+            | ClientCommand::Asset(_)
+            | ClientCommand::AddEnvironment { .. }
+            | ClientCommand::DeleteEnvironment { .. }
+            | ClientCommand::ApplyMachinePool(_)
+            | ClientCommand::AddJoinToken { .. }
+            | ClientCommand::RemoveJoinToken { .. }
+            | ClientCommand::JoinMachine(_)
+            | ClientCommand::JoinController { .. }
+            | ClientCommand::RevokeMachine { .. }
+            | ClientCommand::ChangeUser(_)
+            | ClientCommand::Act(_)
+            | ClientCommand::RenewAuthority(_)
+            | ClientCommand::EndAuthorityRenewal { .. } => None,
+        }
+    }
+}
+
+/// A run, or one element of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunSelector {
+    pub workspace: String,
+    pub run: String,
+    /// One element; all when absent.
+    pub element: Option<u32>,
+}
+
+/// The result of a client's command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The run is queued.
+    Submitted {
+        run: RunId,
+        /// A run with the same name and digest existed already.
+        known: bool,
+    },
+    /// The number of elements that were cancelled or queued again.
+    Touched {
+        elements: u64,
+    },
+    /// The number of the controller that may join.
+    Controller {
+        id: ControllerId,
+    },
+    /// The nodes of the machine that joined.
+    Machine {
+        nodes: Vec<NodeId>,
+    },
+    /// [`Outcome::Asset`] for a command that was logged as [`ClientCommand::AddEnvironment`].
+    Environment {
+        version: String,
+        /// It existed already.
+        known: bool,
+    },
+    Done,
+    /// The version of the asset that has the definition.
+    Asset {
+        version: String,
+        /// It existed already.
+        known: bool,
+    },
+}

@@ -1,0 +1,95 @@
+//! What agents, providers and the leader report.
+
+use crate::controllers::ControllerCard;
+use crate::ids::{ContentId, ControllerId, Fence, NodeId};
+use crate::message::Report;
+use crate::policy::Scarcity;
+use crate::time::Millis;
+use serde::{Deserialize, Serialize};
+
+/// A report from an agent, a provider or the leader.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Observation {
+    /// A controller reported its addresses and supported version.
+    ControllerSeen {
+        id: ControllerId,
+        card: ControllerCard,
+    },
+    /// The provider is creating the VM.
+    NodeBooting {
+        node: NodeId,
+    },
+    /// The agent has attached.
+    NodeReady {
+        node: NodeId,
+        /// Drawn anew each time a node's folder is created.
+        incarnation: u64,
+    },
+    /// The provider reported the domain of the VM.
+    NodePlaced {
+        node: NodeId,
+        /// For example a rack. Nodes of one domain are near to each other.
+        domain: String,
+    },
+    /// The agent reported where other nodes reach this one.
+    NodeReachable {
+        node: NodeId,
+        /// A host name or an IP address.
+        address: String,
+    },
+    /// The provider takes the VM away.
+    NodeEvicted {
+        node: NodeId,
+        /// How long the node stays; 0 if it is gone already.
+        notice: Millis,
+    },
+    /// The provider has no VM to give.
+    NodeRefused {
+        node: NodeId,
+        scarce: Scarcity,
+        reason: String,
+    },
+    /// A checkpoint of an attempt is in the store.
+    Checkpointed {
+        fence: Fence,
+        content: ContentId,
+    },
+    /// The VM could not be created, or broke.
+    NodeFailed {
+        node: NodeId,
+        reason: String,
+    },
+    /// The node was silent for longer than `Limits::lost_after`.
+    NodeLost {
+        node: NodeId,
+    },
+    /// The provider confirmed that the VM is gone.
+    NodeGone {
+        node: NodeId,
+    },
+    Ended {
+        node: NodeId,
+        report: Box<Report>,
+    },
+    /// An agent attached again without an attempt that it should have.
+    AttemptLost {
+        fence: Fence,
+    },
+    /// The health checks of a machine that joined have another result.
+    MachineChecked {
+        node: NodeId,
+        /// Why no run can start there; absent if all checks pass.
+        problem: Option<String>,
+    },
+    /// During a renewal of the cluster's authority: a node has shown its certificate.
+    NodeCertified {
+        node: NodeId,
+        /// The authority that has issued it.
+        authority: ContentId,
+    },
+    /// The leader has stored its copy of the logs of an attempt that has ended.
+    LogsSalvaged {
+        node: NodeId,
+        report: Box<Report>,
+    },
+}

@@ -1,0 +1,109 @@
+//! What the planner decides.
+
+use crate::gpus::Devices;
+use crate::ids::{ControllerId, Fence, NodeId, PoolId, RunId, Slot};
+use serde::{Deserialize, Serialize};
+
+/// A decision of the planner. `apply` refuses it if it no longer fits.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum PlanCommand {
+    Start {
+        slot: Slot,
+        node: NodeId,
+        devices: Devices,
+    },
+    StartGang {
+        run: RunId,
+        /// One placement for each element, in order.
+        places: Vec<Place>,
+    },
+    RequestNode {
+        pool: PoolId,
+    },
+    /// Requests all nodes that a gang lacks, or none.
+    RequestNodes {
+        pool: PoolId,
+        count: u32,
+    },
+    /// Stops attempts so that a more entitled run can start. The stopped elements are queued again.
+    Preempt {
+        /// The run that is to start.
+        run: RunId,
+        victims: Vec<Fence>,
+    },
+    /// Reclaims quota: drains a node and stops its runs.
+    ReclaimNode {
+        node: NodeId,
+        /// The pool that gets the quota.
+        pool: PoolId,
+    },
+    /// Fair-share drain: no run starts on the node any more, and it is released when its runs have ended.
+    GiveWay {
+        node: NodeId,
+        /// The pool that gets the quota.
+        pool: PoolId,
+    },
+    /// Ends a fair-share drain, because the quota is no longer needed or another node is drained instead.
+    Stay {
+        node: NodeId,
+    },
+    /// Stops a run on dedicated VMs that is ahead of its deadline. It returns to its low-priority pool.
+    Postpone {
+        run: RunId,
+    },
+    /// Queues a run for another pool of its workspace. None of its elements may be on a node.
+    Move {
+        run: RunId,
+        pool: PoolId,
+    },
+    /// Releases a node that is idle, broken or no longer needed.
+    ReleaseNode {
+        node: NodeId,
+        reason: ReleaseReason,
+    },
+    /// Drops a controller that has left from the table.
+    ForgetController {
+        id: ControllerId,
+    },
+    /// Raises runs that have waited for a day to the next band.
+    Promote {
+        runs: Vec<RunId>,
+    },
+    /// Raises the machine version; every controller must support the new one.
+    RaiseVersion {
+        to: u32,
+    },
+    /// Drops runs that ended long ago.
+    Forget {
+        runs: Vec<RunId>,
+    },
+}
+
+/// The node and the GPUs for a member of a gang.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    pub node: NodeId,
+    pub devices: Devices,
+}
+
+/// Why a node is released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReleaseReason {
+    /// Idle for longer than the pool's `idle_time_before_scale_down`.
+    Idle,
+    Unusable,
+    /// The pool is being deleted, or `max_instances` was lowered.
+    PoolShrunk,
+    Evicted,
+    /// Its quota went to another account.
+    Reclaimed,
+    /// Kept for a gang that could not get all its nodes.
+    Incomplete {
+        run: RunId,
+    },
+    /// The cluster is being drained, and the node has no run left.
+    Drained,
+    /// The cluster is being stopped at once. The node's runs are queued again.
+    Stopped,
+}

@@ -1,0 +1,142 @@
+//! Machine version 2 knows one kind of asset, environments, in a layout and with commands of its own.
+//!
+//! An environment keeps that layout until it changes in a later version. So a state of version 2 has the same bytes and the
+//! same hash in every release, and nothing is rewritten when the version rises.
+
+use crate::asset::{AssetKey, AssetKind};
+use crate::command::{AssetChange, AssetCommand, ClientCommand};
+use crate::state::assets::{Asset, AssetVersion, Assets};
+use crate::time::WallMicros;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// How [`Assets`] are stored.
+#[derive(Default, Serialize, Deserialize)]
+struct Environments {
+    /// By workspace, then by name.
+    by_workspace: BTreeMap<String, BTreeMap<String, Environment>>,
+    /// All that have a revision.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    assets: Vec<(AssetKey, Arc<Asset>)>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Environment {
+    versions: Vec<EnvironmentVersion>,
+    last_number: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct EnvironmentVersion {
+    version: String,
+    #[serde(with = "serde_bytes")]
+    definition: Vec<u8>,
+    added: WallMicros,
+}
+
+impl Serialize for Assets {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut stored = Environments::default();
+        for (key, asset) in self.by_key.entries() {
+            if asset.revision > 0 {
+                stored.assets.push((key.clone(), Arc::clone(asset)));
+                continue;
+            }
+            let versions = asset.versions.iter().map(|known| EnvironmentVersion {
+                version: known.version.clone(),
+                definition: known.definition.clone(),
+                added: known.added,
+            });
+            let environment = Environment { versions: versions.collect(), last_number: asset.last_number };
+            stored
+                .by_workspace
+                .entry(key.workspace.clone())
+                .or_default()
+                .insert(key.name.clone(), environment);
+        }
+        stored.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Assets {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Assets, D::Error> {
+        let stored = Environments::deserialize(deserializer)?;
+        let mut assets = Assets::default();
+        for (workspace, environments) in stored.by_workspace {
+            for (name, Environment { versions, last_number }) in environments {
+                let versions =
+                    versions.into_iter().map(|EnvironmentVersion { version, definition, added }| {
+                        Arc::new(AssetVersion { version, definition, added, ..AssetVersion::default() })
+                    });
+                let asset = Asset { versions: versions.collect(), last_number, ..Asset::default() };
+                assets
+                    .by_key
+                    .insert(AssetKey::new(&workspace, AssetKind::ENVIRONMENT, &name), Arc::new(asset));
+            }
+        }
+        for (key, asset) in stored.assets {
+            assets.by_key.insert(key, asset);
+        }
+        Ok(assets)
+    }
+}
+
+impl AssetCommand {
+    /// What [`ClientCommand::AddEnvironment`] means.
+    pub(crate) fn add_environment(
+        workspace: &str,
+        name: &str,
+        version: Option<&str>,
+        definition: &[u8],
+    ) -> Self {
+        let (version, definition) = (version.map(str::to_owned), definition.to_vec());
+        let change = AssetChange::Put { version, definition, blobs: Vec::new() };
+        AssetCommand::new(AssetKey::new(workspace, AssetKind::ENVIRONMENT, name), change)
+    }
+
+    /// What [`ClientCommand::DeleteEnvironment`] means.
+    pub(crate) fn delete_environment(workspace: &str, name: &str, version: &str) -> Self {
+        let change = AssetChange::Delete { version: Some(version.to_owned()) };
+        AssetCommand::new(AssetKey::new(workspace, AssetKind::ENVIRONMENT, name), change)
+    }
+}
+
+impl ClientCommand {
+    /// The change of an asset that this command is, in whichever form it was logged.
+    pub fn asset(&self) -> Option<Cow<'_, AssetCommand>> {
+        Some(match self.bare() {
+            ClientCommand::Asset(command) => Cow::Borrowed(command),
+            ClientCommand::AddEnvironment { workspace, name, version, definition } => {
+                Cow::Owned(AssetCommand::add_environment(workspace, name, version.as_deref(), definition))
+            }
+            ClientCommand::DeleteEnvironment { workspace, name, version } => {
+                Cow::Owned(AssetCommand::delete_environment(workspace, name, version))
+            }
+            _ => return None,
+        })
+    }
+
+    /// This change of an asset as machine version 2 logs it, if that version has it. The blobs of an environment are kept all
+    /// the same, because its definition names them.
+    pub(crate) fn as_environment_command(&self) -> Option<ClientCommand> {
+        if let ClientCommand::Requested(request) = self {
+            return Some(request.command.as_environment_command()?.requested_by(Some(request.by.clone())));
+        }
+        let ClientCommand::Asset(command) = self else { return None };
+        if command.key.kind != AssetKind::ENVIRONMENT || command.expected.is_some() {
+            return None;
+        }
+        let AssetKey { workspace, name, .. } = command.key.clone();
+        match command.change.clone() {
+            AssetChange::Put { version, definition, .. } => {
+                Some(ClientCommand::AddEnvironment { workspace, name, version, definition })
+            }
+            AssetChange::Delete { version } => {
+                Some(ClientCommand::DeleteEnvironment { workspace, name, version: version? })
+            }
+            AssetChange::Label { .. } | AssetChange::Rename { .. } => None,
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! Assets: their versions, labels and revisions, and the environments of machine version 2.
+
+use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
+use tidegate_scheduler::command::{
+    AssetChange, AssetCommand, ClientCommand, Command, Entry, Expected, Observation, PlanCommand,
+};
+use tidegate_scheduler::controllers::ControllerCard;
+use tidegate_scheduler::event::What;
+use tidegate_scheduler::ids::{ControllerId, RequestKey};
+use tidegate_scheduler::limits::agreed;
+use tidegate_scheduler::state::assets::Asset;
+use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_scheduler::{Outcome, Refusal, State, stored};
+
+const KIND: AssetKind = AssetKind::ENVIRONMENT;
+
+fn entry(command: Command) -> Entry {
+    Entry { now: Millis(5), wall: WallMicros(7), commands: vec![command] }
+}
+
+fn ask_with(state: &mut State, key: Option<RequestKey>, command: ClientCommand) -> Result<Outcome, Refusal> {
+    state.apply(state.applied() + 1, &entry(Command::Client { key, command })).replies.remove(0).1
+}
+
+fn command(expected: Option<Expected>, change: AssetChange) -> ClientCommand {
+    ClientCommand::Asset(Box::new(AssetCommand {
+        key: AssetKey::new("lab", KIND, "torch"),
+        expected,
+        change,
+    }))
+}
+
+fn ask(state: &mut State, change: AssetChange) -> Result<Outcome, Refusal> {
+    ask_with(state, None, command(None, change))
+}
+
+fn put(version: Option<&str>, definition: &str) -> AssetChange {
+    AssetChange::Put { version: version.map(str::to_owned), definition: definition.into(), blobs: Vec::new() }
+}
+
+fn delete(version: &str) -> AssetChange {
+    AssetChange::Delete { version: Some(version.to_owned()) }
+}
+
+fn label(version: Option<&str>, key: &str, value: Option<&str>) -> AssetChange {
+    let labels = [(key.to_owned(), value.map(str::to_owned))].into();
+    AssetChange::Label { version: version.map(str::to_owned), labels }
+}
+
+fn add(state: &mut State, version: Option<&str>, definition: &str) -> String {
+    match ask(state, put(version, definition)) {
+        Ok(Outcome::Asset { version, known }) => format!("{version}{}", if known { " known" } else { "" }),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn get<'a>(state: &'a State, name: &str) -> Option<&'a Asset> {
+    state.assets().get(&AssetKey::new("lab", KIND, name))
+}
+
+#[test]
+fn versions_are_numbered_unless_the_latest_has_the_same_definition() {
+    let state = &mut State::new();
+    assert_eq!(
+        ["a", "a", "b", "a"].map(|definition| add(state, None, definition)),
+        ["1", "1 known", "2", "3"]
+    );
+    assert_eq!([add(state, Some("7"), "a"), add(state, Some("x.1"), "b")], ["7", "x.1"]);
+    assert_eq!(get(state, "torch").unwrap().version(LATEST).unwrap().version, "x.1");
+    ask(state, delete("7")).unwrap();
+    assert_eq!(add(state, None, "c"), "8", "no number is given twice");
+    assert_eq!(
+        ["default", "lab", "other"].map(|workspace| state.assets().of(workspace, KIND).count()),
+        [0, 1, 0]
+    );
+}
+
+#[test]
+fn a_version_never_gets_another_definition() {
+    let state = &mut State::new();
+    add(state, Some("1"), "a");
+    let before = state.assets().clone();
+    assert!(matches!(ask(state, put(Some("1"), "b")), Err(Refusal::EnvironmentExists { .. })));
+    assert_eq!(add(state, Some("1"), "a"), "1 known");
+    assert_eq!(*state.assets(), before);
+}
+
+#[test]
+fn the_last_version_takes_the_asset_with_it() {
+    let state = &mut State::new();
+    assert_eq!([add(state, None, "a"), add(state, None, "b")], ["1", "2"]);
+    for wrong in ["3", LATEST] {
+        assert!(matches!(ask(state, delete(wrong)), Err(Refusal::UnknownEnvironment { .. })));
+    }
+    ask(state, delete("2")).unwrap();
+    assert_eq!(get(state, "torch").unwrap().version(LATEST).unwrap().version, "1");
+    ask(state, delete("1")).unwrap();
+    assert_eq!(state.assets(), State::new().assets());
+}
+
+#[test]
+fn versions_definitions_and_labels_are_limited() {
+    let state = &mut State::new();
+    let large = "x".repeat(KIND.max_definition_bytes as usize + 1);
+    assert!(matches!(ask(state, put(None, &large)), Err(Refusal::TooMuch { .. })));
+    for number in 0..KIND.max_versions {
+        add(state, None, &number.to_string());
+    }
+    for change in [put(None, "more"), label(None, "k", Some(&large[..agreed::ASSET_LABEL_BYTES]))] {
+        assert!(matches!(ask(state, change), Err(Refusal::TooMuch { .. })));
+    }
+    assert!(get(state, "torch").unwrap().labels().is_empty());
+}
+
+#[test]
+fn labels_and_versions_follow_a_new_name() {
+    let state = &mut State::new();
+    add(state, None, "a");
+    for change in
+        [label(None, "team", Some("x")), label(Some("1"), "stage", Some("live")), label(None, "team", None)]
+    {
+        ask(state, change).unwrap();
+    }
+    let rename = || AssetChange::Rename { to: "jax".into() };
+    ask(state, rename()).unwrap();
+    let renamed = get(state, "jax").unwrap();
+    assert_eq!(renamed.versions()[0].labels["stage"], "live");
+    assert!(renamed.labels().is_empty() && get(state, "torch").is_none());
+    add(state, None, "b");
+    assert!(matches!(ask(state, rename()), Err(Refusal::AssetNameTaken { .. })));
+    assert_eq!(State::decode(&state.encode()).unwrap(), *state);
+}
+
+#[test]
+fn a_change_is_refused_unless_the_asset_is_as_expected() {
+    let state = &mut State::new();
+    let revision = |state: &State| Expected::Revision(get(state, "torch").unwrap().revision());
+    let put_if = |state: &mut State, expected, definition| {
+        let reply = ask_with(state, None, command(Some(expected), put(None, definition)));
+        assert!(matches!(reply, Ok(_) | Err(Refusal::AssetChanged { .. })), "{reply:?}");
+        reply.is_ok()
+    };
+    assert!(put_if(state, Expected::Absent, "a") && !put_if(state, Expected::Absent, "b"));
+    let first = revision(state);
+    assert!(put_if(state, first, "b") && !put_if(state, first, "c"));
+    ask(state, AssetChange::Delete { version: None }).unwrap();
+    add(state, None, "a");
+    assert!(!put_if(state, first, "c"), "an asset that is made anew has another revision");
+}
+
+#[test]
+fn every_change_needs_the_role_of_its_kind_and_is_audited() {
+    let state = &mut State::new();
+    let mut audit = |user: &str, change| {
+        let command =
+            command(None, change).requested_by(Some(Requester { user: user.into(), from: String::new() }));
+        let changes = state.apply(state.applied() + 1, &entry(Command::Client { key: None, command }));
+        changes.events.into_iter().find_map(|event| match event.what {
+            What::Requested { action, target, .. } => Some(format!("{action} {target}")),
+            _ => None,
+        })
+    };
+    assert_eq!(audit("nobody", put(None, "a")), None);
+    assert_eq!(audit("admin", put(None, "a")).unwrap(), "environment.apply torch");
+    assert_eq!(audit("admin", put(None, "a")), None, "nothing has changed");
+    assert_eq!(audit("admin", label(Some("1"), "stage", None)).unwrap(), "environment.label torch:1: stage");
+    assert_eq!(
+        audit("admin", AssetChange::Rename { to: "jax".into() }).unwrap(),
+        "environment.rename torch: jax"
+    );
+}
+
+fn raise(state: &mut State, to: u32) {
+    let card = ControllerCard { supports: to, ..ControllerCard::default() };
+    let seen = Command::Observed(Observation::ControllerSeen { id: ControllerId(1), card });
+    for command in [seen, Command::Plan(PlanCommand::RaiseVersion { to })] {
+        state.apply(state.applied() + 1, &entry(command));
+    }
+    assert_eq!(state.version(), to);
+}
+
+/// A log, and the state that it leads to, as release 83587b1 has written them. The log adds and deletes versions, and has each
+/// refusal once. Its requests have keys, so the state has the replies, too.
+fn of_version_2() -> (Vec<Entry>, &'static [u8]) {
+    let log = stored::read(include_bytes!("assets/log-of-83587b1.bin")).unwrap();
+    (log, include_bytes!("assets/state-of-83587b1.bin"))
+}
+
+#[test]
+fn a_log_of_version_2_leads_to_the_bytes_that_its_release_wrote() {
+    let (log, image) = of_version_2();
+    let mut state = State::founded(&[1]);
+    for entry in &log {
+        state.apply(state.applied() + 1, entry);
+    }
+    assert_eq!(state.encode(), image);
+    assert_eq!(State::decode(image).unwrap(), state);
+}
+
+#[test]
+fn environments_of_version_2_become_assets() {
+    let state = &mut State::decode(of_version_2().1).unwrap();
+    raise(state, 3);
+    let again = ask_with(state, Some(RequestKey([0; 16])), command(None, put(None, "a")));
+    assert_eq!(again, Ok(Outcome::Environment { version: "1".into(), known: false }), "the key is known");
+    assert_eq!(add(state, None, "c"), "8");
+    ask(state, label(Some("1"), "stage", Some("live"))).unwrap();
+    let read = State::decode(&state.encode()).unwrap();
+    assert_eq!(read, *state);
+    let versions = read.environments().get("lab", "torch").unwrap().versions();
+    assert_eq!(versions.iter().map(|known| &known.version).collect::<Vec<_>>(), ["1", "2", "8"]);
+    assert_eq!(read.environments().get("default", "jax").unwrap().revision(), 0);
+}

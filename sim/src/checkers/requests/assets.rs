@@ -1,0 +1,62 @@
+//! When a change of an asset may be refused, and what it must do otherwise. Simulated clients stay below the limits of
+//! sizes, and use valid names.
+
+use tidegate_scheduler::State;
+use tidegate_scheduler::asset::{AssetKey, LATEST};
+use tidegate_scheduler::command::{AssetChange, AssetCommand, Expected};
+
+pub(super) fn may_refuse(AssetCommand { key, expected, change }: &AssetCommand, state: &State) -> bool {
+    let assets = state.assets();
+    let known = assets.get(key);
+    let named = change.version().and_then(|version| known?.version(version));
+    let is_unknown = known.is_none() || change.version().is_some() && named.is_none();
+    let found = known.map_or(Expected::Absent, |known| Expected::Revision(known.revision()));
+    expected.is_some_and(|expected| expected != found)
+        || match change {
+            AssetChange::Put { definition, .. } => {
+                let count: usize =
+                    assets.of(&key.workspace, key.kind).map(|(_, all)| all.versions().len()).sum();
+                count >= key.kind.max_versions as usize
+                    || named.is_some_and(|named| named.definition != *definition)
+            }
+            AssetChange::Rename { to } => is_unknown || assets.get(&renamed(key, to)).is_some(),
+            AssetChange::Label { .. } | AssetChange::Delete { .. } => is_unknown,
+        }
+}
+
+/// Whether the asset is as requested, its other versions are still there, and no other asset has changed.
+pub(super) fn is_done(
+    AssetCommand { key, change, .. }: &AssetCommand,
+    before: &State,
+    after: &State,
+) -> bool {
+    let new_key = if let AssetChange::Rename { to } = change { &renamed(key, to) } else { key };
+    let others = |state| State::assets(state).iter().filter(|(other, _)| ![key, new_key].contains(other));
+    let now = after.assets().get(new_key);
+    let version = |version: &str| now?.version(version);
+    let mut earlier = before.assets().get(key).into_iter().flat_map(|was| was.versions());
+    let are_kept = earlier.all(|was| {
+        let is_deleted = matches!(change, AssetChange::Delete { .. })
+            && change.version().is_none_or(|deleted| deleted == was.version);
+        version(&was.version).map(|kept| &kept.definition) == (!is_deleted).then_some(&was.definition)
+    });
+    let is_so = match change {
+        AssetChange::Put { definition, .. } => {
+            version(change.version().unwrap_or(LATEST)).is_some_and(|added| added.definition == *definition)
+        }
+        AssetChange::Label { labels, .. } => {
+            let found = match change.version() {
+                Some(labelled) => version(labelled).map(|labelled| &labelled.labels),
+                None => now.map(|asset| asset.labels()),
+            };
+            found.is_some_and(|found| labels.iter().all(|(key, value)| found.get(key) == value.as_ref()))
+        }
+        AssetChange::Rename { .. } => after.assets().get(key).is_none(),
+        AssetChange::Delete { .. } => now.is_none_or(|asset| !asset.versions().is_empty()),
+    };
+    is_so && are_kept && others(before).eq(others(after))
+}
+
+fn renamed(key: &AssetKey, to: &str) -> AssetKey {
+    AssetKey::new(&key.workspace, key.kind, to)
+}
