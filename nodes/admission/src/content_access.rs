@@ -2,14 +2,17 @@
 //! user has a role. All other content looks as if it were not stored.
 
 use crate::admission::{Admission, blocking};
-use crate::environment::content_of_definition;
+use crate::assets::environment::Environment;
+use crate::assets::kind::Definition;
 use crate::error::AdmissionError;
-use crate::reference::content_of_job;
+use crate::reference::{ContentReference, content_of_job};
 use std::collections::HashSet;
 use tidegate_controller::{Stopping, Uploader};
 use tidegate_scheduler::access::{AccessRole, SERVER_USER};
+use tidegate_scheduler::asset::{AssetKind, KeptBlob};
+use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_scheduler::version;
-use tidegate_store::Digest;
+use tidegate_store::{Digest, HeldContent};
 
 impl Admission {
     /// Notes that the user has sent the bytes of these blobs: for a workspace, or else for the user alone.
@@ -69,20 +72,20 @@ impl Admission {
             .await
     }
 
-    /// Those of `wanted` that no run or environment of the workspaces names or has produced.
+    /// Those of `wanted` that no run or asset of the workspaces names or has produced.
     async fn not_held(
         &self,
         workspaces: Vec<String>,
         mut wanted: HashSet<Digest>,
     ) -> Result<HashSet<Digest>, AdmissionError> {
-        let environments = self.controller.read(|core| core.state().environments().clone()).await?;
+        let assets = self.controller.read(|core| core.state().assets().clone()).await?;
         let history = self.controller.complete_history().await?;
         blocking(move || {
             let mut named = Vec::new();
-            for workspace in &workspaces {
-                let versions = environments.of(workspace).flat_map(|(_, known)| known.versions());
-                let contents = versions.flat_map(|version| content_of_definition(&version.definition));
-                named.extend(contents.map(|content| (workspace.clone(), content)));
+            for (key, asset) in assets.iter().filter(|(key, _)| workspaces.contains(&key.workspace)) {
+                let contents =
+                    asset.versions().iter().flat_map(|version| content_of_version(key.kind, version));
+                named.extend(contents.map(|content| (key.workspace.clone(), content)));
             }
             history.take_held_content(&workspaces, named, content_of_job, &mut wanted)?;
             Ok(wanted)
@@ -99,4 +102,22 @@ impl Admission {
         let created = self.controller.users().get(user).map_or(0, |user| user.created.0);
         self.controller.uploader(&format!("user {} {created}", user))
     }
+}
+
+fn content_of_version(kind: AssetKind, version: &AssetVersion) -> Vec<HeldContent> {
+    // Environments of machine version 2 have no list of blobs.
+    if kind == AssetKind::ENVIRONMENT && version.blobs.is_empty() {
+        let checked =
+            serde_json::from_slice(&version.definition).ok().and_then(|text| Environment::check(&text).ok());
+        return checked
+            .iter()
+            .flat_map(|checked| &checked.references)
+            .map(ContentReference::content)
+            .collect();
+    }
+    let held = |blob: &KeptBlob| match *blob {
+        KeptBlob::File(content) => HeldContent::File(content.into()),
+        KeptBlob::Folder(content) => HeldContent::Folder(content.into()),
+    };
+    version.blobs.iter().map(held).collect()
 }

@@ -2,62 +2,16 @@
 //! what it was submitted with.
 
 use crate::admission::{Admission, blocking};
-use crate::error::{AdmissionError, Cause, PathError};
+use crate::error::AdmissionError;
 use crate::image_digest::{ImageDigests, keep_digest};
-use crate::passwords::check_passwords;
 use crate::provided::{self, PoolPreparation};
-use crate::reference::{ContentReference, environment_contents, reference};
 use serde_json::{Value, json};
 use tidegate_api::SubmitRequest;
+use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
-use tidegate_scheduler::state::environments::{Environment, LATEST};
 use tidegate_scheduler::{Refusal, State};
-use tidegate_spec::{CommandJob, CondaFile, DataPath, EnvironmentRef, InlineEnvironment, compute_name};
-use tidegate_store::HeldContent;
-
-/// A checked definition of an environment.
-pub struct EnvironmentDefinition {
-    /// JSON text without name and version.
-    pub text: Vec<u8>,
-    pub references: Vec<ContentReference>,
-}
-
-/// Checks the definition of a new environment. It must be complete, because nodes have no files of the machine that sent it.
-pub fn read_definition(definition: &Value) -> Result<EnvironmentDefinition, AdmissionError> {
-    check_passwords(definition, "definition")?;
-    let job =
-        CommandJob::from_json(&json!({"command": "true", "environment": definition})).map_err(|error| {
-            AdmissionError::new(Cause::Spec { prefix: "", errors: vec![error] }, "definition")
-        })?;
-    let EnvironmentRef::Inline(environment) = &job.environment else {
-        return Err(AdmissionError::new(Cause::NoDefinition, "definition"));
-    };
-    if let Some(CondaFile::Path(path)) = &environment.conda_file {
-        return Err(AdmissionError::new(
-            PathError::CondaFile(path.as_str().to_owned()),
-            "definition.conda_file",
-        ));
-    }
-    if let Some(path @ DataPath::Local(_)) = job.build_path() {
-        reference("definition.build.path".to_owned(), path)?;
-    }
-    let references = environment_contents(&job, "definition");
-    let references =
-        references.iter().map(|(key, path)| reference(key.clone(), path)).collect::<Result<_, _>>()?;
-    let nameless = InlineEnvironment { name: None, version: None, ..environment.as_ref().clone() };
-    Ok(EnvironmentDefinition {
-        text: serde_json::to_vec(&nameless).map_err(AdmissionError::internal)?,
-        references,
-    })
-}
-
-/// The content that a stored definition names.
-pub(crate) fn content_of_definition(text: &[u8]) -> Vec<HeldContent> {
-    let definition =
-        serde_json::from_slice(text).ok().and_then(|definition| read_definition(&definition).ok());
-    definition.iter().flat_map(|definition| &definition.references).map(ContentReference::content).collect()
-}
+use tidegate_spec::{CommandJob, EnvironmentRef, compute_name};
 
 /// What the state says about the environment of a submission.
 struct KnownEnvironment {
@@ -139,25 +93,19 @@ pub(crate) async fn complete_environment(
     if containers { Box::pin(images.pin(admission, workspace, environment)).await } else { Ok(None) }
 }
 
+/// The definition with name and version; `None` if the workspace has no environment of this name.
 fn find(state: &State, workspace: &str, name: &str, version: &str) -> Option<Result<Value, Refusal>> {
-    let known = state.environments().get(workspace, name)?;
-    let unknown = |()| Refusal::UnknownEnvironment {
-        workspace: workspace.to_owned(),
-        name: format!("{name}:{version}"),
+    let key = AssetKey::new(workspace, AssetKind::ENVIRONMENT, name);
+    let Some(found) = state.assets().get(&key)?.version(version) else {
+        return Some(Err(Refusal::unknown_asset(&key, Some(version))));
     };
-    Some(define(known, name, version).map_err(unknown))
-}
-
-/// The definition with name and version.
-fn define(known: &Environment, name: &str, version: &str) -> Result<Value, ()> {
-    let found = known.version(version).ok_or(())?;
     let mut definition = json!({"name": name, "version": found.version});
     if let (Some(all), Ok(Value::Object(stored))) =
         (definition.as_object_mut(), serde_json::from_slice(&found.definition))
     {
         all.extend(stored);
     }
-    Ok(definition)
+    Some(Ok(definition))
 }
 
 /// The environment of a run that was submitted before with the same name. A request that is sent again means the version and the
@@ -168,30 +116,4 @@ async fn submitted_environment(admission: &Admission, run: Option<RunId>) -> Res
     let body = blocking(move || Ok(history.body(run)?)).await?;
     let mut job: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     Ok(job.get_mut("environment").map(Value::take).unwrap_or_default())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_definition_is_complete_and_has_no_name() {
-        let text = |definition: Value| {
-            let read = read_definition(&definition);
-            read.map(|definition| String::from_utf8(definition.text).unwrap())
-                .map_err(|problem| (problem.to_string(), problem.key.unwrap_or_default()))
-        };
-        let named =
-            json!({"version": "3", "image": "python:3.12", "name": "py", "conda_file": {"name": "x"}});
-        assert_eq!(text(named).unwrap(), r#"{"image":"python:3.12","conda_file":{"name":"x"}}"#);
-        for (wrong, words, key) in [
-            (json!({"image": "i", "conda_file": "conda.yml"}), "is a path", "definition.conda_file"),
-            (json!({"build": {"path": "image"}}), "is a local path", "definition.build.path"),
-            (json!({"imagee": "i"}), "imagee", "definition"),
-            (json!("azureml:other"), "is an object", "definition"),
-        ] {
-            let (said, at) = text(wrong).unwrap_err();
-            assert!(said.contains(words) && at == key, "{at}: {said}");
-        }
-    }
 }

@@ -3,8 +3,11 @@
 //! Single runs, batches and dry runs all go through [`Submissions::admit`]. It checks the user's role, replaces names by
 //! what they mean now (environments, tags of images, mirrored inputs), and checks secrets and content. Only the core can
 //! still refuse the result. Nothing is queued here: the caller sends the job to the core, or to a forecast.
+//!
+//! Versions of assets go through [`Admission::admit_asset`]. [`KINDS`] lists their kinds.
 
 mod admission;
+mod assets;
 mod content_access;
 mod environment;
 mod error;
@@ -21,7 +24,7 @@ mod submissions;
 mod this_machine;
 
 pub use admission::{Admission, AdmissionConfig};
-pub use environment::{EnvironmentDefinition, read_definition};
+pub use assets::{KINDS, Kind};
 pub use error::{AdmissionError, Cause, EnvironmentError, ImageError, LocalCopyError, PathError, TreeFault};
 pub use reference::ContentReference;
 pub use submissions::{AdmittedJob, Purpose, Submissions};

@@ -1,13 +1,13 @@
-//! Types of the environment routes.
+//! Types of the routes of assets, which are the same for every kind.
 
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A version of an environment.
+/// A version with its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct EnvironmentView {
-    /// The environment's name.
+pub struct AssetView {
+    /// The name that all its versions have.
     pub name: String,
     /// The version. It never changes.
     pub version: String,
@@ -18,20 +18,42 @@ pub struct EnvironmentView {
     /// When the version was added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub added_at: Option<Timestamp>,
-    /// What the environment is, as jobs write it under `environment`. Absent in lists.
+    /// What it is. Absent in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub definition: Option<serde_json::Value>,
 }
 
-/// An environment to add.
+/// A version to add.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct EnvironmentPut {
+pub struct AssetPut {
     /// The version to add. If absent, the next number, or the latest version if it has this definition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// What the environment is, as jobs write it under `environment`, with the content of all files.
+    /// What it is, with the content or the addresses of all files.
     #[schema(value_type = Object)]
     pub definition: serde_json::Value,
+}
+
+/// What a `PUT` would do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PutPreview {
+    /// What would happen to the pool, or to the version.
+    pub effect: PutEffect,
+    /// The version that would have the definition. Absent for pools.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+}
+
+/// How a `PUT` changes what it names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PutEffect {
+    /// It is new.
+    Created,
+    /// It exists with other settings.
+    Changed,
+    /// It exists as it was sent.
+    Unchanged,
 }

@@ -3,8 +3,8 @@
 //! Within `/api/v1` a release may add keys and never removes one. Clients must ignore keys that they do not know.
 
 mod advice;
+mod asset;
 mod controller;
-mod environment;
 mod exec;
 mod folder;
 mod job;
@@ -29,8 +29,8 @@ mod user;
 mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
+pub use asset::{AssetPut, AssetView, PutEffect, PutPreview};
 pub use controller::{ControllerRole, ControllerView, Drain, DrainView, Invite, MissingData};
-pub use environment::{EnvironmentPut, EnvironmentView};
 pub use exec::{ExecEvent, ExecRequest, ExecStart, ExecTerminal, STDERR_BYTE, STDOUT_BYTE, TerminalSize};
 pub use folder::UploadedFolder;
 pub use join::{

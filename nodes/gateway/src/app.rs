@@ -15,7 +15,7 @@ use tidegate_controller::{Controller, NotCaughtUp};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::access::{AccessRole, Act};
-use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::command::{ClientCommand, Command, Entry};
 use tidegate_store::Digest;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
@@ -95,6 +95,17 @@ impl App {
         self.controller.ask_leader(Some(key.request()), command).await.map_err(ApiError::from)
     }
 
+    /// Applies a command to a fork of the state, which refuses what the cluster would refuse now.
+    pub(crate) async fn try_out(&self, caller: &Caller, command: ClientCommand) -> Result<Trial, ApiError> {
+        let before = self.read(|core| core.state().fork()).await?;
+        let commands = vec![Command::Client { key: None, command: command.requested_by(caller.requester()) }];
+        let mut after = before.fork();
+        let mut changes =
+            after.apply(before.applied() + 1, &Entry { now: before.now(), wall: before.wall(), commands });
+        let (_, reply) = changes.replies.pop().ok_or_else(|| internal("the core gave no reply"))?;
+        Ok(Trial { outcome: reply?, before, after })
+    }
+
     /// Refuses a user who lacks a role in a workspace.
     pub(crate) fn require(&self, caller: &Caller, role: AccessRole, workspace: &str) -> Result<(), ApiError> {
         let need = RouteNeed::InWorkspace(role);
@@ -107,6 +118,13 @@ impl App {
         // Without a key: the same act again is another entry of the log.
         self.controller.ask_leader(None, command).await.map(drop).map_err(ApiError::from)
     }
+}
+
+/// What a command would do.
+pub(crate) struct Trial {
+    pub(crate) outcome: Outcome,
+    pub(crate) before: tidegate_scheduler::State,
+    pub(crate) after: tidegate_scheduler::State,
 }
 
 /// Runs blocking disk work on a separate thread pool, so that the server threads stay free.

@@ -3,9 +3,9 @@
 #![allow(unused_qualifications, reason = "the macros of utoipa generate qualified paths")]
 
 mod access;
+mod assets;
 pub(crate) mod cluster;
 mod content;
-mod environments;
 pub(crate) mod parameters;
 mod pools;
 pub(crate) mod runs;
@@ -48,14 +48,15 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     Anywhere(Owner) => [users::create, users::set_role, users::delete],
     InWorkspace(Reader) => [
         show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
-        outputs::file, pools::show, secrets::list, environments::list, environments::show,
+        outputs::file, pools::show, secrets::list,
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
-        control::delete, exec::exec, secrets::put, secrets::delete, environments::put,
-        environments::delete,
+        control::delete, exec::exec, secrets::put, secrets::delete,
     ],
-    InWorkspace(Operator) => [pools::put, pools::delete, pools::drain, pools::resume, tokens::create],
+    InWorkspace(Operator) => [
+        pools::put, pools::dry_run, pools::delete, pools::drain, pools::resume, tokens::create,
+    ],
     InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list],
     InWorkspaces(Operator) => [audit::list, tokens::list],
     InCluster(Reader) => [users::list],
@@ -63,7 +64,8 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     InCluster(Owner) => [
         users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,
         ca::renew, ca::end_renewal,
-    ],
+    ];
+    ..assets::routes()
 };
 
 /// The OpenAPI document for all routes.

@@ -10,7 +10,7 @@ use crate::upload::upload;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
-use tidegate_api::{EnvironmentPut, EnvironmentView, Page};
+use tidegate_api::{AssetPut, AssetView, Page};
 use tidegate_spec::{CommandJob, EnvironmentRef, InlineEnvironment, read_environment};
 
 const EXAMPLES: &str = "\
@@ -75,10 +75,10 @@ impl EnvironmentApplyArgs {
             )));
         };
         let definition = self.complete(&environment, client)?;
-        let wanted = EnvironmentPut { version: self.version.clone().or(version), definition };
+        let wanted = AssetPut { version: self.version.clone().or(version), definition };
         let path = format!("/environments/{}", segment(&name));
-        let applied: EnvironmentView = client.put(&path, &[], &wanted)?;
-        let EnvironmentView { name, version, .. } = &applied;
+        let applied: AssetView = client.put(&path, &[], &wanted)?;
+        let AssetView { name, version, .. } = &applied;
         format.print(&applied, |_| format!("{name}:{version}"))?;
         note(format_args!("jobs name it as `environment: azureml:{name}:{version}`"));
         Ok(())
@@ -145,7 +145,7 @@ pub(crate) struct EnvironmentShowArgs {
 impl EnvironmentShowArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let version = self.environment.version.as_deref().unwrap_or(EnvironmentRef::LATEST);
-        let found: EnvironmentView = client.get(&self.environment.path(version), &[])?;
+        let found: AssetView = client.get(&self.environment.path(version), &[])?;
         match format {
             OutputFormat::Table => {
                 // As in a file for `apply`.
@@ -187,9 +187,9 @@ impl EnvironmentDeleteArgs {
 }
 
 fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let page: Page<EnvironmentView> = client.get("/environments", &[])?;
+    let page: Page<AssetView> = client.get("/environments", &[])?;
     format.print(&page, |page| {
-        let row = |environment: &EnvironmentView| {
+        let row = |environment: &AssetView| {
             [
                 environment.name.clone(),
                 environment.version.clone(),

@@ -16,7 +16,7 @@ use crate::vocabulary::{self, gpus};
 use actix_web::{HttpResponse, delete, get, post, put, web};
 use serde_json::{Map, Value, json};
 use sizes::catalogue_size;
-use tidegate_api::{DrainReason, Page, PoolDelete, PoolView, read_region};
+use tidegate_api::{DrainReason, Page, PoolDelete, PoolView, PutEffect, PutPreview, read_region};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::state::pools::Pool;
@@ -78,10 +78,43 @@ pub(crate) async fn put(
     body: JsonBody<Value>,
 ) -> ApiResult {
     let spec = read_spec(name.into_inner(), body.into_inner().0)?;
+    app.ask(&caller, key, command(&app, &caller, scope.name(), &spec).await?).await?;
+    answer(&app, scope.name(), spec.name).await
+}
+
+/// Tells whether the same body in a `PUT` would create the pool, change it or leave it as it is, and changes nothing.
+#[utoipa::path(operation_id = "dry_run_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
+    request_body(content = Value, description = "An `amlcompute` specification as JSON"), responses(
+    (status = 200, description = "The pool would be accepted", body = PutPreview),
+    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
+))]
+#[post("/api/v1/pools/{name}/dry-run")]
+pub(crate) async fn dry_run(
+    app: web::Data<App>,
+    caller: Caller,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+    body: JsonBody<Value>,
+) -> ApiResult {
+    let spec = read_spec(name.into_inner(), body.into_inner().0)?;
+    let trial = app.try_out(&caller, command(&app, &caller, scope.name(), &spec).await?).await?;
+    let settings = |state: &State| {
+        Some(state.find_pool(state.workspace(&scope.name())?, &spec.name)?.1.settings.clone())
+    };
+    let effect = match settings(&trial.before) {
+        None => PutEffect::Created,
+        before if before == settings(&trial.after) => PutEffect::Unchanged,
+        Some(_) => PutEffect::Changed,
+    };
+    Ok(HttpResponse::Ok().json(PutPreview { effect, version: None }))
+}
+
+/// The command that gives a pool these settings, if the user may send it.
+async fn command(app: &App, caller: &Caller, workspace: String, spec: &PoolSpec) -> ApiResult<ClientCommand> {
     let command = match spec.machines() {
-        Some(machines) => machine_pools::command(&app, scope.name(), &spec, machines).await?,
+        Some(machines) => machine_pools::command(app, workspace, spec, machines).await?,
         None => {
-            let settings = settings(&app, &spec, scope.name())?;
+            let settings = settings(app, spec, workspace)?;
             let compared = move |core: &Core| -> Result<PoolSettings, ApiError> {
                 machine_pools::refuse_for_machines(core.state(), &settings)?;
                 Ok(as_it_was_made(core.state(), settings))
@@ -90,10 +123,9 @@ pub(crate) async fn put(
         }
     };
     if let ClientCommand::ApplyPool(settings) | ClientCommand::ApplyMachinePool(settings) = &command {
-        agent_rights::check(&app, &caller, settings).await?;
+        agent_rights::check(app, caller, settings).await?;
     }
-    app.ask(&caller, key, command).await?;
-    answer(&app, scope.name(), spec.name).await
+    Ok(command)
 }
 
 /// Deletes a pool when its nodes are released. Refused while the pool has runs, unless `force` is set.

@@ -14,10 +14,13 @@ use utoipa_actix_web::service_config::ServiceConfig;
 /// Clients add this parameter to every request, also where it has no effect.
 const ALWAYS_ACCEPTED: &str = "workspace";
 
-/// Makes the table from lines of the form `NEED => [HANDLER, ...]`.
+/// Makes the table from lines of the form `NEED => [HANDLER, ...]`, and the routes that follow `..`.
 macro_rules! routes {
-    ($($need:expr => [$($handler:expr),* $(,)?],)*) => {
-        LazyLock::new(|| vec![$($(Route::new($need, |config| _ = config.service($handler)),)*)*])
+    ($($need:expr => [$($handler:expr),* $(,)?]),*; ..$more:expr) => {
+        LazyLock::new(|| {
+            let listed = [$($(Route::new($need, |config| _ = config.service($handler)),)*)*];
+            listed.into_iter().chain($more).collect()
+        })
     };
 }
 pub(super) use routes;
@@ -30,19 +33,25 @@ pub(crate) struct Route {
     pub(crate) need: RouteNeed,
     pub(crate) takes_json: bool,
     query_parameters: Vec<String>,
-    register: fn(&mut ServiceConfig<'_>),
+    register: Box<Register>,
 }
 
+/// Adds a handler to a service, and its description to the service's document.
+type Register = dyn Fn(&mut ServiceConfig<'_>) + Send + Sync;
+
 impl Route {
-    pub(super) fn new(need: RouteNeed, register: fn(&mut ServiceConfig<'_>)) -> Route {
-        let (template, mut item) = document(register).paths.paths.pop_first().expect("a handler has a path");
+    pub(super) fn new(
+        need: RouteNeed,
+        register: impl Fn(&mut ServiceConfig<'_>) + Send + Sync + 'static,
+    ) -> Route {
+        let (template, mut item) = document(&register).paths.paths.pop_first().expect("a handler has a path");
         let (method, operation) = operation(&mut item);
         let parameters = operation.parameters.iter().flatten();
         let in_query = parameters.filter(|parameter| parameter.parameter_in == ParameterIn::Query);
         let query_parameters = in_query.map(|parameter| parameter.name.clone()).collect();
         let takes_json =
             operation.request_body.iter().any(|body| body.content.contains_key("application/json"));
-        Route { method, template, need, takes_json, query_parameters, register }
+        Route { method, template, need, takes_json, query_parameters, register: Box::new(register) }
     }
 
     /// Adds the handler, and no other, to a service.
@@ -52,7 +61,7 @@ impl Route {
 
     /// Adds the route to the OpenAPI document.
     pub(super) fn describe(&self, api: &mut OpenApi) {
-        let mut own = document(self.register);
+        let mut own = document(&*self.register);
         for item in own.paths.paths.values_mut() {
             let extensions = operation(item).1.extensions.get_or_insert_default();
             extensions.insert("x-role".to_owned(), self.need.to_string().into());
@@ -91,7 +100,7 @@ pub(crate) fn is_open(path: &str) -> bool {
 }
 
 /// The OpenAPI document of one handler.
-fn document(register: fn(&mut ServiceConfig<'_>)) -> OpenApi {
+fn document(register: &Register) -> OpenApi {
     actix_web::App::new().into_utoipa_app().configure(register).split_for_parts().1
 }
 

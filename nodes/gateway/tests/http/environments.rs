@@ -57,6 +57,30 @@ fn a_run_keeps_the_version_that_it_was_submitted_with() {
 }
 
 #[test]
+fn a_dry_run_says_what_a_put_would_do_and_changes_nothing() {
+    let server = TestGateway::with_pool();
+    let dry_run = |version: Option<&str>, image: &str| {
+        server.post("/environments/py/dry-run", &json!({"version": version, "definition": {"image": image}}))
+    };
+    assert_eq!(dry_run(None, "b").json(), json!({"effect": "created", "version": "1"}));
+    assert_eq!(put(&server, None, "a").1["version"], "1");
+    assert_eq!(dry_run(None, "a").json(), json!({"effect": "unchanged", "version": "1"}));
+    assert_eq!(dry_run(Some("1"), "b").problem(), "environment-exists");
+}
+
+#[test]
+fn the_bodies_of_a_kind_have_its_name_in_openapi() {
+    let api = TestGateway::with_pool().get("/~/openapi.json").json();
+    let schemas = &api["components"]["schemas"];
+    let item = &schemas["Page_EnvironmentView"]["properties"]["items"]["items"];
+    assert_eq!(item["$ref"], "#/components/schemas/EnvironmentView");
+    for body in ["EnvironmentView", "EnvironmentPut"] {
+        let definition = schemas[body]["properties"]["definition"].to_string();
+        assert!(definition.contains("azureml:NAME:VERSION"), "{body}: {definition}");
+    }
+}
+
+#[test]
 fn the_folder_of_an_image_must_be_stored() {
     let server = TestGateway::with_pool();
     let kind = TreeKind::File { digest: Digest::of(b"FROM x"), size: 6, executable: false };

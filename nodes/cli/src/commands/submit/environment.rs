@@ -4,7 +4,7 @@ use crate::client::{Client, segment};
 use crate::error::CliError;
 use serde_json::json;
 use std::path::Path;
-use tidegate_api::{EnvironmentView, Problem};
+use tidegate_api::{AssetView, Problem};
 use tidegate_spec::{CommandJob, Document, EnvironmentRef, ImageName, read_str};
 
 /// Endings of the files that describe environments. A word with another ending is the name of a registered environment, unless
@@ -39,7 +39,7 @@ pub(super) fn defined(client: &Client, environment: &EnvironmentRef) -> Environm
         let (name, version) = environment.in_workspace()?;
         let path = format!("/environments/{}/versions/{}", segment(name), segment(version));
         // The run was accepted, so a server that does not answer now is no error.
-        let found = client.clone().without_retries().get::<EnvironmentView>(&path, &[]).ok()?;
+        let found = client.clone().without_retries().get::<AssetView>(&path, &[]).ok()?;
         let mut definition = found.definition?;
         // Warnings name it.
         definition

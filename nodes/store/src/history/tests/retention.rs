@@ -111,7 +111,7 @@ fn blobs_of_every_source_of_roots_are_kept() {
     let fixture = HistoryFixture::new();
     let blobs = fixture.history().inner.blobs.clone();
     let folder = |text: &str| {
-        let file = blobs.put(text.into()).unwrap();
+        let file = blobs.put(text.as_bytes().to_vec()).unwrap();
         let kind = TreeKind::File { digest: file, size: text.len() as u64, executable: false };
         let tree = FolderTree::new(vec![TreeEntry { path: "file".into(), kind }]).unwrap();
         [blobs.put(tree.encode()).unwrap(), file]
@@ -139,7 +139,7 @@ fn blobs_of_every_source_of_roots_are_kept() {
 fn an_object_that_a_specification_names_keeps_what_it_names() {
     let mut fixture = HistoryFixture::new();
     let blobs = fixture.history().inner.blobs.clone();
-    let put = |text: &str| blobs.put(text.into()).unwrap();
+    let put = |text: &str| blobs.put(text.as_bytes().to_vec()).unwrap();
     let (input, later_input, mentioned) =
         (put("input"), put("later input"), put("only named in a user's file"));
     let step = put(&format!(r#"{{"path": "blob:{input}"}}"#));
