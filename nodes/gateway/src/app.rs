@@ -102,7 +102,7 @@ impl App {
         let mut after = before.fork();
         let mut changes =
             after.apply(before.applied() + 1, &Entry { now: before.now(), wall: before.wall(), commands });
-        let (_, reply) = changes.replies.pop().ok_or_else(|| internal("the core gave no reply"))?;
+        let (_, reply) = changes.replies.pop().ok_or_else(|| problem::internal("the core gave no reply"))?;
         Ok(Trial { outcome: reply?, before, after })
     }
 
