@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tidegate_api::{ElementCounts, Timestamp};
+pub(crate) use tidegate_scheduler::duration::span;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 /// The widest cell. Names of runs, pools and nodes have at most 255 characters, so programs get them whole.
@@ -98,18 +99,6 @@ pub(crate) fn pairs<'a>(pairs: impl IntoIterator<Item = (&'a str, Option<String>
 /// A number with its noun: `1 node`, `3 nodes`.
 pub(crate) fn count(number: usize, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
-}
-
-/// A duration in at most two units, such as `1h05m`.
-pub(crate) fn span(seconds: f64) -> String {
-    let whole = seconds.max(0.0) as u64;
-    match whole {
-        0..10 => format!("{:.1}s", seconds.max(0.0)),
-        10..60 => format!("{whole}s"),
-        60..3600 => format!("{}m{:02}s", whole / 60, whole % 60),
-        3600..86_400 => format!("{}h{:02}m", whole / 3600, whole % 3600 / 60),
-        _ => format!("{}d{:02}h", whole / 86_400, whole % 86_400 / 3600),
-    }
 }
 
 /// The time between two moments; without `to`, until now.

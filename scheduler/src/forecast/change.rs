@@ -1,10 +1,11 @@
 //! Changes that would start a run: as values, as the requests that make them, and in the words that a user
 //! types and reads.
 
-use super::wording::{amount, count, span};
+use super::wording::{amount, count};
 use crate::command::{
     After, ClientCommand, PoolSettings, QuotaKey, RunLimits, RunSelector, Scheduling, Submit,
 };
+use crate::duration::span_in_words;
 use crate::ids::RunId;
 use crate::job::Job;
 use crate::policy::{Gang, Topology};
@@ -301,7 +302,9 @@ impl fmt::Display for Change {
                 write!(f, "let workspace {workspace} run {} at once", count((*max_running).into(), "element"))
             }
             Change::Instead(instead) => write!(f, "{instead}"),
-            Change::Wait { ms } => write!(f, "wait: it should start by itself in about {}", span(*ms)),
+            Change::Wait { ms } => {
+                write!(f, "wait: it should start by itself in about {}", span_in_words(*ms))
+            }
         }
     }
 }

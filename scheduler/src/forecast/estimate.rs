@@ -6,7 +6,7 @@ use super::expected_durations::{AllEnds, LikelyDurations};
 use super::fork::IndexedFork;
 use super::simulation::Simulation;
 use super::start_range::{RangeSearch, StartRange};
-use super::wording::span;
+use crate::duration::span_in_words;
 use crate::event::{Event, What};
 use crate::ids::RunId;
 use crate::time::Millis;
@@ -208,14 +208,18 @@ impl fmt::Display for Estimate {
         };
         match self.p90_ms {
             _ if half < 1000 => write!(f, "it should start now"),
-            Some(most) if most <= half + half / 8 => write!(f, "it should start in about {}", span(half)),
+            Some(most) if most <= half + half / 8 => {
+                write!(f, "it should start in about {}", span_in_words(half))
+            }
             Some(most) => write!(
                 f,
                 "it should start in about {}, and in nine of ten cases within {}",
-                span(half),
-                span(most)
+                span_in_words(half),
+                span_in_words(most)
             ),
-            None => write!(f, "it should start in about {}, but it may take much longer", span(half)),
+            None => {
+                write!(f, "it should start in about {}, but it may take much longer", span_in_words(half))
+            }
         }
     }
 }
@@ -224,7 +228,11 @@ impl fmt::Display for UnknownStart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             UnknownStart::Far { not_before_ms } => {
-                write!(f, "it starts in {} at the earliest; the forecast ends there", span(*not_before_ms))
+                write!(
+                    f,
+                    "it starts in {} at the earliest; the forecast ends there",
+                    span_in_words(*not_before_ms)
+                )
             }
             UnknownStart::Ends => write!(
                 f,

@@ -4,6 +4,7 @@
 //! estimate is the product-limit one (Kaplan, Meier: Nonparametric Estimation from Incomplete Observations, 1958).
 
 use super::expected_durations::UnknownDuration;
+use crate::duration::span_in_words;
 use crate::ids::PoolId;
 use crate::state::State;
 use crate::time::Millis;

@@ -4,8 +4,9 @@ use super::estimate::{Estimate, EstimateEffort, reaches};
 use super::expected_durations::{LikelyDurations, UnknownDuration, UnknownEnds};
 use super::fork::IndexedFork;
 use super::simulation::Simulation;
-use super::wording::{list_runs, span};
+use super::wording::list_runs;
 use super::workspace_view::run_name;
+use crate::duration::span_in_words;
 use crate::ids::RunId;
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
@@ -49,14 +50,20 @@ impl StartRange {
         let (runs, one) = (list_runs(&runs), runs.len() == 1);
         if let Some(latest) = self.latest_ms {
             let end = if one { "ends" } else { "end" };
-            return format!("it should start in {} at the latest, sooner if {runs} {end}", span(latest));
+            return format!(
+                "it should start in {} at the latest, sooner if {runs} {end}",
+                span_in_words(latest)
+            );
         }
         let start = match (unknown, estimate.p50_ms) {
             (UnknownDuration::NotStated, Some(half)) if half > self.earliest_ms + 1000 => {
-                format!("it should start in about {}, but it may take much longer", span(half))
+                format!("it should start in about {}, but it may take much longer", span_in_words(half))
             }
             _ if self.earliest_ms < 1000 => "it may start at any moment, or take much longer".to_owned(),
-            _ => format!("it starts in {} at the earliest, and may take much longer", span(self.earliest_ms)),
+            _ => format!(
+                "it starts in {} at the earliest, and may take much longer",
+                span_in_words(self.earliest_ms)
+            ),
         };
         let why = match (unknown, one) {
             (UnknownDuration::NotStated, true) => {

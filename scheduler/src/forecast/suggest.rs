@@ -8,8 +8,8 @@ use super::expected_durations::NothingEnds;
 use super::fork::IndexedFork;
 use super::quota_increase;
 use super::simulation::Simulation;
-use super::wording::span;
 use crate::command::Outcome;
+use crate::duration::span_in_words;
 use crate::ids::{PoolId, RunId};
 use crate::index::PoolNodes;
 use crate::policy::Topology;
@@ -298,7 +298,7 @@ fn usable_pools<'a>(state: &'a State, run: &'a Run) -> impl Iterator<Item = (Poo
 pub(super) fn wait(half: u64, is_latest: bool) -> Suggestion {
     let change = Change::Wait { ms: half };
     let text = match is_latest {
-        true => format!("wait: it should start by itself in {} at the latest", span(half)),
+        true => format!("wait: it should start by itself in {} at the latest", span_in_words(half)),
         false => change.to_string(),
     };
     let (stops, delays) = (Vec::new(), Vec::new());

@@ -3,6 +3,7 @@
 use super::blocker::{Blocker, TeamShare};
 use super::workspace_view::{OTHER_POOL, OTHER_RUN};
 use crate::command::{After, DependsOn};
+use crate::duration::span_in_words;
 use crate::resources::Resources;
 use std::fmt;
 
@@ -29,19 +30,6 @@ fn list_names(runs: &[&str]) -> String {
         [first, second, third] => format!("runs {first}, {second} and {third} have"),
         [first, second, rest @ ..] => format!("runs {first}, {second} and {} others have", rest.len()),
         [] => "other runs have".to_owned(),
-    }
-}
-
-/// A span of time in words, as exact as matters.
-pub(super) fn span(span: u64) -> String {
-    const MINUTE: u64 = 60_000;
-    const HOUR: u64 = 60 * MINUTE;
-    match span {
-        0..1000 => "a moment".to_owned(),
-        1000..90_000 => count(span / 1000, "second"),
-        90_000..5_400_000 => count((span + MINUTE / 2) / MINUTE, "minute"),
-        5_400_000..129_600_000 => count((span + HOUR / 2) / HOUR, "hour"),
-        _ => count((span + 12 * HOUR) / (24 * HOUR), "day"),
     }
 }
 
@@ -166,7 +154,7 @@ impl Blocker {
             Blocker::InTime { pool, left_ms } => write!(
                 f,
                 "it is on schedule for its deadline: it waits for a VM of pool {pool} for {} at most, then it moves to a dedicated pool",
-                span(*left_ms)
+                span_in_words(*left_ms)
             ),
             Blocker::Queue { pool, ahead: 1 } => write!(f, "one is ahead of it in the queue of pool {pool}"),
             Blocker::Queue { pool, ahead } => {
@@ -258,7 +246,7 @@ impl Blocker {
                         write!(
                             f,
                             " and should start in {}; only runs that end before that may start there",
-                            span(*until)
+                            span_in_words(*until)
                         )
                     }
                     None => write!(f, "; the start of that run cannot be estimated"),
@@ -276,10 +264,14 @@ impl Blocker {
                 )
             }
             Blocker::Booting { pool, nodes: 1, for_ms } => {
-                write!(f, "a node of pool {pool} has been booting for {}", span(*for_ms))
+                write!(f, "a node of pool {pool} has been booting for {}", span_in_words(*for_ms))
             }
             Blocker::Booting { pool, nodes, for_ms } => {
-                write!(f, "{nodes} nodes of pool {pool} are booting, the first for {}", span(*for_ms))
+                write!(
+                    f,
+                    "{nodes} nodes of pool {pool} are booting, the first for {}",
+                    span_in_words(*for_ms)
+                )
             }
             Blocker::Silent { pool, nodes } => write!(
                 f,
@@ -347,7 +339,7 @@ impl Blocker {
             Blocker::Budget { budget_of, vcpu_hours, period, resets_in_ms } => write!(
                 f,
                 "the budget of {budget_of} is used up: {vcpu_hours} vCPU-hours a {period}; the next {period} begins in {}",
-                span(*resets_in_ms)
+                span_in_words(*resets_in_ms)
             ),
             Blocker::BootFailed { .. } | Blocker::Scarce { .. } => self.write_provider_reason(f),
             Blocker::PoolDeleting { pool } => write!(f, "pool {pool} is being deleted"),
@@ -377,17 +369,17 @@ impl Blocker {
                 } else {
                     String::new()
                 },
-                span(*retry_in_ms)
+                span_in_words(*retry_in_ms)
             ),
             Blocker::Scarce { region, family: Some(family), error, retry_in_ms } => write!(
                 f,
                 "the provider has no {family} VMs left in {region}: {error}; next try in {}",
-                span(*retry_in_ms)
+                span_in_words(*retry_in_ms)
             ),
             Blocker::Scarce { region, family: None, error, retry_in_ms } => write!(
                 f,
                 "the provider got too many requests in {region}: {error}; next try in {}",
-                span(*retry_in_ms)
+                span_in_words(*retry_in_ms)
             ),
             _ => Ok(()),
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::Serialize;
 
 use super::cluster::ClusterOutcome;
+use super::percentile::percentile;
 use super::workload::{Workload, WorkloadJob};
 
 /// Predicted starts are right if they are this near, in seconds.
@@ -87,8 +88,4 @@ fn compare(pool: Option<Arc<str>>, waits: &[(f64, f64)]) -> ComparedWaits {
         happened: figures(|wait| wait.0),
         predicted: figures(|wait| wait.1),
     }
-}
-
-fn percentile(sorted: &[f64], percent: usize) -> Option<f64> {
-    sorted.get((sorted.len() * percent).div_ceil(100).max(1) - 1).copied()
 }

@@ -17,6 +17,7 @@
 pub mod back_test;
 pub mod cluster;
 pub mod outcome;
+mod percentile;
 pub mod policies;
 pub mod question;
 pub mod report;

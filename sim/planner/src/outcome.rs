@@ -4,8 +4,8 @@ pub mod figures;
 pub mod sample;
 pub mod usage;
 
-pub use figures::{Figures, Measured, Waits};
-pub use sample::{Sample, Span};
+pub use figures::{Figures, Waits};
+pub use sample::{Measured, Sample, Span};
 pub use usage::AmountOverTime;
 
 use tidegate_sim_base::Micros;

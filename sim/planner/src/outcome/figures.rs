@@ -1,25 +1,9 @@
 //! Figures over jobs: how long they waited, and how much longer than their run time they took.
 
-use super::sample::{Sample, Span};
+use super::sample::{Measured, Sample, Span};
+use crate::percentile::position;
 use std::collections::BTreeMap;
-use std::fmt;
 use tidegate_sim_base::Micros;
-
-/// A figure. If jobs had not ended at the end of the play, it may be only a lower bound.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd)]
-pub struct Measured<T> {
-    pub value: T,
-    pub at_least: bool,
-}
-
-impl<T: fmt::Display> fmt::Display for Measured<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.at_least {
-            f.write_str("at least ")?;
-        }
-        self.value.fmt(f)
-    }
-}
 
 /// Figures over some jobs. Means and percentiles take each job as often as its weight says.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -116,17 +100,22 @@ impl Sums {
         let unended = some_wait || self.still_running > 0;
         let weight = self.weight as f64;
         let seconds = |sum: u128| sum as f64 / 1e6 / weight;
-        let percentile = |share| percentile(&self.waits, self.weight, share);
+        let percentile = |percent| {
+            let at = position(&self.waits, percent, |(_, _, weight)| *weight)?;
+            // A job with no longer wait may still wait, and its true wait may be longer.
+            let at_least = self.waits[..=at].iter().any(|(_, goes_on, _)| *goes_on);
+            Some(Measured { value: self.waits[at].0, at_least })
+        };
         Some(Figures {
             jobs: self.waits.len() as u64,
             still_waiting: self.still_waiting,
             still_running: self.still_running,
             wait: Waits {
-                p50: percentile(50),
-                p90: percentile(90),
-                p95: percentile(95),
-                p99: percentile(99),
-                worst: percentile(100),
+                p50: percentile(50)?,
+                p90: percentile(90)?,
+                p95: percentile(95)?,
+                p99: percentile(99)?,
+                worst: percentile(100)?,
                 mean: Measured { value: seconds(self.wait), at_least: some_wait },
             },
             turnaround: Measured { value: seconds(self.turnaround), at_least: unended },
@@ -135,21 +124,6 @@ impl Sums {
             makespan: Measured { value: self.last_end.since(self.first_submission?), at_least: unended },
         })
     }
-}
-
-/// The shortest wait that `share` percent of the weight did not exceed. It is a lower bound if a job with no longer wait
-/// still waits: its true wait may be longer.
-fn percentile(sorted: &[(Micros, bool, u64)], weight: u64, share: u64) -> Measured<Micros> {
-    let needed = (u128::from(weight) * u128::from(share)).div_ceil(100);
-    let (mut passed, mut at_least) = (0, false);
-    for (wait, goes_on, weight) in sorted {
-        passed += u128::from(*weight);
-        at_least |= goes_on;
-        if passed >= needed {
-            return Measured { value: *wait, at_least };
-        }
-    }
-    Measured { value: Micros(0), at_least }
 }
 
 #[cfg(test)]

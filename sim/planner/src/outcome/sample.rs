@@ -1,13 +1,29 @@
 //! One job as the figures see it.
 
 use super::JobOutcome;
-use super::figures::Measured;
 use crate::workload::WorkloadJob;
+use std::fmt;
 use tidegate_sim_base::Micros;
 
 /// The slowdown of jobs that run for less than this is taken as if they ran so long. Otherwise a job of a second that
 /// waits for a minute would outweigh all others.
 const SHORTEST_RUN: Micros = Micros::seconds(10);
+
+/// A figure. If jobs had not ended at the end of the play, it may be only a lower bound.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd)]
+pub struct Measured<T> {
+    pub value: T,
+    pub at_least: bool,
+}
+
+impl<T: fmt::Display> fmt::Display for Measured<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.at_least {
+            f.write_str("at least ")?;
+        }
+        self.value.fmt(f)
+    }
+}
 
 /// The time that figures are about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

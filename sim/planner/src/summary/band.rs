@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use crate::outcome::Measured;
+use crate::percentile::percentile;
 
 /// Where a figure lies for most seeds: one in twenty is below `p5`, half are below `p50`, and one in twenty is above `p95`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
@@ -20,8 +21,7 @@ impl SeedBand {
         let values: Vec<Measured<f64>> = values.into_iter().collect();
         let mut sorted: Vec<f64> = values.iter().map(|measured| measured.value).collect();
         sorted.sort_by(f64::total_cmp);
-        let rank = |percent: usize| (sorted.len() * percent).div_ceil(100).max(1) - 1;
-        let value = |percent| sorted.get(rank(percent)).copied();
+        let value = |percent| percentile(&sorted, percent);
         let at_least = values.iter().any(|measured| measured.at_least);
         Some(SeedBand { p5: value(5)?, p50: value(50)?, p95: value(95)?, at_least })
     }

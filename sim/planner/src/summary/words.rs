@@ -1,6 +1,7 @@
 //! Figures in words, for tables and pages.
 
 use super::{SeedBand, Unit};
+pub use tidegate_scheduler::duration::rounded_span as span;
 
 /// A figure with its unit, such as `1h05m`, `$1,240` or `62 %`.
 pub fn value(unit: Unit, value: f64) -> String {
@@ -32,22 +33,6 @@ pub fn difference(unit: Unit, difference: f64) -> String {
         less if less < 0.0 => format!("-{}", value(unit, -less)),
         more => format!("+{}", value(unit, more)),
     }
-}
-
-/// A duration in at most two units, such as `1h05m`.
-pub fn span(seconds: f64) -> String {
-    if (0.05..9.95).contains(&seconds.abs()) {
-        return format!("{seconds:.1}s");
-    }
-    let whole = seconds.abs().round() as u64;
-    let sign = if seconds <= -0.5 { "-" } else { "" };
-    let text = match whole {
-        0..60 => format!("{whole}s"),
-        60..3600 => format!("{}m{:02}s", whole / 60, whole % 60),
-        3600..86_400 => format!("{}h{:02}m", whole / 3600, whole % 3600 / 60),
-        _ => format!("{}d{:02}h", whole / 86_400, whole % 86_400 / 3600),
-    };
-    sign.to_owned() + &text
 }
 
 /// A number with separators for thousands. Small ones keep two decimals.
