@@ -6,21 +6,13 @@
 //! round of the followers has confirmed this leader.
 
 use super::Core;
-use super::pending_reads::Reader;
+use super::pending_reads::{LeaseRequest, Reader};
 use crate::command::{Command, Observation};
 use crate::effect::Effect;
 use crate::ids::NodeId;
 use crate::message::ToWorker;
 use crate::state::nodes::Node;
 use crate::time::Millis;
-
-/// A machine's question whether its lease is renewed.
-pub(super) struct LeaseRequest {
-    node: NodeId,
-    sent: Millis,
-    /// The term in which this controller led when it was asked.
-    term: u64,
-}
 
 impl Core {
     pub(super) fn on_lease_request(&mut self, node: NodeId, sent: Millis) {

@@ -1,7 +1,6 @@
 //! Linearizable reads that wait for the leader or for the local state.
 
-use super::leases::LeaseRequest;
-use crate::ids::ClientToken;
+use crate::ids::{ClientToken, NodeId};
 use crate::leader_view::LeaderView;
 use crate::time::{Millis, Moment};
 
@@ -11,6 +10,14 @@ pub(super) enum Reader {
     Machine(LeaseRequest),
     /// What the leader has told, and the client that waits for it.
     Follower(ClientToken, Box<LeaderView>),
+}
+
+/// A machine's question whether its lease is renewed.
+pub(super) struct LeaseRequest {
+    pub(super) node: NodeId,
+    pub(super) sent: Millis,
+    /// The term in which this controller led when it was asked.
+    pub(super) term: u64,
 }
 
 pub(crate) struct PendingReads {

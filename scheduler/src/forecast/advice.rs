@@ -1,11 +1,11 @@
 //! Everything that a user is told about a waiting run.
 
 use super::blocker::Blocker;
-use super::estimate::{Estimate, EstimateEffort, estimate_range};
+use super::estimate::{Estimate, EstimateEffort};
 use super::find_blockers::reasons;
 use super::fork::{Fork, IndexedFork};
 use super::queue_position::QueuePosition;
-use super::start_range::StartRange;
+use super::start_range::{StartRange, estimate_range};
 use super::suggest::{Suggestion, SuggestionSearch, wait};
 use crate::ids::RunId;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,6 @@ use super::duration_model::DurationModel;
 use super::expected_durations::{AllEnds, LikelyDurations};
 use super::fork::IndexedFork;
 use super::simulation::Simulation;
-use super::start_range::{RangeSearch, StartRange};
 use crate::duration::span_in_words;
 use crate::event::{Event, What};
 use crate::ids::RunId;
@@ -83,32 +82,8 @@ pub fn estimate(present: &IndexedFork, run: RunId, thought: EstimateEffort) -> E
     estimate_with(present, run, thought, &mut LikelyDurations::of(present, run))
 }
 
-/// The estimate, and the range in which the run starts if runs of unknown duration matter to it.
-pub(super) fn estimate_range(
-    present: &IndexedFork,
-    run: RunId,
-    thought: EstimateEffort,
-) -> (Estimate, Option<StartRange>) {
-    let mut durations = LikelyDurations::of(present, run);
-    let mut estimate = estimate_with(present, run, thought, &mut durations);
-    let is_unknown = !durations.unknown.is_empty() || durations.guessed_domain;
-    let could_start = estimate.p50_ms.is_some()
-        || matches!(estimate.unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
-    if is_unknown && could_start && !present.position(run).far {
-        durations.unknown.clear();
-        let search = RangeSearch { present, run, thought, durations: &durations };
-        if let Some(range) = search.range() {
-            if range.is_open() {
-                estimate.p90_ms = None;
-            }
-            return (estimate, Some(range));
-        }
-    }
-    (estimate, StartRange::of_estimate(&estimate))
-}
-
 /// Leaves in `durations` what the futures met that is unknown.
-fn estimate_with(
+pub(super) fn estimate_with(
     present: &IndexedFork,
     run: RunId,
     thought: EstimateEffort,

@@ -3,14 +3,13 @@
 use super::boot_times::BootTimes;
 use super::duration_model::{DurationModel, GOES};
 use super::fork::IndexedFork;
-use super::run_time_distribution::RunTimeDistribution;
+use super::run_time_distribution::{RunTimeDistribution, UnknownDuration};
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::policy::Topology;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::runs::Attempt;
 use crate::time::Millis;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -86,18 +85,6 @@ pub(super) enum UnknownEnds {
     AtOnceOf(RunId),
     /// After an hour each: to compare two futures in which the same runs start in another order.
     AfterAnHour,
-}
-
-/// Why the duration of a run is unknown.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum UnknownDuration {
-    /// It has no `expected_time`, and too few runs have ended on its pool.
-    NotStated,
-    /// It has run longer than every run before it on its pool.
-    LongerThanAll,
-    /// It has run longer than its `expected_time`.
-    Late,
 }
 
 /// Attempts end when their runs expect it, or after as long as others in their pool took lately, drawn from a seed.

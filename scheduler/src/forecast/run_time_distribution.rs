@@ -3,12 +3,23 @@
 //! Without the latter long runs would seem too rare: of runs that started together the short ones end first. The
 //! estimate is the product-limit one (Kaplan, Meier: Nonparametric Estimation from Incomplete Observations, 1958).
 
-use super::expected_durations::UnknownDuration;
-use crate::duration::span_in_words;
 use crate::ids::PoolId;
 use crate::state::State;
 use crate::time::Millis;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// Why the duration of a run is unknown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum UnknownDuration {
+    /// It has no `expected_time`, and too few runs have ended on its pool.
+    NotStated,
+    /// It has run longer than every run before it on its pool.
+    LongerThanAll,
+    /// It has run longer than its `expected_time`.
+    Late,
+}
 
 /// A probability of 1; chances are parts of it.
 const ALL: u64 = 1 << 32;

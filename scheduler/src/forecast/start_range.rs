@@ -1,8 +1,9 @@
 //! When a run starts at the earliest and at the latest, if runs of unknown duration are before it.
 
-use super::estimate::{Estimate, EstimateEffort, reaches};
-use super::expected_durations::{LikelyDurations, UnknownDuration, UnknownEnds};
+use super::estimate::{Estimate, EstimateEffort, UnknownStart, estimate_with, reaches};
+use super::expected_durations::{LikelyDurations, UnknownEnds};
 use super::fork::IndexedFork;
+use super::run_time_distribution::UnknownDuration;
 use super::simulation::Simulation;
 use super::wording::list_runs;
 use super::workspace_view::run_name;
@@ -88,12 +89,36 @@ impl StartRange {
     }
 }
 
+/// The estimate, and the range in which the run starts if runs of unknown duration matter to it.
+pub(super) fn estimate_range(
+    present: &IndexedFork,
+    run: RunId,
+    thought: EstimateEffort,
+) -> (Estimate, Option<StartRange>) {
+    let mut durations = LikelyDurations::of(present, run);
+    let mut estimate = estimate_with(present, run, thought, &mut durations);
+    let is_unknown = !durations.unknown.is_empty() || durations.guessed_domain;
+    let could_start = estimate.p50_ms.is_some()
+        || matches!(estimate.unsure, Some(UnknownStart::Ends | UnknownStart::Far { .. }));
+    if is_unknown && could_start && !present.position(run).far {
+        durations.unknown.clear();
+        let search = RangeSearch { present, run, thought, durations: &durations };
+        if let Some(range) = search.range() {
+            if range.is_open() {
+                estimate.p90_ms = None;
+            }
+            return (estimate, Some(range));
+        }
+    }
+    (estimate, StartRange::of_estimate(&estimate))
+}
+
 /// Simulates futures that differ only in when runs of unknown duration end.
-pub(super) struct RangeSearch<'a> {
-    pub(super) present: &'a IndexedFork,
-    pub(super) run: RunId,
-    pub(super) thought: EstimateEffort,
-    pub(super) durations: &'a LikelyDurations,
+struct RangeSearch<'a> {
+    present: &'a IndexedFork,
+    run: RunId,
+    thought: EstimateEffort,
+    durations: &'a LikelyDurations,
 }
 
 /// How one future went.
@@ -107,7 +132,7 @@ struct Future {
 
 impl RangeSearch<'_> {
     /// The range, if it is known that the run starts, and runs of unknown duration matter to it.
-    pub(super) fn range(&self) -> Option<StartRange> {
+    fn range(&self) -> Option<StartRange> {
         let first = self.follow(UnknownEnds::Never, 1);
         let seeds = if first.drew { FUTURES } else { 1 };
         let (mut latest, mut causes) = (first.start, first.unknown);

@@ -38,12 +38,13 @@ mod survey;
 mod target;
 mod words;
 
-pub use answer::{Answer, Choice, NeverStart};
+pub use answer::{Answer, Choice};
 pub use figures::ChoiceFigures;
 pub use forms::{Ask, FORMS, Form, Question, QuotaChange, list_of_forms};
 pub use parse::QuestionError;
 pub use plays::{SearchProgress, SearchWatch};
 pub use reply::{AnswerError, answer};
+pub use survey::NeverStart;
 pub use target::{JobsOf, Statistic, Target, TargetLimit};
 
 pub use super::summary::SeedBand;

@@ -14,7 +14,7 @@ mod serverless;
 mod single;
 
 use crate::naive::runs::is_gang;
-use effect::RequestEffect;
+use difference::RequestEffect;
 use lookup::{find_pool, selected};
 use requested::RequestedState;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::figures::ChoiceFigures;
 use super::forms::Question;
+use super::survey::NeverStart;
 use super::target::Target;
 use crate::scenario::Scenario;
 
@@ -29,15 +30,6 @@ pub struct Answer {
     pub notes: Vec<String>,
     /// False if the search was stopped: then `best` is the best that was found.
     pub is_complete: bool,
-}
-
-/// Jobs that can never start.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct NeverStart {
-    /// The first of them.
-    pub job: String,
-    pub jobs: u64,
-    pub why: String,
 }
 
 /// Something that can be bought, with what it gives.

@@ -4,7 +4,6 @@ use serde::Serialize;
 
 use super::findings::band;
 use super::measure::PlayFigures;
-use super::obstacle::main_limit;
 use super::plays::{Plays, TargetSet};
 use super::target::Target;
 use crate::cluster::Limit;
@@ -77,6 +76,17 @@ fn binds(scenario: &Scenario, figures: &[PlayFigures]) -> Option<String> {
     let pool = (0..scenario.pools.len()).max_by_key(waits)?;
     let limit = main_limit(of(pool))?;
     Some(format!("{} (pool {})", words(limit), scenario.pools[pool].name))
+}
+
+/// What most of the waiting time was for. The order of jobs binds only if nothing else does: it takes from some jobs what
+/// it gives to others.
+pub(super) fn main_limit<'a>(limits: impl Iterator<Item = &'a [u64; Limit::ALL.len()]>) -> Option<Limit> {
+    let sums = limits.fold([0; Limit::ALL.len()], |mut sums, times| {
+        sums.iter_mut().zip(times).for_each(|(sum, time)| *sum += time);
+        sums
+    });
+    let waits = Limit::ALL.into_iter().zip(sums).filter(|(_, sum)| *sum > 0);
+    waits.rev().max_by_key(|(limit, sum)| (*limit != Limit::Fairness, *sum)).map(|(limit, _)| limit)
 }
 
 /// What jobs wait for, in words.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::subject::Subject;
+use super::subject::{Group, Subject};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::cluster::{ClusterOutcome, Fate, Limit, PlayedJob};
 use crate::outcome::{Figures, JobOutcome, Sample, Span, Waits};
@@ -13,9 +13,6 @@ use tidegate_sim_base::Micros;
 const ENDLESS: Micros = Micros(u64::MAX / 4);
 /// If more of the jobs still wait, in percent, nothing can be said about their mean.
 const MOST_WAITING: u64 = 5;
-
-/// The jobs of a pool, or of all pools; and of these the jobs of a team, or of all teams. Both are numbers.
-pub(super) type Group = (Option<usize>, Option<usize>);
 
 /// The figures of one play.
 #[derive(Clone, Debug)]

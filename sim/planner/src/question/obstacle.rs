@@ -1,6 +1,7 @@
 //! Says why a question has no answer.
 
 use super::duration;
+use super::figures::main_limit;
 use super::findings::band;
 use super::plays::{Halt, Plays, TargetSet, limit};
 use super::survey::Survey;
@@ -54,17 +55,6 @@ pub(super) fn missed(
     let text =
         format!("with any number of nodes, the {statistic} of jobs in pool {} is {time}: {why}", plan.name);
     Ok((text, main == Some(Limit::Boot)))
-}
-
-/// What most of the waiting time was for. The order of jobs binds only if nothing else does: it takes from some jobs what
-/// it gives to others.
-pub(super) fn main_limit<'a>(limits: impl Iterator<Item = &'a [u64; Limit::ALL.len()]>) -> Option<Limit> {
-    let sums = limits.fold([0; Limit::ALL.len()], |mut sums, times| {
-        sums.iter_mut().zip(times).for_each(|(sum, time)| *sum += time);
-        sums
-    });
-    let waits = Limit::ALL.into_iter().zip(sums).filter(|(_, sum)| *sum > 0);
-    waits.rev().max_by_key(|(limit, sum)| (*limit != Limit::Fairness, *sum)).map(|(limit, _)| limit)
 }
 
 /// The sizes whose unknown price keeps a cost from being told.

@@ -1,6 +1,5 @@
 //! The jobs that a question is about, and the pools that they go to.
 
-use super::measure::Group;
 use super::target::JobsOf;
 use crate::cluster::open_pools;
 use crate::scenario::Scenario;
@@ -8,6 +7,9 @@ use crate::workload::{Workload, WorkloadJob};
 use tidegate_sim_base::Micros;
 
 const WEEK: f64 = 7.0 * 86_400.0 * 1e6;
+
+/// The jobs of a pool, or of all pools; and of these the jobs of a team, or of all teams. Both are numbers.
+pub(super) type Group = (Option<usize>, Option<usize>);
 
 /// The workload of a question, as far as plays do not change it.
 #[derive(Clone, Debug)]

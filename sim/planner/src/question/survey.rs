@@ -2,14 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use serde::Serialize;
 use tidegate_scheduler::limits::agreed;
 
-use super::answer::NeverStart;
 use super::plays::{Halt, SearchProgress, SearchWatch};
 use super::subject::Subject;
 use super::target::{JobsOf, Target};
 use crate::cluster::{Fate, PlayProgress, play};
 use crate::scenario::Scenario;
+
+/// Jobs that can never start.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct NeverStart {
+    /// The first of them.
+    pub job: String,
+    pub jobs: u64,
+    pub why: String,
+}
 
 /// What jobs use without limits.
 #[derive(Clone, Debug)]

@@ -1,7 +1,6 @@
 //! The effects of holds, changes and deletions of runs, of drains by clients, of secrets, and of assets.
 
-use super::difference::Difference;
-use super::effect::{Judged, RequestEffect};
+use super::difference::{Difference, Judged, RequestEffect};
 use super::lookup::{find, find_pool};
 use super::{assets, reasons};
 use tidegate_scheduler::State;

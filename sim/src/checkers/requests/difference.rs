@@ -1,4 +1,4 @@
-//! The differences between two states, by object.
+//! The differences between two states, by object, and what they say about a request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
@@ -6,6 +6,23 @@ use tidegate_scheduler::command::{QuotaKey, RunLimits};
 use tidegate_scheduler::ids::{ControllerId, Fence, NodeId, PoolId, RunId};
 use tidegate_scheduler::state::nodes::Node;
 use tidegate_scheduler::state::quota::Allowance;
+
+/// The effect of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RequestEffect {
+    /// The request changed nothing.
+    Nothing,
+    /// The request made this run.
+    Made(RunId),
+    /// The request cancelled, stopped or queued again this many elements.
+    Touched(u64),
+    /// This controller may join.
+    Joins(ControllerId),
+    /// The requested setting holds.
+    Set,
+}
+
+pub(super) type Judged = Result<RequestEffect, String>;
 
 /// Objects that differ, or that only one of the states has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

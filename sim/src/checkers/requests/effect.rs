@@ -1,7 +1,7 @@
 //! The effect of one client request, read off the states before and after it, without anything that `apply`
 //! reports. Any effect besides the requested one is an error.
 
-use super::difference::Difference;
+use super::difference::{Difference, Judged, RequestEffect};
 use super::lookup::{find, find_pool, prerequisites, selected};
 use super::{cascade, control, reasons, serverless};
 use crate::naive;
@@ -20,23 +20,6 @@ use tidegate_scheduler::state::elements::{ElementState, Tries};
 use tidegate_scheduler::state::quota::Allowance;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::WallMicros;
-
-/// The effect of a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RequestEffect {
-    /// The request changed nothing.
-    Nothing,
-    /// The request made this run.
-    Made(RunId),
-    /// The request cancelled, stopped or queued again this many elements.
-    Touched(u64),
-    /// This controller may join.
-    Joins(ControllerId),
-    /// The requested setting holds.
-    Set,
-}
-
-pub(super) type Judged = Result<RequestEffect, String>;
 
 /// Returns the effect of a command, or an error if it is not exactly what was requested.
 pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> Judged {
