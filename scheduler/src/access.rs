@@ -47,6 +47,7 @@ impl fmt::Display for AccessRole {
 }
 
 impl FromStr for AccessRole {
+    // Programs that use the library rely on this type.
     type Err = String;
 
     fn from_str(text: &str) -> Result<AccessRole, String> {

@@ -267,15 +267,19 @@ impl std::fmt::Display for Mutant {
     }
 }
 
-impl std::str::FromStr for Mutant {
-    type Err = String;
+/// No mutant has this name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown mutant {name}; choose one of {}", Mutant::ALL.map(|known| known.to_string()).join(", "))]
+pub struct UnknownMutant {
+    name: String,
+}
 
-    fn from_str(name: &str) -> Result<Mutant, String> {
+impl std::str::FromStr for Mutant {
+    type Err = UnknownMutant;
+
+    fn from_str(name: &str) -> Result<Mutant, UnknownMutant> {
         let known = Mutant::ALL.into_iter().find(|mutant| mutant.to_string().eq_ignore_ascii_case(name));
-        known.ok_or_else(|| {
-            let names: Vec<String> = Mutant::ALL.iter().map(ToString::to_string).collect();
-            format!("unknown mutant {name}; choose one of {}", names.join(", "))
-        })
+        known.ok_or_else(|| UnknownMutant { name: name.to_owned() })
     }
 }
 

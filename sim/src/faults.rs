@@ -3,7 +3,7 @@
 
 mod kinds;
 
-pub use kinds::{FaultKind, FaultTiming};
+pub use kinds::{FaultKind, FaultTiming, UnknownFault};
 
 use std::collections::BTreeMap;
 use tidegate_sim_base::Micros;

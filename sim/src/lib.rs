@@ -39,7 +39,7 @@ mod world;
 
 pub use coverage::{Coverage, Mark};
 pub use faults::FaultKind;
-pub use options::{PlayOptions, parse_ranges};
+pub use options::{PlayOptions, RangeError, parse_ranges};
 pub use play::{PlayResult, play};
 pub use record::{Parity, RecordError, replay_record};
 pub use shrink::shrink;

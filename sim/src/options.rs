@@ -52,20 +52,27 @@ fn ranges(numbers: &BTreeSet<u32>) -> String {
     parts.iter().map(part).collect::<Vec<_>>().join(",")
 }
 
+/// Why a part of a list of ranges is refused.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RangeError {
+    #[error("`{0}` is neither a number nor a range such as 3-7")]
+    Malformed(String),
+    #[error("the range `{0}` is too long: it may span 1000000 numbers")]
+    TooLong(String),
+}
+
 /// Parses numbers and ranges as [`PlayOptions::arguments`] writes them.
 ///
 /// # Errors
 /// If the text is not a list of numbers and ranges.
-pub fn parse_ranges(text: &str) -> Result<BTreeSet<u32>, String> {
+pub fn parse_ranges(text: &str) -> Result<BTreeSet<u32>, RangeError> {
     let mut numbers = BTreeSet::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (from, to) = part.split_once('-').unwrap_or((part, part));
-        let number = |text: &str| {
-            text.parse::<u32>().map_err(|_| format!("`{part}` is neither a number nor a range such as 3-7"))
-        };
+        let number = |text: &str| text.parse::<u32>().map_err(|_| RangeError::Malformed(part.to_owned()));
         let (from, to) = (number(from)?, number(to)?);
         if to.saturating_sub(from) > 1_000_000 {
-            return Err(format!("the range `{part}` is too long: it may span 1000000 numbers"));
+            return Err(RangeError::TooLong(part.to_owned()));
         }
         numbers.extend(from..=to);
     }

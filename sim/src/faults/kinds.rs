@@ -169,14 +169,18 @@ impl std::fmt::Display for FaultKind {
     }
 }
 
-impl std::str::FromStr for FaultKind {
-    type Err = String;
+/// No kind of fault has this name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown kind of fault `{name}`; the known ones are {}", FaultKind::ALL.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(", "))]
+pub struct UnknownFault {
+    name: String,
+}
 
-    fn from_str(name: &str) -> Result<FaultKind, String> {
+impl std::str::FromStr for FaultKind {
+    type Err = UnknownFault;
+
+    fn from_str(name: &str) -> Result<FaultKind, UnknownFault> {
         let known = FaultKind::ALL.iter().find(|kind| kind.name() == name);
-        known.copied().ok_or_else(|| {
-            let all: Vec<&str> = FaultKind::ALL.iter().map(|kind| kind.name()).collect();
-            format!("unknown kind of fault `{name}`; the known ones are {}", all.join(", "))
-        })
+        known.copied().ok_or_else(|| UnknownFault { name: name.to_owned() })
     }
 }

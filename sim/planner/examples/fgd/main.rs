@@ -9,6 +9,7 @@
 
 mod study;
 
+use anyhow::{Result, anyhow, bail};
 use std::collections::BTreeSet;
 use std::io::{IsTerminal, stderr};
 use std::path::PathBuf;
@@ -43,7 +44,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let played =
-        options(words).map_err(|what| format!("{what}\n\n{USAGE}")).and_then(|options| play(&options));
+        options(words).map_err(|what| anyhow!("{what}\n\n{USAGE}")).and_then(|options| play(&options));
     match played {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
@@ -54,54 +55,52 @@ fn main() -> ExitCode {
     }
 }
 
-fn options(words: Vec<String>) -> Result<StudyOptions, String> {
+fn options(words: Vec<String>) -> Result<StudyOptions> {
     let (mut files, mut seeds, mut policies, mut workload) = (Vec::new(), 10, None, None);
     let mut words = words.into_iter();
     while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or(format!("{word} needs a value"));
+        let mut value = || words.next().ok_or_else(|| anyhow!("{word} needs a value"));
         match word.as_str() {
             "--seeds" => {
                 let text = value()?;
                 let count = text.parse().ok().filter(|count| (1..=1000).contains(count));
-                seeds = count.ok_or(format!("--seeds {text}: give a number from 1 to 1000"))?;
+                seeds = count.ok_or_else(|| anyhow!("--seeds {text}: give a number from 1 to 1000"))?;
             }
             "--policies" => policies = Some(value()?.split(',').map(policy).collect::<Result<_, _>>()?),
             "--workload" => workload = Some(value()?),
-            _ if word.starts_with('-') => return Err(format!("unknown option {word}")),
+            _ if word.starts_with('-') => bail!("unknown option {word}"),
             _ => files.push(PathBuf::from(word)),
         }
     }
     let [nodes, pods, expected] = <[PathBuf; 3]>::try_from(files)
-        .map_err(|files| format!("3 files are needed, not {}", files.len()))?;
+        .map_err(|files| anyhow!("3 files are needed, not {}", files.len()))?;
     Ok(StudyOptions { nodes, pods, expected, seeds, policies, workload })
 }
 
-fn policy(name: &str) -> Result<PodPolicy, String> {
+fn policy(name: &str) -> Result<PodPolicy> {
     let known =
         PodPolicy::ALL.into_iter().find(|policy| policy.to_string().eq_ignore_ascii_case(name.trim()));
-    known.ok_or(format!("--policies {name}: give some of Random, BestFit, FGD, own"))
+    known.ok_or_else(|| anyhow!("--policies {name}: give some of Random, BestFit, FGD, own"))
 }
 
 /// The policies to play. Each requested one must have been published, and without a request at least one must be.
-fn policies(options: &StudyOptions, expected: &PublishedResults) -> Result<BTreeSet<PodPolicy>, String> {
+fn policies(options: &StudyOptions, expected: &PublishedResults) -> Result<BTreeSet<PodPolicy>> {
     let published = |policy: &PodPolicy| expected.at(*policy, JUDGED_AT).is_some();
     let own = |policy: &PodPolicy| policy.tolerance().is_none();
     let known = || PodPolicy::ALL.into_iter().filter(|policy| own(policy) || published(policy)).collect();
     let policies = options.policies.clone().unwrap_or_else(known);
     let (file, workload) = (options.expected.display(), &expected.workload);
     if let Some(policy) = policies.iter().find(|policy| !own(policy) && !published(policy)) {
-        return Err(format!("{file}: no row for {workload}, {policy} at arrived_pct {JUDGED_AT}"));
+        bail!("{file}: no row for {workload}, {policy} at arrived_pct {JUDGED_AT}");
     }
     if options.policies.is_none() && policies.iter().all(own) {
-        return Err(format!(
-            "{file}: no row for {workload} at arrived_pct {JUDGED_AT}: there is nothing to compare with"
-        ));
+        bail!("{file}: no row for {workload} at arrived_pct {JUDGED_AT}: there is nothing to compare with");
     }
     Ok(policies)
 }
 
 /// Plays and prints the results; returns whether all of them are as published.
-fn play(options: &StudyOptions) -> Result<bool, String> {
+fn play(options: &StudyOptions) -> Result<bool> {
     let cluster = TraceCluster::open(&options.nodes)?;
     let pods = Pods::open(&options.pods, &cluster)?;
     let expected = PublishedResults::open(&options.expected, &options.pods, options.workload.as_deref())?;

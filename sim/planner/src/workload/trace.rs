@@ -30,7 +30,7 @@ pub(crate) mod table;
 pub(crate) mod text;
 pub(crate) mod values;
 
-pub use dates::DateOrder;
+pub use dates::{DateOrder, UnknownDateOrder};
 pub use error::TraceError;
 pub use swf::{SwfRules, read_swf_rows};
 
@@ -79,19 +79,23 @@ impl fmt::Display for TraceFormat {
     }
 }
 
-impl FromStr for TraceFormat {
-    type Err = String;
+/// No format of traces has this name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`{name}` is no format of traces; the formats are swf, sacct, table and json")]
+pub struct UnknownTraceFormat {
+    name: String,
+}
 
-    fn from_str(text: &str) -> Result<TraceFormat, String> {
+impl FromStr for TraceFormat {
+    type Err = UnknownTraceFormat;
+
+    fn from_str(text: &str) -> Result<TraceFormat, UnknownTraceFormat> {
         match text.to_ascii_lowercase().as_str() {
             "swf" => Ok(TraceFormat::Swf),
             "sacct" | "slurm" => Ok(TraceFormat::Sacct),
             "table" | "csv" | "philly" | "openb" | "batsim" | "tiresias" => Ok(TraceFormat::Table),
             "json" | "tidegate" => Ok(TraceFormat::Json),
-            _ => Err(format!(
-                "`{}` is no format of traces; the formats are swf, sacct, table and json",
-                error::excerpt(text)
-            )),
+            _ => Err(UnknownTraceFormat { name: error::excerpt(text) }),
         }
     }
 }

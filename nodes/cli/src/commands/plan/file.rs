@@ -13,7 +13,7 @@ use tidegate_planner::scenario::{
 };
 use tidegate_planner::study::{Case, Jobs, PlayedBy, StudyWorkload};
 use tidegate_planner::workload::generate::{JobSize, RunTimes};
-use tidegate_planner::workload::{Generator, TraceOptions, Workload};
+use tidegate_planner::workload::{DateOrder, Generator, TraceFormat, TraceOptions, Workload};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::{
@@ -154,14 +154,14 @@ impl TraceCache<'_> {
         let options = TraceOptions {
             format: format
                 .as_ref()
-                .map(|format| format.parse())
+                .map(|format| format.parse::<TraceFormat>())
                 .transpose()
-                .map_err(|what| wrong("format", what))?,
+                .map_err(|what| wrong("format", what.to_string()))?,
             dates: dates
                 .as_ref()
-                .map(|dates| dates.parse())
+                .map(|dates| dates.parse::<DateOrder>())
                 .transpose()
-                .map_err(|what| wrong("dates", what))?,
+                .map_err(|what| wrong("dates", what.to_string()))?,
             node_gpus: node_gpus.unwrap_or(TraceOptions::default().node_gpus),
             ..TraceOptions::default()
         };

@@ -2,6 +2,7 @@
 
 use super::PodPolicy;
 use super::records::CsvRecords;
+use anyhow::{Result, anyhow};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -15,15 +16,15 @@ pub(crate) struct PublishedResults {
 impl PublishedResults {
     /// Reads the columns `workload`, `policy`, `arrived_pct` and `gpu_alloc_pct_mean` for the workload with this name.
     /// Without a name, takes the only workload, or the one whose name is part of the file name of the pods.
-    pub(crate) fn open(path: &Path, pods: &Path, name: Option<&str>) -> Result<PublishedResults, String> {
+    pub(crate) fn open(path: &Path, pods: &Path, name: Option<&str>) -> Result<PublishedResults> {
         let pods = pods.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         PublishedResults::read(&CsvRecords::open(path)?, pods, name)
     }
 
-    fn read(table: &CsvRecords, pods: &str, name: Option<&str>) -> Result<PublishedResults, String> {
+    fn read(table: &CsvRecords, pods: &str, name: Option<&str>) -> Result<PublishedResults> {
         let (workload, policy) = (table.column("workload")?, table.column("policy")?);
         let (arrived, mean) = (table.column("arrived_pct")?, table.column("gpu_alloc_pct_mean")?);
-        let names = table.rows().map(|row| row.text(workload)).collect::<Result<BTreeSet<&str>, String>>()?;
+        let names = table.rows().map(|row| row.text(workload)).collect::<Result<BTreeSet<&str>>>()?;
         let chosen = match name {
             Some(name) => names.get(name).copied(),
             None if names.len() == 1 => names.first().copied(),
@@ -32,7 +33,7 @@ impl PublishedResults {
         let chosen = chosen.ok_or_else(|| {
             let known = names.iter().copied().collect::<Vec<_>>().join(", ");
             let sought = name.map_or(format!("the workload of {pods}"), |name| format!("workload `{name}`"));
-            format!("{}: {sought} is not in this file: choose one of {known} with --workload", table.file())
+            anyhow!("{}: {sought} is not in this file: choose one of {known} with --workload", table.file())
         })?;
         let mut allocated = BTreeMap::new();
         for row in table.rows() {
@@ -41,7 +42,7 @@ impl PublishedResults {
                 return Err(row.wrong(mean, "a share of the cluster is between 0 and 100 percent"));
             }
             let policy = PodPolicy::published(row.text(policy)?);
-            if let Some(policy) = policy.filter(|_| row.text(workload) == Ok(chosen)) {
+            if let Some(policy) = policy.filter(|_| row.text(workload).ok() == Some(chosen)) {
                 allocated.insert((policy, at), percent);
             }
         }
@@ -75,7 +76,7 @@ fn bears<'a>(file: &str, names: &BTreeSet<&'a str>) -> Option<&'a str> {
 mod tests {
     use super::*;
 
-    fn read(pods: &str, name: Option<&str>) -> Result<PublishedResults, String> {
+    fn read(pods: &str, name: Option<&str>) -> Result<PublishedResults> {
         let text = "policy,workload,arrived_pct,gpu_alloc_pct_mean\nFGD,default,100,95.2\nDotProd,default,100,90\nFGD,default-2,50,50\n";
         PublishedResults::read(&CsvRecords::read("table.csv".to_owned(), text.as_bytes())?, pods, name)
     }
@@ -89,7 +90,7 @@ mod tests {
             read("pods.csv", Some("default")).expect("a workload").at(PodPolicy::Fgd, 100),
             Some(95.2)
         );
-        let refused = read("defaults.csv", None).err().expect("no workload");
+        let refused = read("defaults.csv", None).err().expect("no workload").to_string();
         assert!(refused.contains("default, default-2") && refused.contains("--workload"), "{refused}");
     }
 }

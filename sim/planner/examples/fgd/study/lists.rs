@@ -1,6 +1,7 @@
 //! The nodes of the cluster and the pods to run on it, read from lists in the form of Alibaba's `openb` traces.
 
 use super::records::{CsvRecords, TableRow};
+use anyhow::{Result, anyhow, bail};
 use std::collections::BTreeMap;
 use std::path::Path;
 use tidegate_scheduler::packing::{FreeCapacity, GpuModel, GpuModels, GpuNeed, Gpus, TaskShape};
@@ -23,11 +24,11 @@ pub(crate) struct Pods {
 
 impl TraceCluster {
     /// Reads the list of nodes, with the columns `sn`, `cpu_milli`, `memory_mib`, `gpu` and `model`.
-    pub(crate) fn open(path: &Path) -> Result<TraceCluster, String> {
+    pub(crate) fn open(path: &Path) -> Result<TraceCluster> {
         TraceCluster::read(&CsvRecords::open(path)?)
     }
 
-    fn read(list: &CsvRecords) -> Result<TraceCluster, String> {
+    fn read(list: &CsvRecords) -> Result<TraceCluster> {
         let (sn, cpu, memory) = (list.column("sn")?, list.column("cpu_milli")?, list.column("memory_mib")?);
         let (gpu, model) = (list.column("gpu")?, list.column("model")?);
         let mut models = BTreeMap::new();
@@ -50,14 +51,14 @@ impl TraceCluster {
         let nodes: Vec<FreeCapacity> = nodes.into_values().collect();
         let gpu_milli = nodes.iter().map(|node| u64::from(node.gpus.milli())).sum();
         match gpu_milli {
-            0 => Err(format!("{}: no node has a GPU, so there is nothing to measure", list.file())),
+            0 => Err(anyhow!("{}: no node has a GPU, so there is nothing to measure", list.file())),
             _ => Ok(TraceCluster { nodes, gpu_milli, models }),
         }
     }
 }
 
 /// The limit of `u32` allows four million cores or four pebibytes per node.
-fn amount(row: TableRow<'_>, column: usize) -> Result<u64, String> {
+fn amount(row: TableRow<'_>, column: usize) -> Result<u64> {
     row.number::<u32>(column).map(u64::from)
 }
 
@@ -73,15 +74,15 @@ fn number_of(name: &str, models: &mut BTreeMap<String, GpuModel>) -> Option<GpuM
 impl Pods {
     /// Reads the list of pods, with the columns `cpu_milli`, `memory_mib`, `num_gpu`, `gpu_milli`
     /// and, optionally, `gpu_spec`.
-    pub(crate) fn open(path: &Path, cluster: &TraceCluster) -> Result<Pods, String> {
+    pub(crate) fn open(path: &Path, cluster: &TraceCluster) -> Result<Pods> {
         Pods::read(&CsvRecords::open(path)?, cluster)
     }
 
-    fn read(list: &CsvRecords, cluster: &TraceCluster) -> Result<Pods, String> {
+    fn read(list: &CsvRecords, cluster: &TraceCluster) -> Result<Pods> {
         let (cpu, memory) = (list.column("cpu_milli")?, list.column("memory_mib")?);
         let (count, each) = (list.column("num_gpu")?, list.column("gpu_milli")?);
         let spec = list.find("gpu_spec");
-        let shape = |row: TableRow<'_>| -> Result<TaskShape, String> {
+        let shape = |row: TableRow<'_>| -> Result<TaskShape> {
             Ok(TaskShape {
                 cpu: amount(row, cpu)?,
                 memory_mib: amount(row, memory)?,
@@ -89,15 +90,15 @@ impl Pods {
                 models: spec.map_or(Ok(GpuModels::ANY), |spec| models(row, spec, cluster))?,
             })
         };
-        let shapes = list.rows().map(shape).collect::<Result<Vec<TaskShape>, String>>()?;
+        let shapes = list.rows().map(shape).collect::<Result<Vec<TaskShape>>>()?;
         if shapes.iter().all(|shape| shape.gpu == GpuNeed::None) {
-            return Err(format!("{}: no pod asks for a GPU, so there is nothing to measure", list.file()));
+            bail!("{}: no pod asks for a GPU, so there is nothing to measure", list.file());
         }
         Ok(Pods { shapes })
     }
 }
 
-fn gpu_need(row: TableRow<'_>, count: usize, each: usize) -> Result<GpuNeed, String> {
+fn gpu_need(row: TableRow<'_>, count: usize, each: usize) -> Result<GpuNeed> {
     match (row.number::<u8>(count)?, row.number::<u16>(each)?) {
         (0, 0) => Ok(GpuNeed::None),
         (0, _) => Err(row.wrong(each, "a pod with num_gpu 0 must have 0 here")),
@@ -109,7 +110,7 @@ fn gpu_need(row: TableRow<'_>, count: usize, each: usize) -> Result<GpuNeed, Str
 }
 
 /// `A|B` allows only these models; an empty text allows any. If no node has any of the models, the pod never runs.
-fn models(row: TableRow<'_>, spec: usize, cluster: &TraceCluster) -> Result<GpuModels, String> {
+fn models(row: TableRow<'_>, spec: usize, cluster: &TraceCluster) -> Result<GpuModels> {
     let text = row.text(spec)?;
     if text.is_empty() {
         return Ok(GpuModels::ANY);
@@ -163,7 +164,7 @@ mod tests {
         let cluster = cluster();
         let pods = |row: &str| {
             let text = format!("name,cpu_milli,memory_mib,num_gpu,gpu_milli,gpu_spec\n{row}\n");
-            Pods::read(&records(&text), &cluster).expect_err("refused")
+            Pods::read(&records(&text), &cluster).expect_err("refused").to_string()
         };
         assert_eq!(
             pods("p,x,1,1,1000,"),
@@ -180,7 +181,7 @@ mod tests {
         assert!(pods("p,1,1,0,0,").contains("no pod asks for a GPU"));
         let nodes = |rows: &str| {
             let text = format!("sn,cpu_milli,memory_mib,gpu,model\n{rows}\n");
-            TraceCluster::read(&records(&text)).expect_err("refused")
+            TraceCluster::read(&records(&text)).expect_err("refused").to_string()
         };
         assert!(nodes("a,1,1,17,T4").starts_with("list.csv:2: column 4 (gpu): a node may have up to 16"));
         assert!(nodes("a,1,1,1,T4\na,1,1,1,T4").starts_with("list.csv:3: column 1 (sn): another node"));

@@ -6,6 +6,7 @@ use super::log::{LogRow, REQUESTED, REQUESTED_TIME, RUN, SUBMIT};
 use super::measures::Measures;
 use super::one_by_one::play_one_by_one;
 use super::{ComparedFigure, Comparison, log};
+use anyhow::Result;
 use serde_json::Value;
 use std::path::Path;
 use tidegate_planner::policies::easy::Easy;
@@ -61,7 +62,7 @@ enum Instants {
 }
 
 impl Instants {
-    fn of(expected: &ExpectedFile) -> Result<Instants, String> {
+    fn of(expected: &ExpectedFile) -> Result<Instants> {
         let rules = expected.texts("semantics")?;
         let Some((name, text)) = rules.into_iter().find(|(name, _)| name.starts_with(SAME_INSTANT)) else {
             return Ok(Instants::Together);
@@ -78,7 +79,7 @@ impl Instants {
     }
 }
 
-pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison, String> {
+pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison> {
     expected.check_rules("semantics", &RULES)?;
     expected.check_definition("bounded_slowdown", "max(1,(wait+run)/max(run,10))")?;
     expected.check_definition("avg_flow", "wait+run")?;
@@ -106,7 +107,7 @@ pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison,
 }
 
 /// The rows that the filter leaves, in the order of submission.
-fn kept_rows(rows: Vec<LogRow>, expected: &ExpectedFile, processors: u32) -> Result<Vec<LogRow>, String> {
+fn kept_rows(rows: Vec<LogRow>, expected: &ExpectedFile, processors: u32) -> Result<Vec<LogRow>> {
     let mut rules = Vec::new();
     for rule in expected.list("filter")? {
         let text = rule.as_str().ok_or_else(|| expected.wrong("`filter` must be a list of texts"))?;

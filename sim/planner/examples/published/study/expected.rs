@@ -3,6 +3,7 @@
 use super::ComparedFigure;
 use super::measures::Measures;
 use super::tolerance::Tolerance;
+use anyhow::{Error, Result, anyhow};
 use serde_json::{Map, Value};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,13 +14,13 @@ pub(crate) struct ExpectedFile {
 }
 
 impl ExpectedFile {
-    pub(crate) fn open(path: &Path) -> Result<ExpectedFile, String> {
-        let text = fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    pub(crate) fn open(path: &Path) -> Result<ExpectedFile> {
+        let text = fs::read_to_string(path).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         ExpectedFile::parse(path, &text)
     }
 
-    pub(crate) fn parse(path: &Path, text: &str) -> Result<ExpectedFile, String> {
-        let root = serde_json::from_str(text).map_err(|error| format!("{}: {error}", path.display()))?;
+    pub(crate) fn parse(path: &Path, text: &str) -> Result<ExpectedFile> {
+        let root = serde_json::from_str(text).map_err(|error| anyhow!("{}: {error}", path.display()))?;
         Ok(ExpectedFile { path: path.to_owned(), root })
     }
 
@@ -28,15 +29,15 @@ impl ExpectedFile {
     }
 
     /// An error in this file.
-    pub(crate) fn wrong(&self, what: impl std::fmt::Display) -> String {
-        format!("{}: {what}", self.path.display())
+    pub(crate) fn wrong(&self, what: impl std::fmt::Display) -> Error {
+        anyhow!("{}: {what}", self.path.display())
     }
 
     pub(crate) fn has(&self, key: &str) -> bool {
         self.root.contains_key(key)
     }
 
-    pub(crate) fn get(&self, key: &str) -> Result<&Value, String> {
+    pub(crate) fn get(&self, key: &str) -> Result<&Value> {
         self.root.get(key).ok_or_else(|| self.wrong(format!("`{key}` is missing")))
     }
 
@@ -44,20 +45,20 @@ impl ExpectedFile {
         self.root.iter()
     }
 
-    pub(crate) fn count(&self, key: &str) -> Result<u32, String> {
+    pub(crate) fn count(&self, key: &str) -> Result<u32> {
         let number = self.get(key)?.as_u64().and_then(|number| u32::try_from(number).ok());
         number
             .filter(|number| *number > 0)
             .ok_or_else(|| self.wrong(format!("`{key}` must be a number above 0")))
     }
 
-    pub(crate) fn list(&self, key: &str) -> Result<&Vec<Value>, String> {
+    pub(crate) fn list(&self, key: &str) -> Result<&Vec<Value>> {
         let list = self.get(key)?.as_array().filter(|list| !list.is_empty());
         list.ok_or_else(|| self.wrong(format!("`{key}` must be a list with at least one entry")))
     }
 
     /// The texts below a key such as `semantics`; none if the key is missing.
-    pub(crate) fn texts(&self, key: &str) -> Result<Vec<(&str, &str)>, String> {
+    pub(crate) fn texts(&self, key: &str) -> Result<Vec<(&str, &str)>> {
         let Some(value) = self.root.get(key) else { return Ok(Vec::new()) };
         let map = value.as_object().ok_or_else(|| self.wrong(format!("`{key}` must have keys and texts")))?;
         Ok(map.iter().filter_map(|(name, value)| Some((name.as_str(), value.as_str()?))).collect())
@@ -65,7 +66,7 @@ impl ExpectedFile {
 
     /// Checks that each rule below a key is one that is followed here. Rules are known by the begin of their names, and
     /// by words that their texts must have.
-    pub(crate) fn check_rules(&self, key: &str, known: &[(&str, &[&str])]) -> Result<(), String> {
+    pub(crate) fn check_rules(&self, key: &str, known: &[(&str, &[&str])]) -> Result<()> {
         for (name, text) in self.texts(key)? {
             let Some((_, words)) = known.iter().find(|(begin, _)| name.starts_with(begin)) else {
                 let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
@@ -84,7 +85,7 @@ impl ExpectedFile {
     }
 
     /// Checks that a figure, if the file defines it, is what is computed here.
-    pub(crate) fn check_definition(&self, figure: &str, known: &str) -> Result<(), String> {
+    pub(crate) fn check_definition(&self, figure: &str, known: &str) -> Result<()> {
         match self.root.get(figure).and_then(Value::as_str) {
             Some(text) if !text.split_whitespace().collect::<String>().contains(known) => {
                 Err(self.wrong(format!("`{figure}` is defined as `{text}`; only `{known}` is known")))
@@ -93,7 +94,7 @@ impl ExpectedFile {
         }
     }
 
-    pub(crate) fn tolerance(&self) -> Result<Tolerance, String> {
+    pub(crate) fn tolerance(&self) -> Result<Tolerance> {
         Tolerance::parse(self.get("tolerance")?).map_err(|what| self.wrong(what))
     }
 
@@ -108,7 +109,7 @@ impl ExpectedFile {
         policy: &str,
         row: &Map<String, Value>,
         ours: &Measures,
-    ) -> Result<Vec<ComparedFigure>, String> {
+    ) -> Result<Vec<ComparedFigure>> {
         let with = |prefix: &'static str| {
             row.iter().filter_map(move |(key, value)| Some((key.strip_prefix(prefix)?, value.as_f64()?)))
         };
@@ -130,7 +131,7 @@ impl ExpectedFile {
         figure: &str,
         published: f64,
         ours: &Measures,
-    ) -> Result<ComparedFigure, String> {
+    ) -> Result<ComparedFigure> {
         let Some(value) = ours.get(figure) else {
             let known = Measures::NAMES.join(", ");
             return Err(self.wrong(format!("`{policy}`: unknown figure `{figure}`; known are: {known}")));

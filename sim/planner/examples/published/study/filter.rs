@@ -1,6 +1,7 @@
 //! The rules by which a paper chose and repaired the rows of a log, read from sentences.
 
 use super::log::{ALLOCATED, LogRow, REQUESTED, REQUESTED_TIME, RUN};
+use anyhow::{Result, anyhow};
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum FilterRule {
@@ -43,7 +44,7 @@ const CUT: &str = "ifrequestedtime<runtime:runtime:=requestedtime";
 
 impl FilterRule {
     /// Reads a rule, such as `drop if run time (col 4) <= 0`.
-    pub(crate) fn parse(text: &str, processors: u32) -> Result<FilterRule, String> {
+    pub(crate) fn parse(text: &str, processors: u32) -> Result<FilterRule> {
         let plain: String = text.to_lowercase().split_whitespace().collect();
         if let Some(conditions) = text.trim().strip_prefix("drop if ") {
             let conditions = conditions.split(" or ").map(|one| Condition::parse(one, processors));
@@ -55,7 +56,7 @@ impl FilterRule {
             EITHER => Ok(FilterRule::EitherProcessors),
             "keeplogorder" => Ok(FilterRule::KeepOrder),
             _ if plain.starts_with(CUT) => Ok(FilterRule::CutAtLimit),
-            _ => Err(format!(
+            _ => Err(anyhow!(
                 "unknown filter rule `{text}`; known are `drop if NAME (col N) <= NUMBER or ...`, and the rules for \
                  missing processors, for run times beyond the request, and for the order of the log"
             )),
@@ -113,7 +114,7 @@ mod tests {
 
     #[test]
     fn rules_are_read_from_sentences() {
-        let parse = |text: &str| FilterRule::parse(text, 100);
+        let parse = |text: &str| FilterRule::parse(text, 100).map_err(|error| error.to_string());
         let wide = Condition { column: 5, is: FilterOperator::Above, value: 100.0 };
         let empty = Condition { column: 4, is: FilterOperator::AtMost, value: 0.0 };
         assert_eq!(

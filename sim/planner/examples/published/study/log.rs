@@ -1,5 +1,6 @@
 //! The jobs of a log in the Standard Workload Format, with all columns, since papers filter by them.
 
+use anyhow::{Result, anyhow};
 use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
@@ -41,14 +42,14 @@ pub(crate) fn seconds(seconds: f64) -> Micros {
     Micros((seconds.max(0.0) * 1e6).round() as u64)
 }
 
-pub(crate) fn open(path: &Path) -> Result<BufReader<File>, String> {
-    File::open(path).map(BufReader::new).map_err(|error| format!("{}: {error}", path.display()))
+pub(crate) fn open(path: &Path) -> Result<BufReader<File>> {
+    File::open(path).map(BufReader::new).map_err(|error| anyhow!("{}: {error}", path.display()))
 }
 
-pub(crate) fn read(path: &Path) -> Result<Vec<LogRow>, String> {
-    let rows = read_swf_rows(open(path)?).map_err(|error| format!("{}: {error}", path.display()))?;
+pub(crate) fn read(path: &Path) -> Result<Vec<LogRow>> {
+    let rows = read_swf_rows(open(path)?).map_err(|error| anyhow!("{}: {error}", path.display()))?;
     match rows.is_empty() {
-        true => Err(format!("{}: the log has no jobs", path.display())),
+        true => Err(anyhow!("{}: the log has no jobs", path.display())),
         false => Ok(rows.into_iter().map(LogRow).collect()),
     }
 }

@@ -12,6 +12,7 @@ mod schedule;
 mod tolerance;
 mod window_table;
 
+use anyhow::Result;
 use expected::ExpectedFile;
 use std::path::Path;
 use tolerance::Tolerance;
@@ -45,7 +46,7 @@ impl Comparison {
 }
 
 /// Replays the log by the rules of the expected results.
-pub(crate) fn compare(log: &Path, expected: &Path) -> Result<Comparison, String> {
+pub(crate) fn compare(log: &Path, expected: &Path) -> Result<Comparison> {
     let expected = ExpectedFile::open(expected)?;
     if expected.has("window_starts") {
         window_table::compare(log, &expected)

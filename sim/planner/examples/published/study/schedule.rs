@@ -4,6 +4,7 @@ use super::expected::ExpectedFile;
 use super::measures::Measures;
 use super::numbered::{Allocation, BackfillKind, NumberedMachines};
 use super::{ComparedFigure, Comparison, log};
+use anyhow::{Result, anyhow, bail};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tidegate_planner::outcome::JobOutcome;
@@ -27,17 +28,13 @@ struct BatsimJobs {
     runs: Vec<Micros>,
 }
 
-pub(crate) fn compare(list: &Path, expected: &ExpectedFile) -> Result<Comparison, String> {
+pub(crate) fn compare(list: &Path, expected: &ExpectedFile) -> Result<Comparison> {
     expected.check_rules("rules", &RULES)?;
     expected.check_definition("slowdown", "(wait+run)/run")?;
     let machines = expected.count("machines")?;
     let jobs = read_jobs(list)?;
     if let Some(at) = jobs.requests.iter().position(|job| job.processors > machines) {
-        return Err(format!(
-            "{}: job {} needs more than {machines} machines",
-            list.display(),
-            jobs.names[at]
-        ));
+        bail!("{}: job {} needs more than {machines} machines", list.display(), jobs.names[at]);
     }
     let tolerance = expected.tolerance()?;
     let mut rows = Vec::new();
@@ -84,9 +81,9 @@ fn schedule_beside(expected: &Path, policy: &str) -> Option<PathBuf> {
     Some(expected.with_file_name(format!("{name}{policy}.csv"))).filter(|schedule| schedule.is_file())
 }
 
-fn read_jobs(path: &Path) -> Result<BatsimJobs, String> {
+fn read_jobs(path: &Path) -> Result<BatsimJobs> {
     let trace = workload::read(log::open(path)?, &TraceOptions::default());
-    let trace = trace.map_err(|error| format!("{}: {error}", path.display()))?;
+    let trace = trace.map_err(|error| anyhow!("{}: {error}", path.display()))?;
     let request = |job: &WorkloadJob| Request {
         submitted: job.submitted,
         processors: job.processors(),
@@ -113,8 +110,8 @@ fn differing(
     places: &[Allocation],
     schedule: &Path,
     allowed: f64,
-) -> Result<usize, String> {
-    let published = read_schedule(schedule).map_err(|what| format!("{}: {what}", schedule.display()))?;
+) -> Result<usize> {
+    let published = read_schedule(schedule).map_err(|what| anyhow!("{}: {what}", schedule.display()))?;
     let same = |at: &usize| {
         let started = outcomes[*at].started.map_or(f64::NAN, |start| start.0 as f64 / 1e6);
         let found = published.get(&jobs.names[*at]);
@@ -127,21 +124,21 @@ fn differing(
 }
 
 /// When each job started, and on which machines, by its name.
-fn read_schedule(path: &Path) -> Result<BTreeMap<String, (f64, Vec<usize>)>, String> {
-    let mut table = csv::Reader::from_path(path).map_err(|error| error.to_string())?;
-    let header = table.headers().map_err(|error| error.to_string())?.clone();
+fn read_schedule(path: &Path) -> Result<BTreeMap<String, (f64, Vec<usize>)>> {
+    let mut table = csv::Reader::from_path(path)?;
+    let header = table.headers()?.clone();
     let column = |name: &str| {
-        header.iter().position(|known| known == name).ok_or_else(|| format!("no column `{name}`"))
+        header.iter().position(|known| known == name).ok_or_else(|| anyhow!("no column `{name}`"))
     };
     let (name, start, machines) = (column("job_id")?, column("start_s")?, column("machines")?);
     let mut jobs = BTreeMap::new();
     for row in table.records() {
-        let row = row.map_err(|error| error.to_string())?;
+        let row = row?;
         let place = row[start].parse().ok().zip(machine_numbers(&row[machines]));
         let line = row.position().map_or(0, csv::Position::line);
         jobs.insert(
             row[name].to_owned(),
-            place.ok_or_else(|| format!("line {line}: no start or no machines"))?,
+            place.ok_or_else(|| anyhow!("line {line}: no start or no machines"))?,
         );
     }
     Ok(jobs)

@@ -1,5 +1,6 @@
 //! How far a result may be from the published one, read from a sentence.
 
+use anyhow::{Context, Result, anyhow};
 use serde_json::Value;
 use std::fmt;
 
@@ -15,8 +16,8 @@ pub(crate) enum Tolerance {
 
 impl Tolerance {
     /// Takes the first of `1e-9 relative`, `2 %`, `within 1e-3 s` and `published decimals` in the text.
-    pub(crate) fn parse(value: &Value) -> Result<Tolerance, String> {
-        let text = value.as_str().ok_or("`tolerance` must be a text, such as `exact to 1e-9 relative`")?;
+    pub(crate) fn parse(value: &Value) -> Result<Tolerance> {
+        let text = value.as_str().context("`tolerance` must be a text, such as `exact to 1e-9 relative`")?;
         let words: Vec<&str> = text.split([' ', ';', ',']).filter(|word| !word.is_empty()).collect();
         let number = |word: &str| word.parse::<f64>().ok().filter(|number| *number >= 0.0);
         let found = words.windows(2).enumerate().find_map(|(at, pair)| match pair {
@@ -27,7 +28,7 @@ impl Tolerance {
             _ => None,
         });
         found.ok_or_else(|| {
-            format!(
+            anyhow!(
                 "`tolerance` says `{text}`, which has none of `NUMBER relative`, `NUMBER %`, `within NUMBER s` \
                  and `published decimals`"
             )
@@ -65,7 +66,7 @@ mod tests {
 
     #[test]
     fn tolerances_are_read_from_sentences() {
-        let parse = |text: &str| Tolerance::parse(&Value::from(text));
+        let parse = |text: &str| Tolerance::parse(&Value::from(text)).map_err(|error| error.to_string());
         assert_eq!(parse("exact to 1e-9 relative; otherwise accept 2 %"), Ok(Tolerance::Relative(1e-9)));
         assert_eq!(parse("accept 2 % here"), Ok(Tolerance::Relative(0.02)));
         assert_eq!(parse("all 801 start times within 1e-3 s and more"), Ok(Tolerance::Absolute(1e-3)));

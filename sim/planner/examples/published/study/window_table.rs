@@ -5,6 +5,7 @@ use super::expected::ExpectedFile;
 use super::log::{ALLOCATED, LogRow, NUMBER, REQUESTED, REQUESTED_TIME, RUN, SUBMIT};
 use super::measures::Measures;
 use super::{Comparison, log};
+use anyhow::Result;
 use serde_json::Value;
 use std::path::Path;
 use tidegate_planner::policies::request::f1;
@@ -41,7 +42,7 @@ fn seconds(time: Micros) -> f64 {
     time.0 as f64 / 1e6
 }
 
-pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison, String> {
+pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison> {
     expected.check_rules("semantics", &RULES)?;
     let processors = expected.count("procs")?;
     let jobs = numbered_jobs(log::read(log)?);
@@ -74,7 +75,7 @@ pub(crate) fn compare(log: &Path, expected: &ExpectedFile) -> Result<Comparison,
 }
 
 /// The file may explain a formula behind it.
-fn check_formula(policy: &str, known: &str, expected: &ExpectedFile) -> Result<(), String> {
+fn check_formula(policy: &str, known: &str, expected: &ExpectedFile) -> Result<()> {
     let plain = |text: &str| text.split_whitespace().collect::<String>();
     let formulas = expected.get("semantics").ok().and_then(|rules| rules.get("keys"));
     match formulas.and_then(|formulas| formulas.get(policy)).and_then(Value::as_str) {
@@ -104,7 +105,7 @@ fn numbered_jobs(mut rows: Vec<LogRow>) -> Vec<(Request, Micros)> {
 fn windows<'a>(
     jobs: &'a [(Request, Micros)],
     expected: &ExpectedFile,
-) -> Result<Vec<&'a [(Request, Micros)]>, String> {
+) -> Result<Vec<&'a [(Request, Micros)]>> {
     let length = expected.count("window_len")? as usize;
     let window = |start: &Value| {
         let start = start.as_u64().and_then(|start| usize::try_from(start).ok());

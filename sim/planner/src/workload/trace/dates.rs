@@ -28,16 +28,19 @@ impl fmt::Display for DateOrder {
     }
 }
 
-impl FromStr for DateOrder {
-    type Err = String;
+/// The text names no order of dates.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("write `day-first` for dates such as 31/12/2026, or `month-first` for 12/31/2026")]
+pub struct UnknownDateOrder;
 
-    fn from_str(text: &str) -> Result<DateOrder, String> {
+impl FromStr for DateOrder {
+    type Err = UnknownDateOrder;
+
+    fn from_str(text: &str) -> Result<DateOrder, UnknownDateOrder> {
         match text {
             "day-first" => Ok(DateOrder::DayFirst),
             "month-first" => Ok(DateOrder::MonthFirst),
-            _ => {
-                Err("write `day-first` for dates such as 31/12/2026, or `month-first` for 12/31/2026".into())
-            }
+            _ => Err(UnknownDateOrder),
         }
     }
 }

@@ -216,7 +216,7 @@ fn formats_can_be_named() {
     let error = read(TABLE.as_bytes(), &options).unwrap_err().to_string();
     assert!(error.starts_with("line 1, column `1`: `job_id` is not a number"), "{error}");
     assert_eq!(
-        "xls".parse::<TraceFormat>().unwrap_err(),
+        "xls".parse::<TraceFormat>().unwrap_err().to_string(),
         "`xls` is no format of traces; the formats are swf, sacct, table and json"
     );
 }
