@@ -1,7 +1,7 @@
 //! A run as a client submits it, shared by the log, the state and the API.
 //!
-//! [`Submit`] and [`Scheduling`] stay as they were in the first release, because programs build them field by field.
-//! Later settings are fields of [`JobSettings`].
+//! Programs build [`Submit`] and [`Scheduling`] field by field, so these two are closed. [`JobSettings`] begins with
+//! its defaults, and is the place for a new setting.
 
 use crate::ids::ContentId;
 use crate::machine::Labels;
@@ -13,13 +13,11 @@ use serde::{Deserialize, Serialize};
 /// The latest moment that can be written as text. What is kept until then is kept for ever.
 pub const FOR_EVER: WallMicros = WallMicros(253_402_300_799_999_000);
 
-/// A submission, with settings that were added after the first release.
+/// A submission with its optional settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Job {
-    /// The settings of the first release.
     pub submit: Submit,
-    /// Settings that were added later.
     pub settings: JobSettings,
 }
 
@@ -36,8 +34,7 @@ impl From<Submit> for Job {
     }
 }
 
-/// Settings that were added after the first release. They are stored by position: a new field comes
-/// last, with `#[serde(default)]`.
+/// The optional settings of a run. The state keeps them only for runs that have some.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobSettings {
@@ -69,7 +66,7 @@ pub enum RunSetting {
     MaxConcurrent(Option<u32>),
 }
 
-/// A submission with the settings of the first release. `body` holds what the scheduler does not need.
+/// What every run says about itself. `body` holds what the scheduler does not need.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Submit {
     /// Chosen by the client: the run's identity and its idempotency key.

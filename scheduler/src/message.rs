@@ -5,7 +5,6 @@ use crate::ids::{ContentId, Fence, Slot};
 use crate::job::OnDisconnect;
 use crate::resources::Resources;
 use crate::time::{Millis, WallMicros};
-use serde::ser::{SerializeStruct, Serializer};
 use serde::{Deserialize, Serialize};
 
 /// A message to an agent.
@@ -66,37 +65,6 @@ pub struct Assignment {
     /// The Unix user under which it executes; that of the agent when absent.
     #[serde(default)]
     pub unix_user: Option<Box<str>>,
-}
-
-/// Agents of the first release refuse messages with more fields than they know. So the last fields are sent only up to the last
-/// one that says something.
-impl Serialize for Assignment {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let has_user = self.unix_user.is_some();
-        let has_lease = self.is_leased || has_user;
-        let count = 13 + usize::from(has_lease) + usize::from(has_user);
-        let mut fields = serializer.serialize_struct("Assignment", count)?;
-        fields.serialize_field("fence", &self.fence)?;
-        fields.serialize_field("slot", &self.slot)?;
-        fields.serialize_field("count", &self.count)?;
-        fields.serialize_field("run", &self.run)?;
-        fields.serialize_field("workspace", &self.workspace)?;
-        fields.serialize_field("attempt", &self.attempt)?;
-        fields.serialize_field("resources", &self.resources)?;
-        fields.serialize_field("devices", &self.devices)?;
-        fields.serialize_field("checkpoint", &self.checkpoint)?;
-        fields.serialize_field("gang", &self.gang)?;
-        fields.serialize_field("body", &self.body)?;
-        fields.serialize_field("on_disconnect", &self.on_disconnect)?;
-        fields.serialize_field("grace", &self.grace)?;
-        if has_lease {
-            fields.serialize_field("is_leased", &self.is_leased)?;
-        }
-        if has_user {
-            fields.serialize_field("unix_user", &self.unix_user)?;
-        }
-        fields.end()
-    }
 }
 
 /// How the members of a gang find each other. An element's number is its rank.
@@ -255,42 +223,6 @@ impl std::fmt::Display for End {
             End::Stopped => write!(f, "stopped"),
             End::CannotStart { reason } => write!(f, "could not start: {reason}"),
             End::System { reason } => write!(f, "system failure: {reason}"),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::ids::RunId;
-    use crate::stored;
-
-    #[test]
-    fn an_assignment_is_sent_as_in_the_first_release_if_it_needs_no_more() {
-        let assignment = |is_leased, unix_user: Option<&str>| Assignment {
-            fence: Fence(1),
-            slot: Slot { run: RunId(2), element: 0 },
-            count: 1,
-            run: "r".into(),
-            workspace: "w".into(),
-            attempt: 1,
-            resources: Resources::default(),
-            devices: Devices::default(),
-            checkpoint: None,
-            gang: None,
-            body: ContentId([0; 32]),
-            on_disconnect: OnDisconnect::Continue,
-            grace: Millis(50),
-            is_leased,
-            unix_user: unix_user.map(Into::into),
-        };
-        for (is_leased, unix_user, fields) in
-            [(false, None, 13), (true, None, 14), (false, Some("ann"), 15), (true, Some("ann"), 15)]
-        {
-            let sent = stored::write(&assignment(is_leased, unix_user));
-            // In MessagePack, an array of up to 15 begins with 0x90 and its length.
-            assert_eq!(sent[0], 0x90 + fields);
-            assert_eq!(stored::read::<Assignment>(&sent).unwrap(), assignment(is_leased, unix_user));
         }
     }
 }

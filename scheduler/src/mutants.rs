@@ -146,7 +146,7 @@ pub enum Mutant {
     TellTooEarly,
     /// A snapshot omits the settings of runs.
     DropSettings,
-    /// A run that is submitted as in the first release gets the settings of the previous run.
+    /// A run that is submitted without settings gets the settings of the previous run.
     InheritSettings,
     /// A run rises to the next band after a minute instead of a day.
     RiseEarly,

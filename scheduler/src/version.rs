@@ -10,8 +10,8 @@ use thiserror::Error;
 /// The version that every release supports. New clusters begin with it.
 pub const FIRST: u32 = 1;
 
-/// From this version on runs have [settings](crate::job::JobSettings) that the first release did not know, and
-/// history gets the settings of pools that change.
+/// From this version on runs have [settings](crate::job::JobSettings), and history
+/// gets the settings of pools that change.
 pub const JOB_SETTINGS: u32 = 2;
 
 /// From this version on clients hold, change and delete runs, and drain nodes and pools.

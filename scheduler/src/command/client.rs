@@ -54,7 +54,7 @@ pub enum ClientCommand {
         /// `None` removes the allowance.
         allowance: Option<Allowance>,
     },
-    /// Submits a run with settings that the first release did not know.
+    /// Submits a run with optional settings.
     SubmitJob(Box<Job>),
     /// Sets until when an ended run, its logs and its outputs are kept.
     Keep {

@@ -37,7 +37,8 @@ mod victims;
 
 use crate::ids::PoolId;
 use crate::index::{Index, TakenCapacity};
-/// The former path of [`packing`](crate::packing).
+/// The name of [`packing`](crate::packing) at release 0037fe1.
+#[doc(hidden)]
 pub use crate::packing as pack;
 pub(crate) use deadlines::behind_at;
 pub(crate) use node_count::elements_per_node;

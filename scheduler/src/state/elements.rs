@@ -5,8 +5,7 @@
 
 use crate::event::Ending;
 use crate::ids::Fence;
-use serde::ser::SerializeStruct;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Range;
 use std::sync::Arc;
@@ -70,62 +69,23 @@ impl Iterator for Waiting<'_> {
 /// All elements of one run.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Elements {
-    count: u32,
+    pub(crate) count: u32,
     /// The first element that never left the queue.
-    next: u32,
+    pub(crate) next: u32,
     /// Elements from here on were cancelled before they left the queue.
-    cut: Option<u32>,
-    returned: BTreeMap<u32, Tries>,
-    placed: BTreeMap<u32, Fence>,
-    ended: EndedMap,
-    completed: u32,
-    failed: u32,
-    canceled: u32,
-    /// Whether they were cancelled because the run was not needed. Set
-    /// from [`JOB_SETTINGS`](crate::version::JOB_SETTINGS) on.
+    pub(crate) cut: Option<u32>,
+    pub(crate) returned: BTreeMap<u32, Tries>,
+    pub(crate) placed: BTreeMap<u32, Fence>,
+    pub(crate) ended: EndedMap,
+    pub(crate) completed: u32,
+    pub(crate) failed: u32,
+    pub(crate) canceled: u32,
+    /// Whether they were cancelled because the run was not needed.
     #[serde(default)]
-    not_needed: bool,
-    /// Whether a client holds the run. Set from [`HOLD_AND_DRAIN`](crate::version::HOLD_AND_DRAIN) on.
+    pub(crate) not_needed: bool,
+    /// Whether a client holds the run.
     #[serde(default)]
-    held: bool,
-}
-
-/// Omits the last fields while they are false: the first release cannot read them. Fields are stored by position, so a
-/// field is written if a later one is.
-impl Serialize for Elements {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Elements {
-            count,
-            next,
-            cut,
-            returned,
-            placed,
-            ended,
-            completed,
-            failed,
-            canceled,
-            not_needed,
-            held,
-        } = self;
-        let later = if *held { 2 } else { usize::from(*not_needed) };
-        let mut fields = serializer.serialize_struct("Elements", 9 + later)?;
-        fields.serialize_field("count", count)?;
-        fields.serialize_field("next", next)?;
-        fields.serialize_field("cut", cut)?;
-        fields.serialize_field("returned", returned)?;
-        fields.serialize_field("placed", placed)?;
-        fields.serialize_field("ended", ended)?;
-        fields.serialize_field("completed", completed)?;
-        fields.serialize_field("failed", failed)?;
-        fields.serialize_field("canceled", canceled)?;
-        if later > 0 {
-            fields.serialize_field("not_needed", not_needed)?;
-        }
-        if later > 1 {
-            fields.serialize_field("held", held)?;
-        }
-        fields.end()
-    }
+    pub(crate) held: bool,
 }
 
 impl Elements {
@@ -424,7 +384,7 @@ const PER_PAGE: usize = 1024;
 
 /// Two bits for each element, in pages that forks share. A page exists only if one of its elements has ended.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct EndedMap(BTreeMap<u32, Arc<Vec<u8>>>);
+pub(crate) struct EndedMap(BTreeMap<u32, Arc<Vec<u8>>>);
 
 impl EndedMap {
     fn get(&self, element: u32) -> Option<Ending> {

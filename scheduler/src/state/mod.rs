@@ -6,7 +6,6 @@ pub mod authority;
 pub mod check;
 pub mod deadline;
 pub mod elements;
-mod encoding;
 pub mod environments;
 pub mod idempotency_keys;
 pub mod machines;
@@ -66,29 +65,21 @@ pub struct State {
     pub(crate) next_controller: u64,
     pub(crate) controllers: PageMap<ControllerId, Controller>,
     pub(crate) keys: idempotency_keys::IdempotencyKeys,
-    /// Empty in the first machine version.
     #[serde(default)]
     pub(crate) settings: settings::SettingsOfRuns,
     /// The pools that clients drained, each with the reason.
-    /// Empty before [`HOLD_AND_DRAIN`](version::HOLD_AND_DRAIN).
     #[serde(default)]
     pub(crate) drained_pools: PageMap<PoolId, String>,
-    /// Empty before [`SECRETS`](version::SECRETS).
     #[serde(default)]
     pub(crate) secrets: secrets::Secrets,
-    /// Empty before [`MACHINES`](version::MACHINES).
     #[serde(default)]
     pub(crate) machines: machines::Machines,
-    /// Empty before [`USERS`](version::USERS).
     #[serde(default)]
     pub(crate) users: users::Users,
-    /// Empty before [`USERS`](version::USERS).
     #[serde(default)]
     pub(crate) usage: usage::UsageByMonth,
-    /// Empty before [`AUTHORITY_RENEWAL`](version::AUTHORITY_RENEWAL).
     #[serde(default)]
     pub(crate) authority: authority::Authority,
-    /// Empty before [`ENVIRONMENTS`](version::ENVIRONMENTS).
     #[serde(default)]
     pub(crate) assets: assets::Assets,
 }
@@ -266,7 +257,7 @@ impl State {
         self.runs.find(self.workspace(workspace)?, name)
     }
 
-    /// The settings of a run that the first release did not know; `None` if all are defaults.
+    /// The optional settings of a run; `None` if all are defaults.
     pub fn settings(&self, run: RunId) -> Option<&JobSettings> {
         self.settings.of(run)
     }

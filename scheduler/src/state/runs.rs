@@ -88,7 +88,7 @@ pub struct RunExtras {
     pub moved_from: Option<PoolId>,
     /// The newest checkpoint of each element that has one.
     pub checkpoints: BTreeMap<u32, Checkpoint>,
-    /// See [`requirement_hash`](crate::machine::requirement_hash). Omitted while it is 0: the first release cannot read it.
+    /// See [`requirement_hash`](crate::machine::requirement_hash). 0 if the run requires no labels.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub require: u64,
 }

@@ -4,6 +4,7 @@
 //!
 //! - A new field comes last in its struct or variant, with `#[serde(default)]`. A missing field gets its default, and
 //!   unknown fields are skipped.
+//! - Until the [machine version](crate::version) rises, a new field stays empty and is not written: see `layouts.rs`.
 //! - A field is never removed, moved or given another type.
 //! - A variant keeps its stored name. If it is renamed in the code, it gets `#[serde(rename = "...")]`.
 //! - An unknown variant is refused by name and nothing is changed, because its effect is unknown.
@@ -12,6 +13,7 @@
 //! time to read.
 
 mod environments;
+mod layouts;
 mod read;
 
 pub use read::Unreadable;

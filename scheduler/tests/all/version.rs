@@ -78,7 +78,7 @@ fn an_eviction_with_notice_counts_once_from_the_second_version_on() {
         }
         state.pool(PoolId(1)).map(|pool| pool.evictions)
     };
-    assert_eq!(evictions(State::founded(&[1])), Some(2), "as the first release computes it");
+    assert_eq!(evictions(State::founded(&[1])), Some(2), "as machine version 1 computes it");
     assert_eq!(evictions(State::new()), Some(1));
 }
 
@@ -94,7 +94,7 @@ fn pools_note_the_end_of_their_last_run_from_the_second_version_on() {
         apply(&mut state, Command::Client { key: None, command });
     }
     let last_end = |state: &State| state.pool(PoolId(1)).map(|pool| pool.last_end);
-    assert_eq!(last_end(&state), Some(Millis(0)), "the first release cannot read it");
+    assert_eq!(last_end(&state), Some(Millis(0)), "machine version 1 cannot read it");
     report_version(&mut state, 1, LAST_ENDS);
     apply(&mut state, Command::Plan(PlanCommand::RaiseVersion { to: LAST_ENDS }));
     assert_eq!(last_end(&state), Some(Millis(7)), "the run may have ended just now");

@@ -1,0 +1,136 @@
+//! The layouts that releases of machine version 1 can read.
+//!
+//! Those releases refuse a value with more fields than they know, and a later field is empty as long as one of them is in
+//! the cluster. So a value is written only up to its last field that says something. A type with a single later field
+//! needs no line here: `skip_serializing_if` does the same.
+
+use crate::message::Assignment;
+use crate::state::State;
+use crate::state::elements::Elements;
+use serde::ser::{Serialize, SerializeStruct, Serializer};
+
+/// Implements `Serialize`. Fields are stored by position, so one is written if a later one is. Every field must be named.
+macro_rules! layout {
+    ($name:ident always { $($first:ident),+ } then { $($later:ident if $is_filled:expr),+ $(,)? }) => {
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                let $name { $($first,)+ $($later),+ } = self;
+                let later = [$($is_filled),+].iter().rposition(|filled| *filled).map_or(0, |last| last + 1);
+                let count = [$(stringify!($first)),+].len() + later;
+                let mut fields = serializer.serialize_struct(stringify!($name), count)?;
+                $(fields.serialize_field(stringify!($first), $first)?;)+
+                let mut left = 0..later;
+                $(if left.next().is_some() {
+                    fields.serialize_field(stringify!($later), $later)?;
+                })+
+                fields.end()
+            }
+        }
+    };
+}
+
+layout!(State always {
+    version, now, wall, applied, refused, next_workspace, next_pool, next_node, workspaces, pools, nodes, quota, runs,
+    attempts, dependents, scarce, next_controller, controllers, keys
+} then {
+    settings if !settings.is_empty(),
+    drained_pools if !drained_pools.is_empty(),
+    secrets if !secrets.is_empty(),
+    machines if !machines.is_empty(),
+    users if !users.is_empty(),
+    usage if !usage.is_empty(),
+    authority if !authority.is_empty(),
+    assets if !assets.is_empty(),
+});
+
+layout!(Elements always { count, next, cut, returned, placed, ended, completed, failed, canceled } then {
+    not_needed if *not_needed,
+    held if *held,
+});
+
+layout!(Assignment always {
+    fence, slot, count, run, workspace, attempt, resources, devices, checkpoint, gang, body, on_disconnect, grace
+} then {
+    is_leased if *is_leased,
+    unix_user if unix_user.is_some(),
+});
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::authority::NewAuthority;
+    use crate::command::AssetCommand;
+    use crate::gpus::Devices;
+    use crate::ids::{ContentId, Fence, NodeId, PoolId, RunId, Slot};
+    use crate::job::{JobSettings, OnDisconnect};
+    use crate::resources::Resources;
+    use crate::stored;
+    use crate::time::{Millis, WallMicros};
+
+    #[test]
+    fn later_fields_are_read_back_whichever_of_them_is_empty() {
+        let first = State::new().encode().len();
+        for filled in 0..64_u8 {
+            let mut state = State::new();
+            if filled & 1 != 0 {
+                let settings = JobSettings { owner: Some("ann".into()), ..JobSettings::default() };
+                state.settings.add(RunId(1), &settings);
+            }
+            if filled & 2 != 0 {
+                state.drained_pools.insert(PoolId(1), "new disks".into());
+            }
+            if filled & 4 != 0 {
+                let stored = state.secrets.set("default", "token", &[1], &[2], WallMicros(3));
+                stored.expect("the state has no key yet");
+            }
+            if filled & 8 != 0 {
+                state.machines.add_pool(PoolId(1));
+            }
+            if filled & 16 != 0 {
+                let (id, sealed) = (ContentId([4; 32]), vec![5]);
+                let new = NewAuthority { id, sealed, secrets_key: Vec::new(), new_secrets_key: Vec::new() };
+                state.authority.begin(&new, Millis(6), [NodeId(7)].into_iter());
+            }
+            if filled & 32 != 0 {
+                let added = state.assets.apply(
+                    &AssetCommand::add_environment("default", "torch", None, b"{}"),
+                    0,
+                    WallMicros(8),
+                );
+                added.expect("there is no other environment");
+            }
+            let image = state.encode();
+            assert_eq!(image.len() > first, filled != 0, "{filled:b}");
+            assert_eq!(State::decode(&image).ok().as_ref(), Some(&state), "{filled:b}");
+        }
+    }
+
+    #[test]
+    fn an_assignment_is_sent_without_the_last_fields_that_are_empty() {
+        let assignment = |is_leased, unix_user: Option<&str>| Assignment {
+            fence: Fence(1),
+            slot: Slot { run: RunId(2), element: 0 },
+            count: 1,
+            run: "r".into(),
+            workspace: "w".into(),
+            attempt: 1,
+            resources: Resources::default(),
+            devices: Devices::default(),
+            checkpoint: None,
+            gang: None,
+            body: ContentId([0; 32]),
+            on_disconnect: OnDisconnect::Continue,
+            grace: Millis(50),
+            is_leased,
+            unix_user: unix_user.map(Into::into),
+        };
+        for (is_leased, unix_user, fields) in
+            [(false, None, 13), (true, None, 14), (false, Some("ann"), 15), (true, Some("ann"), 15)]
+        {
+            let sent = stored::write(&assignment(is_leased, unix_user));
+            // In MessagePack, an array of up to 15 begins with 0x90 and its length.
+            assert_eq!(sent[0], 0x90 + fields);
+            assert_eq!(stored::read::<Assignment>(&sent).unwrap(), assignment(is_leased, unix_user));
+        }
+    }
+}
