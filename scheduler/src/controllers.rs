@@ -15,7 +15,7 @@ pub struct ControllerCard {
     /// The highest machine version that it supports; 0 until reported, and for releases that do not report it.
     #[serde(default)]
     pub supports: u32,
-    /// The renewed authority that it has stored. Older releases cannot read a card with it, so it is absent until all controllers
+    /// The renewed CA that it has stored. Older releases cannot read member info with it, so it is absent until all controllers
     /// have a newer one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<ContentId>,

@@ -66,8 +66,8 @@ pub struct Core {
     pub(crate) watch: NodeMonitor,
     pub(crate) effects: VecDeque<Effect>,
     pub(crate) moment: Moment,
-    /// Cards that controllers have sent to this one.
-    pub(crate) cards: BTreeMap<ControllerId, ControllerCard>,
+    /// Member info that controllers have sent to this one.
+    pub(crate) member_info: BTreeMap<ControllerId, ControllerCard>,
     pub(crate) reads: PendingReads,
     pub(crate) snapshots: SnapshotSchedule,
     waiting: VecDeque<(Command, Option<ClientToken>)>,
@@ -117,7 +117,7 @@ impl Core {
             watch: NodeMonitor::default(),
             effects: VecDeque::from([Effect::Members]),
             moment,
-            cards: BTreeMap::new(),
+            member_info: BTreeMap::new(),
             reads: PendingReads::new(member.id, moment),
             snapshots: SnapshotSchedule::after(newest),
             waiting: VecDeque::new(),

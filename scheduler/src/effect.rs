@@ -25,7 +25,7 @@ pub enum Effect {
     Lead { term: u64 },
     /// This controller no longer leads: let go of all providers, but do not delete any node.
     Follow,
-    /// The table of controllers, the members of the group or the cluster's certificate authority may have changed.
+    /// The table of controllers, the members of the group or the cluster's CA may have changed.
     Members,
     /// A snapshot from another controller replaced the state: fetch history up to this index.
     Installed { index: u64 },

@@ -65,7 +65,7 @@ pub enum Input {
     PeerUnreachable {
         peer: u64,
     },
-    /// A controller reports its card. Also sent once for this controller itself.
+    /// A controller reports its member info. Also sent once for this controller itself.
     PeerSaid {
         peer: ControllerId,
         card: ControllerCard,
@@ -99,10 +99,10 @@ pub enum Input {
         node: NodeId,
         message: FromWorker,
     },
-    /// The certificate that an agent shows. Needed while the cluster's authority is renewed.
+    /// The certificate that an agent shows. Needed while the cluster's CA is renewed.
     WorkerCertified {
         node: NodeId,
-        /// The authority that has issued it.
+        /// The CA that has issued it.
         authority: ContentId,
     },
     /// A connection to an agent ended. This alone has no effect: the node's lease decides.

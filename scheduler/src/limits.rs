@@ -111,7 +111,7 @@ pub mod agreed {
     pub const ASSET_LABEL_BYTES: usize = 16 << 10;
     /// The most blobs that a version of an asset keeps. A folder counts once.
     pub const KEPT_BLOBS: usize = 1000;
-    /// The most bytes of an encrypted certificate authority.
+    /// The most bytes of an encrypted CA.
     pub const AUTHORITY_BYTES: usize = 64 << 10;
     /// How much less memory a machine may have than its nodes should offer together.
     pub const MISSING_MEMORY_PERCENT: u64 = 6;

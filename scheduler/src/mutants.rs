@@ -292,8 +292,8 @@ mod switch {
         static ACTIVE: Cell<Option<Mutant>> = const { Cell::new(None) };
     }
 
-    /// Calls `play` with this mutant switched on for this thread.
-    pub fn with<T>(mutant: Option<Mutant>, play: impl FnOnce() -> T) -> T {
+    /// Calls `simulate` with this mutant switched on for this thread.
+    pub fn with<T>(mutant: Option<Mutant>, simulation: impl FnOnce() -> T) -> T {
         struct Restore(Option<Mutant>);
         impl Drop for Restore {
             fn drop(&mut self) {
@@ -301,7 +301,7 @@ mod switch {
             }
         }
         let _restore = Restore(ACTIVE.replace(mutant));
-        play()
+        simulate()
     }
 
     pub(crate) fn is(mutant: Mutant) -> bool {

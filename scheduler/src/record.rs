@@ -134,7 +134,7 @@ pub struct Replayed {
 
 impl Replay {
     /// Replays the next line and compares it with the record.
-    pub fn play(&mut self, line: Recorded) -> Result<(), Diverged> {
+    pub fn step(&mut self, line: Recorded) -> Result<(), Diverged> {
         self.lines += 1;
         let at = self.lines;
         match line {

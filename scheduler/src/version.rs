@@ -35,7 +35,7 @@ pub const EVICTIONS_ONCE: u32 = 2;
 /// From this version on a pool notes when its last run ended.
 pub const LAST_ENDS: u32 = 2;
 
-/// From this version on the cluster's certificate authority can be renewed.
+/// From this version on the cluster's CA can be renewed.
 pub const AUTHORITY_RENEWAL: u32 = 2;
 
 /// From this version on workspaces have environments.

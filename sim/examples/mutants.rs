@@ -1,4 +1,4 @@
-//! Switches on each known bug in turn, and plays seeds until the simulator finds it. A bug that no seed
+//! Switches on each known bug in turn, and simulates seeds until the simulator finds it. A bug that no seed
 //! finds shows a promise that nothing checks. Needs the feature `mutants`.
 //!
 //! ```text
@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::sync::OnceLock;
 use std::time::Instant;
 use tidegate_scheduler::mutants::Mutant;
-use tidegate_sim::{PlayOptions, PlayResult, PlayVerdict, Sweep};
+use tidegate_sim::{SimulationOptions, SimulationResult, SimulationVerdict, Sweep};
 
 fn main() -> ExitCode {
     let mut words = std::env::args().skip(1);
@@ -44,16 +44,17 @@ fn main() -> ExitCode {
     }
 }
 
-/// Plays seeds on all processors until one shows the bug. Returns that seed, and how the bug showed.
+/// Simulates seeds on all processors until one shows the bug. Returns that seed, and how the bug showed.
 fn hunt(mutant: Mutant, first: u64, seeds: u64) -> Option<(String, String)> {
-    let sweep = Sweep::new(first, seeds, PlayOptions { mutant: Some(mutant), ..PlayOptions::default() });
+    let sweep =
+        Sweep::new(first, seeds, SimulationOptions { mutant: Some(mutant), ..SimulationOptions::default() });
     let found = OnceLock::new();
     let search = || {
         while found.get().is_none()
-            && let Some(played) = sweep.play_next()
+            && let Some(simulated) = sweep.simulate_next()
         {
-            if let Some(how) = shown_as(&played) {
-                found.get_or_init(|| (played.seed.to_string(), how));
+            if let Some(how) = shown_as(&simulated) {
+                found.get_or_init(|| (simulated.seed.to_string(), how));
             }
         }
     };
@@ -62,12 +63,12 @@ fn hunt(mutant: Mutant, first: u64, seeds: u64) -> Option<(String, String)> {
     found.into_inner()
 }
 
-fn shown_as(played: &PlayResult) -> Option<String> {
-    match &played.verdict {
-        PlayVerdict::Kept => None,
-        PlayVerdict::Crashed { .. } => Some("crash".to_owned()),
-        PlayVerdict::Stuck { what } => Some(format!("stuck: {}", title(what))),
-        PlayVerdict::Wrong { broken } => Some(format!("wrong: {}", title(broken))),
+fn shown_as(simulated: &SimulationResult) -> Option<String> {
+    match &simulated.verdict {
+        SimulationVerdict::Kept => None,
+        SimulationVerdict::Crashed { .. } => Some("crash".to_owned()),
+        SimulationVerdict::Stuck { what } => Some(format!("stuck: {}", title(what))),
+        SimulationVerdict::Wrong { broken } => Some(format!("wrong: {}", title(broken))),
     }
 }
 

@@ -315,8 +315,9 @@ impl SimulatedAgent {
         let saved = self.save(now);
         match self.current {
             Some(link) => {
-                let news = saved.into_iter().chain([FromWorker::Heartbeat]).chain(self.ask_for_lease(now));
-                news.map(|message| AgentAction::Send { link, message }).collect()
+                let messages =
+                    saved.into_iter().chain([FromWorker::Heartbeat]).chain(self.ask_for_lease(now));
+                messages.map(|message| AgentAction::Send { link, message }).collect()
             }
             None if now.since(self.heard) >= LEASE => self.stop_on_disconnect(now),
             None => Vec::new(),
@@ -325,17 +326,17 @@ impl SimulatedAgent {
 
     /// Saves the checkpoints that are due.
     fn save(&mut self, now: Micros) -> Vec<FromWorker> {
-        let mut news = Vec::new();
+        let mut messages = Vec::new();
         for (fence, attempt) in
             self.attempts.iter_mut().filter(|(_, attempt)| attempt.phase == Phase::Running)
         {
             let (number, last) = attempt.saved.map_or((0, attempt.started), |saved| (saved.number, saved.at));
             if attempt.script.saves.is_some_and(|every| now.since(last) >= every) {
                 attempt.saved = Some(SavedCheckpoint { number: number + 1, at: now, is_known: false });
-                news.push(FromWorker::Checkpoint { fence: *fence, content: content(*fence, number + 1) });
+                messages.push(FromWorker::Checkpoint { fence: *fence, content: content(*fence, number + 1) });
             }
         }
-        news
+        messages
     }
 
     fn stop_on_disconnect(&mut self, now: Micros) -> Vec<AgentAction> {

@@ -5,7 +5,7 @@ use tidegate_sim_base::Micros;
 
 /// The rate of an exact clock, in millionths.
 pub const TRUE_RATE: u64 = 1_000_000;
-/// Start of the wall clock in every play: five minutes before midnight UTC, so that each play sees a day end.
+/// Start of the wall clock in every simulation: five minutes before midnight UTC, so that each simulation sees a day end.
 const WALL_BEGINS: u64 = 1_700_006_100_000_000;
 
 /// The clocks of one host: a monotonic clock that may run fast or slow, and a wall clock that may also jump.

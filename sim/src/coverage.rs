@@ -1,4 +1,4 @@
-//! What happened in plays. A sweep in which something never happened proves nothing about it.
+//! What happened in simulations. A sweep in which something never happened proves nothing about it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -78,7 +78,7 @@ marks! {
     Backfilled = "something passed a run for which nodes are kept", true;
     OrderChanged = "a pool's order changed while runs waited", true;
     PoolMoved = "a pool with nodes went to another team", true;
-    /// A run is promoted after it has waited for a day; no play lasts that long.
+    /// A run is promoted after it has waited for a day; no simulation lasts that long.
     RunPromoted = "a run rose to the next band", false;
     FullDisk = "a full disk refused work", true;
     OrphanReaped = "a VM that nobody knew was reaped", true;
@@ -127,7 +127,7 @@ impl Coverage {
         self.faults.get(name).copied().unwrap_or_default()
     }
 
-    /// Adds the counts of another play.
+    /// Adds the counts of another simulation.
     pub fn add(&mut self, other: &Coverage) {
         for (mark, count) in &other.seen {
             *self.seen.entry(*mark).or_default() += count;

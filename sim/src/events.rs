@@ -1,4 +1,4 @@
-//! The events of a play.
+//! The events of a simulation.
 
 use crate::network::SimulatedHost;
 use tidegate_scheduler::command::ClientCommand;

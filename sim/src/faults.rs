@@ -1,4 +1,4 @@
-//! Faults: their kinds, and their schedule, which is drawn before the play begins so that single faults can
+//! Faults: their kinds, and their schedule, which is drawn before the simulation begins so that single faults can
 //! be left out.
 
 mod kinds;
@@ -22,7 +22,7 @@ pub struct ScheduledFault {
     pub dice: u64,
 }
 
-/// Draws the faults of a play whose first phase lasts `span`. `gaps` has the mean time between two faults of a kind.
+/// Draws the faults of a simulation whose first phase lasts `span`. `gaps` has the mean time between two faults of a kind.
 pub fn schedule(seed: u64, gaps: &BTreeMap<FaultKind, Micros>, span: Micros) -> Vec<ScheduledFault> {
     let mut faults = Vec::new();
     for (kind, gap) in gaps {

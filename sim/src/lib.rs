@@ -1,7 +1,7 @@
 //! Deterministic simulator: the real core of several controllers, with simulated clocks, network, disks, VM
 //! provider, agents and clients, on one thread and from one seed.
 //!
-//! A play has two phases. First the faults that the seed drew happen, and the promises in `checkers/` are
+//! A simulation has two phases. First the faults that the seed drew happen, and the promises in `checkers/` are
 //! checked after each entry. Then a quorum is healed, all other controllers stay broken, and the demands in
 //! `liveness/` must be met in time.
 
@@ -29,24 +29,24 @@ mod events;
 mod example;
 mod liveness;
 mod naive;
-mod play;
-mod play_log;
 mod record;
 mod reference;
 mod shrink;
+mod simulation;
+mod simulation_log;
 mod vm;
 mod world;
 
 pub use coverage::{Coverage, Mark};
 pub use faults::FaultKind;
-pub use options::{PlayOptions, RangeError, parse_ranges};
-pub use play::{PlayResult, play};
+pub use options::{RangeError, SimulationOptions, parse_ranges};
 pub use record::{Parity, RecordError, replay_record};
 pub use shrink::shrink;
+pub use simulation::{SimulationResult, simulate};
 pub use sweep::{Sweep, SweepTally};
-pub use verdict::PlayVerdict;
+pub use verdict::SimulationVerdict;
 
-/// Plays a seed and keeps the log of its events.
-pub fn replay(seed: u64, options: &PlayOptions) -> PlayResult {
-    play(seed, &PlayOptions { log: true, ..options.clone() })
+/// Simulates a seed and keeps the log of its events.
+pub fn replay(seed: u64, options: &SimulationOptions) -> SimulationResult {
+    simulate(seed, &SimulationOptions { log: true, ..options.clone() })
 }

@@ -1,5 +1,5 @@
 //! What must happen once a quorum is healed and faults have ended, one file each. Until then each demand says what is
-//! missing. If that takes too long, the play is stuck, unless there is a reason outside the scheduler.
+//! missing. If that takes too long, the simulation is stuck, unless there is a reason outside the scheduler.
 
 mod a_leader_is_elected;
 mod drained_nodes_are_released;

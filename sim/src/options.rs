@@ -1,4 +1,4 @@
-//! Options of a play, besides its seed.
+//! Options of a simulation, besides its seed.
 
 use crate::faults::FaultKind;
 use std::collections::BTreeSet;
@@ -6,7 +6,7 @@ use tidegate_scheduler::mutants::Mutant;
 
 /// Everything that is not set here is drawn from the seed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PlayOptions {
+pub struct SimulationOptions {
     /// Kinds of faults to leave out.
     pub without: BTreeSet<FaultKind>,
     /// Single faults to leave out, by number.
@@ -19,7 +19,7 @@ pub struct PlayOptions {
     pub log: bool,
 }
 
-impl PlayOptions {
+impl SimulationOptions {
     /// These options as arguments of `tidegate sim replay --seed S`.
     pub fn arguments(&self) -> String {
         let mut arguments = String::new();
@@ -61,7 +61,7 @@ pub enum RangeError {
     TooLong(String),
 }
 
-/// Parses numbers and ranges as [`PlayOptions::arguments`] writes them.
+/// Parses numbers and ranges as [`SimulationOptions::arguments`] writes them.
 ///
 /// # Errors
 /// If the text is not a list of numbers and ranges.
@@ -90,7 +90,7 @@ mod tests {
         assert_eq!(parse_ranges("1-3, 7,9-10"), Ok(numbers.clone()));
         assert!(parse_ranges("a").is_err() && parse_ranges("0-4000000000").is_err());
         let without = [FaultKind::Loss, FaultKind::Crash].into();
-        let options = PlayOptions { without, skip_faults: numbers, ..PlayOptions::default() };
+        let options = SimulationOptions { without, skip_faults: numbers, ..SimulationOptions::default() };
         assert_eq!(options.arguments(), " --without net.loss,process.crash --skip-faults 1-3,7,9-10");
     }
 }

@@ -33,7 +33,7 @@ impl ProviderLoop {
         self.orders.insert(node, wanted);
     }
 
-    /// Compares orders with the listing, creates and deletes VMs, and returns the news of each node.
+    /// Compares orders with the listing, creates and deletes VMs, and returns each node's state changes.
     pub fn reconcile(
         &mut self,
         now: Micros,
@@ -78,9 +78,10 @@ impl ProviderLoop {
     /// Nodes whose VMs will be evicted, each reported once.
     fn evicted(&mut self, now: Micros, state: &State, cloud: &Cloud) -> Vec<(NodeId, ProviderEvent)> {
         let known = |node| state.node(node).is_some_and(|node| node.is_up() || node.is_coming());
-        let news = cloud.notices().filter(|(vm, node, _)| known(*node) && self.reported_evicted.insert(*vm));
+        let notices =
+            cloud.notices().filter(|(vm, node, _)| known(*node) && self.reported_evicted.insert(*vm));
         let notice = |until: Micros| Millis(until.since(now).0.div_ceil(1000));
-        news.map(|(_, node, until)| (node, ProviderEvent::Evicted { notice: notice(until) })).collect()
+        notices.map(|(_, node, until)| (node, ProviderEvent::Evicted { notice: notice(until) })).collect()
     }
 
     fn booting(&mut self, node: NodeId, cloud: &Cloud, events: &mut Vec<(NodeId, ProviderEvent)>) {

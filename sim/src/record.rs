@@ -54,7 +54,7 @@ pub fn replay_record(mut from: impl Read) -> Result<Parity, RecordError> {
         }
         let recorded: Recorded = rmp_serde::from_slice(&bytes)
             .map_err(|error| RecordError::Format { line, reason: error.to_string() })?;
-        replay.play(recorded)?;
+        replay.step(recorded)?;
     }
 }
 

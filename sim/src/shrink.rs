@@ -1,19 +1,19 @@
-//! Shrinks a failing play: leaves out kinds of faults, then single faults, then single requests, as long as
-//! the play fails in the same way.
+//! Shrinks a failing simulation: leaves out kinds of faults, then single faults, then single requests, as long as
+//! the simulation fails in the same way.
 
-use crate::options::PlayOptions;
-use crate::play::{PlayResult, play};
+use crate::options::SimulationOptions;
+use crate::simulation::{SimulationResult, simulate};
 use std::collections::BTreeSet;
 
-/// Shrinks a failing play. `budget` limits the number of plays; `on_progress` is called after each step forward.
-/// Returns the smallest play that fails in the same way, or `None` if the play does not fail.
+/// Shrinks a failing simulation. `budget` limits the number of simulations; `on_progress` is called after each step forward.
+/// Returns the smallest simulation that fails in the same way, or `None` if the simulation does not fail.
 pub fn shrink(
     seed: u64,
-    options: &PlayOptions,
+    options: &SimulationOptions,
     budget: u32,
-    on_progress: &mut dyn FnMut(&PlayResult),
-) -> Option<PlayResult> {
-    let first = play(seed, options);
+    on_progress: &mut dyn FnMut(&SimulationResult),
+) -> Option<SimulationResult> {
+    let first = simulate(seed, options);
     if first.verdict.is_kept() {
         return None;
     }
@@ -28,24 +28,24 @@ pub fn shrink(
 
 struct Shrinking<'a> {
     signature: String,
-    best: PlayResult,
+    best: SimulationResult,
     budget: u32,
-    on_progress: &'a mut dyn FnMut(&PlayResult),
+    on_progress: &'a mut dyn FnMut(&SimulationResult),
 }
 
 impl Shrinking<'_> {
-    /// Plays with these options. If the play still fails in the same way, it is the best so far.
-    fn fails(&mut self, options: &PlayOptions) -> bool {
+    /// Simulates with these options. If the simulation still fails in the same way, it is the best so far.
+    fn fails(&mut self, options: &SimulationOptions) -> bool {
         if self.budget == 0 {
             return false;
         }
         self.budget -= 1;
-        let played = play(self.best.seed, options);
-        if played.verdict.signature() != self.signature {
+        let simulated = simulate(self.best.seed, options);
+        if simulated.verdict.signature() != self.signature {
             return false;
         }
-        (self.on_progress)(&played);
-        self.best = played;
+        (self.on_progress)(&simulated);
+        self.best = simulated;
         true
     }
 
@@ -65,7 +65,7 @@ impl Shrinking<'_> {
     }
 
     /// Leaves out ever smaller parts of the numbers.
-    fn bisect(&mut self, numbers: Vec<u32>, skipped: fn(&mut PlayOptions) -> &mut BTreeSet<u32>) {
+    fn bisect(&mut self, numbers: Vec<u32>, skipped: fn(&mut SimulationOptions) -> &mut BTreeSet<u32>) {
         let mut left = numbers;
         let mut part = left.len().div_ceil(2);
         while part > 0 && self.budget > 0 && !left.is_empty() {

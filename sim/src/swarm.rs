@@ -1,4 +1,4 @@
-//! Settings of one play, all drawn from its seed (swarm testing): which faults happen and how often, how fast
+//! Settings of one simulation, all drawn from its seed (swarm testing): which faults happen and how often, how fast
 //! hosts are, what clients request, and the core's limits.
 
 use crate::cloud::CloudSettings;
@@ -15,7 +15,7 @@ use tidegate_sim_base::Random;
 
 #[derive(Clone, Debug)]
 pub struct Swarm {
-    /// The seed of the play.
+    /// The seed of the simulation.
     pub seed: u64,
     /// Number of controllers at the start.
     pub founders: u64,
@@ -45,7 +45,7 @@ impl Swarm {
         let mut random = Random::stream(seed, "swarm");
         let founders = [1, 3, 3, 3, 3, 5, 5][random.below(7) as usize];
         let safety = Micros::seconds(random.between(600..=720));
-        // The share of fault kinds that a play has: some plays are calm, some are not.
+        // The share of fault kinds that a simulation has: some simulations are calm, some are not.
         let share = [100_000, 250_000, 400_000, 600_000][random.below(4) as usize];
         let mut on: BTreeSet<FaultKind> = BTreeSet::new();
         let mut gaps = BTreeMap::new();

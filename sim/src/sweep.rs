@@ -1,9 +1,9 @@
-//! Plays many seeds. This crate starts no threads: each thread of the caller plays the next seed until none
+//! Simulates many seeds. This crate starts no threads: each thread of the caller simulates the next seed until none
 //! is left, and the caller adds up the results.
 
 use crate::coverage::Coverage;
-use crate::options::PlayOptions;
-use crate::play::{PlayResult, play};
+use crate::options::SimulationOptions;
+use crate::simulation::{SimulationResult, simulate};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tidegate_sim_base::Micros;
@@ -13,20 +13,20 @@ use tidegate_sim_base::Micros;
 pub struct Sweep {
     next: AtomicU64,
     left: AtomicU64,
-    options: PlayOptions,
+    options: SimulationOptions,
 }
 
 impl Sweep {
     /// `count` seeds, beginning with `first`.
-    pub fn new(first: u64, count: u64, options: PlayOptions) -> Sweep {
+    pub fn new(first: u64, count: u64, options: SimulationOptions) -> Sweep {
         Sweep { next: AtomicU64::new(first), left: AtomicU64::new(count), options }
     }
 
-    /// Plays the next seed on the caller's thread; `None` if no seed is left.
-    pub fn play_next(&self) -> Option<PlayResult> {
+    /// Simulates the next seed on the caller's thread; `None` if no seed is left.
+    pub fn simulate_next(&self) -> Option<SimulationResult> {
         let one_less = |left: u64| left.checked_sub(1);
         self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less).ok()?;
-        Some(play(self.next.fetch_add(1, Ordering::Relaxed), &self.options))
+        Some(simulate(self.next.fetch_add(1, Ordering::Relaxed), &self.options))
     }
 
     /// Hands out no more seeds.
@@ -38,9 +38,9 @@ impl Sweep {
 /// Totals of a sweep.
 #[derive(Debug, Default)]
 pub struct SweepTally {
-    pub plays: u64,
-    /// The failed plays, ordered by seed.
-    pub failed: Vec<PlayResult>,
+    pub simulations: u64,
+    /// The failed simulations, ordered by seed.
+    pub failed: Vec<SimulationResult>,
     pub coverage: Coverage,
     pub virtual_time: Micros,
     pub events: u64,
@@ -50,23 +50,23 @@ pub struct SweepTally {
 }
 
 impl SweepTally {
-    pub fn add(&mut self, played: PlayResult) {
-        self.plays += 1;
-        self.virtual_time = self.virtual_time.after(played.virtual_time);
-        self.events += played.events;
-        self.requests += played.requests;
-        self.commands += played.commands;
-        self.coverage.add(&played.coverage);
-        if !played.verdict.is_kept() {
-            self.failed.push(played);
-            self.failed.sort_by_key(|played| played.seed);
+    pub fn add(&mut self, simulated: SimulationResult) {
+        self.simulations += 1;
+        self.virtual_time = self.virtual_time.after(simulated.virtual_time);
+        self.events += simulated.events;
+        self.requests += simulated.requests;
+        self.commands += simulated.commands;
+        self.coverage.add(&simulated.coverage);
+        if !simulated.verdict.is_kept() {
+            self.failed.push(simulated);
+            self.failed.sort_by_key(|simulated| simulated.seed);
         }
     }
 
     /// The exit code of the sweep: that of its first failure, or 128 if something required was never seen.
     pub fn exit_code(&self, demand_coverage: bool) -> i32 {
         match self.failed.first() {
-            Some(played) => played.verdict.exit_code(),
+            Some(simulated) => simulated.verdict.exit_code(),
             None if demand_coverage && !self.coverage.missing().is_empty() => 128,
             None => 0,
         }
@@ -81,8 +81,8 @@ impl fmt::Display for SweepTally {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} seeds played, {} failed; {:.1} simulated hours, {} events, {} requests, {} commands",
-            self.plays,
+            "{} seeds simulated, {} failed; {:.1} simulated hours, {} events, {} requests, {} commands",
+            self.simulations,
             self.failed.len(),
             self.hours(),
             self.events,

@@ -1,9 +1,9 @@
-//! The verdict on a play: kept, crashed, stuck or wrong.
+//! The verdict on a simulation: kept, crashed, stuck or wrong.
 
 use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PlayVerdict {
+pub enum SimulationVerdict {
     /// Every promise was kept.
     Kept,
     /// The core panicked.
@@ -17,19 +17,19 @@ pub enum PlayVerdict {
     Wrong { broken: Vec<String> },
 }
 
-impl PlayVerdict {
+impl SimulationVerdict {
     /// Exit code of the process: 127 crashed, 128 stuck, 129 wrong.
     pub fn exit_code(&self) -> i32 {
         match self {
-            PlayVerdict::Kept => 0,
-            PlayVerdict::Crashed { .. } => 127,
-            PlayVerdict::Stuck { .. } => 128,
-            PlayVerdict::Wrong { .. } => 129,
+            SimulationVerdict::Kept => 0,
+            SimulationVerdict::Crashed { .. } => 127,
+            SimulationVerdict::Stuck { .. } => 128,
+            SimulationVerdict::Wrong { .. } => 129,
         }
     }
 
     pub fn is_kept(&self) -> bool {
-        *self == PlayVerdict::Kept
+        *self == SimulationVerdict::Kept
     }
 
     /// Tells failures apart: the kind, and the title of the first check that failed.
@@ -39,27 +39,27 @@ impl PlayVerdict {
             first.split(':').next().unwrap_or_default().to_owned()
         };
         match self {
-            PlayVerdict::Kept => "kept".into(),
-            PlayVerdict::Crashed { message } => {
+            SimulationVerdict::Kept => "kept".into(),
+            SimulationVerdict::Crashed { message } => {
                 format!("crashed {}", message.lines().next().unwrap_or_default())
             }
-            PlayVerdict::Stuck { what } => format!("stuck {}", name(what)),
-            PlayVerdict::Wrong { broken } => format!("wrong {}", name(broken)),
+            SimulationVerdict::Stuck { what } => format!("stuck {}", name(what)),
+            SimulationVerdict::Wrong { broken } => format!("wrong {}", name(broken)),
         }
     }
 }
 
-impl fmt::Display for PlayVerdict {
+impl fmt::Display for SimulationVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |f: &mut fmt::Formatter<'_>, title: &str, lines: &[String]| {
             write!(f, "{title}")?;
             lines.iter().try_for_each(|line| write!(f, "\n  {line}"))
         };
         match self {
-            PlayVerdict::Kept => f.write_str("every promise was kept"),
-            PlayVerdict::Crashed { message } => write!(f, "CRASHED: {message}"),
-            PlayVerdict::Stuck { what } => list(f, "STUCK:", what),
-            PlayVerdict::Wrong { broken } => list(f, "WRONG:", broken),
+            SimulationVerdict::Kept => f.write_str("every promise was kept"),
+            SimulationVerdict::Crashed { message } => write!(f, "CRASHED: {message}"),
+            SimulationVerdict::Stuck { what } => list(f, "STUCK:", what),
+            SimulationVerdict::Wrong { broken } => list(f, "WRONG:", broken),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The requests of clients, drawn before the play begins, so that single requests can be left out.
+//! The requests of clients, drawn before the simulation begins, so that single requests can be left out.
 
 pub mod draw;
 

@@ -26,9 +26,9 @@ use crate::engine::Engine;
 use crate::events::{Call, ClusterEvent};
 use crate::faults::{self, ScheduledFault};
 use crate::network::{SimulatedHost, SimulatedNetwork};
-use crate::options::PlayOptions;
-use crate::play_log::PlayLog;
+use crate::options::SimulationOptions;
 use crate::reference::ReferenceReplica;
+use crate::simulation_log::SimulationLog;
 use crate::swarm::Swarm;
 use crate::vm::RunningVm;
 use crate::workload::{self, PlannedRequest};
@@ -50,9 +50,9 @@ pub(crate) struct SimulatedWorld {
     pub(crate) vms: BTreeMap<u64, RunningVm>,
     pub(crate) requests: Vec<ClientRequest>,
     pub(crate) reference: ReferenceReplica,
-    pub(crate) log: PlayLog,
+    pub(crate) log: SimulationLog,
     pub(crate) coverage: Coverage,
-    /// Broken promises; the play ends with the first.
+    /// Broken promises; the simulation ends with the first.
     pub(crate) problems: Vec<String>,
     /// Generator for all draws that no other part makes.
     pub(crate) random: Random,
@@ -94,7 +94,7 @@ pub(crate) struct SimulatedWorld {
 }
 
 impl SimulatedWorld {
-    pub(crate) fn new(seed: u64, options: &PlayOptions) -> SimulatedWorld {
+    pub(crate) fn new(seed: u64, options: &SimulationOptions) -> SimulatedWorld {
         let swarm = Swarm::draw(seed, &options.without);
         let founders: Vec<u64> = (1..=swarm.founders).collect();
         let mut planned = workload::draw::plan(seed, &swarm.mix, swarm.safety);
@@ -109,7 +109,7 @@ impl SimulatedWorld {
             vms: BTreeMap::new(),
             requests: Vec::new(),
             reference: ReferenceReplica::new(&founders, swarm.limits.clone()),
-            log: PlayLog::new(options.log),
+            log: SimulationLog::new(options.log),
             coverage: Coverage::default(),
             problems: Vec::new(),
             random: Random::stream(seed, "world"),

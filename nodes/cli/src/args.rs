@@ -99,7 +99,7 @@ pub(crate) enum CliCommand {
     /// Test how runs survive the loss of nodes
     #[command(subcommand)]
     Drill(drill::DrillCommand),
-    /// Say how many nodes and how much quota to buy, by playing runs in virtual time
+    /// Say how many nodes and how much quota to buy, by simulating runs in virtual time
     Plan(Box<plan::PlanArgs>),
     /// Search for bugs with simulated clusters
     #[command(subcommand)]

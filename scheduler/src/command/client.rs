@@ -161,12 +161,12 @@ pub enum ClientCommand {
     /// Asks whether the user may do something that changes no state, and notes it in the audit log. The caller does it
     /// afterwards, unless this is refused.
     Act(Act),
-    /// Introduces a new certificate authority. Until the renewal ends, the present one is trusted too.
+    /// Introduces a new CA. Until the renewal ends, the present one is trusted too.
     RenewAuthority(Box<NewAuthority>),
-    /// Ends the renewal of the certificate authority, even if some members still have certificates of the former one. The leader
+    /// Ends the renewal of the CA, even if some members still have certificates of the former one. The leader
     /// sends this itself once no member has any.
     EndAuthorityRenewal {
-        /// The new authority. If it is that of another renewal, nothing changes.
+        /// The new CA. If it is that of another renewal, nothing changes.
         id: ContentId,
     },
     /// Changes an asset of any kind.

@@ -84,7 +84,7 @@ pub enum Observation {
     /// During a renewal of the cluster's authority: a node has shown its certificate.
     NodeCertified {
         node: NodeId,
-        /// The authority that has issued it.
+        /// The CA that has issued it.
         authority: ContentId,
     },
     /// The leader has stored its copy of the logs of an attempt that has ended.

@@ -1,4 +1,4 @@
-//! Follows the renewal of the cluster's certificate authority on the leader.
+//! Follows the renewal of the cluster's CA on the leader.
 
 use super::Core;
 use crate::command::{ClientCommand, Command, Observation};
@@ -7,7 +7,7 @@ use crate::plan;
 use crate::refusal::Refusal;
 
 impl Core {
-    /// Ends the renewal once nobody needs the former authority.
+    /// Ends the renewal once nobody needs the former CA.
     pub(super) fn propose_end_of_renewal(&mut self) {
         if self.leading.is_none() || !self.in_flight.is_empty() {
             return;
@@ -36,10 +36,10 @@ impl Core {
 
     /// A node has shown its certificate.
     pub(super) fn on_certified(&mut self, node: NodeId, authority: ContentId) {
-        let is_news = self.state.authority().renewal().is_some_and(|renewal| {
+        let has_changed = self.state.authority().renewal().is_some_and(|renewal| {
             renewal.is_behind(node) == (authority == renewal.new.id) && self.state.node(node).is_some()
         });
-        if is_news {
+        if has_changed {
             self.observe(Observation::NodeCertified { node, authority });
         }
     }

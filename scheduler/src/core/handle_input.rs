@@ -28,7 +28,7 @@ impl Core {
             Input::LeaderSaid { token, view } => self.leader_said(token, view),
             Input::Peer { message } => self.peer(*message),
             Input::PeerUnreachable { peer } => self.consensus.unreachable(peer),
-            Input::PeerSaid { peer, card } => self.store_card(peer, card),
+            Input::PeerSaid { peer, card } => self.store_member_info(peer, card),
             Input::SnapshotArrived { message, loaded } => self.snapshot_arrived(*message, loaded),
             Input::SnapshotSent { to, delivered } => self.consensus.snapshot_sent(to, delivered),
             Input::Transfer { to } => self.transfer(to),

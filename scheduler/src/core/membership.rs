@@ -104,19 +104,19 @@ impl Core {
         }
     }
 
-    /// Stores the card that a controller sent.
-    pub(crate) fn store_card(&mut self, peer: ControllerId, card: ControllerCard) {
-        self.cards.insert(peer, card);
+    /// Stores the member info that a controller sent.
+    pub(crate) fn store_member_info(&mut self, peer: ControllerId, card: ControllerCard) {
+        self.member_info.insert(peer, card);
         self.propose_cards();
     }
 
-    /// Proposes cards that differ from the table of controllers.
+    /// Proposes member info that differs from the table of controllers.
     pub(super) fn propose_cards(&mut self) {
         if self.leading.is_none() {
             return;
         }
         let changed = self
-            .cards
+            .member_info
             .iter()
             .filter(|(id, card)| self.state.controller(**id).is_some_and(|known| known.card != **card));
         let changed: Vec<(ControllerId, ControllerCard)> =

@@ -1,4 +1,4 @@
-//! Decides when the former authority of the cluster is no longer trusted.
+//! Decides when the former CA of the cluster is no longer trusted.
 
 use crate::state::State;
 use crate::state::authority::Renewal;
@@ -12,7 +12,7 @@ pub fn ends_at(renewal: &Renewal) -> Millis {
     renewal.begun.after(OVERLAP)
 }
 
-/// Whether the renewal in progress ends by itself now: nobody needs the former authority any more.
+/// Whether the renewal in progress ends by itself now: nobody needs the former CA any more.
 pub fn is_over(state: &State, now: Millis) -> bool {
     let is_over = |renewal: &Renewal| now >= ends_at(renewal) && renewal.nodes_behind().next().is_none();
     state.authority().renewal().is_some_and(is_over) && state.controllers_behind().next().is_none()

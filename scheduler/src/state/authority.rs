@@ -9,31 +9,31 @@ use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What the controllers agree on about their authority.
+/// What the controllers agree on about their CA.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Authority {
     present: Option<ContentId>,
     renewal: Option<Renewal>,
 }
 
-/// A renewal that has not ended. Until then the new authority and the former one are trusted.
+/// A renewal that has not ended. Until then the new CA and the former one are trusted.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Renewal {
     /// Forks share it.
     pub new: Arc<NewAuthority>,
     /// The cluster's time at which it began.
     pub begun: Millis,
-    /// The nodes whose certificates are from the former authority.
+    /// The nodes whose certificates are from the former CA.
     behind: PageMap<NodeId, ()>,
 }
 
 impl Renewal {
-    /// The nodes whose certificates are from the former authority.
+    /// The nodes whose certificates are from the former CA.
     pub fn nodes_behind(&self) -> impl Iterator<Item = NodeId> {
         self.behind.iter().map(|(node, ())| node)
     }
 
-    /// Whether the node's certificate is from the former authority.
+    /// Whether the node's certificate is from the former CA.
     pub fn is_behind(&self, node: NodeId) -> bool {
         self.behind.contains(&node)
     }
@@ -44,7 +44,7 @@ impl Authority {
         self.present.is_none() && self.renewal.is_none()
     }
 
-    /// The authority that the last completed renewal made; `None` before the first.
+    /// The CA that the last completed renewal made; `None` before the first.
     pub fn present(&self) -> Option<ContentId> {
         self.present
     }
@@ -62,14 +62,14 @@ impl Authority {
         self.renewal = Some(Renewal { new: Arc::new(new.clone()), begun, behind });
     }
 
-    /// Returns the authority that is the only one from now on.
+    /// Returns the CA that is the only one from now on.
     pub(crate) fn end(&mut self) -> Option<Arc<NewAuthority>> {
         let Renewal { new, .. } = self.renewal.take()?;
         self.present = Some(new.id);
         Some(new)
     }
 
-    /// Notes which authority has issued a node's certificate. Returns whether the node is behind only since then.
+    /// Notes which CA has issued a node's certificate. Returns whether the node is behind only since then.
     pub(crate) fn certified(&mut self, node: NodeId, by: ContentId) -> bool {
         let Some(renewal) = &mut self.renewal else { return false };
         if by == renewal.new.id {
@@ -87,12 +87,12 @@ impl Authority {
 }
 
 impl State {
-    /// The cluster's certificate authority.
+    /// The cluster's CA.
     pub fn authority(&self) -> &Authority {
         &self.authority
     }
 
-    /// The controllers that have not stored the new authority yet. Empty if none is being introduced.
+    /// The controllers that have not stored the new CA yet. Empty if none is being introduced.
     pub fn controllers_behind(&self) -> impl Iterator<Item = ControllerId> {
         let new = self.authority.renewal.as_ref().map(|renewal| renewal.new.id);
         let all = self.controllers.iter().filter(move |(_, controller)| {
@@ -101,7 +101,7 @@ impl State {
         all.map(|(id, _)| id)
     }
 
-    /// The encrypted key of all secrets, for a controller that has this authority. `None` before the first secret.
+    /// The encrypted key of all secrets, for a controller that has this CA. `None` before the first secret.
     pub fn secrets_key(&self, authority: ContentId) -> Option<&[u8]> {
         match &self.authority.renewal {
             Some(renewal) if renewal.new.id == authority => Some(&renewal.new.new_secrets_key),

@@ -49,12 +49,12 @@ impl IdempotencyKeys {
         self.by_age.insert((now, key), ());
     }
 
-    /// Drops replies that are older than 24 hours, and the oldest beyond the limit. `news` is how many may
+    /// Drops replies that are older than 24 hours, and the oldest beyond the limit. `incoming` is how many may
     /// be added next.
-    pub fn expire(&mut self, now: Millis, news: usize) {
-        for _ in 0..DROPPED_AT_ONCE + 2 * news {
+    pub fn expire(&mut self, now: Millis, incoming: usize) {
+        for _ in 0..DROPPED_AT_ONCE + 2 * incoming {
             let oldest = self.by_age.iter().next().map(|(oldest, ())| oldest);
-            let full = self.by_age.len() + news > agreed::KEYS;
+            let full = self.by_age.len() + incoming > agreed::KEYS;
             let due = |(at, _): &(Millis, RequestKey)| full || at.after(agreed::KEYS_KEPT) <= now;
             let Some((at, key)) = oldest.filter(due) else { return };
             self.by_age.remove(&(at, key));

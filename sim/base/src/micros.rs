@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Microseconds of virtual time: a moment since the start of the play, or a duration.
+/// Microseconds of virtual time: a moment since the start of the simulation, or a duration.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Micros(pub u64);
 

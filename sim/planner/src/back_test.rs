@@ -1,4 +1,4 @@
-//! Compares what a play predicts with what had happened: the first thing that a reader should see of a plan.
+//! Compares what a simulation predicts with what had happened: the first thing that a reader should see of a plan.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::workload::{Workload, WorkloadJob};
 /// Predicted starts are right if they are this near, in seconds.
 const NEAR: f64 = 2.0;
 
-/// Waits that were recorded, and what a play made of the same jobs.
+/// Waits that were recorded, and what a simulation made of the same jobs.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct BackTest {
     /// Jobs whose true wait is known.
@@ -50,10 +50,10 @@ impl ComparedWaits {
     }
 }
 
-/// `None` if the workload does not say how long any job had waited, or none of them has started in the play.
+/// `None` if the workload does not say how long any job had waited, or none of them has started in the simulation.
 pub fn back_test(workload: &Workload, outcome: &ClusterOutcome) -> Option<BackTest> {
-    let waits = |(job, played): (&WorkloadJob, &super::cluster::PlayedJob)| {
-        let predicted = played.outcome.started?.since(job.submitted).0 as f64 / 1e6;
+    let waits = |(job, simulated): (&WorkloadJob, &super::cluster::SimulatedJob)| {
+        let predicted = simulated.outcome.started?.since(job.submitted).0 as f64 / 1e6;
         Some((job.pool.clone(), job.waited?.0 as f64 / 1e6, predicted))
     };
     let mut by_pool: BTreeMap<Option<Arc<str>>, Vec<(f64, f64)>> = BTreeMap::new();

@@ -1,13 +1,13 @@
-//! Plays a workload on pools of VMs: the decisions are those of production's planner, in virtual time.
+//! Simulates a workload on pools of VMs: the decisions are those of production's planner, in virtual time.
 //!
 //! The planner sees only what users had requested. True run times end jobs, and the scenario says how long VMs boot, when
 //! the provider has none, and when it takes them away. Ends come before starts at each moment.
 //!
 //! ```text
-//! play         lets jobs arrive, and steps the simulation of the core
+//! simulation   lets jobs arrive, and steps the core
 //! ledger       follows jobs and VMs through the core's events, and answers how long everything takes
 //! provider     draws what happens to VMs
-//! identities   compares independent counts after each play
+//! identities   compares independent counts after each simulation
 //! ```
 
 mod availability;
@@ -19,13 +19,13 @@ mod ledger;
 mod outcome;
 mod overtaking;
 mod periods;
-mod play;
 mod provider;
 mod results;
 mod seeds;
 mod series;
 mod set_up;
 mod shakes;
+mod simulation;
 mod submission;
 mod teams;
 mod vms;
@@ -35,10 +35,10 @@ mod work;
 pub use costs::ByReason;
 pub use gauge::QUANTITIES;
 pub use identities::BrokenIdentity;
-pub use outcome::{ClusterOutcome, Fate, Misfit, PlayedJob, PoolOutcome, TeamOutcome};
-pub use play::{PlayError, PlayProgress, Watch, play};
-pub use seeds::play_seeds;
+pub use outcome::{ClusterOutcome, Fate, Misfit, PoolOutcome, SimulatedJob, TeamOutcome};
+pub use seeds::simulate_seeds;
 pub use series::LoadSeries;
+pub use simulation::{SimulationError, SimulationProgress, Watch, simulate};
 pub use waits::{Limit, WaitsByLimit};
 
 pub(super) use shakes::shakes;

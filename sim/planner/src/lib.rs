@@ -1,9 +1,9 @@
-//! The capacity planner: plays a workload in virtual time, and tells what it would need, wait and cost.
+//! The capacity planner: simulates a workload in virtual time, and tells what it would need, wait and cost.
 //!
 //! ```text
 //! workload   jobs as people submitted them: read from traces, or drawn
 //! policies   the schedulers of the literature, on identical processors
-//! scenario   what a play assumes: pools, quotas, prices, and what the provider does
+//! scenario   what a simulation assumes: pools, quotas, prices, and what the provider does
 //! cluster    Tidegate's own planner, on pools with quotas, boots, evictions and prices
 //! outcome    what became of each job, and figures over all of them
 //! question   looks for the nodes, quota and prices that answer a question

@@ -13,7 +13,7 @@ use tidegate_sim_base::Micros;
 /// What became of one job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JobOutcome {
-    /// When the job started for the first time; `None` if it still waited at the end of the play.
+    /// When the job started for the first time; `None` if it still waited at the end of the simulation.
     pub started: Option<Micros>,
     /// When the job ended for good; `None` if it had not.
     pub ended: Option<Micros>,

@@ -19,7 +19,7 @@ pub mod waiting;
 pub use machine::ReferenceMachine;
 pub use replay::{PolicyOptions, PolicyReplay, replay};
 pub use request::{JobOrder, Request};
-pub use scheduler::{Scheduler, play};
+pub use scheduler::{Scheduler, simulate};
 
 use std::fmt;
 use std::str::FromStr;

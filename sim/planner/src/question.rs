@@ -1,15 +1,15 @@
 //! Answers questions about a cluster: how many nodes, which quota, how much of it low-priority, and what it costs.
 //!
-//! A search plays scenarios that differ in nodes, quota or the share of low-priority nodes, all with the same seeds.
+//! A search simulates scenarios that differ in nodes, quota or the share of low-priority nodes, all with the same seeds.
 //!
 //! ```text
 //! forms, target, duration, parse     what can be asked
 //! reply                              answers a question
 //! survey                             what the jobs would use without limits
-//! find_nodes, find_low_priority, change_quota     what to play for each form
+//! find_nodes, find_low_priority, change_quota     what to simulate for each form
 //! search                             the fewest nodes that keep targets
 //! sizing, low_priority               scenarios with other nodes
-//! plays, subject, measure            plays with as few seeds as are needed, and their figures
+//! simulations, subject, measure      simulations with as few seeds as are needed, and their figures
 //! findings, obstacle                 what was found, or why nothing was
 //! answer, figures, commands, words   the answer, with commands that can be run
 //! ```
@@ -29,9 +29,9 @@ mod low_priority;
 mod measure;
 mod obstacle;
 mod parse;
-mod plays;
 mod reply;
 mod search;
+mod simulations;
 mod sizing;
 mod subject;
 mod survey;
@@ -42,8 +42,8 @@ pub use answer::{Answer, Choice};
 pub use figures::ChoiceFigures;
 pub use forms::{Ask, FORMS, Form, Question, QuotaChange, list_of_forms};
 pub use parse::QuestionError;
-pub use plays::{SearchProgress, SearchWatch};
 pub use reply::{AnswerError, answer};
+pub use simulations::{SearchProgress, SearchWatch};
 pub use survey::NeverStart;
 pub use target::{JobsOf, Statistic, Target, TargetLimit};
 

@@ -20,7 +20,7 @@ use super::question::Answer;
 #[derive(Clone, Debug, Serialize)]
 pub struct PlanReport {
     pub title: String,
-    /// `false` if the plays were stopped early.
+    /// `false` if the simulations were stopped early.
     pub is_complete: bool,
     pub seeds: Vec<u64>,
     pub jobs: JobsPart,

@@ -1,4 +1,4 @@
-//! What a play assumes about the cluster: its machines, quotas and prices, and what the provider does.
+//! What a simulation assumes about the cluster: its machines, quotas and prices, and what the provider does.
 //!
 //! Times are in milliseconds. Money is in millionths of a dollar. Each field has a default unless it says otherwise.
 
@@ -15,7 +15,7 @@ pub use market::{Evictions, HazardPhase, Spread, StockOuts, TraceStep};
 pub use pool::{PlannedPool, PricedSize};
 pub use quota::{PlannedQuota, TeamWeight};
 
-/// All assumptions of a play. [`Scenario::check`] refuses what is inconsistent or absurd.
+/// All assumptions of a simulation. [`Scenario::check`] refuses what is inconsistent or absurd.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Scenario {
@@ -34,13 +34,13 @@ pub struct Scenario {
     /// only what the scheduler expects.
     pub stops_at_requested: bool,
     /// Everything happens at whole multiples of this time, and takes up to that much longer. The planner then decides less
-    /// often, which makes long plays of large clusters much faster. When absent, a millisecond.
+    /// often, which makes long simulations of large clusters much faster. When absent, a millisecond.
     pub resolution: Millis,
-    /// When the play ends, counted from the begin of the workload; when absent, after the last job.
+    /// When the simulation ends, counted from the begin of the workload; when absent, after the last job.
     pub length: Option<Millis>,
-    /// Jobs that were submitted earlier than this are played but not judged; 0 when absent.
+    /// Jobs that were submitted earlier than this are simulated but not judged; 0 when absent.
     pub warm_up: Millis,
-    /// The seeds of the plays that are compared; the 20 from 1 on when absent.
+    /// The seeds of the simulations that are compared; the 20 from 1 on when absent.
     pub seeds: Seeds,
     /// Each seed submits each job up to this much later, so that no result hangs on a coincidence; 0 when absent.
     pub shake: Millis,
@@ -60,7 +60,7 @@ pub struct Checkpoints {
     pub restore: Millis,
 }
 
-/// The seeds of the plays, which follow each other.
+/// The seeds of the simulations, which follow each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Seeds {

@@ -1,4 +1,4 @@
-//! Plays the same jobs under several plans and by several schedulers, with the same seeds.
+//! Simulates the same jobs under several plans and by several schedulers, with the same seeds.
 //!
 //! All plans of a seed come before the next seed, so that a study that is stopped early still compares like with like.
 
@@ -11,10 +11,10 @@ use std::thread;
 
 use thiserror::Error;
 
-use super::cluster::{ClusterOutcome, PlayError, PlayProgress, play};
+use super::cluster::{ClusterOutcome, SimulationError, SimulationProgress, simulate};
 use super::policies::Policy;
 use super::scenario::{Scenario, Seeds};
-use super::summary::{PlayFigures, of_cluster};
+use super::summary::{SimulationFigures, of_cluster};
 use super::workload::generate::GeneratorError;
 use super::workload::{Generator, Workload, scale};
 
@@ -29,27 +29,27 @@ pub use supply::PoolSupply;
 #[derive(Clone, Debug)]
 pub struct Case {
     pub name: String,
-    pub by: PlayedBy,
+    pub by: SimulatedBy,
     pub scenario: Scenario,
     pub jobs: Jobs,
 }
 
 /// The scheduler that made a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PlayedBy {
+pub enum SimulatedBy {
     /// The code that decides in production.
     Tidegate,
     Reference(Policy),
 }
 
-impl fmt::Display for PlayedBy {
+impl fmt::Display for SimulatedBy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            PlayedBy::Tidegate => f.pad("Tidegate's planner"),
-            PlayedBy::Reference(policy) if policy.sees_run_times() => {
+            SimulatedBy::Tidegate => f.pad("Tidegate's planner"),
+            SimulatedBy::Reference(policy) if policy.sees_run_times() => {
                 f.pad(&format!("{policy} (reference policy that knows the future)"))
             }
-            PlayedBy::Reference(policy) => f.pad(&format!("{policy} (reference policy)")),
+            SimulatedBy::Reference(policy) => f.pad(&format!("{policy} (reference policy)")),
         }
     }
 }
@@ -71,7 +71,7 @@ pub enum StudyWorkload {
 }
 
 impl Jobs {
-    /// The jobs that this seed plays.
+    /// The jobs that this seed simulates.
     pub fn of_seed(&self, seed: u64) -> Result<Cow<'_, Workload>, GeneratorError> {
         let jobs = match &self.source {
             StudyWorkload::Trace(workload) => Cow::Borrowed(&**workload),
@@ -81,22 +81,22 @@ impl Jobs {
     }
 }
 
-/// What the plays of a case gave.
+/// What the simulations of a case gave.
 #[derive(Clone, Debug)]
-pub struct Played {
+pub struct Simulated {
     pub seeds: Vec<u64>,
     /// In the order of the seeds.
-    pub figures: Vec<PlayFigures>,
+    pub figures: Vec<SimulationFigures>,
     /// Nodes and demand over time with the first seed. Reference policies have no pools.
     pub supply: Vec<PoolSupply>,
-    /// Whether the plays came to their end.
+    /// Whether the simulations came to their end.
     pub is_complete: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum StudyError {
     #[error("{case}: {error}")]
-    Play { case: String, error: PlayError },
+    ClusterSimulation { case: String, error: SimulationError },
     #[error("workload: {0}")]
     Jobs(#[from] GeneratorError),
 }
@@ -104,33 +104,33 @@ pub enum StudyError {
 /// Called now and then with the part that is done, from 0 to 1. `Break` ends the study early.
 pub type StudyWatch<'a> = &'a (dyn Fn(f64) -> ControlFlow<()> + Sync);
 
-struct OnePlay {
-    figures: PlayFigures,
+struct OneSimulation {
+    figures: SimulationFigures,
     supply: Vec<PoolSupply>,
     is_complete: bool,
 }
 
-/// Plays each case with each seed, on several threads. The results do not depend on their number.
+/// Simulates each case with each seed, on several threads. The results do not depend on their number.
 ///
-/// If `watch` breaks, only seeds that every case has played to the end count. If there are none, the first seed counts as far
+/// If `watch` breaks, only seeds that every case has simulated to the end count. If there are none, the first seed counts as far
 /// as it came.
 ///
 /// # Errors
-/// The first case that cannot be played.
-pub fn play_cases(
+/// The first case that cannot be simulated.
+pub fn simulate_cases(
     cases: &[Case],
     seeds: Seeds,
     threads: usize,
     watch: StudyWatch<'_>,
-) -> Result<Vec<Played>, StudyError> {
+) -> Result<Vec<Simulated>, StudyError> {
     let seeds: Vec<u64> = seeds.iter().collect();
-    let plays = cases.len() * seeds.len();
+    let simulations = cases.len() * seeds.len();
     let (next, is_stopped) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let millionths: Vec<AtomicU64> = (0..plays).map(|_| AtomicU64::new(0)).collect();
+    let millionths: Vec<AtomicU64> = (0..simulations).map(|_| AtomicU64::new(0)).collect();
     let tell = |number: usize, part: u64| {
         millionths[number].store(part, Ordering::Relaxed);
         let done: u64 = millionths.iter().map(|part| part.load(Ordering::Relaxed)).sum();
-        if watch(done as f64 / 1e6 / plays as f64).is_break() {
+        if watch(done as f64 / 1e6 / simulations as f64).is_break() {
             is_stopped.store(true, Ordering::Relaxed);
         }
         if is_stopped.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -142,29 +142,30 @@ pub fn play_cases(
             let Some(seed) = seeds.get(number / cases.len()) else { return };
             let case = &cases[number % cases.len()];
             let watch =
-                |progress: PlayProgress| tell(number, progress.done * 1_000_000 / progress.jobs.max(1));
-            let played = case.play(*seed, number < cases.len(), &watch);
-            is_stopped.fetch_or(played.is_err(), Ordering::Relaxed);
-            // The last play to end is told too, so that the caller sees the whole as done.
+                |progress: SimulationProgress| tell(number, progress.done * 1_000_000 / progress.jobs.max(1));
+            let simulated = case.simulate(*seed, number < cases.len(), &watch);
+            is_stopped.fetch_or(simulated.is_err(), Ordering::Relaxed);
+            // The last simulation to end is told too, so that the caller sees the whole as done.
             let _ = tell(number, 1_000_000);
             // A thread that has panicked ends the whole call anyway.
-            results.lock().unwrap_or_else(PoisonError::into_inner).push((number, played));
+            results.lock().unwrap_or_else(PoisonError::into_inner).push((number, simulated));
         }
     };
     thread::scope(|scope| {
-        (1..threads.min(plays)).for_each(|_| drop(scope.spawn(work)));
+        (1..threads.min(simulations)).for_each(|_| drop(scope.spawn(work)));
         work();
     });
     let mut results = results.into_inner().unwrap_or_else(PoisonError::into_inner);
     results.sort_by_key(|(number, _)| *number);
-    let results = results.into_iter().map(|(number, played)| Ok((number, played?)));
+    let results = results.into_iter().map(|(number, simulated)| Ok((number, simulated?)));
     Ok(gather(cases.len(), &seeds, results.collect::<Result<_, StudyError>>()?))
 }
 
-/// Sorts the plays by case, and leaves out seeds that not all cases have played.
-fn gather(cases: usize, seeds: &[u64], plays: Vec<(usize, OnePlay)>) -> Vec<Played> {
+/// Sorts the simulations by case, and leaves out seeds that not all cases have simulated.
+fn gather(cases: usize, seeds: &[u64], simulations: Vec<(usize, OneSimulation)>) -> Vec<Simulated> {
     let ended = |at: &usize| {
-        let of_seed = plays.iter().filter(|(number, play)| number / cases == *at && play.is_complete);
+        let of_seed =
+            simulations.iter().filter(|(number, simulation)| number / cases == *at && simulation.is_complete);
         of_seed.count() == cases
     };
     let mut kept: Vec<usize> = (0..seeds.len()).filter(ended).collect();
@@ -172,41 +173,41 @@ fn gather(cases: usize, seeds: &[u64], plays: Vec<(usize, OnePlay)>) -> Vec<Play
     if kept.is_empty() {
         kept.push(0);
     }
-    let none = Played {
+    let none = Simulated {
         seeds: kept.iter().map(|at| seeds[*at]).collect(),
         figures: Vec::new(),
         supply: Vec::new(),
         is_complete,
     };
-    let mut played = vec![none; cases];
-    for (number, play) in plays {
-        let case = &mut played[number % cases];
-        if !play.supply.is_empty() {
-            case.supply = play.supply;
+    let mut simulated = vec![none; cases];
+    for (number, simulation) in simulations {
+        let case = &mut simulated[number % cases];
+        if !simulation.supply.is_empty() {
+            case.supply = simulation.supply;
         }
         if kept.binary_search(&(number / cases)).is_ok() {
-            case.figures.push(play.figures);
+            case.figures.push(simulation.figures);
         }
     }
-    played
+    simulated
 }
 
 impl Case {
-    fn play(
+    fn simulate(
         &self,
         seed: u64,
         with_supply: bool,
-        watch: &(dyn Fn(PlayProgress) -> ControlFlow<()> + Sync),
-    ) -> Result<OnePlay, StudyError> {
+        watch: &(dyn Fn(SimulationProgress) -> ControlFlow<()> + Sync),
+    ) -> Result<OneSimulation, StudyError> {
         let workload = self.jobs.of_seed(seed)?;
-        let PlayedBy::Tidegate = self.by else {
-            let figures = reference::play(self, &workload, seed);
-            return Ok(OnePlay { figures, supply: Vec::new(), is_complete: true });
+        let SimulatedBy::Tidegate = self.by else {
+            let figures = reference::simulate(self, &workload, seed);
+            return Ok(OneSimulation { figures, supply: Vec::new(), is_complete: true });
         };
-        let outcome: ClusterOutcome = play(&workload, &self.scenario, seed, watch)
-            .map_err(|error| StudyError::Play { case: self.name.clone(), error })?;
+        let outcome: ClusterOutcome = simulate(&workload, &self.scenario, seed, watch)
+            .map_err(|error| StudyError::ClusterSimulation { case: self.name.clone(), error })?;
         let supply = if with_supply { supply::of_pools(&self.scenario, &outcome) } else { Vec::new() };
         let figures = of_cluster(&workload, &self.scenario, &outcome);
-        Ok(OnePlay { figures, supply, is_complete: outcome.is_complete })
+        Ok(OneSimulation { figures, supply, is_complete: outcome.is_complete })
     }
 }

@@ -1,4 +1,4 @@
-//! Figures of one play, and of several with different seeds: always a band, never one number.
+//! Figures of one simulation, and of several with different seeds: always a band, never one number.
 
 mod band;
 mod change;
@@ -19,18 +19,18 @@ use std::collections::BTreeMap;
 
 use super::outcome::Measured;
 
-/// Figures by group, of one play.
-pub type PlayFigures = BTreeMap<Group, BTreeMap<Figure, Measured<f64>>>;
+/// Figures by group, of one simulation.
+pub type SimulationFigures = BTreeMap<Group, BTreeMap<Figure, Measured<f64>>>;
 
 /// Figures by group, over seeds.
 pub type Bands = BTreeMap<Group, BTreeMap<Figure, SeedBand>>;
 
-/// The band of each figure over several plays. A figure that a play lacks has no band: the others would not stand for all.
-pub fn bands(plays: &[PlayFigures]) -> Bands {
-    let Some(first) = plays.first() else { return Bands::new() };
+/// The band of each figure over several simulations. A figure that a simulation lacks has no band: the others would not stand for all.
+pub fn bands(simulations: &[SimulationFigures]) -> Bands {
+    let Some(first) = simulations.first() else { return Bands::new() };
     let band = |group: &Group, figure: Figure| {
         let values: Option<Vec<Measured<f64>>> =
-            plays.iter().map(|play| play.get(group)?.get(&figure).copied()).collect();
+            simulations.iter().map(|simulation| simulation.get(group)?.get(&figure).copied()).collect();
         SeedBand::of(values?)
     };
     let of_group = |(group, figures): (&Group, &BTreeMap<Figure, Measured<f64>>)| {

@@ -1,4 +1,4 @@
-//! The jobs that a plan plays.
+//! The jobs that a plan simulates.
 
 use std::sync::Arc;
 

@@ -45,7 +45,7 @@ fn agent() -> SimulatedAgent {
 }
 
 /// Runs until no wake-up is left; returns the messages.
-fn play(agent: &mut SimulatedAgent, mut actions: Vec<AgentAction>) -> Vec<FromWorker> {
+fn simulate(agent: &mut SimulatedAgent, mut actions: Vec<AgentAction>) -> Vec<FromWorker> {
     let mut said = Vec::new();
     while !actions.is_empty() {
         let mut next = Vec::new();
@@ -74,12 +74,12 @@ fn a_report_is_repeated_until_it_is_acknowledged() {
     let mut agent = agent();
     let start = ToWorker::Start(assignment(5, OnDisconnect::Continue));
     let actions = agent.receive(Micros(0), 1, start.clone(), &mut script);
-    let said = play(&mut agent, actions);
+    let said = simulate(&mut agent, actions);
     assert_eq!(ends(&said), [End::Succeeded]);
     let again = agent.receive(Micros(2000), 1, start, &mut script);
-    assert_eq!(ends(&play(&mut agent, again)), [], "a known attempt is not started again");
+    assert_eq!(ends(&simulate(&mut agent, again)), [], "a known attempt is not started again");
     let attach = agent.receive(Micros(3000), 2, ToWorker::Attach { term: 4 }, &mut script);
-    assert_eq!(ends(&play(&mut agent, attach)), [End::Succeeded]);
+    assert_eq!(ends(&simulate(&mut agent, attach)), [End::Succeeded]);
     agent.receive(Micros(4000), 2, ToWorker::Acknowledge { fence: Fence(5) }, &mut script);
     assert_eq!(agent.repeat().len(), 1, "the acknowledged report may be repeated once more");
     assert_eq!(agent.executions(), 1);
@@ -117,7 +117,7 @@ fn a_leased_attempt_waits_for_its_lease_and_ends_with_it() {
     let mut long = |given: &Assignment| AttemptScript { run: Micros::seconds(100), ..script(given) };
     let leased = Assignment { is_leased: true, ..*assignment(5, OnDisconnect::Continue) };
     let started = agent.receive(Micros(0), 1, ToWorker::Start(Box::new(leased)), &mut long);
-    let said = play(&mut agent, started);
+    let said = simulate(&mut agent, started);
     assert!(
         matches!(said[..], [FromWorker::Phase { .. }, FromWorker::Renew { sent: Millis(0) }]),
         "{said:?}"
@@ -126,7 +126,7 @@ fn a_leased_attempt_waits_for_its_lease_and_ends_with_it() {
     let actions = agent.receive(Micros(100), 1, renewed, &mut long);
     let end = AgentAction::Wake { at: Micros::millis(9_500), fence: Fence(5) };
     assert_eq!(actions.last(), Some(&end));
-    assert_eq!(ends(&play(&mut agent, actions)), [End::Stopped]);
+    assert_eq!(ends(&simulate(&mut agent, actions)), [End::Stopped]);
 }
 
 #[test]
@@ -136,10 +136,10 @@ fn a_stop_ends_an_attempt_and_a_reboot_reports_lost_ones() {
         agent.receive(Micros(0), 1, ToWorker::Start(assignment(5, OnDisconnect::Continue)), &mut script);
     let stop = ToWorker::Stop { fence: Fence(5), cause: StopCause::Canceled };
     let stopping = agent.receive(Micros(1), 1, stop, &mut script);
-    assert_eq!(ends(&play(&mut agent, [actions, stopping].concat())), [End::Stopped]);
+    assert_eq!(ends(&simulate(&mut agent, [actions, stopping].concat())), [End::Stopped]);
     agent.receive(Micros(2), 1, ToWorker::Start(assignment(6, OnDisconnect::Continue)), &mut script);
     agent.reboot(Micros(3));
     let attach = agent.receive(Micros(4), 1, ToWorker::Attach { term: 1 }, &mut script);
-    let ends = ends(&play(&mut agent, attach));
+    let ends = ends(&simulate(&mut agent, attach));
     assert!(matches!(&ends[..], [End::Stopped, End::System { .. }]), "{ends:?}");
 }

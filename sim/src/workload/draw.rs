@@ -1,4 +1,4 @@
-//! Draws the client requests of a play.
+//! Draws the client requests of a simulation.
 
 mod capacity;
 mod controls;
@@ -19,7 +19,7 @@ const MILLION: u64 = 1_000_000;
 /// VM sizes, by vCPU.
 const VCPU: [u32; 3] = [2, 4, 8];
 
-/// Draws all requests of a play whose first phase lasts `span`.
+/// Draws all requests of a simulation whose first phase lasts `span`.
 pub fn plan(seed: u64, mix: &WorkloadMix, span: Micros) -> Vec<PlannedRequest> {
     let random = Random::stream(seed, "workload");
     let sizes = Random::stream(seed, "serverless");

@@ -81,7 +81,7 @@ impl SimulatedWorld {
         }
         self.compare_state(id);
         self.follow_effects(id);
-        let card = self.card_of(id);
+        let card = self.member_info_of(id);
         self.step(id, Input::PeerSaid { peer: ControllerId(id), card });
         if self.controllers.get(&id).is_some_and(|controller| controller.disk_full) {
             self.step(id, Input::Storage { pressure: Some("the disk is full".into()) });
@@ -415,7 +415,7 @@ impl SimulatedWorld {
         self.engine.after(pause, ClusterEvent::Controller { to: id, what });
     }
 
-    /// On a new connection, both ends exchange their cards.
+    /// On a new connection, both ends exchange their member info.
     fn exchange_cards_with_all(&mut self, id: u64) {
         let others: Vec<u64> = self.controllers.keys().copied().filter(|other| *other != id).collect();
         for other in others {
@@ -429,25 +429,26 @@ impl SimulatedWorld {
         let there = self.controllers.get(&from).is_some_and(SimulatedController::is_up);
         let life = self.controllers.get(&to).filter(|to| to.is_up()).map(|to| to.life);
         if let (true, true, Some(life)) = (open, there, life) {
-            let input = Box::new(Input::PeerSaid { peer: ControllerId(from), card: self.card_of(from) });
+            let input =
+                Box::new(Input::PeerSaid { peer: ControllerId(from), card: self.member_info_of(from) });
             let what = ToController::Input { life, input };
             self.engine.after(Micros::millis(3), ClusterEvent::Controller { to, what });
         }
     }
 
-    /// Broken connections are made again: cards that the leader does not know are sent to it.
+    /// Broken connections are made again: member info that the leader does not know is sent to it.
     pub(super) fn exchange_cards(&mut self) {
         let Some(leader) = self.leader() else { return };
         let ids: Vec<u64> = self.controllers.keys().copied().collect();
         let state = self.reference.state();
         let known = |id: &u64| {
-            state.controller(ControllerId(*id)).is_some_and(|known| known.card != self.card_of(*id))
+            state.controller(ControllerId(*id)).is_some_and(|known| known.card != self.member_info_of(*id))
         };
         let unknown: Vec<u64> = ids.into_iter().filter(known).collect();
         unknown.into_iter().filter(|id| *id != leader).for_each(|id| self.send_card(id, leader));
     }
 
-    fn card_of(&self, id: u64) -> ControllerCard {
+    fn member_info_of(&self, id: u64) -> ControllerCard {
         ControllerCard {
             address: format!("10.0.0.{id}:7400"),
             http: format!("http://10.0.0.{id}:7380"),

@@ -235,7 +235,7 @@ impl SimulatedWorld {
             return;
         }
         self.preferred.insert(client, by);
-        let news = !std::mem::replace(&mut request.answered, true);
+        let is_new = !std::mem::replace(&mut request.answered, true);
         let (what, replaces) = (request.what.clone(), request.replaces);
         self.log.mix(&[number as u64, u64::from(attempt), u64::from(answer.is_ok())]);
         self.log_line(|| format!("client gets from controller {by} for request {number}: {answer:?}"));
@@ -248,7 +248,7 @@ impl SimulatedWorld {
                 &mut self.problems,
             );
             self.note_answer(&command, &answer);
-            if news && let Ok(Outcome::Controller { id }) = answer {
+            if is_new && let Ok(Outcome::Controller { id }) = answer {
                 self.start_new_controller(id.0, replaces);
             }
         }

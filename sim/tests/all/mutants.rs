@@ -1,40 +1,46 @@
-//! Known bugs are found, and a failing play is shrunk. The example `mutants` tries all known bugs.
+//! Known bugs are found, and a failing simulation is shrunk. The example `mutants` tries all known bugs.
 
 #![cfg(feature = "mutants")]
 
 use tidegate_scheduler::mutants::Mutant;
-use tidegate_sim::{PlayOptions, PlayVerdict, play, shrink};
+use tidegate_sim::{SimulationOptions, SimulationVerdict, shrink, simulate};
 
-fn with(mutant: Mutant) -> PlayOptions {
-    PlayOptions { mutant: Some(mutant), ..PlayOptions::default() }
+fn with(mutant: Mutant) -> SimulationOptions {
+    SimulationOptions { mutant: Some(mutant), ..SimulationOptions::default() }
 }
 
 #[test]
 fn each_kind_of_verdict_occurs() {
     // What a seed draws changes with the simulator, so the first seed with this verdict is used.
     let verdict = |mutant, code| {
-        let mut verdicts = (1..20).map(|seed| play(seed, &with(mutant)).verdict);
+        let mut verdicts = (1..20).map(|seed| simulate(seed, &with(mutant)).verdict);
         verdicts.find(|verdict| verdict.exit_code() == code).expect("a seed with this verdict")
     };
     let wrong = verdict(Mutant::SkipRefund, 129);
     let crashed = verdict(Mutant::SnapshotOffByOne, 127);
     let stuck = verdict(Mutant::MuteFollower, 128);
-    assert!(matches!(&wrong, PlayVerdict::Wrong { broken } if broken[0].starts_with("S3 quota")), "{wrong}");
-    assert!(matches!(&crashed, PlayVerdict::Crashed { .. }), "{crashed}");
-    assert!(matches!(&stuck, PlayVerdict::Stuck { what } if what[0].starts_with("L1 leader")), "{stuck}");
+    assert!(
+        matches!(&wrong, SimulationVerdict::Wrong { broken } if broken[0].starts_with("S3 quota")),
+        "{wrong}"
+    );
+    assert!(matches!(&crashed, SimulationVerdict::Crashed { .. }), "{crashed}");
+    assert!(
+        matches!(&stuck, SimulationVerdict::Stuck { what } if what[0].starts_with("L1 leader")),
+        "{stuck}"
+    );
     assert_eq!([wrong.exit_code(), crashed.exit_code(), stuck.exit_code()], [129, 127, 128]);
 }
 
 #[test]
-fn a_shrunk_play_fails_in_the_same_way() {
+fn a_shrunk_simulation_fails_in_the_same_way() {
     let options = with(Mutant::RetryForever);
-    let whole = (1..20).map(|seed| play(seed, &options)).find(|played| !played.verdict.is_kept());
+    let whole = (1..20).map(|seed| simulate(seed, &options)).find(|simulated| !simulated.verdict.is_kept());
     let whole = whole.expect("a seed that finds the bug");
-    let small = shrink(whole.seed, &options, 60, &mut |_| {}).expect("the play fails");
+    let small = shrink(whole.seed, &options, 60, &mut |_| {}).expect("the simulation fails");
     assert_eq!(small.verdict.signature(), whole.verdict.signature());
     assert!(small.faults.len() <= whole.faults.len() && small.planned.len() < whole.planned.len());
     assert!(!small.options.skip_requests.is_empty());
-    let again = play(small.seed, &small.options);
+    let again = simulate(small.seed, &small.options);
     assert_eq!((again.trace_hash, again.verdict), (small.trace_hash, small.verdict.clone()));
     assert!(small.to_string().contains("tidegate sim replay --seed"), "{small}");
 }

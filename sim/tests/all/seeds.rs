@@ -1,11 +1,11 @@
-//! Checks the length of a play. `make test` runs a sweep that checks the promises over many seeds.
+//! Checks the length of a simulation. `make test` runs a sweep that checks the promises over many seeds.
 
-use tidegate_sim::{PlayOptions, play};
+use tidegate_sim::{SimulationOptions, simulate};
 
 #[test]
-fn a_play_lasts_ten_minutes_and_has_200_commands() {
-    let played = play(449, &PlayOptions::default());
-    assert!(played.verdict.is_kept(), "{played}");
-    assert!(played.virtual_time.0 >= 600_000_000, "{:?}", played.virtual_time);
-    assert!(played.commands >= 200, "{}", played.commands);
+fn a_simulation_lasts_ten_minutes_and_has_200_commands() {
+    let simulated = simulate(449, &SimulationOptions::default());
+    assert!(simulated.verdict.is_kept(), "{simulated}");
+    assert!(simulated.virtual_time.0 >= 600_000_000, "{:?}", simulated.virtual_time);
+    assert!(simulated.commands >= 200, "{}", simulated.commands);
 }

@@ -6,7 +6,7 @@
 
 mod allocator;
 mod bare;
-mod cluster_plays;
+mod cluster_simulations;
 mod connection;
 mod cpu;
 mod cpu_cgroup;
@@ -54,7 +54,7 @@ const MEASUREMENTS: [(&str, Measure); 22] = [
     ("placements_blocked", placements::blocked),
     ("kueue", kueue::measure),
     ("policy_easy", reference_policy::measure),
-    ("plan", cluster_plays::measure),
+    ("plan", cluster_simulations::measure),
     ("quorum", quorum::measure),
     ("failover", failover::measure),
     ("lost_machines", lost_machines::measure),

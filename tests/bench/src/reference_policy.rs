@@ -27,7 +27,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     let workload = read_log(&log)?;
     let jobs = &workload.jobs;
     let whole = rate(jobs.len(), || {
-        play(&read_log(&log)?.jobs, Policy::Easy);
+        simulate(&read_log(&log)?.jobs, Policy::Easy);
         Ok(())
     })?;
     let mut figures = vec![
@@ -39,7 +39,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         ("policy_conservative_replay", Policy::Conservative),
     ] {
         let rate = rate(jobs.len(), || {
-            play(jobs, policy);
+            simulate(jobs, policy);
             Ok(())
         })?;
         figures.push(BenchFigure::new(name, rate, "jobs/s"));
@@ -60,7 +60,7 @@ fn read_log(path: &Path) -> Result<Workload> {
     Ok(read(BufReader::new(file), &TraceOptions::default())?)
 }
 
-fn play(jobs: &[WorkloadJob], policy: Policy) {
+fn simulate(jobs: &[WorkloadJob], policy: Policy) {
     let options = PolicyOptions { processors: PROCESSORS, warm_up: Micros(0), until: None };
     std::hint::black_box(replay(jobs, policy, &options).figures(jobs));
 }
@@ -92,7 +92,7 @@ fn accasim(jobs: &[WorkloadJob]) -> Result<f64> {
     let log = folder.path().join("log.swf");
     fs::write(&log, text)?;
     let numbers = python::run(&python, include_str!("accasim_replay.py"), &[&log, folder.path()])?;
-    let [seconds, played] = numbers[..] else { bail!("unexpected result of AccaSim: {numbers:?}") };
-    ensure!(played == jobs.len() as f64, "AccaSim played {played} of {} jobs", jobs.len());
-    Ok(played / seconds)
+    let [seconds, simulated] = numbers[..] else { bail!("unexpected result of AccaSim: {numbers:?}") };
+    ensure!(simulated == jobs.len() as f64, "AccaSim simulated {simulated} of {} jobs", jobs.len());
+    Ok(simulated / seconds)
 }

@@ -1,4 +1,4 @@
-//! `tidegate plan` plays a workload in virtual time, and says what it would need, wait and cost.
+//! `tidegate plan` simulates a workload in virtual time, and says what it would need, wait and cost.
 
 mod ask;
 mod boots;
@@ -32,7 +32,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use study::{Study, StudyArgs};
 use tidegate_planner::policies::Policy;
-use tidegate_planner::study::{Case, Jobs, PlayedBy, StudyWorkload};
+use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
 use trace::TraceArgs;
 
 const EXAMPLES: &str = "\
@@ -69,11 +69,11 @@ pub(crate) struct PlanArgs {
     /// File with prices that replace those of the catalogue: a line such as `Standard_D4s_v5: 0.15` for each size
     #[arg(long, value_name = "FILE")]
     prices: Option<PathBuf>,
-    /// Also play the jobs by a reference policy, such as easy or conservative; can be repeated
+    /// Also simulate the jobs by a reference policy, such as easy or conservative; can be repeated
     #[arg(long, value_name = "POLICY")]
     compare_with: Vec<Policy>,
     #[command(flatten)]
-    play: StudyArgs,
+    simulation: StudyArgs,
     #[command(flatten)]
     reports: ReportArgs,
 }
@@ -84,16 +84,17 @@ impl PlanArgs {
         let Asked { scenario, questions } = Asked::read(&self.asked)?;
         let mut study = self.study(scenario.as_deref(), global)?;
         let base = study.cases.first().cloned();
-        let reference = |policy: &Policy| Some(Case { by: PlayedBy::Reference(*policy), ..base.clone()? });
+        let reference = |policy: &Policy| Some(Case { by: SimulatedBy::Reference(*policy), ..base.clone()? });
         study.cases.extend(self.compare_with.iter().filter_map(reference));
         let progress = PlanProgressBar::begin()?;
-        let answers = ask::answers(&questions, &study, &self.play, &progress)?;
-        // Plays of the whole workload take longer than an answer, so they are made only if there is something to show.
-        let plays = questions.is_empty() || self.reports.are_wanted() || !self.compare_with.is_empty();
+        let answers = ask::answers(&questions, &study, &self.simulation, &progress)?;
+        // Simulations of the whole workload take longer than an answer, so they are made only if there is something to show.
+        let simulations = questions.is_empty() || self.reports.are_wanted() || !self.compare_with.is_empty();
         let answered: Vec<Case> =
             answers.iter().filter_map(|answer| ask::case(answer, &study.cases)).collect();
         study.cases.extend(answered);
-        let report = study.report(&self.play, answers, (plays, self.reports.are_wanted()), &progress)?;
+        let report =
+            study.report(&self.simulation, answers, (simulations, self.reports.are_wanted()), &progress)?;
         self.reports.write(&report)?;
         format.print(&report, printed::summary)?;
         match report.is_complete {
@@ -102,7 +103,7 @@ impl PlanArgs {
         }
     }
 
-    /// How much of the cluster's history is played.
+    /// How much of the cluster's history is simulated.
     fn span(&self) -> Option<Duration> {
         self.from_cluster.or(self.against)
     }
@@ -131,7 +132,7 @@ impl PlanArgs {
         let name =
             scenario.pools.first().map_or_else(String::new, |pool| format!("{} nodes", pool.max_nodes));
         let jobs = Jobs { source: StudyWorkload::Trace(workload.into()), load: 100 };
-        let cases = vec![Case { name, by: PlayedBy::Tidegate, scenario, jobs }];
+        let cases = vec![Case { name, by: SimulatedBy::Tidegate, scenario, jobs }];
         Ok(Study {
             title: format!("Plan for {source}"),
             source,

@@ -2,9 +2,9 @@
 
 mod exit_code;
 mod fuzz;
-mod play_options;
 mod replay;
 mod shrink;
+mod simulation_options;
 
 use crate::error::CliError;
 use crate::output::OutputFormat;

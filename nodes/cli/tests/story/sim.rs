@@ -5,9 +5,9 @@ use crate::harness::StoryHome;
 #[test]
 fn a_seed_replays_identically_in_every_process() {
     let home = StoryHome::new();
-    let played = home.run("sim replay --seed 7 -o json");
-    assert_eq!(played.code, 0, "{}", played.err);
-    let report = played.json();
+    let simulated = home.run("sim replay --seed 7 -o json");
+    assert_eq!(simulated.code, 0, "{}", simulated.err);
+    let report = simulated.json();
     let log = report["log"].as_array().unwrap();
     assert!(log.len() > 1000, "{} lines", log.len());
     let again = home.run("sim replay --seed 7 --quiet").ok();

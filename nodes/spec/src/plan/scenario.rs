@@ -24,13 +24,13 @@ pub struct PlanFile {
     pub scenario: PlanSpec,
     /// The same with changes, by name.
     pub variations: Vec<(String, PlanSpec)>,
-    /// Reference policies that play the same jobs, as written.
+    /// Reference policies that simulate the same jobs, as written.
     pub compare_with: Vec<String>,
     /// How many seeds, and the first of them.
     pub seeds: Option<(u32, u64)>,
 }
 
-/// What a play assumes. Times are in milliseconds.
+/// What a simulation assumes. Times are in milliseconds.
 #[derive(Debug, Clone, PartialEq)]
 pub struct PlanSpec {
     pub workload: PlanWorkload,

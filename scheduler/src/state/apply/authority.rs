@@ -1,4 +1,4 @@
-//! Applies the renewal of the cluster's certificate authority.
+//! Applies the renewal of the cluster's CA.
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
@@ -25,7 +25,7 @@ impl State {
         Ok(Outcome::Done)
     }
 
-    /// From now on the former authority is not trusted. Does nothing if that renewal has ended already.
+    /// From now on the former CA is not trusted. Does nothing if that renewal has ended already.
     pub(super) fn end_renewal(&mut self, id: ContentId, context: &mut ApplyContext<'_>) -> Outcome {
         let is_it = self.authority.renewal().is_some_and(|renewal| renewal.new.id == id);
         if is_it && let Some(new) = self.authority.end() {

@@ -218,8 +218,8 @@ impl State {
         let first = attempt.stopping.is_none();
         // A cancel replaces any other reason to stop, and is never replaced by one.
         let is_cancel = cause == StopCause::Canceled && !mutants::is(Mutant::ForgetCancel);
-        let news = first || (is_cancel && attempt.stopping != Some(cause));
-        if news {
+        let is_new = first || (is_cancel && attempt.stopping != Some(cause));
+        if is_new {
             attempt.stopping = Some(cause);
         }
         let (node, slot) = (attempt.node, attempt.slot);
@@ -227,7 +227,7 @@ impl State {
         if first && let Some(grace) = self.runs.get(slot.run).map(|run| run.grace) {
             self.expect_end(fence, self.now.after(grace), context);
         }
-        news
+        is_new
     }
 
     pub(super) fn close_if_over(&mut self, id: RunId, context: &mut ApplyContext<'_>) {

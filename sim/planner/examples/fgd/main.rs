@@ -23,7 +23,7 @@ const USAGE: &str = "usage: fgd NODES PODS EXPECTED [--seeds N] [--policies P,..
   EXPECTED  published results: workload, policy, arrived_pct, gpu_alloc_pct_mean
             Each file is a .csv or a .csv.gz; columns are found by name.
 
-  --seeds N        number of random arrival orders to play (default: 10)
+  --seeds N        number of random arrival orders to simulate (default: 10)
   --policies P,... of Random, BestFit, FGD and own (the scheduler's rule); default: all
   --workload NAME  the workload in EXPECTED (default: the one in the name of PODS)";
 
@@ -43,9 +43,9 @@ fn main() -> ExitCode {
         println!("{USAGE}");
         return ExitCode::SUCCESS;
     }
-    let played =
-        options(words).map_err(|what| anyhow!("{what}\n\n{USAGE}")).and_then(|options| play(&options));
-    match played {
+    let simulated =
+        options(words).map_err(|what| anyhow!("{what}\n\n{USAGE}")).and_then(|options| simulate(&options));
+    match simulated {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(what) => {
@@ -83,7 +83,7 @@ fn policy(name: &str) -> Result<PodPolicy> {
     known.ok_or_else(|| anyhow!("--policies {name}: give some of Random, BestFit, FGD, own"))
 }
 
-/// The policies to play. Each requested one must have been published, and without a request at least one must be.
+/// The policies to simulate. Each requested one must have been published, and without a request at least one must be.
 fn policies(options: &StudyOptions, expected: &PublishedResults) -> Result<BTreeSet<PodPolicy>> {
     let published = |policy: &PodPolicy| expected.at(*policy, JUDGED_AT).is_some();
     let own = |policy: &PodPolicy| policy.tolerance().is_none();
@@ -99,8 +99,8 @@ fn policies(options: &StudyOptions, expected: &PublishedResults) -> Result<BTree
     Ok(policies)
 }
 
-/// Plays and prints the results; returns whether all of them are as published.
-fn play(options: &StudyOptions) -> Result<bool> {
+/// Simulates and prints the results; returns whether all of them are as published.
+fn simulate(options: &StudyOptions) -> Result<bool> {
     let cluster = TraceCluster::open(&options.nodes)?;
     let pods = Pods::open(&options.pods, &cluster)?;
     let expected = PublishedResults::open(&options.expected, &options.pods, options.workload.as_deref())?;
@@ -111,7 +111,7 @@ fn play(options: &StudyOptions) -> Result<bool> {
         let mut outcome = PolicyResult { policy, fills: Vec::new() };
         for seed in 1..=options.seeds {
             show_progress(&format!("{}: {policy}: seed {seed} of {}", expected.workload, options.seeds));
-            outcome.fills.push(Fill::play(&cluster, &pods, policy, seed, &looks));
+            outcome.fills.push(Fill::simulate(&cluster, &pods, policy, seed, &looks));
         }
         outcomes.push(outcome);
     }

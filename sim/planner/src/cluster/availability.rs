@@ -1,4 +1,4 @@
-//! A record of how many VMs a provider had, played from one of its moments on and repeated.
+//! A record of how many VMs a provider had, simulated from one of its moments on and repeated.
 //!
 //! VMs have places from 0 on, and one at place 3 exists only while there are more than three.
 

@@ -1,4 +1,4 @@
-//! What must hold in every play, whatever the scenario: two independent counts of the same thing agree. A difference is an
+//! What must hold in every simulation, whatever the scenario: two independent counts of the same thing agree. A difference is an
 //! error of the simulator, and its figures would be wrong.
 
 use thiserror::Error;
@@ -54,7 +54,7 @@ fn same(what: impl Into<String>, one: u64, other: u64) -> Result<(), BrokenIdent
     }
 }
 
-/// Checks a play that has ended. `asked` jobs were given to the core, each at its moment in `submitted`.
+/// Checks a simulation that has ended. `asked` jobs were given to the core, each at its moment in `submitted`.
 pub(super) fn check(
     ledger: &Ledger<'_>,
     counts: &StateCounts,

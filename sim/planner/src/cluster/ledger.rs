@@ -1,4 +1,4 @@
-//! Follows the jobs of a play through the events of the core, and tells the simulation how long everything takes.
+//! Follows the jobs of a simulation through the events of the core, and tells the core how long everything takes.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Attempt;
 use tidegate_scheduler::time::Millis;
 
-use super::outcome::{Fate, PlayedJob};
+use super::outcome::{Fate, SimulatedJob};
 use super::teams::Teams;
 use super::vms::Vms;
 use super::waits::{Limit, WaitsByLimit};
@@ -24,14 +24,14 @@ use tidegate_sim_base::Micros;
 /// How long an attempt takes to end if it saves nothing.
 const STOPS: Millis = Millis::seconds(1);
 
-/// The jobs and VMs of a play.
+/// The jobs and VMs of a simulation.
 #[derive(Debug)]
 pub(super) struct Ledger<'a> {
     pub(super) workload: &'a Workload,
     pub(super) scenario: &'a Scenario,
     pub(super) teams: Teams<'a>,
     pub(super) vms: Vms<'a>,
-    pub(super) jobs: Vec<PlayedJob>,
+    pub(super) jobs: Vec<SimulatedJob>,
     /// How much of each job is left to do.
     left: Vec<u64>,
     /// The job of each run, from the first run on.
@@ -97,7 +97,7 @@ impl<'a> Ledger<'a> {
             scenario,
             teams,
             vms,
-            jobs: vec![PlayedJob::default(); workload.jobs.len()],
+            jobs: vec![SimulatedJob::default(); workload.jobs.len()],
             left: workload.jobs.iter().map(|job| work_of(job, scenario).0).collect(),
             of_run: Vec::new(),
             open: BTreeMap::new(),
@@ -159,7 +159,7 @@ impl<'a> Ledger<'a> {
     fn started(&mut self, slot: Slot, vm: NodeId, now: Millis) {
         let Some(number) = self.job_of(slot.run) else { return };
         let booted = self.vms.start_job(vm, now);
-        let (job, played) = (&self.workload.jobs[number as usize], &mut self.jobs[number as usize]);
+        let (job, simulated) = (&self.workload.jobs[number as usize], &mut self.jobs[number as usize]);
         let Some(open) = self.open.get_mut(&number) else { return };
         self.vms.pools[open.pool].gauge.running += open.part;
         self.last_change = now;
@@ -183,8 +183,8 @@ impl<'a> Ledger<'a> {
         if attempt.open < job.instances {
             return;
         }
-        played.outcome.started.get_or_insert(micros(now));
-        played.fate = Fate::Running;
+        simulated.outcome.started.get_or_insert(micros(now));
+        simulated.fate = Fate::Running;
         let booted = attempt.booted;
         self.unqueue(number, booted, now);
     }
@@ -226,11 +226,11 @@ impl<'a> Ledger<'a> {
         used.work += part * kept;
         used.lost += part * lost;
         used.checkpoints += part * attempt.held.saturating_sub(kept + lost);
-        let played = &mut self.jobs[number as usize];
-        played.lost = played.lost.after(Millis(progress.lost));
+        let simulated = &mut self.jobs[number as usize];
+        simulated.lost = simulated.lost.after(Millis(progress.lost));
         if is_queued {
-            played.stops += 1;
-            played.fate = Fate::Waiting;
+            simulated.stops += 1;
+            simulated.fate = Fate::Waiting;
             self.queue(number, pool, now);
         }
     }
@@ -244,9 +244,9 @@ impl<'a> Ledger<'a> {
             self.unqueue(number, None, now);
         }
         self.open.remove(&number);
-        let (job, played) = (&self.workload.jobs[number as usize], &mut self.jobs[number as usize]);
-        played.outcome.ended = Some(micros(now));
-        played.fate = match ending {
+        let (job, simulated) = (&self.workload.jobs[number as usize], &mut self.jobs[number as usize]);
+        simulated.outcome.ended = Some(micros(now));
+        simulated.fate = match ending {
             Ending::Failed | Ending::Canceled => Fate::Failed,
             Ending::Completed if work_of(job, self.scenario) < Millis(job.runs.0.div_ceil(1000)) => {
                 Fate::StoppedAtLimit
@@ -255,7 +255,7 @@ impl<'a> Ledger<'a> {
         };
     }
 
-    /// Counts everything until the end of the play.
+    /// Counts everything until the end of the simulation.
     pub(super) fn finish(&mut self, end: Millis) {
         self.vms.finish(end);
         for (number, open) in &self.open {

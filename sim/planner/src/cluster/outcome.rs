@@ -1,4 +1,4 @@
-//! What a play of a cluster gives.
+//! What a simulation of a cluster gives.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,25 +13,25 @@ use super::waits::WaitsByLimit;
 use crate::outcome::JobOutcome;
 use tidegate_sim_base::Micros;
 
-/// The result of one play.
+/// The result of one simulation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterOutcome {
     pub seed: u64,
     /// What became of each job, in the order of the workload.
-    pub jobs: Vec<PlayedJob>,
+    pub jobs: Vec<SimulatedJob>,
     /// In the order of the scenario.
     pub pools: Vec<PoolOutcome>,
     /// Teams by name; jobs without a team come first.
     pub teams: Vec<TeamOutcome>,
-    /// The last moment of the play, counted from the begin of the workload.
+    /// The last moment of the simulation, counted from the begin of the workload.
     pub ended: Micros,
-    /// Whether the play came to its end. If not, it was stopped, and later jobs are missing.
+    /// Whether the simulation came to its end. If not, it was stopped, and later jobs are missing.
     pub is_complete: bool,
 }
 
 /// What became of a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct PlayedJob {
+pub struct SimulatedJob {
     pub outcome: JobOutcome,
     pub fate: Fate,
     /// How often it was stopped and queued again.
@@ -42,10 +42,10 @@ pub struct PlayedJob {
     pub lost: Millis,
 }
 
-/// The state of a job at the end of a play.
+/// The state of a job at the end of a simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fate {
-    /// It is submitted only after the end of the play.
+    /// It is submitted only after the end of the simulation.
     #[default]
     Later,
     /// It can never start, so it was not submitted.

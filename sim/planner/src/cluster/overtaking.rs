@@ -51,13 +51,13 @@ pub(super) fn blame_overtaking(ledger: &mut Ledger<'_>, pools: &[Option<u16>], o
         let size = part_of_vm(job, capacity) * u64::from(job.instances.max(1));
         let (size, team) = ((size.ilog2() as usize).min(SIZES - 1), ledger.teams.of_job(job));
         let later = &mut later[usize::from(pool)];
-        let played = &mut ledger.jobs[number];
-        let started = played.outcome.started.unwrap_or(Micros::millis(end.0));
+        let simulated = &mut ledger.jobs[number];
+        let started = simulated.outcome.started.unwrap_or(Micros::millis(end.0));
         let overtaken = later[size..].iter().filter_map(|starts| starts.of_others(team)).min();
         if let Some(at) = overtaken.filter(|at| *at < started) {
-            played.waits.blame_order(Millis(started.since(at).0 / 1000));
+            simulated.waits.blame_order(Millis(started.since(at).0 / 1000));
         }
-        if let Some(started) = played.outcome.started {
+        if let Some(started) = simulated.outcome.started {
             later[size].add(started, team);
         }
     }

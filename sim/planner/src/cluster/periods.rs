@@ -1,4 +1,4 @@
-//! Random moments and random periods. They are drawn only as far as a play asks for them.
+//! Random moments and random periods. They are drawn only as far as a simulation asks for them.
 
 use tidegate_scheduler::time::Millis;
 

@@ -1,4 +1,4 @@
-//! The log of a play gives the same state again.
+//! The log of a simulation gives the same state again.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::scenario::{Evictions, PlannedPool, PricedSize, Spread};
 use tidegate_sim_base::Micros;
 
 #[test]
-fn the_entries_of_a_play_lead_a_fresh_state_to_the_same_end() {
+fn the_entries_of_a_simulation_lead_a_fresh_state_to_the_same_end() {
     let minute = 60_000;
     let [four, one] = [4, 1].map(|vcpu| Resources { vcpu, memory_mib: 0, gpu_milli: 0 });
     let size = PricedSize {
@@ -36,15 +36,15 @@ fn the_entries_of_a_play_lead_a_fresh_state_to_the_same_end() {
     };
     let workload = Workload { jobs: (0..400).map(job).collect(), ..Workload::default() };
 
-    let mut play = Play::begin(&workload, &scenario, 3).unwrap();
-    let mut again = play.simulation.state().fork();
-    play.simulation.outside_mut().log.clear();
-    assert!(play.go_on(Millis::NEVER, &|_| ControlFlow::Continue(())).is_continue());
+    let mut simulation = ClusterSimulation::begin(&workload, &scenario, 3).unwrap();
+    let mut again = simulation.simulation.state().fork();
+    simulation.simulation.outside_mut().log.clear();
+    assert!(simulation.go_on(Millis::NEVER, &|_| ControlFlow::Continue(())).is_continue());
 
-    let log = &play.simulation.outside().log;
+    let log = &simulation.simulation.outside().log;
     assert!(log.len() > 800, "each job is submitted and ends: {} entries", log.len());
     for entry in log {
         again.apply(again.applied() + 1, entry);
     }
-    assert_eq!(again.hash(), play.simulation.state().hash());
+    assert_eq!(again.hash(), simulation.simulation.state().hash());
 }

@@ -1,4 +1,4 @@
-//! Plays several seeds, on several threads. The results do not depend on the number of threads.
+//! Simulates several seeds, on several threads. The results do not depend on the number of threads.
 
 use std::ops::ControlFlow;
 use std::sync::Mutex;
@@ -6,50 +6,51 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
 use super::outcome::ClusterOutcome;
-use super::play::{PlayError, PlayProgress, Watch, play};
+use super::simulation::{SimulationError, SimulationProgress, Watch, simulate};
 use crate::scenario::Scenario;
 use crate::workload::Workload;
 
-/// Plays each seed of the scenario, and returns what `summarise` makes of each outcome, in the order of the seeds. If
-/// `watch` breaks, only plays that had ended are returned; if none had, the one that had come farthest is, as far as it came.
+/// Simulates each seed of the scenario, and returns what `summarise` makes of each outcome, in the order of the seeds. If
+/// `watch` breaks, only simulations that had ended are returned; if none had, the one that had come farthest is, as far as it came.
 ///
 /// # Errors
-/// The first seed with an error, as [`play`] returns it.
-pub fn play_seeds<T: Send>(
+/// The first seed with an error, as [`simulate`] returns it.
+pub fn simulate_seeds<T: Send>(
     workload: &Workload,
     scenario: &Scenario,
     threads: usize,
     watch: Watch<'_>,
     summarise: impl Fn(ClusterOutcome) -> T + Sync,
-) -> Result<Vec<T>, PlayError> {
+) -> Result<Vec<T>, SimulationError> {
     scenario.check()?;
     let seeds: Vec<u64> = scenario.seeds.iter().collect();
     let (next, is_stopped) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let watch = |progress: PlayProgress| {
+    let watch = |progress: SimulationProgress| {
         if watch(progress).is_break() {
             is_stopped.store(true, Ordering::Relaxed);
         }
         if is_stopped.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
-    let played = Mutex::new(Vec::new());
+    let simulated = Mutex::new(Vec::new());
     let work = || {
         while !is_stopped.load(Ordering::Relaxed) {
             let number = next.fetch_add(1, Ordering::Relaxed);
             let Some(seed) = seeds.get(number) else { return };
-            let result = play(workload, scenario, *seed, &watch)
+            let result = simulate(workload, scenario, *seed, &watch)
                 .map(|outcome| (outcome.is_complete, outcome.ended, summarise(outcome)));
             // A thread that has panicked ends the whole call anyway.
-            played.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push((number, result));
+            simulated.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push((number, result));
         }
     };
     thread::scope(|scope| {
         (1..threads.min(seeds.len())).for_each(|_| drop(scope.spawn(work)));
         work();
     });
-    let mut played = played.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
-    played.sort_by_key(|(number, _)| *number);
-    let played = played.into_iter().map(|(_, result)| result).collect::<Result<Vec<_>, _>>()?;
-    let (ended, mut begun): (Vec<_>, Vec<_>) = played.into_iter().partition(|(is_complete, ..)| *is_complete);
+    let mut simulated = simulated.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+    simulated.sort_by_key(|(number, _)| *number);
+    let simulated = simulated.into_iter().map(|(_, result)| result).collect::<Result<Vec<_>, _>>()?;
+    let (ended, mut begun): (Vec<_>, Vec<_>) =
+        simulated.into_iter().partition(|(is_complete, ..)| *is_complete);
     if ended.is_empty() {
         begun.sort_by_key(|(_, ended, _)| *ended);
         return Ok(begun.pop().map(|(.., summary)| summary).into_iter().collect());

@@ -1,4 +1,4 @@
-//! The teams of a play by number. The core knows them by it, since it allows fewer names than traces have.
+//! The teams of a simulation by number. The core knows them by it, since it allows fewer names than traces have.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

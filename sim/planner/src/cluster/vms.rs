@@ -45,7 +45,7 @@ enum VmPhase {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct PlayedVm {
+struct SimulatedVm {
     pool: usize,
     /// Its number among the VMs of the pool.
     number: u64,
@@ -61,7 +61,7 @@ struct PlayedVm {
     place: Option<u32>,
 }
 
-impl PlayedVm {
+impl SimulatedVm {
     fn what(&self) -> Option<VmUse> {
         match self.phase {
             VmPhase::Refused | VmPhase::Taken => None,
@@ -77,7 +77,7 @@ impl PlayedVm {
 #[derive(Debug)]
 pub(super) struct Vms<'a> {
     pub(super) pools: Vec<PoolLedger<'a>>,
-    vms: BTreeMap<NodeId, PlayedVm>,
+    vms: BTreeMap<NodeId, SimulatedVm>,
     /// The vCPU that count against each quota of the scenario: now, and at most.
     quotas: Vec<(u64, u64)>,
 }
@@ -136,7 +136,7 @@ impl<'a> Vms<'a> {
     }
 
     /// Changes a VM, and counts it anew.
-    fn update(&mut self, id: NodeId, now: Millis, change: impl FnOnce(&mut PlayedVm)) {
+    fn update(&mut self, id: NodeId, now: Millis, change: impl FnOnce(&mut SimulatedVm)) {
         let Some(vm) = self.vms.get_mut(&id) else { return };
         let before = vm.what();
         change(vm);
@@ -156,7 +156,7 @@ impl<'a> Vms<'a> {
         let place = ledger.provider.request(now);
         let phase = if place.is_ok() { VmPhase::Booting } else { VmPhase::Refused };
         ledger.refused += u64::from(place.is_err());
-        let vm = PlayedVm {
+        let vm = SimulatedVm {
             pool,
             number: ledger.requested,
             phase,
@@ -239,7 +239,7 @@ impl<'a> Vms<'a> {
         vm.map_or(Millis(0), |vm| self.pools[vm.pool].plan.release)
     }
 
-    /// Counts everything until the end of the play.
+    /// Counts everything until the end of the simulation.
     pub(super) fn finish(&mut self, end: Millis) {
         self.pools.iter_mut().for_each(|pool| pool.gauge.advance(end));
         for vm in self.vms.values().filter(|vm| vm.what().is_some()) {

@@ -9,9 +9,9 @@ use tidegate_sim_base::Micros;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Figures {
     pub jobs: u64,
-    /// Jobs that had not started at the end of the play.
+    /// Jobs that had not started at the end of the simulation.
     pub still_waiting: u64,
-    /// Jobs that had started at the end of the play, but not ended.
+    /// Jobs that had started at the end of the simulation, but not ended.
     pub still_running: u64,
     pub wait: Waits,
     /// Mean time from submission to end, in seconds.

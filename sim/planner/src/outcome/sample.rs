@@ -9,7 +9,7 @@ use tidegate_sim_base::Micros;
 /// waits for a minute would outweigh all others.
 const SHORTEST_RUN: Micros = Micros::seconds(10);
 
-/// A figure. If jobs had not ended at the end of the play, it may be only a lower bound.
+/// A figure. If jobs had not ended at the end of the simulation, it may be only a lower bound.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd)]
 pub struct Measured<T> {
     pub value: T,
@@ -30,7 +30,7 @@ impl<T: fmt::Display> fmt::Display for Measured<T> {
 pub struct Span {
     /// Jobs that were submitted earlier are left out.
     pub warm_up: Micros,
-    /// The end of the play.
+    /// The end of the simulation.
     pub end: Micros,
 }
 
@@ -56,7 +56,7 @@ impl Sample {
         (span.warm_up..=span.end).contains(&self.submitted)
     }
 
-    /// Time until the job started. If it has not, it waits at least until the end of the play.
+    /// Time until the job started. If it has not, it waits at least until the end of the simulation.
     pub fn wait(&self, span: &Span) -> Measured<Micros> {
         let started = self.outcome.started;
         let value = started.unwrap_or(span.end).since(self.submitted);

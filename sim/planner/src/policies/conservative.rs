@@ -129,7 +129,7 @@ impl Scheduler for Conservative<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::policies::play;
+    use crate::policies::simulate;
     use tidegate_sim_base::Random;
 
     /// Looks for an earlier place for each job, without the quick check.
@@ -181,9 +181,9 @@ mod tests {
             })
             .unzip();
         let mut quick = ReferenceMachine::new(16, &requests, &runs, Micros(0));
-        play(&mut quick, &requests, &mut Conservative::new(&requests, 16), None);
+        simulate(&mut quick, &requests, &mut Conservative::new(&requests, 16), None);
         let mut thorough = ReferenceMachine::new(16, &requests, &runs, Micros(0));
-        play(&mut thorough, &requests, &mut Thorough(Conservative::new(&requests, 16)), None);
+        simulate(&mut thorough, &requests, &mut Thorough(Conservative::new(&requests, 16)), None);
         assert_eq!(quick.into_outcomes(), thorough.into_outcomes());
     }
 }

@@ -1,4 +1,4 @@
-//! Plays the jobs of a workload by a reference policy.
+//! Simulates the jobs of a workload by a reference policy.
 
 use super::Policy;
 use super::attained::LeastAttained;
@@ -8,18 +8,18 @@ use super::easy::Easy;
 use super::in_order::InOrder;
 use super::machine::ReferenceMachine;
 use super::request::{JobOrder, Request, UNKNOWN, f1};
-use super::scheduler::{Scheduler, play};
+use super::scheduler::{Scheduler, simulate};
 use crate::outcome::{AmountOverTime, Figures, JobOutcome, Sample, Span};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
-/// The machine, and the time that is played.
+/// The machine, and the time that is simulated.
 #[derive(Clone, Copy, Debug)]
 pub struct PolicyOptions {
     pub processors: u32,
-    /// Jobs that are submitted earlier are played, but not in the figures: the machine fills up first.
+    /// Jobs that are submitted earlier are simulated, but not in the figures: the machine fills up first.
     pub warm_up: Micros,
-    /// When the play ends, if that is before the last job does.
+    /// When the simulation ends, if that is before the last job does.
     pub until: Option<Micros>,
 }
 
@@ -36,7 +36,7 @@ pub struct PolicyReplay {
     /// Busy processors after the warm-up.
     pub usage: AmountOverTime,
     pub processors: u32,
-    /// The jobs in the figures, and the end of the play.
+    /// The jobs in the figures, and the end of the simulation.
     pub span: Span,
 }
 
@@ -55,7 +55,7 @@ impl PolicyReplay {
     }
 }
 
-/// Plays jobs by a policy. They may have any order, and those of one moment are served as they come.
+/// Simulates jobs by a policy. They may have any order, and those of one moment are served as they come.
 pub fn replay(jobs: &[WorkloadJob], policy: Policy, options: &PolicyOptions) -> PolicyReplay {
     let (mut order, too_large): (Vec<usize>, Vec<usize>) =
         (0..jobs.len()).partition(|at| jobs[*at].processors() <= options.processors);
@@ -69,14 +69,14 @@ pub fn replay(jobs: &[WorkloadJob], policy: Policy, options: &PolicyOptions) -> 
     let requests: Vec<Request> = order.iter().zip(&runs).map(request).collect();
     let mut machine = ReferenceMachine::new(options.processors, &requests, &runs, options.warm_up);
     let mut scheduler = scheduler(policy, &requests, options.processors);
-    let last = play(&mut machine, &requests, scheduler.as_mut(), options.until);
-    let (played, usage) = machine.into_outcomes();
+    let last = simulate(&mut machine, &requests, scheduler.as_mut(), options.until);
+    let (simulated, usage) = machine.into_outcomes();
     let is_stopped = |(at, outcome): (&usize, &JobOutcome)| {
         outcome.ended.is_some() && jobs[*at].requested.is_some_and(|limit| limit < jobs[*at].runs)
     };
-    let stopped_at_limit = order.iter().zip(&played).filter(|job| is_stopped(*job)).count();
+    let stopped_at_limit = order.iter().zip(&simulated).filter(|job| is_stopped(*job)).count();
     let mut outcomes = vec![JobOutcome::default(); jobs.len()];
-    for (at, outcome) in order.into_iter().zip(played) {
+    for (at, outcome) in order.into_iter().zip(simulated) {
         outcomes[at] = outcome;
     }
     let span = Span { warm_up: options.warm_up, end: options.until.unwrap_or(last) };

@@ -14,11 +14,11 @@ pub trait Scheduler {
     fn pass(&mut self, now: Micros, machine: &mut ReferenceMachine);
 }
 
-/// Plays all jobs, or those that happen until `until`, and returns the time of the last event.
+/// Simulates all jobs, or those that happen until `until`, and returns the time of the last event.
 ///
 /// All events of one instant come before its only pass: first ends, in the order in which the jobs started, then
 /// submissions. A job without run time that the pass starts ends in another round of the same instant.
-pub fn play(
+pub fn simulate(
     machine: &mut ReferenceMachine,
     requests: &[Request],
     scheduler: &mut (impl Scheduler + ?Sized),

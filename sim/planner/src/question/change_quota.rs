@@ -2,7 +2,7 @@
 
 use super::findings::{Findings, Promise, promise};
 use super::forms::QuotaChange;
-use super::plays::{Halt, Plays};
+use super::simulations::{Halt, Simulations};
 use super::sizing::{counts, cover_teams, set_nodes, vcpu};
 use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
 use tidegate_sim_base::Micros;
@@ -82,7 +82,7 @@ impl<'a> ChangedQuota<'a> {
         Some(scenario)
     }
 
-    pub(super) fn answer(&self, plays: &mut Plays<'_>, change: i64) -> Result<Findings, Halt> {
+    pub(super) fn answer(&self, simulations: &mut Simulations<'_>, change: i64) -> Result<Findings, Halt> {
         let mut findings = Findings::default();
         let Some(changed) = self.with(change) else {
             let there = self.quota.vcpu;
@@ -91,13 +91,17 @@ impl<'a> ChangedQuota<'a> {
         };
         let sizes = self.pools.iter().map(|pool| vcpu(self.scenario, &self.scenario.pools[*pool]));
         let step = sizes.min().unwrap_or(1).max(1);
-        plays.left = 3 * plays.seeds.count;
-        plays.best_so_far = Some(changed.clone());
-        let seeds = plays.seeds_of_answer();
-        plays.play(self.scenario, seeds)?;
-        let with_jobs = plays.play(&changed, seeds)?.first().map(|play| play.pools()).unwrap_or_default();
+        simulations.left = 3 * simulations.seeds.count;
+        simulations.best_so_far = Some(changed.clone());
+        let seeds = simulations.seeds_of_answer();
+        simulations.simulate(self.scenario, seeds)?;
+        let with_jobs = simulations
+            .simulate(&changed, seeds)?
+            .first()
+            .map(|simulation| simulation.pools())
+            .unwrap_or_default();
         let pools: Vec<usize> = self.pools.iter().copied().filter(|pool| with_jobs.contains(pool)).collect();
-        findings.targets = promise(plays, (&changed, &pools), Promise::Wait, Micros(0))?;
+        findings.targets = promise(simulations, (&changed, &pools), Promise::Wait, Micros(0))?;
         if findings.targets.len() < pools.len() {
             findings
                 .notes

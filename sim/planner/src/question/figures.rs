@@ -1,10 +1,10 @@
-//! Figures of plays with several seeds, as bands.
+//! Figures of simulations with several seeds, as bands.
 
 use serde::Serialize;
 
 use super::findings::band;
-use super::measure::PlayFigures;
-use super::plays::{Plays, TargetSet};
+use super::measure::SimulationFigures;
+use super::simulations::{Simulations, TargetSet};
 use super::target::Target;
 use crate::cluster::Limit;
 use crate::outcome::{Measured, Waits};
@@ -32,26 +32,27 @@ pub struct ChoiceFigures {
     pub binds: Option<String>,
 }
 
-/// The figures of the plays that are known of a scenario; `None` without any. If all targets are about one team, so are
+/// The figures of the simulations that are known of a scenario; `None` without any. If all targets are about one team, so are
 /// the times.
 pub(super) fn choice_figures(
-    plays: &Plays<'_>,
+    simulations: &Simulations<'_>,
     (scenario, pools): (&Scenario, &[usize]),
     targets: &[Target],
 ) -> Option<ChoiceFigures> {
-    let (subject, figures) = (&plays.subject, plays.known(scenario));
+    let (subject, figures) = (&simulations.subject, simulations.known(scenario));
     let first = figures.first()?;
     let mut demands = TargetSet::of_pools(subject, pools, targets);
     demands.push(TargetSet::of_costs(targets));
-    let is_met = |play: &&PlayFigures| demands.iter().all(|demand| demand.is_kept(subject, play));
+    let is_met =
+        |simulation: &&SimulationFigures| demands.iter().all(|demand| demand.is_kept(subject, simulation));
     let teams: Vec<Option<usize>> = targets.iter().map(|target| subject.team_number(&target.jobs)).collect();
     let team =
         teams.first().copied().flatten().filter(|team| teams.iter().all(|other| *other == Some(*team)));
     let times = |of: fn(&(Waits, Waits)) -> Measured<f64>| {
-        let all = figures.iter().filter_map(|play| play.so_far(team));
+        let all = figures.iter().filter_map(|simulation| simulation.so_far(team));
         SeedBand::of(all.map(|times| of(&times))).unwrap_or_default()
     };
-    let costs: Option<Vec<f64>> = figures.iter().map(|play| play.cost).collect();
+    let costs: Option<Vec<f64>> = figures.iter().map(|simulation| simulation.cost).collect();
     Some(ChoiceFigures {
         seeds: figures.len() as u32,
         met: figures.iter().filter(is_met).count() as u32,
@@ -59,7 +60,7 @@ pub(super) fn choice_figures(
         mean_wait: times(|(waits, _)| waits.mean),
         p90_delay: times(|(_, delays)| p90(delays)),
         cost: costs.map(|costs| band(costs.into_iter())),
-        evictions: band(figures.iter().map(|play| play.evictions)),
+        evictions: band(figures.iter().map(|simulation| simulation.evictions)),
         never_start: first.unfit.values().sum(),
         binds: binds(scenario, figures),
     })
@@ -70,8 +71,8 @@ fn p90(waits: &Waits) -> Measured<f64> {
 }
 
 /// The limit of the pool whose jobs wait longest in all.
-fn binds(scenario: &Scenario, figures: &[PlayFigures]) -> Option<String> {
-    let of = |pool: usize| figures.iter().filter_map(move |play| play.limits.get(&pool));
+fn binds(scenario: &Scenario, figures: &[SimulationFigures]) -> Option<String> {
+    let of = |pool: usize| figures.iter().filter_map(move |simulation| simulation.limits.get(&pool));
     let waits = |pool: &usize| of(*pool).flatten().sum::<u64>();
     let pool = (0..scenario.pools.len()).max_by_key(waits)?;
     let limit = main_limit(of(pool))?;

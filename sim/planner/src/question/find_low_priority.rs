@@ -4,8 +4,8 @@ use super::find_nodes::NodeSearch;
 use super::findings::{Findings, Promise, promise};
 use super::low_priority;
 use super::obstacle;
-use super::plays::Halt;
 use super::search::fewest;
+use super::simulations::Halt;
 use super::sizing::{Sizing, can_be_low_priority};
 use super::survey::Survey;
 use super::target::Target;
@@ -36,14 +36,14 @@ impl NodeSearch<'_, '_> {
         let mixed = sizing.of_dedicated(all.clone());
         let dedicated = mixed.scenario(&all);
         if targets.is_empty() {
-            findings.targets = promise(self.plays, (&dedicated, &sizing.pools), Promise::Delay, LATER)?;
+            findings.targets = promise(self.simulations, (&dedicated, &sizing.pools), Promise::Delay, LATER)?;
             if findings.targets.len() < sizing.pools.len() {
                 findings.why_none = Some(obstacle::ENDLESS_WAIT.to_owned());
                 return Ok(findings);
             }
         }
-        let Some(found) = fewest(self.plays, &mixed, &findings.targets, &all)? else {
-            let missed = obstacle::missed(self.plays, (&dedicated, &sizing.pools), &findings.targets)?;
+        let Some(found) = fewest(self.simulations, &mixed, &findings.targets, &all)? else {
+            let missed = obstacle::missed(self.simulations, (&dedicated, &sizing.pools), &findings.targets)?;
             findings.why_none = Some(format!("dedicated nodes alone do not keep it: {}", missed.0));
             return Ok(findings);
         };

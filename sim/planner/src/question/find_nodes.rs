@@ -3,8 +3,8 @@
 use super::findings::{Findings, Promise, band, promise};
 use super::low_priority;
 use super::obstacle;
-use super::plays::{Halt, Plays, TargetSet};
 use super::search::{Found, fewest, lower_shared_quotas, most};
+use super::simulations::{Halt, Simulations, TargetSet};
 use super::sizing::{Sizing, can_be_low_priority};
 use super::survey::Survey;
 use super::target::{Target, TargetLimit};
@@ -17,7 +17,7 @@ const AS_SOON: Micros = Micros::seconds(60);
 
 /// A search for the nodes of some pools.
 pub(super) struct NodeSearch<'p, 'a> {
-    pub(super) plays: &'p mut Plays<'a>,
+    pub(super) simulations: &'p mut Simulations<'a>,
     pub(super) scenario: &'p Scenario,
     pub(super) survey: &'p Survey,
 }
@@ -28,10 +28,10 @@ impl NodeSearch<'_, '_> {
         let sizing = Sizing::of_nodes(self.scenario, self.survey);
         let top = self.top();
         let free = sizing.scenario(&top);
-        let targets = promise(self.plays, (&free, &sizing.pools), Promise::Wait, AS_SOON)?;
+        let targets = promise(self.simulations, (&free, &sizing.pools), Promise::Wait, AS_SOON)?;
         let mut findings = Findings { targets, ..Findings::default() };
         let is_promised = findings.targets.len() == sizing.pools.len();
-        match fewest(self.plays, &sizing, &findings.targets, &top)?.filter(|_| is_promised) {
+        match fewest(self.simulations, &sizing, &findings.targets, &top)?.filter(|_| is_promised) {
             Some(found) => findings.take(found),
             None => {
                 findings.why_none = Some(obstacle::ENDLESS_WAIT.to_owned());
@@ -61,9 +61,9 @@ impl NodeSearch<'_, '_> {
         let sizing = Sizing::of_nodes(self.scenario, self.survey);
         let top = self.top();
         let mut findings = Findings { targets: [waits, costs].concat(), ..Findings::default() };
-        let Some(mut found) = fewest(self.plays, &sizing, waits, &top)? else {
+        let Some(mut found) = fewest(self.simulations, &sizing, waits, &top)? else {
             let free = sizing.scenario(&top);
-            let (why, is_boot) = obstacle::missed(self.plays, (&free, &sizing.pools), waits)?;
+            let (why, is_boot) = obstacle::missed(self.simulations, (&free, &sizing.pools), waits)?;
             findings.why_none = Some(why);
             findings.others.push(free);
             if is_boot {
@@ -71,11 +71,12 @@ impl NodeSearch<'_, '_> {
             }
             return Ok(findings);
         };
-        lower_shared_quotas(self.plays, &sizing, waits, &mut found)?;
+        lower_shared_quotas(self.simulations, &sizing, waits, &mut found)?;
         let delays: Vec<Target> = waits.iter().map(as_delay).collect();
         let cheaper = self.low_priority_instead(&sizing, &delays, &found)?;
         let demand = TargetSet::of_costs(costs);
-        let dedicated_pays = self.plays.keeps_in_most(&found.scenario, std::slice::from_ref(&demand))?[0];
+        let dedicated_pays =
+            self.simulations.keeps_in_most(&found.scenario, std::slice::from_ref(&demand))?[0];
         let is_known = low_priority::is_known(self.scenario);
         let Some(cheaper) = cheaper else {
             match dedicated_pays {
@@ -87,7 +88,7 @@ impl NodeSearch<'_, '_> {
         if !is_known {
             findings.notes.push(low_priority::ASSUMPTION.to_owned());
         }
-        let low_pays = self.plays.keeps_in_most(&cheaper.scenario, &[demand])?[0];
+        let low_pays = self.simulations.keeps_in_most(&cheaper.scenario, &[demand])?[0];
         // What is cheaper only by an assumption is no more than a hint, unless nothing else is cheap enough.
         if low_pays && (is_known || !dedicated_pays) {
             findings.targets = [&delays, costs].concat();
@@ -113,7 +114,7 @@ impl NodeSearch<'_, '_> {
 
     /// What the jobs of a week cost, in dollars: the middle of the seeds.
     fn weekly_cost(&self, scenario: &Scenario) -> f64 {
-        band(self.plays.known(scenario).iter().filter_map(|play| play.cost)).p50
+        band(self.simulations.known(scenario).iter().filter_map(|simulation| simulation.cost)).p50
     }
 
     /// The same jobs with as many low-priority nodes as the targets allow, if that costs less.
@@ -127,7 +128,7 @@ impl NodeSearch<'_, '_> {
             return Ok(None);
         }
         let mixed = sizing.of_dedicated(found.nodes.clone());
-        let Some(cheaper) = fewest(self.plays, &mixed, delays, &found.nodes)? else { return Ok(None) };
+        let Some(cheaper) = fewest(self.simulations, &mixed, delays, &found.nodes)? else { return Ok(None) };
         let costs_less = self.weekly_cost(&cheaper.scenario) < self.weekly_cost(&found.scenario);
         Ok(costs_less.then_some(cheaper))
     }
@@ -148,19 +149,19 @@ impl NodeSearch<'_, '_> {
         let mut findings = Findings { targets: costs.to_vec(), ..Findings::default() };
         let all = enough.best.unwrap_or_else(|| sizing.scenario(&self.top()));
         let mut promised = Promise::Wait;
-        if self.plays.keeps_in_most(&all, std::slice::from_ref(&demand))?[0] {
+        if self.simulations.keeps_in_most(&all, std::slice::from_ref(&demand))?[0] {
             findings.notes.push("This money pays for all nodes that shorten waits.".to_owned());
             (findings.best, findings.less) = (Some(all), enough.less);
         } else {
             let nodes: Vec<u32> = sizing.pools.iter().map(|pool| all.pools[*pool].max_nodes).collect();
-            let work = obstacle::work_is_too_dear(self.plays, &all, costs);
+            let work = obstacle::work_is_too_dear(self.simulations, &all, costs);
             let mut found = match work {
                 Some(_) => None,
-                None => most(self.plays, &sizing, &demand, &nodes)?,
+                None => most(self.simulations, &sizing, &demand, &nodes)?,
             };
             if found.is_none() && self.has_cheaper_nodes(&sizing) {
                 promised = Promise::Delay;
-                found = most(self.plays, &sizing.of_dedicated(nodes.clone()), &demand, &nodes)?;
+                found = most(self.simulations, &sizing.of_dedicated(nodes.clone()), &demand, &nodes)?;
                 if found.is_some() && !low_priority::is_known(self.scenario) {
                     findings.notes.push(low_priority::ASSUMPTION.to_owned());
                 }
@@ -178,7 +179,7 @@ impl NodeSearch<'_, '_> {
             }
         }
         if let Some(best) = &findings.best {
-            let waits = promise(self.plays, (best, &sizing.pools), promised, Micros(0))?;
+            let waits = promise(self.simulations, (best, &sizing.pools), promised, Micros(0))?;
             findings.targets.extend(waits);
         }
         Ok(findings)
@@ -191,7 +192,7 @@ impl NodeSearch<'_, '_> {
             ready.pools[*pool].min_nodes = ready.pools[*pool].max_nodes;
         }
         let sizing = Sizing::of_nodes(&ready, self.survey);
-        Ok(fewest(self.plays, &sizing, waits, top)?.map(|found| found.scenario))
+        Ok(fewest(self.simulations, &sizing, waits, top)?.map(|found| found.scenario))
     }
 
     /// As many nodes as jobs can use at once.

@@ -1,8 +1,8 @@
 //! What a search has found: scenarios, not yet their figures.
 
-use super::measure::PlayFigures;
-use super::plays::{Halt, Plays};
+use super::measure::SimulationFigures;
 use super::search::Found;
+use super::simulations::{Halt, Simulations};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::outcome::Measured;
 use crate::scenario::Scenario;
@@ -39,13 +39,13 @@ pub(super) enum Promise {
 /// The 90th percentiles that the jobs of these pools exceed in no more than one of twenty seeds, and a little more: up to
 /// a whole minute, and then `slack`. A pool whose jobs wait without end promises nothing.
 pub(super) fn promise(
-    plays: &mut Plays<'_>,
+    simulations: &mut Simulations<'_>,
     (scenario, pools): (&Scenario, &[usize]),
     of: Promise,
     slack: Micros,
 ) -> Result<Vec<Target>, Halt> {
-    plays.play(scenario, plays.seeds_of_answer())?;
-    let (subject, figures) = (&plays.subject, plays.known(scenario));
+    simulations.simulate(scenario, simulations.seeds_of_answer())?;
+    let (subject, figures) = (&simulations.subject, simulations.known(scenario));
     let statistic = Statistic::P90;
     let with = |below| match of {
         Promise::Wait => TargetLimit::Wait { statistic, below },
@@ -54,7 +54,7 @@ pub(super) fn promise(
     let mut promised = Vec::new();
     for pool in pools {
         let target = Target { limit: with(Micros(0)), jobs: JobsOf::All };
-        let value = |play: &PlayFigures| play.value(subject, &target, Some(*pool));
+        let value = |simulation: &SimulationFigures| simulation.value(subject, &target, Some(*pool));
         let most = band(figures.iter().map(value)).p95;
         if most.is_finite() {
             let minutes = (most / MINUTE).floor() as u64 + 1;

@@ -1,10 +1,10 @@
-//! What one play gives for the jobs that a question is about.
+//! What one simulation gives for the jobs that a question is about.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::subject::{Group, Subject};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
-use crate::cluster::{ClusterOutcome, Fate, Limit, PlayedJob};
+use crate::cluster::{ClusterOutcome, Fate, Limit, SimulatedJob};
 use crate::outcome::{Figures, JobOutcome, Sample, Span, Waits};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
@@ -14,9 +14,9 @@ const ENDLESS: Micros = Micros(u64::MAX / 4);
 /// If more of the jobs still wait, in percent, nothing can be said about their mean.
 const MOST_WAITING: u64 = 5;
 
-/// The figures of one play.
+/// The figures of one simulation.
 #[derive(Clone, Debug)]
-pub(super) struct PlayFigures {
+pub(super) struct SimulationFigures {
     pub(super) is_complete: bool,
     waits: BTreeMap<Group, Times>,
     delays: BTreeMap<Group, Times>,
@@ -39,7 +39,7 @@ pub(super) struct PlayFigures {
 struct Times {
     /// As if jobs that still wait would wait for ever.
     final_: Waits,
-    /// As far as jobs had waited when the play ended.
+    /// As far as jobs had waited when the simulation ended.
     so_far: Waits,
     /// Whether the mean is known well enough.
     has_mean: bool,
@@ -70,28 +70,28 @@ impl Times {
     }
 }
 
-impl PlayFigures {
-    pub(super) fn of(subject: &Subject<'_>, outcome: &ClusterOutcome) -> PlayFigures {
+impl SimulationFigures {
+    pub(super) fn of(subject: &Subject<'_>, outcome: &ClusterOutcome) -> SimulationFigures {
         let mut observed = Vec::with_capacity(outcome.jobs.len());
         let (mut unfit, mut limits) = (BTreeMap::new(), BTreeMap::new());
-        for (number, (job, played)) in subject.workload.jobs.iter().zip(&outcome.jobs).enumerate() {
-            if played.fate == Fate::Later || subject.leaves_out(number) {
+        for (number, (job, simulated)) in subject.workload.jobs.iter().zip(&outcome.jobs).enumerate() {
+            if simulated.fate == Fate::Later || subject.leaves_out(number) {
                 continue;
             }
             let home = subject.homes[number];
-            if matches!(played.fate, Fate::NeverFits(_)) {
+            if matches!(simulated.fate, Fate::NeverFits(_)) {
                 *unfit.entry(home).or_insert(0) += 1;
             }
             let by_limit = limits.entry(home).or_insert([0; Limit::ALL.len()]);
             for (sum, limit) in by_limit.iter_mut().zip(Limit::ALL) {
-                *sum += played.waits.of(limit).0;
+                *sum += simulated.waits.of(limit).0;
             }
-            observed.push(observe(number, job, played, outcome.ended));
+            observed.push(observe(number, job, simulated, outcome.ended));
         }
         let weekly = |cost: u64| cost as f64 / 1e6 / subject.weeks;
         let of_team = |team: &String| outcome.teams.iter().find(|of| of.team.as_deref() == Some(team));
         let evictions: u64 = outcome.pools.iter().map(|pool| pool.evictions).sum();
-        PlayFigures {
+        SimulationFigures {
             is_complete: outcome.is_complete,
             waits: times(subject, &observed, |job| job.wait),
             delays: times(subject, &observed, |job| job.delay),
@@ -139,16 +139,16 @@ impl PlayFigures {
     }
 }
 
-fn observe(number: usize, job: &WorkloadJob, played: &PlayedJob, end: Micros) -> Observed {
-    let waited = Micros::millis(played.waits.total().0);
-    let Some(started) = played.outcome.started else {
+fn observe(number: usize, job: &WorkloadJob, simulated: &SimulatedJob, end: Micros) -> Observed {
+    let waited = Micros::millis(simulated.waits.total().0);
+    let Some(started) = simulated.outcome.started else {
         let wait = waited.max(end.since(job.submitted));
         return Observed { number, wait, delay: wait, has_started: false };
     };
     // A seed may submit the job a little later than the workload says, and later waits follow evictions: the shorter time
     // is nearer to the first wait.
     let wait = waited.min(started.since(job.submitted));
-    Observed { number, wait, delay: waited.after(Micros::millis(played.lost.0)), has_started: true }
+    Observed { number, wait, delay: waited.after(Micros::millis(simulated.lost.0)), has_started: true }
 }
 
 fn times(

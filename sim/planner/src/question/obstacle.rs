@@ -3,7 +3,7 @@
 use super::duration;
 use super::figures::main_limit;
 use super::findings::band;
-use super::plays::{Halt, Plays, TargetSet, limit};
+use super::simulations::{Halt, Simulations, TargetSet, limit};
 use super::survey::Survey;
 use super::target::{JobsOf, Target, TargetLimit};
 use crate::cluster::Limit;
@@ -15,21 +15,22 @@ pub(super) const ENDLESS_WAIT: &str = "with any number of nodes, many jobs still
 
 /// The target that even unlimited nodes miss, and what jobs wait for then. Also tells whether that is the boot of VMs.
 pub(super) fn missed(
-    plays: &mut Plays<'_>,
+    simulations: &mut Simulations<'_>,
     (free, pools): (&Scenario, &[usize]),
     targets: &[Target],
 ) -> Result<(String, bool), Halt> {
-    let demands = TargetSet::of_pools(&plays.subject, pools, targets);
-    let kept = plays.keeps_in_most(free, &demands)?;
-    let figures = plays.known(free);
+    let demands = TargetSet::of_pools(&simulations.subject, pools, targets);
+    let kept = simulations.keeps_in_most(free, &demands)?;
+    let figures = simulations.known(free);
     let missed = demands.iter().zip(kept).find(|(_, kept)| !kept).map(|(demand, _)| demand);
     let Some((demand, pool)) = missed.and_then(|demand| Some((demand, demand.pool?))) else {
         return Ok((ENDLESS_WAIT.to_owned(), false));
     };
-    let value =
-        |target: &Target| band(figures.iter().map(|play| play.value(&plays.subject, target, Some(pool)))).p50;
+    let value = |target: &Target| {
+        band(figures.iter().map(|simulation| simulation.value(&simulations.subject, target, Some(pool)))).p50
+    };
     let target = demand.targets.iter().find(|target| value(target) >= limit(target));
-    let main = main_limit(figures.iter().filter_map(|play| play.limits.get(&pool)));
+    let main = main_limit(figures.iter().filter_map(|simulation| simulation.limits.get(&pool)));
     let plan = &free.pools[pool];
     let why = match main {
         Some(Limit::Boot) => {
@@ -72,8 +73,12 @@ pub(super) fn unknown_price(scenario: &Scenario, survey: &Survey) -> Option<Stri
 }
 
 /// Says so if dedicated nodes cannot keep the costs, because the work itself takes more money.
-pub(super) fn work_is_too_dear(plays: &Plays<'_>, scenario: &Scenario, costs: &[Target]) -> Option<String> {
-    let work = band(plays.known(scenario).iter().filter_map(|play| play.work_cost)).p50;
+pub(super) fn work_is_too_dear(
+    simulations: &Simulations<'_>,
+    scenario: &Scenario,
+    costs: &[Target],
+) -> Option<String> {
+    let work = band(simulations.known(scenario).iter().filter_map(|simulation| simulation.work_cost)).p50;
     let is_too_dear = |target: &Target| match target.limit {
         TargetLimit::Cost { per, .. } => {
             target.jobs == JobsOf::All && work * super::weeks_in(per) >= limit(target)

@@ -9,12 +9,12 @@ use super::figures::choice_figures;
 use super::find_nodes::NodeSearch;
 use super::findings::Findings;
 use super::forms::{Ask, Question};
-use super::plays::{Halt, Plays, SEEDS_OF_OTHERS, SearchWatch};
+use super::simulations::{Halt, SEEDS_OF_OTHERS, SearchWatch, Simulations};
 use super::subject::Subject;
 use super::survey::{Survey, survey};
 use super::target::{JobsOf, Target};
 use super::{obstacle, words};
-use crate::cluster::PlayError;
+use crate::cluster::SimulationError;
 use crate::scenario::Scenario;
 use crate::workload::Workload;
 
@@ -22,7 +22,7 @@ use crate::workload::Workload;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AnswerError {
     #[error(transparent)]
-    Play(#[from] PlayError),
+    ClusterSimulation(#[from] SimulationError),
     #[error("there are no jobs to plan for; the workload is empty, or all of it is warm-up")]
     NoJobs,
     #[error("there is no {what} {name}; there are: {known}")]
@@ -43,7 +43,7 @@ pub fn answer(
     threads: usize,
     watch: SearchWatch<'_>,
 ) -> Result<Answer, AnswerError> {
-    scenario.check().map_err(PlayError::from)?;
+    scenario.check().map_err(SimulationError::from)?;
     let quota = check(question, scenario, workload)?;
     let teams: BTreeSet<&String> = question
         .targets
@@ -59,23 +59,28 @@ pub fn answer(
     }
     let survey = survey(&mut subject, scenario, &question.targets, watch)?;
     let never_start = survey.never_start.clone();
-    let mut plays = Plays::new(subject, scenario.seeds, threads, watch);
+    let mut simulations = Simulations::new(subject, scenario.seeds, threads, watch);
     let found = match survey.pools.is_empty() {
         true => Ok(Findings { why_none: Some(nothing_to_choose(&survey)), ..Findings::default() }),
-        false => search(question, (scenario, &survey), quota, &mut plays),
+        false => search(question, (scenario, &survey), quota, &mut simulations),
     };
     let (findings, mut is_complete) = match found {
         Ok(findings) => (findings, true),
         Err(Halt::Failed(error)) => return Err(error.into()),
         Err(Halt::Stopped) => {
-            let best = Some(plays.best_so_far.take().ok_or(AnswerError::Stopped)?);
+            let best = Some(simulations.best_so_far.take().ok_or(AnswerError::Stopped)?);
             (Findings { targets: question.targets.clone(), best, ..Findings::default() }, false)
         }
     };
-    let seeds = plays.seeds_of_answer();
-    plays.left = 0;
-    let mut choices =
-        Choices { plays: &mut plays, scenario, survey: &survey, targets: &findings.targets, is_complete };
+    let seeds = simulations.seeds_of_answer();
+    simulations.left = 0;
+    let mut choices = Choices {
+        simulations: &mut simulations,
+        scenario,
+        survey: &survey,
+        targets: &findings.targets,
+        is_complete,
+    };
     let best = choices.of(findings.best.as_ref(), seeds)?;
     let one_less = choices.of(findings.less.as_ref(), seeds)?;
     let today = choices.of(Some(scenario), SEEDS_OF_OTHERS)?;
@@ -108,12 +113,12 @@ fn search(
     question: &Question,
     (scenario, survey): (&Scenario, &Survey),
     quota: Option<(ChangedQuota<'_>, i64)>,
-    plays: &mut Plays<'_>,
+    simulations: &mut Simulations<'_>,
 ) -> Result<Findings, Halt> {
     if let Some((quota, change)) = quota {
-        return quota.answer(plays, change);
+        return quota.answer(simulations, change);
     }
-    let mut nodes = NodeSearch { plays, scenario, survey };
+    let mut nodes = NodeSearch { simulations, scenario, survey };
     match &question.ask {
         Ask::LowPriority => nodes.low_priority(&question.targets),
         Ask::Targets if !question.targets.is_empty() => nodes.for_targets(&question.targets),
@@ -157,7 +162,7 @@ fn check<'a>(
 
 /// Gives scenarios their figures.
 struct Choices<'c, 'a> {
-    plays: &'c mut Plays<'a>,
+    simulations: &'c mut Simulations<'a>,
     scenario: &'c Scenario,
     survey: &'c Survey,
     targets: &'c [Target],
@@ -169,13 +174,14 @@ impl Choices<'_, '_> {
     fn of(&mut self, of: Option<&Scenario>, seeds: u32) -> Result<Option<Choice>, AnswerError> {
         let Some(scenario) = of else { return Ok(None) };
         if self.is_complete {
-            match self.plays.play(scenario, seeds) {
+            match self.simulations.simulate(scenario, seeds) {
                 Ok(_) => {}
                 Err(Halt::Stopped) => self.is_complete = false,
                 Err(Halt::Failed(error)) => return Err(error.into()),
             }
         }
-        let Some(figures) = choice_figures(self.plays, (scenario, &self.survey.pools), self.targets) else {
+        let Some(figures) = choice_figures(self.simulations, (scenario, &self.survey.pools), self.targets)
+        else {
             return Ok(None);
         };
         Ok(Some(Choice {
@@ -191,7 +197,7 @@ impl From<Halt> for AnswerError {
     fn from(halt: Halt) -> AnswerError {
         match halt {
             Halt::Stopped => AnswerError::Stopped,
-            Halt::Failed(error) => AnswerError::Play(error),
+            Halt::Failed(error) => AnswerError::ClusterSimulation(error),
         }
     }
 }

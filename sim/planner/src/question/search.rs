@@ -1,8 +1,8 @@
 //! Searches for the fewest nodes that keep targets, and for the most that a budget pays for.
 //!
-//! Each play judges the jobs of each pool by themselves, so that all pools are searched at once.
+//! Each simulation judges the jobs of each pool by themselves, so that all pools are searched at once.
 
-use super::plays::{Halt, Plays, TargetSet};
+use super::simulations::{Halt, Simulations, TargetSet};
 use super::sizing::{Sizing, counts, vcpu};
 use super::target::Target;
 use crate::scenario::Scenario;
@@ -18,26 +18,26 @@ pub(super) struct Found {
 
 /// The fewest nodes in each pool with which its jobs keep the targets; `None` if even `top` does not keep them.
 pub(super) fn fewest(
-    plays: &mut Plays<'_>,
+    simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
     targets: &[Target],
     top: &[u32],
 ) -> Result<Option<Found>, Halt> {
-    let demands = TargetSet::of_pools(&plays.subject, &sizing.pools, targets);
+    let demands = TargetSet::of_pools(&simulations.subject, &sizing.pools, targets);
     let mut kept = top.to_vec();
-    plays.left = 2 * (top.iter().max().map_or(0, |top| top.ilog2()) + 1) + 2 * plays.seeds.count;
-    let holds = plays.keeps(&sizing.scenario(&kept), &demands)?;
+    simulations.left = 2 * (top.iter().max().map_or(0, |top| top.ilog2()) + 1) + 2 * simulations.seeds.count;
+    let holds = simulations.keeps(&sizing.scenario(&kept), &demands)?;
     if holds.contains(&false) {
         return Ok(None);
     }
     // No pool does without nodes.
     let mut missed = vec![0; kept.len()];
     while kept.iter().zip(&missed).any(|(kept, missed)| kept - missed > 1) {
-        plays.best_so_far = Some(sizing.scenario(&kept));
+        simulations.best_so_far = Some(sizing.scenario(&kept));
         let middle: Vec<u32> =
             kept.iter().zip(&missed).map(|(kept, missed)| missed + (kept - missed).div_ceil(2)).collect();
-        plays.left = plays.left.saturating_sub(2);
-        let holds = plays.keeps(&sizing.scenario(&middle), &demands)?;
+        simulations.left = simulations.left.saturating_sub(2);
+        let holds = simulations.keeps(&sizing.scenario(&middle), &demands)?;
         for (at, holds) in holds.into_iter().enumerate() {
             match holds {
                 true => kept[at] = middle[at],
@@ -47,12 +47,12 @@ pub(super) fn fewest(
             }
         }
     }
-    settle(plays, sizing, &demands, kept).map(Some)
+    settle(simulations, sizing, &demands, kept).map(Some)
 }
 
 /// Corrects the nodes of each pool until they keep the targets with all seeds, and one less does not.
 fn settle(
-    plays: &mut Plays<'_>,
+    simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
     demands: &[TargetSet],
     mut nodes: Vec<u32>,
@@ -61,7 +61,7 @@ fn settle(
     let most: Vec<u32> = nodes.iter().map(|nodes| 2 * nodes + 10).collect();
     loop {
         let scenario = sizing.scenario(&nodes);
-        let holds = plays.keeps_in_most(&scenario, demands)?;
+        let holds = simulations.keeps_in_most(&scenario, demands)?;
         let lacks = |at: &usize| !holds[*at] && nodes[*at] < most[*at];
         let lacking: Vec<usize> = (0..nodes.len()).filter(lacks).collect();
         if !lacking.is_empty() {
@@ -71,13 +71,13 @@ fn settle(
             }
             continue;
         }
-        plays.best_so_far = Some(scenario.clone());
+        simulations.best_so_far = Some(scenario.clone());
         let fewer: Vec<u32> = nodes.iter().map(|nodes| (nodes - 1).max(1)).collect();
         if fewer == nodes {
             return Ok(Found { nodes, scenario, less: None });
         }
         let less = sizing.scenario(&fewer);
-        let holds = plays.keeps_in_most(&less, demands)?;
+        let holds = simulations.keeps_in_most(&less, demands)?;
         let spare = |at: &usize| holds[*at] && fewer[*at] < nodes[*at] && !was_raised[*at];
         let spared: Vec<usize> = (0..nodes.len()).filter(spare).collect();
         if spared.is_empty() {
@@ -89,12 +89,12 @@ fn settle(
 
 /// Lowers quotas that several pools share, since these seldom use all their nodes at once.
 pub(super) fn lower_shared_quotas(
-    plays: &mut Plays<'_>,
+    simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
     targets: &[Target],
     found: &mut Found,
 ) -> Result<(), Halt> {
-    let demands = TargetSet::of_pools(&plays.subject, &sizing.pools, targets);
+    let demands = TargetSet::of_pools(&simulations.subject, &sizing.pools, targets);
     for at in 0..sizing.base.quotas.len() {
         let (before, raised) = (sizing.base.quotas[at].vcpu, found.scenario.quotas[at].vcpu);
         let scenario = &found.scenario;
@@ -113,7 +113,7 @@ pub(super) fn lower_shared_quotas(
         let (mut kept, mut missed) = (0, (raised - before) / step + 1);
         while missed - kept > 1 {
             let middle = kept + (missed - kept) / 2;
-            match plays.keeps_in_most(&with(middle), &demands)?.contains(&false) {
+            match simulations.keeps_in_most(&with(middle), &demands)?.contains(&false) {
                 false => kept = middle,
                 true => missed = middle,
             }
@@ -128,7 +128,7 @@ pub(super) fn lower_shared_quotas(
 
 /// The most nodes, up to `top`, with which costs stay within their limits; `None` if one node in each pool costs too much.
 pub(super) fn most(
-    plays: &mut Plays<'_>,
+    simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
     costs: &TargetSet,
     top: &[u32],
@@ -139,11 +139,11 @@ pub(super) fn most(
         top.iter().map(|top| 1 + part(top)).collect()
     };
     let demands = std::slice::from_ref(costs);
-    let pays = |plays: &mut Plays<'_>, step| -> Result<bool, Halt> {
+    let pays = |simulations: &mut Simulations<'_>, step| -> Result<bool, Halt> {
         let scenario = sizing.scenario(&at(step));
-        let pays = !plays.keeps_in_most(&scenario, demands)?.contains(&false);
+        let pays = !simulations.keeps_in_most(&scenario, demands)?.contains(&false);
         if pays {
-            plays.best_so_far = Some(scenario);
+            simulations.best_so_far = Some(scenario);
         }
         Ok(pays)
     };
@@ -155,7 +155,7 @@ pub(super) fn most(
             break;
         }
         let middle = least + (dear - least) / 2;
-        match pays(plays, middle)? {
+        match pays(simulations, middle)? {
             true => paid = Some(middle),
             false => dear = middle,
         }

@@ -11,7 +11,7 @@ const WEEK: f64 = 7.0 * 86_400.0 * 1e6;
 /// The jobs of a pool, or of all pools; and of these the jobs of a team, or of all teams. Both are numbers.
 pub(super) type Group = (Option<usize>, Option<usize>);
 
-/// The workload of a question, as far as plays do not change it.
+/// The workload of a question, as far as simulations do not change it.
 #[derive(Clone, Debug)]
 pub(super) struct Subject<'a> {
     pub(super) workload: &'a Workload,

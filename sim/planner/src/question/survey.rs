@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 use tidegate_scheduler::limits::agreed;
 
-use super::plays::{Halt, SearchProgress, SearchWatch};
+use super::simulations::{Halt, SearchProgress, SearchWatch};
 use super::subject::Subject;
 use super::target::{JobsOf, Target};
-use crate::cluster::{Fate, PlayProgress, play};
+use crate::cluster::{Fate, SimulationProgress, simulate};
 use crate::scenario::Scenario;
 
 /// Jobs that can never start.
@@ -31,7 +31,7 @@ pub(super) struct Survey {
     pub(super) never_start: Vec<NeverStart>,
 }
 
-/// Plays the workload without limits, and marks the jobs that can never start.
+/// Simulates the workload without limits, and marks the jobs that can never start.
 pub(super) fn survey(
     subject: &mut Subject<'_>,
     scenario: &Scenario,
@@ -46,18 +46,18 @@ pub(super) fn survey(
         }
         pool.max_nodes = agreed::INSTANCES;
     }
-    let tell = |progress: PlayProgress| {
+    let tell = |progress: SimulationProgress| {
         let done = progress.done as f64 / progress.jobs.max(1) as f64;
-        // Each further play takes about as long; an answer needs some dozens.
+        // Each further simulation takes about as long; an answer needs some dozens.
         watch(SearchProgress { done, left: 50.0 - done })
     };
-    let outcome = play(subject.workload, &free, scenario.seeds.first, &tell)?;
+    let outcome = simulate(subject.workload, &free, scenario.seeds.first, &tell)?;
     if !outcome.is_complete {
         return Err(Halt::Stopped);
     }
     let mut never: BTreeMap<String, NeverStart> = BTreeMap::new();
-    for (number, played) in outcome.jobs.iter().enumerate() {
-        let Fate::NeverFits(misfit) = played.fate else { continue };
+    for (number, simulated) in outcome.jobs.iter().enumerate() {
+        let Fate::NeverFits(misfit) = simulated.fate else { continue };
         subject.never[number] = true;
         let (job, why) = (subject.workload.jobs[number].name.to_string(), misfit.to_string());
         never.entry(why.clone()).or_insert(NeverStart { job, jobs: 0, why }).jobs += 1;

@@ -71,7 +71,7 @@ fn predicted_and_happened(test: &BackTest) -> String {
         [vec![name, number(pool.jobs as f64)], pairs.to_vec()].concat()
     };
     format!(
-        "<section><h2>What was predicted, and what happened</h2>\n<p>The same planner has played the recorded jobs. Half of \
+        "<section><h2>What was predicted, and what happened</h2>\n<p>The same planner has simulated the recorded jobs. Half of \
          {} starts were predicted within {}, nine of ten within {}.</p>\n{}</section>\n",
         number(test.jobs as f64),
         span(test.median_error),

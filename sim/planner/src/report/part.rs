@@ -8,12 +8,12 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::policies::Policy;
-use crate::study::{Case, Played, PlayedBy, PoolSupply};
+use crate::study::{Case, PoolSupply, Simulated, SimulatedBy};
 use crate::summary::{Figure, FigureChange, Group, SeedBand, bands};
 use crate::workload::{RowCounts, RowRule, Workload, rows::Rows};
 use tidegate_sim_base::Micros;
 
-/// The jobs that were played.
+/// The jobs that were simulated.
 #[derive(Clone, Debug, Serialize)]
 pub struct JobsPart {
     /// The file or the cluster that they come from.
@@ -79,7 +79,7 @@ impl ReasonPart {
     }
 }
 
-/// One plan, played by one scheduler.
+/// One plan, simulated by one scheduler.
 #[derive(Clone, Debug, Serialize)]
 pub struct PlanPart {
     pub name: String,
@@ -115,11 +115,16 @@ pub struct GroupPart {
 
 impl PlanPart {
     /// `base` is the plan to compare with, unless this is the first one.
-    pub fn of(case: &Case, played: &Played, base: Option<&Played>, begins: Option<WallMicros>) -> PlanPart {
+    pub fn of(
+        case: &Case,
+        simulated: &Simulated,
+        base: Option<&Simulated>,
+        begins: Option<WallMicros>,
+    ) -> PlanPart {
         let changes = |group: &Group, figures: &BTreeMap<Figure, SeedBand>| {
             let Some(base) = base else { return BTreeMap::new() };
             let change = |figure: &Figure| {
-                Some((*figure, FigureChange::of(*figure, group, &base.figures, &played.figures)?))
+                Some((*figure, FigureChange::of(*figure, group, &base.figures, &simulated.figures)?))
             };
             figures.keys().filter_map(change).collect()
         };
@@ -133,12 +138,12 @@ impl PlanPart {
         PlanPart {
             name: case.name.clone(),
             played_by: case.by.to_string(),
-            knows_the_future: matches!(case.by, PlayedBy::Reference(policy) if Policy::sees_run_times(policy)),
-            groups: bands(&played.figures).into_iter().map(group).collect(),
-            supply: played.supply.clone(),
+            knows_the_future: matches!(case.by, SimulatedBy::Reference(policy) if Policy::sees_run_times(policy)),
+            groups: bands(&simulated.figures).into_iter().map(group).collect(),
+            supply: simulated.supply.clone(),
             reference: match case.by {
-                PlayedBy::Reference(policy) => Some(policy),
-                PlayedBy::Tidegate => None,
+                SimulatedBy::Reference(policy) => Some(policy),
+                SimulatedBy::Tidegate => None,
             },
             begins,
         }
@@ -167,9 +172,9 @@ pub struct StepPart {
 }
 
 impl StepPart {
-    pub fn of(step: String, played: &Played, base: &Played) -> StepPart {
+    pub fn of(step: String, simulated: &Simulated, base: &Simulated) -> StepPart {
         let change = |figure: Figure| {
-            Some((figure, FigureChange::of(figure, &Group::All, &base.figures, &played.figures)?))
+            Some((figure, FigureChange::of(figure, &Group::All, &base.figures, &simulated.figures)?))
         };
         let figures = [Figure::WaitMean, Figure::WaitP50, Figure::WaitP90, Figure::CostPerWeek];
         StepPart { step, changes: figures.into_iter().filter_map(change).collect() }

@@ -12,9 +12,9 @@ use super::{PlannedPool, PricedSize, Scenario};
 
 /// No time in a scenario is longer: ten years.
 const LONGEST: Millis = Millis::seconds(10 * 366 * 24 * 3600);
-/// No mean time between events is shorter: a play would be busy with nothing else.
+/// No mean time between events is shorter: a simulation would be busy with nothing else.
 const SHORTEST: Millis = Millis::seconds(1);
-/// Coarser plays would say nothing about waits.
+/// Coarser simulations would say nothing about waits.
 const COARSEST: Millis = Millis::seconds(60);
 const MOST_POOLS: usize = 1000;
 const MOST_SEEDS: u32 = 10_000;

@@ -56,7 +56,7 @@ pub enum Evictions {
         length: Millis,
         /// For how many VMs each VM of the record stands.
         times: u32,
-        /// Where in the record the play begins; when absent, each seed begins elsewhere.
+        /// Where in the record the simulation begins; when absent, each seed begins elsewhere.
         #[serde(default)]
         begins: Option<Millis>,
     },

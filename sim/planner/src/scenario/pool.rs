@@ -43,7 +43,7 @@ pub struct PlannedPool {
     /// The team whose jobs use this pool, and whose quota its VMs count against; when absent, it is there for all.
     #[serde(default)]
     pub team: Option<String>,
-    /// VMs that always exist, and are ready when the play begins; 0 when absent.
+    /// VMs that always exist, and are ready when the simulation begins; 0 when absent.
     #[serde(default)]
     pub min_nodes: u32,
     /// The most VMs. Required.

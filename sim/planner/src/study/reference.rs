@@ -1,20 +1,20 @@
-//! Plays a case by a reference policy, on as many identical processors as the pools have.
+//! Simulates a case by a reference policy, on as many identical processors as the pools have.
 
 use tidegate_scheduler::resources::Resources;
 
-use super::{Case, PlayedBy};
+use super::{Case, SimulatedBy};
 use crate::cluster::shakes;
 use crate::policies::{PolicyOptions, replay};
 use crate::scenario::{PricedSize, Scenario};
-use crate::summary::{PlayFigures, of_policy};
+use crate::summary::{SimulationFigures, of_policy};
 use crate::workload::{Workload, WorkloadJob};
 use tidegate_sim_base::Micros;
 
-pub(super) fn play(case: &Case, workload: &Workload, seed: u64) -> PlayFigures {
-    let PlayedBy::Reference(policy) = case.by else { return PlayFigures::new() };
+pub(super) fn simulate(case: &Case, workload: &Workload, seed: u64) -> SimulationFigures {
+    let SimulatedBy::Reference(policy) = case.by else { return SimulationFigures::new() };
     let scenario = &case.scenario;
     let Some(node) = scenario.pools.first().and_then(|pool| scenario.size(&pool.size)) else {
-        return PlayFigures::new();
+        return SimulationFigures::new();
     };
     let has_gpus = workload.jobs.iter().any(|job| job.needs.gpu_milli > 0);
     let options = PolicyOptions {

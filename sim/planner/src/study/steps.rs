@@ -3,7 +3,7 @@
 use super::Case;
 use crate::scenario::{PlannedPool, PricedSize, Scenario};
 
-/// Each pool costs two more plays a seed, so only the largest ones are changed.
+/// Each pool costs two more simulations a seed, so only the largest ones are changed.
 const MOST_POOLS: usize = 3;
 
 /// A case for one node more and one for one node less in each of the largest pools.

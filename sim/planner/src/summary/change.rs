@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 
-use super::{Figure, Group, PlayFigures, SeedBand};
+use super::{Figure, Group, SeedBand, SimulationFigures};
 use crate::outcome::Measured;
 
-/// How a figure changes. Both plays of a seed have the same jobs, boots and evictions, so chance mostly cancels out.
+/// How a figure changes. Both simulations of a seed have the same jobs, boots and evictions, so chance mostly cancels out.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct FigureChange {
     /// The difference for each seed, as a band: below 0 if the variation has less.
@@ -15,14 +15,14 @@ pub struct FigureChange {
 }
 
 impl FigureChange {
-    /// `None` if one of the plays lacks the figure.
+    /// `None` if one of the simulations lacks the figure.
     pub fn of(
         figure: Figure,
         group: &Group,
-        before: &[PlayFigures],
-        after: &[PlayFigures],
+        before: &[SimulationFigures],
+        after: &[SimulationFigures],
     ) -> Option<FigureChange> {
-        let value = |play: &PlayFigures| play.get(group)?.get(&figure).copied();
+        let value = |simulation: &SimulationFigures| simulation.get(group)?.get(&figure).copied();
         let pairs = before.iter().zip(after).map(|(before, after)| {
             let (before, after) = (value(before)?, value(after)?);
             Some(Measured { value: after.value - before.value, at_least: before.at_least || after.at_least })
@@ -38,13 +38,13 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn chance_that_both_plays_share_cancels_out() {
-        let play = |value: f64| {
+    fn chance_that_both_simulations_share_cancels_out() {
+        let simulation = |value: f64| {
             let wait = Measured { value, at_least: false };
-            PlayFigures::from([(Group::All, BTreeMap::from([(Figure::WaitMean, wait)]))])
+            SimulationFigures::from([(Group::All, BTreeMap::from([(Figure::WaitMean, wait)]))])
         };
-        let before = [10.0, 900.0, 70.0].map(play);
-        let after = [9.0, 890.0, 65.0].map(play);
+        let before = [10.0, 900.0, 70.0].map(simulation);
+        let after = [9.0, 890.0, 65.0].map(simulation);
         let change = FigureChange::of(Figure::WaitMean, &Group::All, &before, &after).unwrap();
         assert!(change.is_clear);
         assert_eq!((change.difference.p5, change.difference.p50, change.difference.p95), (-10.0, -5.0, -1.0));

@@ -1,4 +1,4 @@
-//! The figures that plays are judged by.
+//! The figures that simulations are judged by.
 
 use serde::Serialize;
 

@@ -1,12 +1,12 @@
-//! The figures of a play by Tidegate's planner.
+//! The figures of a simulation by Tidegate's planner.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tidegate_scheduler::time::Millis;
 
-use super::{Figure, Group, PlayFigures};
-use crate::cluster::{ByReason, ClusterOutcome, Fate, Limit, PlayedJob, WaitsByLimit, shakes};
+use super::{Figure, Group, SimulationFigures};
+use crate::cluster::{ByReason, ClusterOutcome, Fate, Limit, SimulatedJob, WaitsByLimit, shakes};
 use crate::outcome::{Figures, Measured, Sample, Span};
 use crate::scenario::Scenario;
 use crate::workload::{Workload, WorkloadJob};
@@ -17,7 +17,7 @@ const WEEK_MICROS: f64 = 7.0 * 24.0 * 3_600_000_000.0;
 const DOLLAR_MICROS: f64 = 1e6;
 
 /// Figures of all jobs, and of each pool and team.
-pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOutcome) -> PlayFigures {
+pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOutcome) -> SimulationFigures {
     let span = Span { warm_up: Micros::millis(scenario.warm_up.0), end: outcome.ended };
     let pools = PoolsByName::of(scenario);
     let has_teams = workload.jobs.iter().any(|job| job.team.is_some());
@@ -28,19 +28,19 @@ pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOut
         let team = has_teams.then(|| job.team.clone().map_or(Group::NoTeam, Group::Team));
         std::iter::once(Group::All).chain(pool).chain(team)
     };
-    for (job, played) in jobs().filter(|(job, _)| job.submitted >= span.warm_up) {
-        groups(job).for_each(|group| sums.entry(group).or_default().add(played));
+    for (job, simulated) in jobs().filter(|(job, _)| job.submitted >= span.warm_up) {
+        groups(job).for_each(|group| sums.entry(group).or_default().add(simulated));
     }
-    let played = |played: &PlayedJob| !matches!(played.fate, Fate::Later | Fate::NeverFits(_));
+    let simulated = |simulated: &SimulatedJob| !matches!(simulated.fate, Fate::Later | Fate::NeverFits(_));
     let later = shakes(scenario, outcome.seed);
-    let numbered = (0..).zip(jobs()).filter(|(_, (_, job))| played(job));
-    let samples = numbered.flat_map(|(number, (job, played))| {
+    let numbered = (0..).zip(jobs()).filter(|(_, (_, job))| simulated(job));
+    let samples = numbered.flat_map(|(number, (job, simulated))| {
         let submitted = job.submitted.after(later(number));
-        let sample = Sample { submitted, ..Sample::of(job, played.outcome) };
+        let sample = Sample { submitted, ..Sample::of(job, simulated.outcome) };
         groups(job).map(move |group| (group, sample))
     });
     let waits = Figures::by_group(samples, span);
-    let mut all = PlayFigures::new();
+    let mut all = SimulationFigures::new();
     for (group, sums) in sums {
         let figures = all.entry(group.clone()).or_default();
         sums.write(figures);
@@ -69,7 +69,7 @@ impl<'a> PoolsByName<'a> {
     }
 }
 
-/// What only Tidegate's plays know of jobs.
+/// What only Tidegate's simulations know of jobs.
 #[derive(Default)]
 struct JobSums {
     never_fit: u64,
@@ -80,7 +80,7 @@ struct JobSums {
 }
 
 impl JobSums {
-    fn add(&mut self, job: &PlayedJob) {
+    fn add(&mut self, job: &SimulatedJob) {
         self.never_fit += u64::from(matches!(job.fate, Fate::NeverFits(_)));
         self.stopped_at_limit += u64::from(job.fate == Fate::StoppedAtLimit);
         self.failed += u64::from(job.fate == Fate::Failed);
@@ -103,14 +103,14 @@ impl JobSums {
     }
 }
 
-/// The time in which jobs come, and until the last could have ended. Most plays go on after it, but for no other jobs.
+/// The time in which jobs come, and until the last could have ended. Most simulations go on after it, but for no other jobs.
 fn weeks(workload: &Workload, scenario: &Scenario) -> f64 {
     let ends = workload.jobs.iter().map(|job| job.submitted.after(job.runs)).max().unwrap_or_default();
     let length = scenario.length.map_or(ends, |length| Micros::millis(length.0));
     length.0 as f64 / WEEK_MICROS
 }
 
-fn write_costs(outcome: &ClusterOutcome, weeks: f64, all: &mut PlayFigures) {
+fn write_costs(outcome: &ClusterOutcome, weeks: f64, all: &mut SimulationFigures) {
     let put_cost = |figures: &mut BTreeMap<Figure, Measured<f64>>, cost: u64| {
         let cost = cost as f64 / DOLLAR_MICROS;
         figures.insert(Figure::Cost, exactly(cost));

@@ -1,15 +1,15 @@
-//! The figures of a play by a reference policy: it knows waits, but neither pools nor costs.
+//! The figures of a simulation by a reference policy: it knows waits, but neither pools nor costs.
 
 use std::collections::BTreeMap;
 
-use super::{Figure, Group, PlayFigures};
+use super::{Figure, Group, SimulationFigures};
 use crate::outcome::{Figures, Measured, Sample};
 use crate::policies::PolicyReplay;
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
 /// Figures of all jobs, and of each team.
-pub fn of_policy(jobs: &[WorkloadJob], replay: &PolicyReplay) -> PlayFigures {
+pub fn of_policy(jobs: &[WorkloadJob], replay: &PolicyReplay) -> SimulationFigures {
     let has_teams = jobs.iter().any(|job| job.team.is_some());
     let mut too_large = replay.too_large.iter().peekable();
     let fits = |at: &usize| too_large.next_if(|large| *large == at).is_none();
@@ -18,7 +18,7 @@ pub fn of_policy(jobs: &[WorkloadJob], replay: &PolicyReplay) -> PlayFigures {
         let team = has_teams.then(|| jobs[at].team.clone().map_or(Group::NoTeam, Group::Team));
         std::iter::once(Group::All).chain(team).map(move |group| (group, sample))
     });
-    let mut all = PlayFigures::new();
+    let mut all = SimulationFigures::new();
     for (group, waits) in Figures::by_group(samples, replay.span) {
         write_waits(&waits, all.entry(group).or_default());
     }

@@ -23,7 +23,7 @@ fn packing_is_as_good_as_published() {
     let looks = expected.arrived();
     assert!(looks.contains(&JUDGED_AT), "{looks:?}");
     let outcomes = PodPolicy::ALL.map(|policy| {
-        let fills = vec![Fill::play(&cluster, &pods, policy, 1, &looks)];
+        let fills = vec![Fill::simulate(&cluster, &pods, policy, 1, &looks)];
         PolicyResult { policy, fills }
     });
     for outcome in &outcomes {

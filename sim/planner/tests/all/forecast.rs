@@ -47,7 +47,7 @@ struct ForecastTally {
     by_p90: u32,
 }
 
-fn play(seed: u64, tally: &mut ForecastTally) {
+fn simulate(seed: u64, tally: &mut ForecastTally) {
     let truth = Truth { random: Random::stream(seed, "truth"), started: BTreeMap::new() };
     let mut course = cluster((4, 4), QueueOrder::Fair, PoolPolicy::default(), truth);
     let mut random = Random::stream(seed, "arrivals");
@@ -77,7 +77,7 @@ fn play(seed: u64, tally: &mut ForecastTally) {
 #[test]
 fn runs_start_as_often_by_their_forecast_time_as_predicted() {
     let mut tally = ForecastTally::default();
-    (1..=40).for_each(|seed| play(seed, &mut tally));
+    (1..=40).for_each(|seed| simulate(seed, &mut tally));
     println!("{tally:?}");
     let part = |of: u32| f64::from(of) / f64::from(tally.runs);
     assert!(tally.runs >= 500, "{tally:?}");

@@ -60,7 +60,7 @@ fn reservations(course: &Simulation<Exact>) -> Vec<ReservedNodes> {
 }
 
 /// Returns how many runs got a reservation, and how many of them started later than reserved.
-fn play(seed: u64, backfill: Backfill) -> (usize, usize) {
+fn simulate(seed: u64, backfill: Backfill) -> (usize, usize) {
     const NODES: u32 = 6;
     let policy = PoolPolicy { backfill, ..PoolPolicy::default() };
     let mut course = cluster((NODES, 1), QueueOrder::Strict, policy, Exact::default());
@@ -85,8 +85,8 @@ fn play(seed: u64, backfill: Backfill) -> (usize, usize) {
 #[test]
 fn runs_start_no_later_than_their_reservation() {
     let all = |backfill| {
-        let plays = (1..=20).map(|seed| play(seed, backfill));
-        plays.fold((0, 0), |(reserved, late), (more, later)| (reserved + more, late + later))
+        let simulations = (1..=20).map(|seed| simulate(seed, backfill));
+        simulations.fold((0, 0), |(reserved, late), (more, later)| (reserved + more, late + later))
     };
     let (easy, conservative) = (all(Backfill::Easy), all(Backfill::Conservative));
     println!(

@@ -1,4 +1,4 @@
-//! S13: a budget counts only the use in its own period. Few budgets see their period end in a play, so each
+//! S13: a budget counts only the use in its own period. Few budgets see their period end in a simulation, so each
 //! budget is asked what one second in a much later period costs.
 
 use crate::checkers::{AppliedEntry, Checker, is_due};

@@ -1,5 +1,5 @@
 //! A planned command is checked again when it is applied, as a limit may have been lowered meanwhile. That is
-//! rare in a play, so each plan is applied once more on a fork, after such a change.
+//! rare in a simulation, so each plan is applied once more on a fork, after such a change.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;

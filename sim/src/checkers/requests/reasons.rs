@@ -71,7 +71,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
             command.asset().is_some_and(|change| super::assets::may_refuse(&change, state))
         }
         ClientCommand::Requested(request) => may_refuse(&request.command, state),
-        // No machine joins in a simulation so far, and there are no users and no renewals of the authority.
+        // No machine joins in a simulation so far, and there are no users and no renewals of the CA.
         ClientCommand::ApplyMachinePool(_)
         | ClientCommand::AddJoinToken { .. }
         | ClientCommand::RemoveJoinToken { .. }

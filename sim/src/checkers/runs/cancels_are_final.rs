@@ -1,5 +1,5 @@
 //! An attempt that is stopping for any reason can still be cancelled, and is then cancelled for good. Few
-//! cancels in a play come at that moment, so each stopping attempt is cancelled and lost on a fork.
+//! cancels in a simulation come at that moment, so each stopping attempt is cancelled and lost on a fork.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;

@@ -1,5 +1,5 @@
 //! The waiting time of a run restarts when one of its elements starts or is queued again, or when the run is
-//! promoted to the next band. A run is promoted only after it has waited for a day: no play lasts that long,
+//! promoted to the next band. A run is promoted only after it has waited for a day: no simulation lasts that long,
 //! so the moment from which the wait counts is checked.
 
 use crate::checkers::{AppliedEntry, Checker};

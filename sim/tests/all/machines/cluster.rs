@@ -270,7 +270,7 @@ impl MachineCluster {
         if let Some(missed) = &mut machine.asleep {
             return missed.push(what);
         }
-        let mut news = String::new();
+        let mut note = String::new();
         let actions = match what {
             ToMachine::Attempt(fence) => machine.agent.wake(now, fence),
             ToMachine::Message { controller, link, message } => {
@@ -278,7 +278,7 @@ impl MachineCluster {
                 if machine.hangs || !is_open {
                     return;
                 }
-                news = match &message {
+                note = match &message {
                     ToWorker::Start(start) => format!("{node} gets {}", start.fence),
                     ToWorker::Stop { fence, cause } => format!("{node} must stop {fence}: {cause:?}"),
                     ToWorker::Renewed { sent, .. } => format!("{node} has a lease from {sent:?}"),
@@ -287,8 +287,8 @@ impl MachineCluster {
                 machine.agent.receive(now, controller, message, &mut |start| script(seed, start))
             }
         };
-        if !news.is_empty() {
-            self.note(&news);
+        if !note.is_empty() {
+            self.note(&note);
         }
         self.act(node, actions);
     }

@@ -76,7 +76,7 @@ pub(super) fn answers(
     questions.iter().map(ask).collect()
 }
 
-/// The answer as a plan that is played beside the first one.
+/// The answer as a plan that is simulated beside the first one.
 pub(super) fn case(answer: &Answer, cases: &[Case]) -> Option<Case> {
     let best = answer.best.as_ref().filter(|best| !best.commands.is_empty())?;
     Some(Case { name: best.what.clone(), scenario: best.scenario.clone(), ..cases.first()?.clone() })

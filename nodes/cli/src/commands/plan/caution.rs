@@ -20,7 +20,7 @@ pub(super) fn warm_up(scenario: &mut Scenario, workload: &Workload) -> Option<St
     }
     scenario.warm_up = Millis(submitted / PART).min(LONGEST);
     let time = span(scenario.warm_up.0 as f64 / 1000.0);
-    Some(format!("The cluster is empty at first, so jobs of the first {time} are played and not judged."))
+    Some(format!("The cluster is empty at first, so jobs of the first {time} are simulated and not judged."))
 }
 
 /// What the jobs of some hours cost says little of a week.
@@ -40,14 +40,14 @@ pub(super) fn longer_waits(workload: &Workload, plan: &PlanPart) -> Option<Strin
     let recorded: Vec<f64> =
         workload.jobs.iter().filter_map(|job| Some(job.waited?.0 as f64 / 1e6)).collect();
     let mean = recorded.iter().sum::<f64>() / recorded.len().max(1) as f64;
-    let played = plan.figure(Figure::WaitMean)?.p50;
-    let is_longer = !recorded.is_empty() && played > 2.0 * mean.max(60.0);
+    let simulated = plan.figure(Figure::WaitMean)?.p50;
+    let is_longer = !recorded.is_empty() && simulated > 2.0 * mean.max(60.0);
     is_longer.then(|| {
         format!(
             "Jobs had waited {} on average when they were recorded, and wait {} here. People would submit less then, so the \
              true waits would be shorter.",
             span(mean),
-            span(played)
+            span(simulated)
         )
     })
 }

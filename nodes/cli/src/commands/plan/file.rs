@@ -1,4 +1,4 @@
-//! A scenario file as what is played: sizes come from the catalogue, and traces from their files.
+//! A scenario file as what is simulated: sizes come from the catalogue, and traces from their files.
 
 use super::sizes::Sizes;
 use super::trace::read_file;
@@ -11,7 +11,7 @@ use tidegate_planner::policies::Policy;
 use tidegate_planner::scenario::{
     Checkpoints, PlannedPool, PlannedQuota, Scenario, Seeds, Spread, StockOuts, TeamWeight,
 };
-use tidegate_planner::study::{Case, Jobs, PlayedBy, StudyWorkload};
+use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
 use tidegate_planner::workload::generate::{JobSize, RunTimes};
 use tidegate_planner::workload::{DateOrder, Generator, TraceFormat, TraceOptions, Workload};
 use tidegate_scheduler::resources::{Resources, Tier};
@@ -43,7 +43,9 @@ pub(super) fn read_scenario(path: &Path, sizes: &Sizes) -> Result<ReadFile, CliE
     for (name, variation) in &variations {
         cases.push(reader.case(name.clone(), variation)?);
     }
-    cases.extend(policies.into_iter().map(|policy| Case { by: PlayedBy::Reference(policy), ..base.clone() }));
+    cases.extend(
+        policies.into_iter().map(|policy| Case { by: SimulatedBy::Reference(policy), ..base.clone() }),
+    );
     Ok(ReadFile { title, cases, seeds: seeds.map(|(count, first)| Seeds { first, count }) })
 }
 
@@ -66,7 +68,7 @@ impl TraceCache<'_> {
             let short = Generator { length: Micros::seconds(1), ..(**generator).clone() };
             short.draw(1).map_err(|error| spec.error("workload.generate", error.to_string()))?;
         }
-        Ok(Case { name, by: PlayedBy::Tidegate, scenario, jobs })
+        Ok(Case { name, by: SimulatedBy::Tidegate, scenario, jobs })
     }
 
     fn scenario(&self, spec: &PlanSpec) -> Result<Scenario, CliError> {

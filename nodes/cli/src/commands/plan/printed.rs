@@ -16,7 +16,7 @@ const MOST_TEAMS: usize = 12;
 pub(super) fn summary(report: &PlanReport) -> String {
     let mut parts = vec![jobs(report)];
     if !report.is_complete {
-        parts.push("The plays were stopped early, so these figures are preliminary.".to_owned());
+        parts.push("The simulations were stopped early, so these figures are preliminary.".to_owned());
     }
     parts.extend(report.plans.iter().filter_map(unended));
     if let Some(test) = &report.back_test {
@@ -40,7 +40,7 @@ pub(super) fn summary(report: &PlanReport) -> String {
     }
     parts.push(String::new());
     parts.push(table(
-        ["PLAN", "MEDIAN WAIT", "P90 WAIT", "MEAN WAIT", "COST A WEEK", "PLAYED BY"],
+        ["PLAN", "MEDIAN WAIT", "P90 WAIT", "MEAN WAIT", "COST A WEEK", "SIMULATED BY"],
         report.plans.iter().map(row),
     ));
     parts.extend(teams(report));
@@ -87,8 +87,8 @@ fn jobs(report: &PlanReport) -> String {
     let doubt = if jobs.is_doubtful { ", so many that this plan is doubtful" } else { "" };
     let seeds = match report.seeds.len() {
         0 => String::new(),
-        1 => " Each plan was played with 1 seed.".to_owned(),
-        seeds => format!(" Each plan was played with {seeds} seeds."),
+        1 => " Each plan was simulated with 1 seed.".to_owned(),
+        seeds => format!(" Each plan was simulated with {seeds} seeds."),
     };
     format!(
         "{} jobs over {} from {}{out}{doubt}.{seeds}",

@@ -1,4 +1,4 @@
-//! How far the plays are, with the time left. The first Ctrl-C ends them and keeps what is done.
+//! How far the simulations are, with the time left. The first Ctrl-C ends them and keeps what is done.
 
 use crate::error::CliError;
 use crate::output::note;
@@ -28,12 +28,12 @@ impl PlanProgressBar {
                 std::process::exit(i32::from(CliError::Interrupted.code()));
             }
             note(
-                "\nending the plays; the figures of those that have ended follow. Press Ctrl-C again to stop now",
+                "\nending the simulations; the figures of those that have ended follow. Press Ctrl-C again to stop now",
             );
         };
         ctrlc::set_handler(stop)
             .map_err(|error| anyhow::Error::from(error).context("cannot listen for Ctrl-C"))?;
-        let style = ProgressStyle::with_template("playing {wide_bar} {percent} %, {msg}")
+        let style = ProgressStyle::with_template("simulating {wide_bar} {percent} %, {msg}")
             .map_err(anyhow::Error::from)?;
         let bar = ProgressBar::new(STEPS).with_style(style);
         Ok(PlanProgressBar { bar, begun: Instant::now(), interrupted })

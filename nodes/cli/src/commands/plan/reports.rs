@@ -15,7 +15,7 @@ pub(super) struct ReportArgs {
 }
 
 impl ReportArgs {
-    /// Refuses files that could not be written, before hours are spent on plays.
+    /// Refuses files that could not be written, before hours are spent on simulations.
     pub(super) fn check(&self) -> Result<(), CliError> {
         self.files.iter().try_for_each(|file| {
             let folder =

@@ -1,4 +1,4 @@
-//! Plays what was asked for, and makes the report.
+//! Simulates what was asked for, and makes the report.
 
 use super::caution;
 use super::file::{ReadFile, read_scenario};
@@ -13,23 +13,23 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
 use tidegate_planner::back_test::{BackTest, back_test};
-use tidegate_planner::cluster::play;
+use tidegate_planner::cluster::simulate;
 use tidegate_planner::question::Answer;
 use tidegate_planner::report::{JobsPart, PlanPart, PlanReport, StepPart, words};
 use tidegate_planner::scenario::{Scenario, Seeds};
-use tidegate_planner::study::{Case, Jobs, Played, PlayedBy, StudyWorkload, play_cases, steps};
+use tidegate_planner::study::{Case, Jobs, Simulated, SimulatedBy, StudyWorkload, simulate_cases, steps};
 use tidegate_planner::workload::Workload;
 use tidegate_scheduler::time::Millis;
 
 #[derive(Debug, Args)]
 pub(super) struct StudyArgs {
-    /// How many seeds to play; each has other boots, evictions and coincidences [default: 20]
+    /// How many seeds to simulate; each has other boots, evictions and coincidences [default: 20]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     seeds: Option<u32>,
     /// First of the seeds; the same seeds give the same figures [default: 1]
     #[arg(long, value_name = "SEED")]
     first_seed: Option<u64>,
-    /// Number of plays at the same time [default: one for each CPU core]
+    /// Number of simulations at the same time [default: one for each CPU core]
     #[arg(long, value_name = "T", value_parser = clap::value_parser!(u16).range(1..))]
     threads: Option<u16>,
 }
@@ -47,7 +47,7 @@ impl StudyArgs {
     }
 }
 
-/// What is played, and what its reader must know.
+/// What is simulated, and what its reader must know.
 pub(super) struct Study {
     pub(super) title: String,
     /// Where the jobs come from.
@@ -83,7 +83,7 @@ impl Study {
         assumptions.extend(caution::warm_up(&mut scenario, &workload));
         assumptions.extend(workload.notes.iter().cloned());
         let jobs = Jobs { source: StudyWorkload::Trace(workload.into()), load: 100 };
-        let today = Case { name: "today".to_owned(), by: PlayedBy::Tidegate, scenario, jobs };
+        let today = Case { name: "today".to_owned(), by: SimulatedBy::Tidegate, scenario, jobs };
         let change = |file: &Path| {
             let scenario = with_pool_file(&today.scenario, file, sizes)?;
             Ok::<_, CliError>(Case { name: file.display().to_string(), scenario, ..today.clone() })
@@ -104,47 +104,48 @@ impl Study {
             return Ok(None);
         }
         let scenario = Scenario { shake: Millis(0), ..self.cases[0].scenario.clone() };
-        let outcome = play(workload, &scenario, 1, &|_| ControlFlow::Continue(()));
+        let outcome = simulate(workload, &scenario, 1, &|_| ControlFlow::Continue(()));
         let outcome = outcome.map_err(|error| CliError::Usage(error.to_string()))?;
         Ok(back_test(workload, &outcome))
     }
 
-    /// Plays the cases if `plays` says so, and steps of the first one too if `with_steps` does. The report has the answers in
+    /// Simulates the cases if `simulations` says so, and steps of the first one too if `with_steps` does. The report has the answers in
     /// any case.
     pub(super) fn report(
         &self,
         options: &StudyArgs,
         answers: Vec<Answer>,
-        (plays, with_steps): (bool, bool),
+        (simulations, with_steps): (bool, bool),
         progress: &PlanProgressBar,
     ) -> Result<PlanReport, CliError> {
         let seeds = options.seeds(self.seeds);
-        let cases = if plays { &self.cases[..] } else { &[] };
-        // What one node more or less would change is only in reports, since it takes several times as many plays.
+        let cases = if simulations { &self.cases[..] } else { &[] };
+        // What one node more or less would change is only in reports, since it takes several times as many simulations.
         let steps = if with_steps { steps(&self.cases[0]) } else { Vec::new() };
         let all = [cases, &steps].concat();
-        let played = match plays {
-            true => play_cases(&all, seeds, options.threads(), &|done| progress.tell(done)),
+        let simulated = match simulations {
+            true => simulate_cases(&all, seeds, options.threads(), &|done| progress.tell(done)),
             false => Ok(Vec::new()),
         };
         progress.end();
-        let played = played.map_err(|error| CliError::Usage(error.to_string()))?;
+        let simulated = simulated.map_err(|error| CliError::Usage(error.to_string()))?;
         // The jobs of the first seed stand for all of them.
         let workload =
             self.cases[0].jobs.of_seed(seeds.first).map_err(|error| CliError::Usage(error.to_string()))?;
-        let base = played.first();
+        let base = simulated.first();
         let part =
-            |(at, (case, played))| PlanPart::of(case, played, base.filter(|_| at > 0), workload.begins);
-        let plans: Vec<PlanPart> = cases.iter().zip(&played).enumerate().map(part).collect();
+            |(at, (case, simulated))| PlanPart::of(case, simulated, base.filter(|_| at > 0), workload.begins);
+        let plans: Vec<PlanPart> = cases.iter().zip(&simulated).enumerate().map(part).collect();
         let mut assumptions = self.assumptions.clone();
         assumptions.extend(plans.first().and_then(|plan| caution::longer_waits(&workload, plan)));
         assumptions.extend(caution::short_record(&workload));
-        let of_steps = steps.iter().zip(played.iter().skip(cases.len()));
-        let step = |(step, played): (&Case, &Played)| Some(StepPart::of(step.name.clone(), played, base?));
+        let of_steps = steps.iter().zip(simulated.iter().skip(cases.len()));
+        let step =
+            |(step, simulated): (&Case, &Simulated)| Some(StepPart::of(step.name.clone(), simulated, base?));
         Ok(PlanReport {
             title: self.title.clone(),
             is_complete: !progress.is_interrupted(),
-            seeds: base.map(|played| played.seeds.clone()).unwrap_or_default(),
+            seeds: base.map(|simulated| simulated.seeds.clone()).unwrap_or_default(),
             jobs: JobsPart::of(self.source.clone(), &workload),
             back_test: self.back_test(&workload)?,
             answers,

@@ -1,4 +1,4 @@
-//! The options that say which jobs are played, and the file that they name.
+//! The options that say which jobs are simulated, and the file that they name.
 
 use crate::error::CliError;
 use anyhow::Context;
@@ -10,7 +10,7 @@ use tidegate_planner::workload::{DateOrder, TraceFormat, TraceOptions, Workload,
 
 #[derive(Debug, Args)]
 pub(super) struct TraceArgs {
-    /// Jobs to play: a log in the Standard Workload Format, what `sacct` prints, a table with a job in each row, or runs
+    /// Jobs to simulate: a log in the Standard Workload Format, what `sacct` prints, a table with a job in each row, or runs
     /// as `tidegate run list -o json` prints them; also gzipped
     #[arg(long, value_name = "FILE")]
     pub(super) trace: Option<PathBuf>,
@@ -29,7 +29,7 @@ impl TraceArgs {
     /// The trace's name and its jobs.
     pub(super) fn read(&self) -> Result<(String, Workload), CliError> {
         let Some(path) = &self.trace else {
-            return Err(CliError::Usage("give the jobs to play with --trace FILE".to_owned()));
+            return Err(CliError::Usage("give the jobs to simulate with --trace FILE".to_owned()));
         };
         let options = TraceOptions {
             format: self.format,

@@ -1,11 +1,11 @@
 //! Exit codes of simulations.
 
 use crate::error::CliError;
-use tidegate_sim::PlayVerdict;
+use tidegate_sim::SimulationVerdict;
 
-pub(super) fn conclude(verdict: &PlayVerdict) -> Result<(), CliError> {
+pub(super) fn conclude(verdict: &SimulationVerdict) -> Result<(), CliError> {
     match verdict {
-        PlayVerdict::Kept => Ok(()),
+        SimulationVerdict::Kept => Ok(()),
         broken => Err(exit_with(broken.exit_code())),
     }
 }

@@ -1,7 +1,7 @@
 //! `tidegate sim fuzz` simulates many seeds.
 
 use super::exit_code::exit_with;
-use super::play_options::PlayArgs;
+use super::simulation_options::SimulationArgs;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::span;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
-use tidegate_sim::{Mark, PlayOptions, PlayResult, Sweep, SweepTally};
+use tidegate_sim::{Mark, SimulationOptions, SimulationResult, Sweep, SweepTally};
 
 /// How often the progress is reported.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
@@ -57,7 +57,7 @@ pub(crate) struct SimFuzzArgs {
     #[arg(long)]
     stop_at_failure: bool,
     #[command(flatten)]
-    play: PlayArgs,
+    simulation: SimulationArgs,
 }
 
 /// The result of a sweep for programs.
@@ -85,39 +85,39 @@ struct FailedSeed {
 
 impl SimFuzzArgs {
     pub(crate) fn run(self, format: OutputFormat) -> Result<(), CliError> {
-        let options = self.play.options()?;
-        let is_default = options == PlayOptions::default();
+        let options = self.simulation.options()?;
+        let is_default = options == SimulationOptions::default();
         let cores = || std::thread::available_parallelism().map_or(1, usize::from);
         let threads = self.threads.map_or_else(cores, usize::from);
         let sweep = Arc::new(Sweep::new(self.first, self.seeds.unwrap_or(u64::MAX), options));
         let interrupted = stop_on_interrupt(&sweep)?;
         let begun = Instant::now();
-        let (results, played) = channel();
+        let (results, simulated) = channel();
         let tally = std::thread::scope(|scope| {
             for _ in 0..threads {
                 let (sweep, results) = (&sweep, results.clone());
                 scope.spawn(move || {
-                    while let Some(played) = sweep.play_next() {
+                    while let Some(simulated) = sweep.simulate_next() {
                         // The receiver lives until all threads have ended.
-                        let _ = results.send(played);
+                        let _ = results.send(simulated);
                     }
                 });
             }
             drop(results);
-            self.collect(&played, &sweep, begun)
+            self.collect(&simulated, &sweep, begun)
         });
         let summary = SweepSummary::of(&tally, begun.elapsed());
         format.print(&summary, |summary| summary.page(&tally))?;
         if interrupted.load(Ordering::Relaxed) {
             return Err(CliError::Interrupted);
         }
-        match tally.exit_code(is_default && tally.plays >= FULL_SWEEP) {
+        match tally.exit_code(is_default && tally.simulations >= FULL_SWEEP) {
             0 => Ok(()),
             code => Err(exit_with(code)),
         }
     }
 
-    fn collect(&self, played: &Receiver<PlayResult>, sweep: &Sweep, begun: Instant) -> SweepTally {
+    fn collect(&self, simulated: &Receiver<SimulationResult>, sweep: &Sweep, begun: Instant) -> SweepTally {
         let mut tally = SweepTally::default();
         let mut next_report = begun + REPORT_PERIOD;
         let end = self.minutes.map(|minutes| begun + Duration::from_secs(60 * minutes));
@@ -125,19 +125,19 @@ impl SimFuzzArgs {
             if end.is_some_and(|end| end <= Instant::now()) {
                 sweep.stop();
             }
-            match played.recv_timeout(next_report.saturating_duration_since(Instant::now())) {
-                Ok(played) => {
-                    if !played.verdict.is_kept() {
-                        note(format_args!("{played}\n"));
+            match simulated.recv_timeout(next_report.saturating_duration_since(Instant::now())) {
+                Ok(simulated) => {
+                    if !simulated.verdict.is_kept() {
+                        note(format_args!("{simulated}\n"));
                         if self.stop_at_failure {
                             sweep.stop();
                         }
                     }
-                    tally.add(played);
+                    tally.add(simulated);
                 }
                 Err(RecvTimeoutError::Timeout) => {
                     let of = self.seeds.map(|seeds| format!(" of {seeds}")).unwrap_or_default();
-                    note(format_args!("{}{of}: {tally}, after {}", tally.plays, elapsed_since(begun)));
+                    note(format_args!("{}{of}: {tally}, after {}", tally.simulations, elapsed_since(begun)));
                     next_report = Instant::now() + REPORT_PERIOD;
                 }
                 Err(RecvTimeoutError::Disconnected) => return tally,
@@ -168,15 +168,15 @@ fn stop_on_interrupt(sweep: &Arc<Sweep>) -> Result<Arc<AtomicBool>, CliError> {
 
 impl SweepSummary {
     fn of(tally: &SweepTally, elapsed: Duration) -> SweepSummary {
-        let failed = |played: &PlayResult| FailedSeed {
-            seed: played.seed,
-            exit_code: played.verdict.exit_code(),
-            failure: played.verdict.to_string(),
-            replay: played.replay_command(),
+        let failed = |simulated: &SimulationResult| FailedSeed {
+            seed: simulated.seed,
+            exit_code: simulated.verdict.exit_code(),
+            failure: simulated.verdict.to_string(),
+            replay: simulated.replay_command(),
         };
         let seconds = elapsed.as_secs_f64();
         SweepSummary {
-            seeds: tally.plays,
+            seeds: tally.simulations,
             failed: tally.failed.iter().map(failed).collect(),
             seen: Mark::ALL.iter().map(|mark| (mark.words(), tally.coverage.count(*mark))).collect(),
             missing: tally.coverage.missing(),

@@ -1,7 +1,7 @@
 //! `tidegate sim replay` repeats a simulation, or replays the record of a controller.
 
 use super::exit_code::{conclude, exit_with};
-use super::play_options::PlayArgs;
+use super::simulation_options::SimulationArgs;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat};
 use anyhow::Context as _;
@@ -39,12 +39,12 @@ pub(crate) struct SimReplayArgs {
     #[arg(long, conflicts_with = "record")]
     quiet: bool,
     #[command(flatten)]
-    play_options: PlayArgs,
+    simulation_options: SimulationArgs,
 }
 
 /// The result of a simulation for programs.
 #[derive(Serialize)]
-struct PlayReport<'a> {
+struct SimulationReport<'a> {
     seed: u64,
     verdict: String,
     exit_code: i32,
@@ -68,33 +68,33 @@ impl SimReplayArgs {
     pub(crate) fn run(self, format: OutputFormat) -> Result<(), CliError> {
         match (self.seed, &self.record) {
             (_, Some(record)) => compare(record, format),
-            (Some(seed), None) => self.play(seed, format),
+            (Some(seed), None) => self.simulate(seed, format),
             (None, None) => Err(CliError::Usage("give --seed or --record".to_owned())),
         }
     }
 
-    fn play(&self, seed: u64, format: OutputFormat) -> Result<(), CliError> {
-        let mut played = replay(seed, &self.play_options.options()?);
+    fn simulate(&self, seed: u64, format: OutputFormat) -> Result<(), CliError> {
+        let mut simulated = replay(seed, &self.simulation_options.options()?);
         if self.quiet {
-            played.log.clear();
+            simulated.log.clear();
         }
         if format == OutputFormat::Table {
             // Print line by line, since the log may be long and its reader may close it early.
-            played.log.iter().try_for_each(|line| output::line(line))?;
-            output::line(&played.to_string())?;
-            return conclude(&played.verdict);
+            simulated.log.iter().try_for_each(|line| output::line(line))?;
+            output::line(&simulated.to_string())?;
+            return conclude(&simulated.verdict);
         }
-        let report = PlayReport {
+        let report = SimulationReport {
             seed,
-            verdict: played.verdict.to_string(),
-            exit_code: played.verdict.exit_code(),
-            trace_hash: format!("{:016x}", played.trace_hash),
-            replay: played.replay_command(),
-            drawn: &played.drawn,
-            log: &played.log,
+            verdict: simulated.verdict.to_string(),
+            exit_code: simulated.verdict.exit_code(),
+            trace_hash: format!("{:016x}", simulated.trace_hash),
+            replay: simulated.replay_command(),
+            drawn: &simulated.drawn,
+            log: &simulated.log,
         };
         format.print(&report, |_| String::new())?;
-        conclude(&played.verdict)
+        conclude(&simulated.verdict)
     }
 }
 

@@ -1,7 +1,7 @@
 //! `tidegate sim shrink` reduces a failing simulation.
 
 use super::exit_code::conclude;
-use super::play_options::PlayArgs;
+use super::simulation_options::SimulationArgs;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat, note};
 use clap::Args;
@@ -28,12 +28,12 @@ pub(crate) struct SimShrinkArgs {
     #[arg(long, value_name = "N", default_value_t = 300)]
     tries: u32,
     #[command(flatten)]
-    play_options: PlayArgs,
+    simulation_options: SimulationArgs,
 }
 
 /// The reduced simulation for programs.
 #[derive(Serialize)]
-struct SmallestPlay {
+struct SmallestSimulation {
     seed: u64,
     exit_code: i32,
     failure: String,
@@ -44,17 +44,22 @@ struct SmallestPlay {
 
 impl SimShrinkArgs {
     pub(crate) fn run(self, format: OutputFormat) -> Result<(), CliError> {
-        let mut report = |played: &tidegate_sim::PlayResult| {
-            note(format_args!("{} faults, {} requests left", played.faults.len(), played.planned.len()));
+        let mut report = |simulated: &tidegate_sim::SimulationResult| {
+            note(format_args!(
+                "{} faults, {} requests left",
+                simulated.faults.len(),
+                simulated.planned.len()
+            ));
         };
-        let Some(smallest) = shrink(self.seed, &self.play_options.options()?, self.tries, &mut report) else {
+        let Some(smallest) = shrink(self.seed, &self.simulation_options.options()?, self.tries, &mut report)
+        else {
             note(format_args!("seed {} does not fail", self.seed));
             return Ok(());
         };
         if format == OutputFormat::Table {
             output::line(&smallest.to_string())?;
         } else {
-            let report = SmallestPlay {
+            let report = SmallestSimulation {
                 seed: smallest.seed,
                 exit_code: smallest.verdict.exit_code(),
                 failure: smallest.verdict.to_string(),

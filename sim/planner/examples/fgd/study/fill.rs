@@ -29,7 +29,7 @@ pub(crate) struct Fill {
 impl Fill {
     /// Fills the cluster with a policy; the seed determines the arrivals. `looks` are the loads at which the
     /// allocation is measured, in percent.
-    pub(crate) fn play(
+    pub(crate) fn simulate(
         cluster: &TraceCluster,
         pods: &Pods,
         policy: PodPolicy,

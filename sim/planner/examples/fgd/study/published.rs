@@ -23,7 +23,7 @@ impl PodPolicy {
     pub(crate) const ALL: [PodPolicy; 4] =
         [PodPolicy::Random, PodPolicy::BestFit, PodPolicy::Fgd, PodPolicy::Own];
 
-    /// Finds a policy by its name in the published results; these also have policies that are not played here.
+    /// Finds a policy by its name in the published results; these also have policies that are not simulated here.
     pub(crate) fn published(name: &str) -> Option<PodPolicy> {
         PodPolicy::ALL.into_iter().find(|policy| *policy != PodPolicy::Own && policy.to_string() == name)
     }

@@ -31,7 +31,7 @@ impl PolicyResult {
     }
 }
 
-/// Whether, among the policies that were played, FGD packs better than BestFit, and BestFit better than Random.
+/// Whether, among the policies that were simulated, FGD packs better than BestFit, and BestFit better than Random.
 pub(crate) fn order_is_kept(outcomes: &[PolicyResult]) -> bool {
     let mean = |policy| {
         let outcome = outcomes.iter().find(|outcome| outcome.policy == policy);

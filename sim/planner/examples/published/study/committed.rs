@@ -43,8 +43,8 @@ impl<'a> CommittedReplay<'a> {
         }
     }
 
-    /// Plays until the last job has started.
-    pub(crate) fn play(mut self) -> Vec<JobOutcome> {
+    /// Simulates until the last job has started.
+    pub(crate) fn simulate(mut self) -> Vec<JobOutcome> {
         while !self.queue.is_empty() || self.next < self.requests.len() {
             match self.queue.first() {
                 Some(chosen) => {

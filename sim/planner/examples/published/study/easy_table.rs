@@ -4,13 +4,13 @@ use super::expected::ExpectedFile;
 use super::filter::FilterRule;
 use super::log::{LogRow, REQUESTED, REQUESTED_TIME, RUN, SUBMIT};
 use super::measures::Measures;
-use super::one_by_one::play_one_by_one;
+use super::one_by_one::simulate_one_by_one;
 use super::{ComparedFigure, Comparison, log};
 use anyhow::Result;
 use serde_json::Value;
 use std::path::Path;
 use tidegate_planner::policies::easy::Easy;
-use tidegate_planner::policies::{JobOrder, ReferenceMachine, Request, play};
+use tidegate_planner::policies::{JobOrder, ReferenceMachine, Request, simulate};
 use tidegate_sim_base::Micros;
 
 const RULES: [(&str, &[&str]); 5] = [
@@ -148,8 +148,8 @@ fn replay(rows: &[LogRow], processors: u32, policy: &TablePolicy, instants: Inst
     }
     let mut machine = ReferenceMachine::new(processors, &requests, &runs, Micros(0));
     match instants {
-        Instants::OneByOne => play_one_by_one(&mut machine, &requests, &mut scheduler),
-        Instants::Together => drop(play(&mut machine, &requests, &mut scheduler, None)),
+        Instants::OneByOne => simulate_one_by_one(&mut machine, &requests, &mut scheduler),
+        Instants::Together => drop(simulate(&mut machine, &requests, &mut scheduler, None)),
     }
     Measures::of(&requests, &runs, &machine.into_outcomes().0, processors)
 }

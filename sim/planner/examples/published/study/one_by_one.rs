@@ -2,9 +2,9 @@
 
 use tidegate_planner::policies::{ReferenceMachine, Request, Scheduler};
 
-/// Plays all jobs. The scheduler must count processors by estimates: those of a job whose estimate is over are free before
+/// Simulates all jobs. The scheduler must count processors by estimates: those of a job whose estimate is over are free before
 /// the scheduler hears of its end.
-pub(crate) fn play_one_by_one(
+pub(crate) fn simulate_one_by_one(
     machine: &mut ReferenceMachine,
     requests: &[Request],
     scheduler: &mut dyn Scheduler,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tidegate_planner::outcome::JobOutcome;
 use tidegate_planner::policies::request::UNKNOWN;
-use tidegate_planner::policies::{ReferenceMachine, Request, play};
+use tidegate_planner::policies::{ReferenceMachine, Request, simulate};
 use tidegate_planner::workload::{self, TraceOptions, WorkloadJob};
 use tidegate_sim_base::Micros;
 
@@ -99,7 +99,7 @@ fn read_jobs(path: &Path) -> Result<BatsimJobs> {
 fn replay(jobs: &BatsimJobs, machines: u32, backfill: BackfillKind) -> (Vec<JobOutcome>, Vec<Allocation>) {
     let mut scheduler = NumberedMachines::new(&jobs.requests, machines, backfill);
     let mut machine = ReferenceMachine::new(machines, &jobs.requests, &jobs.runs, Micros(0));
-    play(&mut machine, &jobs.requests, &mut scheduler, None);
+    simulate(&mut machine, &jobs.requests, &mut scheduler, None);
     (machine.into_outcomes().0, scheduler.into_places())
 }
 

@@ -125,6 +125,6 @@ fn windows<'a>(
 fn replay(window: &[(Request, Micros)], processors: u32, score: Score, backfill: bool) -> Measures {
     let (requests, runs): (Vec<Request>, Vec<Micros>) = window.iter().copied().unzip();
     let order = JobOrder::by_score(&requests, score);
-    let outcomes = CommittedReplay::new(processors, &requests, &runs, order, backfill).play();
+    let outcomes = CommittedReplay::new(processors, &requests, &runs, order, backfill).simulate();
     Measures::of(&requests, &runs, &outcomes, processors)
 }

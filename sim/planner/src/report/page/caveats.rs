@@ -7,7 +7,7 @@ use super::super::{PlanPart, PlanReport, ReasonPart};
 use super::escape;
 use crate::summary::Figure;
 
-/// How many jobs were played, and what had not ended.
+/// How many jobs were simulated, and what had not ended.
 pub(super) fn first_lines(report: &PlanReport) -> String {
     let jobs = &report.jobs;
     let mut text =
@@ -20,12 +20,12 @@ pub(super) fn first_lines(report: &PlanReport) -> String {
         [one] => format!("with seed {one}"),
         seeds => format!("with {} seeds", seeds.len()),
     };
-    let _ = writeln!(text, ". Each plan was played {seeds}.</p>");
+    let _ = writeln!(text, ". Each plan was simulated {seeds}.</p>");
     let mut warnings: Vec<String> = report.plans.iter().flat_map(unended).collect();
     if !report.is_complete {
         warnings.insert(
             0,
-            "The plays were stopped before their end, so these figures are preliminary.".to_owned(),
+            "The simulations were stopped before their end, so these figures are preliminary.".to_owned(),
         );
     }
     if jobs.is_doubtful {

@@ -1,4 +1,4 @@
-//! What happens to jobs and VMs in small plays, where every figure can be computed by hand.
+//! What happens to jobs and VMs in small simulations, where every figure can be computed by hand.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
 
-use super::{HOUR, MINUTE, job, played, pool, scenario, size, spans, workload};
+use super::{HOUR, MINUTE, job, pool, scenario, simulated, size, spans, workload};
 
 #[test]
 fn vms_are_paid_while_they_boot_work_and_idle() {
@@ -19,7 +19,7 @@ fn vms_are_paid_while_they_boot_work_and_idle() {
     let jobs = workload((0..10).map(|_| WorkloadJob { needs: gpu, ..job(0, 1, 10 * MINUTE) }));
     let pool = PlannedPool { idle: Millis(5 * MINUTE), ..pool(100, 3 * MINUTE) };
     let scenario = Scenario { sizes: vec![size("D", 4, 4)], ..scenario(4, pool) };
-    let outcome = played(&jobs, &scenario, 1);
+    let outcome = simulated(&jobs, &scenario, 1);
     assert!(spans(&jobs, &outcome).iter().all(|(wait, _)| wait.abs_diff(3 * MINUTE) < 10));
     assert!(outcome.jobs.iter().all(|job| job.waits.main() == Some(Limit::Boot)), "{:?}", outcome.jobs[0]);
     let pool = &outcome.pools[0];
@@ -35,10 +35,10 @@ fn a_missing_price_is_unknown_and_machines_that_are_paid_for_cost_nothing() {
     let jobs = workload([job(0, 1, HOUR)]);
     let mut scenario = scenario(1, pool(1, MINUTE));
     scenario.sizes[0].dedicated = None;
-    let outcome = played(&jobs, &scenario, 1);
+    let outcome = simulated(&jobs, &scenario, 1);
     assert_eq!((outcome.cost(), outcome.teams[0].cost), (Err(vec!["main"]), None));
     scenario.pools[0].is_paid = true;
-    assert_eq!(played(&jobs, &scenario, 1).cost().map(|cost| cost.total()), Ok(0));
+    assert_eq!(simulated(&jobs, &scenario, 1).cost().map(|cost| cost.total()), Ok(0));
 }
 
 #[test]
@@ -46,12 +46,12 @@ fn a_job_is_stopped_at_the_time_that_its_user_requested() {
     let long = WorkloadJob { requested: Some(Micros::millis(HOUR)), ..job(0, 1, 3 * HOUR) };
     let mut scenario = scenario(1, PlannedPool { min_nodes: 1, ..pool(1, MINUTE) });
     let jobs = workload([long, job(0, 1, HOUR)]);
-    let outcome = played(&jobs, &scenario, 1);
+    let outcome = simulated(&jobs, &scenario, 1);
     assert_eq!(outcome.jobs[0].fate, Fate::StoppedAtLimit);
     assert_eq!(outcome.jobs[1].fate, Fate::Completed);
     assert!(spans(&jobs, &outcome)[0].1.abs_diff(HOUR) < 10);
     scenario.stops_at_requested = false;
-    let outcome = played(&jobs, &scenario, 1);
+    let outcome = simulated(&jobs, &scenario, 1);
     assert_eq!(outcome.jobs[0].fate, Fate::Completed);
     assert!(spans(&jobs, &outcome)[0].1.abs_diff(3 * HOUR) < 10);
 }
@@ -74,7 +74,7 @@ fn a_job_that_can_never_start_is_named_and_keeps_no_other_waiting() {
         lend: None,
     };
     let scenario = Scenario { quotas: vec![quota], ..scenario(8, pool(10, MINUTE)) };
-    let outcome = played(&jobs, &scenario, 1);
+    let outcome = simulated(&jobs, &scenario, 1);
     let fates: Vec<Fate> = outcome.jobs.iter().map(|job| job.fate).collect();
     let never = [Misfit::TooLarge, Misfit::TooManyAtOnce, Misfit::BeyondQuota].map(Fate::NeverFits);
     assert_eq!(fates, [never[0], never[1], never[2], Fate::Completed]);
@@ -83,7 +83,7 @@ fn a_job_that_can_never_start_is_named_and_keeps_no_other_waiting() {
 #[test]
 fn a_job_with_more_instances_than_may_start_at_once_is_named() {
     let jobs = workload([job(0, 10_001, HOUR), job(0, 1, HOUR)]);
-    let outcome = played(&jobs, &scenario(100, pool(101, MINUTE)), 1);
+    let outcome = simulated(&jobs, &scenario(100, pool(101, MINUTE)), 1);
     let fates: Vec<Fate> = outcome.jobs.iter().map(|job| job.fate).collect();
     assert_eq!(fates, [Fate::NeverFits(Misfit::TooManyInstances), Fate::Completed]);
 }
@@ -95,7 +95,7 @@ fn each_wait_is_ascribed_to_the_limit_that_caused_it() {
         ..job(submitted, 1, HOUR)
     };
     let main = |scenario: &Scenario, jobs: &[WorkloadJob]| -> Vec<Option<Limit>> {
-        let outcome = played(&workload(jobs.iter().cloned()), scenario, 1);
+        let outcome = simulated(&workload(jobs.iter().cloned()), scenario, 1);
         outcome.jobs.iter().map(|job| job.waits.main()).collect()
     };
     let plain = scenario(4, PlannedPool { min_nodes: 1, ..pool(1, MINUTE) });
@@ -136,7 +136,7 @@ fn an_evicted_gang_comes_back_whole_and_loses_what_it_has_not_saved() {
     let pool = PlannedPool { min_nodes: 3, evictions: vec![trace], ..pool(3, MINUTE) };
     let checkpoints = Checkpoints { interval: Some(Millis(HOUR)), ..Checkpoints::default() };
     let scenario = Scenario { checkpoints: Some(checkpoints), ..scenario(1, pool) };
-    let outcome = played(&jobs, &scenario, 1);
+    let outcome = simulated(&jobs, &scenario, 1);
     let job = &outcome.jobs[0];
     assert_eq!((job.stops, job.fate), (1, Fate::Completed));
     assert_eq!(job.lost, Millis(40 * MINUTE));
@@ -155,7 +155,7 @@ fn a_stock_out_keeps_jobs_waiting_and_costs_nothing() {
     let jobs = workload((0..200).map(|number| job(number * HOUR, 1, MINUTE)));
     let stock_outs = Some(StockOuts { every: Millis(5 * HOUR), lasts: Millis(5 * HOUR) });
     let pool = PlannedPool { stock_outs, idle: Millis(0), ..pool(1, MINUTE) };
-    let outcome = played(&jobs, &scenario(1, pool), 1);
+    let outcome = simulated(&jobs, &scenario(1, pool), 1);
     let waited = outcome.jobs.iter().filter(|job| job.waits.main() == Some(Limit::Stock)).count();
     assert!((50..150).contains(&waited), "{waited} of 200 jobs waited for the provider");
     assert!(outcome.pools[0].refused > 100);
@@ -168,7 +168,7 @@ fn jobs_that_had_not_ended_are_counted_and_overload_shows() {
     let jobs = workload((0..100).map(|number| job(number, 1, HOUR)));
     let mut scenario = scenario(1, PlannedPool { min_nodes: 1, ..pool(1, MINUTE) });
     scenario.length = Some(Millis(10 * HOUR + 30 * MINUTE));
-    let outcome = played(&jobs, &scenario, 1);
+    let outcome = simulated(&jobs, &scenario, 1);
     let count = |fate| outcome.jobs.iter().filter(|job| job.fate == fate).count();
     assert_eq!([Fate::Completed, Fate::Running, Fate::Waiting].map(count), [10, 1, 89]);
     assert_eq!(outcome.ended, Micros::millis(10 * HOUR + 30 * MINUTE));

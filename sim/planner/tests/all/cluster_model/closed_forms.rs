@@ -7,7 +7,7 @@ use tidegate_scheduler::policy::{PoolPolicy, Preemption};
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Random;
 
-use super::{HOUR, MINUTE, job, played, pool, scenario, spans, workload};
+use super::{HOUR, MINUTE, job, pool, scenario, simulated, spans, workload};
 use crate::policies::is_as_computed;
 
 /// Jobs one after another, each alone, on low-priority VMs that are evicted after `life` hours on average.
@@ -26,7 +26,7 @@ fn alone(
         ..pool(instances, boot)
     };
     let scenario = Scenario { checkpoints: Some(checkpoints), ..scenario(1, pool) };
-    let outcome = played(&jobs, &scenario, 1);
+    let outcome = simulated(&jobs, &scenario, 1);
     let took =
         spans(&jobs, &outcome).into_iter().map(|(started, ended)| (ended - started) as f64 / HOUR as f64);
     (took.collect(), outcome.jobs.iter().map(|job| f64::from(job.stops)).collect())
@@ -60,7 +60,7 @@ fn evicted_jobs_take_as_long_as_renewal_theory_says() {
 
 #[test]
 fn the_best_checkpoint_interval_is_the_computed_one() {
-    // Where (W0(-e^-(1 + 0.1 * 0.05)) + 1) / 0.1 is: 58 minutes. The same VMs are evicted at the same ages in all plays.
+    // Where (W0(-e^-(1 + 0.1 * 0.05)) + 1) / 0.1 is: 58 minutes. The same VMs are evicted at the same ages in all simulations.
     let mean = |minutes: u64| {
         let (took, _) = alone((2000, 1, 24), (10, 6 * MINUTE), every(minutes * MINUTE), Millis(0));
         took.iter().sum::<f64>() / took.len() as f64
@@ -115,10 +115,10 @@ fn a_pool_that_scales_to_zero_waits_and_costs_as_computed() {
     for (idle, wait, paid, cold) in computed {
         let pool = PlannedPool { idle: Millis((idle * UNIT as f64) as u64), ..pool(1, 2 * UNIT) };
         let scenario = scenario(1, pool);
-        let plays: Vec<[f64; 3]> = (1..=20)
+        let simulations: Vec<[f64; 3]> = (1..=20)
             .map(|seed| {
                 let jobs = arrivals(seed, (500, 4000));
-                let outcome = played(&jobs, &scenario, seed);
+                let outcome = simulated(&jobs, &scenario, seed);
                 let waits: Vec<u64> = spans(&jobs, &outcome).into_iter().map(|(wait, _)| wait).collect();
                 let pool = &outcome.pools[0];
                 let paid = pool.vm_time.total() as f64 * 1000.0 / outcome.ended.0 as f64;
@@ -126,7 +126,7 @@ fn a_pool_that_scales_to_zero_waits_and_costs_as_computed() {
             })
             .collect();
         for (at, what, computed) in [(0, "mean wait", wait), (1, "paid", paid), (2, "cold starts", cold)] {
-            let measured: Vec<f64> = plays.iter().map(|play| play[at]).collect();
+            let measured: Vec<f64> = simulations.iter().map(|simulation| simulation[at]).collect();
             is_as_computed(&format!("{what} with an idle time of {idle}"), &measured, computed);
         }
     }
@@ -139,14 +139,14 @@ fn preempted_jobs_wait_as_queueing_theory_says() {
     let pool = PlannedPool { min_nodes: 10, order: QueueOrder::Strict, policy, ..pool(10, 0) };
     let saves = Checkpoints { on_notice: true, ..Checkpoints::default() };
     let scenario = Scenario { checkpoints: Some(saves), ..scenario(1, pool) };
-    let plays: Vec<[f64; 2]> = (1..=20)
+    let simulations: Vec<[f64; 2]> = (1..=20)
         .map(|seed| {
             let mut jobs = arrivals(seed, (8000, 10_000));
             let mut random = Random::stream(seed, "urgent");
             jobs.jobs
                 .iter_mut()
                 .for_each(|job| job.priority = Some(if random.below(8) < 3 { 90 } else { 10 }));
-            let outcome = played(&jobs, &scenario, seed);
+            let outcome = simulated(&jobs, &scenario, seed);
             let spans = spans(&jobs, &outcome);
             [90, 10].map(|priority| {
                 let of = jobs.jobs.iter().zip(&spans).filter(|(job, _)| job.priority == Some(priority));
@@ -155,9 +155,9 @@ fn preempted_jobs_wait_as_queueing_theory_says() {
             })
         })
         .collect();
-    let urgent = plays.iter().map(|play| play[0]).sum::<f64>() / plays.len() as f64;
+    let urgent = simulations.iter().map(|simulation| simulation[0]).sum::<f64>() / simulations.len() as f64;
     println!("urgent jobs wait {urgent:.6}, computed 0.000165");
     assert!(urgent < 0.001, "{urgent}");
-    let others: Vec<f64> = plays.iter().map(|play| play[1]).collect();
+    let others: Vec<f64> = simulations.iter().map(|simulation| simulation[1]).collect();
     is_as_computed("other jobs wait", &others, 0.327_245);
 }

@@ -4,13 +4,13 @@
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tidegate_planner::cluster::{ClusterOutcome, PlayProgress, play_seeds};
+use tidegate_planner::cluster::{ClusterOutcome, SimulationProgress, simulate_seeds};
 use tidegate_planner::scenario::{Checkpoints, Evictions, PlannedPool, Scenario, Seeds, Spread, StockOuts};
 use tidegate_planner::workload::Workload;
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Random;
 
-use super::{HOUR, MINUTE, job, played, pool, scenario, unwatched, workload};
+use super::{HOUR, MINUTE, job, pool, scenario, simulated, unwatched, workload};
 
 fn mixed() -> (Workload, Scenario) {
     let (mut random, mut now) = (Random::stream(1, "mixed"), 0);
@@ -40,13 +40,14 @@ fn mixed() -> (Workload, Scenario) {
 fn outcomes_do_not_depend_on_the_number_of_threads() {
     let (jobs, scenario) = mixed();
     let all = |threads| -> Vec<ClusterOutcome> {
-        play_seeds(&jobs, &scenario, threads, &unwatched, |outcome| outcome).expect("all seeds are played")
+        simulate_seeds(&jobs, &scenario, threads, &unwatched, |outcome| outcome)
+            .expect("all seeds are simulated")
     };
     let one = all(1);
     assert_eq!(one.iter().map(|outcome| outcome.seed).collect::<Vec<_>>(), [7, 8, 9, 10, 11, 12]);
     assert!(one[0].jobs != one[1].jobs, "seeds differ");
     assert!(one == all(4), "the outcome with four threads differs");
-    assert!(one[2] == played(&jobs, &scenario, 9));
+    assert!(one[2] == simulated(&jobs, &scenario, 9));
 }
 
 #[test]
@@ -57,13 +58,13 @@ fn a_stop_keeps_the_seeds_that_had_ended() {
     let most = |most: u64| {
         let told = &told;
         told.store(0, Ordering::Relaxed);
-        move |_: PlayProgress| match told.fetch_add(1, Ordering::Relaxed) + 1 >= most {
+        move |_: SimulationProgress| match told.fetch_add(1, Ordering::Relaxed) + 1 >= most {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         }
     };
-    let stopped = |watch: &(dyn Fn(PlayProgress) -> ControlFlow<()> + Sync)| {
-        play_seeds(&jobs, &scenario, 1, watch, |outcome| (outcome.seed, outcome.is_complete))
+    let stopped = |watch: &(dyn Fn(SimulationProgress) -> ControlFlow<()> + Sync)| {
+        simulate_seeds(&jobs, &scenario, 1, watch, |outcome| (outcome.seed, outcome.is_complete))
             .expect("no error")
     };
     // Each seed tells twice how far it is.
@@ -76,10 +77,10 @@ fn a_larger_pool_has_the_same_vms_and_more() {
     let (jobs, scenario) = mixed();
     let mut larger = scenario.clone();
     larger.pools[0].max_nodes = 9;
-    // The first VM is evicted at the same moment in both plays.
+    // The first VM is evicted at the same moment in both simulations.
     let first = |scenario: &Scenario| {
         let one = Scenario { length: Some(Millis(200 * HOUR)), ..scenario.clone() };
-        played(&jobs, &one, 3)
+        simulated(&jobs, &one, 3)
     };
     let (small, large) = (first(&scenario), first(&larger));
     let early = |outcome: &ClusterOutcome| outcome.jobs[..5].to_vec();

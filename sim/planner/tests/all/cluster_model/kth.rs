@@ -1,4 +1,4 @@
-//! Tidegate's own planner plays the log of KTH's IBM SP2 as EASY does: it is the code that decides in production.
+//! Tidegate's own planner simulates the log of KTH's IBM SP2 as EASY does: it is the code that decides in production.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -8,7 +8,7 @@ use tidegate_planner::workload::{TraceOptions, Workload, WorkloadJob, read};
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_sim_base::Micros;
 
-use super::{played, pool, scenario};
+use super::{pool, scenario, simulated};
 
 /// The average bounded slowdown of EASY with requested times (Gaussier et al., "Improving Backfilling by using Machine
 /// Learning to Predict Running Times", 2015).
@@ -23,7 +23,7 @@ fn log() -> Option<Workload> {
 /// The average of (wait + run time) / run time, where run times count as 10 s at least.
 fn bounded_slowdown(log: &Workload) -> f64 {
     let machine = PlannedPool { min_nodes: 100, order: QueueOrder::Strict, ..pool(100, 0) };
-    let outcome = played(log, &scenario(1, machine), 1);
+    let outcome = simulated(log, &scenario(1, machine), 1);
     let slowdown = |(job, started): (&WorkloadJob, Option<Micros>)| {
         let wait = started.expect("all jobs start").since(job.submitted).0;
         let least = Micros::seconds(10).0;
@@ -34,7 +34,7 @@ fn bounded_slowdown(log: &Workload) -> f64 {
 }
 
 #[test]
-fn kth_sp2_is_played_as_by_easy() {
+fn kth_sp2_is_simulated_as_by_easy() {
     let Some(log) = log() else { return };
     let ours = bounded_slowdown(&log);
     println!(

@@ -8,7 +8,7 @@ mod kth;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use tidegate_planner::cluster::{ClusterOutcome, PlayProgress, play};
+use tidegate_planner::cluster::{ClusterOutcome, SimulationProgress, simulate};
 use tidegate_planner::scenario::{PlannedPool, PricedSize, Scenario, Spread};
 use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_scheduler::resources::Resources;
@@ -58,12 +58,12 @@ pub(crate) fn workload(jobs: impl IntoIterator<Item = WorkloadJob>) -> Workload 
     Workload { jobs: jobs.into_iter().collect(), ..Workload::default() }
 }
 
-pub(crate) fn unwatched(_: PlayProgress) -> ControlFlow<()> {
+pub(crate) fn unwatched(_: SimulationProgress) -> ControlFlow<()> {
     ControlFlow::Continue(())
 }
 
-pub(crate) fn played(workload: &Workload, scenario: &Scenario, seed: u64) -> ClusterOutcome {
-    play(workload, scenario, seed, &unwatched).unwrap_or_else(|error| panic!("seed {seed}: {error}"))
+pub(crate) fn simulated(workload: &Workload, scenario: &Scenario, seed: u64) -> ClusterOutcome {
+    simulate(workload, scenario, seed, &unwatched).unwrap_or_else(|error| panic!("seed {seed}: {error}"))
 }
 
 /// When each job started and ended, in milliseconds since its submission.
@@ -71,5 +71,6 @@ pub(crate) fn spans(workload: &Workload, outcome: &ClusterOutcome) -> Vec<(u64, 
     let jobs = workload.jobs.iter().zip(&outcome.jobs);
     let since =
         |job: &WorkloadJob, at: Option<Micros>| at.expect("all jobs end").since(job.submitted).0 / 1000;
-    jobs.map(|(job, played)| (since(job, played.outcome.started), since(job, played.outcome.ended))).collect()
+    jobs.map(|(job, simulated)| (since(job, simulated.outcome.started), since(job, simulated.outcome.ended)))
+        .collect()
 }

@@ -1,6 +1,6 @@
 //! A schedule of six jobs on four processors that is small enough to check by hand.
 
-use super::support::{job, play_all};
+use super::support::{job, simulate_all};
 use tidegate_planner::policies::Policy;
 use tidegate_planner::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
@@ -14,7 +14,7 @@ fn jobs() -> Vec<WorkloadJob> {
 }
 
 fn starts(jobs: &[WorkloadJob], policy: Policy) -> Vec<u64> {
-    let outcomes = play_all(jobs, policy, 4).outcomes;
+    let outcomes = simulate_all(jobs, policy, 4).outcomes;
     outcomes.iter().map(|outcome| outcome.started.expect("all jobs start").0 / 1_000_000).collect()
 }
 
@@ -28,7 +28,7 @@ fn each_kind_of_backfill_gives_the_schedule_made_by_hand() {
     ];
     for (policy, expected, wait, makespan, used) in cases {
         assert_eq!(starts(&jobs, policy), expected, "{policy}");
-        let replay = play_all(&jobs, policy, 4);
+        let replay = simulate_all(&jobs, policy, 4);
         let figures = replay.figures(&jobs).expect("there are jobs");
         assert!((figures.wait.mean.value - wait).abs() < 1e-9, "{policy}: {:?}", figures.wait.mean);
         assert_eq!(figures.makespan.value, Micros::seconds(makespan), "{policy}");
@@ -81,7 +81,7 @@ fn jobs_larger_than_the_machine_are_left_out_and_named() {
     let mut jobs = jobs();
     jobs[0].instances = 5;
     for policy in Policy::ALL {
-        let replay = play_all(&jobs, policy, 4);
+        let replay = simulate_all(&jobs, policy, 4);
         assert_eq!(replay.too_large, [0], "{policy}");
         assert!(replay.outcomes[1..].iter().all(|outcome| outcome.ended.is_some()), "{policy}");
         assert_eq!(replay.figures(&jobs).map(|figures| figures.jobs), Some(5), "{policy}");
@@ -92,6 +92,6 @@ fn jobs_larger_than_the_machine_are_left_out_and_named() {
 fn jobs_are_stopped_when_their_limit_is_over_and_counted() {
     let mut jobs = jobs();
     jobs[0].requested = Some(Micros::seconds(3));
-    let replay = play_all(&jobs, Policy::Easy, 4);
+    let replay = simulate_all(&jobs, Policy::Easy, 4);
     assert_eq!((replay.stopped_at_limit, replay.outcomes[0].ended), (1, Some(Micros::seconds(3))));
 }

@@ -1,11 +1,13 @@
 //! Mean waits of simple queues, for which queueing theory has exact formulas. Times are in mean run times.
 
-use super::support::{arrivals, assert_mean, job, play_all};
+use super::support::{arrivals, assert_mean, job, simulate_all};
 use std::collections::BTreeSet;
 use tidegate_planner::outcome::JobOutcome;
 use tidegate_planner::policies::in_order::InOrder;
 use tidegate_planner::policies::request::JobOrder;
-use tidegate_planner::policies::{Policy, PolicyOptions, ReferenceMachine, Request, Scheduler, play, replay};
+use tidegate_planner::policies::{
+    Policy, PolicyOptions, ReferenceMachine, Request, Scheduler, replay, simulate,
+};
 use tidegate_planner::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
@@ -78,10 +80,10 @@ fn hyperexponential(random: &mut Random) -> u64 {
 }
 
 /// Mean times from submission to end over seeds, after a warm-up of a tenth.
-fn turnarounds(play: impl Fn(&[WorkloadJob]) -> Vec<JobOutcome>) -> Vec<f64> {
+fn turnarounds(schedule: impl Fn(&[WorkloadJob]) -> Vec<JobOutcome>) -> Vec<f64> {
     let mean = |seed| {
         let jobs = queue(seed, 1, 80, exponential);
-        let outcomes = play(&jobs);
+        let outcomes = schedule(&jobs);
         let counted = jobs.iter().zip(&outcomes).skip(jobs.len() / 10);
         let times = counted.map(|(job, outcome)| outcome.ended.expect("all jobs end").since(job.submitted).0);
         times.clone().sum::<u64>() as f64 / times.count() as f64 / SERVICE as f64
@@ -92,16 +94,16 @@ fn turnarounds(play: impl Fn(&[WorkloadJob]) -> Vec<JobOutcome>) -> Vec<f64> {
 #[test]
 fn policies_that_do_not_know_run_times_tie_on_one_server() {
     for policy in [Policy::FirstComeFirstServed, Policy::LeastAttainedService] {
-        let times = turnarounds(|jobs| play_all(jobs, policy, 1).outcomes);
+        let times = turnarounds(|jobs| simulate_all(jobs, policy, 1).outcomes);
         assert_mean(&policy.to_string(), &times, 5.0);
     }
-    let last_first = turnarounds(|jobs| play_preemptive(jobs, 1, |job, _| u64::MAX - job as u64));
+    let last_first = turnarounds(|jobs| simulate_preemptive(jobs, 1, |job, _| u64::MAX - job as u64));
     assert_mean("last come first served, with pauses", &last_first, 5.0);
 }
 
 #[test]
 fn the_shortest_remaining_time_first_is_the_fastest_on_one_server() {
-    let times = turnarounds(|jobs| play_preemptive(jobs, 1, |_, left| left.0));
+    let times = turnarounds(|jobs| simulate_preemptive(jobs, 1, |_, left| left.0));
     assert_mean("shortest remaining time first", &times, 2.352_77);
 }
 
@@ -148,7 +150,7 @@ fn requests(jobs: &[WorkloadJob]) -> (Vec<Request>, Vec<Micros>) {
     jobs.iter().map(|job| (request(job), job.runs)).unzip()
 }
 
-fn play_preemptive(
+fn simulate_preemptive(
     jobs: &[WorkloadJob],
     processors: usize,
     rank: impl Fn(usize, Micros) -> u64,
@@ -158,7 +160,7 @@ fn play_preemptive(
     let none = BTreeSet::new();
     let (left, counted) = (runs, Micros(0));
     let mut scheduler = Preemptive { processors, rank, left, counted, active: none.clone(), running: none };
-    play(&mut machine, &requests, &mut scheduler, None);
+    simulate(&mut machine, &requests, &mut scheduler, None);
     machine.into_outcomes().0
 }
 
@@ -168,11 +170,11 @@ fn is_urgent(seed: u64, job: usize) -> bool {
 }
 
 /// Mean waits of urgent and other jobs on ten servers, over seeds. The wait is what exceeds the run time.
-fn waits_by_band(play: impl Fn(u64, &[WorkloadJob]) -> Vec<JobOutcome>) -> [Vec<f64>; 2] {
+fn waits_by_band(schedule: impl Fn(u64, &[WorkloadJob]) -> Vec<JobOutcome>) -> [Vec<f64>; 2] {
     let mut waits = [Vec::new(), Vec::new()];
     for seed in 0..SEEDS {
         let jobs = queue(seed, 10, 80, exponential);
-        let outcomes = play(seed, &jobs);
+        let outcomes = schedule(seed, &jobs);
         for (urgent, waits) in [true, false].into_iter().zip(&mut waits) {
             let band = (jobs.len() / 10..jobs.len()).filter(|job| is_urgent(seed, *job) == urgent);
             let wait = |at: usize| {
@@ -197,7 +199,12 @@ fn urgent_jobs_wait_less_and_others_more() {
         };
         let requests: Vec<Request> = requests.iter().enumerate().map(band).collect();
         let mut machine = ReferenceMachine::new(10, &requests, &runs, Micros(0));
-        play(&mut machine, &requests, &mut InOrder::new(&requests, JobOrder::by_estimate(&requests)), None);
+        simulate(
+            &mut machine,
+            &requests,
+            &mut InOrder::new(&requests, JobOrder::by_estimate(&requests)),
+            None,
+        );
         machine.into_outcomes().0
     });
     assert_mean("urgent jobs that wait for others to end", &urgent, 0.058_454);
@@ -208,7 +215,7 @@ fn urgent_jobs_wait_less_and_others_more() {
 fn urgent_jobs_hardly_wait_if_they_pause_others() {
     let [urgent, other] = waits_by_band(|seed, jobs| {
         let late = |job| if is_urgent(seed, job) { 0 } else { JOBS };
-        play_preemptive(jobs, 10, |job, _| late(job) + job as u64)
+        simulate_preemptive(jobs, 10, |job, _| late(job) + job as u64)
     });
     println!("urgent jobs wait for {urgent:?}");
     assert!(urgent.iter().all(|wait| *wait < 0.002), "exactly 0.000165: {urgent:?}");
@@ -225,7 +232,7 @@ fn gangs_that_start_in_order_leave_processors_idle() {
                 job(Micros(0), processors, Micros(random.exponential(SERVICE)))
             };
             let jobs: Vec<WorkloadJob> = (0..JOBS).map(|_| next()).collect();
-            let replay = play_all(&jobs, policy, 2);
+            let replay = simulate_all(&jobs, policy, 2);
             JOBS as f64 * SERVICE as f64 / replay.span.end.0 as f64
         };
         let in_order: Vec<f64> = (0..SEEDS).map(|seed| rate(seed, Policy::FirstComeFirstServed)).collect();

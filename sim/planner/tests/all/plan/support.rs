@@ -18,7 +18,7 @@ pub(crate) fn job(submitted: Micros, processors: u32, runs: Micros) -> WorkloadJ
     }
 }
 
-pub(crate) fn play_all(jobs: &[WorkloadJob], policy: Policy, processors: u32) -> PolicyReplay {
+pub(crate) fn simulate_all(jobs: &[WorkloadJob], policy: Policy, processors: u32) -> PolicyReplay {
     replay(jobs, policy, &PolicyOptions { processors, warm_up: Micros(0), until: None })
 }
 

@@ -1,12 +1,12 @@
-//! Judges a play by targets, apart from the code that answers questions.
+//! Judges a simulation by targets, apart from the code that answers questions.
 
-use tidegate_planner::cluster::{ClusterOutcome, PlayedJob};
+use tidegate_planner::cluster::{ClusterOutcome, SimulatedJob};
 use tidegate_planner::question::{JobsOf, Statistic, Target, TargetLimit};
 use tidegate_planner::workload::Workload;
 
 const WEEK: f64 = 7.0 * 86_400e6;
 
-/// Whether a play keeps all targets.
+/// Whether a simulation keeps all targets.
 pub(super) fn keeps(targets: &[Target], workload: &Workload, outcome: &ClusterOutcome) -> bool {
     targets.iter().all(|target| keeps_one(target, workload, outcome))
 }
@@ -17,9 +17,9 @@ fn keeps_one(target: &Target, workload: &Workload, outcome: &ClusterOutcome) -> 
         JobsOf::All | JobsOf::Pool(_) => true,
     };
     let jobs = workload.jobs.iter().zip(&outcome.jobs).filter(|(job, _)| is_meant(&job.team));
-    let keeps = |statistic, below: u64, time: fn(&PlayedJob) -> u64| {
-        let mut times: Vec<u64> = jobs.clone().map(|(_, played)| time(played) * 1000).collect();
-        assert!(outcome.jobs.iter().all(|played| played.outcome.ended.is_some()), "all jobs end");
+    let keeps = |statistic, below: u64, time: fn(&SimulatedJob) -> u64| {
+        let mut times: Vec<u64> = jobs.clone().map(|(_, simulated)| time(simulated) * 1000).collect();
+        assert!(outcome.jobs.iter().all(|simulated| simulated.outcome.ended.is_some()), "all jobs end");
         times.sort_unstable();
         let percentile = |percent: usize| times[(times.len() * percent).div_ceil(100) - 1];
         let value = match statistic {

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use tidegate_planner::cluster::play_seeds;
+use tidegate_planner::cluster::simulate_seeds;
 use tidegate_planner::question::{Choice, FORMS, SearchProgress, Target, answer};
 use tidegate_planner::scenario::{Scenario, Seeds};
 
@@ -14,10 +14,10 @@ use super::{ask, cluster, jobs};
 fn kept(choice: &Choice, targets: &[Target], scenario: &Scenario) -> usize {
     let workload = jobs();
     let applied = apply(scenario, &choice.commands, &choice.scenario);
-    assert_eq!(applied, choice.scenario, "the commands make the scenario that was played");
+    assert_eq!(applied, choice.scenario, "the commands make the scenario that was simulated");
     let applied = Scenario { seeds: Seeds { first: 1001, count: 20 }, ..applied };
     let judge = |outcome| keeps(targets, &workload, &outcome);
-    let kept = play_seeds(&workload, &applied, 2, &|_| ControlFlow::Continue(()), judge);
+    let kept = simulate_seeds(&workload, &applied, 2, &|_| ControlFlow::Continue(()), judge);
     kept.expect("the scenario is valid").into_iter().filter(|kept| *kept).count()
 }
 

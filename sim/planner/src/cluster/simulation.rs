@@ -1,4 +1,4 @@
-//! Plays a workload under a scenario with one seed.
+//! Simulates a workload under a scenario with one seed.
 
 use std::ops::ControlFlow;
 
@@ -22,33 +22,33 @@ use super::vms::Vms;
 use crate::scenario::{Scenario, ScenarioError};
 use crate::workload::{Workload, WorkloadJob};
 
-/// After so many jobs the caller is told how far the play is, and ended runs are dropped.
+/// After so many jobs the caller is told how far the simulation is, and ended runs are dropped.
 const ROUND: u64 = 4096;
-/// A play ends when jobs wait but nothing has happened to any for this long: what they wait for does not come.
+/// A simulation ends when jobs wait but nothing has happened to any for this long: what they wait for does not come.
 const PATIENCE: Millis = Millis::seconds(30 * 24 * 3600);
 
-/// How far a play is.
+/// How far a simulation is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PlayProgress {
+pub struct SimulationProgress {
     pub seed: u64,
     /// Jobs that have ended or can never start.
     pub done: u64,
     pub jobs: u64,
 }
 
-/// Called now and then by a play, on its thread. `Break` ends the play early.
-pub type Watch<'a> = &'a (dyn Fn(PlayProgress) -> ControlFlow<()> + Sync);
+/// Called now and then by a simulation, on its thread. `Break` ends the simulation early.
+pub type Watch<'a> = &'a (dyn Fn(SimulationProgress) -> ControlFlow<()> + Sync);
 
 /// Why there is no outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum PlayError {
+pub enum SimulationError {
     #[error(transparent)]
     Scenario(#[from] ScenarioError),
     #[error(transparent)]
     Identity(#[from] BrokenIdentity),
 }
 
-struct Play<'a> {
+struct ClusterSimulation<'a> {
     simulation: Simulation<Ledger<'a>>,
     counts: StateCounts,
     choice: PoolChoice<'a>,
@@ -63,32 +63,36 @@ struct Play<'a> {
     seed: u64,
 }
 
-/// Plays a workload under a scenario. The same arguments give the same outcome on every machine.
+/// Simulates a workload under a scenario. The same arguments give the same outcome on every machine.
 ///
 /// # Errors
 /// The scenario is refused, or the simulator has counted wrongly.
-pub fn play(
+pub fn simulate(
     workload: &Workload,
     scenario: &Scenario,
     seed: u64,
     watch: Watch<'_>,
-) -> Result<ClusterOutcome, PlayError> {
+) -> Result<ClusterOutcome, SimulationError> {
     scenario.check()?;
-    let mut play = Play::begin(workload, scenario, seed)?;
+    let mut simulation = ClusterSimulation::begin(workload, scenario, seed)?;
     let end = scenario.length.unwrap_or(Millis::NEVER);
-    let is_complete = play.go_on(end, watch).is_continue();
-    play.finish(scenario.length.filter(|_| is_complete), is_complete)
+    let is_complete = simulation.go_on(end, watch).is_continue();
+    simulation.finish(scenario.length.filter(|_| is_complete), is_complete)
 }
 
-impl<'a> Play<'a> {
-    fn begin(workload: &'a Workload, scenario: &'a Scenario, seed: u64) -> Result<Play<'a>, PlayError> {
+impl<'a> ClusterSimulation<'a> {
+    fn begin(
+        workload: &'a Workload,
+        scenario: &'a Scenario,
+        seed: u64,
+    ) -> Result<ClusterSimulation<'a>, SimulationError> {
         let teams = Teams::of(workload, scenario);
         let vms = Vms::new(scenario, seed, teams.count());
         let mut ledger = Ledger::new((workload, scenario), teams, vms);
         let state = set_up(scenario, &mut ledger, workload.begins.unwrap_or_default())?;
         // Runs are dropped after each round, not by the planner.
         let limits = Limits { retained_runs: u64::MAX, retention: Millis::NEVER, ..Limits::default() };
-        Ok(Play {
+        Ok(ClusterSimulation {
             simulation: Simulation::from(IndexedFork::of(Fork::of_state(&state, limits)), ledger),
             counts: StateCounts::default(),
             choice: PoolChoice::of(scenario),
@@ -100,7 +104,7 @@ impl<'a> Play<'a> {
         })
     }
 
-    /// Plays until this moment, or until all jobs have ended.
+    /// Simulates until this moment, or until all jobs have ended.
     fn go_on(&mut self, end: Millis, watch: Watch<'_>) -> ControlFlow<()> {
         loop {
             let next = self.coming.last().map_or(Millis::NEVER, |(at, _)| *at);
@@ -160,7 +164,7 @@ impl<'a> Play<'a> {
         }
     }
 
-    /// Tells the caller how far the play is, once per round.
+    /// Tells the caller how far the simulation is, once per round.
     fn tell(&mut self, watch: Watch<'_>) -> ControlFlow<()> {
         let ended = self.simulation.outside().ended;
         if ended < self.told + ROUND {
@@ -168,7 +172,11 @@ impl<'a> Play<'a> {
         }
         self.told = ended;
         self.simulation.forget_ended();
-        watch(PlayProgress { seed: self.seed, done: ended + self.misfits, jobs: self.pools.len() as u64 })
+        watch(SimulationProgress {
+            seed: self.seed,
+            done: ended + self.misfits,
+            jobs: self.pools.len() as u64,
+        })
     }
 
     /// Whether nothing more will happen that matters: all jobs have ended and surplus VMs are gone, or none can start.
@@ -184,7 +192,7 @@ impl<'a> Play<'a> {
             && self.simulation.now().since(ledger.last_change) > PATIENCE
     }
 
-    fn finish(mut self, end: Option<Millis>, is_complete: bool) -> Result<ClusterOutcome, PlayError> {
+    fn finish(mut self, end: Option<Millis>, is_complete: bool) -> Result<ClusterOutcome, SimulationError> {
         let end = end.unwrap_or(self.simulation.now()).max(self.simulation.now());
         self.counts.advance(end);
         let ledger = self.simulation.outside_mut();

@@ -1,12 +1,12 @@
-//! PlayOptions that change a simulation. A failure report contains them, so that the simulation can be repeated.
+//! SimulationOptions that change a simulation. A failure report contains them, so that the simulation can be repeated.
 
 use crate::error::CliError;
 use clap::Args;
 use tidegate_scheduler::mutants::Mutant;
-use tidegate_sim::{FaultKind, PlayOptions, parse_ranges};
+use tidegate_sim::{FaultKind, SimulationOptions, parse_ranges};
 
 #[derive(Debug, Args)]
-pub(super) struct PlayArgs {
+pub(super) struct SimulationArgs {
     /// Kinds of faults to leave out, separated by commas, such as `net.loss,process.crash`
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     without: Vec<FaultKind>,
@@ -21,8 +21,8 @@ pub(super) struct PlayArgs {
     mutant: Option<Mutant>,
 }
 
-impl PlayArgs {
-    pub(super) fn options(&self) -> Result<PlayOptions, CliError> {
+impl SimulationArgs {
+    pub(super) fn options(&self) -> Result<SimulationOptions, CliError> {
         if let Some(mutant) = self.mutant
             && !cfg!(feature = "mutants")
         {
@@ -37,7 +37,7 @@ impl PlayArgs {
                 .map(Option::unwrap_or_default)
                 .map_err(|wrong| CliError::Usage(format!("--{name}: {wrong}")))
         };
-        Ok(PlayOptions {
+        Ok(SimulationOptions {
             without: self.without.iter().copied().collect(),
             skip_faults: numbers("skip-faults", &self.skip_faults)?,
             skip_requests: numbers("skip-requests", &self.skip_requests)?,

@@ -1,18 +1,18 @@
-//! The log of a play, and its hash: a seed gives the same hash on every machine.
+//! The log of a simulation, and its hash: a seed gives the same hash on every machine.
 
 use tidegate_sim_base::Micros;
 
 /// Lines are kept on request only; the hash is always updated.
 #[derive(Debug, Default)]
-pub(crate) struct PlayLog {
+pub(crate) struct SimulationLog {
     keeps_lines: bool,
     lines: Vec<String>,
     hash: u64,
 }
 
-impl PlayLog {
-    pub(crate) fn new(keeps_lines: bool) -> PlayLog {
-        PlayLog { keeps_lines, lines: Vec::new(), hash: 0xcbf2_9ce4_8422_2325 }
+impl SimulationLog {
+    pub(crate) fn new(keeps_lines: bool) -> SimulationLog {
+        SimulationLog { keeps_lines, lines: Vec::new(), hash: 0xcbf2_9ce4_8422_2325 }
     }
 
     /// Adds numbers to the hash.

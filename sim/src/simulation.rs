@@ -1,10 +1,10 @@
-//! Plays one seed: faults and safety first, then healing and liveness.
+//! Simulates one seed: faults and safety first, then healing and liveness.
 
 use crate::coverage::{Coverage, Mark};
 use crate::faults::FaultKind;
 use crate::liveness;
-use crate::options::PlayOptions;
-use crate::verdict::PlayVerdict;
+use crate::options::SimulationOptions;
+use crate::verdict::SimulationVerdict;
 use crate::world::SimulatedWorld;
 use std::any::Any;
 use std::fmt;
@@ -18,15 +18,15 @@ const SHORTEST: Micros = Micros::seconds(600);
 /// Clients send at least this many commands, unless requests are left out.
 const FEWEST_COMMANDS: usize = 200;
 
-/// The result of a play.
+/// The result of a simulation.
 #[derive(Clone, Debug)]
-pub struct PlayResult {
+pub struct SimulationResult {
     pub seed: u64,
-    pub options: PlayOptions,
-    pub verdict: PlayVerdict,
+    pub options: SimulationOptions,
+    pub verdict: SimulationVerdict,
     /// The drawn settings, as text.
     pub drawn: String,
-    /// Hash of all events in order: the same for a seed, whenever and wherever it is played.
+    /// Hash of all events in order: the same for a seed, whenever and wherever it is simulated.
     pub trace_hash: u64,
     pub virtual_time: Micros,
     pub events: u64,
@@ -44,29 +44,29 @@ pub struct PlayResult {
     pub log: Vec<String>,
 }
 
-/// Plays a seed. The same seed and options always give the same result.
-pub fn play(seed: u64, options: &PlayOptions) -> PlayResult {
-    with_mutant(options, || play_plainly(seed, options))
+/// Simulates a seed. The same seed and options always give the same result.
+pub fn simulate(seed: u64, options: &SimulationOptions) -> SimulationResult {
+    with_mutant(options, || simulate_plainly(seed, options))
 }
 
 #[cfg(feature = "mutants")]
-fn with_mutant<T>(options: &PlayOptions, play: impl FnOnce() -> T) -> T {
-    tidegate_scheduler::mutants::with(options.mutant, play)
+fn with_mutant<T>(options: &SimulationOptions, simulate: impl FnOnce() -> T) -> T {
+    tidegate_scheduler::mutants::with(options.mutant, simulate)
 }
 
 #[cfg(not(feature = "mutants"))]
-fn with_mutant<T>(_: &PlayOptions, play: impl FnOnce() -> T) -> T {
-    play()
+fn with_mutant<T>(_: &SimulationOptions, simulate: impl FnOnce() -> T) -> T {
+    simulate()
 }
 
-fn play_plainly(seed: u64, options: &PlayOptions) -> PlayResult {
+fn simulate_plainly(seed: u64, options: &SimulationOptions) -> SimulationResult {
     let mut world = SimulatedWorld::new(seed, options);
     let verdict = match catch_unwind(AssertUnwindSafe(|| judge(&mut world, options))) {
         Ok(verdict) => verdict,
-        Err(payload) => PlayVerdict::Crashed { message: message(&*payload) },
+        Err(payload) => SimulationVerdict::Crashed { message: message(&*payload) },
     };
     world.log.mix(&[world.reference.state().hash()]);
-    PlayResult {
+    SimulationResult {
         seed,
         options: options.clone(),
         verdict,
@@ -89,7 +89,7 @@ fn message(payload: &(dyn Any + Send)) -> String {
     text.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or("a panic without a message").to_owned()
 }
 
-fn judge(world: &mut SimulatedWorld, options: &PlayOptions) -> PlayVerdict {
+fn judge(world: &mut SimulatedWorld, options: &SimulationOptions) -> SimulationVerdict {
     world.begin();
     world.run_until(world.swarm.safety);
     if world.problems.is_empty() {
@@ -108,19 +108,19 @@ fn judge(world: &mut SimulatedWorld, options: &PlayOptions) -> PlayVerdict {
         world.problems.extend(too_short(world, options));
     }
     match (world.problems.is_empty(), stuck.is_empty()) {
-        (false, _) => PlayVerdict::Wrong { broken: std::mem::take(&mut world.problems) },
-        (true, false) => PlayVerdict::Stuck { what: stuck },
-        (true, true) => PlayVerdict::Kept,
+        (false, _) => SimulationVerdict::Wrong { broken: std::mem::take(&mut world.problems) },
+        (true, false) => SimulationVerdict::Stuck { what: stuck },
+        (true, true) => SimulationVerdict::Kept,
     }
 }
 
-/// A play in which too little happens proves too little.
-fn too_short(world: &SimulatedWorld, options: &PlayOptions) -> Option<String> {
+/// A simulation in which too little happens proves too little.
+fn too_short(world: &SimulatedWorld, options: &SimulationOptions) -> Option<String> {
     let (commands, safety) = (world.commands.len(), world.swarm.safety);
     let short = commands < FEWEST_COMMANDS || safety < SHORTEST;
     (short && options.skip_requests.is_empty()).then(|| {
         format!(
-            "play is long enough: clients sent {commands} commands in {safety:?}, and at least {FEWEST_COMMANDS} \
+            "simulation is long enough: clients sent {commands} commands in {safety:?}, and at least {FEWEST_COMMANDS} \
              in {SHORTEST:?} are needed"
         )
     })
@@ -153,17 +153,17 @@ fn rest(world: &mut SimulatedWorld, mut demands: Vec<Box<dyn liveness::LivenessD
             return Vec::new();
         }
     }
-    vec!["rest: some demands are still not met at the end of the play".into()]
+    vec!["rest: some demands are still not met at the end of the simulation".into()]
 }
 
-impl PlayResult {
-    /// The command that plays this again.
+impl SimulationResult {
+    /// The command that simulates this again.
     pub fn replay_command(&self) -> String {
         format!("tidegate sim replay --seed {}{}", self.seed, self.options.arguments())
     }
 }
 
-impl fmt::Display for PlayResult {
+impl fmt::Display for SimulationResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.verdict.is_kept() {
             return write!(f, "seed {}: {}, trace {:016x}", self.seed, self.verdict, self.trace_hash);

@@ -1,36 +1,36 @@
-//! Plays scenarios with as few seeds as their comparison needs, and remembers the figures.
+//! Simulates scenarios with as few seeds as their comparison needs, and remembers the figures.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use super::measure::PlayFigures;
+use super::measure::SimulationFigures;
 use super::subject::Subject;
 use super::target::{JobsOf, Target, TargetLimit};
-use crate::cluster::{PlayError, PlayProgress, play_seeds};
+use crate::cluster::{SimulationError, SimulationProgress, simulate_seeds};
 use crate::scenario::{Scenario, Seeds};
 
-/// A scenario is played with so many seeds at first, and with more where they leave it open whether it keeps its targets.
+/// A scenario is simulated with so many seeds at first, and with more where they leave it open whether it keeps its targets.
 const STEPS: [u32; 2] = [2, SEEDS_OF_OTHERS];
-/// Scenarios that are only compared with the answer are played with so many seeds.
+/// Scenarios that are only compared with the answer are simulated with so many seeds.
 pub(super) const SEEDS_OF_OTHERS: u32 = 5;
 
-/// Plays of more jobs take so long that bands over a few seeds must do, where they are clear.
+/// Simulations of more jobs take so long that bands over a few seeds must do, where they are clear.
 const MANY_JOBS: usize = 10_000;
-/// Plays of more jobs take seconds each: the majority of a few seeds must do.
+/// Simulations of more jobs take seconds each: the majority of a few seeds must do.
 const TOO_MANY_JOBS_FOR_ALL_SEEDS: usize = 50_000;
 
-/// How far the search for an answer is, in plays.
+/// How far the search for an answer is, in simulations.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct SearchProgress {
-    /// With the played part of those that go on.
+    /// With the simulated part of those that go on.
     pub done: f64,
     /// About how many are left.
     pub left: f64,
 }
 
-/// Called before each few plays, and now and then by each on its thread. `Break` ends the search with what was found.
+/// Called before each few simulations, and now and then by each on its thread. `Break` ends the search with what was found.
 pub type SearchWatch<'a> = &'a (dyn Fn(SearchProgress) -> ControlFlow<()> + Sync);
 
 /// Why a search ended early.
@@ -38,11 +38,11 @@ pub type SearchWatch<'a> = &'a (dyn Fn(SearchProgress) -> ControlFlow<()> + Sync
 pub(super) enum Halt {
     /// The caller has stopped it.
     Stopped,
-    Failed(PlayError),
+    Failed(SimulationError),
 }
 
-impl From<PlayError> for Halt {
-    fn from(error: PlayError) -> Halt {
+impl From<SimulationError> for Halt {
+    fn from(error: SimulationError) -> Halt {
         Halt::Failed(error)
     }
 }
@@ -54,32 +54,32 @@ pub(super) struct TargetSet {
     pub(super) targets: Vec<Target>,
 }
 
-/// Plays of one workload.
-pub(super) struct Plays<'a> {
+/// Simulations of one workload.
+pub(super) struct Simulations<'a> {
     pub(super) subject: Subject<'a>,
     pub(super) seeds: Seeds,
     threads: usize,
     watch: SearchWatch<'a>,
-    known: Vec<(Scenario, Vec<PlayFigures>)>,
+    known: Vec<(Scenario, Vec<SimulationFigures>)>,
     done: u32,
-    /// About how many plays are left after the present ones.
+    /// About how many simulations are left after the present ones.
     pub(super) left: u32,
     /// What the search would answer if it were stopped now.
     pub(super) best_so_far: Option<Scenario>,
 }
 
-impl<'a> Plays<'a> {
+impl<'a> Simulations<'a> {
     pub(super) fn new(
         subject: Subject<'a>,
         seeds: Seeds,
         threads: usize,
         watch: SearchWatch<'a>,
-    ) -> Plays<'a> {
-        Plays { subject, seeds, threads, watch, known: Vec::new(), done: 0, left: 0, best_so_far: None }
+    ) -> Simulations<'a> {
+        Simulations { subject, seeds, threads, watch, known: Vec::new(), done: 0, left: 0, best_so_far: None }
     }
 
     /// The figures of the first seeds, at most so many. All that are left if the search was stopped.
-    pub(super) fn play(&mut self, scenario: &Scenario, seeds: u32) -> Result<&[PlayFigures], Halt> {
+    pub(super) fn simulate(&mut self, scenario: &Scenario, seeds: u32) -> Result<&[SimulationFigures], Halt> {
         let at = match self.known.iter().position(|(known, _)| known == scenario) {
             Some(at) => at,
             None => {
@@ -93,9 +93,9 @@ impl<'a> Plays<'a> {
         if lacks > 0 {
             let first = self.seeds.first.wrapping_add(have.into());
             let part = Scenario { seeds: Seeds { first, count: lacks }, ..scenario.clone() };
-            let (played, is_stopped) = self.play_part(&part)?;
+            let (simulated, is_stopped) = self.simulate_part(&part)?;
             self.done += lacks;
-            self.known[at].1.extend(played.into_iter().filter(|figures| figures.is_complete));
+            self.known[at].1.extend(simulated.into_iter().filter(|figures| figures.is_complete));
             if is_stopped {
                 return Err(Halt::Stopped);
             }
@@ -104,29 +104,30 @@ impl<'a> Plays<'a> {
         Ok(&figures[..figures.len().min(seeds as usize)])
     }
 
-    fn play_part(&self, scenario: &Scenario) -> Result<(Vec<PlayFigures>, bool), Halt> {
+    fn simulate_part(&self, scenario: &Scenario) -> Result<(Vec<SimulationFigures>, bool), Halt> {
         let is_stopped = AtomicBool::new(false);
         let parts = Mutex::new(BTreeMap::new());
-        let tell = |playing: f64| {
-            let (done, left) = (f64::from(self.done) + playing, f64::from(self.left + scenario.seeds.count));
-            let flow = (self.watch)(SearchProgress { done, left: left - playing });
+        let tell = |simulating: f64| {
+            let (done, left) =
+                (f64::from(self.done) + simulating, f64::from(self.left + scenario.seeds.count));
+            let flow = (self.watch)(SearchProgress { done, left: left - simulating });
             is_stopped.fetch_or(flow.is_break(), Ordering::Relaxed);
             flow
         };
         if tell(0.0).is_break() {
             return Err(Halt::Stopped);
         }
-        let watch = |progress: PlayProgress| {
+        let watch = |progress: SimulationProgress| {
             let mut parts = parts.lock().unwrap_or_else(PoisonError::into_inner);
             parts.insert(progress.seed, progress.done as f64 / progress.jobs.max(1) as f64);
             tell(parts.values().sum())
         };
-        let measure = |outcome| PlayFigures::of(&self.subject, &outcome);
-        let played = play_seeds(self.subject.workload, scenario, self.threads, &watch, measure)?;
-        Ok((played, is_stopped.into_inner()))
+        let measure = |outcome| SimulationFigures::of(&self.subject, &outcome);
+        let simulated = simulate_seeds(self.subject.workload, scenario, self.threads, &watch, measure)?;
+        Ok((simulated, is_stopped.into_inner()))
     }
 
-    /// With how many seeds the answer itself is played.
+    /// With how many seeds the answer itself is simulated.
     pub(super) fn seeds_of_answer(&self) -> u32 {
         match self.subject.workload.jobs.len() {
             ..=MANY_JOBS => self.seeds.count,
@@ -135,14 +136,14 @@ impl<'a> Plays<'a> {
     }
 
     /// The figures that are known of a scenario.
-    pub(super) fn known(&self, scenario: &Scenario) -> &[PlayFigures] {
+    pub(super) fn known(&self, scenario: &Scenario) -> &[SimulationFigures] {
         self.known.iter().find(|(known, _)| known == scenario).map_or(&[], |(_, figures)| figures)
     }
 
-    /// Whether a scenario keeps each of these demands in most seeds, with as few plays as make it clear.
+    /// Whether a scenario keeps each of these demands in most seeds, with as few simulations as make it clear.
     pub(super) fn keeps(&mut self, scenario: &Scenario, demands: &[TargetSet]) -> Result<Vec<bool>, Halt> {
         for seeds in STEPS {
-            self.play(scenario, seeds)?;
+            self.simulate(scenario, seeds)?;
             if let Some(kept) = self.clearly_keeps(scenario, demands) {
                 return Ok(kept);
             }
@@ -156,18 +157,18 @@ impl<'a> Plays<'a> {
         scenario: &Scenario,
         demands: &[TargetSet],
     ) -> Result<Vec<bool>, Halt> {
-        self.play(scenario, self.seeds_of_answer())?;
+        self.simulate(scenario, self.seeds_of_answer())?;
         if let Some(kept) = self.clearly_keeps(scenario, demands) {
             return Ok(kept);
         }
         if self.subject.workload.jobs.len() <= TOO_MANY_JOBS_FOR_ALL_SEEDS {
-            self.play(scenario, u32::MAX)?;
+            self.simulate(scenario, u32::MAX)?;
         }
         let (subject, figures) = (&self.subject, self.known(scenario));
         Ok(demands.iter().map(|demand| demand.is_kept_in_most(subject, figures)).collect())
     }
 
-    /// Whether a scenario keeps each of these demands, judged by the plays so far; `None` if they do not make it clear.
+    /// Whether a scenario keeps each of these demands, judged by the simulations so far; `None` if they do not make it clear.
     fn clearly_keeps(&self, scenario: &Scenario, demands: &[TargetSet]) -> Option<Vec<bool>> {
         let figures = self.known(scenario);
         demands.iter().map(|demand| demand.is_clearly_kept(&self.subject, figures)).collect()
@@ -193,29 +194,29 @@ impl TargetSet {
         TargetSet { pool: None, targets: targets.iter().filter(|target| target.is_cost()).cloned().collect() }
     }
 
-    pub(super) fn is_kept(&self, subject: &Subject<'_>, play: &PlayFigures) -> bool {
-        let keeps = |target: &Target| play.value(subject, target, self.pool) < limit(target);
-        !self.is_unfit(play) && self.targets.iter().all(keeps)
+    pub(super) fn is_kept(&self, subject: &Subject<'_>, simulation: &SimulationFigures) -> bool {
+        let keeps = |target: &Target| simulation.value(subject, target, self.pool) < limit(target);
+        !self.is_unfit(simulation) && self.targets.iter().all(keeps)
     }
 
     /// Whether jobs of the pool can never start. That is the same with all seeds.
-    fn is_unfit(&self, play: &PlayFigures) -> bool {
-        self.pool.is_some_and(|pool| play.unfit.contains_key(&pool))
+    fn is_unfit(&self, simulation: &SimulationFigures) -> bool {
+        self.pool.is_some_and(|pool| simulation.unfit.contains_key(&pool))
     }
 
     /// Three of five seeds keep it, or more.
-    pub(super) fn is_kept_in_most(&self, subject: &Subject<'_>, plays: &[PlayFigures]) -> bool {
-        let kept = plays.iter().filter(|play| self.is_kept(subject, play)).count();
-        !plays.is_empty() && kept * 5 >= plays.len() * 3
+    pub(super) fn is_kept_in_most(&self, subject: &Subject<'_>, simulations: &[SimulationFigures]) -> bool {
+        let kept = simulations.iter().filter(|simulation| self.is_kept(subject, simulation)).count();
+        !simulations.is_empty() && kept * 5 >= simulations.len() * 3
     }
 
     /// The same if no other seeds could change it: all values are farther from the limit than from each other.
-    fn is_clearly_kept(&self, subject: &Subject<'_>, plays: &[PlayFigures]) -> Option<bool> {
-        if plays.iter().any(|play| self.is_unfit(play)) {
+    fn is_clearly_kept(&self, subject: &Subject<'_>, simulations: &[SimulationFigures]) -> Option<bool> {
+        if simulations.iter().any(|simulation| self.is_unfit(simulation)) {
             return Some(false);
         }
         let sides = self.targets.iter().map(|target| {
-            let values = || plays.iter().map(|play| play.value(subject, target, self.pool));
+            let values = || simulations.iter().map(|simulation| simulation.value(subject, target, self.pool));
             let (least, most) = (values().fold(f64::INFINITY, f64::min), values().fold(0.0, f64::max));
             let (limit, spread) = (limit(target), most - least);
             match () {
