@@ -47,6 +47,7 @@ fn packages() -> Vec<Package> {
 /// All may use `scheduler` for its types of ids, commands and resources.
 const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-scheduler", "scheduler", &[]),
+    ("tidegate-scheduler-tests", "scheduler/tests", &[]),
     ("tidegate-transport", "transport", &[]),
     ("tidegate-sim-base", "sim/base", &[]),
     ("tidegate-sim", "sim", &["scheduler", "sim-base"]),
