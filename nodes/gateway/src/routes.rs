@@ -31,6 +31,10 @@ use utoipa::openapi::{
     ContentBuilder, InfoBuilder, OpenApi, Ref, Required, ResponseBuilder, SecurityRequirement,
 };
 
+const UNAVAILABLE: &str =
+    "Unavailable now. `Retry-After` says when to try again, and `detail` whether anything was changed";
+const NEVER_REFUSED: [&str; 2] = ["/healthz", "/readyz"];
+
 /// Every route, by the role that it needs. A handler is reached through this table alone.
 static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     // These tell only whether the server is up and which program it is, or a secret or a signature proves the request.
@@ -93,7 +97,10 @@ pub(crate) fn describe() -> OpenApi {
     for (path, item) in &mut api.paths.paths {
         let is_ignored = idempotency_key::IGNORED_BY.contains(&path.as_str());
         describe_key(item, if is_ignored { idempotency_key::IGNORED } else { idempotency_key::DESCRIPTION });
-        describe_unavailable(item);
+        describe_problem(item, "503", UNAVAILABLE);
+        if !NEVER_REFUSED.contains(&path.as_str()) {
+            describe_problem(item, "4XX", "The request was refused; `detail` says why");
+        }
     }
     api.components.get_or_insert_default().add_security_scheme("token", bearer);
     api.security = Some(vec![SecurityRequirement::new("token", Vec::<String>::new())]);
@@ -118,18 +125,15 @@ fn describe_key(item: &mut PathItem, description: &str) {
     }
 }
 
-/// Adds the response that every route can give.
-fn describe_unavailable(item: &mut PathItem) {
+/// Adds an error response to the operations that do not describe it themselves.
+fn describe_problem(item: &mut PathItem, status: &str, description: &str) {
     let all =
         [&mut item.get, &mut item.head, &mut item.put, &mut item.post, &mut item.delete, &mut item.patch];
     for operation in all.into_iter().flatten() {
         let problem = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
-        let unavailable = ResponseBuilder::new()
-            .description(
-                "Unavailable now. `Retry-After` says when to try again, and `detail` whether anything was changed",
-            )
-            .content("application/problem+json", problem);
-        operation.responses.responses.entry("503".to_owned()).or_insert_with(|| unavailable.build().into());
+        let response =
+            ResponseBuilder::new().description(description).content("application/problem+json", problem);
+        operation.responses.responses.entry(status.to_owned()).or_insert_with(|| response.build().into());
     }
 }
 
@@ -149,8 +153,6 @@ mod tests {
                 let responses = &operation.responses.responses;
                 let is_success = |code: &String| code.starts_with('2') || code == "101";
                 assert!(responses.keys().any(is_success), "{path} describes no success");
-                let open = matches!(path.as_str(), "/healthz" | "/readyz");
-                assert!(open || responses.contains_key("4XX"), "{path} does not describe errors");
                 let names: Vec<&str> =
                     path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')).collect();
                 let parameters = operation.parameters.as_deref().unwrap_or_default();

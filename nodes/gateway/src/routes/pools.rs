@@ -27,7 +27,6 @@ use tidegate_spec::{POOL_SETTINGS, PoolSpec, pool_setting_like, unsupported_pool
 /// Lists the pools of a workspace, or of all workspaces if none is named.
 #[utoipa::path(operation_id = "list_pools", tag = "pools", params(WorkspaceQuery), responses(
     (status = 200, description = "All pools", body = Page<PoolView>),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/pools")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
@@ -45,7 +44,6 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
 /// Returns a pool.
 #[utoipa::path(operation_id = "show_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery), responses(
     (status = 200, description = "The pool", body = PoolView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/pools/{name}")]
 pub(crate) async fn show(
@@ -66,7 +64,6 @@ pub(crate) async fn show(
 #[utoipa::path(operation_id = "put_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
     request_body(content = Value, description = "An `amlcompute` specification as JSON"), responses(
     (status = 200, description = "The created or changed pool", body = PoolView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[put("/api/v1/pools/{name}")]
 pub(crate) async fn put(
@@ -131,7 +128,6 @@ async fn command(app: &App, caller: &Caller, workspace: String, spec: &PoolSpec)
 /// Deletes a pool when its nodes are released. Refused while the pool has runs, unless `force` is set.
 #[utoipa::path(operation_id = "delete_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery, PoolDelete), responses(
     (status = 204, description = "The pool is being deleted"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[delete("/api/v1/pools/{name}")]
 pub(crate) async fn delete(
@@ -154,7 +150,6 @@ pub(crate) async fn delete(
 #[utoipa::path(operation_id = "drain_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
     request_body = DrainReason, responses(
     (status = 200, description = "The drained pool", body = PoolView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/pools/{name}/drain")]
 pub(crate) async fn drain(
@@ -174,7 +169,6 @@ pub(crate) async fn drain(
 /// Resumes a drained pool. Nodes that were drained one by one stay drained.
 #[utoipa::path(operation_id = "resume_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery), responses(
     (status = 200, description = "The pool", body = PoolView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/pools/{name}/resume")]
 pub(crate) async fn resume(

@@ -41,7 +41,6 @@ impl AuditQuery {
 /// Lists the changes that users have made, the newest first: who, what, and from where. Refused requests are not included.
 #[utoipa::path(operation_id = "list_audit", tag = "users", params(AuditQuery), responses(
     (status = 200, description = "One page of changes", body = Page<AuditEntry>),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/audit")]
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<AuditQuery>) -> ApiResult {

@@ -16,7 +16,6 @@ const MAX_BYTES: usize = 60_000;
 /// Lists the secrets of a workspace, without their values.
 #[utoipa::path(operation_id = "list_secrets", tag = "secrets", params(WorkspaceQuery), responses(
     (status = 200, description = "All secrets of the workspace", body = Page<SecretView>),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/secrets")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
@@ -42,7 +41,6 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
 #[utoipa::path(operation_id = "put_secret", tag = "secrets", params(("name" = String, Path, description = "The secret"), WorkspaceQuery),
     request_body = SecretPut, responses(
     (status = 204, description = "The secret is stored"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[put("/api/v1/secrets/{name}")]
 pub(crate) async fn put(
@@ -70,7 +68,6 @@ pub(crate) async fn put(
 /// Deletes a secret. Queued runs that need it fail when they start.
 #[utoipa::path(operation_id = "delete_secret", tag = "secrets", params(("name" = String, Path, description = "The secret"), WorkspaceQuery), responses(
     (status = 204, description = "The secret is deleted"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[delete("/api/v1/secrets/{name}")]
 pub(crate) async fn delete(

@@ -25,7 +25,6 @@ pub(crate) struct UsageQuery {
 /// needs a whole node counts with all that the node offers. Attempts that still run are included.
 #[utoipa::path(operation_id = "list_usage", tag = "users", params(UsageQuery), responses(
     (status = 200, description = "One item for each month, workspace, team and user", body = Page<UsageView>),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/usage")]
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<UsageQuery>) -> ApiResult {

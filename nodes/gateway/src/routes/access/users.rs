@@ -39,7 +39,6 @@ pub(crate) struct RoleScope {
 /// Lists the users with their roles.
 #[utoipa::path(operation_id = "list_users", tag = "users", responses(
     (status = 200, description = "All users, without their tokens", body = Page<UserView>),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/users")]
 pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
@@ -52,7 +51,6 @@ pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
 /// Returns the user who sends the request.
 #[utoipa::path(tag = "users", responses(
     (status = 200, description = "The user of the request's token", body = UserView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/whoami")]
 pub(crate) async fn whoami(app: web::Data<App>, caller: Caller) -> ApiResult {
@@ -66,7 +64,6 @@ pub(crate) async fn whoami(app: web::Data<App>, caller: Caller) -> ApiResult {
 /// The answer has the user's token and says where the role holds. The token cannot be read later.
 #[utoipa::path(operation_id = "create_user", tag = "users", params(RoleScope), request_body = UserCreate, responses(
     (status = 201, description = "The user's token", body = UserToken),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/users")]
 pub(crate) async fn create(
@@ -100,7 +97,6 @@ pub(crate) async fn create(
 /// Gives a user a role, in place of the one that the user has there, or takes it away.
 #[utoipa::path(operation_id = "set_user_role", tag = "users", params(("name" = String, Path, description = "The user"), RoleScope), request_body = RolePut, responses(
     (status = 200, description = "The user after the change", body = UserView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[put("/api/v1/users/{name}/role")]
 pub(crate) async fn set_role(
@@ -124,7 +120,6 @@ pub(crate) async fn set_role(
 /// Limits how many requests a user sends.
 #[utoipa::path(operation_id = "set_user_limit", tag = "users", params(("name" = String, Path, description = "The user")), request_body = RequestLimit, responses(
     (status = 200, description = "The user after the change", body = UserView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[put("/api/v1/users/{name}/limit")]
 pub(crate) async fn set_limit(
@@ -144,7 +139,6 @@ pub(crate) async fn set_limit(
 /// It holds for attempts that start from now on, on machines whose agent runs as root.
 #[utoipa::path(tag = "users", params(("name" = String, Path, description = "The user")), request_body = UnixUserPut, responses(
     (status = 200, description = "The user after the change", body = UserView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[put("/api/v1/users/{name}/unix-user")]
 pub(crate) async fn set_unix_user(
@@ -163,7 +157,6 @@ pub(crate) async fn set_unix_user(
 /// Users can do this for themselves, but only an owner makes a token that outlasts the one before.
 #[utoipa::path(operation_id = "renew_user_token", tag = "users", params(("name" = String, Path, description = "The user")), request_body = Option<UserTokenCreate>, responses(
     (status = 201, description = "The user's new token", body = UserToken),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/users/{name}/token")]
 pub(crate) async fn make_token(
@@ -200,7 +193,6 @@ pub(crate) async fn make_token(
 /// The user `admin` stands for the token in the server's data folder. It can be deleted once the cluster has another owner.
 #[utoipa::path(operation_id = "delete_user", tag = "users", params(("name" = String, Path, description = "The user")), responses(
     (status = 204, description = "The user is deleted"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[delete("/api/v1/users/{name}")]
 pub(crate) async fn delete(

@@ -13,7 +13,6 @@ use tidegate_scheduler::state::workspaces::Workspace;
 /// Lists all workspaces with their limits and usage.
 #[utoipa::path(operation_id = "list_workspaces", tag = "workspaces", responses(
     (status = 200, description = "All workspaces", body = Page<WorkspaceView>),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/workspaces")]
 pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
@@ -28,7 +27,6 @@ pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
 #[utoipa::path(operation_id = "put_workspace", tag = "workspaces", params(("name" = String, Path, description = "The workspace")),
     request_body = WorkspaceLimits, responses(
     (status = 200, description = "The workspace after the change", body = WorkspaceView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[put("/api/v1/workspaces/{name}")]
 pub(crate) async fn put(

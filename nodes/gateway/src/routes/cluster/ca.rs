@@ -25,7 +25,6 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// by itself after a week, or later when all members have new certificates. If a renewal is in progress, this changes nothing.
 #[utoipa::path(operation_id = "renew_authority", tag = "controllers", responses(
     (status = 200, description = "The new authority, and who still lacks a certificate of it", body = AuthorityView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/authority/renew")]
 pub(crate) async fn renew(app: web::Data<App>, caller: Caller) -> ApiResult {
@@ -39,7 +38,6 @@ pub(crate) async fn renew(app: web::Data<App>, caller: Caller) -> ApiResult {
 /// clients that know only the former authority must log in again. If no renewal is in progress, this changes nothing.
 #[utoipa::path(operation_id = "end_authority_renewal", tag = "controllers", responses(
     (status = 200, description = "The authority", body = AuthorityView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/authority/end-renewal")]
 pub(crate) async fn end_renewal(app: web::Data<App>, caller: Caller) -> ApiResult {

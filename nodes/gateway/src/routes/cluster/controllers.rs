@@ -28,7 +28,6 @@ const HEARD_PAUSE: Duration = Duration::from_millis(100);
 /// Lists the controllers of the cluster.
 #[utoipa::path(operation_id = "list_controllers", tag = "controllers", responses(
     (status = 200, description = "All controllers", body = Page<ControllerView>),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/controllers")]
 pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
@@ -43,7 +42,6 @@ pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
 /// remove the controller by its number.
 #[utoipa::path(tag = "controllers", request_body = Invite, responses(
     (status = 201, description = "The join bundle, which must be kept secret", body = Value),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/controllers")]
 pub(crate) async fn invite(
@@ -68,7 +66,6 @@ pub(crate) async fn invite(
 /// A voter stays until a majority of the remaining ones has all files and history: see `waiting` in the list.
 #[utoipa::path(tag = "controllers", params(("id" = u64, Path, description = "The controller's number")), responses(
     (status = 204, description = "The controller is being removed"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[delete("/api/v1/controllers/{id}")]
 pub(crate) async fn remove(
@@ -84,7 +81,6 @@ pub(crate) async fn remove(
 /// Transfers leadership to a voter. Responds when the voter leads.
 #[utoipa::path(tag = "controllers", params(("id" = u64, Path, description = "The controller's number")), responses(
     (status = 204, description = "The controller is the leader"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/controllers/{id}/lead")]
 pub(crate) async fn lead(app: web::Data<App>, caller: Caller, id: web::Path<String>) -> ApiResult {

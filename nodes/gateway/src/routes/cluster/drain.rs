@@ -16,7 +16,6 @@ use tidegate_wire::peer::LeaderOrder;
 /// the leader changes or restarts: if `draining` is `false` again, send the request again. `POST /api/v1/resume` ends it.
 #[utoipa::path(tag = "server", request_body = Drain, responses(
     (status = 202, description = "The drain has started", body = DrainView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/drain")]
 pub(crate) async fn drain(app: web::Data<App>, caller: Caller, options: JsonBody<Drain>) -> ApiResult {
@@ -28,7 +27,6 @@ pub(crate) async fn drain(app: web::Data<App>, caller: Caller, options: JsonBody
 /// Ends a drain of the cluster: runs start again, and pools request nodes for them.
 #[utoipa::path(tag = "server", responses(
     (status = 200, description = "Runs start again", body = DrainView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/resume")]
 pub(crate) async fn resume(app: web::Data<App>, caller: Caller) -> ApiResult {

@@ -39,7 +39,6 @@ pub(crate) async fn readyz(app: web::Data<App>) -> ApiResult {
 /// Returns this OpenAPI document.
 #[utoipa::path(tag = "server", responses(
     (status = 200, description = "The OpenAPI 3.1 document"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/openapi.json")]
 pub(crate) async fn openapi(app: web::Data<App>) -> HttpResponse {

@@ -32,7 +32,6 @@ const MAX_GPUS: f64 = 1000.0;
 /// nodes, and needs no token that can still be used. The answer for a controller is secret.
 #[utoipa::path(tag = "machines", security(()), request_body = JoinRequest, responses(
     (status = 200, description = "The machine or controller is a member", body = JoinAnswer),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/join")]
 pub(crate) async fn join(
@@ -65,7 +64,6 @@ pub(crate) async fn join(
 /// The answer also tells where the controllers are now. A machine that was revoked is refused.
 #[utoipa::path(operation_id = "renew_certificates", tag = "machines", security(()), request_body = RenewRequest, responses(
     (status = 200, description = "The machine's membership, with new certificates", body = RenewAnswer),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/certificates")]
 pub(crate) async fn renew(app: web::Data<App>, wanted: JsonBody<RenewRequest>) -> ApiResult {
@@ -88,7 +86,6 @@ pub(crate) struct LeaveQuery {
 /// Its runs are stopped and queued again.
 #[utoipa::path(tag = "machines", security(()), params(LeaveQuery), request_body = RenewRequest, responses(
     (status = 204, description = "The machine is no member any more"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/leave")]
 pub(crate) async fn leave(

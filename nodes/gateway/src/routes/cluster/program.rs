@@ -16,7 +16,6 @@ const CHUNK: usize = 1 << 20;
 /// It is the controller's own version. The answer to `POST /tokens` has the SHA-256 of the file.
 #[utoipa::path(tag = "machines", security(()), responses(
     (status = 200, description = "An executable file for Linux", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/program")]
 pub(crate) async fn program(app: web::Data<App>) -> ApiResult {

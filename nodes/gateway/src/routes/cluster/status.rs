@@ -11,7 +11,6 @@ use tidegate_scheduler::state::pools::Pool;
 /// Returns the status of the cluster, with numbers of nodes and runs.
 #[utoipa::path(tag = "server", responses(
     (status = 200, description = "The status, as the leader sees it", body = StatusView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/status")]
 pub(crate) async fn status(app: web::Data<App>) -> ApiResult {

@@ -32,7 +32,6 @@ const MAX_SERVERS: usize = 16;
 /// Lists the join tokens that can be used, without their secrets: those of a workspace, or all if none is named.
 #[utoipa::path(operation_id = "list_tokens", tag = "machines", params(WorkspaceQuery), responses(
     (status = 200, description = "All join tokens that can be used", body = Page<TokenView>),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/tokens")]
 pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
@@ -53,7 +52,6 @@ pub(crate) async fn list(app: web::Data<App>, scope: web::Query<WorkspaceQuery>)
 /// The answer is secret, and cannot be read later.
 #[utoipa::path(operation_id = "create_token", tag = "machines", params(WorkspaceQuery), request_body = TokenCreate, responses(
     (status = 201, description = "The token", body = CreatedToken),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/tokens")]
 pub(crate) async fn create(
@@ -97,7 +95,6 @@ pub(crate) async fn create(
 /// Deletes a join token. Machines and controllers that have joined with it stay members.
 #[utoipa::path(operation_id = "delete_token", tag = "machines", params(("id" = String, Path, description = "`id` of the token, or its whole digest")), responses(
     (status = 204, description = "The token is deleted"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[delete("/api/v1/tokens/{id}")]
 pub(crate) async fn delete(

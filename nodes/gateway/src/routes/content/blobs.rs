@@ -20,7 +20,6 @@ const MAX_DIGESTS: usize = 4096;
 /// Returns which of the given blobs are not stored. Content of other workspaces counts as not stored.
 #[utoipa::path(tag = "blobs", request_body = MissingBlobs, responses(
     (status = 200, description = "The blobs that are not stored", body = MissingBlobs),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/blobs:missing")]
 pub(crate) async fn missing(
@@ -51,7 +50,6 @@ pub(crate) async fn missing(
 #[utoipa::path(operation_id = "put_blob", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits"), UploadQuery),
     request_body(content = crate::routes::parameters::Bytes, content_type = "application/octet-stream"), responses(
     (status = 201, description = "The blob is stored"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[put("/api/v1/blobs/{digest}")]
 pub(crate) async fn put(
@@ -77,7 +75,6 @@ pub(crate) async fn put(
 #[utoipa::path(operation_id = "get_blob", tag = "blobs", params(("digest" = String, Path, description = "`sha256-` and 64 hexadecimal digits")), responses(
     (status = 200, description = "The blob's bytes", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
     (status = 206, description = "The requested part of the blob", body = crate::routes::parameters::Bytes, content_type = "application/octet-stream"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/blobs/{digest}")]
 pub(crate) async fn get(

@@ -22,7 +22,6 @@ use tidegate_store::ArchiveError;
 /// no run refers may be removed after a day.
 #[utoipa::path(tag = "blobs", params(UploadQuery), request_body(content = crate::routes::parameters::Bytes, content_type = "application/octet-stream"), responses(
     (status = 201, description = "The folder is stored", body = UploadedFolder),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/folders")]
 pub(crate) async fn upload(

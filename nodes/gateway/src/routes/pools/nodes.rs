@@ -39,7 +39,6 @@ pub(crate) struct NodeListQuery {
 /// Lists the nodes of all pools, in the order in which they were requested.
 #[utoipa::path(operation_id = "list_nodes", tag = "nodes", params(NodeListQuery), responses(
     (status = 200, description = "One page of nodes", body = Page<NodeView>),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/nodes")]
 pub(crate) async fn list(app: web::Data<App>, query: web::Query<NodeListQuery>) -> ApiResult {
@@ -64,7 +63,6 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<NodeListQuery>) 
 /// Returns a node.
 #[utoipa::path(operation_id = "show_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or a machine that joined")), responses(
     (status = 200, description = "The node; of a machine, its first one", body = NodeView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/nodes/{name}")]
 pub(crate) async fn show(app: web::Data<App>, caller: Caller, name: web::Path<String>) -> ApiResult {
@@ -79,7 +77,6 @@ pub(crate) async fn show(app: web::Data<App>, caller: Caller, name: web::Path<St
 #[utoipa::path(tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`")),
     request_body = Eviction, responses(
     (status = 202, description = "The eviction has started. The body shows the node as it was before", body = NodeView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/nodes/{name}/evict")]
 pub(crate) async fn evict(
@@ -106,7 +103,6 @@ pub(crate) async fn evict(
 #[utoipa::path(operation_id = "drain_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or a machine")),
     request_body = DrainReason, responses(
     (status = 200, description = "The drained node; of a machine, its first one", body = NodeView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/nodes/{name}/drain")]
 pub(crate) async fn drain(
@@ -126,7 +122,6 @@ pub(crate) async fn drain(
 /// The name of a machine that joined stands for all its nodes.
 #[utoipa::path(operation_id = "resume_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or a machine")), responses(
     (status = 200, description = "The node; of a machine, its first one", body = NodeView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/nodes/{name}/resume")]
 pub(crate) async fn resume(
@@ -175,7 +170,6 @@ async fn named(app: &App, caller: &Caller, name: &str) -> Result<Vec<NodeId>, Ap
 /// Its certificate is refused from now on. Its runs are stopped and queued again. The machine can join again with a token.
 #[utoipa::path(operation_id = "revoke_node", tag = "nodes", params(("name" = String, Path, description = "One of the machine's nodes, such as `n7`, or the name of the machine")), responses(
     (status = 202, description = "The machine is no member any more. The body shows the node as it was before", body = NodeView),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/nodes/{name}/revoke")]
 pub(crate) async fn revoke(

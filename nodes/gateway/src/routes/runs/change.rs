@@ -25,7 +25,6 @@ pub(crate) struct ChangeQuery {
 /// changes 0 elements; after its end, the request is refused (409).
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ChangeQuery, WorkspaceQuery), responses(
     (status = 200, description = "Number of cancelled elements", body = Touched),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/runs/{name}/cancel")]
 pub(crate) async fn cancel(
@@ -45,7 +44,6 @@ pub(crate) async fn cancel(
 /// queued again too.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ChangeQuery, WorkspaceQuery), responses(
     (status = 200, description = "Number of elements that were queued again", body = Touched),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/runs/{name}/retry")]
 pub(crate) async fn retry(

@@ -18,7 +18,6 @@ const PRIORITY_MAX: u8 = 100;
 /// Holds a run: none of its elements starts until the run is released. Running elements are not stopped.
 #[utoipa::path(operation_id = "hold_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
     (status = 204, description = "The run is held"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/runs/{name}/hold")]
 pub(crate) async fn hold(
@@ -34,7 +33,6 @@ pub(crate) async fn hold(
 /// Releases a held run, so that its elements start again.
 #[utoipa::path(operation_id = "release_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
     (status = 204, description = "The run is not held any more"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/runs/{name}/release")]
 pub(crate) async fn release(
@@ -64,7 +62,6 @@ async fn set_held(
 #[utoipa::path(operation_id = "set_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery),
     request_body = RunChange, responses(
     (status = 204, description = "The settings are changed"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/runs/{name}/set")]
 pub(crate) async fn set(
@@ -108,7 +105,6 @@ fn settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
 /// Refused while a run that has not ended depends on it.
 #[utoipa::path(operation_id = "delete_run", tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
     (status = 204, description = "The run is deleted"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[delete("/api/v1/runs/{name}")]
 pub(crate) async fn delete(

@@ -32,7 +32,6 @@ pub(crate) struct ElementListQuery {
 /// Lists the elements of a run by index.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ElementListQuery, WorkspaceQuery), responses(
     (status = 200, description = "One page of elements", body = Page<ElementView>),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/runs/{name}/elements")]
 pub(crate) async fn elements(

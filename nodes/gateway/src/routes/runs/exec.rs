@@ -33,7 +33,6 @@ pub(crate) fn is_exec(path: &str) -> bool {
 /// it has started.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), ExecQuery, WorkspaceQuery), responses(
     (status = 101, description = "The WebSocket is open"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/runs/{name}/exec")]
 pub(crate) async fn exec(

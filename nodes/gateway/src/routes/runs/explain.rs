@@ -16,7 +16,6 @@ use tidegate_scheduler::{Core, Refusal};
 /// Every suggestion was tried on a copy of the cluster, where the run did start.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
     (status = 200, description = "Reasons, estimate and suggestions", body = Explanation),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/runs/{name}/explain")]
 pub(crate) async fn explain(

@@ -19,7 +19,6 @@ use tidegate_scheduler::time::WallMicros;
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery),
     request_body = KeepRequest, responses(
     (status = 200, description = "How long the run is kept", body = KeepAnswer),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/runs/{name}/keep")]
 pub(crate) async fn keep(

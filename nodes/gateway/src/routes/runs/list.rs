@@ -92,7 +92,6 @@ fn since(text: &str) -> Result<WallMicros, ApiError> {
 /// Lists runs, newest first.
 #[utoipa::path(operation_id = "list_runs", tag = "runs", params(RunListQuery), responses(
     (status = 200, description = "One page of runs", body = Page<RunSummary>),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/runs")]
 pub(crate) async fn list(app: web::Data<App>, caller: Caller, query: web::Query<RunListQuery>) -> ApiResult {

@@ -102,7 +102,6 @@ impl LogQuery {
     ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event that the client has; the response continues after it")), responses(
     (status = 200, description = "The output of the run", content((crate::routes::parameters::Text = "text/plain"), (crate::routes::parameters::Text = "text/event-stream"))),
     (status = 204, description = "The client has all events, up to `end`"),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/runs/{name}/logs")]
 pub(crate) async fn logs(

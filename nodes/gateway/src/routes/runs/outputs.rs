@@ -24,7 +24,6 @@ pub(crate) struct OutputQuery {
 /// Lists the outputs of an element. They come from the accepted attempt, even if it failed.
 #[utoipa::path(operation_id = "list_outputs", tag = "runs", params(("name" = String, Path, description = "The run"), OutputQuery, WorkspaceQuery), responses(
     (status = 200, description = "The outputs", body = OutputList),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/runs/{name}/outputs")]
 pub(crate) async fn list(
@@ -51,7 +50,6 @@ pub(crate) async fn list(
     ("path" = String, Path, description = "The output's name, then the path of a file in it"), OutputQuery, WorkspaceQuery), responses(
     (status = 200, description = "The file's content, or the list of entries", content(
         (crate::routes::parameters::Bytes = "application/octet-stream"), (crate::routes::parameters::Text = "application/json"))),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/runs/{name}/outputs/{path:.*}")]
 pub(crate) async fn file(

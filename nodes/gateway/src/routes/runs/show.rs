@@ -26,7 +26,6 @@ pub(crate) struct ShowQuery {
 /// Returns everything that is known about a run.
 #[utoipa::path(operation_id = "show_run", tag = "runs", params(("name" = String, Path, description = "The run"), ShowQuery, WorkspaceQuery), responses(
     (status = 200, description = "The run", body = RunDetails),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/runs/{name}")]
 pub(crate) async fn show(

@@ -19,7 +19,6 @@ use tidegate_scheduler::command::ClientCommand;
 #[utoipa::path(tag = "runs", params(WorkspaceQuery), request_body = SubmitRequest, responses(
     (status = 201, description = "The run is queued", body = SubmitAnswer),
     (status = 200, description = "The same run was already submitted", body = SubmitAnswer),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/runs")]
 pub(crate) async fn submit_run(

@@ -67,7 +67,6 @@ impl WaitQuery {
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), WaitQuery, WorkspaceQuery), responses(
     (status = 200, description = "The run's status", content((RunStatus = "application/json"),
      (crate::routes::parameters::Text = "text/event-stream"))),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[get("/api/v1/runs/{name}/wait")]
 pub(crate) async fn wait(
