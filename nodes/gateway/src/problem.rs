@@ -72,6 +72,11 @@ pub(crate) fn bad_request(detail: impl Into<String>) -> ApiError {
     ApiError::new(400, "bad-request", "The request cannot be understood", detail)
 }
 
+/// 401: the request has no valid token.
+pub(crate) fn unauthorized(detail: &str) -> ApiError {
+    ApiError::new(401, "unauthorized", "The request needs a token", detail)
+}
+
 /// 404: the object does not exist.
 pub(crate) fn not_found(detail: impl Into<String>) -> ApiError {
     ApiError::new(404, "not-found", "Not found", detail)

@@ -3,12 +3,12 @@
 //!
 //! ```text
 //! client ─▶ guard ─▶ relay ─┬─ this controller has caught up ─▶ local routes ─▶ commands ═▶ leader
-//!                           └─ it cannot answer ─▶ forward ═▶ (there) forwarded requests ─▶ guard ─▶ local routes
+//!                           └─ it cannot answer ─▶ forward ═▶ (there) forwarded requests ─▶ local routes
 //! ```
 //!
-//! A whole request is forwarded in these cases only: the leader runs an earlier release, which knows nothing else; this controller
-//! has just started and is far behind the leader; its run history has gaps; or its disk has no space for the content that is asked
-//! for. A forwarded request is never forwarded again: `forwarded_requests` can only call the local routes. Changes carry an
+//! A whole request is forwarded in these cases only: this controller has just started and is far behind the leader; its run
+//! history has gaps; or its disk has no space for the content that is asked for. A forwarded request names its user, and is never
+//! forwarded again: `forwarded_requests` can only call the local routes. Changes carry an
 //! [idempotency key](crate::idempotency_key), so that they are made once however often they are sent.
 
 mod forward;

@@ -68,9 +68,9 @@ pub enum PeerRequest {
         digest: Digest,
     },
     /// Forwards a client's request. Its body follows. The receiver does not forward it again. Only for what the sender cannot
-    /// answer itself; controllers of the first release forward all requests.
+    /// answer itself.
     Http(HttpRequest),
-    /// Asks the leader to carry out a command. Controllers of the first release do not know this request.
+    /// Asks the leader to carry out a command.
     Command {
         /// The scheduler's command with its idempotency key, as it is stored; at most [`MAX_DATA`].
         command: BlobData,

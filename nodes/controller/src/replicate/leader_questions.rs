@@ -1,7 +1,6 @@
 //! What a follower remembers of its questions to the leader.
 
 use std::sync::atomic::AtomicU64;
-use tidegate_scheduler::ids::ControllerId;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -21,8 +20,6 @@ pub(super) struct LastQuestion {
     pub(super) answered: u64,
     /// The term of the answer, and the last change in it.
     pub(super) known: (u64, u64),
-    /// The leader that does not know the question, and its term.
-    pub(super) unknown_to: Option<(ControllerId, u64)>,
     /// When a read has waited in vain for entries of the leader.
     pub(super) lagged: Option<Instant>,
 }

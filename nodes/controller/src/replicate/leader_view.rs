@@ -16,7 +16,6 @@ use tidegate_scheduler::ids::ControllerId;
 use tidegate_scheduler::leader_view::LeaderView;
 use tidegate_scheduler::stored;
 use tidegate_transport::bulk::BulkStream;
-use tidegate_transport::error::BulkError;
 use tidegate_wire::bulk::BlobData;
 use tidegate_wire::peer::{PeerReply, PeerRequest};
 use tokio::time::{Instant, sleep, timeout};
@@ -33,7 +32,7 @@ pub enum NotCaughtUp {
     Stopping(#[from] Stopping),
     #[error("no leader has confirmed the latest log entry")]
     NoLeader,
-    /// The leader runs an earlier release, which answers only whole requests; or this controller is far behind the leader.
+    /// This controller is far behind the leader, or cannot read its answer.
     #[error("only the leader can answer now, controller {0}")]
     OnlyLeader(ControllerId),
 }
@@ -45,9 +44,7 @@ enum Answered {
     InPart,
     /// There was no answer, or the other controller does not lead.
     Not,
-    /// The leader runs an earlier release.
-    Unknown,
-    /// This controller lacks too many entries to use the answer soon.
+    /// This controller lacks too many entries to use the answer soon, or cannot read it.
     Lagging,
 }
 
@@ -60,7 +57,7 @@ impl Controller {
             let now = watch.current();
             let answered = match now.leader {
                 Some(leader) if leader != now.own => {
-                    watch.while_leading(leader, self.ask_for_view(leader, now.term)).await
+                    watch.while_leading(leader, self.ask_for_view(leader)).await
                 }
                 Some(own) => {
                     watch
@@ -71,7 +68,7 @@ impl Controller {
             };
             match answered.transpose()? {
                 Some(Answered::Completely | Answered::InPart) => return Ok(()),
-                Some(Answered::Unknown | Answered::Lagging) => {
+                Some(Answered::Lagging) => {
                     return Err(now.leader.map_or(NotCaughtUp::NoLeader, NotCaughtUp::OnlyLeader));
                 }
                 Some(Answered::Not) | None if watch.wait().await => {}
@@ -81,15 +78,12 @@ impl Controller {
     }
 
     /// Asks the leader, unless a question that began after this call was answered meanwhile.
-    async fn ask_for_view(&self, leader: ControllerId, term: u64) -> Result<Answered, Stopping> {
+    async fn ask_for_view(&self, leader: ControllerId) -> Result<Answered, Stopping> {
         let questions = &self.0.questions;
         let begun_before = questions.begun.load(Ordering::SeqCst);
         let mut last = questions.last.lock().await;
         if last.answered > begun_before {
             return Ok(Answered::Completely);
-        }
-        if last.unknown_to == Some((leader, term)) {
-            return Ok(Answered::Unknown);
         }
         if last.lagged.is_some_and(|since| since.elapsed() < LAG_TIMEOUT) {
             return Ok(Answered::Lagging);
@@ -101,10 +95,6 @@ impl Controller {
                 Answered::Completely => {
                     last.answered = number;
                     return Ok(Answered::Completely);
-                }
-                Answered::Unknown => {
-                    last.unknown_to = Some((leader, term));
-                    return Ok(Answered::Unknown);
                 }
                 Answered::Lagging => {
                     last.lagged = Some(Instant::now());
@@ -124,8 +114,6 @@ impl Controller {
         };
         let (view, process) = match reply {
             Ok(PeerReply::View { view, process }) => (view, process),
-            // A controller abandons a request that it cannot read.
-            Err(BulkError::Abandoned) => return Ok(Answered::Unknown),
             Ok(_) | Err(_) => return Ok(Answered::Not),
         };
         let read = stored::read::<LeaderView>(&view.0).and_then(|view| Ok((view, stored::read(&process.0)?)));
@@ -133,7 +121,7 @@ impl Controller {
             Ok(read) => read,
             Err(error) => {
                 tracing::warn!(controller = %leader, %error, "the leader's answer cannot be read");
-                return Ok(Answered::Unknown);
+                return Ok(Answered::Lagging);
             }
         };
         let (now_known, has_more) = ((view.status.term, view.changes.last), view.changes.has_more);

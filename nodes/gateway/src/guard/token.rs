@@ -1,6 +1,6 @@
 //! Finds the user of a bearer token.
 
-use crate::problem::ApiError;
+use crate::problem::{ApiError, unauthorized};
 use subtle::ConstantTimeEq;
 use tidegate_api::Timestamp;
 use tidegate_controller::wall;
@@ -61,10 +61,6 @@ impl ServerToken {
             ))),
         }
     }
-}
-
-fn unauthorized(detail: &str) -> ApiError {
-    ApiError::new(401, "unauthorized", "The request needs a token", detail)
 }
 
 #[cfg(test)]

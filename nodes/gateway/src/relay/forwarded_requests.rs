@@ -55,11 +55,11 @@ async fn serve(
     local_address: SocketAddr,
     mut receiver: mpsc::UnboundedReceiver<ForwardedRequest>,
 ) {
-    let routes = LocalRoutes::new(app.clone());
+    let routes = LocalRoutes::new(app);
     while let Some(forwarded) = receiver.recv().await {
-        let (app, routes, from) = (app.clone(), routes.clone(), forwarded.from);
+        let (routes, from) = (routes.clone(), forwarded.from);
         actix_rt::spawn(async move {
-            if let Err(error) = answer(&app, &routes, forwarded, local_address).await {
+            if let Err(error) = answer(&routes, forwarded, local_address).await {
                 tracing::debug!(%from, %error, "the response to a forwarded request was not delivered");
             }
         });
@@ -67,20 +67,12 @@ async fn serve(
 }
 
 async fn answer(
-    app: &App,
     routes: &LocalRoutes,
     forwarded: ForwardedRequest,
     local_address: SocketAddr,
 ) -> Result<(), ForwardError> {
     let ForwardedRequest { from: _, head, body, reply } = forwarded;
-    let admitted = RequestHead::from_peer(head, local_address).and_then(|(mut request, as_follower)| {
-        if request.caller.is_none() {
-            let users = app.controller.users();
-            request.caller = app.guard.admit(request.path(), &request.headers, None, &users)?;
-        }
-        Ok((request, as_follower))
-    });
-    let (request, as_follower) = match admitted {
+    let (request, as_follower) = match RequestHead::from_peer(head, local_address) {
         Ok(request) => request,
         Err(problem) => return send(reply, problem.error_response()).await,
     };

@@ -107,8 +107,9 @@ impl LocalRoutes {
         if route.need == RouteNeed::Open {
             return Ok(None);
         }
-        let caller =
-            request.caller.as_ref().ok_or_else(|| internal("a request reached its route without a user"))?;
+        let caller = request.caller.as_ref().ok_or_else(|| {
+            problem::unauthorized("the controller that forwarded the request named no user; upgrade it")
+        })?;
         let users = self.app.controller.users();
         let (workspace, is_implied) = request.workspace(route.need, &users)?;
         check_right(route.need, caller.user(), workspace.as_deref(), &users)?;

@@ -43,7 +43,7 @@ pub(crate) struct RequestHead {
     pub(crate) headers: HeaderMap,
     /// Holds the path in the one spelling that routes are chosen by.
     url: Url,
-    /// `None` for paths that need no token, and for requests that a controller of the first release has forwarded.
+    /// `None` for paths that need no token.
     pub(crate) caller: Option<Caller>,
 }
 

@@ -95,18 +95,18 @@ fn forwarded_requests_are_never_forwarded_again() {
     let leader = cluster.leader();
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     let from = cluster.server(others[0]);
-    let token = ("authorization", &*format!("Bearer {TOKEN}"));
-    let by_leader = forward(from, leader, &[token]).unwrap();
+    let user = ("tidegate-caller", "admin 127.0.0.1");
+    let by_leader = forward(from, leader, &[user]).unwrap();
     assert!(
         by_leader.0 == 200 && by_leader.1.contains(&format!("\"controller\":{leader},")),
         "{by_leader:?}"
     );
     // A follower must not forward the request to the leader. It replies that it does not lead.
-    let follower = forward(from, others[1], &[token]);
+    let follower = forward(from, others[1], &[user]);
     assert!(matches!(follower, Err(ForwardError::NotLeading)), "{follower:?}");
-    let as_follower = forward(from, others[1], &[token, ("tidegate-relay", "as-you-are")]).unwrap();
+    let as_follower = forward(from, others[1], &[user, ("tidegate-relay", "as-you-are")]).unwrap();
     assert!(as_follower.0 == 200 && as_follower.1.contains("\"leader\":false"), "{as_follower:?}");
-    // A controller's certificate does not replace the token.
+    // A controller's certificate does not stand for a user.
     assert_eq!(forward(from, leader, &[]).unwrap().0, 401);
 }
 
@@ -290,7 +290,7 @@ fn disconnected_log_readers_release_their_streams_and_excess_ones_are_refused() 
     submit(follower, "one", 1);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let follow = || {
-        let headers = [("authorization".to_owned(), BlobData(format!("Bearer {TOKEN}").into_bytes()))];
+        let headers = [("tidegate-caller".to_owned(), BlobData(b"admin 127.0.0.1".to_vec()))];
         let path_and_query = "/api/v1/runs/one/logs?follow=true".to_owned();
         let head = HttpRequest { method: "GET".to_owned(), path_and_query, headers: headers.into() };
         runtime.block_on(async {
