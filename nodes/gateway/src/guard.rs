@@ -12,7 +12,6 @@ pub(crate) use rights::{RouteNeed, check as check_right, own_workspace};
 use crate::caller::Caller;
 use crate::config::GatewayConfig;
 use crate::problem::{ApiError, bad_request};
-use crate::routes::table;
 use actix_web::http::header::{self, HeaderMap, HeaderName};
 use host::AllowedHosts;
 use request_rate::RequestRates;
@@ -37,23 +36,19 @@ impl Guard {
         Guard { hosts, token: ServerToken::new(&config.token), rates: RequestRates::default() }
     }
 
-    /// Returns the user who sent the request, or an error if it must not be answered. Requests for open paths have no user.
+    /// Returns the user who sent the request, or an error if it must not be answered.
     pub(crate) fn admit(
         &self,
-        path: &str,
         headers: &HeaderMap,
         from: Option<IpAddr>,
         users: &Users,
-    ) -> Result<Option<Caller>, ApiError> {
-        if table::is_open(path) {
-            return Ok(None);
-        }
+    ) -> Result<Caller, ApiError> {
         let (host, origin) = (single_value(headers, header::HOST)?, single_value(headers, header::ORIGIN)?);
         self.hosts.check(host, origin, headers.contains_key(FROM_BROWSER))?;
         let user = self.token.user(single_value(headers, header::AUTHORIZATION)?, users)?;
         self.rates.count(&user, users.get(&user).and_then(|user| user.requests_per_second))?;
         let from = from.map_or_else(|| "unknown".to_owned(), |from| from.to_canonical().to_string());
-        Ok(Some(Caller(Requester { user, from })))
+        Ok(Caller(Requester { user, from }))
     }
 
     /// Digest of the token in this server's data folder.

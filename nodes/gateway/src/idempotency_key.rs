@@ -1,13 +1,13 @@
 //! The header `Idempotency-Key`, which makes it safe to send a change again.
 
-use crate::app::App;
 use crate::caller::Caller;
-use crate::problem::{ApiError, bad_request, internal};
+use crate::problem::{ApiError, bad_request, internal, stopping};
 use actix_web::dev::Payload;
 use actix_web::http::Method;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
-use actix_web::{FromRequest, HttpMessage, HttpRequest, web};
+use actix_web::{FromRequest, HttpMessage, HttpRequest};
 use futures_util::future::LocalBoxFuture;
+use tidegate_controller::Controller;
 use tidegate_scheduler::access::SERVER_USER;
 use tidegate_scheduler::ids::RequestKey;
 use tidegate_scheduler::{State, version};
@@ -119,14 +119,14 @@ impl FromRequest for IdempotencyKey {
     fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
         let key = read(request.headers());
         let user = request.extensions().get::<Caller>().map(|caller| caller.user().to_owned());
-        let app = request.app_data::<web::Data<App>>().cloned();
+        let controller = request.app_data::<Controller>().cloned();
         Box::pin(async move {
             let missing = || internal("a changing request reached its handler without an idempotency key");
-            let (key, app) = key?.zip(app).ok_or_else(missing)?;
+            let (key, controller) = key?.zip(controller).ok_or_else(missing)?;
             match user.unwrap_or_default() {
                 // One user can keep the keys as they are, and so keeps them through an upgrade.
                 user if user == SERVER_USER => Ok(key),
-                user => app.read(move |core| key.of_user(&user, core.state())).await,
+                user => controller.read(move |core| key.of_user(&user, core.state())).await.map_err(stopping),
             }
         })
     }

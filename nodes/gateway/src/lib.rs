@@ -34,6 +34,7 @@ mod named_fields;
 mod problem;
 mod relay;
 mod request_memory;
+mod request_span;
 mod routes;
 mod run_watch;
 mod server;

@@ -3,7 +3,6 @@
 //! Each budget is taken at most once by a request, in the order of their fields, so requests never wait for each other in a
 //! circle. Bytes that arrive have other budgets than what is parsed: a slow client holds up no small request.
 
-use crate::app::App;
 use crate::guard::RouteNeed;
 use crate::problem::{ApiError, bad_request, crowded, too_large};
 use crate::routes::table::Route;
@@ -96,7 +95,8 @@ impl RequestMemory {
 
 /// Receives the JSON body of a route. Returns it for the handler, with the memory that parsing it may need.
 pub(crate) async fn receive_json(
-    app: &App,
+    memory: &RequestMemory,
+    limit: usize,
     route: &Route,
     headers: &HeaderMap,
     mut body: Payload,
@@ -104,7 +104,6 @@ pub(crate) async fn receive_json(
     if route.template == BATCH {
         return Ok((body, Vec::new()));
     }
-    let (memory, limit) = (&app.memory, app.config.limits.json);
     let budget = if route.need == RouteNeed::Open { &memory.anonymous } else { &memory.bodies };
     let too_long = || too_large(format!("{} accepts at most {limit} bytes", route.template));
     let (bytes, arrived) = receive(budget, headers, &mut body, limit, too_long).await?;

@@ -7,7 +7,8 @@ use crate::config::{GatewayConfig, HttpsConfig, ListenError};
 use crate::https::{self, Connections, PortCertificates};
 use crate::problem::{ApiError, internal};
 use crate::relay::{self, ForwardedRequests, LocalRoutes};
-use crate::routes;
+use crate::request_span;
+use crate::routes::{self, table};
 use crate::startup_responder::StartupResponder;
 use actix_web::body::{EitherBody, MessageBody};
 use actix_web::dev::{ServerHandle, ServiceRequest, ServiceResponse};
@@ -19,6 +20,7 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::time::Duration;
 use tidegate_controller::Controller;
+use tracing::Instrument;
 
 /// Two threads are enough, since slow work runs on others.
 const CONNECTIONS: Connections = Connections {
@@ -193,29 +195,36 @@ async fn guard_request<B: MessageBody + 'static>(
     mut request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<EitherBody<B>>, Error> {
+    let span = request_span::open(request.method(), request.match_info().as_str());
     let verdict = match request.app_data::<web::Data<App>>().cloned() {
-        Some(app) => admit(&app, &request).await,
+        Some(app) => admit(&app, &request).instrument(span.clone()).await,
         None => Err(internal("the gateway was started without its state")),
     };
-    match verdict {
+    let response = match verdict {
         Ok(caller) => {
+            request_span::name_user(&span, caller.as_ref());
             if let Some(caller) = caller {
                 request.extensions_mut().insert(caller);
             }
-            Ok(next.call(request).await?.map_into_left_body())
+            next.call(request).instrument(span.clone()).await?.map_into_left_body()
         }
         Err(problem) => {
             abandon(request.take_payload());
-            Ok(request.into_response(problem.error_response()).map_into_right_body())
+            request.into_response(problem.error_response()).map_into_right_body()
         }
-    }
+    };
+    tracing::debug!(parent: &span, status = response.status().as_u16(), "answered");
+    Ok(response)
 }
 
-/// Finds the user of a request. A token that this controller does not know may have been made a moment ago on another one.
+/// Finds the user of a request; open paths have none. A token that this controller does not know may have been made a moment
+/// ago on another one.
 async fn admit(app: &App, request: &ServiceRequest) -> Result<Option<Caller>, ApiError> {
+    if table::is_open(request.match_info().as_str()) {
+        return Ok(None);
+    }
     let from = request.peer_addr().map(|from| from.ip());
-    let path = request.match_info().as_str();
-    let admit = || app.guard.admit(path, request.headers(), from, &app.controller.users());
+    let admit = || app.guard.admit(request.headers(), from, &app.controller.users()).map(Some);
     let verdict = admit();
     let is_unknown = verdict.as_ref().is_err_and(|problem| problem.status == 401)
         && request.headers().contains_key(header::AUTHORIZATION);

@@ -5,6 +5,7 @@ use super::request_head::{RELAY, RequestHead, end_to_end};
 use crate::app::App;
 use crate::idempotency_key;
 use crate::problem;
+use crate::request_span;
 use actix_http::error::PayloadError;
 use actix_rt::Arbiter;
 use actix_web::body::{BodySize, MessageBody};
@@ -23,6 +24,7 @@ use tidegate_controller::{BodyReceiver, ForwardError, ForwardedRequest, Response
 use tidegate_wire::bulk::BlobData;
 use tidegate_wire::peer as peer_wire;
 use tokio::sync::mpsc;
+use tracing::Instrument;
 
 /// The thread that answers forwarded requests.
 pub(crate) struct ForwardedRequests(Arbiter);
@@ -76,6 +78,8 @@ async fn answer(
         Ok(request) => request,
         Err(problem) => return send(reply, problem.error_response()).await,
     };
+    let span = request_span::open(&request.method, request.path());
+    request_span::name_user(&span, request.caller.as_ref());
     // A change is always completed, even if its client disconnects. A read is stopped.
     let client_left = match idempotency_key::is_change(&request.method) {
         true => Either::Left(pending()),
@@ -87,7 +91,7 @@ async fn answer(
     };
     tokio::select! {
         biased;
-        sent = answering => sent,
+        sent = answering.instrument(span) => sent,
         () = client_left => Err(ForwardError::Broken("the client has disconnected".to_owned())),
     }
 }

@@ -146,7 +146,16 @@ impl LocalRoutes {
     ) -> Result<HttpResponse, ApiError> {
         let service = self.service(route).await?;
         let (body, _memory) = match route.takes_json {
-            true => request_memory::receive_json(&self.app, route, &request.headers, body).await?,
+            true => {
+                request_memory::receive_json(
+                    &self.app.memory,
+                    self.app.config.limits.json,
+                    route,
+                    &request.headers,
+                    body,
+                )
+                .await?
+            }
             false => (body, Vec::new()),
         };
         let mut local = request.to_local(body, limited_to.as_deref())?;
@@ -185,6 +194,7 @@ async fn create_service(app: web::Data<App>, route: &Route) -> Result<Rc<Serve>,
     let limits = app.config.limits;
     let no_path = async |request: HttpRequest| no_path(request.path()).error_response();
     let routes = actix_web::App::new()
+        .app_data(app.controller.clone())
         .app_data(app)
         .configure(|config| extractors(limits, config))
         .configure(|config| route.register(config))
