@@ -166,7 +166,7 @@ pub struct JoinAnswer {
 pub struct MachineMember {
     /// Name of the cluster, as in its certificates.
     pub cluster: String,
-    /// The certificate of the cluster's authority, in PEM format.
+    /// The certificate of the cluster's CA, in PEM format.
     pub authority: String,
     /// The workspace that owns the pool.
     pub workspace: String,
@@ -199,7 +199,7 @@ pub struct MemberNode {
 /// The membership of a controller.
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct ControllerMember {
-    /// The join bundle, which has the key of the cluster's authority.
+    /// The join bundle, which has the key of the cluster's CA.
     pub bundle: Value,
     /// The clients' token, which is the same for all controllers.
     pub clients_token: String,

@@ -12,11 +12,22 @@ const MAX_BYTES: usize = 16 << 10;
 pub struct JoinTokenText {
     /// URLs of the controllers.
     pub servers: Vec<String>,
-    /// SHA-256 of the certificate of the cluster's authority.
+    /// SHA-256 of the certificate of the cluster's CA.
     #[serde(with = "serde_bytes")]
     pub authority: [u8; 32],
     #[serde(with = "serde_bytes")]
     pub secret: [u8; 32],
+}
+
+/// Why a join token cannot be written or read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum JoinTokenError {
+    #[error("the URLs are too long for a token")]
+    TooLong,
+    #[error("this is not a join token: it must begin with `{PREFIX}`")]
+    NoToken,
+    #[error("the join token is damaged; copy all of it")]
+    Damaged,
 }
 
 impl JoinTokenText {
@@ -24,24 +35,23 @@ impl JoinTokenText {
     ///
     /// # Errors
     /// The URLs are too long for a token.
-    pub fn encode(&self) -> Result<String, &'static str> {
-        let bytes = rmp_serde::to_vec(self).map_err(|_| "the token cannot be encoded")?;
+    pub fn encode(&self) -> Result<String, JoinTokenError> {
+        let bytes = rmp_serde::to_vec(self).map_err(|_| JoinTokenError::TooLong)?;
         let text = format!("{PREFIX}{}", BASE64URL_NOPAD.encode(&bytes));
-        if text.len() > MAX_BYTES { Err("the URLs are too long for a token") } else { Ok(text) }
+        if text.len() > MAX_BYTES { Err(JoinTokenError::TooLong) } else { Ok(text) }
     }
 
     /// Reads a text of [`JoinTokenText::encode`]. Blanks around it are ignored.
     ///
     /// # Errors
     /// It is no join token, or a part of it is missing.
-    pub fn decode(text: &str) -> Result<JoinTokenText, &'static str> {
+    pub fn decode(text: &str) -> Result<JoinTokenText, JoinTokenError> {
         let text = text.trim();
         let Some(encoded) = text.strip_prefix(PREFIX).filter(|_| text.len() <= MAX_BYTES) else {
-            return Err("this is not a join token: it must begin with `tdg1.`");
+            return Err(JoinTokenError::NoToken);
         };
-        let incomplete = "the join token is damaged; copy all of it";
-        let bytes = BASE64URL_NOPAD.decode(encoded.as_bytes()).map_err(|_| incomplete)?;
-        rmp_serde::from_slice(&bytes).map_err(|_| incomplete)
+        let bytes = BASE64URL_NOPAD.decode(encoded.as_bytes()).map_err(|_| JoinTokenError::Damaged)?;
+        rmp_serde::from_slice(&bytes).map_err(|_| JoinTokenError::Damaged)
     }
 }
 

@@ -37,7 +37,7 @@ pub use join::{
     ControllerMember, CreatedToken, JoinAnswer, JoinRequest, Joins, MachineMember, MachineRequest,
     MemberNode, NodeOffer, ProgramView, RenewAnswer, RenewRequest, TokenCreate, TokenView,
 };
-pub use join_token::{JoinTokenText, read_secret, write_secret};
+pub use join_token::{JoinTokenError, JoinTokenText, read_secret, write_secret};
 pub use keep::{KeepAnswer, KeepRequest};
 pub use node::{Eviction, NodeState, NodeView};
 pub use output::{OutputList, OutputView};
@@ -52,7 +52,7 @@ pub use run::{
 pub use run_change::{DrainReason, RunChange};
 pub use run_name::{friendly_name, name_from_seed};
 pub use secret::{SecretPut, SecretView};
-pub use spelling::{read_region, read_tier};
+pub use spelling::{UnknownWord, read_region, read_tier};
 pub use status::{AuthorityView, MachineView, MemberView, PreparationView, RenewalView, StatusView};
 pub use submit::{BatchAnswer, BatchItem, BatchSubmit, MissingBlobs, SubmitAnswer, SubmitRequest};
 pub use times::{Timestamp, format_wall};

@@ -1,5 +1,6 @@
 //! Types for runs, their elements and their attempts.
 
+use crate::spelling::UnknownWord;
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -72,18 +73,12 @@ impl fmt::Display for RunState {
 }
 
 impl FromStr for RunState {
-    type Err = String;
+    type Err = UnknownWord;
 
-    fn from_str(text: &str) -> Result<RunState, String> {
+    fn from_str(text: &str) -> Result<RunState, UnknownWord> {
         let found = RunState::ALL.into_iter().find(|state| state.to_string().eq_ignore_ascii_case(text));
-        found.ok_or_else(|| {
-            let known: Vec<String> = RunState::ALL.iter().map(RunState::to_string).collect();
-            format!(
-                "`{}` is not a run state; the states are {}",
-                text.chars().take(40).collect::<String>(),
-                known.join(", ")
-            )
-        })
+        let known = || RunState::ALL.iter().map(RunState::to_string).collect();
+        found.ok_or_else(|| UnknownWord::RunState { word: text.to_owned(), known: known() })
     }
 }
 

@@ -2,18 +2,24 @@
 
 use tidegate_scheduler::resources::Tier;
 
+/// A word that is none of those that a request may use.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnknownWord {
+    #[error("`{0:.40}` is not a tier; use `dedicated` or `low_priority`")]
+    Tier(String),
+    #[error("`{word:.40}` is not a run state; the states are {}", .known.join(", "))]
+    RunState { word: String, known: Vec<String> },
+}
+
 /// Reads a tier; `None` gives `dedicated`.
 ///
 /// # Errors
-/// A message for the client if there is no such tier.
-pub fn read_tier(word: Option<&str>) -> Result<Tier, String> {
+/// There is no such tier.
+pub fn read_tier(word: Option<&str>) -> Result<Tier, UnknownWord> {
     match word.map(|word| word.to_ascii_lowercase().replace(['-', ' '], "_")).as_deref() {
         None | Some("dedicated") => Ok(Tier::Dedicated),
         Some("low_priority" | "lowpriority") => Ok(Tier::LowPriority),
-        Some(other) => {
-            let other: String = other.chars().take(40).collect();
-            Err(format!("`{other}` is not a tier; use `dedicated` or `low_priority`"))
-        }
+        Some(other) => Err(UnknownWord::Tier(other.to_owned())),
     }
 }
 
@@ -35,7 +41,7 @@ mod tests {
         for word in ["low_priority", "LowPriority", "low-priority"] {
             assert_eq!(read_tier(Some(word)), Ok(Tier::LowPriority));
         }
-        assert!(read_tier(Some("spot")).unwrap_err().contains("low_priority"));
+        assert!(read_tier(Some("spot")).unwrap_err().to_string().contains("low_priority"));
         assert_eq!(read_region(Some("East US")), "eastus");
         assert_eq!(read_region(None), "local");
     }

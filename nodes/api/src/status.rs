@@ -80,27 +80,27 @@ pub struct PreparationView {
     pub addresses: Vec<String>,
 }
 
-/// The authority that issues the cluster's certificates.
+/// The CA that issues the cluster's certificates.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AuthorityView {
     /// SHA-256 of its certificate in hex, by which a client recognises the cluster: see `tidegate login`.
     pub fingerprint: String,
     /// The certificate in PEM, for HTTPS clients that are not part of Tidegate.
     pub certificate: String,
-    /// Present while the authority's key is replaced.
+    /// Present while the CA's key is replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renewal: Option<RenewalView>,
 }
 
-/// A renewal of the cluster's authority. Until it ends, the former authority is trusted too.
+/// A renewal of the cluster's CA. Until it ends, the former CA is trusted too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RenewalView {
-    /// Fingerprint of the former authority.
+    /// Fingerprint of the former CA.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<String>,
     /// Seconds until the renewal ends by itself; 0 if it only waits for missing members.
     pub ends_in_s: u64,
-    /// Members that have no certificate of the new authority yet; at most 20.
+    /// Members that have no certificate of the new CA yet; at most 20.
     pub missing: Vec<MemberView>,
     /// The number of all such members.
     pub missing_count: u64,

@@ -19,5 +19,5 @@ pub(crate) fn read(argument: &str) -> Result<JoinTokenText, CliError> {
         }
         text => text.to_owned(),
     };
-    JoinTokenText::decode(&text).map_err(|error| CliError::Usage(error.to_owned()))
+    JoinTokenText::decode(&text).map_err(|error| CliError::Usage(error.to_string()))
 }

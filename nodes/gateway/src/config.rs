@@ -61,11 +61,11 @@ impl GatewayConfig {
 pub struct HttpsConfig {
     /// Serve HTTPS on loopback too.
     pub on_loopback: bool,
-    /// The files of a certificate with its chain, and of its key, for clients that do not know the cluster's authority.
+    /// The files of a certificate with its chain, and of its key, for clients that do not know the cluster's CA.
     pub files: Option<(PathBuf, PathBuf)>,
     /// Host names for the cluster's certificate, besides those of the machine.
     pub names: Vec<String>,
-    /// The cluster's authority, if there is one before the controller starts. Without it, clients get no answer until then.
+    /// The cluster's CA, if there is one before the controller starts. Without it, clients get no answer until then.
     pub authority: Option<Arc<ClusterCa>>,
 }
 

@@ -35,7 +35,7 @@ pub(crate) async fn attend(
 ) {
     let was_started = Cell::new(false);
     let failure = match start(&app, (&caller, &permit), run.clone(), (node, fence), &mut client).await {
-        Err(detail) => Some(detail),
+        Err(error) => Some(error.to_string()),
         Ok(BulkStream { mut send, recv }) => {
             let pinging = async {
                 while to_client.ping().await {
@@ -76,6 +76,21 @@ async fn right_lost(app: &App, (caller, permit): (&Caller, &Permit), run: &(Stri
     }
 }
 
+/// Why a command was not started.
+#[derive(Debug, thiserror::Error)]
+enum NotStarted {
+    #[error("the first message must be JSON with the key `start`")]
+    NoText,
+    #[error("the first message must have the key `start`")]
+    NoStart,
+    #[error("the first message cannot be read: {0}")]
+    Unreadable(serde_json::Error),
+    #[error("{}", .0.detail)]
+    Refused(ApiError),
+    #[error(transparent)]
+    Node(#[from] tidegate_controller::NotEntered),
+}
+
 /// Waits for the client's first message, and carries it out.
 async fn start(
     app: &App,
@@ -83,7 +98,7 @@ async fn start(
     (workspace, run): (String, String),
     (node, fence): (NodeId, Fence),
     client: &mut SocketReader,
-) -> Result<BulkStream, String> {
+) -> Result<BulkStream, NotStarted> {
     let first = async {
         loop {
             match client.next().await {
@@ -93,17 +108,17 @@ async fn start(
         }
     };
     let Ok(Some(ClientMessage::Text(text))) = timeout(MAX_SILENCE, first).await else {
-        return Err("the first message must be JSON with the key `start`".to_owned());
+        return Err(NotStarted::NoText);
     };
     match serde_json::from_slice(&text) {
         Ok(ExecRequest::Start(start)) => {
             let enter = Act::EnterRun { workspace, run, program: program(&start).to_owned() };
-            permit.check().map_err(|problem| problem.0.detail)?;
-            app.authorise(caller, enter).await.map_err(|problem| problem.0.detail)?;
-            app.controller.enter(node, fence, order(start)).await.map_err(|error| error.to_string())
+            permit.check().map_err(NotStarted::Refused)?;
+            app.authorise(caller, enter).await.map_err(NotStarted::Refused)?;
+            Ok(app.controller.enter(node, fence, order(start)).await?)
         }
-        Ok(_) => Err("the first message must have the key `start`".to_owned()),
-        Err(error) => Err(format!("the first message cannot be read: {error}")),
+        Ok(_) => Err(NotStarted::NoStart),
+        Err(error) => Err(NotStarted::Unreadable(error)),
     }
 }
 

@@ -6,7 +6,7 @@ use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use std::fmt;
 use std::ops::Deref;
 use tidegate_admission::{AdmissionError, Cause};
-use tidegate_api::{Finding, Problem};
+use tidegate_api::{Finding, Problem, UnknownWord};
 use tidegate_controller::{BlobError, IncompleteHistory, InviteError, MachineError, SecretError, Stopping};
 use tidegate_scheduler::Refusal;
 use tidegate_spec::SpecError;
@@ -227,6 +227,12 @@ impl From<Refusal> for ApiError {
             Refusal::OtherSecretsKey => (409, "secrets-busy", "Another request stores the first secret"),
         };
         ApiError::new(status, word, title, refusal.to_string())
+    }
+}
+
+impl From<UnknownWord> for ApiError {
+    fn from(error: UnknownWord) -> ApiError {
+        bad_request(error.to_string())
     }
 }
 

@@ -68,8 +68,8 @@ impl GatewaySocket {
         let tls = match (self.is_secure(), &self.https.authority) {
             (false, _) => None,
             (true, None) => return Ok(()),
-            (true, Some(authority)) => {
-                let certificates = PortCertificates::open(self.https.clone(), self.address, authority);
+            (true, Some(ca)) => {
+                let certificates = PortCertificates::open(self.https.clone(), self.address, ca);
                 Some(certificates.map_err(io::Error::other)?.acceptor())
             }
         };
@@ -147,7 +147,7 @@ impl Gateway {
         }
         let (url, secure) = (socket.url(), socket.is_secure());
         let GatewaySocket { listener, address, https, startup_responder } = socket;
-        let authority = controller.watch_authority();
+        let ca = controller.watch_authority();
         let certificates = secure.then(|| PortCertificates::open(https, address, &controller.authority()));
         let certificates = certificates.transpose().map_err(io::Error::other)?;
         controller.set_environments(config.environments.clone());
@@ -177,7 +177,7 @@ impl Gateway {
                 .run(),
         };
         let handle = server.handle();
-        let renewal = certificates.map(|certificates| certificates.keep_valid(authority));
+        let renewal = certificates.map(|certificates| certificates.keep_valid(ca));
         let server = async move {
             let ended = match renewal {
                 Some(renewal) => tokio::select! { ended = server => ended, () = renewal => Ok(()) },

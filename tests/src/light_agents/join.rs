@@ -34,7 +34,7 @@ impl JoinedMachines {
             "servers": [cluster.url()],
         });
         let token: CreatedToken = post(&caller, "/tokens", &token)?;
-        let token = JoinTokenText::decode(&token.token).map_err(anyhow::Error::msg)?;
+        let token = JoinTokenText::decode(&token.token)?;
         let mut joined: Option<JoinedMachines> = None;
         for machine in 0..machines {
             let nodes = NODES_PER_MACHINE.min(count - machine * NODES_PER_MACHINE);

@@ -30,11 +30,11 @@ impl PortCertificates {
     pub(crate) fn open(
         config: HttpsConfig,
         listen: SocketAddr,
-        authority: &ClusterCa,
+        ca: &ClusterCa,
     ) -> Result<PortCertificates, TlsError> {
         let acceptor = WebAcceptor::new()?;
         let mut certificates = PortCertificates { acceptor, config, listen, issued: None, read: None };
-        certificates.issue(authority)?;
+        certificates.issue(ca)?;
         certificates.read_files()?;
         Ok(certificates)
     }
@@ -44,14 +44,14 @@ impl PortCertificates {
     }
 
     /// Replaces the certificates whenever that is due. Runs as long as the server.
-    pub(crate) async fn keep_valid(mut self, mut authority: watch::Receiver<Arc<ClusterCa>>) {
+    pub(crate) async fn keep_valid(mut self, mut ca: watch::Receiver<Arc<ClusterCa>>) {
         loop {
             // A time-out is no error: it repeats the checks.
-            if let Ok(Err(_)) = timeout(CHECK_EVERY, authority.changed()).await {
+            if let Ok(Err(_)) = timeout(CHECK_EVERY, ca.changed()).await {
                 // The controller has stopped, and the server ends by itself.
                 return std::future::pending().await;
             }
-            let present = authority.borrow_and_update().clone();
+            let present = ca.borrow_and_update().clone();
             if let Err(error) = self.issue(&present) {
                 tracing::error!(%error, "the certificate for HTTPS cannot be renewed; the present one stays in use");
             }
@@ -61,13 +61,13 @@ impl PortCertificates {
         }
     }
 
-    fn issue(&mut self, authority: &ClusterCa) -> Result<(), TlsError> {
+    fn issue(&mut self, ca: &ClusterCa) -> Result<(), TlsError> {
         let names = machine::names(self.listen, &self.config.names);
         let is_current = |(identity, known): &(WebIdentity, Vec<String>)| {
-            *known == names && !identity.is_due(authority, SystemTime::now())
+            *known == names && !identity.is_due(ca, SystemTime::now())
         };
         if !self.issued.as_ref().is_some_and(is_current) {
-            let identity = authority.issue_web(&names)?;
+            let identity = ca.issue_web(&names)?;
             self.acceptor.set_cluster(&identity);
             self.issued = Some((identity, names));
         }

@@ -22,11 +22,11 @@ pub(crate) async fn store<T>(
     subject: &str,
     make: impl AsyncFn(String) -> ApiResult<(ClientCommand, T)>,
 ) -> ApiResult<T> {
-    let (authority, today) = (app.controller.authority(), wall().0 / DAY_MICROS);
+    let (ca, today) = (app.controller.authority(), wall().0 / DAY_MICROS);
     // The first request may have come yesterday, or to a controller whose clock is ahead.
     for day in [today, today.saturating_sub(1), today + 1] {
         let seed = [&key.request().0[..], format!("{day} {} {subject}", caller.user()).as_bytes()].concat();
-        let (command, made) = make(authority.token_secret(&seed).to_text()).await?;
+        let (command, made) = make(ca.token_secret(&seed).to_text()).await?;
         match app.controller.ask_leader(Some(key.request()), command.requested_by(caller.requester())).await {
             Ok(_) => return Ok(made),
             Err(Refusal::KeyReused) => {}

@@ -1,4 +1,4 @@
-//! Renews the key of the cluster's certificate authority.
+//! Renews the key of the cluster's CA.
 
 use crate::app::App;
 use crate::caller::Caller;
@@ -19,12 +19,12 @@ const MAX_LISTED: usize = 20;
 /// How long the answer waits for this controller to use what was agreed on.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Begins to replace the key of the cluster's certificate authority.
+/// Begins to replace the key of the cluster's CA.
 ///
-/// All members get new certificates while everything runs. Until the renewal ends, the former authority is trusted too. It ends
+/// All members get new certificates while everything runs. Until the renewal ends, the former CA is trusted too. It ends
 /// by itself after a week, or later when all members have new certificates. If a renewal is in progress, this changes nothing.
 #[utoipa::path(operation_id = "renew_authority", tag = "controllers", responses(
-    (status = 200, description = "The new authority, and who still lacks a certificate of it", body = AuthorityView),
+    (status = 200, description = "The new CA, and who still lacks a certificate of it", body = AuthorityView),
 ))]
 #[post("/api/v1/authority/renew")]
 pub(crate) async fn renew(app: web::Data<App>, caller: Caller) -> ApiResult {
@@ -32,12 +32,12 @@ pub(crate) async fn renew(app: web::Data<App>, caller: Caller) -> ApiResult {
     answer(&app).await
 }
 
-/// Ends the renewal of the cluster's certificate authority now.
+/// Ends the renewal of the cluster's CA now.
 ///
-/// The former authority is no longer trusted. Machines and controllers that still lack a new certificate must join again, and
-/// clients that know only the former authority must log in again. If no renewal is in progress, this changes nothing.
+/// The former CA is no longer trusted. Machines and controllers that still lack a new certificate must join again, and
+/// clients that know only the former CA must log in again. If no renewal is in progress, this changes nothing.
 #[utoipa::path(operation_id = "end_authority_renewal", tag = "controllers", responses(
-    (status = 200, description = "The authority", body = AuthorityView),
+    (status = 200, description = "The CA", body = AuthorityView),
 ))]
 #[post("/api/v1/authority/end-renewal")]
 pub(crate) async fn end_renewal(app: web::Data<App>, caller: Caller) -> ApiResult {
@@ -47,13 +47,13 @@ pub(crate) async fn end_renewal(app: web::Data<App>, caller: Caller) -> ApiResul
 
 async fn answer(app: &App) -> ApiResult {
     let agreed = app.read(|core| {
-        let authority = core.state().authority();
-        (authority.renewal().map(|renewal| renewal.new.id), authority.present())
+        let ca = core.state().authority();
+        (ca.renewal().map(|renewal| renewal.new.id), ca.present())
     });
     let agreed = agreed.await?;
     let mut held = app.controller.watch_authority();
-    let follows = held.wait_for(|authority| {
-        let (own, is_renewing) = (authority.fingerprint().0, authority.former().is_some());
+    let follows = held.wait_for(|ca| {
+        let (own, is_renewing) = (ca.fingerprint().0, ca.former().is_some());
         match agreed {
             (Some(new), _) => own == new.0,
             (None, Some(present)) => own == present.0 && !is_renewing,
@@ -68,12 +68,12 @@ async fn answer(app: &App) -> ApiResult {
 }
 
 pub(super) async fn view(app: &App) -> Result<AuthorityView, ApiError> {
-    let authority = app.controller.authority();
-    let held = authority.clone();
+    let ca = app.controller.authority();
+    let held = ca.clone();
     let renewal = app.read(move |core| Some(renewal_view(core, core.state().authority().renewal()?, &held)));
     Ok(AuthorityView {
-        fingerprint: authority.fingerprint().to_string(),
-        certificate: authority.cert().pem().to_owned(),
+        fingerprint: ca.fingerprint().to_string(),
+        certificate: ca.cert().pem().to_owned(),
         renewal: renewal.await?,
     })
 }

@@ -38,7 +38,7 @@ pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
 /// Invites a controller to the cluster. Returns its join bundle.
 ///
 /// The bundle is secret and cannot be read again: it contains the new controller's key and the key of the cluster's
-/// certificate authority. Install it in an empty data folder and start a controller there. If the bundle is not used,
+/// CA. Install it in an empty data folder and start a controller there. If the bundle is not used,
 /// remove the controller by its number.
 #[utoipa::path(tag = "controllers", request_body = Invite, responses(
     (status = 201, description = "The join bundle, which must be kept secret", body = Value),

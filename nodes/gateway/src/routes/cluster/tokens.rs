@@ -76,7 +76,7 @@ pub(crate) async fn create(
         let secret = *Digest::of(secret.as_bytes()).as_bytes();
         let authority = app.controller.authority_fingerprint();
         let text = JoinTokenText { servers: servers.clone(), authority, secret };
-        let text = text.encode().map_err(|error| wrong("servers", error))?;
+        let text = text.encode().map_err(|error| wrong("servers", &error.to_string()))?;
         let id = ContentId::from(Digest::of(&secret));
         // A request that is repeated must be the same command.
         let earlier = app.read(move |core| Some(core.state().machines().token(&id)?.expires)).await?;

@@ -83,7 +83,7 @@ pub(crate) async fn put(
             None => return Err(unknown_family(&app, &family)),
         },
     };
-    let tier = read_tier(tier.as_deref()).map_err(|error| bad(error).at("tier"))?;
+    let tier = read_tier(tier.as_deref()).map_err(|error| bad(error.to_string()).at("tier"))?;
     let granted = match (limit, allowance) {
         (Some(_), Some(_)) => {
             return Err(bad("use either `limit` or `allowance`, not both".to_owned()).at("limit"));

@@ -40,7 +40,7 @@ pub(crate) async fn elements(
     query: web::Query<ElementListQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let state = query.state.as_deref().map(RunState::from_str).transpose().map_err(problem::bad_request)?;
+    let state = query.state.as_deref().map(RunState::from_str).transpose()?;
     let from = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0);
     let from = u32::try_from(from).map_err(|_| problem::bad_request("the cursor is not one of this list"))?;
     let limit = query.limit.unwrap_or(100).clamp(1, 1000);

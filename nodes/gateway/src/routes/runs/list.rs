@@ -70,7 +70,7 @@ impl RunListQuery {
 /// The states in a list with commas.
 fn states(text: &str) -> Result<Vec<RunState>, ApiError> {
     let states = text.split(',').map(|state| RunState::from_str(state.trim()));
-    states.collect::<Result<_, _>>().map_err(|error| problem::bad_request(error).at("state"))
+    states.collect::<Result<_, _>>().map_err(|error| ApiError::from(error).at("state"))
 }
 
 /// The earliest submission: a time, or a span before now.

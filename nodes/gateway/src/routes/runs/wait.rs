@@ -77,7 +77,7 @@ pub(crate) async fn wait(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let (workspace, name) = (scope.name(), name.into_inner());
-    let known = options.state.as_deref().map(RunState::from_str).transpose().map_err(problem::bad_request)?;
+    let known = options.state.as_deref().map(RunState::from_str).transpose()?;
     let (run, first) = live_view::status(&app, workspace.clone(), name.clone()).await?;
     // Created before the status is read again, so that no change is missed.
     let mut watcher = RunWatcher::new(&app.controller, run);
