@@ -62,6 +62,7 @@
 //! Every later version reads the log and the snapshots of earlier ones; [`stored`] says how their types may change.
 
 pub mod access;
+pub mod action;
 pub mod allowance;
 pub mod asset;
 pub mod authority;

@@ -1,8 +1,10 @@
-//! Why a client's command is refused. Each message says what is wrong and what to do.
+//! Why a client's command is refused. Each message says what is wrong, and ends with its [`Refusal::hint`].
+
+mod hint;
 
 use crate::access::AccessRole;
 use crate::asset::{AssetKey, AssetKind};
-use crate::ids::{ControllerId, DEFAULT_WORKSPACE, NodeId, RunId};
+use crate::ids::{ControllerId, NodeId, RunId};
 use crate::resources::Tier;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -11,53 +13,52 @@ use thiserror::Error;
 /// A refusal of a client's command. Nothing was changed, except perhaps after [`Refusal::Uncertain`].
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum Refusal {
-    #[error("this controller is not the leader; ask another one")]
+    #[error("this controller is not the leader{hint}", hint = self.ending())]
     NotLeader,
     #[error(
-        "the leader changed before this request was confirmed, so it may or may not have been carried out; repeat it \
-         with the same key"
+        "the leader changed before this request was confirmed, so it may or may not have been carried out{hint}",
+        hint = self.ending()
     )]
     Uncertain,
     #[error(
-        "this request uses a setting that needs a newer release on every controller; `tidegate controller list` shows \
-         which run an older one: upgrade them, then try again"
+        "this request uses a setting that needs a newer release on every controller{hint}",
+        hint = self.ending()
     )]
     NotUpgraded,
-    #[error("this idempotency key was used for another request in the last 24 hours; choose a new one")]
+    #[error(
+        "this idempotency key was used for another request in the last 24 hours{hint}",
+        hint = self.ending()
+    )]
     KeyReused,
-    #[error("no controller {0} in this cluster; `tidegate controller list` shows them")]
+    #[error("no controller {0} in this cluster{hint}", hint = self.ending())]
     UnknownController(ControllerId),
-    #[error("controller {0} is the last voter; add another voter first")]
+    #[error("controller {0} is the last voter{hint}", hint = self.ending())]
     LastVoter(ControllerId),
     #[error("no new work is accepted: {0}")]
     Unavailable(String),
-    #[error("run {name} exists with another specification; choose another name, or leave the name out")]
+    #[error("run {name} exists with another specification{hint}", hint = self.ending())]
     NameConflict { name: String, run: RunId },
-    #[error("no run named {0} in this workspace; `tidegate run list` shows the runs")]
+    #[error("no run named {0} in this workspace{hint}", hint = self.ending())]
     UnknownRun(String),
     #[error("run {name} has {count} elements, numbered from 0; there is no element {element}")]
     UnknownElement { name: String, element: u32, count: u32 },
-    #[error(
-        "no pool named {0} in this workspace; `tidegate pool list` shows the pools, `tidegate pool apply FILE` makes one"
-    )]
+    #[error("no pool named {0} in this workspace{hint}", hint = self.ending())]
     UnknownPool(String),
-    #[error(
-        "the run names no `compute` and this workspace has no pool; make one with `tidegate pool apply FILE`"
-    )]
+    #[error("the run names no `compute` and this workspace has no pool{hint}", hint = self.ending())]
     NoPool,
-    #[error("no {tier} VM size offers {}; ask for less, or name a `compute`", asked(.need))]
+    #[error("no {tier} VM size offers {}{hint}", asked(.need), hint = self.ending())]
     NoSize { need: String, tier: Tier },
-    #[error("node {0} does not exist or is not ready; `tidegate node list` shows the nodes")]
+    #[error("node {0} does not exist or is not ready{hint}", hint = self.ending())]
     UnknownNode(NodeId),
-    #[error("pool {0} is being deleted, or is gone; choose another one")]
+    #[error("pool {0} is being deleted, or is gone{hint}", hint = self.ending())]
     PoolDeleting(String),
-    #[error("pool {pool} has {runs} runs that have not ended; cancel them first, or delete with --force")]
+    #[error("pool {pool} has {runs} runs that have not ended{hint}", hint = self.ending())]
     PoolInUse { pool: String, runs: u64 },
     #[error(
-        "the run needs {}; nodes of pool {pool} have {}; name another pool, or use `compute: serverless`, which chooses a VM \
-         size",
+        "the run needs {}; nodes of pool {pool} have {}{hint}",
         lacking(.need, .capacity).0,
-        lacking(.need, .capacity).1
+        lacking(.need, .capacity).1,
+        hint = self.ending()
     )]
     NeverFits { pool: String, size: String, need: String, capacity: String },
     #[error("run {run}: {reason}")]
@@ -73,75 +74,50 @@ pub enum Refusal {
     )]
     BadName { what: Cow<'static, str>, name: String },
     #[error(
-        "workspace {workspace} has {open} runs that have not ended, of {limit} allowed; wait for some to end, or cancel them"
+        "workspace {workspace} has {open} runs that have not ended, of {limit} allowed{hint}",
+        hint = self.ending()
     )]
     TooManyRuns { workspace: String, open: u32, limit: u32 },
-    #[error(
-        "run {run} depends on run {after}, which did not end as required; if {after} failed or was cancelled, retry it \
-         first; if it completed, submit the job without this dependency"
-    )]
+    #[error("run {run} depends on run {after}, which did not end as required{hint}", hint = self.ending())]
     PrerequisiteNotMet { run: String, after: String },
     #[error("run {0} has nothing to retry: none of its elements failed or was cancelled")]
     NothingToRetry(String),
     #[error("run {0} has ended already")]
     AlreadyEnded(String),
-    #[error(
-        "run {0} has not ended; cancel it with `tidegate run cancel {0}`, and delete it when it has ended"
-    )]
+    #[error("run {0} has not ended{hint}", hint = self.ending())]
     NotEnded(String),
-    #[error("run {by} needs run {run}, and has not ended; wait for {by} to end, or cancel it")]
+    #[error("run {by} needs run {run}, and has not ended{hint}", hint = self.ending())]
     StillNeeded { run: String, by: String },
-    #[error(
-        "node {node} is drained with its pool; `tidegate pool resume {pool}` lets runs start there again"
-    )]
+    #[error("node {node} is drained with its pool{hint}", hint = self.ending())]
     PoolDrained { node: NodeId, pool: String },
-    #[error(
-        "no secret named {name} in workspace {workspace}; `tidegate secret list` shows them, and `tidegate secret set {name}` \
-         stores one"
-    )]
+    #[error("no secret named {name} in workspace {workspace}{hint}", hint = self.ending())]
     UnknownSecret { workspace: String, name: String },
-    #[error(
-        "no environment {name} in workspace {workspace}; `tidegate environment list` shows them, and `tidegate environment apply \
-         FILE` adds one"
-    )]
+    #[error("no environment {name} in workspace {workspace}{hint}", hint = self.ending())]
     UnknownEnvironment {
         workspace: String,
         /// With the version, if one was asked for.
         name: String,
     },
     #[error(
-        "environment {name}:{version} exists with another definition, and a version never changes; leave the version out to get \
-         the next one"
+        "environment {name}:{version} exists with another definition, and a version never changes{hint}",
+        hint = self.ending()
     )]
     EnvironmentExists { name: String, version: String },
-    #[error("another request has just stored the key of all secrets; try again")]
+    #[error("another request has just stored the key of all secrets{hint}", hint = self.ending())]
     OtherSecretsKey,
-    #[error(
-        "this join token is unknown, used up or expired; `tidegate token create` on a controller makes another"
-    )]
+    #[error("this join token is unknown, used up or expired{hint}", hint = self.ending())]
     BadJoinToken,
-    #[error("this join token is for {admits}; `tidegate token create --for {wanted}` makes the other kind")]
+    #[error("this join token is for {admits}{hint}", hint = self.ending())]
     OtherJoinToken { admits: Cow<'static, str>, wanted: Cow<'static, str> },
-    #[error(
-        "machine {machine} has {has}; a node of pool {pool} offers {needs}; join another pool, with a token from `tidegate token \
-         create --for worker --pool NAME`"
-    )]
+    #[error("machine {machine} has {has}; a node of pool {pool} offers {needs}{hint}", hint = self.ending())]
     MachineTooSmall { machine: String, pool: String, has: String, needs: String },
-    #[error(
-        "another machine named {0} is connected; give this one a name of its own with `--name`, or remove the other with \
-         `tidegate node revoke`"
-    )]
+    #[error("another machine named {0} is connected{hint}", hint = self.ending())]
     MachineConnected(String),
-    #[error("node {0} is not a machine that joined; use `tidegate node drain`, or change its pool")]
+    #[error("node {0} is not a machine that joined{hint}", hint = self.ending())]
     NotAMachine(NodeId),
-    #[error("node {0} is a machine that joined, and no provider can evict it; use `tidegate node drain`")]
+    #[error("node {0} is a machine that joined, and no provider can evict it{hint}", hint = self.ending())]
     NotEvictable(NodeId),
-    #[error(
-        "user {user} needs the role `{role}` {}; an owner gives it with `tidegate user grant {user} {role}{}`{}",
-        place(.workspace.as_deref()),
-        option(.workspace.as_deref()),
-        other_workspace(.workspace.as_deref())
-    )]
+    #[error("user {user} needs the role `{role}` {}{hint}", place(.workspace.as_deref()), hint = self.ending())]
     NotAllowed {
         user: String,
         role: AccessRole,
@@ -157,25 +133,23 @@ pub enum Refusal {
          can enter it"
     )]
     NotYoursToEnter { run: String, owner: String },
-    #[error("user {0} exists already; `tidegate user token {0}` makes a new token for it")]
+    #[error("user {0} exists already{hint}", hint = self.ending())]
     UserExists(String),
-    #[error("no user named {0}; `tidegate user list` shows them")]
+    #[error("no user named {0}{hint}", hint = self.ending())]
     UnknownUser(String),
-    #[error("another user has this token; try again, and a new one is made")]
+    #[error("another user has this token{hint}", hint = self.ending())]
     TokenInUse,
-    #[error(
-        "the cluster would have no owner without {0}; make another one first, with `tidegate user create NAME --role owner`"
-    )]
+    #[error("the cluster would have no owner without {0}{hint}", hint = self.ending())]
     LastOwner(String),
-    #[error("the cluster's authority is being renewed already; `tidegate status` shows how far that is")]
+    #[error("the cluster's authority is being renewed already{hint}", hint = self.ending())]
     AuthorityRenewing,
-    #[error("controller {0} is just storing the new authority; try again in a few seconds")]
+    #[error("controller {0} is just storing the new authority{hint}", hint = self.ending())]
     AuthorityNotStored(ControllerId),
     #[error(
         "`{0}` cannot be the name of a Unix user: use letters, digits and `-_.@\\+$`, and begin with a letter, a digit or `_`"
     )]
     BadUnixUser(String),
-    #[error("no {kind} {name} in workspace {workspace}; `tidegate {kind} list` shows them")]
+    #[error("no {kind} {name} in workspace {workspace}{hint}", hint = self.ending())]
     UnknownAsset {
         kind: AssetKind,
         workspace: String,
@@ -183,13 +157,13 @@ pub enum Refusal {
         name: String,
     },
     #[error(
-        "{kind} {name}:{version} exists with another definition, and a version never changes; leave the version out to get \
-         the next one"
+        "{kind} {name}:{version} exists with another definition, and a version never changes{hint}",
+        hint = self.ending()
     )]
     AssetExists { kind: AssetKind, name: String, version: String },
-    #[error("{kind} {name} exists already; choose another name")]
+    #[error("{kind} {name} exists already{hint}", hint = self.ending())]
     AssetNameTaken { kind: AssetKind, name: String },
-    #[error("{kind} {name} has changed since it was read; read it again, then repeat the change")]
+    #[error("{kind} {name} has changed since it was read{hint}", hint = self.ending())]
     AssetChanged { kind: AssetKind, name: String },
 }
 
@@ -225,19 +199,6 @@ pub(crate) fn check_limit(what: impl Into<Cow<'static, str>>, is: u64, limit: u6
 /// Where a role is needed.
 fn place(workspace: Option<&str>) -> String {
     workspace.map_or_else(|| "for the whole cluster".to_owned(), |name| format!("in workspace {name}"))
-}
-
-/// The option of the command that gives the role.
-fn option(workspace: Option<&str>) -> String {
-    workspace.map(|name| format!(" --in {name}")).unwrap_or_default()
-}
-
-/// How to name another workspace, if the request has probably named none.
-fn other_workspace(workspace: Option<&str>) -> &'static str {
-    match workspace {
-        Some(DEFAULT_WORKSPACE) => "; if you mean another workspace, name it with `--workspace`",
-        _ => "",
-    }
 }
 
 /// The parts of an amount such as `0 vCPU, 0 MiB, 1 GPU` that are not 0.

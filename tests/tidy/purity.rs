@@ -51,6 +51,21 @@ fn the_core_is_pure() {
     );
 }
 
+#[test]
+fn one_file_of_the_core_knows_the_command_line() {
+    let mut offenders = Vec::new();
+    let files = tree::files(".rs").into_iter().filter(|file| file.path.starts_with("scheduler/src/"));
+    for file in files.filter(|file| file.path != "scheduler/src/action.rs") {
+        let commands = file.code().filter(|(_, text)| text.contains("tidegate "));
+        offenders.extend(commands.map(|(line, text)| format!("{}:{line}: {}", file.path, text.trim())));
+    }
+    refuse(
+        "shell commands stand only in scheduler/src/action.rs",
+        "Add a `UserAction` there, and give it in a `Hint`.",
+        &offenders,
+    );
+}
+
 /// Raft, QUIC, TLS, actor and SQLite types are named only in the crates listed here. `nodes/cli` is listed for actix
 /// because it starts the runtime.
 #[test]

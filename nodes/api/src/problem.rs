@@ -18,6 +18,13 @@ pub struct Problem {
     pub status: u16,
     /// What went wrong in this request, and what to do.
     pub detail: String,
+    /// What to do, if there is advice. `detail` ends with a semicolon and this text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+    /// The step that the hint asks for, as an object. The key `kind` names it; later releases add kinds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub action: Option<serde_json::Value>,
     /// Dotted path of the wrong key in the request's body. Absent if no single key is wrong.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
@@ -46,6 +53,8 @@ impl Problem {
             title: title.into(),
             status,
             detail: detail.into(),
+            hint: None,
+            action: None,
             key: None,
             findings: Vec::new(),
         }

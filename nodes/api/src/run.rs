@@ -386,6 +386,13 @@ pub struct RunStatus {
 pub struct Reason {
     /// The reason as a sentence, with a remedy if there is one.
     pub text: String,
+    /// What to do, if there is advice. `text` ends with a semicolon and this text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+    /// The step that the hint asks for, as an object. The key `kind` names it; later releases add kinds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub action: Option<serde_json::Value>,
     /// The reason as an object. The key `reason` names the kind.
     pub details: serde_json::Value,
 }

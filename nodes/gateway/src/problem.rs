@@ -9,7 +9,8 @@ use tidegate_admission::{AdmissionError, Cause};
 use tidegate_api::{Finding, Problem, UnknownWord};
 use tidegate_controller::{BlobError, IncompleteHistory, InviteError, MachineError, SecretError, Stopping};
 use tidegate_scheduler::Refusal;
-use tidegate_spec::SpecError;
+use tidegate_scheduler::action::Hint;
+use tidegate_spec::{SpecError, hide_passwords};
 use tidegate_store::{HistoryError, StoreError};
 
 const NOT_LEADER: &str = "not-leader";
@@ -23,17 +24,30 @@ pub(crate) type ApiResult<T = HttpResponse> = Result<T, ApiError>;
 
 /// A problem document as an error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ApiError(pub(crate) Problem);
+pub(crate) struct ApiError(pub(crate) Box<Problem>);
 
 impl ApiError {
     pub(crate) fn new(status: u16, word: &str, title: &str, detail: impl Into<String>) -> ApiError {
-        ApiError(Problem::new(status, word, title, tidegate_spec::hide_passwords(&detail.into())))
+        ApiError(Problem::new(status, word, title, hide_passwords(&detail.into())).into())
     }
 
     /// Adds the dotted path of the wrong key in the request's body.
     #[must_use]
     pub(crate) fn at(self, key: impl Into<String>) -> ApiError {
-        ApiError(self.0.at(key))
+        ApiError(self.0.at(key).into())
+    }
+
+    /// Adds advice. Clients that know no `hint` find it at the end of `detail`.
+    #[must_use]
+    pub(crate) fn hinted(mut self, hint: Hint) -> ApiError {
+        self.0.detail = format!("{}; {}", self.detail, hide_passwords(&hint.text));
+        self.with_hint_fields(hint)
+    }
+
+    fn with_hint_fields(mut self, Hint { text, action }: Hint) -> ApiError {
+        self.0.hint = Some(hide_passwords(&text).into_owned());
+        self.0.action = action.map(|action| serde_json::json!(action));
+        self
     }
 }
 
@@ -108,15 +122,19 @@ pub(crate) fn no_leader(detail: impl fmt::Display) -> ApiError {
 
 /// 503: too many requests are in progress. Nothing was changed.
 pub(crate) fn crowded(detail: impl fmt::Display) -> ApiError {
-    let detail = format!("{detail}; use another controller, or try again when some of them have ended");
-    ApiError::new(503, "crowded", "Too many requests are under way", detail)
+    ApiError::new(503, "crowded", "Too many requests are under way", detail.to_string())
+        .hinted(Hint::plain("use another controller, or try again when some of them have ended"))
 }
 
 /// 503: the controller is starting. Nothing was changed.
 pub(crate) fn starting() -> ApiError {
-    let detail =
-        "this controller is still loading its stored state; try again later, or use another controller";
-    ApiError::new(503, "starting", "The controller is starting", detail)
+    ApiError::new(
+        503,
+        "starting",
+        "The controller is starting",
+        "this controller is still loading its stored state",
+    )
+    .hinted(Hint::plain("try again later, or use another controller"))
 }
 
 /// 503: the controller is stopping. Nothing was changed.
@@ -152,8 +170,8 @@ pub(crate) fn is_elsewhere(problem: &Problem) -> bool {
 /// 500: an internal error. It is logged, and its text is sent to the client.
 pub(crate) fn internal(detail: impl fmt::Display) -> ApiError {
     tracing::error!(%detail, "a request failed");
-    let detail = format!("{detail}; see the server's log for details");
-    ApiError::new(500, "internal", "The server failed", detail)
+    ApiError::new(500, "internal", "The server failed", detail.to_string())
+        .hinted(Hint::plain("see the server's log for details"))
 }
 
 impl From<Refusal> for ApiError {
@@ -226,7 +244,10 @@ impl From<Refusal> for ApiError {
             }
             Refusal::OtherSecretsKey => (409, "secrets-busy", "Another request stores the first secret"),
         };
-        ApiError::new(status, word, title, refusal.to_string())
+        refusal
+            .hint()
+            .into_iter()
+            .fold(ApiError::new(status, word, title, refusal.to_string()), ApiError::with_hint_fields)
     }
 }
 
@@ -376,7 +397,7 @@ pub(crate) fn bad_spec(prefix: &str, errors: &[SpecError]) -> ApiError {
     let mut problem = Problem::new(422, word, title, detail);
     problem.key = findings.first().and_then(|finding| finding.key.clone());
     problem.findings = findings;
-    ApiError(problem)
+    ApiError(problem.into())
 }
 
 #[cfg(test)]
@@ -391,6 +412,11 @@ mod tests {
         let json = serde_json::json!(problem.at("job.compute").0);
         assert_eq!(json["type"], "urn:tidegate:problem:unknown-pool");
         assert_eq!(json["key"], "job.compute");
+        assert_eq!(
+            json["detail"],
+            format!("no pool named big in this workspace; {}", json["hint"].as_str().unwrap())
+        );
+        assert_eq!(json["action"], serde_json::json!({"kind": "apply", "of": "pool"}));
         assert!(json.get("findings").is_none());
     }
 

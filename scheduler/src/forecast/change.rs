@@ -1,7 +1,8 @@
 //! Changes that would start a run: as values, as the requests that make them, and in the words that a user
-//! types and reads.
+//! reads.
 
 use super::wording::{amount, count};
+use crate::action::{NewQuota, UserAction};
 use crate::command::{
     After, ClientCommand, PoolSettings, QuotaKey, RunLimits, RunSelector, Scheduling, Submit,
 };
@@ -10,13 +11,12 @@ use crate::ids::RunId;
 use crate::job::Job;
 use crate::policy::{Gang, Topology};
 use crate::resources::{Need, Resources};
+use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::quota::Allowance;
 use crate::state::runs::{Band, Run};
-use crate::state::{DEFAULT_WORKSPACE, State};
 use serde::{Deserialize, Serialize};
-use std::borrow::Cow;
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 /// One change that would help to start a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,9 +89,6 @@ fn free_name(state: &State, run: &Run) -> String {
     names.find(|name| state.find_run(workspace, name).is_none()).unwrap_or_default()
 }
 
-/// Stands for the command with which a run is about to be submitted: a client that knows it puts it there.
-pub const SUBMIT: &str = "tidegate submit FILE";
-
 impl Change {
     /// The requests that make this change, in order; none for a change that only takes time.
     pub fn requests(&self, state: &State, run: RunId) -> Vec<ClientCommand> {
@@ -129,28 +126,30 @@ impl Change {
         }
     }
 
-    /// The commands that a user types for it; `submitted` tells whether the run is in the queue already.
-    pub fn commands(&self, state: &State, run: &Run, submitted: bool) -> Vec<String> {
-        let there = match state.workspace_name(run.workspace) {
-            DEFAULT_WORKSPACE => String::new(),
-            workspace => format!(" --workspace {workspace}"),
-        };
-        match self {
-            Change::Quota { key, allowance, .. } => vec![quota_command(key, allowance)],
+    /// The steps that a user takes for it; `submitted` tells whether the run is in the queue already.
+    pub fn actions(&self, state: &State, run: &Run, submitted: bool) -> Vec<UserAction> {
+        match self.clone() {
+            Change::Quota { key, allowance, .. } => vec![set_quota(key, allowance)],
             Change::MaxInstances { pool, max_instances } => {
-                vec![format!("tidegate pool apply --name {pool} --set max_instances={max_instances}{there}")]
+                vec![UserAction::SetMaxInstances { pool, max_instances }]
             }
             Change::MaxRunning { workspace, max_running } => {
-                vec![format!("tidegate workspace set {workspace} --max-running {max_running}")]
+                vec![UserAction::SetMaxRunning { workspace, max_running }]
             }
             Change::Instead(instead) if submitted => {
-                let (before, name, options) = (&run.name, free_name(state, run), instead.options(state, run));
-                let again = format!("tidegate submit --like {before} --name {name}{options}{there}");
-                vec![format!("tidegate run cancel {before}{there}"), again]
+                let (like, name, set) =
+                    (run.name.to_string(), free_name(state, run), instead.settings(state, run));
+                vec![UserAction::CancelRun { run: like.clone() }, UserAction::SubmitLike { like, name, set }]
             }
-            Change::Instead(instead) => vec![format!("{SUBMIT}{}", instead.options(state, run))],
+            Change::Instead(instead) => vec![UserAction::Submit { set: instead.settings(state, run) }],
             Change::Wait { .. } => Vec::new(),
         }
+    }
+
+    /// The same as shell commands.
+    pub fn commands(&self, state: &State, run: &Run, submitted: bool) -> Vec<String> {
+        let workspace = state.workspace_name(run.workspace);
+        self.actions(state, run, submitted).iter().map(|action| action.command_in(workspace)).collect()
     }
 }
 
@@ -195,12 +194,11 @@ impl Resubmission {
         }
     }
 
-    /// The `--set` options for everything that differs.
-    fn options(&self, state: &State, run: &Run) -> String {
-        let mut options = String::new();
-        let mut set = |key: &str, value: &dyn fmt::Display| {
-            let _ = write!(options, " --set {key}={value}");
-        };
+    /// The keys of the job that differ, with their values.
+    fn settings(&self, state: &State, run: &Run) -> Vec<(String, String)> {
+        let mut settings = Vec::new();
+        let mut set =
+            |key: &str, value: &dyn fmt::Display| settings.push((key.to_owned(), value.to_string()));
         if let Some(pool) = &self.pool {
             set("compute", pool);
             if state.pool(run.pool).is_some_and(Pool::is_serverless) {
@@ -228,7 +226,7 @@ impl Resubmission {
         if self.any_domain {
             set("tidegate.topology", &"any");
         }
-        options
+        settings
     }
 }
 
@@ -241,49 +239,16 @@ fn band(priority: u8) -> &'static str {
     }
 }
 
-/// Quotes a word for a shell, if necessary: some names of VM families have spaces.
-pub fn quoted(word: &str) -> Cow<'_, str> {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:=,".contains(letter);
-    match word.chars().all(is_plain) {
-        true => Cow::Borrowed(word),
-        false => Cow::Owned(format!("'{}'", word.replace('\'', r"'\''"))),
-    }
-}
-
 /// The command that sets this allowance.
 pub fn quota_command(key: &QuotaKey, allowance: &Allowance) -> String {
-    let mut command = format!("tidegate quota set {}", quoted(key.family.as_deref().unwrap_or("all")));
-    let plain = match key.workspace {
-        None => Allowance::limited(allowance.nominal),
-        Some(_) => Allowance::capped(allowance.borrowing_limit.unwrap_or(0)),
-    };
-    if *allowance == plain {
-        let _ = write!(command, " {}", allowance.most().unwrap_or(0));
-    } else {
-        if allowance.nominal > 0 || allowance.budget.is_none() {
-            let _ = write!(command, " --nominal {}", allowance.nominal);
-        }
-        let amounts = [("borrowing", allowance.borrowing_limit), ("lending", allowance.lending_limit)];
-        for (what, amount) in amounts {
-            if let Some(amount) = amount {
-                let _ = write!(command, " --{what}-limit {amount}");
-            }
-        }
-        if allowance.weight != 1 {
-            let _ = write!(command, " --weight {}", allowance.weight);
-        }
-        if let Some(budget) = allowance.budget {
-            let _ = write!(command, " --budget {}/{}", budget.vcpu_hours, budget.period);
-        }
-    }
-    let _ = write!(command, " --tier {} --region {}", key.tier, key.region);
-    if let Some(workspace) = &key.workspace {
-        let _ = write!(command, " --for-workspace {workspace}");
-    }
-    if let Some(team) = &key.team {
-        let _ = write!(command, " --for-team {team}");
-    }
-    command
+    set_quota(key.clone(), *allowance).to_string()
+}
+
+fn set_quota(
+    QuotaKey { region, family, tier, workspace, team }: QuotaKey,
+    allowance: Allowance,
+) -> UserAction {
+    UserAction::SetQuota(Box::new(NewQuota { region, family, tier, workspace, team, allowance }))
 }
 
 impl fmt::Display for Change {

@@ -24,10 +24,11 @@ mod suggest;
 mod wording;
 mod workspace_view;
 
+pub use crate::action::{SUBMIT, in_workspace, quoted};
 pub use advice::{Advice, Position, explain};
 pub use blocker::{Blocker, TeamShare};
 pub use boot_times::BootTimes;
-pub use change::{Change, Raise, Resubmission, SUBMIT, quota_command, quoted};
+pub use change::{Change, Raise, Resubmission, quota_command};
 pub use dry_run::{DryRun, Price, dry_run, dry_run_job};
 pub use duration_model::{DurationModel, NodeLoss};
 pub use estimate::{Estimate, EstimateEffort, UnknownStart, estimate};
@@ -39,7 +40,7 @@ pub use simulation::Simulation;
 pub use start_range::StartRange;
 pub use suggest::Suggestion;
 pub use wording::money;
-pub use workspace_view::{OTHER_RUN, in_workspace};
+pub use workspace_view::OTHER_RUN;
 /// The names at release 0037fe1.
 #[doc(hidden)]
 pub use {blocker::Blocker as Blocked, change::Resubmission as Instead, dry_run::DryRun as Preview};

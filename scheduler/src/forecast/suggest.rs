@@ -1,13 +1,14 @@
 //! Finds the smallest changes that would start a run. Each suggestion was tried on a fork: the run must start there
 //! although no running attempt ends.
 
-use super::change::{Change, Resubmission, SUBMIT};
+use super::change::{Change, Resubmission};
 use super::cost_to_others::{CostToOthers, cost_to_others};
 use super::estimate::starts;
 use super::expected_durations::NothingEnds;
 use super::fork::IndexedFork;
 use super::quota_increase;
 use super::simulation::Simulation;
+use crate::action::SUBMIT;
 use crate::command::Outcome;
 use crate::duration::span_in_words;
 use crate::ids::{PoolId, RunId};

@@ -2,6 +2,7 @@
 
 use super::blocker::{Blocker, TeamShare};
 use super::workspace_view::{OTHER_POOL, OTHER_RUN};
+use crate::action::{Hint, UserAction};
 use crate::command::{After, DependsOn};
 use crate::duration::span_in_words;
 use crate::resources::Resources;
@@ -94,15 +95,43 @@ impl fmt::Display for Blocker {
             | Blocker::PoolDeleting { .. }
             | Blocker::PoolDrained { .. }
             | Blocker::Stopping => self.write_growth_reason(f),
-        }
+        }?;
+        self.hint().map_or(Ok(()), |hint| write!(f, "; {}", hint.text))
     }
 }
 
 impl Blocker {
+    /// What the user can do about it. The reason's text ends with it.
+    pub fn hint(&self) -> Option<Hint> {
+        let resumes = |action| Hint::around("", action, " lets runs start there again");
+        Some(match self {
+            Blocker::Held { run } => {
+                Hint::around("", UserAction::ReleaseRun { run: run.clone() }, " lets it start")
+            }
+            Blocker::NodesDrained { .. } => resumes(UserAction::ResumeNode),
+            Blocker::PoolDrained { pool, .. } => resumes(UserAction::ResumePool { pool: pool.clone() }),
+            Blocker::Unfit { nodes: nodes @ 2.., .. } => {
+                Hint::around(&format!("{} more cannot either, see ", nodes - 1), UserAction::list("node"), "")
+            }
+            Blocker::Machines { pool, .. } => {
+                let create =
+                    UserAction::CreateJoinToken { admits: Some("worker".into()), pool: Some(pool.clone()) };
+                Hint::around("", create, " lets machines join")
+            }
+            Blocker::Labels { .. } => {
+                Hint::around("", UserAction::list("node"), " shows which labels there are")
+            }
+            Blocker::Stopping => {
+                Hint::around("unless it is being stopped, ", UserAction::ResumeCluster, " ends that")
+            }
+            _ => return None,
+        })
+    }
+
     /// Reasons that lie in the run itself, or in its position in the queue.
     fn write_run_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Blocker::Held { run } => write!(f, "it is held; `tidegate run release {run}` lets it start"),
+            Blocker::Held { .. } => write!(f, "it is held"),
             Blocker::Dependency { runs } => write!(f, "it starts once {}", awaited(runs)),
             Blocker::Concurrency { running, max_concurrent } => write!(
                 f,
@@ -230,7 +259,7 @@ impl Blocker {
         match self {
             Blocker::NodesDrained { pool, nodes } => write!(
                 f,
-                "{} of pool {pool} {} drained; `tidegate node resume NODE` lets runs start there again",
+                "{} of pool {pool} {} drained",
                 count(*nodes, "node"),
                 if *nodes == 1 { "is" } else { "are" }
             ),
@@ -280,12 +309,8 @@ impl Blocker {
                 if *nodes == 1 { "is silent" } else { "are silent" },
                 if *nodes == 1 { "its agent reports" } else { "their agents report" }
             ),
-            Blocker::Unfit { pool, nodes, node, machine, why } => {
-                write!(f, "node {node} of pool {pool}, on machine {machine}, can take no run: {why}")?;
-                match nodes.saturating_sub(1) {
-                    0 => Ok(()),
-                    more => write!(f, "; {more} more cannot either, see `tidegate node list`"),
-                }
+            Blocker::Unfit { pool, node, machine, why, .. } => {
+                write!(f, "node {node} of pool {pool}, on machine {machine}, can take no run: {why}")
             }
             _ => Ok(()),
         }
@@ -302,16 +327,13 @@ impl Blocker {
             ),
             Blocker::Machines { pool, nodes, lacks } => write!(
                 f,
-                "pool {pool} has {}, and {lacks} more {} needed; `tidegate token create --for worker --pool {pool}` lets machines \
-                 join",
+                "pool {pool} has {}, and {lacks} more {} needed",
                 count((*nodes).into(), "node"),
                 if *lacks == 1 { "is" } else { "are" }
             ),
-            Blocker::Labels { pool, labels } => write!(
-                f,
-                "no node of pool {pool} has the label {}; `tidegate node list` shows which labels there are",
-                labels.join(" and ")
-            ),
+            Blocker::Labels { pool, labels } => {
+                write!(f, "no node of pool {pool} has the label {}", labels.join(" and "))
+            }
             Blocker::Quota { limit_of, limit, used, lacks, needed, .. } => {
                 write!(f, "quota of {limit_of}: {} {needed} vCPU, {used} of {limit} are used", more(*lacks))
             }
@@ -345,15 +367,9 @@ impl Blocker {
             Blocker::PoolDeleting { pool } => write!(f, "pool {pool} is being deleted"),
             Blocker::PoolDrained { pool, why } => {
                 let why = if why.is_empty() { String::new() } else { format!(" ({why})") };
-                write!(
-                    f,
-                    "pool {pool} is drained{why}; `tidegate pool resume {pool}` lets runs start there again"
-                )
+                write!(f, "pool {pool} is drained{why}")
             }
-            Blocker::Stopping => write!(
-                f,
-                "the server is drained and starts no more runs; unless it is being stopped, `tidegate resume` ends that"
-            ),
+            Blocker::Stopping => write!(f, "the server is drained and starts no more runs"),
             _ => Ok(()),
         }
     }

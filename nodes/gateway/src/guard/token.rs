@@ -5,6 +5,7 @@ use subtle::ConstantTimeEq;
 use tidegate_api::Timestamp;
 use tidegate_controller::wall;
 use tidegate_scheduler::access::SERVER_USER;
+use tidegate_scheduler::action::{Hint, UserAction};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::state::users::Users;
 use tidegate_store::Digest;
@@ -56,9 +57,14 @@ impl ServerToken {
         })?;
         match user.expires.filter(|expires| *expires <= wall()).and_then(Timestamp::of) {
             None => Ok(name.to_owned()),
-            Some(Timestamp(expired)) => Err(unauthorized(&format!(
-                "the token of user {name} expired at {expired}; an owner makes a new one with `tidegate user token {name}`"
-            ))),
+            Some(Timestamp(expired)) => {
+                let hint = Hint::around(
+                    "an owner makes a new one with ",
+                    UserAction::RenewToken { user: name.to_owned() },
+                    "",
+                );
+                Err(unauthorized(&format!("the token of user {name} expired at {expired}")).hinted(hint))
+            }
         }
     }
 }

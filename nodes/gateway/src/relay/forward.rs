@@ -122,8 +122,10 @@ async fn read_problem(from: ControllerId, mut body: BodyReceiver) -> ControllerR
         }
     }
     match serde_json::from_slice::<Problem>(&text) {
-        Ok(problem) if problem::is_elsewhere(&problem) => ControllerReply::AskOthers(ApiError(problem)),
-        Ok(problem) => ControllerReply::AskNextLeader(ApiError(problem)),
+        Ok(problem) if problem::is_elsewhere(&problem) => {
+            ControllerReply::AskOthers(ApiError(problem.into()))
+        }
+        Ok(problem) => ControllerReply::AskNextLeader(ApiError(problem.into())),
         Err(error) => ControllerReply::AskNextLeader(problem::uncertain(format_args!(
             "controller {from} sent an invalid problem document: {error}"
         ))),

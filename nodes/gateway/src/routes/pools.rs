@@ -83,7 +83,6 @@ pub(crate) async fn put(
 #[utoipa::path(operation_id = "dry_run_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
     request_body(content = Value, description = "An `amlcompute` specification as JSON"), responses(
     (status = 200, description = "The pool would be accepted", body = PutPreview),
-    (status = "4XX", description = "The request was refused; `detail` says why", body = tidegate_api::Problem, content_type = "application/problem+json"),
 ))]
 #[post("/api/v1/pools/{name}/dry-run")]
 pub(crate) async fn dry_run(

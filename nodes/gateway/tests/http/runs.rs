@@ -213,6 +213,7 @@ fn a_dry_run_makes_a_forecast_and_queues_nothing() {
     job["compute"] = json!("nowhere");
     let refused = server.post("/runs:dry-run", &json!({ "job": job }));
     assert_eq!(refused.problem(), "unknown-pool", "{refused:?}");
+    assert_eq!(refused.json()["action"], json!({"kind": "apply", "of": "pool"}));
 }
 
 #[test]

@@ -63,7 +63,12 @@ mod tests {
     use tidegate_scheduler::forecast::Blocker;
 
     fn explanation_of(blocked: &[Blocker]) -> String {
-        let reason = |blocked: &Blocker| Reason { text: blocked.to_string(), details: json!(blocked) };
+        let reason = |blocked: &Blocker| Reason {
+            text: blocked.to_string(),
+            hint: None,
+            action: None,
+            details: json!(blocked),
+        };
         text(&Explanation {
             name: "train".into(),
             state: RunState::Queued,
@@ -109,7 +114,8 @@ mod tests {
     #[test]
     fn suggestions_include_their_commands() {
         let reason = Blocker::Queue { pool: "main".into(), ahead: 3 };
-        let reasons = vec![Reason { text: reason.to_string(), details: json!(reason) }];
+        let reasons =
+            vec![Reason { hint: None, action: None, text: reason.to_string(), details: json!(reason) }];
         let suggestion = |text: &str, commands: &[&str]| SuggestionView {
             text: text.into(),
             commands: commands.iter().map(|command| (*command).to_owned()).collect(),

@@ -67,7 +67,7 @@ pub(crate) async fn submit_batch(
             Ok(answer) => Ok(BatchItem::Accepted(answer)),
             // The whole batch goes to the next leader, which recognises the runs that were already accepted.
             Err(problem) if problem::needs_next_leader(&problem) => Err(problem),
-            Err(problem) => Ok(BatchItem::Refused { problem: problem.0 }),
+            Err(problem) => Ok(BatchItem::Refused { problem: *problem.0 }),
         }
     });
     let runs = answers.buffered(CONCURRENT_RUNS).try_collect().await?;

@@ -46,6 +46,8 @@ pub(crate) fn forecast_fork(core: &Core) -> Fork {
 pub(crate) fn view(advice: &Advice, workspace: &str) -> AdviceView {
     let reason = |blocked: &Blocker| Reason {
         text: in_workspace(&blocked.to_string(), workspace),
+        hint: blocked.hint().map(|hint| in_workspace(&hint.text, workspace)),
+        action: blocked.hint().and_then(|hint| hint.action).map(|action| json!(action)),
         details: json!(blocked),
     };
     let suggestion = |suggestion: &Suggestion| SuggestionView {

@@ -2,7 +2,7 @@
 
 use crate::app::App;
 use crate::live_view;
-use crate::problem::{self, ApiResult};
+use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
 use crate::run_watch::RunWatcher;
 use crate::sse;

@@ -1,0 +1,233 @@
+//! What a user can do about a refusal or a wait, as values. This is the only file of the core that knows the command line: a
+//! [`UserAction`] is displayed as its shell command.
+
+use crate::access::AccessRole;
+use crate::allowance::Allowance;
+use crate::ids::DEFAULT_WORKSPACE;
+use crate::resources::Tier;
+use serde::Serialize;
+use std::borrow::Cow;
+use std::fmt;
+
+/// Stands for the command with which a run is about to be submitted: a client that knows it puts it there.
+pub const SUBMIT: &str = "tidegate submit FILE";
+
+/// How the commands begin that act in one workspace.
+const SCOPED: [&str; 7] =
+    ["run ", "pool ", "secret ", "environment ", "submit ", "node list", "token create --for worker"];
+
+/// Advice beside a message. The message's text ends with a semicolon and this text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hint {
+    pub text: String,
+    /// What the text asks for, if one step does it.
+    pub action: Option<UserAction>,
+}
+
+impl Hint {
+    pub fn plain(text: impl Into<String>) -> Hint {
+        Hint { text: text.into(), action: None }
+    }
+
+    /// A hint with the action's command between two texts.
+    pub fn around(before: &str, action: UserAction, after: &str) -> Hint {
+        Hint { text: format!("{before}`{action}`{after}"), action: Some(action) }
+    }
+}
+
+/// One step that a user can take. Without a field `workspace`, it is meant for the workspace of the request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum UserAction {
+    ShowStatus,
+    ResumeCluster,
+    /// `of` is a noun of the command line, such as `pool`.
+    List {
+        of: String,
+    },
+    /// Makes a pool or an asset from a file.
+    Apply {
+        of: String,
+    },
+    CancelRun {
+        run: String,
+    },
+    ReleaseRun {
+        run: String,
+    },
+    ResumePool {
+        pool: String,
+    },
+    DrainNode,
+    ResumeNode,
+    RevokeNode,
+    SetSecret {
+        name: String,
+    },
+    /// `admits` is `worker` or `controller`. The pool `NAME` stands for one that the user chooses.
+    CreateJoinToken {
+        admits: Option<String>,
+        pool: Option<String>,
+    },
+    CreateOwner,
+    RenewToken {
+        user: String,
+    },
+    /// For the whole cluster if `workspace` is absent.
+    GrantRole {
+        user: String,
+        role: String,
+        workspace: Option<String>,
+    },
+    SetMaxInstances {
+        pool: String,
+        max_instances: u32,
+    },
+    SetMaxRunning {
+        workspace: String,
+        max_running: u32,
+    },
+    SetQuota(Box<NewQuota>),
+    /// Submits the job of the dry run, with other values for these dotted keys.
+    Submit {
+        set: Vec<(String, String)>,
+    },
+    /// The same for the job of the run `like`.
+    SubmitLike {
+        like: String,
+        name: String,
+        set: Vec<(String, String)>,
+    },
+}
+
+/// An allowance, with the fields of the key that it applies to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct NewQuota {
+    pub region: String,
+    pub family: Option<String>,
+    pub tier: Tier,
+    pub workspace: Option<String>,
+    pub team: Option<String>,
+    pub allowance: Allowance,
+}
+
+impl UserAction {
+    pub(crate) fn list(of: impl fmt::Display) -> UserAction {
+        UserAction::List { of: of.to_string() }
+    }
+
+    pub(crate) fn grant(user: &str, role: AccessRole, workspace: Option<&str>) -> UserAction {
+        UserAction::GrantRole {
+            user: user.to_owned(),
+            role: role.to_string(),
+            workspace: workspace.map(str::to_owned),
+        }
+    }
+
+    /// The command for a user whose default workspace is another one.
+    pub(crate) fn command_in(&self, workspace: &str) -> String {
+        let is_scoped =
+            matches!(self, Self::SetMaxInstances { .. } | Self::CancelRun { .. } | Self::SubmitLike { .. });
+        let workspace = Some(workspace).filter(|workspace| is_scoped && *workspace != DEFAULT_WORKSPACE);
+        format!("{self}{}", option("workspace", workspace))
+    }
+}
+
+impl fmt::Display for UserAction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let settings = |set: &[(String, String)]| {
+            set.iter().map(|(key, to)| [" --set ", key, "=", to].concat()).collect::<String>()
+        };
+        let words = match self {
+            Self::Submit { set } => return write!(f, "{SUBMIT}{}", settings(set)),
+            Self::SubmitLike { like, name, set } => {
+                format!("submit --like {like} --name {name}{}", settings(set))
+            }
+            Self::ShowStatus => "status".to_owned(),
+            Self::ResumeCluster => "resume".to_owned(),
+            Self::List { of } => format!("{of} list"),
+            Self::Apply { of } => format!("{of} apply FILE"),
+            Self::CancelRun { run } => format!("run cancel {run}"),
+            Self::ReleaseRun { run } => format!("run release {run}"),
+            Self::ResumePool { pool } => format!("pool resume {pool}"),
+            Self::DrainNode => "node drain".to_owned(),
+            Self::ResumeNode => "node resume NODE".to_owned(),
+            Self::RevokeNode => "node revoke".to_owned(),
+            Self::SetSecret { name } => format!("secret set {name}"),
+            Self::CreateJoinToken { admits, pool } => {
+                format!("token create{}{}", option("for", admits.as_ref()), option("pool", pool.as_ref()))
+            }
+            Self::CreateOwner => "user create NAME --role owner".to_owned(),
+            Self::RenewToken { user } => format!("user token {user}"),
+            Self::GrantRole { user, role, workspace } => {
+                format!("user grant {user} {role}{}", option("in", workspace.as_ref()))
+            }
+            Self::SetMaxInstances { pool, max_instances } => {
+                format!("pool apply --name {pool} --set max_instances={max_instances}")
+            }
+            Self::SetMaxRunning { workspace, max_running } => {
+                format!("workspace set {workspace} --max-running {max_running}")
+            }
+            Self::SetQuota(quota) => quota_words(quota),
+        };
+        write!(f, "tidegate {words}")
+    }
+}
+
+fn quota_words(NewQuota { region, family, tier, workspace, team, allowance }: &NewQuota) -> String {
+    let plain = match workspace {
+        None => Allowance::limited(allowance.nominal),
+        Some(_) => Allowance::capped(allowance.borrowing_limit.unwrap_or(0)),
+    };
+    let amounts = if *allowance == plain {
+        format!(" {}", allowance.most().unwrap_or(0))
+    } else {
+        [
+            option("nominal", Some(allowance.nominal).filter(|own| *own > 0 || allowance.budget.is_none())),
+            option("borrowing-limit", allowance.borrowing_limit),
+            option("lending-limit", allowance.lending_limit),
+            option("weight", Some(allowance.weight).filter(|weight| *weight != 1)),
+            option(
+                "budget",
+                allowance.budget.map(|budget| format!("{}/{}", budget.vcpu_hours, budget.period)),
+            ),
+        ]
+        .concat()
+    };
+    let family = quoted(family.as_deref().unwrap_or("all"));
+    let (workspace, team) = (option("for-workspace", workspace.as_ref()), option("for-team", team.as_ref()));
+    format!("quota set {family}{amounts} --tier {tier} --region {region}{workspace}{team}")
+}
+
+fn option(name: &str, value: Option<impl fmt::Display>) -> String {
+    value.map(|value| format!(" --{name} {value}")).unwrap_or_default()
+}
+
+/// Quotes a word for a shell, if necessary: some names of VM families have spaces.
+pub fn quoted(word: &str) -> Cow<'_, str> {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_./:=,".contains(letter);
+    match word.chars().all(is_plain) {
+        true => Cow::Borrowed(word),
+        false => Cow::Owned(format!("'{}'", word.replace('\'', r"'\''"))),
+    }
+}
+
+/// Adds `--workspace` to the commands in backticks that need it. Without it they would act on a namesake in `default`.
+pub fn in_workspace(text: &str, workspace: &str) -> String {
+    const START: &str = "`tidegate ";
+    let mut parts = text.split(START);
+    let mut fitted = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let command = part.split_once('`').map_or("", |(command, _)| command);
+        // What follows `--` belongs to the user's program.
+        let options = command.split_once(" -- ").map_or(command, |(options, _)| options);
+        let is_scoped = SCOPED.iter().any(|start| format!("{options} ").starts_with(start));
+        fitted.extend([START, options]);
+        if is_scoped && workspace != DEFAULT_WORKSPACE && !options.contains(" --workspace ") {
+            fitted.extend([" --workspace ", workspace]);
+        }
+        fitted.push_str(&part[options.len()..]);
+    }
+    fitted
+}
