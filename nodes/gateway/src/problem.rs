@@ -176,73 +176,62 @@ pub(crate) fn internal(detail: impl fmt::Display) -> ApiError {
 
 impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> ApiError {
+        use Refusal::*;
         let (status, word, title) = match &refusal {
-            Refusal::NotLeader => (503, NOT_LEADER, "This controller does not lead"),
-            Refusal::Uncertain => (503, UNCERTAIN, NOT_KNOWN),
-            Refusal::KeyReused => (422, "key-reused", "The idempotency key was used for another request"),
-            Refusal::UnknownController(_) => (404, "unknown-controller", "There is no such controller"),
-            Refusal::LastVoter(_) => (409, "last-voter", "The last voter cannot leave"),
-            Refusal::Unavailable(_) => (503, "unavailable", "No new work is accepted"),
-            Refusal::NotUpgraded => (409, "not-upgraded", "Not every controller runs the newer release yet"),
-            Refusal::NameConflict { .. } => (409, "name-conflict", "The name is taken"),
-            Refusal::UnknownRun(_) => (404, "unknown-run", "There is no such run"),
-            Refusal::UnknownElement { .. } => (404, "unknown-element", "There is no such element"),
-            Refusal::UnknownPool(_) => (404, "unknown-pool", "There is no such pool"),
-            Refusal::NoPool => (409, "no-pool", "No pool exists"),
-            Refusal::PoolDeleting(_) => (409, "pool-deleting", "The pool is being deleted"),
-            Refusal::PoolInUse { .. } => (409, "pool-in-use", "The pool still has runs"),
-            Refusal::NeverFits { .. } => (422, "never-fits", "The run can never fit"),
-            Refusal::NoSize { .. } => (422, "no-size", "No VM size fits"),
-            Refusal::UnknownNode(_) => (404, "unknown-node", "There is no such node"),
-            Refusal::BadRun { .. } => (422, "bad-run", "The run is invalid"),
-            Refusal::BadPool { .. } => (422, "bad-pool", "The pool is invalid"),
-            Refusal::BadQuota { .. } => (422, "bad-quota", "The quota is invalid"),
-            Refusal::TooManyRuns { .. } => {
-                (409, "too-many-runs", "The workspace has reached its limit of runs")
-            }
-            Refusal::PrerequisiteNotMet { .. } => {
+            NotLeader => (503, NOT_LEADER, "This controller does not lead"),
+            Uncertain => (503, UNCERTAIN, NOT_KNOWN),
+            KeyReused => (422, "key-reused", "The idempotency key was used for another request"),
+            UnknownController(_) => (404, "unknown-controller", "There is no such controller"),
+            LastVoter(_) => (409, "last-voter", "The last voter cannot leave"),
+            Unavailable(_) => (503, "unavailable", "No new work is accepted"),
+            NotUpgraded => (409, "not-upgraded", "Not every controller runs the newer release yet"),
+            NameConflict { .. } => (409, "name-conflict", "The name is taken"),
+            UnknownRun(_) => (404, "unknown-run", "There is no such run"),
+            UnknownElement { .. } => (404, "unknown-element", "There is no such element"),
+            UnknownPool(_) => (404, "unknown-pool", "There is no such pool"),
+            NoPool => (409, "no-pool", "No pool exists"),
+            PoolDeleting(_) => (409, "pool-deleting", "The pool is being deleted"),
+            PoolInUse { .. } => (409, "pool-in-use", "The pool still has runs"),
+            NeverFits { .. } => (422, "never-fits", "The run can never fit"),
+            NoSize { .. } => (422, "no-size", "No VM size fits"),
+            UnknownNode(_) => (404, "unknown-node", "There is no such node"),
+            BadRun { .. } => (422, "bad-run", "The run is invalid"),
+            BadPool { .. } => (422, "bad-pool", "The pool is invalid"),
+            BadQuota { .. } => (422, "bad-quota", "The quota is invalid"),
+            TooManyRuns { .. } => (409, "too-many-runs", "The workspace has reached its limit of runs"),
+            PrerequisiteNotMet { .. } => {
                 (409, "prerequisite-not-met", "A run that this one depends on did not end as required")
             }
-            Refusal::TooMuch { .. } => (422, "too-much", "The request exceeds a limit"),
-            Refusal::BadName { .. } => (422, "bad-name", "The name cannot be used"),
-            Refusal::NothingToRetry(_) => (409, "nothing-to-retry", "Nothing is to be retried"),
-            Refusal::AlreadyEnded(_) => (409, "already-ended", "The run has ended"),
-            Refusal::NotEnded(_) => (409, "not-ended", "The run has not ended"),
-            Refusal::StillNeeded { .. } => (409, "still-needed", "Another run needs the run"),
-            Refusal::PoolDrained { .. } => (409, "pool-drained", "The pool is drained"),
-            Refusal::UnknownSecret { .. } => (404, "unknown-secret", "There is no such secret"),
-            Refusal::UnknownEnvironment { .. } => {
-                (404, "unknown-environment", "There is no such environment")
-            }
-            Refusal::EnvironmentExists { .. } => {
-                (409, "environment-exists", "The version has another definition")
-            }
-            Refusal::UnknownAsset { .. } => (404, "unknown-asset", "There is no such asset"),
-            Refusal::AssetExists { .. } => (409, "asset-exists", "The version has another definition"),
-            Refusal::AssetNameTaken { .. } => (409, "name-conflict", "The name is taken"),
-            Refusal::AssetChanged { .. } => (409, "asset-changed", "The asset has changed"),
-            Refusal::BadJoinToken => (403, "bad-join-token", "The join token cannot be used"),
-            Refusal::OtherJoinToken { .. } => (403, "other-join-token", "The join token is for others"),
-            Refusal::MachineTooSmall { .. } => {
-                (409, "machine-too-small", "The machine is too small for the pool")
-            }
-            Refusal::MachineConnected(_) => (409, "machine-connected", "Another machine has this name"),
-            Refusal::NotAMachine(_) => (409, "not-a-machine", "The node is not a machine that joined"),
-            Refusal::NotEvictable(_) => (409, "not-evictable", "The node cannot be evicted"),
-            Refusal::NotAllowed { .. } => (403, "not-allowed", "The user lacks the role"),
-            Refusal::NotYours { .. } | Refusal::NotYoursToEnter { .. } => {
-                (403, "not-yours", "The run belongs to another user")
-            }
-            Refusal::UserExists(_) => (409, "user-exists", "The user exists"),
-            Refusal::UnknownUser(_) => (404, "unknown-user", "There is no such user"),
-            Refusal::TokenInUse => (409, "token-in-use", "The token is taken"),
-            Refusal::BadUnixUser(_) => (400, "bad-name", "The name is not usable"),
-            Refusal::LastOwner(_) => (409, "last-owner", "The cluster needs an owner"),
-            Refusal::AuthorityRenewing => (409, "authority-renewing", "The authority is being renewed"),
-            Refusal::AuthorityNotStored(_) => {
-                (409, "authority-not-stored", "A controller lacks the new authority")
-            }
-            Refusal::OtherSecretsKey => (409, "secrets-busy", "Another request stores the first secret"),
+            TooMuch { .. } => (422, "too-much", "The request exceeds a limit"),
+            BadName { .. } => (422, "bad-name", "The name cannot be used"),
+            NothingToRetry(_) => (409, "nothing-to-retry", "Nothing is to be retried"),
+            AlreadyEnded(_) => (409, "already-ended", "The run has ended"),
+            NotEnded(_) => (409, "not-ended", "The run has not ended"),
+            StillNeeded { .. } => (409, "still-needed", "Another run needs the run"),
+            PoolDrained { .. } => (409, "pool-drained", "The pool is drained"),
+            UnknownSecret { .. } => (404, "unknown-secret", "There is no such secret"),
+            UnknownEnvironment { .. } => (404, "unknown-environment", "There is no such environment"),
+            EnvironmentExists { .. } => (409, "environment-exists", "The version has another definition"),
+            UnknownAsset { .. } => (404, "unknown-asset", "There is no such asset"),
+            AssetExists { .. } => (409, "asset-exists", "The version has another definition"),
+            AssetNameTaken { .. } => (409, "name-conflict", "The name is taken"),
+            AssetChanged { .. } => (409, "asset-changed", "The asset has changed"),
+            BadJoinToken => (403, "bad-join-token", "The join token cannot be used"),
+            OtherJoinToken { .. } => (403, "other-join-token", "The join token is for others"),
+            MachineTooSmall { .. } => (409, "machine-too-small", "The machine is too small for the pool"),
+            MachineConnected(_) => (409, "machine-connected", "Another machine has this name"),
+            NotAMachine(_) => (409, "not-a-machine", "The node is not a machine that joined"),
+            NotEvictable(_) => (409, "not-evictable", "The node cannot be evicted"),
+            NotAllowed { .. } => (403, "not-allowed", "The user lacks the role"),
+            NotYours { .. } | NotYoursToEnter { .. } => (403, "not-yours", "The run belongs to another user"),
+            UserExists(_) => (409, "user-exists", "The user exists"),
+            UnknownUser(_) => (404, "unknown-user", "There is no such user"),
+            TokenInUse => (409, "token-in-use", "The token is taken"),
+            BadUnixUser(_) => (400, "bad-name", "The name is not usable"),
+            LastOwner(_) => (409, "last-owner", "The cluster needs an owner"),
+            AuthorityRenewing => (409, "authority-renewing", "The authority is being renewed"),
+            AuthorityNotStored(_) => (409, "authority-not-stored", "A controller lacks the new authority"),
+            OtherSecretsKey => (409, "secrets-busy", "Another request stores the first secret"),
         };
         refusal
             .hint()

@@ -111,8 +111,10 @@ impl Refusal {
             ),
             Self::StillNeeded { by, .. } => &format!("wait for {by} to end, or cancel it"),
             Self::AssetNameTaken { .. } => "choose another name",
-Self::AssetChanged { .. } => "read it again, then repeat the change",
-Self::EnvironmentExists { .. } | Self::AssetExists { .. } => "leave the version out to get the next one",
+            Self::AssetChanged { .. } => "read it again, then repeat the change",
+            Self::EnvironmentExists { .. } | Self::AssetExists { .. } => {
+                "leave the version out to get the next one"
+            }
             Self::OtherSecretsKey => "try again",
             Self::TokenInUse => "try again, and a new one is made",
             Self::AuthorityNotStored(_) => "try again in a few seconds",

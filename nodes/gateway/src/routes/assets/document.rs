@@ -93,15 +93,8 @@ fn operation(kind: AssetKind, id: String, in_path: &[(&str, &str)]) -> Operation
             .schema(Some(String::schema()))
             .build()
     });
-    let refused = ResponseBuilder::new()
-        .description("The request was refused; `detail` says why")
-        .content("application/problem+json", Content::new(Some(Ref::from_schema_name("Problem")))); // 4XX
     let parameters = in_path.chain(WorkspaceQuery::into_params(|| None));
-    OperationBuilder::new()
-        .operation_id(Some(id))
-        .tag(kind.plural)
-        .parameters(Some(parameters))
-        .response("4XX", refused)
+    OperationBuilder::new().operation_id(Some(id)).tag(kind.plural).parameters(Some(parameters))
 }
 
 fn with_definition(kind: AssetKind, id: String) -> OperationBuilder {
