@@ -9,7 +9,7 @@ use crate::admission::Admission;
 use crate::error::AdmissionError;
 use crate::passwords::check_passwords;
 use crate::reference::ContentReference;
-use crate::submissions::Purpose;
+use crate::submissions::SubmitPurpose;
 use tidegate_api::AssetPut;
 use tidegate_scheduler::asset::KeptBlob;
 use tidegate_scheduler::command::AssetChange;
@@ -25,11 +25,11 @@ impl Admission {
         user: &str,
         kind: &Kind,
         wanted: AssetPut,
-        purpose: Purpose,
+        purpose: SubmitPurpose,
     ) -> Result<AssetChange, AdmissionError> {
         check_passwords(&wanted.definition, "definition")?;
         let checked = (kind.check)(&wanted.definition)?;
-        if purpose == Purpose::Run {
+        if purpose == SubmitPurpose::Run {
             for reference in &checked.references {
                 self.check_content(user, reference).await?;
             }

@@ -82,9 +82,9 @@ pub enum Cause {
     #[error("blob {0} is not stored; upload it first with `PUT /api/v1/blobs/{0}`")]
     MissingBlob(Digest),
     #[error(transparent)]
-    Environment(#[from] EnvironmentError),
+    Environment(#[from] UnusableEnvironment),
     #[error(transparent)]
-    Image(#[from] ImageError),
+    Image(#[from] UnusableImage),
     #[error("the server's configuration has `{}` for `{address}`, {error}", .path.display())]
     LocalCopy { address: String, path: PathBuf, error: LocalCopyError },
     #[error(transparent)]
@@ -134,7 +134,7 @@ pub enum TreeFault {
 
 /// No node can make the environment.
 #[derive(Debug, Error)]
-pub enum EnvironmentError {
+pub enum UnusableEnvironment {
     #[error("the content of `{0}` was not sent with the job; correct the path, or update `tidegate`")]
     NotSent(String),
     #[error(
@@ -148,7 +148,7 @@ pub enum EnvironmentError {
 
 /// No node can get the image.
 #[derive(Debug, Error)]
-pub enum ImageError {
+pub enum UnusableImage {
     #[error(transparent)]
     Forbidden(OutsideForbidden),
     #[error("the registry {} has no image {image}: check its name and tag", .image.registry)]

@@ -1,7 +1,7 @@
 //! Adds the digest to the tag of a job's image, so that all nodes and attempts of the run have the same image.
 
 use crate::admission::{Admission, blocking};
-use crate::error::{AdmissionError, ImageError};
+use crate::error::{AdmissionError, UnusableImage};
 use crate::registry::{TagAnswer, TagQuestion};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ impl ImageDigests {
     ) -> Result<Option<String>, AdmissionError> {
         let Some(written) = environment["image"].as_str().map(str::to_owned) else { return Ok(None) };
         let image = ImageName::resolve(&written, &admission.config.outside)
-            .map_err(|error| no_image(ImageError::Forbidden(error)))?;
+            .map_err(|error| no_image(UnusableImage::Forbidden(error)))?;
         if image.digest.is_some() || image.has_no_registry() {
             return Ok(None);
         }
@@ -37,8 +37,10 @@ impl ImageDigests {
                 environment["image"] = format!("{written}@{digest}").into();
                 return Ok(None);
             }
-            (TagAnswer::Absent, _) => return Err(no_image(ImageError::Absent { image })),
-            (TagAnswer::Refused, true) => return Err(no_image(ImageError::LoginRefused { image, secret })),
+            (TagAnswer::Absent, _) => return Err(no_image(UnusableImage::Absent { image })),
+            (TagAnswer::Refused, true) => {
+                return Err(no_image(UnusableImage::LoginRefused { image, secret }));
+            }
             (TagAnswer::Refused, false) => {
                 format!("the image does not exist, or needs USER:PASSWORD in `tidegate secret set {secret}`")
             }
@@ -78,6 +80,6 @@ pub(crate) fn keep_digest(environment: &mut Value, mut earlier: Value) {
     }
 }
 
-fn no_image(error: ImageError) -> AdmissionError {
+fn no_image(error: UnusableImage) -> AdmissionError {
     AdmissionError::new(error, KEY)
 }

@@ -25,6 +25,8 @@ mod this_machine;
 
 pub use admission::{Admission, AdmissionConfig};
 pub use assets::{KINDS, Kind};
-pub use error::{AdmissionError, Cause, EnvironmentError, ImageError, LocalCopyError, PathError, TreeFault};
+pub use error::{
+    AdmissionError, Cause, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
+};
 pub use reference::ContentReference;
-pub use submissions::{AdmittedJob, Purpose, Submissions};
+pub use submissions::{AdmittedJob, Submissions, SubmitPurpose};

@@ -1,6 +1,6 @@
 //! Refuses environments that the nodes of a run would have to make, and cannot.
 
-use crate::error::{AdmissionError, EnvironmentError};
+use crate::error::{AdmissionError, UnusableEnvironment};
 use serde::Deserialize;
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{CondaFile, DataPath, EnvironmentRef, ImageName, azure_environment, nearest};
@@ -29,7 +29,7 @@ pub(crate) fn check(
     workspace: &str,
     containers: bool,
 ) -> Result<(), AdmissionError> {
-    let refuse = |key: &str, error: EnvironmentError| {
+    let refuse = |key: &str, error: UnusableEnvironment| {
         Err(AdmissionError::new(error, format!("job.environment.{key}")))
     };
     let inline = match environment {
@@ -41,19 +41,19 @@ pub(crate) fn check(
             return Err(AdmissionError::new(refusal, "job.environment"));
         }
     };
-    let missing = |path: &DataPath| EnvironmentError::NotSent(path.as_str().to_owned());
+    let missing = |path: &DataPath| UnusableEnvironment::NotSent(path.as_str().to_owned());
     match &inline.conda_file {
         Some(CondaFile::Path(path)) => return refuse("conda_file", missing(path)),
         Some(CondaFile::Inline(content)) if !content.contains_key("dependencies") => {
             let misspelt = content.keys().find(|key| nearest(key, ["dependencies"]).is_some()).cloned();
-            return refuse("conda_file", EnvironmentError::NoDependencies { misspelt });
+            return refuse("conda_file", UnusableEnvironment::NoDependencies { misspelt });
         }
         _ => {}
     }
     match (inline.build.as_ref().and_then(|build| build.path.as_ref()), &inline.image) {
         (Some(path @ DataPath::Local(_)), _) if containers => refuse("build.path", missing(path)),
         (_, Some(image)) if containers && !ImageName::parse(image).is_valid() => {
-            refuse("image", EnvironmentError::ImageName(image.clone()))
+            refuse("image", UnusableEnvironment::ImageName(image.clone()))
         }
         _ => Ok(()),
     }

@@ -24,7 +24,7 @@ const LOCK_KEY: &str = "job.environment.project.lock";
 
 /// What the jobs are admitted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum SubmitPurpose {
     Run,
     /// Nothing new is stored. A dry run comes before the upload, so local paths pass, and content that is missing or that the
     /// user may not read is a warning. All else is refused as for a run.
@@ -43,13 +43,13 @@ pub struct AdmittedJob {
 pub struct Submissions<'a> {
     admission: &'a Admission,
     user: &'a str,
-    purpose: Purpose,
+    purpose: SubmitPurpose,
     images: ImageDigests,
     contents: Mutex<HashMap<HeldContent, Arc<OnceCell<()>>>>,
 }
 
 impl<'a> Submissions<'a> {
-    pub fn new(admission: &'a Admission, user: &'a str, purpose: Purpose) -> Submissions<'a> {
+    pub fn new(admission: &'a Admission, user: &'a str, purpose: SubmitPurpose) -> Submissions<'a> {
         Submissions { admission, user, purpose, images: ImageDigests::default(), contents: Mutex::default() }
     }
 
@@ -63,7 +63,7 @@ impl<'a> Submissions<'a> {
         self.check_role(request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE))?;
         // Rare steps are in boxes, since their size would count for each run of a batch.
         if !admission.config.outside.mirrors.is_empty() {
-            let uploader = (self.purpose == Purpose::Run).then_some(self.user);
+            let uploader = (self.purpose == SubmitPurpose::Run).then_some(self.user);
             Box::pin(local_inputs::fill(admission, uploader, &mut request.job)).await?;
         }
         let password = password_warning(&request.job);
@@ -93,7 +93,7 @@ impl<'a> Submissions<'a> {
     }
 
     fn is_uploaded_later(&self, found: &Result<ContentReference, AdmissionError>) -> bool {
-        self.purpose == Purpose::DryRun
+        self.purpose == SubmitPurpose::DryRun
             && match found {
                 Ok(reference) => reference.key == LOCK_KEY,
                 Err(error) => matches!(*error.cause, Cause::Path(PathError::Local(_))),
@@ -121,7 +121,7 @@ impl<'a> Submissions<'a> {
         let once = contents().entry(reference.content()).or_default().clone();
         match once.get_or_try_init(|| Box::pin(self.admission.check_content(self.user, reference))).await {
             Err(error)
-                if self.purpose == Purpose::DryRun && matches!(*error.cause, Cause::MissingBlob(_)) =>
+                if self.purpose == SubmitPurpose::DryRun && matches!(*error.cause, Cause::MissingBlob(_)) =>
             {
                 Ok(Some(format!("a submission would be refused now. {}: {error}", reference.key)))
             }

@@ -12,7 +12,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, internal};
 use actix_web::{HttpResponse, web};
-use tidegate_admission::{Kind, Purpose};
+use tidegate_admission::{Kind, SubmitPurpose};
 use tidegate_api::{AssetPut, AssetView, Page, PutEffect, PutPreview, Timestamp};
 use tidegate_scheduler::asset::{AssetKey, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand};
@@ -53,7 +53,8 @@ async fn put(
     wanted: JsonBody<AssetPut>,
 ) -> ApiResult {
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
-    let change = app.admission.admit_asset(caller.user(), &kind, wanted.into_inner().0, Purpose::Run).await?;
+    let change =
+        app.admission.admit_asset(caller.user(), &kind, wanted.into_inner().0, SubmitPurpose::Run).await?;
     let (version, known) = added(app.ask(&caller, key, command(asset.clone(), change)).await?)?;
     let found = app.read(move |core| find(core.state(), &asset, &version)).await??;
     let mut response = if known { HttpResponse::Ok() } else { HttpResponse::Created() };
@@ -70,7 +71,7 @@ async fn dry_run(
 ) -> ApiResult {
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     let change =
-        app.admission.admit_asset(caller.user(), &kind, wanted.into_inner().0, Purpose::DryRun).await?;
+        app.admission.admit_asset(caller.user(), &kind, wanted.into_inner().0, SubmitPurpose::DryRun).await?;
     let (version, known) = added(app.try_out(&caller, command(asset, change)).await?.outcome)?;
     let effect = if known { PutEffect::Unchanged } else { PutEffect::Created };
     Ok(HttpResponse::Ok().json(PutPreview { effect, version: Some(version) }))

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use std::fmt;
-use tidegate_admission::{Purpose, Submissions};
+use tidegate_admission::{Submissions, SubmitPurpose};
 use tidegate_api::{BatchAnswer, BatchItem, BatchSubmit, SubmitRequest};
 
 /// Largest number of runs in a batch.
@@ -45,7 +45,7 @@ pub(crate) async fn submit_batch(
     let (bytes, _memory) =
         receive(&app.memory.batches, request.headers(), &mut body, limit, too_long).await?;
     let runs = split(&bytes, app.config.limits.json, &request)?;
-    let submissions = &Submissions::new(&app.admission, caller.user(), Purpose::Run);
+    let submissions = &Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let (app, caller, scope) = (&app, &caller, &scope);
     // Runs take their memory one after another, so that none waits for memory that a later one holds.
     let runs = stream::iter(runs).then(async |run| {

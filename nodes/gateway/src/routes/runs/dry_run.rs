@@ -8,7 +8,7 @@ use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
-use tidegate_admission::{AdmittedJob, Purpose, Submissions};
+use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{Preview, PriceView, SubmitRequest};
 use tidegate_scheduler::forecast::{self, Price};
 use tidegate_scheduler::resources::Tier;
@@ -29,7 +29,7 @@ pub(crate) async fn dry_run(
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
     let request = scope.of_run(request.into_inner().0);
-    let submissions = Submissions::new(&app.admission, caller.user(), Purpose::DryRun);
+    let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
     let AdmittedJob { job, warnings } = submissions.admit(request, || key.run_name(0)).await?;
     let fork = app.read(explain::forecast_fork).await?;
     let workspace = job.submit.workspace.clone();

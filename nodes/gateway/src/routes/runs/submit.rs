@@ -7,7 +7,7 @@ use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
-use tidegate_admission::{AdmittedJob, Purpose, Submissions};
+use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::command::ClientCommand;
@@ -29,7 +29,7 @@ pub(crate) async fn submit_run(
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
     let request = scope.of_run(request.into_inner().0);
-    let submissions = Submissions::new(&app.admission, caller.user(), Purpose::Run);
+    let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let admitted = submissions.admit(request, || key.run_name(0)).await?;
     let answer = queue_run(&app, &caller, key, admitted).await?;
     let mut response = if answer.known { HttpResponse::Ok() } else { HttpResponse::Created() };
