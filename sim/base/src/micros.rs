@@ -1,4 +1,4 @@
-//! Virtual time.
+//! Moments and durations of virtual time.
 
 use std::fmt;
 
