@@ -44,10 +44,11 @@ fn packages() -> Vec<Package> {
 
 /// Our crates: package name, folder, and the crates of ours that each may depend on.
 ///
-/// All may use `scheduler` for its types of ids, commands and resources.
+/// All may use `scheduler` for its types of ids, commands and resources. All drivers on real machines may use `os`.
 const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-scheduler", "scheduler", &[]),
     ("tidegate-scheduler-tests", "scheduler/tests", &[]),
+    ("tidegate-os", "nodes/os", &[]),
     ("tidegate-transport", "transport", &[]),
     ("tidegate-sim-base", "sim/base", &[]),
     ("tidegate-sim", "sim", &["scheduler", "sim-base"]),
@@ -127,8 +128,9 @@ fn crates_depend_only_downwards() {
             offenders.push(format!("{}: is at {}, not in {folder}/", package.name, package.manifest_path));
         }
         let ours = package.dependency_names().filter_map(|name| name.strip_prefix("tidegate-"));
+        let is_real = folder.starts_with("nodes/") || *folder == "transport";
         offenders.extend(
-            ours.filter(|name| !allowed.contains(name))
+            ours.filter(|name| !(allowed.contains(name) || is_real && *name == "os"))
                 .map(|name| format!("{} depends on {name}", package.name)),
         );
     }

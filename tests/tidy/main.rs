@@ -6,6 +6,7 @@ mod documents;
 mod drivers;
 mod file_lengths;
 mod functions;
+mod os;
 mod packages;
 mod promised_words;
 mod purity;

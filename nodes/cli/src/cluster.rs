@@ -15,7 +15,7 @@ mod controller_slot;
 mod drain;
 mod pool;
 mod process;
-mod restarts;
+mod process_end;
 mod supervisor;
 
 use self::cluster_file::ClusterFile;

@@ -11,9 +11,13 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::fs;
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
+use tidegate_os::{
+    atomic_file::{self, Durability, PRIVATE},
+    env_vars,
+};
 use tidegate_transport::tls::Fingerprint;
 
 const FILE_MAX_BYTES: u64 = 64 << 10;
@@ -91,7 +95,7 @@ pub(crate) struct Contexts(PathBuf);
 
 impl Contexts {
     pub(crate) fn of_user() -> anyhow::Result<Contexts> {
-        Ok(Contexts(user_folder("XDG_CONFIG_HOME", ".config")?.join("contexts")))
+        Ok(Contexts(user_folder(env_vars::XDG_CONFIG_HOME, ".config")?.join("contexts")))
     }
 
     /// Makes a new cluster known to the user's commands. A failure is only noted, since a service may have
@@ -257,23 +261,14 @@ fn is_absent(error: &std::io::Error) -> bool {
 
 /// Writes a file that only its owner can read. The file is written completely or not at all.
 pub(crate) fn write_private(path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{}.new", std::process::id()));
-    let new = path.with_file_name(name);
-    let write = || {
-        let mut options = fs::OpenOptions::new();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&new, path)
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
+    atomic_file::write(path, content, PRIVATE, Durability::Synced)
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// The folder `tidegate` in an XDG base directory, such as `$XDG_DATA_HOME`.
 pub(crate) fn user_folder(variable: &str, otherwise: &str) -> anyhow::Result<PathBuf> {
     let set = std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
-    let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(otherwise));
+    let home = || std::env::var_os(env_vars::HOME).map(|home| PathBuf::from(home).join(otherwise));
     let base =
         set.or_else(home).ok_or_else(|| anyhow!("neither {variable} nor HOME is set; set one of them"))?;
     Ok(base.join("tidegate"))

@@ -3,11 +3,11 @@
 //! The files belong to a running run, which may change them meanwhile. Each is sent with the length that it had at first.
 
 use std::error::Error;
-use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use tar::{Archive, Builder, EntryType, Header};
+use tidegate_os::atomic_file::DraftFile;
 
 const FILE: u8 = b'f';
 const FOLDER: u8 = b'd';
@@ -80,25 +80,13 @@ pub(crate) fn unpack(mut from: impl Read, target: &Path, name: &Path) -> io::Res
                 return Err(io::Error::new(ErrorKind::InvalidData, "the copy is no file"));
             }
             // A copy that breaks off leaves no half file in the place of a whole one.
-            let part = beside(&target);
-            let written = file.unpack(&part).and_then(|_| fs::rename(&part, &target));
-            if written.is_err() {
-                // It may not have been created.
-                let _absent = fs::remove_file(&part);
-            }
-            written.map_err(|error| at(&target, &error))?;
+            let draft = DraftFile::beside(&target);
+            file.unpack(draft.path()).and_then(|_| draft.publish()).map_err(|error| at(&target, &error))?;
         }
         _ => return Err(io::Error::new(ErrorKind::InvalidData, "the other side has another release")),
     }
     // The other side must not see a closed pipe.
     io::copy(&mut archive.into_inner(), &mut io::sink()).map(drop)
-}
-
-fn beside(target: &Path) -> PathBuf {
-    let mut name = OsStr::new(".").to_owned();
-    name.push(target.file_name().unwrap_or_default());
-    name.push(format!(".{}", std::process::id()));
-    target.with_file_name(name)
 }
 
 fn at(path: &Path, error: &io::Error) -> io::Error {

@@ -4,8 +4,9 @@ use crate::printable;
 use miette::{GraphicalReportHandler, GraphicalTheme};
 use std::borrow::Cow;
 use std::fmt;
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 use tidegate_api::Problem;
+use tidegate_os::env_vars;
 use tidegate_scheduler::forecast::in_workspace;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_spec::SpecError;
@@ -131,7 +132,7 @@ fn snippet(error: &SpecError) -> String {
         return error.help().map(|help| format!("\n  {help}")).unwrap_or_default();
     }
     let plain = rendered(error, GraphicalTheme::unicode_nocolor());
-    let colour = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let colour = std::io::stderr().is_terminal() && std::env::var_os(env_vars::NO_COLOR).is_none();
     match printable::lines(&plain) {
         Cow::Borrowed(_) if colour => rendered(error, GraphicalTheme::unicode()),
         // In colour, control characters of the file could not be told from those of the theme.

@@ -12,6 +12,7 @@ use crate::error::CliError;
 use serde::de::IgnoredAny;
 use std::io::{Read, Write};
 use tidegate_api::{ExecStart, ExecTerminal};
+use tidegate_os::env_vars;
 use tokio::runtime;
 
 pub(crate) use self::part::PartOptions;
@@ -75,6 +76,6 @@ pub(crate) fn exec(
 
 /// The terminal for a command, like the one here.
 pub(crate) fn terminal_here() -> ExecTerminal {
-    let name = std::env::var("TERM").ok().filter(|name| !name.is_empty());
+    let name = std::env::var(env_vars::TERM).ok().filter(|name| !name.is_empty());
     ExecTerminal { name: name.unwrap_or_else(|| "xterm".to_owned()), size: terminal_size() }
 }

@@ -2,6 +2,7 @@
 
 use crate::output::OutputFormat;
 use clap::Args;
+use tidegate_os::env_vars;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GlobalOptions {
@@ -12,7 +13,7 @@ pub(crate) struct GlobalOptions {
     #[arg(
         long,
         global = true,
-        env = "TIDEGATE_SERVER",
+        env = env_vars::TIDEGATE_SERVER,
         hide_env_values = true,
         value_name = "URL",
         help_heading = "Global options"
@@ -23,7 +24,7 @@ pub(crate) struct GlobalOptions {
     #[arg(
         long,
         global = true,
-        env = "TIDEGATE_TOKEN",
+        env = env_vars::TIDEGATE_TOKEN,
         hide_env_values = true,
         help_heading = "Global options"
     )]
@@ -32,7 +33,7 @@ pub(crate) struct GlobalOptions {
     #[arg(
         long,
         global = true,
-        env = "TIDEGATE_CONTEXT",
+        env = env_vars::TIDEGATE_CONTEXT,
         hide_env_values = true,
         value_name = "NAME",
         help_heading = "Global options"
@@ -42,7 +43,7 @@ pub(crate) struct GlobalOptions {
     #[arg(
         long,
         global = true,
-        env = "TIDEGATE_WORKSPACE",
+        env = env_vars::TIDEGATE_WORKSPACE,
         hide_env_values = true,
         value_name = "NAME",
         help_heading = "Global options"

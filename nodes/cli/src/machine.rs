@@ -11,7 +11,7 @@ mod standing;
 mod start_help;
 
 pub(crate) use agents::run;
-pub(crate) use folder::{DATA_VARIABLE, MachineFolder};
+pub(crate) use folder::MachineFolder;
 pub(crate) use joining::{JoinOptions, ask_to_join, join};
 pub(crate) use leaving::leave;
 pub(crate) use node_files::NodeSettings;

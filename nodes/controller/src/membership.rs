@@ -2,11 +2,11 @@
 //! of the others.
 
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 
 const FILE: &str = "member.toml";
 const PEERS: &str = "peers.toml";
@@ -67,17 +67,8 @@ fn read_file<T: for<'de> Deserialize<'de>>(path: &Path) -> Result<Option<T>, Mem
     }
 }
 
-/// Replaces the file by renaming a synced one, so that a crash leaves the old or the new content.
 fn write_file<T: Serialize>(path: &Path, content: &T) -> Result<(), MembershipError> {
     let failed = |reason: String| MembershipError { path: path.to_owned(), reason };
     let text = toml::to_string(content).map_err(|error| failed(error.to_string()))?;
-    let aside = path.with_extension("new");
-    let write = || -> io::Result<()> {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&aside, path)?;
-        path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
-    };
-    write().map_err(|error| failed(error.to_string()))
+    atomic_file::write(path, text, PRIVATE, Durability::Synced).map_err(|error| failed(error.to_string()))
 }

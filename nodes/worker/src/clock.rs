@@ -2,7 +2,7 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rustix::time::{ClockId, clock_gettime};
+use tidegate_os::clock::boot_us;
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
 
 /// Gives the time since the machine was booted, and the time of day.
@@ -18,11 +18,4 @@ impl AgentClock {
             wall: WallMicros(u64::try_from(wall.as_micros()).unwrap_or(u64::MAX)),
         }
     }
-}
-
-/// The boot clock in microseconds. It is the same for all processes, and goes on while the machine sleeps. The kernel records
-/// the start of processes by it.
-pub(crate) fn boot_us() -> u64 {
-    let now = clock_gettime(ClockId::Boottime);
-    now.tv_sec as u64 * 1_000_000 + now.tv_nsec as u64 / 1_000
 }

@@ -7,16 +7,14 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use tidegate_os::search_path::resolve_program;
 use tidegate_scheduler::resources::Resources;
 
 use crate::error::WorkerError;
 
 mod preparation;
-mod programs;
 
 pub use preparation::PreparationSettings;
-pub(crate) use programs::find_program;
-pub use programs::resolve_program;
 
 /// Largest configuration file, in bytes.
 const FILE_MAX_BYTES: u64 = 1 << 20;

@@ -10,7 +10,6 @@
 //!                           │ finish     stores logs and outputs, and makes the report
 //!                           │ enter      starts commands of people inside attempts
 //!                           │ ranks      starts the ranks of a distributed run, in a process of its own
-//!                           │ unix_user  runs as other users than the agent's
 //!                           ▼ link       transfers blobs and live logs
 //!                         folder
 //! ```
@@ -38,7 +37,6 @@ mod link;
 mod machine;
 mod package_lock;
 mod prepare;
-pub mod program;
 pub mod ranks;
 mod reach;
 mod remove;
@@ -46,11 +44,8 @@ mod run;
 mod setup;
 mod strict_script;
 mod threads;
-mod unix_user;
 
-pub use config::{
-    Capacity, MachineGpus, MappedEnvironment, PreparationSettings, WorkerConfig, resolve_program,
-};
+pub use config::{Capacity, MachineGpus, MappedEnvironment, PreparationSettings, WorkerConfig};
 pub use containers::run_contained;
 pub use contract::progress;
 pub use environments::HOST_PROGRAMS;
@@ -61,4 +56,3 @@ pub use machine::Machine;
 pub use reach::unreachable_controllers;
 pub use remove::remove_node;
 pub use run::{ExitReason, RenewCertificates, run, run_joined};
-pub use unix_user::RunUser;

@@ -5,21 +5,18 @@
 use std::{
     fs::{self, File},
     io::{self, Read},
-    os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
-    sync::mpsc,
+    process::Command,
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use tidegate_os::command::{CommandAnswer, ask};
 
-/// Largest part of a system file or of an answer that is read.
-const ANSWER_MAX_BYTES: u64 = 64 << 10;
+/// Largest part of a system file that is read.
+const FILE_MAX_BYTES: u64 = 64 << 10;
 /// Time limit for `nvidia-smi`. Without a persistent driver it initialises every GPU first, which takes seconds.
 const NVIDIA_SMI: Duration = Duration::from_secs(15);
-const POLL: Duration = Duration::from_millis(5);
 
 /// What a machine offers to runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,7 +127,7 @@ pub(crate) fn gpu_files(root: &Path) -> Vec<PathBuf> {
 /// The first part of a file.
 fn read_start(path: &Path) -> io::Result<String> {
     let mut text = String::new();
-    File::open(path)?.take(ANSWER_MAX_BYTES).read_to_string(&mut text)?;
+    File::open(path)?.take(FILE_MAX_BYTES).read_to_string(&mut text)?;
     Ok(text)
 }
 
@@ -138,49 +135,6 @@ fn read_start(path: &Path) -> io::Result<String> {
 fn answer(command: &mut Command, limit: Duration) -> io::Result<Option<String>> {
     let CommandAnswer { succeeded, text } = ask(command, limit)?;
     Ok(text.filter(|_| succeeded))
-}
-
-/// What a command has answered.
-pub(crate) struct CommandAnswer {
-    pub(crate) succeeded: bool,
-    /// Its standard output; absent if it is no text.
-    pub(crate) text: Option<String>,
-}
-
-/// Executes a command that must end within the time limit.
-pub(crate) fn ask(command: &mut Command, limit: Duration) -> io::Result<CommandAnswer> {
-    let deadline = Instant::now() + limit;
-    let command = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = command.process_group(0).spawn()?;
-    let output = child.stdout.take();
-    let (sender, receiver) = mpsc::channel();
-    thread::spawn(move || {
-        let mut text = String::new();
-        let read = output.map(|output| output.take(ANSWER_MAX_BYTES).read_to_string(&mut text));
-        // The receiver is gone if the time limit has passed.
-        drop(sender.send(read.is_some_and(|read| read.is_ok()).then_some(text)));
-    });
-    let text = receiver.recv_timeout(limit);
-    match wait_until(&mut child, deadline)? {
-        Some(status) => Ok(CommandAnswer { succeeded: status.success(), text: text.ok().flatten() }),
-        None => {
-            // It may have ended in this moment.
-            let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
-            // A process that hangs in the driver does not end when it is killed, so only a thread waits for it.
-            thread::spawn(move || child.wait());
-            Err(io::Error::new(io::ErrorKind::TimedOut, format!("it took more than {} s", limit.as_secs())))
-        }
-    }
-}
-
-fn wait_until(child: &mut Child, deadline: Instant) -> io::Result<Option<ExitStatus>> {
-    loop {
-        let status = child.try_wait()?;
-        if status.is_some() || Instant::now() >= deadline {
-            return Ok(status);
-        }
-        thread::sleep(POLL);
-    }
 }
 
 #[cfg(test)]

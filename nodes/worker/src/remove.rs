@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tidegate_os::program;
 use tidegate_store::FolderLock;
 use tokio::runtime;
 
@@ -13,7 +14,6 @@ use crate::{
         client::{KeeperHandle, KeeperLaunch},
         protocol::ToKeeper,
     },
-    program,
 };
 
 /// How long runs may take to end after they were told to.

@@ -9,6 +9,7 @@ use std::{
 };
 
 use actix::Actor;
+use tidegate_os::{env_vars, program, unix_user::Accounts};
 use tidegate_scheduler::time::Millis;
 use tidegate_store::FolderLock;
 use tidegate_transport::{
@@ -37,13 +38,9 @@ use crate::{
     keeper::client::KeeperLaunch,
     link::{Cache, CertificateFiles, LeaderClient},
     prepare::Preparer,
-    program,
     threads::FileThreads,
-    unix_user::Accounts,
 };
 
-/// The environment variable with the Unix user of runs whose owner has none.
-const UNIX_USER: &str = "TIDEGATE_UNIX_USER";
 /// Threads for work on files.
 const FILE_THREADS: usize = 4;
 /// Attempts that are prepared at the same time.
@@ -164,7 +161,9 @@ fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient) -> P
     Preparer {
         base: NodeVariables::read(config.node, config.passed_variables(), &node.programs(), gpus),
         environments: NodeEnvironments::new(&config, environments),
-        accounts: Arc::new(Accounts::new(std::env::var(UNIX_USER).ok().filter(|name| !name.is_empty()))),
+        accounts: Arc::new(Accounts::new(
+            std::env::var(env_vars::TIDEGATE_UNIX_USER).ok().filter(|name| !name.is_empty()),
+        )),
         bodies: Mutex::new(JobCache::default()),
         cache: Cache::new(cache, leaves, config.store_limit_mib << 20),
         remote,

@@ -13,9 +13,12 @@ use rustix::{
     fs::{FlockOperation, flock},
     process::geteuid,
 };
+use tidegate_os::{
+    atomic_file::{self, Durability, PRIVATE},
+    env_vars,
+};
 
 use crate::{
-    folder::write_whole,
     gpus::open_register,
     package_lock,
     strict_script::{ScriptOutcome, ScriptState},
@@ -84,7 +87,8 @@ fn execute(command: &str, folder: &Path, log: &Path) -> Result<(), String> {
             Err(format!(" at `{}` ({status})", shortened(&line)))
         }
         _ if !status.success() => Err(format!(" ({status})")),
-        _ => write_whole(&done_file(folder), command.as_bytes()).map_err(|error| format!(" ({error})")),
+        _ => atomic_file::write(&done_file(folder), command, PRIVATE, Durability::Unsynced)
+            .map_err(|error| format!(" ({error})")),
     }
 }
 
@@ -103,10 +107,10 @@ fn start(command: &str, folder: &Path, log: &Path, outcome: &ScriptOutcome) -> i
     let line = outcome.line(command, Vec::new());
     let mut shell = Command::new(&line[0]);
     shell.args(&line[1..]).current_dir(folder).stdin(Stdio::null());
-    if std::env::var_os("APT_CONFIG").is_none() {
+    if std::env::var_os(env_vars::APT_CONFIG).is_none() {
         let settings = folder.join("apt.conf");
         fs::write(&settings, package_lock::APT_SETTING)?;
-        shell.env("APT_CONFIG", settings);
+        shell.env(env_vars::APT_CONFIG, settings);
     }
     shell.stdout(log.try_clone()?).stderr(log).status()
 }

@@ -15,6 +15,16 @@ pub fn skipped(test: &str, why: &str) {
     eprintln!("skipped: {test}: {why}");
 }
 
+/// Whether this process is root. If not, reports `test` as skipped.
+pub fn is_root(test: &str) -> bool {
+    let is_root =
+        std::fs::metadata("/proc/self").is_ok_and(|own| std::os::unix::fs::MetadataExt::uid(&own) == 0);
+    if !is_root {
+        skipped(test, "needs root");
+    }
+    is_root
+}
+
 /// A file or folder of the reference data in `TIDEGATE_SHARED`, which is `../shared` of the repository's root by default. If it
 /// is missing, the test is [`skipped`].
 #[track_caller]

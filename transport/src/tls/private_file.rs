@@ -1,11 +1,13 @@
 //! Writes files with keys atomically, readable only by their owner.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Read, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
+    fs::{self, DirBuilder, File},
+    io::{self, Read},
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::Path,
 };
+
+use tidegate_os::atomic_file::{self, Durability};
 
 use crate::error::TlsError;
 
@@ -20,25 +22,7 @@ pub(super) fn make_dir(dir: &Path) -> Result<(), TlsError> {
 
 /// Atomically and durably replaces `path` with a file that has `mode` and contains `text`.
 pub(super) fn write(path: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
-    replace(path, text, mode).map_err(|error| TlsError::file(path, error))
-}
-
-fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    let name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?;
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let mut unfinished = name.to_owned();
-    unfinished.push(format!(".{}.new", std::process::id()));
-    let unfinished = dir.join(unfinished);
-    match fs::remove_file(&unfinished) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    // `create_new` with the mode: other users can neither read the key nor provide the file beforehand.
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&unfinished)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&unfinished, path)?;
-    File::open(dir)?.sync_all()
+    atomic_file::write(path, text, mode, Durability::Synced).map_err(|error| TlsError::file(path, error))
 }
 
 /// Reads a text file of limited size.

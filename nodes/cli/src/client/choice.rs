@@ -5,6 +5,7 @@ use crate::context::{Context, Contexts};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use std::env;
+use tidegate_os::env_vars;
 
 /// A cluster, and what is known about it.
 pub(super) struct ChosenCluster {
@@ -27,7 +28,7 @@ pub(super) fn choose(global: &GlobalOptions) -> Result<ChosenCluster, CliError> 
             ))
         })?;
         // A variable for other commands must not replace the token of a context that is named here.
-        let typed = global.token.clone().filter(|token| !is_variable("TIDEGATE_TOKEN", token));
+        let typed = global.token.clone().filter(|token| !is_variable(env_vars::TIDEGATE_TOKEN, token));
         let token = typed.or_else(|| Some(context.token.clone()));
         return Ok(ChosenCluster {
             servers: Servers::new(context.servers.clone())?,
@@ -60,7 +61,7 @@ fn stronger<'a>(
     is_variable: impl Fn(&str, &str) -> bool,
 ) -> Result<(Option<&'a str>, Option<&'a str>), CliError> {
     let (Some(url), Some(name)) = (server, context) else { return Ok((server, context)) };
-    match (is_variable("TIDEGATE_SERVER", url), is_variable("TIDEGATE_CONTEXT", name)) {
+    match (is_variable(env_vars::TIDEGATE_SERVER, url), is_variable(env_vars::TIDEGATE_CONTEXT, name)) {
         (true, false) => Ok((None, context)),
         (false, true) => Ok((server, None)),
         _ => Err(CliError::Usage(format!(

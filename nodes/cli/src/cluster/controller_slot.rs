@@ -2,7 +2,7 @@
 
 use super::cluster_file::ControllerSlot;
 use super::process;
-use super::restarts::{ProcessEnd, Restarts};
+use super::process_end::ProcessEnd;
 use super::supervisor::{Supervisor, ask};
 use crate::error::CliError;
 use crate::follow::is_transient;
@@ -14,8 +14,17 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tidegate_api::{ControllerView, Invite, Page};
 use tidegate_controller::{JoinBundle, membership};
+use tidegate_os::restarts::{RestartPolicy, Restarts};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// How soon a controller that has ended is started again.
+const RESTARTS: RestartPolicy = RestartPolicy {
+    stable_after: Duration::from_secs(10),
+    immediate: 1,
+    first_pause: Duration::from_millis(250),
+    longest_pause: Duration::from_secs(5),
+};
 
 /// Keeps the controller running until the supervisor stops or the controller is removed from the cluster.
 pub(super) async fn supervise(supervisor: Rc<Supervisor>, number: u32) -> Result<(), CliError> {
@@ -33,7 +42,7 @@ pub(super) async fn supervise(supervisor: Rc<Supervisor>, number: u32) -> Result
             status = process::wait_for_exit(&mut child) => status?,
             () = supervisor.stopped() => return Ok(process::stop(child, number).await?),
         };
-        let (end, pause) = (ProcessEnd::of(status), restarts.pause_after(begun.elapsed()));
+        let (end, pause) = (ProcessEnd::of(status), restarts.pause_after(begun.elapsed(), &RESTARTS));
         let last_line = process::last_log_line(&slot.log(supervisor.path()));
         supervisor.record_exit(number, restarts.exits(), last_line.clone());
         match end {

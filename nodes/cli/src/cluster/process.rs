@@ -12,7 +12,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
-use tidegate_worker::program;
+use tidegate_os::{env_vars, program};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
@@ -46,7 +46,12 @@ pub(super) fn start(supervisor: &Supervisor, slot: &ControllerSlot, program: &Pa
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(log);
-    for variable in ["TIDEGATE_SERVER", "TIDEGATE_CONTEXT", "TIDEGATE_TOKEN", "TIDEGATE_DATA"] {
+    for variable in [
+        env_vars::TIDEGATE_SERVER,
+        env_vars::TIDEGATE_CONTEXT,
+        env_vars::TIDEGATE_TOKEN,
+        env_vars::TIDEGATE_DATA,
+    ] {
         command.env_remove(variable);
     }
     command.spawn().with_context(|| format!("cannot start controller c{}", slot.number))

@@ -2,11 +2,11 @@
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
-use anyhow::Context;
 use clap::Args;
 use std::path::{Path, PathBuf};
 use tidegate_api::ProgressView;
-use tidegate_worker::progress::{PROGRESS_FILE, parse, write};
+use tidegate_os::env_vars::TIDEGATE_PROGRESS_FILE;
+use tidegate_worker::progress::{parse, write};
 
 const EXAMPLES: &str = "\
 Example, in the command of a job:
@@ -28,10 +28,10 @@ pub(crate) struct ProgressArgs {
 
 impl ProgressArgs {
     pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
-        let file = std::env::var_os(PROGRESS_FILE).map(PathBuf::from);
+        let file = std::env::var_os(TIDEGATE_PROGRESS_FILE).map(PathBuf::from);
         let outside = || {
             CliError::Usage(format!(
-                "`tidegate progress` only works inside a run: {PROGRESS_FILE} is not set"
+                "`tidegate progress` only works inside a run: {TIDEGATE_PROGRESS_FILE} is not set"
             ))
         };
         let reported = self.report(&file.ok_or_else(outside)?)?;

@@ -14,6 +14,7 @@ use clap::Args;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use tidegate_api::ExecStart;
+use tidegate_os::env_vars;
 use tidegate_scheduler::forecast::quoted;
 
 const EXAMPLES: &str = "\
@@ -58,7 +59,7 @@ impl SshConfigArgs {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let path = match self.path {
             Some(path) => std::path::absolute(path).map_err(anyhow::Error::from)?,
-            None => user_folder("XDG_CONFIG_HOME", ".config")?.join("ssh_config"),
+            None => user_folder(env_vars::XDG_CONFIG_HOME, ".config")?.join("ssh_config"),
         };
         let folder = path.parent().unwrap_or(Path::new("/"));
         std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;

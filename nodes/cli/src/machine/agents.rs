@@ -16,6 +16,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
+use tidegate_os::restarts::{RestartPolicy, Restarts};
 use tidegate_worker::ExitReason;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
@@ -27,9 +28,13 @@ const ASK_EVERY: Duration = Duration::from_secs(600);
 const ASK_AGAIN: Duration = Duration::from_secs(60);
 /// How often to check whether `tidegate worker leave` has ended the membership.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// The pause before an agent that has failed is started again. It doubles up to the longest one.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// How soon an agent that has failed is started again.
+const RESTARTS: RestartPolicy = RestartPolicy {
+    stable_after: Duration::from_secs(60),
+    immediate: 0,
+    first_pause: Duration::from_secs(1),
+    longest_pause: Duration::from_secs(60),
+};
 
 /// Runs the agents until a signal ends them, or the machine is no member any more.
 pub(crate) fn run(folder: MachineFolder) -> Result<(), CliError> {
@@ -82,8 +87,8 @@ struct Agents {
     folder: MachineFolder,
     events: UnboundedSender<MachineEvent>,
     running: BTreeSet<u64>,
-    /// The pause before the last restart of each agent that has failed.
-    failed: BTreeMap<u64, Duration>,
+    /// The agents that have failed.
+    failed: BTreeMap<u64, Restarts>,
     asking: Asking,
     /// The timer for the next question to the controllers.
     next_question: Option<JoinHandle<()>>,
@@ -220,11 +225,7 @@ impl Agents {
             Ok(ExitReason::NoController) => "it has given up without a controller".to_owned(),
             Err(failure) => failure,
         };
-        let pause = match self.failed.get(&node) {
-            Some(last) if ran < LONGEST_PAUSE => (*last * 2).min(LONGEST_PAUSE),
-            _ => FIRST_PAUSE,
-        };
-        self.failed.insert(node, pause);
+        let pause = self.failed.entry(node).or_default().pause_after(ran, &RESTARTS);
         tracing::error!(
             "the agent of n{node} has ended, and starts again in {} s: {failure}",
             pause.as_secs()

@@ -19,14 +19,13 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use tidegate_os::env_vars;
 use tidegate_store::{FolderLock, StoreError};
 use tidegate_transport::tls::{CaCert, MachineKey};
 use tidegate_worker::WorkerConfig;
 
 /// Used by root, and so by the systemd unit.
 const SYSTEM_FOLDER: &str = "/var/lib/tidegate-worker";
-/// The environment variable that names another folder.
-pub(crate) const DATA_VARIABLE: &str = "TIDEGATE_WORKER_DATA";
 const MEMBER_MAX_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Debug)]
@@ -56,7 +55,7 @@ impl MachineFolder {
                 std::path::absolute(named).with_context(|| format!("cannot use {}", named.display()))?
             }
             None if rustix::process::geteuid().is_root() => SYSTEM_FOLDER.into(),
-            None => user_folder("XDG_DATA_HOME", ".local/share")?.with_file_name("tidegate-worker"),
+            None => user_folder(env_vars::XDG_DATA_HOME, ".local/share")?.with_file_name("tidegate-worker"),
         };
         Ok(MachineFolder(folder))
     }
@@ -212,8 +211,8 @@ impl MachineFolder {
         if owner.uid() == 0 || !rustix::process::geteuid().is_root() {
             return Ok(());
         }
-        let mut command = Command::new(tidegate_worker::program::program()?);
-        command.args(std::env::args_os().skip(1)).env(DATA_VARIABLE, &self.0);
+        let mut command = Command::new(tidegate_os::program::program()?);
+        command.args(std::env::args_os().skip(1)).env(env_vars::TIDEGATE_WORKER_DATA, &self.0);
         let error = command.uid(owner.uid()).gid(owner.gid()).exec();
         Err(error).with_context(|| format!("cannot become the user who owns {}", self.0.display()))
     }

@@ -19,7 +19,7 @@ const UNIT_FOLDERS: [&str; 4] = [
 
 /// The systemd unit with the path of this program.
 pub(crate) fn unit() -> anyhow::Result<String> {
-    let program = tidegate_worker::program::program()?;
+    let program = tidegate_os::program::program()?;
     Ok(UNIT.replace(USUAL_PROGRAM, &program.to_string_lossy()))
 }
 

@@ -115,7 +115,7 @@ impl ServerConfig {
             }
         }
         self.http.resolve(folder);
-        tidegate_worker::resolve_program(&mut self.workers.uv, folder);
+        tidegate_os::search_path::resolve_program(&mut self.workers.uv, folder);
         self.resolve_preparation(folder);
     }
 

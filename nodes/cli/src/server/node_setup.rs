@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tidegate_controller::{NodeSetup, SetUpNode};
+use tidegate_os::program;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_transport::tls::CaCert;
-use tidegate_worker::{MachineGpus, WorkerConfig, program};
+use tidegate_worker::{MachineGpus, WorkerConfig};
 
 /// Environments are built in this folder, once for all local nodes.
 const ENVIRONMENTS: &str = "environments";

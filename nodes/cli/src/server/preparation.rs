@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use tidegate_gateway::GatewayConfig;
+use tidegate_os::search_path::{find_program, resolve_program};
 use tidegate_spec::OutsideAccess;
-use tidegate_worker::{PreparationSettings, resolve_program};
+use tidegate_worker::PreparationSettings;
 
 /// The table `preparation`. Without it, a run that names an image or packages uses the host's own programs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -98,9 +99,7 @@ impl ServerConfig {
 
     /// Lines for a user who starts a server here: what this machine could do for runs, or lacks.
     pub(crate) fn preparation_notes(&self) -> Vec<String> {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let folders: Vec<PathBuf> = std::env::split_paths(&path).collect();
-        self.notes_about_programs(|program| folders.iter().any(|folder| folder.join(program).is_file()))
+        self.notes_about_programs(|program| find_program(&[program]).is_some())
     }
 
     fn notes_about_programs(&self, is_here: impl Fn(&str) -> bool) -> Vec<String> {

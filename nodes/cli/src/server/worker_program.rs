@@ -8,7 +8,7 @@ use std::path::PathBuf;
 /// This program as an agent, started through the configured launcher if there is one.
 pub(super) fn worker_program(workers: &WorkerSettings) -> anyhow::Result<(PathBuf, Vec<OsString>)> {
     let program =
-        tidegate_worker::program::program().context("cannot find the `tidegate` program to start agents")?;
+        tidegate_os::program::program().context("cannot find the `tidegate` program to start agents")?;
     let worker = ["worker", "run", "--config"].map(OsString::from);
     let Some((launcher, arguments)) = workers.launcher.split_first() else {
         return Ok((program, worker.to_vec()));

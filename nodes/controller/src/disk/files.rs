@@ -11,8 +11,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
+use tidegate_os::is_disk_full;
 
-use super::reserve::{Purpose, Reserve, is_full};
+use super::reserve::{Purpose, Reserve};
 
 /// The largest write that is followed by zeros. Larger writes would gain nothing, and write everything twice.
 const MAX_SMALL_WRITE: usize = 16 << 10;
@@ -184,7 +185,7 @@ fn retry_with_reserve<T>(
 ) -> io::Result<T> {
     loop {
         match attempt() {
-            Err(error) if is_full(&error) && reserve.release(needed, purpose)? => {}
+            Err(error) if is_disk_full(&error) && reserve.release(needed, purpose)? => {}
             result => return result,
         }
     }

@@ -5,18 +5,19 @@ use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tidegate_os::atomic_file::{sync_folder, target_of_draft};
+
 use super::folder_error::FolderError;
 use super::format::{self, Format};
 use super::pidfile::{self, LockError};
-use super::sync::sync_folder;
 
 const LOCK_FILE: &str = "lock";
 /// The names that may be in the data folder itself: our files, the server's token, and `lost+found` at the root of
-/// a file system.
+/// a file system. Earlier releases gave their drafts fixed names.
 const FILES: [&str; 10] = [
     format::FILE,
     LOCK_FILE,
-    format::NEW_FILE,
+    "format.new",
     "token",
     "lost+found",
     "member.toml",
@@ -143,7 +144,8 @@ fn refuse_other_programs_folder(path: &Path) -> Result<(), FolderError> {
 fn make_private(path: &Path) -> Result<(), FolderError> {
     for entry in fs::read_dir(path).map_err(io_error("list", path))? {
         let name = entry.map_err(io_error("list", path))?.file_name();
-        if !name.to_str().is_some_and(|name| PARTS.contains(&name) || FILES.contains(&name)) {
+        let name = name.to_str().map(|name| target_of_draft(name).unwrap_or(name));
+        if !name.is_some_and(|name| PARTS.contains(&name) || FILES.contains(&name)) {
             return Ok(());
         }
     }

@@ -10,11 +10,9 @@
 //! older release can open the folder again.
 
 use super::folder_error::FolderError;
-use super::sync::sync_folder;
-use std::fs::{self, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::version;
 
 /// The oldest format that this release reads.
@@ -22,7 +20,6 @@ const OLDEST: u32 = 5;
 /// The newest format that this release reads and writes.
 const NEWEST: u32 = of_machine_version(version::NEWEST);
 pub(super) const FILE: &str = "format";
-pub(super) const NEW_FILE: &str = "format.new";
 
 /// Each machine version has a format of its own.
 const fn of_machine_version(machine_version: u32) -> u32 {
@@ -81,14 +78,8 @@ impl Format {
     }
 }
 
-/// Replaces the file by renaming a new one, so that a crash leaves the old or the new number.
 fn write(folder: &Path, number: u32) -> std::io::Result<()> {
-    let temporary = folder.join(NEW_FILE);
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(format!("tidegate {number}\n").as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, folder.join(FILE))?;
-    sync_folder(folder)
+    atomic_file::write(&folder.join(FILE), format!("tidegate {number}\n"), PRIVATE, Durability::Synced)
 }
 
 fn io_error(action: &'static str, path: &Path, source: std::io::Error) -> FolderError {

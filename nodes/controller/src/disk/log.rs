@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use raft_engine::internals::LogQueue;
 use raft_engine::{Command, Engine, LogBatch};
+use tidegate_os::{atomic_file::sync_folder, is_disk_full};
 use tidegate_scheduler::consensus::{HardState, LogEntry, Persist, SnapshotPoint};
 
 use super::batch_plan::BatchPlan;
@@ -19,8 +20,7 @@ use super::newest_file::{self, NewestFile};
 use super::options::LogOptions;
 use super::recovery::{self, TornTail};
 use super::repair;
-use super::reserve::{DiskPressure, Reserve, is_full};
-use super::sync::sync_folder;
+use super::reserve::{DiskPressure, Reserve};
 
 /// The content of a log when it was opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -282,7 +282,7 @@ impl DurableLog {
                 self.batch = Some(batch);
                 Ok(())
             }
-            Err(LogError::Io { source, .. }) if is_full(&source) => {
+            Err(LogError::Io { source, .. }) if is_disk_full(&source) => {
                 Err(LogError::DiskFull { folder: self.folder.clone(), free_bytes: self.reserve.free_bytes() })
             }
             Err(error) => {

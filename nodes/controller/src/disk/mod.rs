@@ -23,7 +23,6 @@ mod recovery;
 mod repair;
 mod reserve;
 mod snapshot;
-mod sync;
 
 #[cfg(test)]
 mod tests;

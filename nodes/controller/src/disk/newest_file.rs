@@ -6,8 +6,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 
+use tidegate_os::atomic_file::sync_folder;
+
 use super::error::LogError;
-use super::sync::sync_folder;
 
 const NAME: &str = "newest-file";
 

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
-
-use super::reserve::is_full;
+use tidegate_os::is_disk_full;
 
 /// How long a lock can outlast its process: a child that was just being started shares the lock until it executes
 /// its own program.
@@ -40,7 +39,7 @@ pub(super) fn lock(path: &Path) -> Result<File, LockError> {
     // The text always has the same length, so an existing file needs no more disk space.
     match file.write_all(format!("{:<20}\n", std::process::id()).as_bytes()) {
         // The lock is valid without the id, which only appears in messages.
-        Err(error) if is_full(&error) => {
+        Err(error) if is_disk_full(&error) => {
             tracing::warn!(file = %path.display(), %error, "the disk is full: the lock file does not contain this process's id")
         }
         result => result?,

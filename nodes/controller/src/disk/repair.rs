@@ -3,9 +3,10 @@
 use std::fs::{self, File, OpenOptions};
 use std::path::Path;
 
+use tidegate_os::atomic_file::sync_folder;
+
 use super::error::LogError;
 use super::recovery::Cut;
-use super::sync::sync_folder;
 
 /// Makes the cuts durable. A crash between them does no harm, because each can be repeated.
 pub(super) fn cut(folder: &Path, cuts: &[Cut]) -> Result<(), LogError> {

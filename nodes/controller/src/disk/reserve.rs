@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
+use tidegate_os::is_disk_full;
 
 use super::error::LogError;
 
@@ -93,7 +94,7 @@ impl Reserve {
         }
         let mut state = ReserveFile { file, left, last_refill: Instant::now() };
         match state.grow(full) {
-            Err(error) if !is_full(&error) => Err(LogError::io("reserve space in", &path)(error)),
+            Err(error) if !is_disk_full(&error) => Err(LogError::io("reserve space in", &path)(error)),
             _ => Ok(Self { folder: folder.into(), path, full, state: Mutex::new(state) }),
         }
     }
@@ -190,11 +191,6 @@ impl ReserveFile {
         }
         Ok(())
     }
-}
-
-/// Whether the disk, or the user's disk quota, is full.
-pub(super) fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// The free bytes that are needed to refill the reserve. That is more than the missing part, so that the log does not need the

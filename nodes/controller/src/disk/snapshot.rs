@@ -5,17 +5,16 @@
 //!      | image | length of the image (8 bytes) | CRC-32 of all before it (4 bytes)
 //! ```
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use thiserror::Error;
+use tidegate_os::atomic_file::{self, DRAFT_SUFFIX, Durability, PRIVATE, sync_folder};
 use tidegate_scheduler::consensus::SnapshotPoint;
 use tidegate_scheduler::state::snapshot::ImageError;
 
 use super::folder::DataFolder;
-use super::sync::sync_folder;
 
 const MAGIC: &[u8; 8] = b"TIDESNP1";
 const SUFFIX: &str = ".snapshot";
@@ -91,17 +90,11 @@ impl SnapshotStore {
     /// When the image cannot be read or the file cannot be written. The stored snapshots have not changed then.
     pub fn save(&self, point: &SnapshotPoint, image: impl Read) -> Result<(), SnapshotError> {
         let path = self.path_of(point);
-        let temporary = path.with_extension("new");
         let point = rmp_serde::to_vec(point)?;
-        if let Err(source) = write(&temporary, &point, image) {
-            // The first error is returned. The next attempt overwrites a remaining file.
-            if let Err(error) = fs::remove_file(&temporary) {
-                tracing::warn!(file = %temporary.display(), %error, "cannot remove an incomplete snapshot");
-            }
-            return Err(SnapshotError::Io { action: "write", path: temporary, source });
-        }
-        fs::rename(&temporary, &path).map_err(io_error("name", &path))?;
-        sync_folder(&self.folder).map_err(io_error("sync", &self.folder))?;
+        // A draft that a crash has left takes as much room as a snapshot.
+        self.remove_drafts()?;
+        atomic_file::write_with(&path, PRIVATE, Durability::Synced, |file| write(file, &point, image))
+            .map_err(io_error("write", &path))?;
         self.prune()
     }
 
@@ -162,9 +155,7 @@ impl SnapshotStore {
         for old in kept.iter().skip(MAX_SNAPSHOTS) {
             fs::remove_file(old).map_err(io_error("remove", old))?;
         }
-        for unfinished in self.newest_first(".new")? {
-            fs::remove_file(&unfinished).map_err(io_error("remove", &unfinished))?;
-        }
+        self.remove_drafts()?;
         // A partly received snapshot is useful only while it is newer than all stored ones.
         for part in self.newest_first(".part")? {
             if kept.first().is_some_and(|newest| part.file_name() < newest.file_name()) {
@@ -180,6 +171,11 @@ impl SnapshotStore {
             }
         }
         Ok(())
+    }
+
+    fn remove_drafts(&self) -> Result<(), SnapshotError> {
+        let drafts = self.newest_first(DRAFT_SUFFIX)?;
+        drafts.iter().try_for_each(|draft| fs::remove_file(draft).map_err(io_error("remove", draft)))
     }
 
     /// File names begin with the padded index, so they sort by index.
@@ -221,8 +217,7 @@ impl<W: Write> Write for ChecksumWriter<W> {
     }
 }
 
-fn write(path: &Path, point: &[u8], mut image: impl Read) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+fn write(file: &mut File, point: &[u8], mut image: impl Read) -> io::Result<()> {
     let mut out =
         ChecksumWriter { inner: BufWriter::with_capacity(1 << 18, file), checksum: crc32fast::Hasher::new() };
     out.write_all(MAGIC)?;
@@ -232,8 +227,7 @@ fn write(path: &Path, point: &[u8], mut image: impl Read) -> io::Result<()> {
     out.write_all(&len.to_le_bytes())?;
     let checksum = out.checksum.finalize();
     out.inner.write_all(&checksum.to_le_bytes())?;
-    let file: File = out.inner.into_inner().map_err(io::IntoInnerError::into_error)?;
-    file.sync_all()
+    out.inner.flush()
 }
 
 /// Parses a snapshot file.

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
+use tidegate_os::atomic_file::{self, Durability, SHARED};
 use tidegate_transport::config::Config;
 use tidegate_transport::endpoint::Endpoint;
 use tidegate_transport::error::{EndpointBindError, TlsError};
@@ -51,7 +52,7 @@ pub(crate) async fn open(
     let authority = authority(&folder.tls(), &member.cluster)?;
     let certificate = Certificate::open(&folder.tls(), &authority, member.id)?;
     let identity = certificate.identity();
-    let controllers = ControllersFile::of(&config.nodes_folder(folder), member.id);
+    let controllers = ControllersFile::of(&config.nodes_folder(folder));
     let seeds = membership::read_peers(folder.path())?;
     let known = seeds.iter().find(|(id, _)| *id == member.id).and_then(|(_, at)| at.parse().ok());
     let address = SocketAddr::new(config.listen.ip(), port(config.listen, known));
@@ -71,19 +72,18 @@ pub(crate) async fn open(
 #[derive(Clone, Debug)]
 pub(crate) struct ControllersFile {
     path: PathBuf,
-    aside: PathBuf,
 }
 
 impl ControllersFile {
-    fn of(nodes: &Path, id: u64) -> ControllersFile {
-        ControllersFile { path: nodes.join("controllers"), aside: nodes.join(format!("controllers.c{id}")) }
+    fn of(nodes: &Path) -> ControllersFile {
+        ControllersFile { path: nodes.join("controllers") }
     }
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Replaces the file by renaming a new one, so that a node reads the old or the new content.
+    /// Replaces the file atomically, since nodes may be reading it.
     pub(crate) fn write(&self, addresses: &[(u64, String)]) -> Result<(), NetworkError> {
         let text: String = addresses.iter().map(|(_, address)| format!("{address}\n")).collect();
         if std::fs::read_to_string(&self.path).is_ok_and(|known| known == text) {
@@ -94,8 +94,8 @@ impl ControllersFile {
             let made = DirBuilder::new().recursive(true).mode(0o711).create(nodes);
             made.map_err(|source| file("make", nodes, source))?;
         }
-        std::fs::write(&self.aside, text).map_err(|source| file("write", &self.aside, source))?;
-        std::fs::rename(&self.aside, &self.path).map_err(|source| file("rename to", &self.path, source))
+        atomic_file::write(&self.path, text, SHARED, Durability::Unsynced)
+            .map_err(|source| file("write", &self.path, source))
     }
 }
 

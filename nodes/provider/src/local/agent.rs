@@ -15,10 +15,11 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     process::{Pid, PidfdFlags, Signal, WaitId, WaitIdOptions, pidfd_open, waitid},
 };
+use tidegate_os::env_vars;
 
 use super::{
     folder::{LocalNodeFolder, PidRecord},
-    process_table::{self, NODE_MARK, ProcessId, ProcessTable},
+    process_table::{self, ProcessId, ProcessTable},
 };
 
 /// Placeholder for the node's number in the program's name and its arguments.
@@ -65,7 +66,7 @@ impl AgentCommand {
             .current_dir(folder.path())
             .env_clear()
             .envs(self.environment.iter().filter_map(|name| Some((name, std::env::var_os(name)?))))
-            .env(NODE_MARK, folder.id()?)
+            .env(env_vars::TIDEGATE_NODE_MARK, folder.id()?)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

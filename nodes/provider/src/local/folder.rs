@@ -5,11 +5,13 @@
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
-    io::{self, Read, Seek, SeekFrom, Write},
+    io::{self, Read, Seek, SeekFrom},
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
     time::{Duration, SystemTime},
 };
+
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 
 use super::process_table;
 
@@ -122,11 +124,7 @@ impl LocalNodeFolder {
 
     /// Writes a file atomically.
     fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        let new = self.path.join(format!("{name}.new"));
-        let mut options = OpenOptions::new();
-        let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-        file.write_all(content)?;
-        fs::rename(&new, self.path.join(name))
+        atomic_file::write(&self.path.join(name), content, PRIVATE, Durability::Unsynced)
     }
 
     /// Opens the log for appending.

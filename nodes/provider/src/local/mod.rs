@@ -19,7 +19,6 @@ mod node;
 mod process_table;
 mod rate;
 mod removal;
-mod restarts;
 mod settings;
 
 use std::{
@@ -32,6 +31,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use tidegate_os::env_vars;
 use tidegate_scheduler::{ids::NodeId, input::ProviderEvent};
 
 use self::{
@@ -86,11 +86,11 @@ const OF_PACKAGES: [&str; 13] = [
     "CONDA",
     "MAMBA",
     "SSL_CERT_",
-    "REQUESTS_CA_BUNDLE",
-    "CURL_CA_BUNDLE",
-    "HTTP_PROXY",
-    "HTTPS_PROXY",
-    "NO_PROXY",
+    env_vars::REQUESTS_CA_BUNDLE,
+    env_vars::CURL_CA_BUNDLE,
+    env_vars::HTTP_PROXY,
+    env_vars::HTTPS_PROXY,
+    env_vars::NO_PROXY,
     "http_proxy",
     "https_proxy",
     "no_proxy",
@@ -101,26 +101,26 @@ impl LocalConfig {
     /// for the keeper, and 64 MiB of disk.
     pub fn new(folder: impl Into<PathBuf>, program: impl Into<PathBuf>, prepare: PrepareNode) -> LocalConfig {
         let environment = [
-            "PATH",
-            "HOME",
-            "USER",
-            "LANG",
-            "LC_ALL",
-            "TZ",
-            "TMPDIR",
-            "RUST_LOG",
-            "RUST_BACKTRACE",
-            "TIDEGATE_UNIX_USER",
+            env_vars::PATH,
+            env_vars::HOME,
+            env_vars::USER,
+            env_vars::LANG,
+            env_vars::LC_ALL,
+            env_vars::TZ,
+            env_vars::TMPDIR,
+            env_vars::RUST_LOG,
+            env_vars::RUST_BACKTRACE,
+            env_vars::TIDEGATE_UNIX_USER,
             // By these, podman and docker find their images, settings and logins.
-            "XDG_RUNTIME_DIR",
-            "XDG_CONFIG_HOME",
-            "XDG_DATA_HOME",
-            "CONTAINERS_CONF",
-            "CONTAINERS_STORAGE_CONF",
-            "CONTAINERS_REGISTRIES_CONF",
-            "REGISTRY_AUTH_FILE",
-            "DOCKER_HOST",
-            "DOCKER_CONFIG",
+            env_vars::XDG_RUNTIME_DIR,
+            env_vars::XDG_CONFIG_HOME,
+            env_vars::XDG_DATA_HOME,
+            env_vars::CONTAINERS_CONF,
+            env_vars::CONTAINERS_STORAGE_CONF,
+            env_vars::CONTAINERS_REGISTRIES_CONF,
+            env_vars::REGISTRY_AUTH_FILE,
+            env_vars::DOCKER_HOST,
+            env_vars::DOCKER_CONFIG,
         ];
         let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
         let of_packages =

@@ -5,14 +5,24 @@ use std::{
     time::{Duration, Instant},
 };
 
+use tidegate_os::restarts::{RestartPolicy, Restarts};
 use tidegate_scheduler::{input::ProviderEvent, policy::Scarcity, time::Millis};
 
 use super::{
     LocalNodeContext, agent::AgentProcess, boot_error::BootError, folder::LocalNodeFolder,
-    process_table::ProcessTable, removal::NodeRemoval, restarts::QuickDeaths,
+    process_table::ProcessTable, removal::NodeRemoval,
 };
 use crate::NodeOrder;
 
+/// How soon an agent that has died is started again.
+const RESTARTS: RestartPolicy = RestartPolicy {
+    stable_after: Duration::from_secs(10),
+    immediate: 3,
+    first_pause: Duration::from_millis(100),
+    longest_pause: Duration::from_secs(5),
+};
+/// After this many deaths in quick succession the node fails.
+const MAX_DEATHS: u32 = 10;
 /// Interval between checks of an agent.
 const POLL: Duration = Duration::from_millis(200);
 
@@ -33,9 +43,9 @@ enum LocalNodePhase {
     /// Waits for the boot delay. Then the node is created, or fails if the pool's settings demand it.
     Booting { due: Instant, order: NodeOrder, must_fail: bool },
     /// The agent is running.
-    Running { agent: AgentProcess, since: Instant, deaths: QuickDeaths },
+    Running { agent: AgentProcess, since: Instant, deaths: Restarts },
     /// The agent died and will be restarted.
-    Resting { due: Instant, deaths: QuickDeaths },
+    Resting { due: Instant, deaths: Restarts },
     /// The node could not be created, or its agent died too often.
     Failed { reason: String },
     /// The pool's stock is used up.
@@ -113,7 +123,7 @@ impl LocalNode {
         context: &LocalNodeContext,
         now: Instant,
     ) -> LocalNode {
-        let deaths = QuickDeaths::default();
+        let deaths = Restarts::default();
         let phase = match context.agent.find(&folder) {
             Ok(Some(agent)) => {
                 tracing::info!(node = %order.node, "found a running agent");
@@ -211,17 +221,15 @@ impl LocalNode {
                     false => make(&self.folder, order, context),
                 };
                 self.phase = match made {
-                    Ok(agent) => {
-                        LocalNodePhase::Running { agent, since: now, deaths: QuickDeaths::default() }
-                    }
+                    Ok(agent) => LocalNodePhase::Running { agent, since: now, deaths: Restarts::default() },
                     Err(error) => LocalNodePhase::Failed { reason: error.to_string() },
                 };
             }
             LocalNodePhase::Running { agent, since, deaths } => match agent.ended() {
                 Ok(None) => {}
                 Ok(Some(how)) => {
-                    let deaths = deaths.after(now.saturating_duration_since(*since));
-                    self.died(deaths, &format!("the agent ended ({how})"), context, now);
+                    let (deaths, life) = (*deaths, now.saturating_duration_since(*since));
+                    self.died(deaths, life, &format!("the agent ended ({how})"), context, now);
                 }
                 Err(error) => {
                     tracing::error!(%error, folder = %self.folder.path().display(), "cannot check whether an agent is running")
@@ -250,27 +258,34 @@ impl LocalNode {
         }
     }
 
-    fn died(&mut self, deaths: QuickDeaths, how: &str, context: &LocalNodeContext, now: Instant) {
+    fn died(
+        &mut self,
+        mut deaths: Restarts,
+        life: Duration,
+        how: &str,
+        context: &LocalNodeContext,
+        now: Instant,
+    ) {
         tracing::warn!(folder = %self.folder.path().display(), "{how}");
-        match deaths.pause() {
-            None => {
-                let (count, log) = (deaths.count(), self.folder.log_tail());
+        match deaths.pause_after(life, &RESTARTS) {
+            _ if deaths.exits() >= MAX_DEATHS => {
+                let (count, log) = (deaths.exits(), self.folder.log_tail());
                 let reason = format!(
                     "{how}; this happened {count} times in quick succession; its log ends with: {log}"
                 );
                 self.phase = LocalNodePhase::Failed { reason };
             }
-            Some(Duration::ZERO) => self.start_again(deaths, context, now),
-            Some(pause) => self.phase = LocalNodePhase::Resting { due: now + pause, deaths },
+            Duration::ZERO => self.start_again(deaths, context, now),
+            pause => self.phase = LocalNodePhase::Resting { due: now + pause, deaths },
         }
     }
 
-    fn start_again(&mut self, deaths: QuickDeaths, context: &LocalNodeContext, now: Instant) {
+    fn start_again(&mut self, deaths: Restarts, context: &LocalNodeContext, now: Instant) {
         match context.agent.start(&self.folder) {
             Ok(agent) => self.phase = LocalNodePhase::Running { agent, since: now, deaths },
             Err(error) => {
                 let how = cannot_start(context, error).to_string();
-                self.died(deaths.after(Duration::ZERO), &how, context, now);
+                self.died(deaths, Duration::ZERO, &how, context, now);
             }
         }
     }

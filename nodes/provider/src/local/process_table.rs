@@ -6,13 +6,7 @@ use std::{
 };
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-
-/// Environment variable that identifies a node's agent and keeper; its value is the id of the node's folder. The
-/// provider passes it to the agent, and the agent to the keeper.
-pub(super) const NODE_MARK: &str = "TIDEGATE_NODE_MARK";
-
-/// Environment variable with which the keeper marks runs if there are no cgroups: the folder's id, `:`, and more.
-const RUN_MARK: &str = "TIDEGATE_RUN_MARK";
+use tidegate_os::env_vars;
 
 /// Identifies a process even if its pid is reused later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,7 +133,7 @@ pub(super) fn arguments(pid: i32) -> Option<Vec<Vec<u8>>> {
 
 /// If the process is an agent or keeper, the id of its node's folder.
 pub(super) fn node_of(pid: i32) -> Option<String> {
-    variable(&environment(pid), NODE_MARK)
+    variable(&environment(pid), env_vars::TIDEGATE_NODE_MARK)
 }
 
 /// Returns nothing if the process belongs to another user: it then cannot belong to a node of ours.
@@ -158,8 +152,9 @@ fn read_process(pid: i32) -> Option<ProcessInfo> {
     let variable = |name: &str| variable(&environment, name);
     Some(ProcessInfo {
         stat,
-        node: variable(NODE_MARK),
-        run_of: variable(RUN_MARK).and_then(|mark| Some(mark.split_once(':')?.0.to_owned())),
+        node: variable(env_vars::TIDEGATE_NODE_MARK),
+        run_of: variable(env_vars::TIDEGATE_RUN_MARK)
+            .and_then(|mark| Some(mark.split_once(':')?.0.to_owned())),
         groups: fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default(),
     })
 }

@@ -297,9 +297,7 @@ impl Drop for IncomingBlob<'_> {
 
 /// Syncs a folder, which makes its file names durable.
 pub(crate) fn sync_folder(folder: &Path) -> Result<(), StoreError> {
-    File::open(folder)
-        .and_then(|folder| folder.sync_all())
-        .map_err(|e| StoreError::io("sync the folder", folder, e))
+    tidegate_os::atomic_file::sync_folder(folder).map_err(|e| StoreError::io("sync the folder", folder, e))
 }
 
 fn make_folder(folder: &Path) -> Result<(), StoreError> {

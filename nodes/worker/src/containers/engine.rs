@@ -8,6 +8,7 @@ use std::{
 };
 
 use serde::Deserialize;
+use tidegate_os::search_path::find_program;
 use tidegate_scheduler::message::End;
 use tidegate_spec::hide_passwords;
 use tokio::{
@@ -16,7 +17,7 @@ use tokio::{
 };
 
 use super::{login::LoginFile, short_digest};
-use crate::{config::find_program, environments::PreparationLog};
+use crate::environments::PreparationLog;
 
 const PROGRAMS: [&str; 2] = ["podman", "docker"];
 /// How much of the end of its output an error shows.

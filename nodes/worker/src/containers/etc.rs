@@ -8,8 +8,7 @@ use std::{
 
 use nix::unistd::{Gid, Group, Uid, User};
 use rustix::process::{getegid, geteuid, getgroups};
-
-use crate::unix_user::RunUser;
+use tidegate_os::{env_vars, unix_user::RunUser};
 
 const FROM_HOST: [&str; 2] = ["/etc/resolv.conf", "/etc/hosts"];
 
@@ -54,9 +53,11 @@ impl EtcFiles {
             replace(Path::new(path), content)?;
         }
         let (user, group) = self.user;
-        let home =
-            env::var("HOME").ok().filter(|home| home.starts_with('/')).unwrap_or_else(|| "/".to_owned());
-        let shell = env::var("SHELL").unwrap_or_else(|_| "/bin/sh".to_owned());
+        let home = env::var(env_vars::HOME)
+            .ok()
+            .filter(|home| home.starts_with('/'))
+            .unwrap_or_else(|| "/".to_owned());
+        let shell = env::var(env_vars::SHELL).unwrap_or_else(|_| "/bin/sh".to_owned());
         let users = read("/etc/passwd")?;
         let line = format!("{}:x:{user}:{group}::{home}:{shell}\n", self.name);
         // The image's own root has a home there.

@@ -8,6 +8,7 @@ use std::{
 };
 
 use rustix::fs::{FlockOperation, flock};
+use tidegate_os::atomic_file::DraftFile;
 use tidegate_scheduler::message::End;
 use tidegate_spec::ImageName;
 
@@ -123,7 +124,7 @@ impl ImageFetch<'_> {
     async fn share(&self, fingerprint: Option<&str>) {
         let Some(file) = self.shared_file() else { return };
         let (log, tag) = (self.requester.log, self.shared_name());
-        let partial = file.with_extension(format!("{:016x}", rand::random::<u64>()));
+        let draft = DraftFile::beside(&file);
         let save = async {
             self.engine.execute(&["tag", &self.name.to_string(), &tag], None, log).await?;
             make_private(file.parent().unwrap_or(&file), None).map_err(|error| error.to_string())?;
@@ -131,14 +132,12 @@ impl ImageFetch<'_> {
                 fs::write(private_mark(&file), fingerprint).map_err(|error| error.to_string())?;
             }
             self.engine
-                .execute(&["save", "--output", &partial.display().to_string(), &tag], None, log)
+                .execute(&["save", "--output", &draft.path().display().to_string(), &tag], None, log)
                 .await?;
-            fs::rename(&partial, &file).map_err(|error| error.to_string())
+            draft.publish().map_err(|error| error.to_string())
         };
         if let Err(why) = save.await {
             log.line(&format!("cannot share the image with other machines as {}: {why}", file.display()));
-            // It may never have been made.
-            let _deleted = fs::remove_file(partial);
         }
     }
 }

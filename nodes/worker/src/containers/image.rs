@@ -5,10 +5,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use tidegate_os::{env_vars, unix_user::UnixAccount};
 use tidegate_scheduler::message::End;
 
 use super::own_program;
-use crate::{environments::ChosenEnvironment, unix_user::UnixAccount};
+use crate::environments::ChosenEnvironment;
 
 /// The `PATH` of an image that sets none.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -33,9 +34,10 @@ pub(crate) fn shell_in(root: &Path) -> Option<&'static str> {
 
 impl PreparedImage {
     pub(super) fn new(name: String, root: PathBuf, mut variables: Vec<(String, String)>) -> Self {
-        let own = variables.iter().position(|(name, _)| name == "PATH").map(|at| variables.remove(at).1);
+        let own =
+            variables.iter().position(|(name, _)| name == env_vars::PATH).map(|at| variables.remove(at).1);
         let path = own.as_deref().unwrap_or(DEFAULT_PATH);
-        variables.push(("PATH".to_owned(), format!("{path}:{}", own_program::FOLDER)));
+        variables.push((env_vars::PATH.to_owned(), format!("{path}:{}", own_program::FOLDER)));
         Self { name, root, variables }
     }
 
@@ -63,16 +65,16 @@ impl PreparedImage {
     ) -> Vec<(String, String)> {
         let set = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         // The host's language is rarely installed in an image.
-        let mut all = vec![set("LANG", "C.UTF-8")];
-        all.extend(std::env::var_os("LC_ALL").map(|_| set("LC_ALL", "")));
+        let mut all = vec![set(env_vars::LANG, "C.UTF-8")];
+        all.extend(std::env::var_os(env_vars::LC_ALL).map(|_| set(env_vars::LC_ALL, "")));
         if rustix::process::geteuid().is_root() {
-            all.push(set("HOME", "/root"));
+            all.push(set(env_vars::HOME, "/root"));
         }
         all.extend(self.variables.iter().cloned());
-        let path = self.variables.iter().find(|(name, _)| name == "PATH");
+        let path = self.variables.iter().find(|(name, _)| name == env_vars::PATH);
         all.extend(chosen.variables(path.map_or(DEFAULT_PATH, |(_, value)| value)));
         all.extend(account.into_iter().flat_map(UnixAccount::variables));
-        all.extend(shell_in(&self.root).map(|shell| set("SHELL", shell)));
+        all.extend(shell_in(&self.root).map(|shell| set(env_vars::SHELL, shell)));
         all
     }
 }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use serde_json::{Map, Value, json};
+use tidegate_os::env_vars;
 use tidegate_scheduler::{ids::Fence, message::End};
 use tidegate_spec::ImageName;
 use tidegate_wire::bulk::SecretText;
@@ -67,8 +68,8 @@ impl LoginFile {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.folder)?;
         let mut settings = json!({"auths": logins});
         // The same folder tells docker where its engine is, such as a rootless one.
-        let home = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".docker"));
-        if let Some(own) = std::env::var_os("DOCKER_CONFIG").map(PathBuf::from).or_else(home)
+        let home = || Some(PathBuf::from(std::env::var_os(env_vars::HOME)?).join(".docker"));
+        if let Some(own) = std::env::var_os(env_vars::DOCKER_CONFIG).map(PathBuf::from).or_else(home)
             && let Ok(text) = fs::read(own.join("config.json"))
             && let Ok(Value::Object(mut found)) = serde_json::from_slice(&text)
             && let Some(context) = found.remove("currentContext")
@@ -81,7 +82,10 @@ impl LoginFile {
 
     /// The variables by which podman and docker find the logins.
     pub(super) fn variables(&self) -> [(&'static str, PathBuf); 2] {
-        [("REGISTRY_AUTH_FILE", self.folder.join("config.json")), ("DOCKER_CONFIG", self.folder.clone())]
+        [
+            (env_vars::REGISTRY_AUTH_FILE, self.folder.join("config.json")),
+            (env_vars::DOCKER_CONFIG, self.folder.clone()),
+        ]
     }
 }
 

@@ -8,8 +8,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use tidegate_os::program::IN_CONTAINER;
+
 use super::host_part::HostPart;
-use crate::program::IN_CONTAINER;
 
 /// Comes last on the `PATH` of commands.
 pub(super) const FOLDER: &str = "/run/tidegate-run";

@@ -9,8 +9,10 @@ use std::{
 
 use rustix::fs::{Mode, OFlags, openat};
 use serde::{Deserialize, Serialize};
-
-use crate::{folder::write_whole, unix_user::RunUser};
+use tidegate_os::{
+    atomic_file::{self, Durability, PRIVATE},
+    unix_user::RunUser,
+};
 
 /// In the folder of the run's own files.
 const FAILURE: &str = "container.failure";
@@ -56,7 +58,12 @@ impl ContainerFiles<'_> {
     /// Writes a plan, and returns its path.
     pub(crate) fn write_plan(&self, plan: &ContainerPlan) -> io::Result<PathBuf> {
         let path = self.agent.join("container.plan");
-        write_whole(&path, &rmp_serde::to_vec_named(plan).map_err(io::Error::other)?)?;
+        atomic_file::write(
+            &path,
+            rmp_serde::to_vec_named(plan).map_err(io::Error::other)?,
+            PRIVATE,
+            Durability::Unsynced,
+        )?;
         Ok(path)
     }
 

@@ -10,8 +10,9 @@ use std::{
     process::Command,
 };
 
+use tidegate_os::unix_user::{FileUser, RunUser};
+
 use super::{ContainerFiles, ContainerPlan, run_contained};
-use crate::unix_user::{FileUser, RunUser};
 
 const PROGRAMS: [&str; 7] =
     ["/bin/sh", "/bin/cat", "/usr/bin/id", "/bin/ls", "/bin/rm", "/bin/mkdir", "/usr/bin/stat"];
@@ -127,7 +128,7 @@ fn copy(file: &Path, image: &Path) {
 }
 
 fn nobody(test: &str) -> Option<(FileUser, RunUser)> {
-    let user = FileUser::nobody(test)?;
+    let user = tidegate_skip::is_root(test).then(FileUser::nobody)?;
     let own = RunUser::of_process(std::process::id().cast_signed()).unwrap();
     let rights =
         RunUser { user: user.user, group: user.group, groups: user.groups.clone(), limits: own.limits };
@@ -136,7 +137,7 @@ fn nobody(test: &str) -> Option<(FileUser, RunUser)> {
 
 #[test]
 fn root_runs_a_command_in_an_image() {
-    if FileUser::nobody("root_runs_a_command_in_an_image").is_none() {
+    if !tidegate_skip::is_root("root_runs_a_command_in_an_image") {
         return;
     }
     let place = TestImage::make();
@@ -163,7 +164,7 @@ fn root_runs_a_command_of_another_user_who_owns_the_image_there() {
 
 #[test]
 fn a_command_that_cannot_start_says_why() {
-    if FileUser::nobody("a_command_that_cannot_start_says_why").is_none() {
+    if !tidegate_skip::is_root("a_command_that_cannot_start_says_why") {
         return;
     }
     let place = TestImage::make();

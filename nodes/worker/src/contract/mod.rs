@@ -17,8 +17,3 @@ mod snapshot;
 
 pub(crate) use notice::{Notice, NoticeReason};
 pub(crate) use snapshot::{FileStamps, Snapshot};
-
-/// The variable for the checkpoint folder.
-pub(crate) const CHECKPOINT_DIR: &str = "TIDEGATE_CHECKPOINT_DIR";
-/// The variable for the notice file.
-pub(crate) const NOTICE_FILE: &str = "TIDEGATE_NOTICE_FILE";

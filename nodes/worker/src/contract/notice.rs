@@ -2,9 +2,8 @@
 
 use std::{io, path::Path};
 
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::{message::StopCause, time::Millis};
-
-use crate::folder::write_whole;
 
 /// Why a command must stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,7 +77,7 @@ impl Notice {
 
     /// Writes the file atomically, so that the command never reads half of it.
     pub(crate) fn write(self, path: &Path) -> io::Result<()> {
-        write_whole(path, self.text().as_bytes())
+        atomic_file::write(path, self.text(), PRIVATE, Durability::Unsynced)
     }
 }
 

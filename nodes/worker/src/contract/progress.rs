@@ -1,17 +1,16 @@
 //! The progress that a command reports: one line such as `40% epoch 4` in a small file.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{File, OpenOptions},
     io::{self, Read},
     os::unix::fs::OpenOptionsExt,
     path::Path,
 };
 
 use rustix::fs::OFlags;
+use tidegate_os::atomic_file::{self, Durability, SHARED};
 use tidegate_scheduler::message::Progress;
 
-/// The variable for the progress file.
-pub const PROGRESS_FILE: &str = "TIDEGATE_PROGRESS_FILE";
 /// Most bytes of the file that are read.
 const MAX_BYTES: u64 = 4096;
 /// Most characters of the message that are kept.
@@ -33,10 +32,8 @@ pub fn parse(text: &str) -> Option<Progress> {
 /// The file cannot be written.
 pub fn write(path: &Path, progress: &Progress) -> io::Result<()> {
     let Progress { permille, message } = progress;
-    // Several processes of a run may write at the same time.
-    let draft = path.with_extension(std::process::id().to_string());
-    fs::write(&draft, format!("{}.{}% {message}\n", permille / 10, permille % 10))?;
-    fs::rename(draft, path)
+    let line = format!("{}.{}% {message}\n", permille / 10, permille % 10);
+    atomic_file::write(path, line, SHARED, Durability::Unsynced)
 }
 
 /// Reads the progress file; `None` if it is missing, or something else is in its place.
@@ -55,6 +52,8 @@ pub(crate) fn read(path: &Path) -> Option<Progress> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

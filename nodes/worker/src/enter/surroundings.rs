@@ -10,6 +10,7 @@ use std::{
     sync::Arc,
 };
 
+use tidegate_os::{env_vars, program::IN_CONTAINER, unix_user::RunUser};
 use tidegate_wire::enter::EnterCommand;
 
 use super::protocol::EnterRequest;
@@ -20,8 +21,6 @@ use crate::{
         join_command,
         procfs::{self, ProcfsProcess},
     },
-    program::IN_CONTAINER,
-    unix_user::RunUser,
 };
 
 const ENDED: &str = "the run has just ended";
@@ -79,7 +78,7 @@ impl Surroundings {
         };
         starting.env_clear().envs(self.variables.iter().cloned()).current_dir(&self.folder);
         if let Some(name) = terminal {
-            starting.env("TERM", name);
+            starting.env(env_vars::TERM, name);
         }
         let (user, container, has_terminal) = (self.user.clone(), self.container.clone(), terminal.is_some());
         let begin = move || {
@@ -126,7 +125,7 @@ pub(super) fn begin_session(has_terminal: bool) -> io::Result<()> {
 /// The environment variables that a command was started with. A program can overwrite its own, as some do to set a title;
 /// then those of a process that it has started are taken.
 fn variables(command: i32, fence: u64) -> Result<Vec<(OsString, OsString)>, String> {
-    let mark = format!("TIDEGATE_FENCE={fence}");
+    let mark = format!("{}={fence}", env_vars::TIDEGATE_FENCE);
     let mut tree = vec![command];
     procfs::add_descendants(&mut tree, &procfs::processes().unwrap_or_default());
     let read = |pid: &i32| fs::read(format!("/proc/{pid}/environ")).ok();

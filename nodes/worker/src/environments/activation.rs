@@ -9,6 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use tidegate_os::env_vars;
+
 /// Notes all variables before and after the scripts of the packages.
 pub(super) const SCRIPT: &str = r#"env -0 > before
 for script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do . "$script"; done
@@ -16,7 +18,7 @@ env -0 > after"#;
 /// Largest list of variables that is read.
 const MAX_BYTES: u64 = 256 << 10;
 /// Shells set these, or the node does.
-const OF_OTHERS: [&str; 5] = ["PATH", "PWD", "OLDPWD", "SHLVL", "_"];
+const OF_OTHERS: [&str; 5] = [env_vars::PATH, env_vars::PWD, "OLDPWD", "SHLVL", "_"];
 
 /// Whether packages of an environment have scripts for its activation.
 pub(super) fn has_scripts(environment: &Path) -> bool {

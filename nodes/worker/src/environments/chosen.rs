@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use tidegate_os::env_vars;
+
 use crate::containers::PreparedImage;
 
 /// The name that users are shown for a run without an environment.
@@ -29,7 +31,7 @@ impl ChosenEnvironment {
 
     /// A virtual environment of the node's table.
     pub(super) fn of_venv(name: String, venv: PathBuf) -> Self {
-        let sets = vec![("VIRTUAL_ENV".to_owned(), venv.display().to_string())];
+        let sets = vec![(env_vars::VIRTUAL_ENV.to_owned(), venv.display().to_string())];
         Self { name, venv: Some(venv), sets, ..Self::default() }
     }
 
@@ -38,10 +40,12 @@ impl ChosenEnvironment {
         let mut variables = self.image.as_ref().map(|image| image.variables.clone()).unwrap_or_default();
         if let Some(venv) = &self.venv {
             // In an image, its own programs come next.
-            let of_image =
-                variables.iter().position(|(name, _)| name == "PATH").map(|at| variables.remove(at).1);
+            let of_image = variables
+                .iter()
+                .position(|(name, _)| name == env_vars::PATH)
+                .map(|at| variables.remove(at).1);
             let path = format!("{}:{}", venv.join("bin").display(), of_image.as_deref().unwrap_or(path));
-            variables.push(("PATH".to_owned(), path));
+            variables.push((env_vars::PATH.to_owned(), path));
         }
         variables.extend(self.sets.iter().cloned());
         variables

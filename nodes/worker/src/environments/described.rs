@@ -5,6 +5,7 @@ use std::{
     time::Instant,
 };
 
+use tidegate_os::env_vars;
 use tidegate_scheduler::message::End;
 use tidegate_spec::{
     CondaFile, EnvironmentRef, InlineEnvironment, OutsideForbidden, PythonProject, azure_environment,
@@ -131,11 +132,11 @@ impl NodeEnvironments {
         self.make(name, &recipe, program, &place, requester).await.map_err(|error| error.into_end(name))?;
         let set = |name: &str, value: String| (name.to_owned(), value);
         let prefix = match recipe {
-            Recipe::Conda { .. } => "CONDA_PREFIX",
-            Recipe::Packages { .. } | Recipe::Project { .. } => "VIRTUAL_ENV",
+            Recipe::Conda { .. } => env_vars::CONDA_PREFIX,
+            Recipe::Packages { .. } | Recipe::Project { .. } => env_vars::VIRTUAL_ENV,
         };
         let of_packages = activation::variables(&place);
-        let own = [set(prefix, place.display().to_string()), set("PYTHONNOUSERSITE", "1".to_owned())];
+        let own = [set(prefix, place.display().to_string()), set(env_vars::PYTHONNOUSERSITE, "1".to_owned())];
         Ok(ChosenEnvironment {
             name: format!("{name} (made by {by}, {key})"),
             venv: Some(place),

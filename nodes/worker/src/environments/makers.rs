@@ -7,6 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use tidegate_os::env_vars;
+
 use super::{EnvironmentUser, NodeEnvironments, PreparationLog, programs::Programs, steps::Maker, variables};
 
 impl NodeEnvironments {
@@ -22,17 +24,21 @@ impl NodeEnvironments {
         let downloads = is_limited.then(|| self.folder.join("downloads"));
         if shared.is_some() {
             // The folder is on another disk, so uv would warn that it cannot link.
-            variables.push(("UV_LINK_MODE".to_owned(), "copy".to_owned()));
+            variables.push((env_vars::UV_LINK_MODE.to_owned(), "copy".to_owned()));
         }
         if let Some(downloads) = shared.as_ref().or(downloads.as_ref()) {
-            for (name, place) in
-                [("UV_CACHE_DIR", "uv"), ("CONDA_PKGS_DIRS", "conda"), ("PIP_CACHE_DIR", "pip")]
-            {
+            for (name, place) in [
+                (env_vars::UV_CACHE_DIR, "uv"),
+                (env_vars::CONDA_PKGS_DIRS, "conda"),
+                (env_vars::PIP_CACHE_DIR, "pip"),
+            ] {
                 variables.push((name.to_owned(), downloads.join(place).display().to_string()));
             }
         }
-        variables
-            .push(("UV_PYTHON_INSTALL_DIR".to_owned(), self.folder.join("pythons").display().to_string()));
+        variables.push((
+            env_vars::UV_PYTHON_INSTALL_DIR.to_owned(),
+            self.folder.join("pythons").display().to_string(),
+        ));
         variables.extend(self.common_variables());
         let programs = Programs {
             log: requester.log,

@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+use tidegate_os::unix_user::UnixAccount;
 use tidegate_scheduler::message::End;
 use tidegate_spec::EnvironmentRef;
 use tokio::sync::OnceCell;
@@ -29,7 +30,6 @@ use tokio::sync::OnceCell;
 use crate::{
     config::{MappedEnvironment, PreparationSettings, WorkerConfig},
     containers::{Images, LoginSource},
-    unix_user::UnixAccount,
 };
 
 pub(crate) use chosen::ChosenEnvironment;

@@ -6,6 +6,11 @@ use std::{
     time::Duration,
 };
 
+use tidegate_os::{
+    command::{CommandAnswer, ask},
+    env_vars,
+    search_path::find_program,
+};
 use tidegate_scheduler::message::End;
 
 use super::{
@@ -15,8 +20,6 @@ use super::{
     once::is_ready,
     recipe::Recipe,
 };
-use crate::config::find_program;
-use crate::machine::{CommandAnswer, ask};
 
 /// Programs that make conda environments, the fastest first.
 const CONDA_PROGRAMS: [&str; 3] = ["micromamba", "mamba", "conda"];
@@ -80,10 +83,13 @@ impl NodeEnvironments {
 
     /// The version of CUDA for conda packages: that of the driver if runs see GPUs, and else none.
     async fn cuda(&self) -> &str {
-        const NAME: &str = "CONDA_OVERRIDE_CUDA";
-        let own = self.passed.iter().find(|(name, _)| name == NAME).map(|(_, value)| value.clone());
+        let own = self
+            .passed
+            .iter()
+            .find(|(name, _)| name == env_vars::CONDA_OVERRIDE_CUDA)
+            .map(|(_, value)| value.clone());
         let find = || async {
-            match own.or_else(|| std::env::var(NAME).ok()) {
+            match own.or_else(|| std::env::var(env_vars::CONDA_OVERRIDE_CUDA).ok()) {
                 Some(own) => own,
                 None if !self.has_gpus => String::new(),
                 None => tokio::task::spawn_blocking(ask_driver).await.unwrap_or_default(),

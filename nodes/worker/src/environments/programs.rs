@@ -9,11 +9,11 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process_group, set_parent_process_death_signal};
+use tidegate_os::unix_user::RunUser;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
 use super::{BuildError, PreparationLog};
-use crate::unix_user::RunUser;
 
 /// How much of the end of a program's output an error shows.
 const SHOWN_LINES: usize = 12;

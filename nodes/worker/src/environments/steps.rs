@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use tidegate_os::env_vars;
 use tokio::process::Command;
 
 use super::{
@@ -125,7 +126,8 @@ impl Maker<'_> {
     async fn sync(&self, own_python: bool, place: &Path, files: &Path) -> Result<(), BuildError> {
         let command = || {
             let mut uv = self.programs.command(&self.program, files);
-            uv.args(["sync", "--frozen", "--no-install-project"]).env("UV_PROJECT_ENVIRONMENT", place);
+            uv.args(["sync", "--frozen", "--no-install-project"])
+                .env(env_vars::UV_PROJECT_ENVIRONMENT, place);
             if own_python {
                 uv.arg("--managed-python");
             }
@@ -150,7 +152,7 @@ impl Maker<'_> {
                 conda.args(["--channel", channel]);
             }
             conda.arg("--").args(packages).args(needs_pip.then_some("pip"));
-            conda.env("CONDA_OVERRIDE_CUDA", cuda);
+            conda.env(env_vars::CONDA_OVERRIDE_CUDA, cuda);
             conda
         };
         let name = self.program.file_name().unwrap_or_default().display();
@@ -187,11 +189,11 @@ impl Maker<'_> {
 
     /// A program that finds those of a conda environment first.
     fn inside(&self, program: &Path, place: &Path, files: &Path) -> Command {
-        let path = self.programs.variables.iter().find(|(name, _)| name == "PATH");
+        let path = self.programs.variables.iter().find(|(name, _)| name == env_vars::PATH);
         let path = path.map_or("/usr/bin:/bin", |(_, path)| path);
         let mut command = self.programs.command(program, files);
-        command.env("PATH", format!("{}:{path}", place.join("bin").display()));
-        command.env("CONDA_PREFIX", place).env("PYTHONNOUSERSITE", "1");
+        command.env(env_vars::PATH, format!("{}:{path}", place.join("bin").display()));
+        command.env(env_vars::CONDA_PREFIX, place).env(env_vars::PYTHONNOUSERSITE, "1");
         command
     }
 }

@@ -192,7 +192,7 @@ async fn packages_are_installed_with_the_rights_of_the_runs_user() {
         tidegate_skip::skipped("packages_are_installed_with_the_rights_of_the_runs_user", "needs root");
         return;
     }
-    let account = crate::unix_user::Accounts::new(None).find(Some("daemon")).unwrap().unwrap();
+    let account = tidegate_os::unix_user::Accounts::new(None).find(Some("daemon")).unwrap().unwrap();
     let node = TestNode::with_conda(&format!(r#"echo "user $(id -u), home $HOME"; {CONDA}"#));
     fs::set_permissions(node.temp.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let log = PreparationLog::new(node.temp.path().join("run/stdout"));

@@ -1,22 +1,23 @@
 //! The environment variables of programs that make environments.
 
+use tidegate_os::env_vars;
 use tidegate_spec::OutsideAccess;
 
 /// The agent's variables that they get, beside those with one of the beginnings. Tokens and the like stay with the agent.
 const PASSED: [&str; 17] = [
-    "PATH",
-    "HOME",
-    "USER",
-    "LOGNAME",
-    "LANG",
-    "LC_ALL",
-    "TMPDIR",
-    "MAMBARC",
-    "REQUESTS_CA_BUNDLE",
-    "CURL_CA_BUNDLE",
-    "HTTP_PROXY",
-    "HTTPS_PROXY",
-    "NO_PROXY",
+    env_vars::PATH,
+    env_vars::HOME,
+    env_vars::USER,
+    env_vars::LOGNAME,
+    env_vars::LANG,
+    env_vars::LC_ALL,
+    env_vars::TMPDIR,
+    env_vars::MAMBARC,
+    env_vars::REQUESTS_CA_BUNDLE,
+    env_vars::CURL_CA_BUNDLE,
+    env_vars::HTTP_PROXY,
+    env_vars::HTTPS_PROXY,
+    env_vars::NO_PROXY,
     "http_proxy",
     "https_proxy",
     "no_proxy",
@@ -25,11 +26,18 @@ const PASSED: [&str; 17] = [
 /// With these, a machine says where its packages come from.
 const BEGINNINGS: [&str; 5] = ["PIP_", "UV_", "CONDA", "MAMBA_", "SSL_CERT_"];
 /// These are about an environment that was active when the agent was started.
-const OF_ANOTHER: [&str; 5] =
-    ["CONDA_PREFIX", "CONDA_DEFAULT_ENV", "CONDA_SHLVL", "CONDA_PROMPT_MODIFIER", "UV_PROJECT_ENVIRONMENT"];
+const OF_ANOTHER: [&str; 5] = [
+    env_vars::CONDA_PREFIX,
+    "CONDA_DEFAULT_ENV",
+    "CONDA_SHLVL",
+    "CONDA_PROMPT_MODIFIER",
+    env_vars::UV_PROJECT_ENVIRONMENT,
+];
 /// `uv` has its own names for two of pip's settings.
-const SAME_IN_UV: [(&str, &str); 2] =
-    [("PIP_INDEX_URL", "UV_DEFAULT_INDEX"), ("PIP_EXTRA_INDEX_URL", "UV_INDEX")];
+const SAME_IN_UV: [(&str, &str); 2] = [
+    (env_vars::PIP_INDEX_URL, env_vars::UV_DEFAULT_INDEX),
+    (env_vars::PIP_EXTRA_INDEX_URL, env_vars::UV_INDEX),
+];
 /// Where `uv` gets a Python that the machine does not have.
 const PYTHONS: &str = "https://github.com/astral-sh/python-build-standalone/releases/download";
 
@@ -53,10 +61,12 @@ pub(super) fn of_machine(all: impl Iterator<Item = (String, String)>) -> Vec<(St
 pub(super) fn for_pythons(outside: &OutsideAccess) -> Option<(String, String)> {
     let set = |name: &str, value: String| Some((name.to_owned(), value));
     match outside.resolve(PYTHONS) {
-        Err(_) => set("UV_PYTHON_DOWNLOADS", "never".to_owned()),
+        Err(_) => set(env_vars::UV_PYTHON_DOWNLOADS, "never".to_owned()),
         Ok(address) if address == PYTHONS => None,
-        Ok(local) if local.starts_with('/') => set("UV_PYTHON_INSTALL_MIRROR", format!("file://{local}")),
-        Ok(local) => set("UV_PYTHON_INSTALL_MIRROR", local),
+        Ok(local) if local.starts_with('/') => {
+            set(env_vars::UV_PYTHON_INSTALL_MIRROR, format!("file://{local}"))
+        }
+        Ok(local) => set(env_vars::UV_PYTHON_INSTALL_MIRROR, local),
     }
 }
 

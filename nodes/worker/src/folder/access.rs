@@ -9,8 +9,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use tidegate_os::unix_user::FileUser;
+
 use super::{AttemptFolder, WorkerFolder};
-use crate::unix_user::FileUser;
 
 /// Everyone may pass, but only the owner may list.
 const PASSED: u32 = 0o711;
@@ -92,7 +93,11 @@ mod tests {
 
     #[test]
     fn a_user_reaches_its_own_run_and_nothing_else() {
-        let Some(nobody) = FileUser::nobody("a_user_reaches_its_own_run_and_nothing_else") else { return };
+        let Some(nobody) =
+            tidegate_skip::is_root("a_user_reaches_its_own_run_and_nothing_else").then(FileUser::nobody)
+        else {
+            return;
+        };
         let temp = tempfile::tempdir().unwrap();
         fs::set_permissions(temp.path(), fs::Permissions::from_mode(0o700)).unwrap();
         let node = WorkerFolder::open(&temp.path().join("node")).unwrap();
@@ -103,7 +108,13 @@ mod tests {
             fs::write(folder.work().join("code.py"), "").unwrap();
         }
         fs::write(node.root().join("setup.log"), "a password").unwrap();
-        crate::folder::write_whole(&mine.stdout(), b"").unwrap();
+        tidegate_os::atomic_file::write(
+            &mine.stdout(),
+            "",
+            0o600,
+            tidegate_os::atomic_file::Durability::Unsynced,
+        )
+        .unwrap();
         mine.give_to(&nobody).unwrap();
         node.let_users_pass().unwrap();
 

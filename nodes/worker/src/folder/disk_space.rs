@@ -51,8 +51,3 @@ impl fmt::Display for DiskSpace {
         write!(f, "the disk of {} has {} MiB free", folder.display(), free_bytes >> 20)
     }
 }
-
-/// Whether an error says that the disk is full.
-pub(crate) fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
-}

@@ -20,13 +20,17 @@
 //! ```
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    fs::{self, DirBuilder, File},
+    io,
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
+use tidegate_os::{
+    atomic_file::{self, Durability, PRIVATE},
+    unix_user::{ActingThread, FileUser},
+};
 use tidegate_scheduler::ids::Fence;
 
 mod access;
@@ -38,11 +42,9 @@ mod spare;
 mod untouched;
 
 pub(crate) use access::{closed_folder, let_pass};
-pub(crate) use disk_space::{DiskSpace, is_full};
+pub(crate) use disk_space::DiskSpace;
 pub(crate) use plain::plain_name;
 pub(crate) use read::{StoredReport, read_report};
-
-use crate::unix_user::{ActingThread, FileUser};
 
 /// A node's folder.
 #[derive(Debug, Clone)]
@@ -170,7 +172,7 @@ impl WorkerFolder {
             // A machine that loses its power can leave the file empty. The runs of that time are gone, so another number is right.
             Ok(_) | Err(_) => {
                 let drawn: u64 = rand::random();
-                write_whole(&path, drawn.to_string().as_bytes())?;
+                atomic_file::write(&path, drawn.to_string(), PRIVATE, Durability::Unsynced)?;
                 Ok(drawn)
             }
         }
@@ -344,22 +346,6 @@ pub(crate) const KEPT_FOLDERS: [&str; 2] = ["outputs", "logs"];
 /// Makes a folder that only its owner can open.
 pub(crate) fn make(path: &Path) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)
-}
-
-/// Writes a file that only its owner can read. Even if this process dies, the file is complete or absent.
-pub(crate) fn write_whole(path: &Path, content: &[u8]) -> io::Result<()> {
-    let draft = path.with_extension("new");
-    let written = write_private(&draft, content).and_then(|()| fs::rename(&draft, path));
-    if written.is_err() {
-        // If this fails too, a useless file stays, which does no harm.
-        let _gone = fs::remove_file(&draft);
-    }
-    written
-}
-
-fn write_private(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600).open(path)?.write_all(content)
 }
 
 #[cfg(test)]

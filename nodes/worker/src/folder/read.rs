@@ -8,9 +8,10 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::{ids::Fence, message::Assignment};
 
-use super::{AttemptFolder, WorkerFolder, write_whole};
+use super::{AttemptFolder, WorkerFolder};
 use crate::attempts::{AttemptRecord, Parcel, RecoveredAttempt};
 
 /// The content of an attempt's file `report`.
@@ -32,7 +33,7 @@ impl AttemptFolder {
 
     /// Writes the report to disk, before it is sent.
     pub(crate) fn write_report(&self, reported: &StoredReport) -> io::Result<()> {
-        write_whole(&self.report(), &encode(reported)?)
+        atomic_file::write(&self.report(), encode(reported)?, PRIVATE, Durability::Unsynced)
     }
 }
 

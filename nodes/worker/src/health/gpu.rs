@@ -8,8 +8,10 @@ use std::{
     time::Duration,
 };
 
+use tidegate_os::command::{CommandAnswer, ask};
+
 use crate::{
-    machine::{CommandAnswer, ask, gpu_files, listed_gpus},
+    machine::{gpu_files, listed_gpus},
     threads::detached,
 };
 

@@ -1,20 +1,22 @@
 //! Default variables of a command. Its job, its environment and the node's configuration take precedence.
 
+use tidegate_os::env_vars;
+
 /// Python prints each line at once, and not at its end: so a log can be followed, and is complete if the program is killed.
-const PYTHON_PRINTS_AT_ONCE: (&str, &str) = ("PYTHONUNBUFFERED", "1");
+const PYTHON_PRINTS_AT_ONCE: (&str, &str) = (env_vars::PYTHONUNBUFFERED, "1");
 
 /// Read by programs and libraries that would otherwise start a thread for each processor of the machine. PyTorch follows the
 /// first one. `OMP_NUM_THREADS` is left out: `nproc` follows it, and runs use `nproc` to count the machine's processors.
 const THREADS: [&str; 9] = [
-    "MKL_NUM_THREADS",
-    "OPENBLAS_NUM_THREADS",
-    "NUMEXPR_NUM_THREADS",
-    "RAYON_NUM_THREADS",
-    "POLARS_MAX_THREADS",
-    "GOMAXPROCS",
-    "PYTHON_CPU_COUNT",
-    "TF_NUM_INTRAOP_THREADS",
-    "TF_NUM_INTEROP_THREADS",
+    env_vars::MKL_NUM_THREADS,
+    env_vars::OPENBLAS_NUM_THREADS,
+    env_vars::NUMEXPR_NUM_THREADS,
+    env_vars::RAYON_NUM_THREADS,
+    env_vars::POLARS_MAX_THREADS,
+    env_vars::GOMAXPROCS,
+    env_vars::PYTHON_CPU_COUNT,
+    env_vars::TF_NUM_INTRAOP_THREADS,
+    env_vars::TF_NUM_INTEROP_THREADS,
 ];
 
 /// The variables for a run with `vcpu` CPUs on a machine with `cores`, which the processes of the run share. A run that asked

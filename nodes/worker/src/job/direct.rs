@@ -5,7 +5,9 @@
 
 use std::path::Path;
 
-use super::loader::{self, Loading, is_executable};
+use tidegate_os::search_path::is_executable;
+
+use super::loader::{self, Loading};
 
 /// First words that a shell handles itself, in bash or in a POSIX shell.
 const SHELL_WORDS: &[&str] = &[

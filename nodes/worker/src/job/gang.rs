@@ -1,5 +1,6 @@
 //! The variables by which the members of a gang find each other, as PyTorch, TensorFlow and Azure ML's launchers read them.
 
+use tidegate_os::env_vars;
 use tidegate_scheduler::message::Rendezvous;
 use tidegate_spec::{Distribution, DistributionKind};
 
@@ -13,22 +14,22 @@ pub(super) fn variables(
     let first = addresses.first().cloned().unwrap_or_default();
     let hosts = addresses.join(",");
     let mut all = vec![
-        ("MASTER_ADDR", first.clone()),
-        ("MASTER_PORT", port.to_string()),
-        ("RANK", rank.to_string()),
-        ("NODE_RANK", rank.to_string()),
-        ("LOCAL_RANK", "0".to_owned()),
-        ("LOCAL_WORLD_SIZE", "1".to_owned()),
-        ("WORLD_SIZE", addresses.len().to_string()),
-        ("AZ_BATCH_HOST_LIST", hosts.clone()),
-        ("AZ_BATCHAI_MPI_MASTER_NODE", first),
-        ("TIDEGATE_ADDRESSES", hosts),
+        (env_vars::MASTER_ADDR, first.clone()),
+        (env_vars::MASTER_PORT, port.to_string()),
+        (env_vars::RANK, rank.to_string()),
+        (env_vars::NODE_RANK, rank.to_string()),
+        (env_vars::LOCAL_RANK, "0".to_owned()),
+        (env_vars::LOCAL_WORLD_SIZE, "1".to_owned()),
+        (env_vars::WORLD_SIZE, addresses.len().to_string()),
+        (env_vars::AZ_BATCH_HOST_LIST, hosts.clone()),
+        (env_vars::AZ_BATCHAI_MPI_MASTER_NODE, first),
+        (env_vars::TIDEGATE_ADDRESSES, hosts),
     ];
     if matches!(
         distribution.map(|distribution| &distribution.kind),
         Some(DistributionKind::TensorFlow { .. })
     ) {
-        all.push(("TF_CONFIG", tensorflow(gang, rank)));
+        all.push((env_vars::TF_CONFIG, tensorflow(gang, rank)));
     }
     all
 }

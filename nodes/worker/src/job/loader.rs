@@ -1,15 +1,13 @@
 //! Finds out whether the system can start an executable file, and why not.
 
 use std::{
-    ffi::CString,
     fs::File,
     io::Read,
-    os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
     sync::OnceLock,
 };
 
-use rustix::fs::{Access, access};
+use tidegate_os::search_path::is_executable;
 
 /// How much of a program is read: its header, and the name of its loader, are at the start.
 const HEAD_BYTES: u64 = 4096;
@@ -34,12 +32,6 @@ pub(super) enum Loading {
 /// Finds out what happens when the system is to start a file.
 pub(super) fn check(place: &Path) -> Loading {
     check_deep(place, DEPTH)
-}
-
-pub(super) fn is_executable(place: &Path) -> bool {
-    CString::new(place.as_os_str().as_bytes())
-        .is_ok_and(|place| access(place.as_c_str(), Access::EXEC_OK).is_ok())
-        && place.is_file()
 }
 
 fn check_deep(place: &Path, depth: u32) -> Loading {

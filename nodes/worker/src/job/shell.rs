@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use tidegate_os::env_vars;
+
 use super::direct;
 
 /// Program and arguments for a command. `variables` is the run's whole environment, and `folder` its working folder.
@@ -24,7 +26,7 @@ fn direct_words(command: &str, variables: &[(String, String)], folder: &Path) ->
     if variables.iter().any(|(name, _)| direct::changes_shell(name)) {
         return None;
     }
-    let (_, path) = variables.iter().find(|(name, _)| name == "PATH")?;
+    let (_, path) = variables.iter().find(|(name, _)| name == env_vars::PATH)?;
     direct::can_start(words.first()?, path, folder).then(|| words.into_iter().map(str::to_owned).collect())
 }
 

@@ -1,18 +1,26 @@
 //! The environment variables of a command. Of the agent's own environment, it gets only the variables named here.
 
 use std::path::Path;
+use tidegate_os::env_vars;
 use tidegate_scheduler::message::Assignment;
 use tidegate_spec::Distribution;
 
 use super::{JobPlan, defaults, gang, ranks};
 use crate::{
-    contract::{CHECKPOINT_DIR, NOTICE_FILE, progress::PROGRESS_FILE},
     folder::AttemptFolder,
     gpus::{NodeGpus, VisibleGpus},
 };
 
 /// The agent's variables that commands get. Tokens and the like stay with the agent.
-const PASSED: [&str; 7] = ["HOME", "LANG", "LC_ALL", "USER", "LOGNAME", "SHELL", "TZ"];
+const PASSED: [&str; 7] = [
+    env_vars::HOME,
+    env_vars::LANG,
+    env_vars::LC_ALL,
+    env_vars::USER,
+    env_vars::LOGNAME,
+    env_vars::SHELL,
+    env_vars::TZ,
+];
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The variables that are the same for all commands of the node.
@@ -29,22 +37,22 @@ impl NodeVariables {
     /// the `PATH`. Call this once.
     pub(crate) fn read(node: u64, more: Vec<(String, String)>, programs: &Path, gpus: NodeGpus) -> Self {
         let mut all = Variables::default();
-        all.set("HOME", "/");
-        all.set("LANG", "C.UTF-8");
+        all.set(env_vars::HOME, "/");
+        all.set(env_vars::LANG, "C.UTF-8");
         for name in PASSED {
             // A value that is not text could not be sent to the keeper. Such values are rare.
             if let Ok(value) = std::env::var(name) {
                 all.set(name, value);
             }
         }
-        let path = std::env::var("PATH").unwrap_or_else(|_| DEFAULT_PATH.to_owned());
-        all.set("PATH", path);
+        let path = std::env::var(env_vars::PATH).unwrap_or_else(|_| DEFAULT_PATH.to_owned());
+        all.set(env_vars::PATH, path);
         for (name, value) in more {
             all.set(&name, value);
         }
-        all.set("TIDEGATE_NODE", node.to_string());
-        let path = format!("{}:{}", all.get("PATH").unwrap_or(DEFAULT_PATH), programs.display());
-        all.set("PATH", path);
+        all.set(env_vars::TIDEGATE_NODE, node.to_string());
+        let path = format!("{}:{}", all.get(env_vars::PATH).unwrap_or(DEFAULT_PATH), programs.display());
+        all.set(env_vars::PATH, path);
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
         Self { variables: all.0, cores: u32::try_from(cores).unwrap_or(u32::MAX), gpus }
     }
@@ -56,7 +64,10 @@ impl NodeVariables {
 
     /// The node's own `PATH`.
     pub(crate) fn path(&self) -> &str {
-        self.variables.iter().find(|(name, _)| name == "PATH").map_or(DEFAULT_PATH, |(_, value)| value)
+        self.variables
+            .iter()
+            .find(|(name, _)| name == env_vars::PATH)
+            .map_or(DEFAULT_PATH, |(_, value)| value)
     }
 }
 
@@ -74,12 +85,12 @@ pub(crate) fn variables(
         all.set(name, value);
     }
     // Shells report this path, which may be plainer than the one that the system reports.
-    all.set("PWD", folder.work().display().to_string());
-    all.set("TMPDIR", folder.temporary().display().to_string());
+    all.set(env_vars::PWD, folder.work().display().to_string());
+    all.set(env_vars::TMPDIR, folder.temporary().display().to_string());
     for (name, place) in [
-        (CHECKPOINT_DIR, folder.checkpoint()),
-        (NOTICE_FILE, folder.notice()),
-        (PROGRESS_FILE, folder.progress()),
+        (env_vars::TIDEGATE_CHECKPOINT_DIR, folder.checkpoint()),
+        (env_vars::TIDEGATE_NOTICE_FILE, folder.notice()),
+        (env_vars::TIDEGATE_PROGRESS_FILE, folder.progress()),
     ] {
         all.set(name, place.display().to_string());
     }
@@ -120,17 +131,17 @@ fn identity(all: &mut Variables, assignment: &Assignment) {
     let array = *count > 1 && gang.is_none();
     let rank = if gang.is_some() { slot.element } else { 0 };
     // Programs for Azure ML see each element of an array as a run of its own.
-    all.set("AZUREML_RUN_ID", if array { format!("{run}_{}", slot.element) } else { run.clone() });
-    all.set("AZUREML_ARM_WORKSPACE_NAME", workspace);
-    all.set("AZUREML_CR_NODE_RANK", rank.to_string());
-    all.set("TIDEGATE_RUN", run);
-    all.set("TIDEGATE_RUN_ID", slot.run.0.to_string());
-    all.set("TIDEGATE_WORKSPACE", workspace);
-    all.set("TIDEGATE_ATTEMPT", assignment.attempt.to_string());
-    all.set("TIDEGATE_FENCE", assignment.fence.0.to_string());
+    all.set(env_vars::AZUREML_RUN_ID, if array { format!("{run}_{}", slot.element) } else { run.clone() });
+    all.set(env_vars::AZUREML_ARM_WORKSPACE_NAME, workspace);
+    all.set(env_vars::AZUREML_CR_NODE_RANK, rank.to_string());
+    all.set(env_vars::TIDEGATE_RUN, run);
+    all.set(env_vars::TIDEGATE_RUN_ID, slot.run.0.to_string());
+    all.set(env_vars::TIDEGATE_WORKSPACE, workspace);
+    all.set(env_vars::TIDEGATE_ATTEMPT, assignment.attempt.to_string());
+    all.set(env_vars::TIDEGATE_FENCE, assignment.fence.0.to_string());
     if array {
-        all.set("TIDEGATE_ARRAY_INDEX", slot.element.to_string());
-        all.set("TIDEGATE_ARRAY_COUNT", count.to_string());
+        all.set(env_vars::TIDEGATE_ARRAY_INDEX, slot.element.to_string());
+        all.set(env_vars::TIDEGATE_ARRAY_COUNT, count.to_string());
     }
 }
 
@@ -139,12 +150,15 @@ fn devices(all: &mut Variables, gpus: VisibleGpus) {
     let numbers = match gpus {
         VisibleGpus::All => return,
         // The node's configuration may name the GPUs for runs that do not.
-        VisibleGpus::Free(_) if all.get("CUDA_VISIBLE_DEVICES").is_some() => return,
+        VisibleGpus::Free(_) if all.get(env_vars::CUDA_VISIBLE_DEVICES).is_some() => return,
         VisibleGpus::Own(numbers) | VisibleGpus::Free(numbers) => numbers,
     };
     let numbers: Vec<String> = numbers.iter().map(usize::to_string).collect();
-    all.set("CUDA_VISIBLE_DEVICES", numbers.join(","));
-    all.set("NVIDIA_VISIBLE_DEVICES", if numbers.is_empty() { "void".to_owned() } else { numbers.join(",") });
+    all.set(env_vars::CUDA_VISIBLE_DEVICES, numbers.join(","));
+    all.set(
+        env_vars::NVIDIA_VISIBLE_DEVICES,
+        if numbers.is_empty() { "void".to_owned() } else { numbers.join(",") },
+    );
 }
 
 /// Variables in the order in which they were first set; setting one again replaces its value.

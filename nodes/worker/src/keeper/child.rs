@@ -8,8 +8,7 @@ use std::{
 };
 
 use rustix::process::{Resource, Rlimit, setrlimit};
-
-use crate::unix_user::RunUser;
+use tidegate_os::unix_user::RunUser;
 
 /// The highest real-time signal.
 const LAST_SIGNAL: c_long = 64;

@@ -14,6 +14,7 @@ use std::{
 
 use rustix::fs::{FallocateFlags, fallocate};
 use serde::{Deserialize, Serialize};
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 
 use super::protocol::Exit;
 
@@ -120,21 +121,17 @@ impl Journal {
 
     /// Replaces the whole journal by these records, atomically.
     pub(super) fn replace(&mut self, records: &[JournalRecord]) -> io::Result<()> {
-        let beside = self.path.with_extension("compacted");
-        match std::fs::remove_file(&beside) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut fresh = Self {
-            path: self.path.clone(),
-            file: options().open(&beside)?,
-            len: 0,
-            reserved: 0,
-            scratch: Vec::new(),
-        };
-        fresh.append(records)?;
-        std::fs::rename(&beside, &self.path)?;
-        *self = fresh;
+        *self = atomic_file::write_with(&self.path, PRIVATE, Durability::Unsynced, |file| {
+            let mut fresh = Self {
+                path: self.path.clone(),
+                file: file.try_clone()?,
+                len: 0,
+                reserved: 0,
+                scratch: Vec::new(),
+            };
+            fresh.append(records)?;
+            Ok(fresh)
+        })?;
         Ok(())
     }
 

@@ -17,13 +17,13 @@ use std::{
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
+use tidegate_os::clock::boot_us;
 
 use super::{
     KeeperState, orders,
     protocol::{Cause, Lease},
     run::RunProcess,
 };
-use crate::clock::boot_us;
 
 /// Pause until processes are killed again that are still there after the end.
 const AGAIN_MS: u64 = 50;

@@ -5,6 +5,8 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
+use tidegate_os::unix_user::RunUser;
+
 use super::{
     KeeperState,
     deadlines::{DeadlineKind, after},
@@ -13,7 +15,6 @@ use super::{
     run::{PendingStop, RunProcess},
     slot,
 };
-use crate::unix_user::RunUser;
 
 pub(super) fn execute(keeper: &Arc<KeeperState>, order: ToKeeper) {
     match order {

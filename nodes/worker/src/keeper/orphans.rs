@@ -10,14 +10,12 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use tidegate_os::env_vars;
 
 use super::{
     procfs::{self, ProcfsProcess},
     run::RunProcess,
 };
-
-/// Without cgroups, this environment variable marks the processes of a run: `FOLDER-ID:FENCE`.
-pub(super) const RUN_MARK: &str = "TIDEGATE_RUN_MARK";
 
 /// How long killed processes may take to die.
 const DEATH: Duration = Duration::from_secs(10);
@@ -32,7 +30,7 @@ fn reaping() -> MutexGuard<'static, ()> {
     REAPING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The value of [`RUN_MARK`] for an attempt.
+/// The value of `TIDEGATE_RUN_MARK` for an attempt.
 pub(super) fn mark(folder_id: &str, fence: u64) -> String {
     format!("{folder_id}:{fence}")
 }
@@ -101,7 +99,7 @@ pub(super) fn kill_leftovers(fence: u64, folder_id: &str, live: &Mutex<LiveRuns>
 /// The live run that an adopted process belongs to: by the mark in its environment, else by its session. If the process has
 /// dropped both, the longest-running run that could have started it.
 fn owner(process: &ProcfsProcess, folder_id: &str, live: &LiveRuns) -> Option<u64> {
-    let mark = procfs::environment_variable(process.pid, RUN_MARK);
+    let mark = procfs::environment_variable(process.pid, env_vars::TIDEGATE_RUN_MARK);
     if let Some((id, fence)) = mark.as_deref().and_then(|mark| mark.split_once(':'))
         && id == folder_id
         && let Ok(fence) = fence.parse()

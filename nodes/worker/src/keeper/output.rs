@@ -25,9 +25,9 @@ use rustix::{
     pipe::{PipeFlags, pipe_with},
     process::{Pid, PidfdFlags, Resource, WaitId, WaitIdOptions, getrlimit, pidfd_open, waitid},
 };
+use tidegate_os::{is_disk_full, unix_user::RunUser};
 
 use super::protocol::StartRequest;
-use crate::unix_user::RunUser;
 
 /// Most bytes copied at once. They lie on the stack of a thread that has a small one.
 const PIECE_BYTES: usize = 16 << 10;
@@ -207,7 +207,7 @@ impl OutputStream {
             match self.log.write(piece) {
                 Ok(count) => piece = &piece[count..],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if crate::folder::is_full(&error) && since.elapsed() < PATIENCE => {
+                Err(error) if is_disk_full(&error) && since.elapsed() < PATIENCE => {
                     self.blocked = Some((piece.to_vec(), since));
                     return;
                 }

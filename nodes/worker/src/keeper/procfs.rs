@@ -102,7 +102,7 @@ mod tests {
         let own = process(std::process::id() as i32).unwrap();
         assert_eq!(own.parent, rustix::process::getppid().unwrap().as_raw_nonzero().get());
         assert!(!own.zombie);
-        assert!(own.started_boot_us <= crate::clock::boot_us());
+        assert!(own.started_boot_us <= tidegate_os::clock::boot_us());
         assert!(processes().unwrap().contains(&own));
     }
 

@@ -1,14 +1,13 @@
 //! Finds the program file of a command, and explains why a command could not be started.
 
 use std::{
-    ffi::CString,
     fs,
     io::{self, ErrorKind},
-    os::unix::{ffi::OsStrExt, fs::OpenOptionsExt},
-    path::{Path, PathBuf},
+    os::unix::fs::OpenOptionsExt,
+    path::PathBuf,
 };
 
-use rustix::fs::{Access, access};
+use tidegate_os::{env_vars, search_path::is_executable};
 
 use super::protocol::StartRequest;
 
@@ -29,7 +28,7 @@ pub(super) fn resolve(request: &StartRequest) -> Result<PathBuf, String> {
     if name.contains('/') {
         return Ok(PathBuf::from(name));
     }
-    let path = request.env.iter().find(|(variable, _)| variable == "PATH");
+    let path = request.env.iter().find(|(variable, _)| variable == env_vars::PATH);
     let path = path.map_or(DEFAULT_PATH, |(_, value)| value);
     let found = path
         .split(':')
@@ -69,11 +68,4 @@ pub(super) fn diagnose(request: &StartRequest, refused: &io::Error) -> String {
         _ => format!("cannot start {program}"),
     };
     format!("{what}: {refused}")
-}
-
-fn is_executable(file: &Path) -> bool {
-    let Ok(name) = CString::new(file.as_os_str().as_bytes()) else {
-        return false;
-    };
-    access(name.as_c_str(), Access::EXEC_OK).is_ok() && file.is_file()
 }

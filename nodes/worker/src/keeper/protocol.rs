@@ -6,9 +6,9 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use tidegate_os::unix_user::RunUser;
 
 use super::cgroup::Confinement;
-use crate::unix_user::RunUser;
 
 /// The version of this protocol. Raise it with each change that an older keeper would misread. A keeper answers an older agent in
 /// that agent's version, and an agent sends an older keeper nothing that it does not know.

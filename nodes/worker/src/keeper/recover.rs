@@ -7,12 +7,12 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process};
+use tidegate_os::env_vars;
 
 use super::{
     cgroup,
     journal::JournalRecord,
     ledger::{AttemptLedger, DeadKeeperState, OrphanedAttempt},
-    orphans::RUN_MARK,
     procfs::{self, ProcfsProcess},
     protocol::{Cause, CommandOutcome, Exit},
     slot::unix_us,
@@ -80,7 +80,7 @@ fn survivors(unfinished: &[OrphanedAttempt], folder_id: &str) -> io::Result<Vec<
     let all: Vec<ProcfsProcess> =
         procfs::processes()?.into_iter().filter(|one| !one.zombie && one.pid != own).collect();
     let marked = |pid: i32| {
-        let mark = procfs::environment_variable(pid, RUN_MARK);
+        let mark = procfs::environment_variable(pid, env_vars::TIDEGATE_RUN_MARK);
         mark.is_some_and(|mark| mark.split_once(':').is_some_and(|(id, _)| id == folder_id))
     };
     let in_session =

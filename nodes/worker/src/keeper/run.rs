@@ -10,6 +10,7 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process_group};
+use tidegate_os::unix_user::RunUser;
 
 use super::{
     cgroup::Cgroup,
@@ -17,10 +18,7 @@ use super::{
     orphans,
     protocol::{Cause, StartRequest},
 };
-use crate::{
-    strict_script::{ScriptOutcome, ScriptState},
-    unix_user::RunUser,
-};
+use crate::strict_script::{ScriptOutcome, ScriptState};
 
 /// A run, from the accepted order to its end.
 #[derive(Debug)]

@@ -8,6 +8,7 @@ use std::{
 };
 
 use rustix::process::Pid;
+use tidegate_os::{clock::boot_us, env_vars};
 
 use super::{
     KeeperState,
@@ -23,7 +24,6 @@ use super::{
     spawn::SpawnCommand,
     stop_signals,
 };
-use crate::clock::boot_us;
 
 /// How often to check whether processes that a stopped command left behind still use its grace period.
 const GRACE_POLL: Duration = Duration::from_millis(10);
@@ -75,7 +75,8 @@ fn start(keeper: &Arc<KeeperState>, slot: &KeeperSlot, run: &RunProcess) -> Resu
     let request = &run.request;
     slot.group.limit(&request.limits).map_err(|error| format!("cannot set a resource limit: {error}"))?;
     let mark = (!keeper.root.contains_processes()).then(|| orphans::mark(&keeper.id, request.fence));
-    let command = SpawnCommand::new(request, mark.as_deref().map(|mark| (orphans::RUN_MARK, mark)))?;
+    let command =
+        SpawnCommand::new(request, mark.as_deref().map(|mark| (env_vars::TIDEGATE_RUN_MARK, mark)))?;
     let (mut output, ends) = CommandOutput::open(request)?;
     if let (Some(ends), Some(user)) = (&ends, &run.user) {
         ends.give_to(user).map_err(|error| format!("cannot give its output to the run's user: {error}"))?;

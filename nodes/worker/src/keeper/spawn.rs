@@ -11,13 +11,14 @@ use std::{
     ptr,
 };
 
+use tidegate_os::unix_user::RunUser;
+
 use super::{
     child::{ChildSteps, IGNORED_SIGNALS},
     clone, descriptors,
     output::PipeEnds,
     protocol::StartRequest,
 };
-use crate::unix_user::RunUser;
 
 /// A request in the form that the system calls need.
 pub(super) struct SpawnCommand {

@@ -8,7 +8,7 @@ use std::{
     path::Path,
 };
 
-use crate::folder::write_whole;
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 
 /// The largest address file that is read.
 const FILE_MAX_BYTES: u64 = 64 << 10;
@@ -92,7 +92,7 @@ pub(crate) fn write_addresses(file: &Path, addresses: &[String]) -> io::Result<(
     if !is_usable || AddressFile::read(file) == named {
         return Ok(());
     }
-    write_whole(file, text.as_bytes())
+    atomic_file::write(file, text, PRIVATE, Durability::Unsynced)
 }
 
 /// The address of this machine on the way to `peer`. Nothing is sent.

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, io::Read, path::PathBuf, sync::Arc};
 
+use tidegate_os::unix_user::FileUser;
 use tidegate_store::{Digest, ScannedFolder};
 use tidegate_transport::{error::BulkError, link::Link};
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS};
@@ -11,7 +12,6 @@ use super::{
     fetch::unexpected,
     remote::{LeaderClient, RequestFailure, TransferError},
 };
-use crate::unix_user::FileUser;
 
 /// Blobs up to this size are sent together in one request.
 const SMALL_BYTES: u64 = 32 << 10;

@@ -2,6 +2,8 @@
 
 use std::{io, path::Path};
 
+use tidegate_os::unix_user::UnixAccount;
+
 use super::{
     Preparer,
     contents::{FolderFailure, folder_failure},
@@ -13,7 +15,6 @@ use crate::{
     folder::AttemptFolder,
     job::JobPlan,
     keeper::protocol::{StartRequest, ToKeeper},
-    unix_user::UnixAccount,
 };
 
 impl Preparer {

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use tidegate_os::is_disk_full;
 use tidegate_scheduler::message::End;
 use tidegate_store::{
     BlobStore, Digest, FileMode, FolderTree, MAX_TREE_BYTES, MaterializeError, StoreError, TreeEntry,
@@ -10,7 +11,7 @@ use tidegate_store::{
 
 use super::Preparer;
 use crate::{
-    folder::{AttemptFolder, DiskSpace, is_full, make, plain_name},
+    folder::{AttemptFolder, DiskSpace, make, plain_name},
     job::{InputContent, InputPlan, JobPlan},
 };
 
@@ -185,7 +186,7 @@ fn plainly_named(tree: &FolderTree) -> Option<FolderTree> {
 fn write(tree: &FolderTree, place: &Path, cache: &BlobStore, mode: FileMode) -> Result<(), FolderFailure> {
     materialize(tree, place, cache, mode).map_err(|error| match error {
         MaterializeError::Missing { .. } => FolderFailure::Dropped,
-        MaterializeError::Store(StoreError::Io { source, .. }) if is_full(&source) => {
+        MaterializeError::Store(StoreError::Io { source, .. }) if is_disk_full(&source) => {
             folder_failure(place, &source)
         }
         error => FolderFailure::End(End::System { reason: format!("cannot make the run's folder: {error}") }),
@@ -195,7 +196,7 @@ fn write(tree: &FolderTree, place: &Path, cache: &BlobStore, mode: FileMode) -> 
 /// The end of an attempt whose folder could not be made. If the disk is full, the reason says how much space it has.
 pub(super) fn folder_failure(place: &Path, error: &std::io::Error) -> FolderFailure {
     let disk_space =
-        place.ancestors().find_map(|folder| DiskSpace::of(folder).ok()).filter(|_| is_full(error));
+        place.ancestors().find_map(|folder| DiskSpace::of(folder).ok()).filter(|_| is_disk_full(error));
     let disk_space = disk_space.map(|disk_space| format!("; {disk_space}")).unwrap_or_default();
     FolderFailure::End(End::System {
         reason: format!("cannot make the run's folder: {}: {error}{disk_space}", place.display()),

@@ -26,8 +26,9 @@ impl Preparer {
         }
         let (accounts, name) = (self.accounts.clone(), assignment.unix_user.clone());
         let found = tokio::task::spawn_blocking(move || accounts.find(name.as_deref())).await;
-        let account = found.unwrap_or_else(|panicked| Err(panicked.to_string()));
-        let account = account.map_err(|reason| End::CannotStart { reason })?;
+        let cannot_start = |error: &dyn std::error::Error| End::CannotStart { reason: error.to_string() };
+        let account =
+            found.map_err(|panicked| cannot_start(&panicked))?.map_err(|error| cannot_start(&error))?;
         let folder = self.node.new_attempt(assignment.fence, false);
         let log = PreparationLog::new(folder.stdout());
         let with_files = match self.config.preparation.containers {

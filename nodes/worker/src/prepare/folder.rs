@@ -2,6 +2,7 @@
 
 use std::{io, sync::Arc};
 
+use tidegate_os::{program::IN_CONTAINER, unix_user::UnixAccount};
 use tidegate_scheduler::{
     message::{Assignment, End},
     resources::Resources,
@@ -22,10 +23,8 @@ use crate::{
     folder::{AttemptFolder, DiskSpace, KEPT_FOLDERS, make},
     job::{JobPlan, command_line, ranks_plan, shell_line, variables},
     keeper::protocol::{CgroupLimits, StartRequest, ToKeeper},
-    program::IN_CONTAINER,
     ranks::{RanksFiles, RanksPlan},
     strict_script::ScriptOutcome,
-    unix_user::UnixAccount,
 };
 
 /// The system accepts up to 2 MiB of arguments and variables together (a quarter of the usual stack), ...

@@ -10,6 +10,7 @@ mod user;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tidegate_os::unix_user::Accounts;
 use tidegate_scheduler::message::{Assignment, End};
 use tidegate_store::Digest;
 use tidegate_wire::bulk::SecretText;
@@ -24,7 +25,6 @@ use crate::{
     link::{Cache, LeaderClient},
     ranks::RanksFiles,
     strict_script::{ScriptOutcome, ScriptState},
-    unix_user::Accounts,
 };
 
 use contents::{FetchedContents, FolderFailure};

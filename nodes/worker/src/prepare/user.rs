@@ -2,6 +2,10 @@
 
 use std::{fs, io, path::Path, sync::Arc};
 
+use tidegate_os::{
+    env_vars,
+    unix_user::{FileUser, UnixAccount},
+};
 use tidegate_scheduler::message::{Assignment, End};
 
 use super::{
@@ -12,13 +16,14 @@ use crate::{
     environments::ChosenEnvironment,
     folder::{AttemptFolder, closed_folder, let_pass},
     keeper::protocol::{StartRequest, ToKeeper},
-    unix_user::{FileUser, UnixAccount},
 };
 
 impl Preparer {
     /// The Unix user under which an attempt executes, on this machine; `None`: that of the agent. Blocks.
     pub(crate) fn account(&self, assignment: &Assignment) -> Result<Option<Arc<UnixAccount>>, End> {
-        self.accounts.find(assignment.unix_user.as_deref()).map_err(|reason| End::CannotStart { reason })
+        self.accounts
+            .find(assignment.unix_user.as_deref())
+            .map_err(|error| End::CannotStart { reason: error.to_string() })
     }
 
     /// Gives the files of an attempt to its user, and the order to start its command as that user.
@@ -62,7 +67,9 @@ impl Preparer {
 /// Takes folders out of `PATH` that the user cannot enter, such as `/root/bin`. A shell would report a program that exists nowhere
 /// as one that may not be executed.
 fn leave_out_closed_folders(start: &mut StartRequest, user: &FileUser) -> io::Result<()> {
-    let Some((_, path)) = start.env.iter_mut().find(|(name, _)| name == "PATH") else { return Ok(()) };
+    let Some((_, path)) = start.env.iter_mut().find(|(name, _)| name == env_vars::PATH) else {
+        return Ok(());
+    };
     let _acting = user.act()?;
     let is_closed = |folder: &&str| {
         let inside = fs::metadata(Path::new(folder).join("."));

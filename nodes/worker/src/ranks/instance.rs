@@ -3,6 +3,7 @@
 use std::{io, time::Duration};
 
 use rustix::system::uname;
+use tidegate_os::env_vars;
 use tokio::{
     net::TcpSocket,
     signal::unix::{Signal, SignalKind, signal},
@@ -30,7 +31,8 @@ pub(super) async fn run(mut plan: RanksPlan, files: &RanksFiles) -> io::Result<R
     let mut terminate = signal(SignalKind::terminate())?;
     let _reserved = reserve_port(&mut plan)?;
     let host = uname().nodename().to_string_lossy().into_owned();
-    let node = std::env::var("TIDEGATE_NODE").map_or(host.clone(), |node| format!("n{node} ({host})"));
+    let node =
+        std::env::var(env_vars::TIDEGATE_NODE).map_or(host.clone(), |node| format!("n{node} ({host})"));
     let mut gang = match InstanceLink::join(&plan, node.clone()).await {
         Ok(gang) => gang,
         Err(error) => return apart(files, error.to_string()),

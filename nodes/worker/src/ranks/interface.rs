@@ -6,9 +6,11 @@
 use std::{env, net::IpAddr};
 
 use nix::{ifaddrs::getifaddrs, sys::socket::SockaddrStorage};
+use tidegate_os::env_vars;
 
 /// Read by gloo, by NCCL and by PyTorch's remote calls.
-const VARIABLES: [&str; 3] = ["GLOO_SOCKET_IFNAME", "NCCL_SOCKET_IFNAME", "TP_SOCKET_IFNAME"];
+const VARIABLES: [&str; 3] =
+    [env_vars::GLOO_SOCKET_IFNAME, env_vars::NCCL_SOCKET_IFNAME, env_vars::TP_SOCKET_IFNAME];
 
 /// Variables that name the interface with this address, unless the job sets them. None if a router has the address.
 pub(super) fn variables(address: &str) -> Vec<(&'static str, String)> {

@@ -9,14 +9,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use tidegate_os::{
+    env_vars::{self, TIDEGATE_RANKS_LAUNCHER},
+    program,
+};
 use tokio::process::Command;
 
-use super::{host_name, interface, plan::RanksPlan, stand_in::FOLDER};
-use crate::program;
-
-/// The variable with the path of a link to this program, in the attempt's folder. The path differs between instances, and `mpirun`
-/// gives all of them the same command.
-const LAUNCHER: &str = "TIDEGATE_RANKS_LAUNCHER";
+use super::{host_name, interface, plan::RanksPlan};
 
 /// The script in the attempt's folder that `mpirun` starts in place of `ssh`.
 const AGENT: &str = "mpi-agent";
@@ -62,7 +61,7 @@ impl MpiInstance {
     pub(super) fn prepare(folder: &Path) -> io::Result<Self> {
         let launcher = folder.join("launcher");
         symlink(program::program()?, &launcher)?;
-        fs::write(folder.join(AGENT), format!("exec \"${LAUNCHER}\" ranks daemon \"$@\"\n"))?;
+        fs::write(folder.join(AGENT), format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks daemon \"$@\"\n"))?;
         Ok(Self { folder: folder.to_owned(), launcher })
     }
 
@@ -73,7 +72,7 @@ impl MpiInstance {
         let mut command = Command::new("/bin/sh");
         command.args(["-c", MPIRUN, "mpirun"]);
         command.arg("--hostfile").arg(hosts).args(["-n", &plan.world().to_string(), "--bind-to", "none"]);
-        command.args(["sh", "-c", &format!("exec \"${LAUNCHER}\" ranks rank")]);
+        command.args(["sh", "-c", &format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks rank")]);
         // If a daemon cannot get a host name of its own, these collectives of Open MPI 5 hang.
         let shares_hosts = plan.addresses.iter().collect::<BTreeSet<_>>().len() < plan.addresses.len();
         if shares_hosts && env::var_os("OMPI_MCA_coll").is_none() {
@@ -92,7 +91,10 @@ impl MpiInstance {
     }
 
     fn complete(&self, command: &mut Command) {
-        command.env(FOLDER, &self.folder).env(LAUNCHER, &self.launcher).envs(settings(&self.folder));
+        command
+            .env(env_vars::TIDEGATE_RANKS_FOLDER, &self.folder)
+            .env(TIDEGATE_RANKS_LAUNCHER, &self.launcher)
+            .envs(settings(&self.folder));
     }
 }
 

@@ -6,8 +6,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-
-use crate::folder::write_whole;
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 
 /// What an instance has to start. The agent and the launcher may be of different releases: new fields need a default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,7 +132,12 @@ impl RanksFiles {
 }
 
 fn write(place: &Path, value: &impl Serialize) -> io::Result<()> {
-    write_whole(place, &rmp_serde::to_vec_named(value).map_err(io::Error::other)?)
+    atomic_file::write(
+        place,
+        rmp_serde::to_vec_named(value).map_err(io::Error::other)?,
+        PRIVATE,
+        Durability::Unsynced,
+    )
 }
 
 fn read<T: DeserializeOwned>(place: &Path) -> io::Result<T> {

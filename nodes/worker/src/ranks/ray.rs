@@ -7,13 +7,11 @@ use std::{
     process::Stdio,
 };
 
+use tidegate_os::env_vars;
 use tidegate_wire::Digest;
 use tokio::process::Command;
 
 use super::plan::{RanksPlan, RayOptions};
-
-/// Newer releases of Ray refuse all who do not have this variable.
-const TOKEN: &str = "RAY_AUTH_TOKEN";
 
 /// Ray's processes on one instance.
 pub(super) struct RayInstance {
@@ -41,7 +39,7 @@ impl RayInstance {
         Ok(Self {
             options: options.clone(),
             address: format!("{}:{}", plan.first_address(), options.port.unwrap_or(plan.port.into())),
-            token: env::var(TOKEN).unwrap_or_else(|_| secret("token")),
+            token: env::var(env_vars::RAY_AUTH_TOKEN).unwrap_or_else(|_| secret("token")),
             folder,
             owns_folder,
         })
@@ -76,7 +74,7 @@ impl RayInstance {
 
     /// By these variables programs find the cluster.
     pub(super) fn variables(&self) -> [(&'static str, String); 2] {
-        [("RAY_ADDRESS", self.address.clone()), (TOKEN, self.token.clone())]
+        [(env_vars::RAY_ADDRESS, self.address.clone()), (env_vars::RAY_AUTH_TOKEN, self.token.clone())]
     }
 }
 

@@ -13,6 +13,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tidegate_os::env_vars::TIDEGATE_RANKS_FOLDER;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{UnixListener, UnixStream},
@@ -21,8 +22,6 @@ use tokio::{
 
 use super::cause::RankEnd;
 
-/// Names the attempt's folder for stand-ins.
-pub(super) const FOLDER: &str = "TIDEGATE_RANKS_FOLDER";
 /// The largest request: the environment of a rank.
 const REQUEST_MAX_BYTES: u32 = 8 << 20;
 
@@ -104,9 +103,10 @@ async fn serve(mut stream: UnixStream, requests: mpsc::Sender<PendingRequest>) -
 
 /// Asks the launcher, and waits for the answer. Called in the process of a stand-in.
 pub(super) fn ask(request: &StandInRequest) -> io::Result<RankEnd> {
-    let folder = std::env::var_os(FOLDER);
-    let folder =
-        folder.ok_or_else(|| io::Error::other(format!("{FOLDER} is not set: only `mpirun` starts this")))?;
+    let folder = std::env::var_os(TIDEGATE_RANKS_FOLDER);
+    let folder = folder.ok_or_else(|| {
+        io::Error::other(format!("{TIDEGATE_RANKS_FOLDER} is not set: only `mpirun` starts this"))
+    })?;
     let mut stream = BlockingStream::connect(socket(&File::open(folder)?))?;
     let text = encode(request)?;
     let length = u32::try_from(text.len()).ok().filter(|length| *length <= REQUEST_MAX_BYTES);

@@ -7,6 +7,7 @@ use std::{
 };
 
 use rustix::process::Pid;
+use tidegate_os::env_vars;
 use tokio::{
     process::Command,
     signal::unix::Signal,
@@ -131,13 +132,13 @@ impl InstanceWork {
             self.plan.command.split_first().map_or(("", &[][..]), |(first, rest)| (first, rest));
         let mut command = Command::new(program);
         command.args(arguments).envs([
-            ("RANK", rank.to_string()),
-            ("LOCAL_RANK", local.to_string()),
-            ("WORLD_SIZE", self.plan.world().to_string()),
-            ("LOCAL_WORLD_SIZE", self.plan.per_instance.to_string()),
-            ("NODE_RANK", self.plan.instance.to_string()),
-            ("MASTER_ADDR", self.plan.first_address().to_owned()),
-            ("MASTER_PORT", self.plan.port.to_string()),
+            (env_vars::RANK, rank.to_string()),
+            (env_vars::LOCAL_RANK, local.to_string()),
+            (env_vars::WORLD_SIZE, self.plan.world().to_string()),
+            (env_vars::LOCAL_WORLD_SIZE, self.plan.per_instance.to_string()),
+            (env_vars::NODE_RANK, self.plan.instance.to_string()),
+            (env_vars::MASTER_ADDR, self.plan.first_address().to_owned()),
+            (env_vars::MASTER_PORT, self.plan.port.to_string()),
         ]);
         command.envs(interface::variables(self.plan.own_address()));
         command
@@ -260,8 +261,9 @@ impl InstanceWork {
             },
             StandInRequest::Rank { variables } => {
                 let number = |name: &str| variables.get(name)?.parse().ok();
-                let rank = number("OMPI_COMM_WORLD_RANK").unwrap_or(0);
-                let mut command = self.rank_command(rank, number("OMPI_COMM_WORLD_LOCAL_RANK").unwrap_or(0));
+                let rank = number(env_vars::OMPI_COMM_WORLD_RANK).unwrap_or(0);
+                let mut command =
+                    self.rank_command(rank, number(env_vars::OMPI_COMM_WORLD_LOCAL_RANK).unwrap_or(0));
                 command.envs(mpi::rank_variables(variables, &self.plan));
                 let Some(pid) = self.start(ProcessPurpose::Rank(rank), Ok(command)) else { return };
                 self.replies.insert(pid, reply);

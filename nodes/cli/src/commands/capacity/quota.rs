@@ -12,6 +12,7 @@ use crate::output::{OutputFormat, note};
 use clap::{Args, Subcommand};
 use std::str::FromStr;
 use tidegate_api::{Page, QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView};
+use tidegate_os::env_vars;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -159,7 +160,7 @@ impl QuotaSetArgs {
     /// Refuses `--workspace`, which is easily confused with `--for-workspace`. If it only comes from the environment,
     /// a note is enough.
     fn check_workspace_option(&self, workspace: &str) -> Result<(), CliError> {
-        if std::env::var("TIDEGATE_WORKSPACE").is_ok_and(|set| set == workspace) {
+        if std::env::var(env_vars::TIDEGATE_WORKSPACE).is_ok_and(|set| set == workspace) {
             note(format_args!(
                 "setting the quota of the whole region; use --for-workspace {workspace} for that workspace only"
             ));

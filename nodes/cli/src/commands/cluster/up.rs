@@ -12,6 +12,7 @@ use clap::Args;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tidegate_os::env_vars;
 use tidegate_worker::Machine;
 
 const EXAMPLES: &str = "\
@@ -59,7 +60,7 @@ The configuration file is TOML; all keys are optional:
 #[command(after_help = EXAMPLES)]
 pub(crate) struct UpArgs {
     /// Data folder [default: `tidegate` in $XDG_DATA_HOME]
-    #[arg(long, value_name = "FOLDER", env = "TIDEGATE_DATA", hide_env_values = true)]
+    #[arg(long, value_name = "FOLDER", env = env_vars::TIDEGATE_DATA, hide_env_values = true)]
     data: Option<PathBuf>,
     /// HTTP address for clients; port 0 selects a free port [default: 127.0.0.1:8770]
     #[arg(long, value_name = "ADDRESS")]
@@ -89,7 +90,7 @@ impl UpArgs {
             Some(data) => {
                 std::path::absolute(&data).with_context(|| format!("cannot use {}", data.display()))?
             }
-            None => user_folder("XDG_DATA_HOME", ".local/share")?,
+            None => user_folder(env_vars::XDG_DATA_HOME, ".local/share")?,
         };
         let wanted = self.controllers.as_deref().map(str::parse).transpose().map_err(anyhow::Error::from)?;
         let http = self.http.or(config.http.listen);

@@ -4,12 +4,13 @@ mod join;
 mod status;
 
 use crate::error::CliError;
-use crate::machine::{self, DATA_VARIABLE, MachineFolder};
+use crate::machine::{self, MachineFolder};
 use crate::output::{self, OutputFormat, note};
 use crate::tracing_setup::log_to_stderr;
 use clap::{Args, Subcommand};
 use join::WorkerJoinArgs;
 use std::path::PathBuf;
+use tidegate_os::env_vars;
 use tidegate_worker::WorkerConfig;
 
 const RUN_NOTES: &str = "\
@@ -49,7 +50,7 @@ impl WorkerCommand {
 pub(crate) struct MachineDataArgs {
     /// Data folder of this machine [default: /var/lib/tidegate-worker for root, otherwise `tidegate-worker` in
     /// $XDG_DATA_HOME]
-    #[arg(long, value_name = "FOLDER", env = DATA_VARIABLE, hide_env_values = true)]
+    #[arg(long, value_name = "FOLDER", env = env_vars::TIDEGATE_WORKER_DATA, hide_env_values = true)]
     data: Option<PathBuf>,
 }
 

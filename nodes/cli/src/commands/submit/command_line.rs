@@ -1,8 +1,6 @@
 //! Writes the words of a typed command as a line for a shell, so that the program gets the same words.
 
-/// Variables of a run, such as `$TIDEGATE_ARRAY_INDEX`: the run expands them, since they have no value where the
-/// command is typed.
-const RUN_VARIABLE: &str = "TIDEGATE_";
+use tidegate_os::env_vars;
 
 /// The line that gives a program these words.
 pub(super) fn command_line(words: &[String]) -> String {
@@ -49,7 +47,7 @@ fn next_variable(text: &str) -> Option<(&str, &str, &str)> {
         let end = body.find(|letter| !is_in_name(letter)).unwrap_or(body.len());
         let (name, rest) = body.split_at(end);
         let rest = if is_braced { rest.strip_prefix('}')? } else { rest };
-        name.starts_with(RUN_VARIABLE).then_some((&text[..at], name, rest))
+        name.starts_with(env_vars::PREFIX).then_some((&text[..at], name, rest))
     })
 }
 

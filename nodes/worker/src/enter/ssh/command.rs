@@ -4,6 +4,7 @@ use std::{ffi::OsString, io, os::unix::ffi::OsStringExt, process};
 
 use futures_util::future::join_all;
 use rustix::process::Pid;
+use tidegate_os::env_vars;
 use tidegate_wire::{bulk::LogStream, enter::TerminalSize};
 use tokio::{
     process::{Child, Command},
@@ -66,7 +67,7 @@ fn start(setup: CommandSetup, request: SessionRequest) -> io::Result<(Child, Com
     command.envs(setup.variables).stdin(stdin).stdout(stdout).stderr(stderr);
     let has_terminal = setup.terminal.is_some();
     if let Some((name, _)) = setup.terminal {
-        command.env("TERM", name);
+        command.env(env_vars::TERM, name);
     }
     let mut command = Command::from(command);
     // SAFETY: only system calls.

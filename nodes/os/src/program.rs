@@ -7,7 +7,7 @@ use std::{env, io, process};
 const GONE: &str = " (deleted)";
 
 /// This program in the containers of runs.
-pub(crate) const IN_CONTAINER: &str = "/run/tidegate-run/tidegate";
+pub const IN_CONTAINER: &str = "/run/tidegate-run/tidegate";
 
 /// The path of this program's file, which may be a newer release by now. `None` if there is no file any more.
 ///

@@ -8,6 +8,6 @@ mod account;
 mod file_user;
 mod run_user;
 
-pub(crate) use account::{Accounts, UnixAccount};
-pub(crate) use file_user::{ActingThread, FileUser};
+pub use account::{AccountError, Accounts, UnixAccount};
+pub use file_user::{ActingThread, FileUser};
 pub use run_user::RunUser;

@@ -3,6 +3,7 @@
 use std::{
     collections::HashMap,
     ffi::CString,
+    io,
     process::Command,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
@@ -10,42 +11,66 @@ use std::{
 
 use nix::unistd::{Gid, User, getgrouplist};
 
-use super::{FileUser, RunUser, run_user::parse_limits};
-use crate::machine::{CommandAnswer, ask};
+use super::{
+    file_user::FileUser,
+    run_user::{RunUser, parse_limits},
+};
+use crate::{
+    command::{CommandAnswer, ask},
+    env_vars,
+};
 
 /// How long an account is used without asking the system again. A login takes some milliseconds, or seconds with a directory service.
 const KEPT: Duration = Duration::from_secs(60);
 const LOGIN: Duration = Duration::from_secs(20);
 const SYSTEM_PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
 
+/// Why a run cannot execute as its Unix user on this machine.
+#[derive(Debug, thiserror::Error)]
+pub enum AccountError {
+    #[error(
+        "it executes as the Unix user {name}, which needs an agent that is root, and the agent of this node is not; \
+         `systemctl edit tidegate-worker` lets it run as root, by `User=root` below `[Service]`"
+    )]
+    NotRoot { name: String },
+    #[error("this machine cannot look up the Unix user {name} ({error}); try `id {name}` there")]
+    Unreadable { name: String, error: io::Error },
+    #[error(
+        "its machine has no Unix user {name}; make it there with `useradd --create-home {name}`, or name another with \
+         `tidegate user map`"
+    )]
+    Unknown { name: String },
+    #[error(
+        "the limits of the Unix user {name} are unknown: `runuser -u {name} -- cat /proc/self/limits` gives no answer on its \
+         machine ({error})"
+    )]
+    NoLimits { name: String, error: io::Error },
+}
+
 /// A Unix user of this machine.
 #[derive(Debug)]
-pub(crate) struct UnixAccount {
-    pub(crate) name: String,
+pub struct UnixAccount {
+    pub name: String,
     home: String,
     shell: String,
-    pub(crate) rights: RunUser,
+    pub rights: RunUser,
 }
 
 /// The accounts that runs have used lately.
 #[derive(Debug)]
-pub(crate) struct Accounts {
+pub struct Accounts {
     /// The Unix user of runs whose owner has none; `None`: the agent's own.
     default: Option<String>,
     known: Mutex<HashMap<String, (Instant, Arc<UnixAccount>)>>,
 }
 
 impl Accounts {
-    pub(crate) fn new(default: Option<String>) -> Self {
+    pub fn new(default: Option<String>) -> Self {
         Self { default, known: Mutex::default() }
     }
 
     /// The account under which a run executes whose owner has the Unix user `name`; `None`: the agent's own. Blocks.
-    ///
-    /// # Errors
-    ///
-    /// Why the run cannot start on this machine, and what to do.
-    pub(crate) fn find(&self, name: Option<&str>) -> Result<Option<Arc<UnixAccount>>, String> {
+    pub fn find(&self, name: Option<&str>) -> Result<Option<Arc<UnixAccount>>, AccountError> {
         let Some(name) = name.or(self.default.as_deref()) else { return Ok(None) };
         let known = self.known().get(name).filter(|(since, _)| since.elapsed() < KEPT).cloned();
         if let Some((_, account)) = known {
@@ -62,24 +87,15 @@ impl Accounts {
 }
 
 impl UnixAccount {
-    fn look_up(name: &str) -> Result<Self, String> {
+    fn look_up(name: &str) -> Result<Self, AccountError> {
         if !rustix::process::geteuid().is_root() {
-            return Err(format!(
-                "it executes as the Unix user {name}, which needs an agent that is root, and the agent of this node is not; \
-                 `systemctl edit tidegate-worker` lets it run as root, by `User=root` below `[Service]`"
-            ));
+            return Err(AccountError::NotRoot { name: name.to_owned() });
         }
-        let unreadable = |error: &dyn std::fmt::Display| {
-            format!("this machine cannot look up the Unix user {name} ({error}); try `id {name}` there")
-        };
-        let user = User::from_name(name).map_err(|error| unreadable(&error))?.ok_or_else(|| {
-            format!(
-                "its machine has no Unix user {name}; make it there with `useradd --create-home {name}`, or name another with \
-                 `tidegate user map`"
-            )
-        })?;
-        let of = CString::new(user.name.as_str()).map_err(|error| unreadable(&error))?;
-        let groups = getgrouplist(&of, user.gid).map_err(|error| unreadable(&error))?;
+        let unreadable = |error: io::Error| AccountError::Unreadable { name: name.to_owned(), error };
+        let user = User::from_name(name).map_err(|error| unreadable(error.into()))?;
+        let user = user.ok_or_else(|| AccountError::Unknown { name: name.to_owned() })?;
+        let of = CString::new(user.name.as_str()).map_err(|error| unreadable(error.into()))?;
+        let groups = getgrouplist(&of, user.gid).map_err(|error| unreadable(error.into()))?;
         Ok(Self {
             rights: RunUser {
                 user: user.uid.as_raw(),
@@ -94,36 +110,31 @@ impl UnixAccount {
     }
 
     /// The variables that a login sets.
-    pub(crate) fn variables(&self) -> impl Iterator<Item = (String, String)> {
+    pub fn variables(&self) -> impl Iterator<Item = (String, String)> {
         let Self { name, home, shell, .. } = self;
-        [("HOME", home), ("USER", name), ("LOGNAME", name), ("SHELL", shell)]
+        [(env_vars::HOME, home), (env_vars::USER, name), (env_vars::LOGNAME, name), (env_vars::SHELL, shell)]
             .into_iter()
             .map(|(variable, value)| (variable.to_owned(), value.clone()))
     }
 
-    pub(crate) fn as_file_user(&self) -> FileUser {
+    pub fn as_file_user(&self) -> FileUser {
         let RunUser { user, group, groups, .. } = &self.rights;
         FileUser { user: *user, group: *group, groups: groups.clone() }
     }
 }
 
 /// The limits of a process that the user starts after a login, as the machine's PAM configuration sets them.
-fn login_limits(name: &str) -> Result<Vec<(u64, u64)>, String> {
+fn login_limits(name: &str) -> Result<Vec<(u64, u64)>, AccountError> {
     let mut login = Command::new("runuser");
     login.args(["-u", name, "--", "cat", "/proc/self/limits"]);
-    login.env_clear().env("PATH", SYSTEM_PATH).current_dir("/");
-    let why = match ask(&mut login, LOGIN) {
-        Ok(CommandAnswer { succeeded: true, text: Some(text) }) => match parse_limits(&text) {
-            Some(limits) => return Ok(limits),
-            None => "its answer is unknown".to_owned(),
-        },
-        Ok(_) => "it fails".to_owned(),
-        Err(error) => error.to_string(),
-    };
-    Err(format!(
-        "the limits of the Unix user {name} are unknown: `runuser -u {name} -- cat /proc/self/limits` gives no answer on its \
-         machine ({why})"
-    ))
+    login.env_clear().env(env_vars::PATH, SYSTEM_PATH).current_dir("/");
+    let limits = ask(&mut login, LOGIN).and_then(|answer| match answer {
+        CommandAnswer { succeeded: true, text: Some(text) } => {
+            parse_limits(&text).ok_or_else(|| io::Error::other("its answer is unknown"))
+        }
+        _ => Err(io::Error::other("it fails")),
+    });
+    limits.map_err(|error| AccountError::NoLimits { name: name.to_owned(), error })
 }
 
 #[cfg(test)]
@@ -134,7 +145,7 @@ mod tests {
     fn an_account_is_that_of_a_login_and_an_unknown_one_is_named() {
         let accounts = Accounts::new(None);
         assert!(accounts.find(None).unwrap().is_none());
-        let unknown = accounts.find(Some("no-such-user")).unwrap_err();
+        let unknown = accounts.find(Some("no-such-user")).unwrap_err().to_string();
         if !rustix::process::geteuid().is_root() {
             return assert!(unknown.contains("User=root"), "{unknown}");
         }

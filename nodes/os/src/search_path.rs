@@ -1,6 +1,10 @@
-//! Finds the programs that a node uses, such as `uv` and `podman`.
+//! Finds programs, such as `uv` and `podman`, in `PATH`.
 
 use std::path::{Path, PathBuf};
+
+use rustix::fs::{Access, access};
+
+use crate::env_vars;
 
 /// Makes the path of a program in a configuration file absolute. A bare name, such as `docker`, stays for the search in `PATH`,
 /// unless the file's `folder` has that program.
@@ -13,10 +17,15 @@ pub fn resolve_program(program: &mut Option<PathBuf>, folder: &Path) {
     }
 }
 
-/// A program in the `PATH`.
-pub(crate) fn find_program(names: &[&str]) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
+/// The first of these programs that is in the `PATH` of this process.
+pub fn find_program(names: &[&str]) -> Option<PathBuf> {
+    let path = std::env::var_os(env_vars::PATH)?;
     names.iter().find_map(|name| {
         std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.is_file())
     })
+}
+
+/// Whether this process may execute the file.
+pub fn is_executable(file: &Path) -> bool {
+    access(file, Access::EXEC_OK).is_ok() && file.is_file()
 }

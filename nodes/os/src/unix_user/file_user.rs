@@ -14,16 +14,16 @@ thread_local! {
 
 /// A user who has files.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct FileUser {
-    pub(crate) user: u32,
-    pub(crate) group: u32,
-    pub(crate) groups: Vec<u32>,
+pub struct FileUser {
+    pub user: u32,
+    pub group: u32,
+    pub groups: Vec<u32>,
 }
 
 /// While this exists, the calling thread uses files as another user. A thread that it starts meanwhile keeps that user, so it
 /// must end first.
 #[derive(Debug)]
-pub(crate) struct ActingThread {
+pub struct ActingThread {
     before: Option<FileUser>,
     user: i32,
     group: i32,
@@ -33,19 +33,24 @@ pub(crate) struct ActingThread {
 }
 
 impl FileUser {
+    /// The user `nobody` of most systems.
+    pub fn nobody() -> Self {
+        Self { user: 65_534, group: 65_534, groups: vec![65_534] }
+    }
+
     /// The owner of a file or folder, as a member of the file's group only.
-    pub(crate) fn owner_of(path: &Path) -> io::Result<Self> {
+    pub fn owner_of(path: &Path) -> io::Result<Self> {
         let found = fs::symlink_metadata(path)?;
         Ok(Self { user: found.uid(), group: found.gid(), groups: vec![found.gid()] })
     }
 
     /// The user as which the calling thread uses files; `None` for the agent's own.
-    pub(crate) fn acting() -> Option<Self> {
+    pub fn acting() -> Option<Self> {
         ACTS_AS.with_borrow(Clone::clone)
     }
 
     /// Lets the calling thread open, make and delete files with this user's rights alone.
-    pub(crate) fn act(&self) -> io::Result<ActingThread> {
+    pub fn act(&self) -> io::Result<ActingThread> {
         let groups = getgroups()?;
         let wanted: Vec<Gid> = self.groups.iter().copied().map(Gid::from_raw).collect();
         // These calls concern the thread alone. The last two do not fail, but return the user and the group before.
@@ -79,18 +84,6 @@ impl Drop for ActingThread {
 }
 
 #[cfg(test)]
-impl FileUser {
-    /// The user `nobody` of most systems. Only root can act as another user: otherwise reports the test as skipped.
-    pub(crate) fn nobody(test: &str) -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            tidegate_skip::skipped(test, "needs root");
-            return None;
-        }
-        Some(Self { user: 65_534, group: 65_534, groups: vec![65_534] })
-    }
-}
-
-#[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
@@ -99,7 +92,7 @@ mod tests {
     #[test]
     fn a_thread_has_no_rights_of_root_while_it_acts_as_another_user() {
         let test = "a_thread_has_no_rights_of_root_while_it_acts_as_another_user";
-        let Some(nobody) = FileUser::nobody(test) else { return };
+        let Some(nobody) = tidegate_skip::is_root(test).then(FileUser::nobody) else { return };
         let temp = tempfile::tempdir().unwrap();
         fs::set_permissions(temp.path(), fs::Permissions::from_mode(0o711)).unwrap();
         let [secret, own] = ["secret", "own"].map(|name| temp.path().join(name));

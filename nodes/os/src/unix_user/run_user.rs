@@ -20,7 +20,7 @@ pub struct RunUser {
 
 impl RunUser {
     /// The user of a running process, with the limits of that process.
-    pub(crate) fn of_process(process: i32) -> io::Result<Self> {
+    pub fn of_process(process: i32) -> io::Result<Self> {
         let read = |file: &str| fs::read_to_string(format!("/proc/{process}/{file}"));
         let (status, limits) = (read("status")?, read("limits")?);
         let numbers = |key: &str| -> Vec<u32> {
@@ -37,13 +37,13 @@ impl RunUser {
     }
 
     /// Gives the calling process the user's limits, and the user's rights as [`RunUser::take_rights`] does.
-    pub(crate) fn become_it(&self) -> io::Result<()> {
+    pub fn become_it(&self) -> io::Result<()> {
         self.take_limits();
         self.take_rights()
     }
 
     /// Gives the calling process the user's limits. One that it may not raise stays.
-    pub(crate) fn take_limits(&self) {
+    pub fn take_limits(&self) {
         for (resource, (soft, hard)) in self.limits.iter().enumerate() {
             let limit = libc::rlimit { rlim_cur: *soft, rlim_max: *hard };
             // SAFETY: the pointers are null or to a value that lives through the call.
@@ -53,7 +53,7 @@ impl RunUser {
 
     /// Gives the calling process the user's rights in place of root's, for good. It must have one thread, as new processes have.
     /// Makes only system calls, so it can be called between `fork` and `exec`.
-    pub(crate) fn take_rights(&self) -> io::Result<()> {
+    pub fn take_rights(&self) -> io::Result<()> {
         let Self { user, group, groups, .. } = self;
         // The functions of the C library would wait for threads that a new process does not have.
         // SAFETY: plain system calls; the list lives through its call.

@@ -1,0 +1,138 @@
+//! Replaces files atomically: a reader sees the old content or the new, never a part.
+//!
+//! The content goes to a draft beside the file, which is then renamed. Each draft has its own name, so several processes may
+//! replace one file at the same time.
+
+use std::{
+    ffi::OsString,
+    fs::{self, File, OpenOptions},
+    hash::{BuildHasher, RandomState},
+    io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+};
+
+/// The mode of a file that only its owner can read.
+pub const PRIVATE: u32 = 0o600;
+/// The mode of a file that everyone can read whom the umask allows.
+pub const SHARED: u32 = 0o666;
+/// The ending of a draft's name. A draft stays behind only if its process dies.
+pub const DRAFT_SUFFIX: &str = ".new";
+
+/// What a file survives once it is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Durability {
+    /// The death of the process. After a power failure the file may be old, empty or missing.
+    Unsynced,
+    /// A power failure too: the file and its folder are synced.
+    Synced,
+}
+
+/// Replaces `path` by a file with `content` and `mode`.
+pub fn write(path: &Path, content: impl AsRef<[u8]>, mode: u32, durability: Durability) -> io::Result<()> {
+    write_with(path, mode, durability, |file| file.write_all(content.as_ref()))
+}
+
+/// As [`write()`], with the content that `fill` writes. If `fill` fails, `path` does not change.
+pub fn write_with<T>(
+    path: &Path,
+    mode: u32,
+    durability: Durability,
+    fill: impl FnOnce(&mut File) -> io::Result<T>,
+) -> io::Result<T> {
+    let draft = DraftFile::beside(path);
+    // `create_new` with the mode: other users can neither read a secret nor provide the file beforehand.
+    let mut file =
+        OpenOptions::new().read(true).write(true).create_new(true).mode(mode).open(draft.path())?;
+    let filled = fill(&mut file)?;
+    if durability == Durability::Synced {
+        file.sync_all()?;
+    }
+    draft.publish()?;
+    if durability == Durability::Synced {
+        sync_folder(path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new(".")))?;
+    }
+    Ok(filled)
+}
+
+/// Makes it durable that files were created, renamed or removed in `folder`.
+pub fn sync_folder(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
+}
+
+/// The name of the file that a draft with this name was to replace.
+pub fn target_of_draft(name: &str) -> Option<&str> {
+    Some(name.strip_prefix('.')?.strip_suffix(DRAFT_SUFFIX)?.rsplit_once('.')?.0)
+}
+
+/// The place of a draft, for a file that another program or library creates. It is deleted unless it is published.
+#[derive(Debug)]
+pub struct DraftFile<'a> {
+    path: PathBuf,
+    target: &'a Path,
+    is_published: bool,
+}
+
+impl<'a> DraftFile<'a> {
+    pub fn beside(target: &'a Path) -> Self {
+        // Not the process id: machines and containers may share a folder.
+        let random = RandomState::new().hash_one(target) as u32;
+        let mut name = OsString::from(".");
+        name.push(target.file_name().unwrap_or_default());
+        name.push(format!(".{random:08x}{DRAFT_SUFFIX}"));
+        Self { path: target.with_file_name(name), target, is_published: false }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Puts the draft in the place of its target, [`Durability::Unsynced`].
+    pub fn publish(mut self) -> io::Result<()> {
+        fs::rename(&self.path, self.target)?;
+        self.is_published = true;
+        Ok(())
+    }
+}
+
+impl Drop for DraftFile<'_> {
+    fn drop(&mut self) {
+        if !self.is_published
+            && let Err(error) = fs::remove_file(&self.path)
+            && self.path.exists()
+        {
+            tracing::warn!(file = %self.path.display(), %error, "cannot remove an incomplete file");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_file_is_replaced_whole_or_not_at_all() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("peers.toml");
+        write(&path, "old", SHARED, Durability::Unsynced).unwrap();
+        write(&path, "new", PRIVATE, Durability::Synced).unwrap();
+        let failed = write_with(&path, SHARED, Durability::Synced, |file| {
+            file.write_all(b"half")?;
+            Err::<(), _>(io::ErrorKind::StorageFull.into())
+        });
+        assert_eq!(failed.unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert_eq!(fs::read_to_string(&path).unwrap(), "new");
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, PRIVATE);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "no draft stays");
+    }
+
+    #[test]
+    fn drafts_differ_and_name_their_target() {
+        let [one, other] = [(); 2].map(|()| DraftFile::beside(Path::new("/nowhere/peers.toml")));
+        assert_ne!(one.path(), other.path());
+        assert_eq!(target_of_draft(one.path().file_name().unwrap().to_str().unwrap()), Some("peers.toml"));
+        assert_eq!(target_of_draft("peers.toml"), None);
+    }
+}

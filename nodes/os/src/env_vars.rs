@@ -1,0 +1,91 @@
+//! The names of the environment variables that Tidegate reads or sets.
+//!
+//! Not here are the names that only one other program gives meaning to as a family: Open MPI's parameters, the prefixes by
+//! which settings are passed on (`PIP_`, `UV_`), `AZURE_ML_INPUT_*` and `AZURE_ML_OUTPUT_*`, and the shell's own variables.
+
+/// Defines a constant for each name. The names up to a semicolon share one comment.
+macro_rules! names {
+    ($(#[doc = $doc:literal] $($name:ident),+;)*) => {
+        $($(#[doc = $doc] pub const $name: &str = stringify!($name);)+)*
+    };
+}
+
+/// The beginning of all of Tidegate's own variables.
+pub const PREFIX: &str = "TIDEGATE_";
+
+names! {
+    /// The URLs of the servers that commands ask, as `--server`.
+    TIDEGATE_SERVER;
+    /// The token of commands, as `--token`.
+    TIDEGATE_TOKEN;
+    /// The saved cluster that commands use, as `--context`.
+    TIDEGATE_CONTEXT;
+    /// The workspace of commands, as `--workspace`. Set for a run to its own.
+    TIDEGATE_WORKSPACE;
+    /// The data folder of `tidegate up`, as `--data`.
+    TIDEGATE_DATA;
+    /// The data folder of a machine that joins, as `--data`.
+    TIDEGATE_WORKER_DATA;
+    /// Read by an agent: the Unix user of runs whose owner has none.
+    TIDEGATE_UNIX_USER;
+
+    /// Set for a run: its name, its number, and the number of its node.
+    TIDEGATE_RUN, TIDEGATE_RUN_ID, TIDEGATE_NODE;
+    /// Set for a run: the number of the attempt from 1, and its fencing token.
+    TIDEGATE_ATTEMPT, TIDEGATE_FENCE;
+    /// Set for an element of an array: its index from 0, and the number of elements.
+    TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_COUNT;
+    /// Set for a run: a folder for checkpoints, from which the next attempt continues.
+    TIDEGATE_CHECKPOINT_DIR;
+    /// Set for a run: a file that appears when the command must stop.
+    TIDEGATE_NOTICE_FILE;
+    /// Set for a run: a file for its progress, which `tidegate progress` writes.
+    TIDEGATE_PROGRESS_FILE;
+    /// Set for a distributed run: the addresses of all instances, separated by commas.
+    TIDEGATE_ADDRESSES;
+
+    /// Internal: marks the agent and the keeper of a local node with the id of the node's folder.
+    TIDEGATE_NODE_MARK;
+    /// Internal: marks the processes of a run where there are no cgroups: the folder's id, `:`, and the attempt.
+    TIDEGATE_RUN_MARK;
+    /// Internal: tell the processes that `mpirun` starts the launcher's program and folder.
+    TIDEGATE_RANKS_LAUNCHER, TIDEGATE_RANKS_FOLDER;
+
+    /// Read, and set for runs, as POSIX defines it.
+    PATH, HOME, USER, LOGNAME, SHELL, LANG, LC_ALL, TZ, TMPDIR, TERM, PWD;
+    /// A base directory of XDG. Contexts and default data folders are there, and the files of podman.
+    XDG_CONFIG_HOME, XDG_DATA_HOME, XDG_RUNTIME_DIR;
+    /// Turns colours off.
+    NO_COLOR;
+    /// What is logged, and whether panics print a backtrace. Passed on to local agents.
+    RUST_LOG, RUST_BACKTRACE;
+    /// Passed on to podman and docker, which find their images, settings and logins by it.
+    CONTAINERS_CONF, CONTAINERS_STORAGE_CONF, CONTAINERS_REGISTRIES_CONF, REGISTRY_AUTH_FILE, DOCKER_HOST, DOCKER_CONFIG;
+    /// Passed on to the programs that fetch packages.
+    HTTP_PROXY, HTTPS_PROXY, NO_PROXY, REQUESTS_CA_BUNDLE, CURL_CA_BUNDLE, MAMBARC, PIP_INDEX_URL, PIP_EXTRA_INDEX_URL;
+    /// Set for uv, pip or conda while they build an environment.
+    UV_CACHE_DIR, UV_LINK_MODE, UV_DEFAULT_INDEX, UV_INDEX, UV_PROJECT_ENVIRONMENT, UV_PYTHON_DOWNLOADS,
+    UV_PYTHON_INSTALL_DIR, UV_PYTHON_INSTALL_MIRROR, PIP_CACHE_DIR, CONDA_PKGS_DIRS, CONDA_OVERRIDE_CUDA;
+    /// Set for the setup command of a pool, so that apt waits for its lock.
+    APT_CONFIG;
+
+    /// Set for a run: activates its Python environment.
+    VIRTUAL_ENV, CONDA_PREFIX, PYTHONNOUSERSITE;
+    /// Set for a run, so that Python's output reaches the log at once.
+    PYTHONUNBUFFERED;
+    /// Set for a run: limits the threads of a library to the run's cores.
+    MKL_NUM_THREADS, OPENBLAS_NUM_THREADS, NUMEXPR_NUM_THREADS, RAYON_NUM_THREADS, POLARS_MAX_THREADS,
+    GOMAXPROCS, PYTHON_CPU_COUNT, TF_NUM_INTRAOP_THREADS, TF_NUM_INTEROP_THREADS;
+    /// Set for a run: its GPUs.
+    CUDA_VISIBLE_DEVICES, NVIDIA_VISIBLE_DEVICES;
+    /// Set for a run, as Azure ML does.
+    AZUREML_RUN_ID, AZUREML_ARM_WORKSPACE_NAME, AZUREML_CR_NODE_RANK, AZ_BATCH_HOST_LIST, AZ_BATCHAI_MPI_MASTER_NODE;
+    /// Set for a rank, as `torchrun` does.
+    MASTER_ADDR, MASTER_PORT, RANK, NODE_RANK, LOCAL_RANK, WORLD_SIZE, LOCAL_WORLD_SIZE;
+    /// Set for a rank: the network interface by which it reaches the others.
+    GLOO_SOCKET_IFNAME, NCCL_SOCKET_IFNAME, TP_SOCKET_IFNAME;
+    /// Set for a rank: the cluster of TensorFlow or Ray.
+    TF_CONFIG, RAY_ADDRESS, RAY_AUTH_TOKEN;
+    /// Read: the numbers that `mpirun` gives a rank.
+    OMPI_COMM_WORLD_RANK, OMPI_COMM_WORLD_LOCAL_RANK;
+}

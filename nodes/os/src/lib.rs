@@ -1,0 +1,17 @@
+//! What all parts of Tidegate need of the operating system. Nothing here is asynchronous.
+
+pub mod atomic_file;
+pub mod clock;
+pub mod command;
+pub mod env_vars;
+pub mod program;
+pub mod restarts;
+pub mod search_path;
+pub mod unix_user;
+
+use std::io;
+
+/// Whether an operation failed because the disk is full, or the user's disk quota is.
+pub fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
