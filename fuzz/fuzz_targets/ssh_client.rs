@@ -3,6 +3,6 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use tidegate_worker::enter::ssh::fuzz_client;
+use tidegate_launch::enter::ssh::fuzz_client;
 
 fuzz_target!(|bytes: &[u8]| fuzz_client(bytes));

@@ -49,7 +49,8 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-scheduler", "scheduler", &[]),
     ("tidegate-scheduler-tests", "scheduler/tests", &[]),
     ("tidegate-os", "nodes/os", &[]),
-    ("tidegate-transport", "transport", &[]),
+    ("tidegate-frame", "transport/frame", &[]),
+    ("tidegate-transport", "transport", &["frame"]),
     ("tidegate-sim-base", "sim/base", &[]),
     ("tidegate-sim", "sim", &["scheduler", "sim-base"]),
     ("tidegate-planner", "sim/planner", &["scheduler", "sim-base"]),
@@ -57,7 +58,13 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-provider", "nodes/provider", &["scheduler"]),
     ("tidegate-wire", "nodes/wire", &["scheduler"]),
     ("tidegate-store", "nodes/store", &["wire", "scheduler"]),
-    ("tidegate-worker", "nodes/worker", &["transport", "spec", "store", "wire", "scheduler"]),
+    ("tidegate-keeper", "nodes/keeper", &["frame"]),
+    ("tidegate-launch", "nodes/launch", &["keeper", "transport", "wire"]),
+    (
+        "tidegate-worker",
+        "nodes/worker",
+        &["keeper", "launch", "transport", "spec", "store", "wire", "scheduler"],
+    ),
     (
         "tidegate-controller",
         "nodes/controller",
@@ -78,6 +85,8 @@ const OURS: &[(&str, &str, &[&str])] = &[
         "tidegate",
         "nodes/cli",
         &[
+            "keeper",
+            "launch",
             "controller",
             "worker",
             "provider",
@@ -163,6 +172,23 @@ fn the_core_depends_only_on_listed_crates() {
         "scheduler/ depends on no crate that could do I/O",
         "Move the code to a driver, or write the few lines yourself.",
         &beyond.collect::<Vec<_>>(),
+    );
+}
+
+#[test]
+fn the_keeper_has_no_async_runtime() {
+    let ours = ["tidegate-keeper", "tidegate-frame", "tidegate-os"];
+    let blocking = ["crc32fast", "libc", "nix", "rmp-serde", "rustix", "serde", "thiserror", "tracing"];
+    let mut offenders = Vec::new();
+    for package in packages().iter().filter(|package| ours.contains(&package.name.as_str())) {
+        let beyond =
+            package.dependency_names().filter(|name| !ours.contains(name) && !blocking.contains(name));
+        offenders.extend(beyond.map(|name| format!("{} depends on {name}", package.name)));
+    }
+    refuse(
+        "the keeper and the crates below it depend on no crate that could bring an async runtime",
+        "Move the code to the agent, or list the crate here if it has none.",
+        &offenders,
     );
 }
 

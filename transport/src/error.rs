@@ -9,50 +9,10 @@ use std::{
 
 use crate::{
     close::CloseReason,
-    frame::shape::ShapeError,
     tls::{Fingerprint, PeerId, PeerRole},
 };
 
-/// A frame could not be encoded or decoded.
-#[derive(Debug, thiserror::Error)]
-pub enum FrameError {
-    /// The header claims a length above the limit; no memory was allocated for it.
-    #[error(
-        "a frame claims {claimed} bytes, but the limit is {max}: the peer does not belong to this cluster or runs a newer version"
-    )]
-    TooLarge { claimed: u32, max: usize },
-    /// The message to send is above the limit.
-    #[error(
-        "the message is larger than the limit of {max} bytes for a frame: split it, or use a bulk stream"
-    )]
-    TooLargeToSend { max: usize },
-    /// The body is not exactly one MessagePack value within the limits.
-    #[error("the body of a frame {0}")]
-    Shape(#[from] ShapeError),
-    /// The body does not fit the expected type.
-    #[error("a frame does not contain the expected message: {0}")]
-    Decode(#[from] rmp_serde::decode::Error),
-    /// The value cannot be written as MessagePack.
-    #[error("the message cannot be encoded: {0}")]
-    Encode(#[from] rmp_serde::encode::Error),
-    /// The stream ended inside a frame.
-    #[error("the stream ended in the middle of a frame")]
-    CutOff,
-    /// An earlier frame was refused, so the rest of the stream is not read.
-    #[error("an earlier frame of this stream was refused")]
-    Broken,
-}
-
-/// A frame could not be read from or written to a blocking stream.
-#[derive(Debug, thiserror::Error)]
-pub enum FrameIoError {
-    /// The frame itself is invalid.
-    #[error(transparent)]
-    Frame(#[from] FrameError),
-    /// The stream failed or ended inside a frame.
-    #[error("the stream failed: {0}")]
-    Io(#[from] io::Error),
-}
+pub use tidegate_frame::{FrameError, FrameIoError};
 
 /// An identity or authority could not be created, read, written or accepted.
 #[derive(Debug, thiserror::Error)]

@@ -19,7 +19,8 @@ pub mod config;
 pub mod dial;
 pub mod endpoint;
 pub mod error;
-pub mod frame;
 pub mod hello;
 pub mod link;
 pub mod tls;
+
+pub use tidegate_frame as frame;

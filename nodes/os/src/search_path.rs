@@ -29,3 +29,8 @@ pub fn find_program(names: &[&str]) -> Option<PathBuf> {
 pub fn is_executable(file: &Path) -> bool {
     access(file, Access::EXEC_OK).is_ok() && file.is_file()
 }
+
+/// The shell of runs, and of people who enter them.
+pub fn shell_program() -> &'static str {
+    if Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" }
+}

@@ -19,11 +19,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tidegate_worker::keeper::{
+use tidegate_keeper::{
     KeeperConfig,
-    client::{KeeperHandle, KeeperLaunch},
     protocol::{CgroupLimits, CommandOutcome, FromKeeper, StartRequest, ToKeeper},
 };
+use tidegate_worker::keeper_client::{KeeperHandle, KeeperLaunch};
 
 struct KeeperRate {
     per_second: f64,
@@ -36,7 +36,7 @@ fn main() {
         && keeper == "keeper"
     {
         let config = KeeperConfig { cgroups: cgroups == "cgroups", ..KeeperConfig::new(folder, "rate") };
-        return tidegate_worker::keeper::run(config).expect("the keeper works");
+        return tidegate_keeper::run(config).expect("the keeper works");
     }
     let number =
         |at: usize, usual: u64| arguments.get(at).map_or(usual, |text| text.parse().expect("a number"));

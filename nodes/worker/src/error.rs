@@ -5,7 +5,7 @@ use std::{io, path::PathBuf};
 use tidegate_store::StoreError;
 use tidegate_transport::error::{EndpointBindError, TlsError};
 
-use crate::keeper::client::KeeperClientError;
+use crate::keeper_client::KeeperClientError;
 
 /// Why a worker cannot start, or cannot go on.
 #[derive(Debug, thiserror::Error)]

@@ -1,4 +1,4 @@
-//! The worker of a node: its agent, and its keeper.
+//! The agent of a node. Its keeper is [`tidegate_keeper`], and what executes inside runs is [`tidegate_launch`].
 //!
 //! ```text
 //! controller ◀── QUIC ──▶ agent ◀── unix socket ──▶ keeper ──▶ runs
@@ -6,10 +6,9 @@
 //!                           │ actors     own the attempts, and the links to controllers
 //!                           │ contract   files by which a command and its node exchange messages
 //!                           │ prepare    makes an attempt's folder: environment, code, inputs
-//!                           │ containers fetches images, and runs commands in them
+//!                           │ containers fetches, builds and unpacks images
 //!                           │ finish     stores logs and outputs, and makes the report
 //!                           │ enter      starts commands of people inside attempts
-//!                           │ ranks      starts the ranks of a distributed run, in a process of its own
 //!                           ▼ link       transfers blobs and live logs
 //!                         folder
 //! ```
@@ -23,7 +22,7 @@ mod clock;
 mod config;
 mod containers;
 mod contract;
-pub mod enter;
+mod enter;
 mod environments;
 mod error;
 mod finish;
@@ -32,21 +31,18 @@ mod gpus;
 mod health;
 mod host;
 mod job;
-pub mod keeper;
+pub mod keeper_client;
 mod link;
 mod machine;
 mod package_lock;
 mod prepare;
-pub mod ranks;
 mod reach;
 mod remove;
 mod run;
 mod setup;
-mod strict_script;
 mod threads;
 
 pub use config::{Capacity, MachineGpus, MappedEnvironment, PreparationSettings, WorkerConfig};
-pub use containers::run_contained;
 pub use contract::progress;
 pub use environments::HOST_PROGRAMS;
 pub use error::WorkerError;

@@ -1,11 +1,12 @@
 //! Agent and keeper as a separate program, for tests and measurements. On a node they are `tidegate worker`
 //! and `tidegate keeper`.
 //!
-//! `tidegate-agent agent CONFIG` or `tidegate-agent keeper --folder FOLDER --node NODE`
+//! `tidegate-agent agent CONFIG` or `tidegate-agent keeper --folder FOLDER --node NODE [OPTION]`
 
-use std::{fmt::Display, path::Path, process::ExitCode};
+use std::{fmt::Display, path::Path, process::ExitCode, time::Duration};
 
-use tidegate_worker::{WorkerConfig, keeper, run};
+use tidegate_keeper::KeeperConfig;
+use tidegate_worker::{WorkerConfig, run};
 
 fn main() -> ExitCode {
     let level = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into());
@@ -13,11 +14,25 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["agent", config] => end(WorkerConfig::load(Path::new(config)).and_then(run)),
-        ["keeper", "--folder", folder, "--node", node] => {
-            end(keeper::run(keeper::KeeperConfig::new(*folder, *node)))
+        ["keeper", "--folder", folder, "--node", node, options @ ..] => {
+            let mut config = KeeperConfig::new(*folder, *node);
+            match options {
+                [] => {}
+                ["--no-cgroups"] => config.cgroups = false,
+                ["--linger-ms", ms] if let Ok(ms) = ms.parse() => config.linger = Duration::from_millis(ms),
+                ["--slot-idle-ms", ms] if let Ok(ms) = ms.parse() => {
+                    config.slot_idle = Duration::from_millis(ms)
+                }
+                _ => {
+                    return end(Err::<(), _>(
+                        "the keeper's options are `--no-cgroups`, `--linger-ms N` or `--slot-idle-ms N`",
+                    ));
+                }
+            }
+            end(tidegate_keeper::run(config))
         }
         _ => {
-            eprintln!("usage: tidegate-agent agent CONFIG | keeper --folder FOLDER --node NODE");
+            eprintln!("usage: tidegate-agent agent CONFIG | keeper --folder FOLDER --node NODE [OPTION]");
             ExitCode::from(2)
         }
     }

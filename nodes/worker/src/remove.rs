@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tidegate_keeper::protocol::ToKeeper;
 use tidegate_os::program;
 use tidegate_store::FolderLock;
 use tokio::runtime;
@@ -10,10 +11,7 @@ use crate::{
     WorkerConfig, WorkerError,
     actors::wait_for_end,
     folder::WorkerFolder,
-    keeper::{
-        client::{KeeperHandle, KeeperLaunch},
-        protocol::ToKeeper,
-    },
+    keeper_client::{KeeperHandle, KeeperLaunch},
 };
 
 /// How long runs may take to end after they were told to.

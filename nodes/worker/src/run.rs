@@ -35,7 +35,7 @@ use crate::{
     health::HealthChecks,
     host,
     job::{JobCache, NodeVariables},
-    keeper::client::KeeperLaunch,
+    keeper_client::KeeperLaunch,
     link::{Cache, CertificateFiles, LeaderClient},
     prepare::Preparer,
     threads::FileThreads,

@@ -13,16 +13,13 @@ use rustix::{
     fs::{FlockOperation, flock},
     process::geteuid,
 };
+use tidegate_keeper::strict_script::{ScriptOutcome, ScriptState};
 use tidegate_os::{
     atomic_file::{self, Durability, PRIVATE},
     env_vars,
 };
 
-use crate::{
-    gpus::open_register,
-    package_lock,
-    strict_script::{ScriptOutcome, ScriptState},
-};
+use crate::{gpus::open_register, package_lock};
 
 /// How much of the log a failure shows.
 const LAST_LINES: usize = 5;

@@ -1,6 +1,6 @@
 //! Selects the output of one rank in the log of an instance with several, where each line begins with its rank.
 
-use tidegate_worker::ranks::line_label;
+use tidegate_launch::ranks::line_label;
 
 /// Passes the lines of one rank, without the rank.
 #[derive(Debug)]

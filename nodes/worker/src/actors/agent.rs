@@ -3,6 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, MessageResult};
+use tidegate_keeper::protocol::{AttemptStatus, FromKeeper, ToKeeper};
 use tidegate_scheduler::{
     ids::{ContentId, Fence},
     message::{FromWorker, Progress},
@@ -24,7 +25,6 @@ use crate::{
     enter::RunningCommand,
     folder::DiskSpace,
     health::HealthChecks,
-    keeper::protocol::{AttemptStatus, FromKeeper, ToKeeper},
     link::PrintingAttempts,
     prepare::Preparer,
     setup::Setup,

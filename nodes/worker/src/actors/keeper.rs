@@ -3,14 +3,14 @@
 use std::{cell::Cell, path::PathBuf, rc::Rc, sync::Arc, time::Duration};
 
 use actix::Addr;
+use tidegate_keeper::{
+    Confinement,
+    protocol::{AttemptStatus, FromKeeper, START_AS, StartRequest, ToKeeper, VERSION},
+};
 use tokio::{sync::mpsc, time};
 
 use super::agent::{AgentActor, AgentEvent};
-use crate::keeper::{
-    Confinement,
-    client::{KeeperClientError, KeeperHandle, KeeperLaunch, KeeperSendError, KeeperSender},
-    protocol::{AttemptStatus, FromKeeper, START_AS, StartRequest, ToKeeper, VERSION},
-};
+use crate::keeper_client::{KeeperClientError, KeeperHandle, KeeperLaunch, KeeperSendError, KeeperSender};
 
 /// Pauses between two attempts to connect to a keeper or to start one, after the first connection.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);

@@ -4,14 +4,12 @@ use std::{sync::Arc, time::Duration};
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use rustix::process::{Pid, WaitOptions, test_kill_process, waitpid};
+use tidegate_keeper::protocol::ToKeeper;
 use tokio::time::{self, Instant};
 
 use super::{agent::AgentActor, keeper::KeeperLocation, link::CloseLinks};
 use crate::{
-    ExitReason, WorkerError,
-    folder::WorkerFolder,
-    keeper::{client::KeeperHandle, protocol::ToKeeper},
-    threads::FileThreads,
+    ExitReason, WorkerError, folder::WorkerFolder, keeper_client::KeeperHandle, threads::FileThreads,
 };
 
 /// How long the keeper may take to exit, beyond the longest grace period of its runs.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tidegate_keeper::protocol::ToKeeper;
 use tidegate_scheduler::{
     ids::Fence,
     message::{Assignment, End, FromWorker, Report},
@@ -10,7 +11,7 @@ use tidegate_scheduler::{
 };
 
 use super::{AttemptRecord, LinkId};
-use crate::{contract::Notice, keeper::protocol::ToKeeper};
+use crate::contract::Notice;
 
 /// What the driver must do.
 #[derive(Debug)]

@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use tidegate_keeper::protocol::{AttemptStatus, FromKeeper, KeeperPhase};
+
 use super::{
     Action, AttemptEnding, AttemptStage, Attempts, Cause, End, Fence, Moment, StopReason, ToKeeper,
     WallMicros, notices::ending,
 };
-use crate::keeper::protocol::{AttemptStatus, FromKeeper, KeeperPhase};
 
 impl Attempts {
     /// The keeper is connected, and `list` has all its attempts. Corrects what was lost between the keeper and the agent.

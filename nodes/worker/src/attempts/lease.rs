@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
+use tidegate_keeper::protocol::Lease;
+
 use super::{Action, AttemptStage, Attempts, Fence, FromWorker, Millis, Moment, StopReason, ToKeeper};
-use crate::keeper::protocol::Lease;
 
 /// The part of `lost_after` that is left at the end: killed processes take a moment to die, and clocks differ a little.
 const MARGIN: u64 = 20;

@@ -15,14 +15,13 @@ use std::{
     sync::Arc,
 };
 
+use tidegate_keeper::protocol::{Cause, Lease, ToKeeper};
 use tidegate_scheduler::{
     command::OnDisconnect,
     ids::Fence,
     message::{Assignment, End, FromWorker, StopCause, ToWorker},
     time::{Millis, Moment, WallMicros},
 };
-
-use crate::keeper::protocol::{Cause, Lease, ToKeeper};
 
 mod action;
 mod held_ends;

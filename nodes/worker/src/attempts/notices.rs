@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
+use tidegate_keeper::protocol::{Cause, CommandOutcome, Exit};
+
 use super::{
     Action, AttemptEnding, AttemptStage, Attempts, End, Fence, Millis, StopReason, ToKeeper, WallMicros,
     stage::AgentAttempt,
 };
-use crate::{
-    contract::{Notice, NoticeReason},
-    keeper::protocol::{Cause, CommandOutcome, Exit},
-};
+use crate::contract::{Notice, NoticeReason};
 
 impl Attempts {
     /// The provider takes the node away after `notice`.

@@ -1,5 +1,8 @@
 //! Tests of the attempts. Each action is compared as a text.
 
+use tidegate_keeper::protocol::{
+    AttemptStatus, CgroupLimits, CommandOutcome, Exit, FromKeeper, KeeperPhase, StartRequest,
+};
 use tidegate_scheduler::gpus::Devices;
 use tidegate_scheduler::{
     ids::{ContentId, RunId, Slot},
@@ -8,9 +11,6 @@ use tidegate_scheduler::{
 };
 
 use super::*;
-use crate::keeper::protocol::{
-    AttemptStatus, CgroupLimits, CommandOutcome, Exit, FromKeeper, KeeperPhase, StartRequest,
-};
 
 #[path = "held_ends_tests.rs"]
 mod held_ends;

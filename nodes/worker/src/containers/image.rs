@@ -5,10 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use tidegate_launch::container::{PROGRAM_FOLDER, shell_in};
 use tidegate_os::{env_vars, unix_user::UnixAccount};
 use tidegate_scheduler::message::End;
 
-use super::own_program;
 use crate::environments::ChosenEnvironment;
 
 /// The `PATH` of an image that sets none.
@@ -25,19 +25,12 @@ pub(crate) struct PreparedImage {
     pub(crate) variables: Vec<(String, String)>,
 }
 
-/// The shell of a system whose files are in `root`.
-pub(crate) fn shell_in(root: &Path) -> Option<&'static str> {
-    // Links are not followed: from here, an absolute one would lead to the host's files.
-    let exists = |shell: &&str| fs::symlink_metadata(root.join(shell.trim_start_matches('/'))).is_ok();
-    ["/bin/bash", "/usr/bin/bash", "/bin/sh", "/usr/bin/sh"].into_iter().find(exists)
-}
-
 impl PreparedImage {
     pub(super) fn new(name: String, root: PathBuf, mut variables: Vec<(String, String)>) -> Self {
         let own =
             variables.iter().position(|(name, _)| name == env_vars::PATH).map(|at| variables.remove(at).1);
         let path = own.as_deref().unwrap_or(DEFAULT_PATH);
-        variables.push((env_vars::PATH.to_owned(), format!("{path}:{}", own_program::FOLDER)));
+        variables.push((env_vars::PATH.to_owned(), format!("{path}:{}", PROGRAM_FOLDER)));
         Self { name, root, variables }
     }
 
@@ -108,7 +101,7 @@ mod tests {
         chosen.venv = Some("/envs/e".into());
         let all = image(Path::new("/none")).variables(&chosen, None);
         let last = |name: &str| all.iter().rfind(|(known, _)| known == name).map(|(_, value)| value.as_str());
-        let expected = format!("/envs/e/bin:/opt/bin:/bin:{}", own_program::FOLDER);
+        let expected = format!("/envs/e/bin:/opt/bin:/bin:{}", PROGRAM_FOLDER);
         assert_eq!((last("PATH"), last("A")), (Some(expected.as_str()), Some("1")));
     }
 }

@@ -1,10 +1,10 @@
 //! Which runs need a launcher for their ranks, and what it has to do.
 
+use tidegate_launch::ranks::{RankStarter, RanksPlan, RayOptions};
 use tidegate_scheduler::message::Assignment;
 use tidegate_spec::{Distribution, DistributionKind};
 
 use super::JobPlan;
-use crate::ranks::{RankStarter, RanksPlan, RayOptions};
 
 /// What the launcher of an attempt has to do. `None` if the command is the only process of its run.
 ///

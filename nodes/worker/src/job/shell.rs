@@ -2,18 +2,13 @@
 
 use std::path::Path;
 
-use tidegate_os::env_vars;
+use tidegate_os::{env_vars, search_path::shell_program};
 
 use super::direct;
 
 /// Program and arguments for a command. `variables` is the run's whole environment, and `folder` its working folder.
 pub(crate) fn command_line(command: &str, variables: &[(String, String)], folder: &Path) -> Vec<String> {
     direct_words(command, variables, folder).unwrap_or_else(|| shell_line(command))
-}
-
-/// The shell of runs, and of people who enter them.
-pub(crate) fn shell_program() -> &'static str {
-    if Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" }
 }
 
 /// A shell with the command.

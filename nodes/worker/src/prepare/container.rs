@@ -2,6 +2,8 @@
 
 use std::{io, path::Path};
 
+use tidegate_keeper::protocol::{StartRequest, ToKeeper};
+use tidegate_launch::container::{ContainerFiles, ContainerPlan};
 use tidegate_os::unix_user::UnixAccount;
 
 use super::{
@@ -10,11 +12,7 @@ use super::{
     folder::container_options,
 };
 use crate::{
-    containers::{ContainerFiles, ContainerPlan, PreparedImage},
-    environments::ChosenEnvironment,
-    folder::AttemptFolder,
-    job::JobPlan,
-    keeper::protocol::{StartRequest, ToKeeper},
+    containers::PreparedImage, environments::ChosenEnvironment, folder::AttemptFolder, job::JobPlan,
 };
 
 impl Preparer {

@@ -2,6 +2,11 @@
 
 use std::{io, sync::Arc};
 
+use tidegate_keeper::{
+    protocol::{CgroupLimits, StartRequest, ToKeeper},
+    strict_script::ScriptOutcome,
+};
+use tidegate_launch::ranks::{RanksFiles, RanksPlan};
 use tidegate_os::{program::IN_CONTAINER, unix_user::UnixAccount};
 use tidegate_scheduler::{
     message::{Assignment, End},
@@ -22,9 +27,6 @@ use crate::{
     environments::ChosenEnvironment,
     folder::{AttemptFolder, DiskSpace, KEPT_FOLDERS, make},
     job::{JobPlan, command_line, ranks_plan, shell_line, variables},
-    keeper::protocol::{CgroupLimits, StartRequest, ToKeeper},
-    ranks::{RanksFiles, RanksPlan},
-    strict_script::ScriptOutcome,
 };
 
 /// The system accepts up to 2 MiB of arguments and variables together (a quarter of the usual stack), ...

@@ -10,6 +10,8 @@ mod user;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tidegate_keeper::strict_script::{ScriptOutcome, ScriptState};
+use tidegate_launch::{container::NOT_STARTED, ranks::RanksFiles};
 use tidegate_os::unix_user::Accounts;
 use tidegate_scheduler::message::{Assignment, End};
 use tidegate_store::Digest;
@@ -18,13 +20,10 @@ use tidegate_wire::bulk::SecretText;
 use crate::{
     attempts::{AttemptRecord, Finish, PreparationFailure, Prepared},
     config::WorkerConfig,
-    containers::NOT_STARTED,
     environments::{ChosenEnvironment, NodeEnvironments},
     folder::WorkerFolder,
     job::{JobCache, NodeVariables, ParsedBody, why_not_started},
     link::{Cache, LeaderClient},
-    ranks::RanksFiles,
-    strict_script::{ScriptOutcome, ScriptState},
 };
 
 use contents::{FetchedContents, FolderFailure};

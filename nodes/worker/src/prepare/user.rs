@@ -2,6 +2,7 @@
 
 use std::{fs, io, path::Path, sync::Arc};
 
+use tidegate_keeper::protocol::{StartRequest, ToKeeper};
 use tidegate_os::{
     env_vars,
     unix_user::{FileUser, UnixAccount},
@@ -15,7 +16,6 @@ use super::{
 use crate::{
     environments::ChosenEnvironment,
     folder::{AttemptFolder, closed_folder, let_pass},
-    keeper::protocol::{StartRequest, ToKeeper},
 };
 
 impl Preparer {

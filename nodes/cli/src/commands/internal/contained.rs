@@ -3,7 +3,7 @@
 use crate::error::CliError;
 use clap::Args;
 use std::path::PathBuf;
-use tidegate_worker::run_contained;
+use tidegate_launch::container::run_contained;
 
 #[derive(Debug, Args)]
 pub(crate) struct ContainedArgs {

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use std::io;
 use std::path::PathBuf;
-use tidegate_worker::enter;
+use tidegate_launch::enter;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum InsideCommand {

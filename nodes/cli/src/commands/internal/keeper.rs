@@ -5,7 +5,7 @@ use crate::tracing_setup::log_to_stderr;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
-use tidegate_worker::keeper::{self, KeeperConfig};
+use tidegate_keeper::{self, KeeperConfig};
 
 #[derive(Debug, Args)]
 pub(crate) struct KeeperArgs {

@@ -3,7 +3,7 @@
 use crate::error::CliError;
 use clap::Subcommand;
 use std::path::PathBuf;
-use tidegate_worker::ranks::{run_ranks, stand_in_for_rank, start_daemon};
+use tidegate_launch::ranks::{run_ranks, stand_in_for_rank, start_daemon};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RanksCommand {

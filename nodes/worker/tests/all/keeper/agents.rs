@@ -1,9 +1,7 @@
 //! Agents come and go, while the runs go on.
 
-use tidegate_worker::keeper::{
-    client::KeeperHandle,
-    protocol::{AttemptStatus, CommandOutcome, KeeperPhase, ToKeeper},
-};
+use tidegate_keeper::protocol::{AttemptStatus, CommandOutcome, KeeperPhase, ToKeeper};
+use tidegate_worker::keeper_client::KeeperHandle;
 use tokio::{io::AsyncReadExt, net::UnixStream, time::timeout};
 
 use crate::keeper::node::{self, Cgroups, KeeperNode, PATIENCE, alive};

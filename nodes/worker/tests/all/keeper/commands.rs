@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use tidegate_worker::keeper::protocol::{Cause, CommandOutcome, KeeperPhase, ToKeeper};
+use tidegate_keeper::protocol::{Cause, CommandOutcome, KeeperPhase, ToKeeper};
 
 use crate::keeper::node::{Cgroups, KeeperNode, request};
 

@@ -2,7 +2,7 @@
 
 use std::{fs::OpenOptions, io::Write};
 
-use tidegate_worker::keeper::protocol::{CommandOutcome, KeeperPhase};
+use tidegate_keeper::protocol::{CommandOutcome, KeeperPhase};
 
 use crate::keeper::node::{Cgroups, KeeperNode, alive, number_in};
 

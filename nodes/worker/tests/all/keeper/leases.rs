@@ -1,7 +1,7 @@
 //! Leased runs end with the lease of their machine, whatever has become of the agent.
 
 use rustix::time::{ClockId, clock_gettime};
-use tidegate_worker::keeper::protocol::{Cause, CommandOutcome, Lease, StartRequest, ToKeeper};
+use tidegate_keeper::protocol::{Cause, CommandOutcome, Lease, StartRequest, ToKeeper};
 
 use crate::keeper::node::{Cgroups, KeeperNode, alive, kill, number_in, until};
 

@@ -1,6 +1,6 @@
 //! Limits that the kernel enforces.
 
-use tidegate_worker::keeper::protocol::{CgroupLimits, CommandOutcome};
+use tidegate_keeper::protocol::{CgroupLimits, CommandOutcome};
 
 use crate::keeper::node::{Cgroups, KeeperNode};
 

@@ -6,7 +6,7 @@ use std::{
     os::unix::fs::MetadataExt,
 };
 
-use tidegate_worker::keeper::protocol::CommandOutcome;
+use tidegate_keeper::protocol::CommandOutcome;
 
 use crate::keeper::node::{Cgroups, KeeperNode};
 

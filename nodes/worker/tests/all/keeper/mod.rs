@@ -1,4 +1,4 @@
-//! Tests of the keeper. Each has a real keeper process of its own.
+//! Tests of the keeper, through the agent's client. Each has a real keeper process of its own.
 
 mod agents;
 mod commands;

@@ -9,12 +9,10 @@ use std::{
 };
 
 use tempfile::TempDir;
-use tidegate_worker::keeper::{
-    client::{KeeperHandle, KeeperLaunch},
-    protocol::{
-        AttemptStatus, CgroupLimits, Exit, FRAME_MAX_BYTES, FromKeeper, KeeperPhase, StartRequest, ToKeeper,
-    },
+use tidegate_keeper::protocol::{
+    AttemptStatus, CgroupLimits, Exit, FRAME_MAX_BYTES, FromKeeper, KeeperPhase, StartRequest, ToKeeper,
 };
+use tidegate_worker::keeper_client::{KeeperHandle, KeeperLaunch};
 use tokio::time::timeout;
 
 /// How long anything may take before a test gives up.
@@ -240,12 +238,12 @@ pub(crate) fn request(fence: u64, argv: &[&str], folder: &Path) -> StartRequest 
 
 fn launch(folder: &Path, cgroups: Cgroups) -> KeeperLaunch {
     let folder = folder.to_str().unwrap();
-    let mut arguments = vec!["--folder", folder, "--node", "test"];
+    let mut arguments = vec!["keeper", "--folder", folder, "--node", "test"];
     if cgroups == Cgroups::Without {
         arguments.push("--no-cgroups");
     }
     KeeperLaunch {
-        program: env!("CARGO_BIN_EXE_tidegate-keeper").into(),
+        program: env!("CARGO_BIN_EXE_tidegate-agent").into(),
         arguments: arguments.into_iter().map(Into::into).collect(),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use tidegate_worker::keeper::protocol::{Cause, CommandOutcome, ToKeeper};
+use tidegate_keeper::protocol::{Cause, CommandOutcome, ToKeeper};
 
 use crate::keeper::node::{self, Cgroups, KeeperNode, alive, number_in};
 

@@ -1,0 +1,280 @@
+//! Resource limits by cgroups: finds out which limits this machine can enforce, and makes the cgroups for them.
+//!
+//! A slot keeps its cgroup from run to run. Making one is slow, and moving a process between cgroups makes all forks on the
+//! machine wait for a grace period of the kernel.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    thread,
+    time::{Duration, Instant},
+};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde::{Deserialize, Serialize};
+
+use super::{protocol::CgroupLimits, spawn::SpawnCommand};
+
+mod mounts;
+mod none;
+mod v1;
+mod v2;
+
+/// How long killed processes may take to die.
+const DEATH: Duration = Duration::from_secs(10);
+
+/// Which limits the keeper can enforce on the runs of this node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Confinement {
+    /// `cgroup v1`, `cgroup v2` or `none`.
+    pub mechanism: String,
+    /// Whether memory limits can be enforced; `cpu` and `pids` likewise.
+    pub memory: bool,
+    pub cpu: bool,
+    pub pids: bool,
+    /// Why a limit is not enforced, one sentence each.
+    pub notes: Vec<String>,
+}
+
+/// The parent of all cgroups of this node.
+#[derive(Debug)]
+pub(super) enum CgroupRoot {
+    V1(v1::CgroupRoot),
+    V2(v2::CgroupRoot),
+    None,
+}
+
+/// The cgroup of one slot.
+#[derive(Debug)]
+pub(super) enum Cgroup {
+    V1(v1::Cgroup),
+    V2(v2::Cgroup),
+    None(none::Cgroup),
+}
+
+/// Finds out what can be enforced, and makes the root cgroup, called `name`, unless cgroups are not `wanted`.
+pub(super) fn detect(name: &str, wanted: bool) -> (CgroupRoot, Confinement) {
+    if !wanted {
+        return (
+            CgroupRoot::None,
+            none::confinement(vec!["cgroups are switched off by the configuration".to_owned()]),
+        );
+    }
+    let mounts = match mounts::Mounts::read() {
+        Ok(mounts) => mounts,
+        Err(error) => {
+            return (
+                CgroupRoot::None,
+                none::confinement(vec![format!("cannot read /proc/self/mountinfo: {error}")]),
+            );
+        }
+    };
+    let mut notes = Vec::new();
+    if let Some(home) = mounts.unified()
+        && let parents = v2::parents(home)
+        && !parents.is_empty()
+    {
+        match v2::CgroupRoot::make(home, &parents, name) {
+            Ok((root, confinement)) => return (CgroupRoot::V2(root), confinement),
+            Err(note) => notes.push(note),
+        }
+    }
+    match v1::CgroupRoot::make(&mounts, name, &mut notes) {
+        Some((root, confinement)) => (CgroupRoot::V1(root), Confinement { notes, ..confinement }),
+        None => (CgroupRoot::None, none::confinement(notes)),
+    }
+}
+
+/// Moves this process, which has one thread, into the cgroups of a run's command. If the run has none of its own, the command
+/// is in those of the keeper, and nothing changes.
+pub fn join_command(command: i32, keeper: i32) -> io::Result<()> {
+    let (theirs, keepers) =
+        (mounts::Mounts::of(&command.to_string())?, mounts::Mounts::of(&keeper.to_string())?);
+    let own = |folder: &&Path| !keepers.folders().any(|known| known == *folder);
+    theirs.folders().filter(own).try_for_each(|folder| set(&folder.join("cgroup.procs"), 0))
+}
+
+impl CgroupRoot {
+    /// The folders that the next keeper must remove if this one dies.
+    pub(super) fn folders(&self) -> Vec<PathBuf> {
+        match self {
+            Self::V1(root) => root.folders(),
+            Self::V2(root) => vec![root.folder().to_owned()],
+            Self::None => Vec::new(),
+        }
+    }
+
+    /// Whether cgroups contain the processes of a run, which cannot escape from them.
+    pub(super) fn contains_processes(&self) -> bool {
+        !matches!(self, Self::None)
+    }
+
+    /// Makes the cgroup of slot `number`.
+    pub(super) fn group(&self, number: u64) -> io::Result<Cgroup> {
+        match self {
+            Self::V1(root) => root.group(number).map(Cgroup::V1),
+            Self::V2(root) => root.group(number).map(Cgroup::V2),
+            Self::None => Ok(Cgroup::None(none::Cgroup)),
+        }
+    }
+
+    /// Removes all cgroups of this node, and kills the processes inside.
+    pub(super) fn remove(&self) -> io::Result<()> {
+        if let Self::V2(root) = self {
+            root.move_keeper_back()?;
+        }
+        self.folders().iter().try_for_each(|folder| remove_tree(folder))
+    }
+}
+
+impl Cgroup {
+    /// Moves the calling thread, a slot's, to where its children must start. Call this once.
+    pub(super) fn enter(&self) -> io::Result<()> {
+        match self {
+            Self::V1(group) => group.enter(),
+            Self::V2(_) | Self::None(_) => Ok(()),
+        }
+    }
+
+    /// The limits last set.
+    pub(super) fn limits(&self) -> CgroupLimits {
+        match self {
+            Self::V1(group) => group.limits(),
+            Self::V2(group) => group.limits(),
+            Self::None(_) => CgroupLimits::default(),
+        }
+    }
+
+    /// Sets those limits that can be enforced and have changed.
+    pub(super) fn limit(&self, limits: &CgroupLimits) -> io::Result<()> {
+        match self {
+            Self::V1(group) => group.limit(limits),
+            Self::V2(group) => group.limit(limits),
+            Self::None(_) => Ok(()),
+        }
+    }
+
+    /// Starts a command in the cgroup. Call this from the slot's own thread.
+    pub(super) fn spawn(&self, command: &SpawnCommand) -> io::Result<i32> {
+        match self {
+            Self::V1(_) | Self::None(_) => command.spawn(None),
+            Self::V2(group) => group.spawn(command),
+        }
+    }
+
+    /// Whether a process other than the ended, unreaped command is alive inside. `None`: unknown without a cgroup.
+    pub(super) fn leftovers(&self) -> io::Result<Option<bool>> {
+        match self {
+            Self::V1(group) => group.leftovers().map(Some),
+            Self::V2(group) => group.leftovers().map(Some),
+            Self::None(_) => Ok(None),
+        }
+    }
+
+    /// Sends SIGKILL to all processes inside, and lets no new one start. `None`: impossible without a cgroup.
+    pub(super) fn kill(&self) -> io::Result<Option<()>> {
+        match self {
+            Self::V1(group) => group.kill().map(Some),
+            Self::V2(group) => group.kill().map(Some),
+            Self::None(_) => Ok(None),
+        }
+    }
+
+    /// Kills the processes inside until none is left.
+    pub(super) fn kill_until_empty(&self) -> io::Result<()> {
+        let deadline = Instant::now() + DEATH;
+        while self.leftovers()? == Some(true) {
+            if Instant::now() > deadline {
+                return Err(io::Error::other("processes of the run are still alive after SIGKILL"));
+            }
+            self.kill()?;
+            super::orphans::reap()?;
+            thread::sleep(Duration::from_millis(1));
+        }
+        Ok(())
+    }
+
+    /// How many processes the kernel has killed for lack of memory since the last call.
+    pub(super) fn new_oom_kills(&self) -> io::Result<u64> {
+        match self {
+            Self::V1(group) => group.new_oom_kills(),
+            Self::V2(group) => group.new_oom_kills(),
+            Self::None(_) => Ok(0),
+        }
+    }
+
+    /// Removes the cgroup. The thread of its slot must have ended.
+    pub(super) fn remove(&self) -> io::Result<()> {
+        match self {
+            Self::V1(group) => group.folders().try_for_each(remove_tree),
+            Self::V2(group) => remove_tree(group.folder()),
+            Self::None(_) => Ok(()),
+        }
+    }
+}
+
+/// Removes a cgroup's folder with all cgroups below it, and kills the processes inside except this one.
+pub(super) fn remove_tree(folder: &Path) -> io::Result<()> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            remove_tree(&entry.path())?;
+        }
+    }
+    let deadline = Instant::now() + DEATH;
+    loop {
+        kill_members(&folder.join("cgroup.procs"))?;
+        match fs::remove_dir(folder) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            Err(error) if error.raw_os_error() == Some(libc::EBUSY) && Instant::now() < deadline => {
+                super::orphans::reap()?;
+                thread::sleep(Duration::from_millis(1));
+            }
+            Err(error) => {
+                return Err(io::Error::new(
+                    error.kind(),
+                    format!("cannot remove {}: {error}", folder.display()),
+                ));
+            }
+            Ok(()) => return Ok(()),
+        }
+    }
+}
+
+/// Sends SIGKILL to all members of a cgroup except this process. Returns how many there were.
+fn kill_members(procs: &Path) -> io::Result<usize> {
+    let members = members(procs)?;
+    for &pid in &members {
+        // The process may have ended since.
+        match kill_process(pid, Signal::KILL) {
+            Ok(()) | Err(rustix::io::Errno::SRCH) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(members.len())
+}
+
+/// The live members of a cgroup, without this process.
+fn members(procs: &Path) -> io::Result<Vec<Pid>> {
+    let own = std::process::id() as i32;
+    let list = fs::read_to_string(procs)?;
+    // 0 stands for a process in a process namespace that we cannot see.
+    let foreign = |pid: &i32| *pid != own && *pid > 0;
+    Ok(list.lines().filter_map(|line| line.parse().ok()).filter(foreign).filter_map(Pid::from_raw).collect())
+}
+
+/// Writes one setting of a cgroup. The error names the file and the value.
+fn set(file: &Path, value: impl ToString) -> io::Result<()> {
+    let value = value.to_string();
+    // Not `fs::write`: it would try to create a file that the kernel does not offer.
+    let write = |file: &Path| {
+        io::Write::write_all(&mut fs::OpenOptions::new().write(true).open(file)?, value.as_bytes())
+    };
+    write(file).map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot write {value} to {}: {error}", file.display()))
+    })
+}

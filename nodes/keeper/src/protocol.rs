@@ -1,0 +1,262 @@
+//! The messages between agent and keeper, sent as frames over the unix socket in the node's folder.
+//!
+//! The agent begins with [`ToKeeper::Hello`], and the keeper answers with [`FromKeeper::Welcome`]. The keeper outlives
+//! upgrades of the agent, so a newer agent must speak the keeper's version or refuse to work with it.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use tidegate_os::unix_user::RunUser;
+
+use super::cgroup::Confinement;
+
+/// The version of this protocol. Raise it with each change that an older keeper would misread. A keeper answers an older agent in
+/// that agent's version, and an agent sends an older keeper nothing that it does not know.
+pub const VERSION: u32 = 2;
+
+/// From this version on keepers know [`ToKeeper::StartAs`].
+pub const START_AS: u32 = 2;
+
+/// The largest frame that either side accepts.
+pub const FRAME_MAX_BYTES: usize = 4 << 20;
+
+/// Most attempts in one [`FromKeeper::Attempts`].
+pub const ATTEMPTS_PER_FRAME: usize = 1024;
+
+/// From the agent to the keeper.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ToKeeper {
+    /// Must be the first message of a connection.
+    Hello {
+        /// The [`VERSION`] of the agent.
+        version: u32,
+    },
+    /// Start an attempt. If its fence is already known, the keeper answers with its status and does not start it again.
+    Start(StartRequest),
+    /// The same, with the rights and limits of another user. The keeper must be root.
+    StartAs(RunUser, StartRequest),
+    /// Stop an attempt: SIGTERM now, and SIGKILL to all its remaining processes after the grace period.
+    Stop {
+        fence: u64,
+        /// Milliseconds between SIGTERM and SIGKILL. A second stop may shorten it, never lengthen it.
+        grace_ms: u64,
+        /// The cause that the exit will report; the first one given stays. [`Cause::Natural`] counts as [`Cause::Stopped`].
+        cause: Cause,
+    },
+    /// The agent no longer needs the exits of these attempts. Attempts that still run are not affected.
+    Forget { fences: Vec<u64> },
+    /// Report all attempts that are not forgotten.
+    List,
+    /// Stop every attempt (each with its own grace period), remove the cgroups and exit.
+    Shutdown,
+    /// The lease of this machine, in place of the last one. Keepers of the first release do not know this order: it is sent
+    /// only on machines that joined.
+    Lease(Lease),
+}
+
+/// Until when attempts with [`StartRequest::is_leased`] may run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lease {
+    /// When the last of their processes is killed, in milliseconds of the boot clock.
+    pub end_ms: u64,
+    /// The longest grace period before the end, in milliseconds.
+    pub grace_max_ms: u64,
+}
+
+impl Lease {
+    /// When an attempt with this grace period must be told to stop.
+    pub fn stop_ms(&self, grace_ms: u64) -> u64 {
+        self.end_ms.saturating_sub(grace_ms.min(self.grace_max_ms))
+    }
+}
+
+/// From the keeper to the agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FromKeeper {
+    /// The answer to [`ToKeeper::Hello`].
+    Welcome {
+        /// The [`VERSION`] of the keeper, or that of the agent if it is lower.
+        version: u32,
+        /// Process id of the keeper.
+        pid: u32,
+        /// Which limits are enforced, and why others are not.
+        confinement: Confinement,
+    },
+    /// The command was started.
+    Started {
+        fence: u64,
+        /// Process id of the command, and the id of its session and process group.
+        pid: u32,
+        /// Microseconds since the Unix epoch.
+        started_unix_us: u64,
+    },
+    /// The command could not be started; no process of it runs. Listed until forgotten, like an exit.
+    StartFailed {
+        fence: u64,
+        /// What failed, with the error text of the system.
+        error: String,
+    },
+    /// The command has ended, and so have all processes that it started.
+    Exited(Exit),
+    /// A part of the answer to [`ToKeeper::List`], by rising fence.
+    Attempts {
+        /// At most [`ATTEMPTS_PER_FRAME`] of them.
+        attempts: Vec<AttemptStatus>,
+        /// Whether this is the last part of the answer.
+        last: bool,
+    },
+}
+
+/// An attempt to start. All paths are absolute.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartRequest {
+    /// The attempt's fencing number, which is never used again.
+    pub fence: u64,
+    /// The program and its arguments. A program without `/` is looked up in the `PATH` of `env`.
+    pub argv: Vec<String>,
+    /// The whole environment; nothing is inherited. (Without cgroups the keeper adds `TIDEGATE_RUN_MARK`, to find the
+    /// processes that the command leaves behind.)
+    pub env: Vec<(String, String)>,
+    pub cwd: PathBuf,
+    /// File that standard output is appended to; created with mode 0600 if absent.
+    pub stdout: PathBuf,
+    /// File that standard error is appended to; may be the same as `stdout`.
+    pub stderr: PathBuf,
+    pub limits: CgroupLimits,
+    /// The attempt is stopped with [`Cause::TimedOut`] after this time.
+    pub timeout_ms: Option<u64>,
+    /// Milliseconds between SIGTERM and SIGKILL when the keeper itself stops the attempt.
+    pub grace_ms: u64,
+    /// Most bytes kept of `stdout` and of `stderr` each, half from the start and half from the end. 0: no limit.
+    pub log_limit_bytes: u64,
+    /// The attempt ends with the lease of its machine, also without an agent. A field that is false is not sent, because
+    /// keepers of the first release refuse it.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub is_leased: bool,
+}
+
+fn is_false(flag: &bool) -> bool {
+    !flag
+}
+
+/// Resource limits of a run; `None` is unlimited. [`Confinement`] says which of them are enforced.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CgroupLimits {
+    /// In thousandths of one CPU.
+    pub cpu_milli: Option<u32>,
+    /// Includes the page cache of the command; swap does not add to it.
+    pub memory_bytes: Option<u64>,
+    /// Number of processes and threads together.
+    pub pids: Option<u32>,
+}
+
+/// How an attempt ended, and what it used.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exit {
+    pub fence: u64,
+    pub outcome: CommandOutcome,
+    pub cause: Cause,
+    /// The kernel killed a process of the attempt because its memory limit was reached.
+    pub oom_killed: bool,
+    /// Start of the command in microseconds since the Unix epoch; 0 if unknown.
+    pub started_unix_us: u64,
+    /// End of the command in microseconds since the Unix epoch.
+    pub ended_unix_us: u64,
+    /// CPU time of the command and of the descendants that it waited for.
+    pub cpu_us: u64,
+    /// Largest resident set of any single one of these processes.
+    pub max_rss_kib: u64,
+    /// Standard output or error grew past its limit. Its middle is a hole that reads as zeros. On a file system without
+    /// holes the file is whole, and the reader must cut it.
+    pub log_truncated: bool,
+}
+
+/// How a command ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CommandOutcome {
+    Code(i32),
+    Signal(i32),
+    /// The exit status is unknown, usually because the keeper that started the command died. No process of it runs any more.
+    Lost {
+        reason: String,
+    },
+}
+
+/// Why a command ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    /// The command ended by itself.
+    Natural,
+    /// The command was told to stop.
+    Stopped,
+    /// The command's timeout passed.
+    TimedOut,
+    /// The lease of the machine ended.
+    LeaseEnded,
+}
+
+/// The phase of one attempt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttemptStatus {
+    pub fence: u64,
+    pub phase: KeeperPhase,
+}
+
+/// The phases of an attempt in the keeper.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeeperPhase {
+    /// The order is accepted, but the command does not run yet.
+    Starting,
+    Running {
+        pid: u32,
+        /// Microseconds since the Unix epoch.
+        started_unix_us: u64,
+    },
+    StartFailed {
+        error: String,
+    },
+    Exited(Exit),
+}
+
+impl KeeperPhase {
+    /// Whether the attempt has ended or failed to start: no process of it runs, now or later.
+    pub fn is_over(&self) -> bool {
+        match self {
+            Self::Starting | Self::Running { .. } => false,
+            Self::StartFailed { .. } | Self::Exited(_) => true,
+        }
+    }
+}
+
+impl AttemptStatus {
+    /// The message that reports this status; `None` for [`KeeperPhase::Starting`], which has none.
+    pub(super) fn into_message(self) -> Option<FromKeeper> {
+        let fence = self.fence;
+        match self.phase {
+            KeeperPhase::Starting => None,
+            KeeperPhase::Running { pid, started_unix_us } => {
+                Some(FromKeeper::Started { fence, pid, started_unix_us })
+            }
+            KeeperPhase::StartFailed { error } => Some(FromKeeper::StartFailed { fence, error }),
+            KeeperPhase::Exited(exit) => Some(FromKeeper::Exited(exit)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::request;
+
+    #[test]
+    fn a_request_without_a_lease_is_sent_as_in_the_first_release() {
+        let plain = request(1, &["true"], "/".as_ref());
+        let leased = StartRequest { is_leased: true, ..plain.clone() };
+        // In MessagePack, 0x90 and the number of fields.
+        for (request, first) in [(plain, 0x90 + 10), (leased, 0x90 + 11)] {
+            let sent = rmp_serde::to_vec(&request).unwrap();
+            assert_eq!(sent[0], first);
+            assert_eq!(rmp_serde::from_slice::<StartRequest>(&sent).unwrap(), request);
+        }
+    }
+}

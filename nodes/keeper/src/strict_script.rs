@@ -1,0 +1,137 @@
+//! A shell script that ends at its first command that fails, and says which one that was.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use tidegate_os::search_path::shell_program;
+
+/// What the file has once the script has succeeded. The last command of a script that failed has no new line at its end.
+const DONE: &str = "done\n";
+
+/// The shell's own script. Its first argument is the script to execute, and the second one the file for the outcome. The others
+/// are a command that then takes the place of the shell. Names of variables that a job could have are avoided, since the shell
+/// would change their values for that command. `set -e` has no effect in a part of `if`, `&&` or `||`.
+const SHELL: &str = r#"
+tidegate_script=$1 tidegate_outcome=$2
+shift 2
+(
+  set -e
+  if [ -n "${BASH_VERSION-}" ]; then
+    set -E
+    trap 'case $BASH_COMMAND in *tidegate_script*) ;; *) printf %s "$BASH_COMMAND" >"$tidegate_outcome" ;; esac' ERR
+  fi
+  eval "$tidegate_script"
+)
+tidegate_code=$?
+if [ $tidegate_code != 0 ]; then
+  if [ $# != 0 ]; then
+    tidegate_failed=$(cat "$tidegate_outcome")
+    echo "tidegate: the preparation failed${tidegate_failed:+ at \`$tidegate_failed\`} (exit code $tidegate_code): the command was not started" >&2
+  fi
+  exit $tidegate_code
+fi
+echo done >"$tidegate_outcome"
+[ $# = 0 ] || exec "$@"
+"#;
+
+/// The file with the outcome of a script.
+#[derive(Debug, Clone)]
+pub struct ScriptOutcome(PathBuf);
+
+/// How far a script is.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ScriptState {
+    /// There is no script.
+    None,
+    /// It runs, or has failed. bash names the command that failed.
+    Incomplete { failed: Option<String> },
+    /// The time is that of its end.
+    Done(SystemTime),
+}
+
+impl ScriptOutcome {
+    pub fn new(file: PathBuf) -> Self {
+        Self(file)
+    }
+
+    /// That of the preparation of a job, beside the working folder of its run.
+    pub fn of_preparation(work: &Path) -> Self {
+        Self(work.with_file_name("preparation"))
+    }
+
+    /// Makes the file, which says from then on that the script is not complete.
+    pub fn begin(&self) -> io::Result<()> {
+        fs::write(&self.0, [])
+    }
+
+    /// Program and arguments for the script, and for the command that follows it in the same process.
+    pub fn line(&self, script: &str, command: Vec<String>) -> Vec<String> {
+        let outcome = self.0.display().to_string();
+        let shell = [shell_program(), "-c", SHELL, "tidegate-script", script, &outcome].map(str::to_owned);
+        shell.into_iter().chain(command).collect()
+    }
+
+    pub fn state(&self) -> ScriptState {
+        let Ok(content) = fs::read(&self.0) else { return ScriptState::None };
+        let content = String::from_utf8_lossy(&content);
+        match fs::metadata(&self.0).and_then(|file| file.modified()) {
+            Ok(end) if content == DONE => ScriptState::Done(end),
+            _ => ScriptState::Incomplete { failed: (!content.is_empty()).then(|| content.into_owned()) },
+        }
+    }
+
+    pub fn remove(&self) -> io::Result<()> {
+        fs::remove_file(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Output};
+
+    use super::*;
+
+    fn run(script: &str, command: &[&str]) -> (Output, ScriptState) {
+        let folder = tempfile::tempdir().unwrap();
+        let outcome = ScriptOutcome::new(folder.path().join("outcome"));
+        assert_eq!(outcome.state(), ScriptState::None);
+        outcome.begin().unwrap();
+        let line = outcome.line(script, command.iter().map(|word| (*word).to_owned()).collect());
+        let output = Command::new(&line[0]).args(&line[1..]).env("text", "kept").output().unwrap();
+        (output, outcome.state())
+    }
+
+    #[test]
+    fn a_script_ends_at_its_first_command_that_fails() {
+        for (script, code, failed) in [
+            ("echo one\nls /nonexistent\necho two", 2, "ls /nonexistent"),
+            ("echo one; f() { false; echo two; }; f", 1, "false"),
+            ("false || true; if false; then :; fi; echo one; (exit 7); echo two", 7, "( exit 7 )"),
+        ] {
+            let (output, state) = run(script, &["echo", "the command"]);
+            assert_eq!(output.status.code(), Some(code), "{script}");
+            assert_eq!(String::from_utf8_lossy(&output.stdout), "one\n", "{script}");
+            if Path::new("/bin/bash").exists() {
+                assert_eq!(state, ScriptState::Incomplete { failed: Some(failed.to_owned()) });
+                let said = String::from_utf8_lossy(&output.stderr).into_owned();
+                assert!(said.contains(&format!("failed at `{failed}` (exit code {code})")), "{said}");
+            }
+        }
+        for (script, code) in [("exit 3", 3), ("test -f nope && echo x", 1)] {
+            let (output, state) = run(script, &[]);
+            assert_eq!((output.status.code(), state), (Some(code), ScriptState::Incomplete { failed: None }));
+        }
+    }
+
+    #[test]
+    fn a_command_follows_with_its_own_words_and_variables() {
+        let (output, state) =
+            run("text=changed; cd /; set -- x", &["sh", "-c", "echo \"$text $1\"; pwd", "sh", "a  b"]);
+        let here = std::env::current_dir().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), format!("kept a  b\n{}\n", here.display()));
+        assert!(matches!(state, ScriptState::Done(_)));
+    }
+}

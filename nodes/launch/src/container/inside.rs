@@ -1,0 +1,96 @@
+//! Lets people into the container of a run.
+
+use std::{
+    ffi::CString,
+    fs::{self, File},
+    io,
+    os::{
+        fd::{AsFd, OwnedFd},
+        unix::{ffi::OsStrExt, fs::MetadataExt},
+    },
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use rustix::{
+    process::{chdir, chroot, fchdir},
+    thread::{LinkNameSpaceType, move_into_link_name_space},
+};
+
+use super::own_program;
+
+/// How long a launcher may take to enter its container.
+const PATIENCE: Duration = Duration::from_secs(20);
+const POLL: Duration = Duration::from_millis(5);
+
+/// The container of a running process.
+#[derive(Debug)]
+pub(crate) struct Container {
+    /// `None`: that of the host.
+    users: Option<OwnedFd>,
+    mounts: OwnedFd,
+    root: OwnedFd,
+    /// The working folder.
+    work: CString,
+    shell: Option<&'static str>,
+}
+
+/// The shell of a system whose files are in `root`.
+pub fn shell_in(root: &Path) -> Option<&'static str> {
+    // Links are not followed: from here, an absolute one would lead to the host's files.
+    let exists = |shell: &&str| fs::symlink_metadata(root.join(shell.trim_start_matches('/'))).is_ok();
+    ["/bin/bash", "/usr/bin/bash", "/bin/sh", "/usr/bin/sh"].into_iter().find(exists)
+}
+
+impl Container {
+    /// The container of a run's command; `None` if it runs on the host. Waits while the launcher makes it: until then the process has
+    /// the rights of the keeper.
+    pub(crate) fn of(command: i32, work: &Path) -> io::Result<Option<Self>> {
+        let begun = Instant::now();
+        while is_entering(command) {
+            if begun.elapsed() > PATIENCE {
+                return Err(io::Error::other("its container is not ready"));
+            }
+            std::thread::sleep(POLL);
+        }
+        let place = format!("/proc/{command}");
+        let root = Path::new(&place).join("root");
+        if !root.join(own_program::PROGRAM_FOLDER.trim_start_matches('/')).is_dir() {
+            return Ok(None);
+        }
+        let open = |name: &str| File::open(format!("{place}/{name}")).map(OwnedFd::from);
+        let users = |process: &str| fs::metadata(format!("{process}/ns/user")).map(|found| found.ino());
+        let has_own_users = users(&place)? != users("/proc/self")?;
+        Ok(Some(Self {
+            users: has_own_users.then(|| open("ns/user")).transpose()?,
+            mounts: open("ns/mnt")?,
+            root: open("root")?,
+            work: CString::new(work.as_os_str().as_bytes())?,
+            shell: shell_in(&root),
+        }))
+    }
+
+    /// The shell of people who enter it.
+    pub(crate) fn shell(&self) -> &'static str {
+        self.shell.unwrap_or("/bin/sh")
+    }
+
+    /// Moves the calling process, which has one thread, into the container. Makes only system calls, so it can be called between
+    /// `fork` and `exec`.
+    pub(crate) fn enter(&self) -> io::Result<()> {
+        if let Some(users) = &self.users {
+            move_into_link_name_space(users.as_fd(), Some(LinkNameSpaceType::User))?;
+        }
+        move_into_link_name_space(self.mounts.as_fd(), Some(LinkNameSpaceType::Mount))?;
+        fchdir(&self.root)?;
+        chroot(c".")?;
+        Ok(chdir(self.work.as_c_str())?)
+    }
+}
+
+/// Whether the process is a launcher that has not become the command of its run yet.
+fn is_entering(process: i32) -> bool {
+    let line = fs::read(format!("/proc/{process}/cmdline")).unwrap_or_default();
+    let mut words = line.split(|byte| *byte == 0);
+    words.next().is_some_and(|program| program.ends_with(b"/tidegate")) && words.next() == Some(b"contained")
+}

@@ -1,0 +1,104 @@
+//! The launcher of a container: a process that enters an image, and becomes the run's command there.
+
+use std::{fs::File, io, os::unix::process::CommandExt, path::Path, process::Command};
+
+use rustix::process::{geteuid, parent_process_death_signal, set_parent_process_death_signal};
+
+use super::{
+    etc::{EtcFiles, make_temporary_folders},
+    gpu_driver,
+    host_part::HostPart,
+    layers, own_program,
+    plan::{ContainerPlan, write_failure},
+};
+
+/// The exit code of a launcher that could not start the command. The reason is in a file.
+pub const NOT_STARTED: i32 = 126;
+
+/// A step that the system refused.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot {step}: {error}{}", advice.as_deref().unwrap_or_default())]
+pub(super) struct RefusedStep {
+    step: &'static str,
+    error: io::Error,
+    /// What to do, if that is known.
+    advice: Option<String>,
+}
+
+/// Makes an error tell which step failed.
+pub(super) fn doing<E: Into<io::Error>>(step: &'static str) -> impl FnOnce(E) -> RefusedStep {
+    move |error| {
+        let error = error.into();
+        let advice = layers::advice(&error);
+        RefusedStep { step, error, advice }
+    }
+}
+
+/// Enters a container and executes a command there in place of this process, which must have one thread. Returns an exit code if
+/// that is not possible.
+///
+/// # Errors
+///
+/// The plan cannot be read, or the reason why the command was not started cannot be written.
+pub fn run_contained(plan: &Path) -> io::Result<i32> {
+    let plan = ContainerPlan::read(plan)?;
+    let files = File::open(&plan.files)?;
+    let refusal = match enter(&plan) {
+        Ok(()) => execute(&plan.command),
+        Err(refusal) => refusal,
+    };
+    let reason = format!("the node cannot run the image {}: {refusal}", plan.image);
+    eprintln!("tidegate: {reason}");
+    write_failure(&files, &reason)?;
+    Ok(NOT_STARTED)
+}
+
+/// Returns only if the program cannot be started.
+fn execute(words: &[String]) -> RefusedStep {
+    let (program, arguments) = words.split_first().map_or(("", [].as_slice()), |(one, rest)| (one, rest));
+    doing("start its shell")(Command::new(program).args(arguments).exec())
+}
+
+/// Makes the container, and moves this process into it.
+fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
+    let death = parent_process_death_signal().map_err(doing("read its own settings"))?;
+    let identity = EtcFiles::of(plan.user.as_ref()).map_err(doing("find out the run's user"))?;
+    layers::make_namespaces().map_err(doing("make a file system for the run alone"))?;
+    let parts = host_parts(plan).map_err(doing("open a folder of the host"))?;
+    let root = layers::make_root(plan).map_err(doing("make a writable layer on the image"))?;
+    layers::change_root(&root).map_err(doing("enter the image"))?;
+    make_temporary_folders().map_err(doing("make folders for temporary files"))?;
+    for part in parts {
+        part.attach().map_err(doing("attach a folder of the host"))?;
+    }
+    own_program::write_start_script().map_err(doing("offer `tidegate` to the command"))?;
+    if let Some(bytes) = plan.shared_memory_bytes {
+        layers::limit_shared_memory(bytes).map_err(doing("make `/dev/shm`"))?;
+    }
+    identity.write().map_err(doing("write the run's user and the host's names into `/etc`"))?;
+    if let Some(user) = &plan.user {
+        user.become_it().map_err(doing("take the rights of the run's user"))?;
+    }
+    // A process that changes its user loses it.
+    set_parent_process_death_signal(death).map_err(doing("restore its own settings"))?;
+    std::env::set_current_dir(&plan.work).map_err(doing("enter the working folder"))
+}
+
+/// Everything of the host that the command sees. The container shares the machine's devices, so `/dev/shm` is as large as there.
+fn host_parts(plan: &ContainerPlan) -> io::Result<Vec<HostPart>> {
+    let mut parts = Vec::new();
+    for folder in ["/proc", "/sys", "/dev"].map(Path::new).into_iter().chain([plan.files.as_path()]) {
+        parts.push(HostPart::open(folder, folder)?);
+    }
+    for folder in &plan.read_only {
+        parts.push(HostPart::open(folder, folder)?.read_only()?);
+    }
+    parts.extend(own_program::parts()?);
+    parts.extend(gpu_driver::parts(&plan.root)?);
+    Ok(parts)
+}
+
+/// Whether this process may make mounts without a user namespace.
+pub(super) fn is_root() -> bool {
+    geteuid().is_root()
+}

@@ -1,0 +1,79 @@
+//! Offers this program to commands in containers, as `tidegate`: they report progress with it, `mpirun` starts ranks with it, and
+//! people copy files with it. Images may have another C library or none, so it brings its own libraries.
+
+use std::{
+    ffi::{CStr, OsStr, c_int, c_void},
+    fs, io,
+    os::unix::{ffi::OsStrExt, fs::PermissionsExt},
+    path::{Path, PathBuf},
+};
+
+use tidegate_os::program::IN_CONTAINER;
+
+use super::host_part::HostPart;
+
+/// Comes last on the `PATH` of commands.
+pub const PROGRAM_FOLDER: &str = "/run/tidegate-run";
+const PROGRAM: &str = "program";
+/// The program that loads it, which knows where the libraries are.
+const LOADER: &str = "loader";
+
+/// This program and its libraries.
+pub(super) fn parts() -> io::Result<Vec<HostPart>> {
+    let folder = Path::new(PROGRAM_FOLDER);
+    let mut parts = vec![HostPart::open(&std::env::current_exe()?, &folder.join(PROGRAM))?];
+    for library in libraries() {
+        let Some(name) = library.file_name() else { continue };
+        let name = if name.as_bytes().starts_with(b"ld-") { OsStr::new(LOADER) } else { name };
+        parts.push(HostPart::open(&library, &folder.join(name))?);
+    }
+    Ok(parts)
+}
+
+/// Writes the script that starts it.
+pub(super) fn write_start_script() -> io::Result<()> {
+    let start = match Path::new(PROGRAM_FOLDER).join(LOADER).exists() {
+        true => {
+            format!("{PROGRAM_FOLDER}/{LOADER} --library-path {PROGRAM_FOLDER} {PROGRAM_FOLDER}/{PROGRAM}")
+        }
+        false => format!("{PROGRAM_FOLDER}/{PROGRAM}"),
+    };
+    fs::write(IN_CONTAINER, format!("#!/bin/sh\nexec {start} \"$@\"\n"))?;
+    fs::set_permissions(IN_CONTAINER, fs::Permissions::from_mode(0o755))
+}
+
+/// The files of the libraries that this process has loaded, by the names under which it looked for them.
+fn libraries() -> Vec<PathBuf> {
+    let mut found: Vec<PathBuf> = Vec::new();
+    // SAFETY: `note` gets the pointer to `found`, which lives through the call and is used by nothing else meanwhile.
+    unsafe { libc::dl_iterate_phdr(Some(note), (&raw mut found).cast()) };
+    found
+}
+
+unsafe extern "C" fn note(library: *mut libc::dl_phdr_info, _size: usize, found: *mut c_void) -> c_int {
+    // SAFETY: the system gives a valid description, and `libraries` the list.
+    let (name, found) = unsafe { ((*library).dlpi_name, &mut *found.cast::<Vec<PathBuf>>()) };
+    if !name.is_null() {
+        // SAFETY: names end with a zero byte.
+        let path = Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(name) }.to_bytes()));
+        // The program itself has no name here, and a part of the kernel has no path.
+        if path.is_absolute() {
+            found.push(path.to_owned());
+        }
+    }
+    0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_finds_its_own_libraries() {
+        let found = libraries();
+        let has = |start: &str| {
+            found.iter().any(|path| path.file_name().unwrap().as_bytes().starts_with(start.as_bytes()))
+        };
+        assert!(has("libc.") && has("ld-"), "{found:?}");
+    }
+}

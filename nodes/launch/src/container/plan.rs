@@ -1,0 +1,86 @@
+//! The files by which the agent tells the launcher of a container what to do, and is told why that was not possible.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write},
+    os::fd::AsFd,
+    path::{Path, PathBuf},
+};
+
+use rustix::fs::{Mode, OFlags, openat};
+use serde::{Deserialize, Serialize};
+use tidegate_os::{
+    atomic_file::{self, Durability, PRIVATE},
+    unix_user::RunUser,
+};
+
+/// In the folder of the run's own files.
+const FAILURE: &str = "container.failure";
+
+/// What a container is made of, and what runs in it. The agent and the launcher may be of different releases: new fields need a
+/// default.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContainerPlan {
+    /// The image's name, for messages.
+    pub image: String,
+    /// The image's files, which nothing changes.
+    pub root: PathBuf,
+    /// A new folder for what the run changes there.
+    pub changes: PathBuf,
+    /// The folder of the run's own files. The command sees it at the same path.
+    pub files: PathBuf,
+    /// More folders that the command sees at the same path, and cannot change.
+    pub read_only: Vec<PathBuf>,
+    /// The working folder.
+    pub work: PathBuf,
+    /// The user to become, if the launcher is root and the run has another user.
+    pub user: Option<RunUser>,
+    /// Program and arguments.
+    pub command: Vec<String>,
+    /// The size of `/dev/shm`. `None`: that of the machine.
+    #[serde(default)]
+    pub shared_memory_bytes: Option<u64>,
+}
+
+/// The places of a container's files in an attempt's folder.
+pub struct ContainerFiles<'a> {
+    /// Where only the agent writes.
+    pub agent: &'a Path,
+    /// The run's own files.
+    pub run: &'a Path,
+}
+
+impl ContainerFiles<'_> {
+    pub fn changes(&self) -> PathBuf {
+        self.agent.join("container")
+    }
+
+    /// Writes a plan, and returns its path.
+    pub fn write_plan(&self, plan: &ContainerPlan) -> io::Result<PathBuf> {
+        let path = self.agent.join("container.plan");
+        atomic_file::write(
+            &path,
+            rmp_serde::to_vec_named(plan).map_err(io::Error::other)?,
+            PRIVATE,
+            Durability::Unsynced,
+        )?;
+        Ok(path)
+    }
+
+    /// Why the command could not be started, if the launcher has said so.
+    pub fn failure(&self) -> Option<String> {
+        fs::read_to_string(self.run.join(FAILURE)).ok()
+    }
+}
+
+impl ContainerPlan {
+    pub(super) fn read(path: &Path) -> io::Result<Self> {
+        rmp_serde::from_slice(&fs::read(path)?).map_err(io::Error::other)
+    }
+}
+
+/// Says why a command could not be started. `files` is the folder of the run's own files, which may have no path by now.
+pub(super) fn write_failure(files: impl AsFd, reason: &str) -> io::Result<()> {
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    File::from(openat(files, FAILURE, flags, Mode::from_raw_mode(0o600))?).write_all(reason.as_bytes())
+}

@@ -1,0 +1,73 @@
+//! Ends what a command has started, also processes that have left its session.
+
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
+
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
+use tidegate_keeper::procfs;
+
+/// How long killed processes may take to die.
+const DEATH: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_millis(10);
+
+/// Makes this process the parent of all descendants whose own parent dies.
+pub(super) fn adopt() -> std::io::Result<()> {
+    // SAFETY: a plain system call, no pointers.
+    match unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) } {
+        0 => Ok(()),
+        _ => Err(std::io::Error::last_os_error()),
+    }
+}
+
+/// Reaps all children that have ended. Returns the exit code of `command`, if it is among them.
+pub(super) fn reap(command: Pid) -> Option<i32> {
+    let mut code = None;
+    // Fails only if there are no children.
+    while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+        if pid == command {
+            let signalled = status.terminating_signal().map(|signal| 128 + signal);
+            code = status.exit_status().or(signalled);
+        }
+    }
+    code
+}
+
+/// Ends all descendants of this process: with SIGHUP, as when a terminal closes, and after `grace` with SIGKILL.
+pub(super) fn end_all(grace: Duration) {
+    let own = std::process::id().cast_signed();
+    let begun = Instant::now();
+    let mut told: Vec<i32> = Vec::new();
+    while begun.elapsed() < grace + DEATH {
+        while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
+        let all = procfs::processes().unwrap_or_default();
+        let mut tree = vec![own];
+        procfs::add_descendants(&mut tree, &all);
+        tree.remove(0);
+        tree.retain(|pid| all.iter().any(|one| one.pid == *pid && !one.zombie));
+        if tree.is_empty() {
+            return;
+        }
+        let is_patient = begun.elapsed() < grace;
+        for pid in tree {
+            if !is_patient {
+                signal(pid, Signal::KILL);
+            } else if !told.contains(&pid) {
+                told.push(pid);
+                signal(pid, Signal::HUP);
+                // A stopped process handles SIGHUP only after SIGCONT.
+                signal(pid, Signal::CONT);
+            }
+        }
+        thread::sleep(POLL);
+    }
+}
+
+/// Sends a signal to a process, which may have ended since. It cannot be another one: only its parent reaps it, and a process
+/// whose parent is dead is reaped here.
+fn signal(pid: i32, signal: Signal) {
+    if let Some(pid) = Pid::from_raw(pid) {
+        let _ended = kill_process(pid, signal);
+    }
+}

@@ -1,0 +1,207 @@
+//! The standard input and outputs of a command: pipes, or a terminal.
+
+use std::{
+    io,
+    os::fd::{AsFd, OwnedFd},
+    time::Duration,
+};
+
+use rustix::{
+    fs::{Mode, OFlags, fcntl_setfl, open},
+    pipe::{PipeFlags, pipe_with},
+    pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
+    termios::{Winsize, tcsetwinsize},
+};
+use tidegate_wire::{
+    bulk::LogStream,
+    enter::{PIECE_BYTES, TerminalSize},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::unix::pipe::{Receiver, Sender},
+    sync::{mpsc, watch},
+    time::sleep,
+};
+
+/// How long output is awaited after the end of a command, if processes that it left behind could still print some.
+const LAST_OUTPUT: Duration = Duration::from_millis(200);
+/// What a terminal takes as the end of input (Ctrl-D).
+const END_OF_TEXT: &[u8] = &[4];
+
+/// This side of a command's standard input and outputs.
+pub struct CommandStdio {
+    pub input: CommandInput,
+    /// With a terminal, there is only one.
+    pub outputs: Vec<(LogStream, Receiver)>,
+    /// For its size.
+    pub terminal: Option<OwnedFd>,
+}
+
+pub struct CommandInput {
+    to: Sender,
+    is_terminal: bool,
+}
+
+/// The ends for the command: standard input, output and error.
+pub type CommandEnds = [OwnedFd; 3];
+
+/// Makes a terminal of this size, or pipes.
+pub fn make(terminal: Option<TerminalSize>) -> io::Result<(CommandStdio, CommandEnds)> {
+    match terminal {
+        Some(size) => make_terminal(size),
+        None => make_pipes(),
+    }
+}
+
+fn make_pipes() -> io::Result<(CommandStdio, CommandEnds)> {
+    let [(stdin, to), (from_out, stdout), (from_err, stderr)] =
+        [pipe_with(PipeFlags::CLOEXEC)?, pipe_with(PipeFlags::CLOEXEC)?, pipe_with(PipeFlags::CLOEXEC)?];
+    let outputs = vec![
+        (LogStream::Stdout, Receiver::from_owned_fd(from_out)?),
+        (LogStream::Stderr, Receiver::from_owned_fd(from_err)?),
+    ];
+    let input = CommandInput { to: Sender::from_owned_fd(to)?, is_terminal: false };
+    Ok((CommandStdio { input, outputs, terminal: None }, [stdin, stdout, stderr]))
+}
+
+fn make_terminal(size: TerminalSize) -> io::Result<(CommandStdio, CommandEnds)> {
+    let ours = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
+    grantpt(&ours)?;
+    unlockpt(&ours)?;
+    resize(&ours, size)?;
+    let name = ptsname(&ours, Vec::new())?;
+    let theirs = open(name.as_c_str(), OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC, Mode::empty())?;
+    fcntl_setfl(&ours, OFlags::RDWR | OFlags::NONBLOCK)?;
+    // A terminal is read and written like a pipe; only the checks for pipes do not apply.
+    let output = Receiver::from_owned_fd_unchecked(ours.try_clone()?)?;
+    let input = CommandInput { to: Sender::from_owned_fd_unchecked(ours.try_clone()?)?, is_terminal: true };
+    let stdio = CommandStdio { input, outputs: vec![(LogStream::Stdout, output)], terminal: Some(ours) };
+    Ok((stdio, [theirs.try_clone()?, theirs.try_clone()?, theirs]))
+}
+
+pub fn resize(terminal: impl AsFd, size: TerminalSize) -> io::Result<()> {
+    let size = Winsize { ws_row: size.rows, ws_col: size.columns, ws_xpixel: 0, ws_ypixel: 0 };
+    Ok(tcsetwinsize(terminal, size)?)
+}
+
+impl CommandInput {
+    /// Writes the pieces to the command, and reports the length of each once the command has room for it. If the command reads
+    /// no more, they are dropped. Afterwards the input has ended.
+    pub async fn copy(
+        mut self,
+        mut pieces: mpsc::UnboundedReceiver<Vec<u8>>,
+        mut taken: impl AsyncFnMut(usize),
+    ) {
+        let mut is_read = true;
+        while let Some(piece) = pieces.recv().await {
+            is_read = is_read && self.to.write_all(&piece).await.is_ok();
+            taken(piece.len()).await;
+        }
+        if self.is_terminal {
+            // Fails only if the command has ended.
+            let _ended = self.to.write_all(END_OF_TEXT).await;
+            // Its other end would see a hang-up, and not the end of input.
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// Passes on what a command prints until no more can come. `ended` tells that the command has ended: processes that it left
+/// behind may keep its output open. `pass` returns false if nobody wants the output any more.
+pub async fn copy_output(
+    mut from: Receiver,
+    mut ended: watch::Receiver<bool>,
+    mut pass: impl AsyncFnMut(Vec<u8>) -> bool,
+) {
+    let mut bytes = vec![0; PIECE_BYTES];
+    loop {
+        let read = tokio::select! {
+            biased;
+            read = from.read(&mut bytes) => read,
+            () = until_silent(&mut ended) => return,
+        };
+        match read {
+            Ok(count) if count > 0 => {
+                if !pass(bytes[..count].to_vec()).await {
+                    return;
+                }
+            }
+            // A terminal has an error as its end.
+            Ok(_) | Err(_) => return,
+        }
+    }
+}
+
+async fn until_silent(ended: &mut watch::Receiver<bool>) {
+    // Its sender lives until the command has ended.
+    let _dropped = ended.wait_for(|ended| *ended).await;
+    sleep(LAST_OUTPUT).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+    use crate::enter::surroundings::begin_session;
+
+    /// What a command prints, each output for itself, with this input.
+    async fn run(script: &str, terminal: Option<TerminalSize>, input: &[u8]) -> Vec<String> {
+        let (stdio, [stdin, stdout, stderr]) = make(terminal).unwrap();
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", script]).stdin(stdin).stdout(stdout).stderr(stderr);
+        let has_terminal = terminal.is_some();
+        // SAFETY: only system calls.
+        unsafe {
+            std::os::unix::process::CommandExt::pre_exec(&mut command, move || begin_session(has_terminal))
+        };
+        let mut child = command.spawn().unwrap();
+        // It holds the command's ends.
+        drop(command);
+        let (pieces, queued) = mpsc::unbounded_channel();
+        pieces.send(input.to_vec()).unwrap();
+        drop(pieces);
+        let (tell, ended) = watch::channel(false);
+        let waiting = tokio::task::spawn_blocking(move || child.wait().unwrap());
+        let copying = stdio.outputs.into_iter().map(|(_, output)| {
+            let ended = ended.clone();
+            async move {
+                let mut all = Vec::new();
+                copy_output(output, ended, async |piece| {
+                    all.extend(piece);
+                    true
+                })
+                .await;
+                String::from_utf8(all).unwrap()
+            }
+        });
+        let printed = futures_util::future::join_all(copying);
+        let ending = async {
+            waiting.await.unwrap();
+            tell.send(true).unwrap();
+        };
+        tokio::select! {
+            (printed, ()) = async { tokio::join!(printed, ending) } => printed,
+            () = async { stdio.input.copy(queued, async |_| {}).await; std::future::pending().await } => Vec::new(),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_command_gets_its_input_and_both_outputs_are_kept_apart() {
+        assert_eq!(run("cat; echo no >&2", None, b"yes").await, ["yes", "no\n"]);
+    }
+
+    #[tokio::test]
+    async fn a_terminal_has_a_size_and_ends_its_input() {
+        let size = TerminalSize { rows: 7, columns: 31 };
+        let printed = run("stty size; tty | cut -c 1-9; cat", Some(size), b"word\n").await;
+        // The terminal shows the word when it arrives, and `cat` prints it.
+        assert_eq!(printed[0].matches("word\r\n").count(), 2, "{printed:?}");
+        assert_eq!(printed[0].replace("word\r\n", ""), "7 31\r\n/dev/pts/\r\n");
+    }
+
+    #[tokio::test]
+    async fn output_ends_with_the_command_although_a_process_keeps_it_open() {
+        assert_eq!(run("sleep 30 & echo done", None, b"").await, ["done\n", ""]);
+    }
+}

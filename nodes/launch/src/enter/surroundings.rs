@@ -1,0 +1,202 @@
+//! The surroundings of a running attempt: its limits, user, environment variables, working folder and container, as its command
+//! has them. (GPUs are given to a run by variables.)
+
+use std::{
+    ffi::OsString,
+    fs, io,
+    os::unix::{ffi::OsStringExt, process::CommandExt},
+    path::{Path, PathBuf},
+    process::{Child, Command},
+    sync::Arc,
+};
+
+use tidegate_keeper::{
+    join_command,
+    procfs::{self, ProcfsProcess},
+};
+use tidegate_os::{env_vars, program::IN_CONTAINER, search_path::shell_program, unix_user::RunUser};
+use tidegate_wire::enter::EnterCommand;
+
+use super::protocol::EnterRequest;
+use crate::container::Container;
+
+const ENDED: &str = "the run has just ended";
+
+#[derive(Debug)]
+pub(super) struct Surroundings {
+    /// The command of the attempt.
+    pub(super) command: ProcfsProcess,
+    user: RunUser,
+    variables: Vec<(OsString, OsString)>,
+    folder: PathBuf,
+    container: Option<Arc<Container>>,
+}
+
+impl Surroundings {
+    /// Moves this process, which has one thread, into the surroundings of an attempt.
+    ///
+    /// # Errors
+    ///
+    /// Why that is not possible, for people.
+    pub(super) fn enter(entry: &EnterRequest) -> Result<Surroundings, String> {
+        let command = procfs::process(entry.pid);
+        let command = command.filter(|command| command.parent == entry.keeper).ok_or(ENDED)?;
+        // First of all: while the container is made, the command has the rights of the keeper.
+        let container = Container::of(command.pid, &entry.folder)
+            .map_err(|error| format!("cannot find out whether the run is in a container: {error}"))?;
+        let variables = variables(command.pid, entry.fence)?;
+        let user = RunUser::of_process(command.pid)
+            .map_err(|error| format!("cannot find out the run's user: {error}"))?;
+        join_command(command.pid, entry.keeper)
+            .map_err(|error| format!("cannot enter the run's limits: {error}"))?;
+        // Those of the cgroup hold in any case.
+        user.take_limits();
+        let (folder, container) = (entry.folder.clone(), container.map(Arc::new));
+        let entered = Surroundings { command, user, variables, folder, container };
+        // If the run has ended meanwhile, its cgroup may belong to another one.
+        if entered.is_running() { Ok(entered) } else { Err(ENDED.to_owned()) }
+    }
+
+    /// Whether the attempt's command still runs.
+    pub(super) fn is_running(&self) -> bool {
+        let same = |now: &ProcfsProcess| now.started_boot_us == self.command.started_boot_us && !now.zombie;
+        procfs::process(self.command.pid).as_ref().is_some_and(same)
+    }
+
+    /// Starts a command here, in a session of its own, with the standard input and outputs of this process. `terminal` is the
+    /// value of `TERM` if they are a terminal.
+    pub(super) fn start(&self, command: &EnterCommand, terminal: Option<&str>) -> io::Result<Child> {
+        let mut starting = match (command, &self.container) {
+            (EnterCommand::Shell, None) => Command::new(shell_program()),
+            (EnterCommand::Shell, Some(container)) => Command::new(container.shell()),
+            (EnterCommand::Program(words), _) => with_arguments(words)?,
+            (EnterCommand::Tidegate(arguments), None) => own_program(arguments),
+            (EnterCommand::Tidegate(arguments), Some(_)) => program_at(IN_CONTAINER, arguments),
+        };
+        starting.env_clear().envs(self.variables.iter().cloned()).current_dir(&self.folder);
+        if let Some(name) = terminal {
+            starting.env(env_vars::TERM, name);
+        }
+        let (user, container, has_terminal) = (self.user.clone(), self.container.clone(), terminal.is_some());
+        let begin = move || {
+            begin_session(has_terminal)?;
+            container.as_ref().map_or(Ok(()), |container| container.enter())?;
+            take_rights(&user)
+        };
+        // SAFETY: only system calls, on values that were prepared before.
+        unsafe { starting.pre_exec(begin) };
+        starting.spawn()
+    }
+}
+
+/// This program, even if its file was replaced or deleted.
+pub(super) fn own_program(arguments: &[String]) -> Command {
+    let is_contained = Path::new(IN_CONTAINER).exists();
+    program_at(if is_contained { IN_CONTAINER } else { "/proc/self/exe" }, arguments)
+}
+
+fn program_at(path: &str, arguments: &[String]) -> Command {
+    let mut command = Command::new(path);
+    command.arg0("tidegate").args(arguments);
+    command
+}
+
+fn with_arguments(words: &[String]) -> io::Result<Command> {
+    let Some((program, arguments)) = words.split_first().filter(|(program, _)| !program.is_empty()) else {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, "the command has no program"));
+    };
+    let mut command = Command::new(program);
+    command.args(arguments);
+    Ok(command)
+}
+
+/// Runs in a new process: gives it a session, and the terminal that is its standard input.
+pub(super) fn begin_session(has_terminal: bool) -> io::Result<()> {
+    rustix::process::setsid()?;
+    if has_terminal {
+        rustix::process::ioctl_tiocsctty(rustix::stdio::stdin())?;
+    }
+    Ok(())
+}
+
+/// The environment variables that a command was started with. A program can overwrite its own, as some do to set a title;
+/// then those of a process that it has started are taken.
+fn variables(command: i32, fence: u64) -> Result<Vec<(OsString, OsString)>, String> {
+    let mark = format!("{}={fence}", env_vars::TIDEGATE_FENCE);
+    let mut tree = vec![command];
+    procfs::add_descendants(&mut tree, &procfs::processes().unwrap_or_default());
+    let read = |pid: &i32| fs::read(format!("/proc/{pid}/environ")).ok();
+    let is_whole = |text: &Vec<u8>| text.split(|byte| *byte == 0).any(|one| one == mark.as_bytes());
+    let Some(text) = tree.iter().filter_map(read).find(is_whole) else {
+        return Err(
+            "the run's programs have overwritten their environment variables, so they are not known".into()
+        );
+    };
+    let pair = |one: &[u8]| {
+        let at = one.iter().position(|byte| *byte == b'=')?;
+        Some((OsString::from_vec(one[..at].to_vec()), OsString::from_vec(one[at + 1..].to_vec())))
+    };
+    Ok(text.split(|byte| *byte == 0).filter_map(pair).collect())
+}
+
+/// Runs in a new process: gives it the rights of the run's user.
+fn take_rights(user: &RunUser) -> io::Result<()> {
+    // SAFETY: plain system calls without pointers.
+    unsafe {
+        if libc::geteuid() != user.user || libc::getegid() != user.group {
+            // The new user must be able to open its terminal by name.
+            libc::fchown(0, user.user, user.group);
+            user.take_rights()?;
+        }
+        // If the parent is killed, the command is too.
+        libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as libc::c_ulong);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Stdio;
+
+    use super::*;
+
+    /// A command as the keeper starts it; this process stands for the keeper.
+    fn attempt(script: &str) -> (Child, EnterRequest) {
+        let mut command = Command::new("/bin/sh");
+        command.args(["-c", script]).env_clear().envs([("TIDEGATE_FENCE", "7"), ("MODEL", "a b")]);
+        let child = command.stdin(Stdio::piped()).spawn().unwrap();
+        let entry = EnterRequest {
+            fence: 7,
+            pid: child.id().cast_signed(),
+            keeper: std::process::id().cast_signed(),
+            folder: "/".into(),
+            command: EnterCommand::Shell,
+            terminal: None,
+        };
+        (child, entry)
+    }
+
+    #[test]
+    fn a_run_is_entered_with_its_variables_and_only_while_it_runs() {
+        let (mut run, entry) = attempt("read line");
+        let entered = Surroundings::enter(&entry).unwrap();
+        assert!(entered.variables.contains(&("MODEL".into(), "a b".into())), "{entered:?}");
+        assert_eq!(entered.user, RunUser::of_process(entry.keeper).unwrap());
+        assert!(
+            Surroundings::enter(&EnterRequest { fence: 8, ..entry }).is_err(),
+            "another run has this process"
+        );
+        drop(run.stdin.take());
+        run.wait().unwrap();
+        assert!(!entered.is_running());
+    }
+
+    #[test]
+    fn a_process_that_is_no_run_is_not_entered() {
+        let (mut run, entry) = attempt("read line");
+        let error = Surroundings::enter(&EnterRequest { keeper: 1, ..entry }).unwrap_err();
+        assert_eq!(error, ENDED);
+        drop(run.stdin.take());
+        run.wait().unwrap();
+    }
+}

@@ -1,0 +1,80 @@
+//! The launcher of distributed runs: a process in place of the command, on each instance.
+//!
+//! The keeper starts it like any other command, with the file in which the agent has written what to run. It
+//!
+//! - meets the launchers of the other instances, before any rank starts: the first one is the hub, and the others connect to it
+//!   at an address and a port that the controllers have chosen (`gang`, `hub`). Only those who have the run's key can;
+//! - starts the ranks, copies their output, and passes SIGTERM on (`processes`);
+//! - ends all ranks once one fails anywhere. The hub decides which failure was the first (`hub`).
+
+use std::{collections::BTreeMap, io, path::Path};
+
+mod cause;
+mod channel;
+mod gang;
+mod host_name;
+mod hub;
+mod instance;
+mod interface;
+mod member;
+mod message;
+mod mpi;
+mod output;
+mod plan;
+mod processes;
+mod ray;
+mod server;
+mod stand_in;
+#[cfg(test)]
+mod tests;
+mod work;
+
+pub use cause::RankEnd;
+pub use output::line_label;
+pub use plan::{RankStarter, RanksFiles, RanksPlan, RanksReport, RayOptions};
+
+use stand_in::StandInRequest;
+
+/// Why a launcher or a stand-in of `mpirun` could not do its work.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot run the ranks of this instance: {0}")]
+pub struct RanksError(io::Error);
+
+/// Runs the ranks of an instance until all have ended. Blocks. This process must then end in the same way.
+///
+/// # Errors
+///
+/// The plan cannot be read, or the system refuses something.
+pub fn run_ranks(plan: &Path) -> Result<RankEnd, RanksError> {
+    let files = RanksFiles::of_plan(plan);
+    let run = || {
+        let plan = files.take_plan()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let ended = runtime.block_on(instance::run(plan, &files));
+        // A thread may still wait to write output that nothing reads.
+        runtime.shutdown_background();
+        ended
+    };
+    run().map_err(RanksError)
+}
+
+/// In the place of a rank that `mpirun` starts: lets the launcher of the instance run it.
+///
+/// # Errors
+///
+/// There is no launcher.
+pub fn stand_in_for_rank() -> Result<RankEnd, RanksError> {
+    let text = |value: std::ffi::OsString| value.into_string().ok();
+    let variables: BTreeMap<String, String> =
+        std::env::vars_os().filter_map(|(name, value)| Some((text(name)?, text(value)?))).collect();
+    stand_in::ask(&StandInRequest::Rank { variables }).map_err(RanksError)
+}
+
+/// In the place of `ssh` for `mpirun`: lets the launcher of another instance execute a command.
+///
+/// # Errors
+///
+/// There is no launcher.
+pub fn start_daemon(host: String, command: &[String]) -> Result<RankEnd, RanksError> {
+    stand_in::ask(&StandInRequest::Daemon { host, command: command.join(" ") }).map_err(RanksError)
+}

@@ -1,0 +1,269 @@
+//! The agent's side of an entered command: passes bytes and signals between a controller and the command.
+
+use std::{
+    cell::Cell,
+    io,
+    net::Shutdown,
+    os::{
+        fd::{AsRawFd, OwnedFd},
+        unix::net::UnixStream,
+    },
+    path::PathBuf,
+    process::Stdio,
+};
+
+use futures_util::future::join_all;
+use tidegate_launch::enter::{
+    protocol::{EnterRequest, FRAME_MAX_BYTES, FromParent, SOCKET, ToParent},
+    stdio::{self, CommandStdio, copy_output},
+};
+use tidegate_scheduler::ids::Fence;
+use tidegate_transport::{
+    bulk::{BulkRecv, BulkStream},
+    error::BulkError,
+    frame::{self, Decoder},
+};
+use tidegate_wire::{
+    bulk::{BlobData, LogStream},
+    enter::{EnterOrder, FromCommand, INPUT_WINDOW, ToCommand},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::unix::{OwnedReadHalf, OwnedWriteHalf},
+    process::{Child, Command},
+    sync::{mpsc, watch},
+};
+
+use crate::folder::AttemptFolder;
+
+/// Messages that may wait for a slow connection.
+const QUEUE: usize = 4;
+/// The exit code of a command that SIGKILL has ended.
+const KILLED: i32 = 137;
+
+/// The command of a running attempt.
+pub(crate) struct RunningCommand {
+    pub(crate) fence: Fence,
+    pub(crate) pid: u32,
+    /// Process id of the keeper, the command's parent.
+    pub(crate) keeper: u32,
+    /// The program that is the parent of entered commands too.
+    pub(crate) program: PathBuf,
+}
+
+/// Starts a command inside an attempt, and stays until it has ended or the connection to the controller breaks.
+///
+/// # Errors
+///
+/// The connection has broken. Nothing of the command is left then.
+pub(crate) async fn attend(
+    attempt: Result<RunningCommand, String>,
+    folder: &AttemptFolder,
+    order: EnterOrder,
+    mut stream: BulkStream,
+) -> Result<(), BulkError> {
+    let refuse = |error: io::Error| format!("this node cannot start another command: {error}");
+    let entered = attempt.and_then(|attempt| EnteredCommand::start(&attempt, folder, order).map_err(refuse));
+    match entered {
+        Ok(entered) => entered.attend(stream).await,
+        Err(reason) => {
+            stream.send.message(&FromCommand::Refused { reason }).await?;
+            stream.send.delivered().await
+        }
+    }
+}
+
+struct EnteredCommand {
+    parent: Child,
+    /// The command ends when this closes.
+    socket: UnixStream,
+    stdio: CommandStdio,
+}
+
+impl EnteredCommand {
+    fn start(attempt: &RunningCommand, folder: &AttemptFolder, order: EnterOrder) -> io::Result<Self> {
+        let EnterOrder { command, terminal } = order;
+        let (stdio, [stdin, stdout, stderr]) = stdio::make(terminal.as_ref().map(|terminal| terminal.size))?;
+        let (socket, theirs) = UnixStream::pair()?;
+        let entry = EnterRequest {
+            fence: attempt.fence.0,
+            pid: attempt.pid.cast_signed(),
+            keeper: attempt.keeper.cast_signed(),
+            folder: folder.work(),
+            command,
+            terminal: terminal.map(|terminal| terminal.name),
+        };
+        let frame = frame::encode(&ToParent::Enter(entry), FRAME_MAX_BYTES).map_err(io::Error::other)?;
+        let mut parent = Command::new(&attempt.program);
+        // The run's processes can read the parent's variables, and must not see the agent's.
+        parent.args(["inside", "enter"]).env_clear().current_dir("/");
+        parent.stdin(Stdio::from(stdin)).stdout(stdout).stderr(stderr);
+        let number = theirs.as_raw_fd();
+        // SAFETY: only system calls, on a descriptor that is open until the process has started.
+        unsafe { parent.pre_exec(move || pass_socket(number)) };
+        let parent = parent.spawn()?;
+        drop(theirs);
+        io::Write::write_all(&mut &socket, &frame)?;
+        Ok(Self { parent, socket, stdio })
+    }
+
+    async fn attend(mut self, stream: BulkStream) -> Result<(), BulkError> {
+        let passed = pass(&self.socket, self.stdio, stream, &mut self.parent).await;
+        if let Err(error) = &passed {
+            tracing::debug!(%error, "the connection to an entered command ended early");
+        }
+        passed
+    }
+}
+
+/// Runs in the new process: gives the socket its number there.
+fn pass_socket(socket: i32) -> io::Result<()> {
+    // SAFETY: plain system calls on numbers. The second one matters if the socket has that number already.
+    let passed = unsafe { libc::dup2(socket, SOCKET) >= 0 && libc::fcntl(SOCKET, libc::F_SETFD, 0) >= 0 };
+    if passed { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Passes everything on until the command has ended and its output was sent, or the connection breaks. Then waits until nothing
+/// of the command is left.
+async fn pass(
+    socket: &UnixStream,
+    stdio: CommandStdio,
+    stream: BulkStream,
+    parent: &mut Child,
+) -> Result<(), BulkError> {
+    let BulkStream { mut send, recv } = stream;
+    let CommandStdio { input, outputs, terminal } = stdio;
+    let local = || -> io::Result<tokio::net::UnixStream> {
+        let socket = socket.try_clone()?;
+        socket.set_nonblocking(true)?;
+        tokio::net::UnixStream::from_std(socket)
+    };
+    let (answers, orders) = local().map_err(BulkError::Local)?.into_split();
+    let (tell, mut told) = mpsc::channel(QUEUE);
+    let (pieces, queued) = mpsc::unbounded_channel();
+    let waiting = Cell::new(0);
+    let listening = listen(recv, pieces, orders, terminal, &waiting);
+    let typing = input.copy(queued, async |count| {
+        waiting.set(waiting.get() - count);
+        // Fails only if the connection has ended.
+        let _ended = tell.send(FromCommand::Taken(count as u64)).await;
+    });
+    let working = async {
+        tokio::join!(typing, report(answers, outputs, &tell));
+        std::future::pending::<()>().await;
+    };
+    let sending = async {
+        while let Some(message) = told.recv().await {
+            send.message(&message).await?;
+            if matches!(message, FromCommand::Ended { .. } | FromCommand::Refused { .. }) {
+                return send.delivered().await;
+            }
+        }
+        Ok(())
+    };
+    // Kept until the end: a command whose input merely ended would take a part of it for the whole.
+    tokio::pin!(listening, working);
+    let passed = tokio::select! {
+        passed = sending => passed,
+        error = &mut listening => Err(error),
+        () = &mut working => Ok(()),
+    };
+    // Fails only if the parent has ended already.
+    let _ended = socket.shutdown(Shutdown::Both);
+    parent.wait().await.map_err(BulkError::Local)?;
+    passed
+}
+
+/// Takes the messages for a command until the connection ends.
+async fn listen(
+    mut recv: BulkRecv,
+    pieces: mpsc::UnboundedSender<Vec<u8>>,
+    mut orders: OwnedWriteHalf,
+    terminal: Option<OwnedFd>,
+    waiting: &Cell<usize>,
+) -> BulkError {
+    let mut pieces = Some(pieces);
+    loop {
+        let done = match recv.message::<ToCommand>().await {
+            Ok(ToCommand::Input(BlobData(piece))) => {
+                waiting.set(waiting.get() + piece.len());
+                if waiting.get() > INPUT_WINDOW {
+                    let what = "more input was sent than the command had room for";
+                    return BulkError::Local(io::Error::new(io::ErrorKind::InvalidData, what));
+                }
+                // After the end of input nothing more is taken.
+                drop(pieces.as_ref().map(|pieces| pieces.send(piece)));
+                Ok(())
+            }
+            Ok(ToCommand::EndOfInput) => {
+                pieces = None;
+                Ok(())
+            }
+            Ok(ToCommand::Resize(size)) => {
+                terminal.as_ref().map_or(Ok(()), |terminal| stdio::resize(terminal, size))
+            }
+            Ok(ToCommand::Signal(name)) => match frame::encode(&ToParent::Signal(name), FRAME_MAX_BYTES) {
+                Ok(frame) => orders.write_all(&frame).await,
+                Err(error) => Err(io::Error::other(error)),
+            },
+            Err(error) => return error,
+        };
+        if let Err(error) = done {
+            // The command has just ended, which is reported too.
+            tracing::debug!(%error, "an order for an entered command was not carried out");
+        }
+    }
+}
+
+/// Tells what the command prints, and how it ends.
+async fn report(
+    answers: OwnedReadHalf,
+    outputs: Vec<(LogStream, tokio::net::unix::pipe::Receiver)>,
+    tell: &mpsc::Sender<FromCommand>,
+) {
+    let (end, ended) = watch::channel(false);
+    let copying = outputs.into_iter().map(|(stream, output)| {
+        copy_output(output, ended.clone(), async move |piece| {
+            let piece = BlobData(piece);
+            let message = match stream {
+                LogStream::Stdout => FromCommand::Stdout(piece),
+                LogStream::Stderr => FromCommand::Stderr(piece),
+            };
+            tell.send(message).await.is_ok()
+        })
+    });
+    let ending = async {
+        let last = hear_end(answers, tell).await;
+        end.send_replace(true);
+        last
+    };
+    let (last, _) = tokio::join!(ending, join_all(copying));
+    // Fails only if the connection has ended.
+    let _ended = tell.send(last).await;
+}
+
+/// Waits for the end of the command, and returns the message about it.
+async fn hear_end(mut answers: OwnedReadHalf, tell: &mpsc::Sender<FromCommand>) -> FromCommand {
+    let mut decoder = Decoder::new(FRAME_MAX_BYTES);
+    let mut bytes = [0; 4096];
+    loop {
+        match decoder.next() {
+            Ok(Some(FromParent::Started)) => {
+                // Fails only if the connection has ended.
+                let _ended = tell.send(FromCommand::Started).await;
+            }
+            Ok(Some(FromParent::Refused(reason))) => return FromCommand::Refused { reason },
+            Ok(Some(FromParent::Ended(code))) => return FromCommand::Ended { code, note: None },
+            Ok(None) => match answers.read(&mut bytes).await {
+                Ok(count) if count > 0 => decoder.push(&bytes[..count]),
+                Ok(_) | Err(_) => {
+                    let note = "it was killed, because the run has ended or its memory was full".to_owned();
+                    return FromCommand::Ended { code: KILLED, note: Some(note) };
+                }
+            },
+            Err(error) => {
+                return FromCommand::Refused { reason: format!("the node has another release now: {error}") };
+            }
+        }
+    }
+}
