@@ -130,7 +130,7 @@ impl Endpoint {
         let dialing = self.0.runtime.spawn(async move {
             let deadline = shared.config.handshake_timeout;
             let client = quic::client(client, &shared.transport)
-                .map_err(|reason| ConnectError::Address { address, reason })?;
+                .map_err(|error| ConnectError::Address { address, reason: error.to_string() })?;
             let connecting =
                 quic.connect_with(client, address, SERVER_NAME).map_err(|error| match error {
                     quinn::ConnectError::EndpointStopping => ConnectError::EndpointClosed,

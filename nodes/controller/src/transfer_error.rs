@@ -7,7 +7,7 @@ use thiserror::Error;
 use tidegate_scheduler::stored::Unreadable;
 use tidegate_store::{Digest, HistoryError, StoreError, TreeError};
 use tidegate_transport::error::BulkError;
-use tidegate_wire::bulk::{OverLimit, lacks_room};
+use tidegate_wire::bulk::{BulkRefusal, OverLimit};
 use tokio::task::JoinError;
 
 #[derive(Debug, Error)]
@@ -17,6 +17,8 @@ pub enum TransferError {
     /// The other side has refused, for this reason.
     #[error("{0}")]
     Refused(String),
+    #[error(transparent)]
+    BlobRefused(BulkRefusal),
     #[error("unexpected reply: {0}")]
     Unexpected(String),
     /// The other side has broken a rule of the protocol.
@@ -93,7 +95,7 @@ impl TransferError {
             | TransferError::Blob(BlobError::NoMajority { why, .. } | BlobError::NotCopied(why)) => {
                 why.is_disk_full()
             }
-            TransferError::Refused(reason) => lacks_room(reason),
+            TransferError::BlobRefused(refusal) => matches!(refusal, BulkRefusal::DiskFull(_)),
             _ => false,
         }
     }

@@ -76,7 +76,7 @@ pub(super) fn detect(name: &str, wanted: bool) -> (CgroupRoot, Confinement) {
     {
         match v2::CgroupRoot::make(home, &parents, name) {
             Ok((root, confinement)) => return (CgroupRoot::V2(root), confinement),
-            Err(note) => notes.push(note),
+            Err(error) => notes.push(error.to_string()),
         }
     }
     match v1::CgroupRoot::make(&mounts, name, &mut notes) {

@@ -49,6 +49,7 @@ mod run;
 mod slot;
 mod slots;
 mod spawn;
+mod start_error;
 mod stop_signals;
 pub mod strict_script;
 #[cfg(test)]

@@ -14,6 +14,7 @@ use super::{
     protocol::{ATTEMPTS_PER_FRAME, AttemptStatus, Cause, FromKeeper, StartRequest, ToKeeper},
     run::{PendingStop, RunProcess},
     slot,
+    start_error::CommandStartError,
 };
 
 pub(super) fn execute(keeper: &Arc<KeeperState>, order: ToKeeper) {
@@ -63,7 +64,7 @@ fn start(keeper: &Arc<KeeperState>, request: StartRequest, user: Option<RunUser>
         slot::finish(
             keeper,
             &run,
-            Err(format!("cannot make a thread and a cgroup for the run: {error}")),
+            Err(CommandStartError::Step("make a thread and a cgroup for the run", error)),
             None,
         );
     }

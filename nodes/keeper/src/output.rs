@@ -27,7 +27,7 @@ use rustix::{
 };
 use tidegate_os::{is_disk_full, unix_user::RunUser};
 
-use super::protocol::StartRequest;
+use super::{protocol::StartRequest, start_error::CommandStartError};
 
 /// Most bytes copied at once. They lie on the stack of a thread that has a small one.
 const PIECE_BYTES: usize = 16 << 10;
@@ -82,7 +82,9 @@ impl CommandOutput {
     /// # Errors
     ///
     /// A message that names the log file that cannot be opened.
-    pub(super) fn open(request: &StartRequest) -> Result<(CommandOutput, Option<PipeEnds>), String> {
+    pub(super) fn open(
+        request: &StartRequest,
+    ) -> Result<(CommandOutput, Option<PipeEnds>), CommandStartError> {
         let (stdout, stderr) = (&request.stdout, &request.stderr);
         let out = open_log(stdout)?;
         let err = (stderr != stdout).then(|| open_log(stderr)).transpose()?;
@@ -221,10 +223,10 @@ impl OutputStream {
     }
 }
 
-fn open_log(path: &Path) -> Result<File, String> {
+fn open_log(path: &Path) -> Result<File, CommandStartError> {
     let mut options = OpenOptions::new();
     let opened = options.append(true).create(true).mode(0o600).custom_flags(libc::O_NOCTTY).open(path);
-    opened.map_err(|error| format!("cannot open the log file {}: {error}", path.display()))
+    opened.map_err(|error| CommandStartError::Log { path: path.to_owned(), error })
 }
 
 /// The end that the keeper reads from, which never blocks, and the end for the command.

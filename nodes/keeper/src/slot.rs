@@ -22,6 +22,7 @@ use super::{
     run::RunProcess,
     slots::KeeperSlot,
     spawn::SpawnCommand,
+    start_error::CommandStartError,
     stop_signals,
 };
 
@@ -42,7 +43,8 @@ pub(super) fn run_slot(keeper: &Arc<KeeperState>, slot: &Arc<KeeperSlot>) {
         let usable = match &entered {
             Ok(()) => execute_run(keeper, slot, &run),
             Err(error) => {
-                finish(keeper, &run, Err(format!("cannot enter the slot's cgroup: {error}")), None);
+                let error = std::io::Error::new(error.kind(), error.to_string());
+                finish(keeper, &run, Err(CommandStartError::Step("enter the slot's cgroup", error)), None);
                 false
             }
         };
@@ -71,21 +73,28 @@ fn execute_run(keeper: &Arc<KeeperState>, slot: &Arc<KeeperSlot>, run: &Arc<RunP
     usable
 }
 
-fn start(keeper: &Arc<KeeperState>, slot: &KeeperSlot, run: &RunProcess) -> Result<StartedCommand, String> {
+fn start(
+    keeper: &Arc<KeeperState>,
+    slot: &KeeperSlot,
+    run: &RunProcess,
+) -> Result<StartedCommand, CommandStartError> {
     let request = &run.request;
-    slot.group.limit(&request.limits).map_err(|error| format!("cannot set a resource limit: {error}"))?;
+    slot.group
+        .limit(&request.limits)
+        .map_err(|error| CommandStartError::Step("set a resource limit", error))?;
     let mark = (!keeper.root.contains_processes()).then(|| orphans::mark(&keeper.id, request.fence));
     let command =
         SpawnCommand::new(request, mark.as_deref().map(|mark| (env_vars::TIDEGATE_RUN_MARK, mark)))?;
     let (mut output, ends) = CommandOutput::open(request)?;
     if let (Some(ends), Some(user)) = (&ends, &run.user) {
-        ends.give_to(user).map_err(|error| format!("cannot give its output to the run's user: {error}"))?;
+        ends.give_to(user)
+            .map_err(|error| CommandStartError::Step("give its output to the run's user", error))?;
     }
     let command = command.writing_to(ends).executing_as(run.user.clone());
     let mut control = run.control();
     let before = boot_us();
     run.set_started_boot_us(before);
-    let pid = slot.group.spawn(&command).map_err(|error| program::diagnose(request, &error))?;
+    let pid = slot.group.spawn(&command).map_err(|error| program::diagnose(request, error))?;
     let boot_us = (before, boot_us());
     run.set_process(&mut control, pid, &slot.group);
     let stopped = control.stop.map(|_| control.terminate()).transpose();
@@ -93,7 +102,7 @@ fn start(keeper: &Arc<KeeperState>, slot: &KeeperSlot, run: &RunProcess) -> Resu
     if let Err(error) = stopped {
         tracing::error!(fence = request.fence, %error, "cannot send SIGTERM to a run that was stopped before it started");
     }
-    let process = Pid::from_raw(pid).ok_or("the system gave no process id")?;
+    let process = Pid::from_raw(pid).ok_or(CommandStartError::NoProcessId)?;
     output.keep_open(command.into_ends());
     let started = StartedCommand { pid: process, unix_us: unix_us(), output };
     let spawned = JournalRecord::Spawned {
@@ -224,14 +233,14 @@ fn reap(run: &RunProcess, pid: Pid) -> (CommandOutcome, Cause, CommandUsage) {
 pub(super) fn finish(
     keeper: &Arc<KeeperState>,
     run: &RunProcess,
-    end: Result<Exit, String>,
+    end: Result<Exit, CommandStartError>,
     slot: Option<&Arc<KeeperSlot>>,
 ) {
     let fence = run.request.fence;
     let (record, message) = match end {
         Ok(exit) => (JournalRecord::Ended(exit.clone()), FromKeeper::Exited(exit)),
         Err(error) => {
-            let error = cut_error(error);
+            let error = cut_error(error.to_string());
             let record = JournalRecord::Failed { fence, error: error.clone() };
             (record, FromKeeper::StartFailed { fence, error })
         }

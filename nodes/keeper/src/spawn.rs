@@ -18,6 +18,7 @@ use super::{
     clone, descriptors,
     output::PipeEnds,
     protocol::StartRequest,
+    start_error::CommandStartError,
 };
 
 /// A request in the form that the system calls need.
@@ -38,7 +39,7 @@ pub(super) struct SpawnCommand {
 
 impl SpawnCommand {
     /// Prepares a request; `mark` is added to its environment. The command will write to its log files directly.
-    pub(super) fn new(request: &StartRequest, mark: Option<(&str, &str)>) -> Result<Self, String> {
+    pub(super) fn new(request: &StartRequest, mark: Option<(&str, &str)>) -> Result<Self, CommandStartError> {
         let program = super::program::resolve(request)?;
         let env = request.env.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let env =
@@ -107,13 +108,13 @@ fn pointers(strings: &[CString]) -> Vec<*const c_char> {
     strings.iter().map(|string| string.as_ptr()).chain([ptr::null()]).collect()
 }
 
-fn path(path: &Path, what: &str) -> Result<CString, String> {
+fn path(path: &Path, what: &'static str) -> Result<CString, CommandStartError> {
     text(path.as_os_str().as_bytes(), what)
 }
 
-fn text(bytes: impl Into<Vec<u8>>, what: &str) -> Result<CString, String> {
-    CString::new(bytes).map_err(|error| {
-        let shown = error.into_vec();
-        format!("{what} {:?} contains a NUL byte, which no program can receive", OsStr::from_bytes(&shown))
+fn text(bytes: impl Into<Vec<u8>>, what: &'static str) -> Result<CString, CommandStartError> {
+    CString::new(bytes).map_err(|error| CommandStartError::NulByte {
+        what,
+        text: OsStr::from_bytes(&error.into_vec()).to_owned(),
     })
 }

@@ -228,8 +228,8 @@ fn split_references(text: &str, offset: usize, parts: &mut Vec<TemplatePart>) ->
             )
             .shifted(offset));
         };
-        let reference = parse_reference(&body[..length]).map_err(|what| TemplateError {
-            what,
+        let reference = parse_reference(&body[..length]).ok_or_else(|| TemplateError {
+            what: why_no_reference(body[..length].trim()),
             nearest: None,
             fragment: rest[found..found + "${{}}".len() + length].to_owned(),
             offset: Some(start + found),
@@ -243,29 +243,30 @@ fn split_references(text: &str, offset: usize, parts: &mut Vec<TemplatePart>) ->
     Ok(())
 }
 
-fn parse_reference(body: &str) -> Result<CommandReference, String> {
+fn parse_reference(body: &str) -> Option<CommandReference> {
     let body = body.trim();
     let word = |name: &str| {
         let whole =
             !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || matches!(c, '_' | '-' | '.'));
         whole.then(|| name.to_owned())
     };
-    let parsed = match body.split_once('.') {
+    match body.split_once('.') {
         Some(("inputs", name)) => word(name).map(CommandReference::Input),
         Some(("outputs", name)) => word(name).map(CommandReference::Output),
         None if body == "name" => Some(CommandReference::Name),
         _ => None,
-    };
-    parsed.ok_or_else(|| {
-        let short = crate::tree::shorten(body);
-        if body.starts_with("secrets.") {
-            return format!(
-                "`${{{{{short}}}}}` would show the secret to all users of the node; use it under `environment_variables`, such \
+    }
+}
+
+fn why_no_reference(body: &str) -> String {
+    let short = crate::tree::shorten(body);
+    if body.starts_with("secrets.") {
+        return format!(
+            "`${{{{{short}}}}}` would show the secret to all users of the node; use it under `environment_variables`, such \
                  as `TOKEN: ${{{{{short}}}}}`, and write `$TOKEN` in the command"
-            );
-        }
-        format!("`${{{{{short}}}}}` is not a valid reference; use `inputs.NAME`, `outputs.NAME` or `name`")
-    })
+        );
+    }
+    format!("`${{{{{short}}}}}` is not a valid reference; use `inputs.NAME`, `outputs.NAME` or `name`")
 }
 
 fn error_at(text: &str, offset: usize, what: &str) -> TemplateError {

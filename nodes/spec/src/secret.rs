@@ -41,16 +41,20 @@ pub(crate) fn misspelt(text: &str) -> Option<&str> {
     references(text).map(|reference| reference.name).find(|name| !usable(name))
 }
 
+/// A text refers to a secret that has no value.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the secret {name} has no value")]
+pub struct MissingSecret {
+    pub name: String,
+}
+
 /// Replaces references to secrets by their values.
-///
-/// # Errors
-/// The name of a secret that has no value.
-pub fn fill_secrets(text: &str, value: impl Fn(&str) -> Option<String>) -> Result<String, String> {
+pub fn fill_secrets(text: &str, value: impl Fn(&str) -> Option<String>) -> Result<String, MissingSecret> {
     let mut filled = String::new();
     let mut rest = 0;
     for SecretReference { range, name } in references(text) {
         filled.push_str(&text[rest..range.start]);
-        filled.push_str(&value(name).ok_or_else(|| name.to_owned())?);
+        filled.push_str(&value(name).ok_or_else(|| MissingSecret { name: name.to_owned() })?);
         rest = range.end;
     }
     filled.push_str(&text[rest..]);
@@ -91,10 +95,7 @@ impl EnvironmentRef {
     }
 
     /// Puts the values of these secrets into the URLs.
-    ///
-    /// # Errors
-    /// The name of a secret that has no value.
-    pub fn fill_secrets(&mut self, value: impl Fn(&str) -> Option<String>) -> Result<(), String> {
+    pub fn fill_secrets(&mut self, value: impl Fn(&str) -> Option<String>) -> Result<(), MissingSecret> {
         for text in self.package_lists() {
             let fill = |part: &str| fill_secrets(part, |name| Some(in_url(&value(name)?)));
             *text = replace(text, credentials(text).map(|(range, _)| range), fill)?.into_owned();
@@ -130,7 +131,7 @@ mod tests {
         ] {
             assert_eq!(fill_secrets(text, value).as_deref(), Ok(filled), "{text}");
         }
-        assert_eq!(fill_secrets("x${{secrets.gone}}", value), Err("gone".to_owned()));
+        assert_eq!(fill_secrets("x${{secrets.gone}}", value), Err(MissingSecret { name: "gone".to_owned() }));
         assert_eq!(
             fill_secrets("${{secrets.a}}", |_| Some("${{secrets.b}}".into())).unwrap(),
             "${{secrets.b}}"
@@ -146,7 +147,7 @@ mod tests {
         };
         let mut filled = environment("${{ secrets.index }}");
         assert_eq!(Vec::from_iter(filled.secrets()), ["index"]);
-        assert_eq!(filled.fill_secrets(|_| None), Err("index".to_owned()));
+        assert_eq!(filled.fill_secrets(|_| None), Err(MissingSecret { name: "index".to_owned() }));
         filled.fill_secrets(|_| Some("a/b@c\n".to_owned())).unwrap();
         assert_eq!(filled, environment("a%2Fb%40c"));
     }

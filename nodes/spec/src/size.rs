@@ -35,32 +35,38 @@ impl MemorySize {
     }
 }
 
-impl FromStr for MemorySize {
-    type Err = &'static str;
+/// A text is no [`MemorySize`]. The message says what was expected.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("an amount of memory with a unit, such as 512Mi, 4Gi or 2GB")]
+pub struct NotAMemorySize;
 
-    fn from_str(text: &str) -> Result<MemorySize, &'static str> {
-        const EXPECTED: &str = "an amount of memory with a unit, such as 512Mi, 4Gi or 2GB";
+impl FromStr for MemorySize {
+    type Err = NotAMemorySize;
+
+    fn from_str(text: &str) -> Result<MemorySize, NotAMemorySize> {
         let lower = text.trim().to_lowercase();
-        let split = lower.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(EXPECTED)?;
+        let split = lower.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(NotAMemorySize)?;
         let (digits, unit) = lower.split_at(split);
         let unit = unit.trim();
         let factor = match unit.strip_suffix('b').unwrap_or(unit) {
             "" if unit == "b" => 1,
-            short => {
-                UNITS.iter().find(|(name, _)| *name == short).map(|(_, factor)| *factor).ok_or(EXPECTED)?
-            }
+            short => UNITS
+                .iter()
+                .find(|(name, _)| *name == short)
+                .map(|(_, factor)| *factor)
+                .ok_or(NotAMemorySize)?,
         };
         let (whole, fraction) = digits.split_once('.').unwrap_or((digits, "0"));
         if whole.is_empty() || fraction.is_empty() || fraction.len() > 9 {
-            return Err(EXPECTED);
+            return Err(NotAMemorySize);
         }
         // Computed in billionths, because floats would round.
-        let whole: u128 = whole.parse().map_err(|_| EXPECTED)?;
-        let fraction: u128 = format!("{fraction:0<9}").parse().map_err(|_| EXPECTED)?;
+        let whole: u128 = whole.parse().map_err(|_| NotAMemorySize)?;
+        let fraction: u128 = format!("{fraction:0<9}").parse().map_err(|_| NotAMemorySize)?;
         let billionths =
-            whole.checked_mul(1_000_000_000).and_then(|n| n.checked_add(fraction)).ok_or(EXPECTED)?;
-        let bytes = billionths.checked_mul(u128::from(factor)).ok_or(EXPECTED)?.div_ceil(1_000_000_000);
-        u64::try_from(bytes).ok().filter(|bytes| *bytes > 0).map(MemorySize).ok_or(EXPECTED)
+            whole.checked_mul(1_000_000_000).and_then(|n| n.checked_add(fraction)).ok_or(NotAMemorySize)?;
+        let bytes = billionths.checked_mul(u128::from(factor)).ok_or(NotAMemorySize)?.div_ceil(1_000_000_000);
+        u64::try_from(bytes).ok().filter(|bytes| *bytes > 0).map(MemorySize).ok_or(NotAMemorySize)
     }
 }
 

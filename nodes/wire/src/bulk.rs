@@ -117,8 +117,7 @@ pub enum BulkReply {
         complete: bool,
     },
     Refused {
-        /// The reason, as text for people.
-        reason: String,
+        reason: BulkRefusal,
     },
     /// The values in the order of the request; `None` for a secret that does not exist.
     Secrets {
@@ -137,10 +136,35 @@ impl std::fmt::Debug for SecretText {
     }
 }
 
-/// Whether a blob was refused because a disk is full, so that a retry can succeed. The text comes from the
-/// blob store's error.
-pub fn lacks_room(reason: &str) -> bool {
-    reason.contains("no space left")
+/// Why a bulk request was refused, with a text for people.
+///
+/// Only the text travels, because older releases expect nothing else. They know a full disk by its words, so the two
+/// conversions here write and read those words.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(from = "String", into = "String")]
+pub enum BulkRefusal {
+    /// A retry can succeed once there is space.
+    #[error("{0}")]
+    DiskFull(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+const DISK_FULL: &str = "no space left";
+
+impl From<String> for BulkRefusal {
+    fn from(text: String) -> Self {
+        if text.contains(DISK_FULL) { Self::DiskFull(text) } else { Self::Other(text) }
+    }
+}
+
+impl From<BulkRefusal> for String {
+    fn from(refusal: BulkRefusal) -> Self {
+        match refusal {
+            BulkRefusal::DiskFull(text) if !text.contains(DISK_FULL) => format!("{DISK_FULL}: {text}"),
+            BulkRefusal::DiskFull(text) | BulkRefusal::Other(text) => text,
+        }
+    }
 }
 
 /// A piece of a blob or of a log, or a whole small blob.
@@ -209,6 +233,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_refusal_travels_as_the_text_that_older_releases_know() {
+        let sent = rmp_serde::to_vec(&BulkRefusal::DiskFull("over quota".into())).unwrap();
+        assert_eq!(rmp_serde::from_slice::<String>(&sent).unwrap(), "no space left: over quota");
+        let read = |text: &str| rmp_serde::from_slice(&rmp_serde::to_vec(text).unwrap()).unwrap();
+        assert!(matches!(read("controller 2: no space left in /data"), BulkRefusal::DiskFull(_)));
+        assert!(matches!(read("wrong digest"), BulkRefusal::Other(_)));
+    }
+
+    #[test]
     fn blob_data_is_encoded_as_bytes() {
         let data = BlobData(vec![200; 1000]);
         let packed = rmp_serde::to_vec(&data).unwrap();
@@ -238,7 +271,7 @@ mod tests {
             BulkReply::MissingBlobs { digests: vec![digest] },
             BulkReply::Stored,
             BulkReply::LogEnd { len: 9, complete: true },
-            BulkReply::Refused { reason: "no space left".into() },
+            BulkReply::Refused { reason: BulkRefusal::DiskFull("no space left".into()) },
             BulkReply::Secrets { values: vec![None, Some(SecretText("hunter2".into()))] },
         ] {
             let packed = rmp_serde::to_vec(&reply).unwrap();

@@ -51,23 +51,39 @@ pub(crate) struct RunningCommand {
     pub(crate) program: PathBuf,
 }
 
+/// Why the agent starts no command inside an attempt.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EnterRefusal {
+    #[error("the run has just ended on this node")]
+    Ended,
+    #[error("the run is still being prepared; try again when its command has started")]
+    Preparing,
+    #[error("the node is just starting; try again in a moment")]
+    NodeStarting,
+    #[error("the node's agent is stopping")]
+    AgentStopping,
+    #[error("this node cannot start another command: {0}")]
+    CannotStart(io::Error),
+}
+
 /// Starts a command inside an attempt, and stays until it has ended or the connection to the controller breaks.
 ///
 /// # Errors
 ///
 /// The connection has broken. Nothing of the command is left then.
 pub(crate) async fn attend(
-    attempt: Result<RunningCommand, String>,
+    attempt: Result<RunningCommand, EnterRefusal>,
     folder: &AttemptFolder,
     order: EnterOrder,
     mut stream: BulkStream,
 ) -> Result<(), BulkError> {
-    let refuse = |error: io::Error| format!("this node cannot start another command: {error}");
-    let entered = attempt.and_then(|attempt| EnteredCommand::start(&attempt, folder, order).map_err(refuse));
+    let entered = attempt.and_then(|attempt| {
+        EnteredCommand::start(&attempt, folder, order).map_err(EnterRefusal::CannotStart)
+    });
     match entered {
         Ok(entered) => entered.attend(stream).await,
-        Err(reason) => {
-            stream.send.message(&FromCommand::Refused { reason }).await?;
+        Err(refusal) => {
+            stream.send.message(&FromCommand::Refused { reason: refusal.to_string() }).await?;
             stream.send.delivered().await
         }
     }

@@ -65,27 +65,37 @@ pub(crate) fn set_up(folder: &Path, command: &str) -> Setup {
     match execute(command, folder, &log) {
         Ok(()) => Setup::Done,
         Err(error) => Setup::Failed(format!(
-            "the setup command of its pool failed{error}; start the agent again to repeat it. The end of {}:\n{}",
+            "the setup command of its pool failed {error}; start the agent again to repeat it. The end of {}:\n{}",
             log.display(),
             end_of(&log)
         )),
     }
 }
 
-/// An error says where and how the command failed.
-fn execute(command: &str, folder: &Path, log: &Path) -> Result<(), String> {
+/// Where and how the command failed. The text follows the word "failed".
+#[derive(Debug, thiserror::Error)]
+enum SetupError {
+    #[error("at `{line}` ({status})")]
+    FailedAt { line: String, status: ExitStatus },
+    #[error("({0})")]
+    Failed(ExitStatus),
+    #[error("({0})")]
+    Io(#[from] io::Error),
+}
+
+fn execute(command: &str, folder: &Path, log: &Path) -> Result<(), SetupError> {
     let outcome = ScriptOutcome::new(folder.join("setup.outcome"));
-    let status = start(command, folder, log, &outcome).map_err(|error| format!(" ({error})"))?;
+    let status = start(command, folder, log, &outcome)?;
     let state = outcome.state();
     // What stays of it has no effect.
     let _gone = outcome.remove();
     match state {
         ScriptState::Incomplete { failed: Some(line) } if !status.success() => {
-            Err(format!(" at `{}` ({status})", shortened(&line)))
+            Err(SetupError::FailedAt { line: shortened(&line), status })
         }
-        _ if !status.success() => Err(format!(" ({status})")),
+        _ if !status.success() => Err(SetupError::Failed(status)),
         _ => atomic_file::write(&done_file(folder), command, PRIVATE, Durability::Unsynced)
-            .map_err(|error| format!(" ({error})")),
+            .map_err(SetupError::Io),
     }
 }
 

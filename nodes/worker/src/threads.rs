@@ -10,8 +10,17 @@ use std::{
 };
 
 use tokio::sync::oneshot;
+use tracing::Span;
 
 type FileJob = Box<dyn FnOnce() + Send>;
+
+/// As [`tokio::task::spawn_blocking`], but the work stays in the caller's span.
+pub(crate) fn spawn_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> tokio::task::JoinHandle<T> {
+    let span = Span::current();
+    tokio::task::spawn_blocking(move || span.in_scope(work))
+}
 
 /// Does work that may hang in a thread of its own. The end of this process does not wait for it.
 pub(crate) async fn detached<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
@@ -70,9 +79,9 @@ impl FileThreads {
 
     /// Queues a job. Jobs start in the order of the calls.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) {
-        let shared = &self.0.0;
+        let (shared, span) = (&self.0.0, Span::current());
         let mut queue = locked(&shared.queue);
-        queue.jobs.push_back(Box::new(job));
+        queue.jobs.push_back(Box::new(move || span.in_scope(job)));
         if queue.idle > 0 {
             shared.changed.notify_one();
         }

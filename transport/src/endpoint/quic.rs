@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use quinn::{
     ClientConfig, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt,
-    crypto::rustls::{QuicClientConfig, QuicServerConfig},
+    crypto::rustls::{NoInitialCipherSuite, QuicClientConfig, QuicServerConfig},
     rustls,
 };
 use quinn_proto::HashedConnectionIdGenerator;
@@ -67,8 +67,8 @@ pub(super) fn server(
 pub(super) fn client(
     tls: Arc<rustls::ClientConfig>,
     transport: &Arc<TransportConfig>,
-) -> Result<ClientConfig, String> {
-    let crypto = QuicClientConfig::try_from(tls).map_err(|error| error.to_string())?;
+) -> Result<ClientConfig, NoInitialCipherSuite> {
+    let crypto = QuicClientConfig::try_from(tls)?;
     let mut client = ClientConfig::new(Arc::new(crypto));
     client.transport_config(transport.clone());
     Ok(client)

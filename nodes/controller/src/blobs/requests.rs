@@ -12,6 +12,7 @@ use tidegate_transport::bulk::{BulkRecv, BulkSend, BulkStream};
 use tidegate_transport::error::BulkError;
 use tidegate_transport::link::Link;
 use tidegate_wire::Digest;
+use tidegate_wire::bulk::BulkRefusal;
 use tidegate_wire::bulk::{BlobData, BulkReply, BulkRequest, MAX_DATA, MAX_DIGESTS};
 use tokio::sync::mpsc;
 
@@ -44,7 +45,7 @@ pub(crate) async fn serve_node(node: NodeId, link: Link, may_transfer: bool, han
 }
 
 async fn refuse_released(mut stream: BulkStream) -> Result<(), BulkError> {
-    stream.send.message(&refused("this node was released")).await?;
+    stream.send.message(&refused(TransferError::Protocol("this node was released"))).await?;
     stream.send.delivered().await
 }
 
@@ -108,7 +109,7 @@ pub(crate) async fn answer_locally(
             let missing = blocking(move || blobs.hold(&digests)).await;
             missing.map_or_else(refused, |digests| BulkReply::MissingBlobs { digests })
         }
-        BulkRequest::HasBlobs { .. } => refused("too many digests in one request"),
+        BulkRequest::HasBlobs { .. } => refused(TransferError::Protocol("too many digests in one request")),
         BulkRequest::GetBlob { digest, offset } => return send_blob(digest, offset, blobs, &mut send).await,
         BulkRequest::PutBlob { digest, len } => {
             take_blob(digest, len, blobs, &mut recv).await.map_or_else(refused, |()| BulkReply::Stored)
@@ -118,17 +119,19 @@ pub(crate) async fn answer_locally(
             blocking(move || blobs.put_many(small)).await.map_or_else(refused, |_| BulkReply::Stored)
         }
         BulkRequest::ReadLog { .. } | BulkRequest::CopyLogs => {
-            refused("a controller has no logs of attempts")
+            refused(TransferError::Protocol("a controller has no logs of attempts"))
         }
-        BulkRequest::GetSecrets { .. } => refused("only nodes get secrets"),
-        BulkRequest::Enter { .. } => refused("a controller has no attempts"),
+        BulkRequest::GetSecrets { .. } => refused(TransferError::Protocol("only nodes get secrets")),
+        BulkRequest::Enter { .. } => refused(TransferError::Protocol("a controller has no attempts")),
     };
     send.message(&reply).await?;
     send.delivered().await
 }
 
-fn refused(reason: impl ToString) -> BulkReply {
-    BulkReply::Refused { reason: reason.to_string() }
+fn refused(error: impl Into<TransferError>) -> BulkReply {
+    let error = error.into();
+    let kind = if error.is_disk_full() { BulkRefusal::DiskFull } else { BulkRefusal::Other };
+    BulkReply::Refused { reason: kind(error.to_string()) }
 }
 
 async fn send_blob(

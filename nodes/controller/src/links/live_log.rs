@@ -62,7 +62,7 @@ impl LiveLog {
             Ok(BulkReply::Data(BlobData(bytes))) => return Some(Ok(LogPiece::Data(bytes))),
             Ok(BulkReply::LogEnd { len, complete }) => Ok(LogPiece::End { len, complete }),
             Ok(BulkReply::Missing) => Err(LogUnavailable::Gone),
-            Ok(BulkReply::Refused { reason }) => Err(LogUnavailable::Failed(reason)),
+            Ok(BulkReply::Refused { reason }) => Err(LogUnavailable::Failed(reason.to_string())),
             Ok(other) => Err(LogUnavailable::Failed(format!("unexpected reply: {other:?}"))),
             Err(error) => Err(LogUnavailable::Failed(error.to_string())),
         };

@@ -320,7 +320,7 @@ async fn push_small(link: &Link, blobs: Vec<BlobData>) -> Result<(), TransferErr
 fn stored(reply: BulkReply) -> Result<(), TransferError> {
     match reply {
         BulkReply::Stored => Ok(()),
-        BulkReply::Refused { reason } => Err(TransferError::Refused(reason)),
+        BulkReply::Refused { reason } => Err(TransferError::BlobRefused(reason)),
         other => Err(TransferError::unexpected(other)),
     }
 }

@@ -12,7 +12,7 @@ use tidegate_scheduler::ids::{ContentId, Fence, NodeId, RequestKey};
 use tidegate_scheduler::{Core, Refusal};
 use tidegate_transport::error::SealError;
 use tidegate_transport::tls::SealingKey;
-use tidegate_wire::bulk::{BulkReply, GANG_KEY, MAX_SECRETS, SecretText};
+use tidegate_wire::bulk::{BulkRefusal, BulkReply, GANG_KEY, MAX_SECRETS, SecretText};
 
 /// Why a secret was not stored or read.
 #[derive(Debug, Error)]
@@ -85,7 +85,7 @@ pub(crate) async fn answer(
     names: Vec<String>,
     handles: &Arc<Handles>,
 ) -> BulkReply {
-    let refused = |reason: String| BulkReply::Refused { reason };
+    let refused = |reason: String| BulkReply::Refused { reason: BulkRefusal::Other(reason) };
     if names.len() > MAX_SECRETS {
         return refused(format!("{} secrets in one request; at most {MAX_SECRETS} are allowed", names.len()));
     }

@@ -66,13 +66,22 @@ fn is_limited(group: &Path) -> bool {
     ["memory.max", "memory.high", "cpu.max"].into_iter().any(has)
 }
 
+/// No cgroup may have the keeper's below it. Has the error of each that was tried.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot use cgroup v2: {}. To limit the runs of a systemd unit, let it run as root, and set MemoryMax= and \
+     CPUQuota= for its slice instead of the unit",
+    .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
+)]
+pub(super) struct NoUsableParent(Vec<io::Error>);
+
 impl CgroupRoot {
     /// Makes the root in the first of `parents` where that is permitted. `home` is the cgroup that the keeper is in.
     pub(super) fn make(
         home: &Path,
         parents: &[(PathBuf, Vec<&'static str>)],
         name: &str,
-    ) -> Result<(Self, Confinement), String> {
+    ) -> Result<(Self, Confinement), NoUsableParent> {
         let mut refused = Vec::new();
         for (parent, offered) in parents {
             match Self::make_below(parent, home, offered, name) {
@@ -80,14 +89,10 @@ impl CgroupRoot {
                     let confinement = root.enforced.clone();
                     return Ok((root, confinement));
                 }
-                Err(error) => refused.push(error.to_string()),
+                Err(error) => refused.push(error),
             }
         }
-        let why = refused.join("; ");
-        Err(format!(
-            "cannot use cgroup v2: {why}. To limit the runs of a systemd unit, let it run as root, and set MemoryMax= and \
-                 CPUQuota= for its slice instead of the unit"
-        ))
+        Err(NoUsableParent(refused))
     }
 
     fn make_below(parent: &Path, home: &Path, offered: &[&str], name: &str) -> io::Result<Self> {

@@ -22,7 +22,7 @@ use super::{
     descendants,
     protocol::{EnterRequest, FRAME_MAX_BYTES, FromParent, SOCKET, ToParent},
     signals,
-    surroundings::Surroundings,
+    surroundings::{Surroundings, SurroundingsError},
 };
 
 /// How long a command and its processes have after SIGHUP.
@@ -43,12 +43,12 @@ pub fn enter() -> io::Result<()> {
     let mut agent = Agent::connected()?;
     let Some(ToParent::Enter(entry)) = agent.next()? else { return Ok(()) };
     let entered = Surroundings::enter(&entry).and_then(|entered| {
-        descendants::adopt().map_err(|error| format!("cannot watch over a command: {error}"))?;
+        descendants::adopt().map_err(|error| SurroundingsError::Step("supervise the command", error))?;
         Ok(entered)
     });
     let surroundings = match entered {
         Ok(surroundings) => surroundings,
-        Err(reason) => return agent.tell(&FromParent::Refused(reason)),
+        Err(error) => return agent.tell(&FromParent::Refused(error.to_string())),
     };
     agent.tell(&FromParent::Started)?;
     match surroundings.start(&entry.command, entry.terminal.as_deref()) {

@@ -20,7 +20,16 @@ use tidegate_wire::enter::EnterCommand;
 use super::protocol::EnterRequest;
 use crate::container::Container;
 
-const ENDED: &str = "the run has just ended";
+/// Why a command cannot be started beside that of a run.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum SurroundingsError {
+    #[error("the run has just ended")]
+    Ended,
+    #[error("the run's programs have overwritten their environment variables, so they are not known")]
+    VariablesOverwritten,
+    #[error("cannot {0}: {1}")]
+    Step(&'static str, io::Error),
+}
 
 #[derive(Debug)]
 pub(super) struct Surroundings {
@@ -38,23 +47,24 @@ impl Surroundings {
     /// # Errors
     ///
     /// Why that is not possible, for people.
-    pub(super) fn enter(entry: &EnterRequest) -> Result<Surroundings, String> {
+    pub(super) fn enter(entry: &EnterRequest) -> Result<Surroundings, SurroundingsError> {
         let command = procfs::process(entry.pid);
-        let command = command.filter(|command| command.parent == entry.keeper).ok_or(ENDED)?;
+        let command =
+            command.filter(|command| command.parent == entry.keeper).ok_or(SurroundingsError::Ended)?;
         // First of all: while the container is made, the command has the rights of the keeper.
         let container = Container::of(command.pid, &entry.folder)
-            .map_err(|error| format!("cannot find out whether the run is in a container: {error}"))?;
+            .map_err(|error| SurroundingsError::Step("find out whether the run is in a container", error))?;
         let variables = variables(command.pid, entry.fence)?;
         let user = RunUser::of_process(command.pid)
-            .map_err(|error| format!("cannot find out the run's user: {error}"))?;
+            .map_err(|error| SurroundingsError::Step("find out the run's user", error))?;
         join_command(command.pid, entry.keeper)
-            .map_err(|error| format!("cannot enter the run's limits: {error}"))?;
+            .map_err(|error| SurroundingsError::Step("enter the run's limits", error))?;
         // Those of the cgroup hold in any case.
         user.take_limits();
         let (folder, container) = (entry.folder.clone(), container.map(Arc::new));
         let entered = Surroundings { command, user, variables, folder, container };
         // If the run has ended meanwhile, its cgroup may belong to another one.
-        if entered.is_running() { Ok(entered) } else { Err(ENDED.to_owned()) }
+        if entered.is_running() { Ok(entered) } else { Err(SurroundingsError::Ended) }
     }
 
     /// Whether the attempt's command still runs.
@@ -121,16 +131,14 @@ pub(super) fn begin_session(has_terminal: bool) -> io::Result<()> {
 
 /// The environment variables that a command was started with. A program can overwrite its own, as some do to set a title;
 /// then those of a process that it has started are taken.
-fn variables(command: i32, fence: u64) -> Result<Vec<(OsString, OsString)>, String> {
+fn variables(command: i32, fence: u64) -> Result<Vec<(OsString, OsString)>, SurroundingsError> {
     let mark = format!("{}={fence}", env_vars::TIDEGATE_FENCE);
     let mut tree = vec![command];
     procfs::add_descendants(&mut tree, &procfs::processes().unwrap_or_default());
     let read = |pid: &i32| fs::read(format!("/proc/{pid}/environ")).ok();
     let is_whole = |text: &Vec<u8>| text.split(|byte| *byte == 0).any(|one| one == mark.as_bytes());
     let Some(text) = tree.iter().filter_map(read).find(is_whole) else {
-        return Err(
-            "the run's programs have overwritten their environment variables, so they are not known".into()
-        );
+        return Err(SurroundingsError::VariablesOverwritten);
     };
     let pair = |one: &[u8]| {
         let at = one.iter().position(|byte| *byte == b'=')?;
@@ -195,7 +203,7 @@ mod tests {
     fn a_process_that_is_no_run_is_not_entered() {
         let (mut run, entry) = attempt("read line");
         let error = Surroundings::enter(&EnterRequest { keeper: 1, ..entry }).unwrap_err();
-        assert_eq!(error, ENDED);
+        assert!(matches!(error, SurroundingsError::Ended), "{error}");
         drop(run.stdin.take());
         run.wait().unwrap();
     }

@@ -39,7 +39,7 @@ pub(super) async fn connect(plan: RanksPlan, key: Arc<SealingKey>, mut end: Inst
         None => server::serve_alone(end, host).await,
         Some(Err(why)) => {
             // If this instance has ended, it needs no reason.
-            let _ended = end.tell.send(FromHub::Broken(FirstFailure::Apart { why }));
+            let _ended = end.tell.send(FromHub::Broken(FirstFailure::Apart { why: why.to_string() }));
             while end.heard.recv().await.is_some() {}
         }
         Some(Ok(link)) => {
@@ -51,11 +51,7 @@ pub(super) async fn connect(plan: RanksPlan, key: Arc<SealingKey>, mut end: Inst
 }
 
 /// Tries to connect until the first instance is ready.
-///
-/// # Errors
-///
-/// Why it cannot be reached, for the user.
-async fn dial(plan: &RanksPlan, key: Arc<SealingKey>, host: &str) -> Result<HubLink, String> {
+async fn dial(plan: &RanksPlan, key: Arc<SealingKey>, host: &str) -> Result<HubLink, HubUnreachable> {
     let (address, port) = (plan.first_address(), plan.port.saturating_sub(HUB_PORT_BELOW));
     let began = Instant::now();
     let (mut unreachable_since, mut reported, mut pause) = (None, false, PAUSE);
@@ -72,7 +68,8 @@ async fn dial(plan: &RanksPlan, key: Arc<SealingKey>, host: &str) -> Result<HubL
         let since = if is_there { None } else { Some(unreachable_since.unwrap_or_else(Instant::now)) };
         unreachable_since = since;
         if since.is_some_and(|since| since.elapsed() > UNREACHABLE) {
-            return Err(unreachable(plan, port, &error));
+            let (from, to) = (plan.own_address().to_owned(), address.to_owned());
+            return Err(HubUnreachable { instance: plan.instance, from, to, port, error });
         }
         if !reported && began.elapsed() > REPORT {
             reported = true;
@@ -83,13 +80,17 @@ async fn dial(plan: &RanksPlan, key: Arc<SealingKey>, host: &str) -> Result<HubL
     }
 }
 
-fn unreachable(plan: &RanksPlan, port: u16, error: &io::Error) -> String {
-    let (from, to) = (plan.own_address(), plan.first_address());
-    format!(
-        "instance {} on {from} cannot reach port {port} of instance 0 on {to}: {error}; let the nodes connect to each other at \
-         ports 10000 to 29999",
-        plan.instance
-    )
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "instance {instance} on {from} cannot reach port {port} of instance 0 on {to}: {error}; let the nodes connect to each other \
+     at ports 10000 to 29999"
+)]
+struct HubUnreachable {
+    instance: u32,
+    from: String,
+    to: String,
+    port: u16,
+    error: io::Error,
 }
 
 async fn greet(plan: &RanksPlan, key: Arc<SealingKey>, host: &str, port: u16) -> io::Result<HubLink> {

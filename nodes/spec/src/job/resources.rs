@@ -151,9 +151,9 @@ pub(crate) fn memory(field: &Field<'_>) -> Result<MemorySize, SpecError> {
         Value::Int(number) => number.to_string(),
         _ => field.text()?,
     };
-    written.parse().map_err(|expected: &str| {
+    written.parse().map_err(|expected: crate::NotAMemorySize| {
         field.error(SpecProblem::Invalid {
-            expected: expected.to_owned(),
+            expected: expected.to_string(),
             found: field.node.value.describe(),
             nearest: None,
         })

@@ -22,7 +22,7 @@ use crate::{
     ExitReason, RenewCertificates, WorkerError,
     attempts::{Action, Attempts, LinkId, Parcel, PreparationFailure, Prepared},
     clock::AgentClock,
-    enter::RunningCommand,
+    enter::{EnterRefusal, RunningCommand},
     folder::DiskSpace,
     health::HealthChecks,
     link::PrintingAttempts,
@@ -370,7 +370,7 @@ impl Handler<ListPrinting> for AgentActor {
 
 /// Asks for the command of an attempt, to start another one beside it.
 #[derive(Message)]
-#[rtype(result = "Result<RunningCommand, String>")]
+#[rtype(result = "Result<RunningCommand, EnterRefusal>")]
 pub(super) struct FindCommand(pub(super) Fence);
 
 impl Handler<FindCommand> for AgentActor {
@@ -378,10 +378,10 @@ impl Handler<FindCommand> for AgentActor {
 
     fn handle(&mut self, FindCommand(fence): FindCommand, _: &mut Context<AgentActor>) -> Self::Result {
         let found = self.attempts.command_pid(fence).and_then(|pid| {
-            let keeper = self.keeper_pid.ok_or("the node is just starting; try again in a moment")?;
+            let keeper = self.keeper_pid.ok_or(EnterRefusal::NodeStarting)?;
             Ok(RunningCommand { fence, pid, keeper, program: self.keeper.launch.program.clone() })
         });
-        MessageResult(found.map_err(str::to_owned))
+        MessageResult(found)
     }
 }
 

@@ -17,7 +17,7 @@ use tidegate_transport::{
     tls::PeerRole,
 };
 use tidegate_wire::{
-    bulk::{BulkReply, BulkRequest},
+    bulk::{BulkRefusal, BulkReply, BulkRequest},
     node::ToNode,
 };
 use tokio::sync::watch;
@@ -167,12 +167,12 @@ async fn answer(
         BulkRequest::ReadLog { fence, stream, offset, follow } => (fence, stream, offset, follow),
         BulkRequest::Enter { fence, order } => {
             let found = agent.send(FindCommand(Fence(fence))).await;
-            let found = found.unwrap_or_else(|_| Err("the node's agent is stopping".to_owned()));
+            let found = found.unwrap_or(Err(enter::EnterRefusal::AgentStopping));
             return enter::attend(found, &node.attempt(Fence(fence)), order, stream).await;
         }
         _ => {
             let reason = "a node only serves logs: send other requests to a controller".to_owned();
-            stream.send.message(&BulkReply::Refused { reason }).await?;
+            stream.send.message(&BulkReply::Refused { reason: BulkRefusal::Other(reason) }).await?;
             return stream.send.delivered().await;
         }
     };

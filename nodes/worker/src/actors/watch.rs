@@ -16,6 +16,7 @@ use crate::{
     folder::AttemptFolder,
     link::UploadContents,
     prepare::Preparer,
+    threads::spawn_blocking,
 };
 
 /// How often an attempt is checked. A file of a checkpoint is stored if it did not change between two checks.
@@ -104,7 +105,7 @@ pub(super) async fn watch(
                 (found, watched)
             };
             // If the check panics, only this attempt is no longer watched.
-            let Ok((found, back)) = tokio::task::spawn_blocking(checking).await else { return };
+            let Ok((found, back)) = spawn_blocking(checking).await else { return };
             watched = back;
             if let Some(progress) = found.progress {
                 agent.do_send(AgentEvent::Progressed { fence, progress });
@@ -115,7 +116,7 @@ pub(super) async fn watch(
                         watched.stored = snapshot.stamps().clone();
                         agent.do_send(AgentEvent::Saved { fence, content });
                     }
-                    Err(error) => tracing::warn!(%fence, %error, "cannot store a checkpoint; trying again"),
+                    Err(error) => tracing::warn!(%error, "cannot store a checkpoint; trying again"),
                 }
             }
             time::sleep(CHECK_INTERVAL).await;
@@ -127,19 +128,17 @@ pub(super) async fn watch(
     }
 }
 
-async fn store(
-    snapshot: &Snapshot,
-    attempt: &AttemptFolder,
-    preparer: &Preparer,
-) -> Result<ContentId, String> {
+async fn store(snapshot: &Snapshot, attempt: &AttemptFolder, preparer: &Preparer) -> io::Result<ContentId> {
     let (folder, attempt) = (snapshot.folder().to_owned(), attempt.clone());
     let collect = move || {
-        let _acting = attempt.act_as_owner().map_err(|error| error.to_string())?;
+        let _acting = attempt.act_as_owner()?;
         let (mut contents, mut notes) = (UploadContents::default(), Vec::new());
-        collect_folder(&folder, "checkpoint", &mut contents, &mut notes).map(|tree| (tree, contents))
+        collect_folder(&folder, "checkpoint", &mut contents, &mut notes)
+            .map(|tree| (tree, contents))
+            .map_err(io::Error::other)
     };
-    let collected = tokio::task::spawn_blocking(collect).await.map_err(|panicked| panicked.to_string())?;
+    let collected = spawn_blocking(collect).await?;
     let (tree, contents) = collected?;
-    preparer.remote.put(&contents).await.map_err(|error| error.to_string())?;
+    preparer.remote.put(&contents).await.map_err(io::Error::other)?;
     Ok(tree.into())
 }

@@ -1,6 +1,8 @@
 //! Work on attempts outside of the agent's actor: on threads for files, or in tasks that wait for the network.
 
 use std::{
+    any::Any,
+    fmt,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
 };
@@ -11,6 +13,7 @@ use tidegate_scheduler::{
     message::{Assignment, End},
 };
 use tokio::sync::{Semaphore, oneshot};
+use tracing::Instrument;
 
 use super::{
     agent::{AgentActor, AgentEvent},
@@ -22,7 +25,7 @@ use crate::{
     finish::{self, CollectedResults, Effort, FinishedReport, LastCheckpoint},
     folder::read_report,
     prepare::Preparer,
-    threads::FileThreads,
+    threads::{FileThreads, spawn_blocking},
 };
 
 /// How often contents are fetched if the cache drops them before they are used.
@@ -33,6 +36,7 @@ static UPLOADS: Semaphore = Semaphore::const_new(4);
 impl AgentActor {
     pub(super) fn prepare(&mut self, assignment: Arc<Assignment>, agent: Addr<AgentActor>) {
         let (fence, preparer) = (assignment.fence, self.preparer.clone());
+        let _span = self.attempts.span(fence).entered();
         if let Some(gathered) = preparer.available(&assignment) {
             return self.threads.run(move || {
                 let made = catch_panic(|| preparer.make_folder(&assignment, &gathered));
@@ -47,8 +51,9 @@ impl AgentActor {
         }
         let (cancel, canceled) = oneshot::channel();
         self.preparing.insert(fence, cancel);
+        let preparing = prepare_unless(canceled, preparer, assignment).in_current_span();
         actix::spawn(async move {
-            let result = prepare_unless(canceled, preparer, assignment).await;
+            let result = preparing.await;
             agent.do_send(AgentEvent::Prepared { fence, result });
         });
     }
@@ -66,7 +71,10 @@ impl AgentActor {
         for fence in self.attempts.running() {
             self.watched.entry(fence).or_insert_with(|| {
                 let (keep, over) = oneshot::channel();
-                actix::spawn(watch(fence, self.preparer.clone(), agent.clone(), over));
+                actix::spawn(
+                    watch(fence, self.preparer.clone(), agent.clone(), over)
+                        .instrument(self.attempts.span(fence)),
+                );
                 keep
             });
         }
@@ -74,14 +82,16 @@ impl AgentActor {
 
     /// Writes the notice file that tells a command to stop. Not on another thread: the signal follows at once.
     pub(super) fn notify(&self, fence: Fence, notice: Notice) {
+        let _span = self.attempts.span(fence).entered();
         let folder = self.preparer.node.attempt(fence);
         let written = folder.act_as_owner().and_then(|_acting| notice.write(&folder.notice()));
         if let Err(error) = written {
-            tracing::warn!(%fence, %error, "cannot write the notice file of an attempt");
+            tracing::warn!(%error, "cannot write the notice file of an attempt");
         }
     }
 
     pub(super) fn finish(&mut self, mut finish: Box<Finish>, agent: Addr<AgentActor>) {
+        let _span = self.attempts.span(finish.assignment.fence).entered();
         self.watched.remove(&finish.assignment.fence);
         let finisher = AttemptFinisher {
             preparer: self.preparer.clone(),
@@ -97,7 +107,7 @@ impl AgentActor {
             match finisher.collect(finish, Effort::Light) {
                 Ok(found) => finisher.make_report(found),
                 // Large: in a task of its own, so that short runs need not wait for it.
-                Err(finish) => drop(runtime.spawn(finisher.store(finish))),
+                Err(finish) => drop(runtime.spawn(finisher.store(finish).in_current_span())),
             }
         });
     }
@@ -106,12 +116,13 @@ impl AgentActor {
     pub(super) fn deliver_file(&self, fence: Fence) {
         // Without a leader there is nothing to do: the next one asks for the report.
         let Some(leader) = self.attempts.leaders_link() else { return };
+        let _span = self.attempts.span(fence).entered();
         let (folder, link) = (self.preparer.node.attempt(fence), self.link.clone());
         self.threads.run(move || match read_report(&folder) {
             Ok(reported) => link.do_send(super::link::SendToLeader::parcel(leader, reported.parcel)),
             // The report was sent once already, and is sent again to the next leader.
             Err(error) => {
-                tracing::error!(%fence, %error, "cannot read the report of an attempt back from disk")
+                tracing::error!(%error, "cannot read the report of an attempt back from disk")
             }
         });
     }
@@ -142,7 +153,7 @@ async fn prepare_unless(
             Ok(()) = &mut canceled => return Err(PreparationFailure { end: End::Stopped, record: None }),
         };
         let (maker, of) = (preparer.clone(), assignment.clone());
-        let made = tokio::task::spawn_blocking(move || maker.make_folder(&of, &gathered)).await;
+        let made = spawn_blocking(move || maker.make_folder(&of, &gathered)).await;
         match made {
             Ok(Some(result)) => {
                 preparer.shrink().await;
@@ -180,7 +191,7 @@ impl AttemptFinisher {
         let limit = self.preparer.config.log_limit_mib << 20;
         let spare = finish.clone();
         let collect = || finish::collect(&self.preparer.node, finish, &self.confinement, limit, effort);
-        catch_panic(collect).unwrap_or_else(|fault| Ok(finish::without_results(spare, &fault)))
+        catch_panic(collect).unwrap_or_else(|fault| Ok(finish::without_results(spare, &fault.to_string())))
     }
 
     async fn store(self, finish: Box<Finish>) {
@@ -190,7 +201,7 @@ impl AttemptFinisher {
             (collected.unwrap_or_else(|finish| finish::without_results(finish, "there is too much")), self)
         };
         // `collect` catches panics.
-        let Ok((mut found, finisher)) = tokio::task::spawn_blocking(collect).await else { return };
+        let Ok((mut found, finisher)) = spawn_blocking(collect).await else { return };
         if let Some(LastCheckpoint { tree, contents, .. }) = &found.checkpoint {
             match finisher.preparer.remote.put(contents).await {
                 Ok(()) => finisher.agent.do_send(AgentEvent::Saved { fence, content: (*tree).into() }),
@@ -215,9 +226,15 @@ impl AttemptFinisher {
 }
 
 /// A bug that the work on one attempt triggers must end that attempt, and no other.
-fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(work)).map_err(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("the worker panicked").to_owned()
-    })
+fn catch_panic<T>(work: impl FnOnce() -> T) -> Result<T, CaughtPanic> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(CaughtPanic)
+}
+
+struct CaughtPanic(Box<dyn Any + Send>);
+
+impl fmt::Display for CaughtPanic {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = self.0.downcast_ref::<String>().map(String::as_str);
+        out.write_str(text.or(self.0.downcast_ref::<&str>().copied()).unwrap_or("the worker panicked"))
+    }
 }

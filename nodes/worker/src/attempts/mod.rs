@@ -22,6 +22,7 @@ use tidegate_scheduler::{
     message::{Assignment, End, FromWorker, StopCause, ToWorker},
     time::{Millis, Moment, WallMicros},
 };
+use tracing::Span;
 
 mod action;
 mod held_ends;
@@ -43,6 +44,8 @@ pub(crate) use stage::AttemptRecord;
 
 use leader::{AgentsLeader, LeaderClaim};
 use stage::{AgentAttempt, AttemptStage, ReportLocation, StopReason};
+
+use crate::enter::EnterRefusal;
 
 /// Limits and timeouts of the agent.
 #[derive(Debug, Clone, Copy)]
@@ -372,18 +375,25 @@ impl Attempts {
         self.known.iter().filter_map(printing).collect()
     }
 
+    /// The span for work on an attempt. Of an unknown attempt it names only the fence.
+    pub(crate) fn span(&self, fence: Fence) -> Span {
+        let unknown = || tracing::error_span!(parent: None, "attempt", %fence);
+        self.known.get(&fence).map_or_else(unknown, |attempt| attempt.span.clone())
+    }
+
     /// The process id of the attempt's command, while it runs.
     ///
     /// # Errors
     ///
     /// Why there is no such process now, for people.
-    pub(crate) fn command_pid(&self, fence: Fence) -> Result<u32, &'static str> {
-        const ENDED: &str = "the run has just ended on this node";
-        let attempt = self.known.get(&fence).ok_or(ENDED)?;
+    pub(crate) fn command_pid(&self, fence: Fence) -> Result<u32, EnterRefusal> {
+        let attempt = self.known.get(&fence).ok_or(EnterRefusal::Ended)?;
         match (&attempt.stage, attempt.pid) {
             (AttemptStage::Running, Some(pid)) => Ok(pid),
-            (AttemptStage::Finalizing | AttemptStage::Ended(_) | AttemptStage::Removing(_), _) => Err(ENDED),
-            _ => Err("the run is still being prepared; try again when its command has started"),
+            (AttemptStage::Finalizing | AttemptStage::Ended(_) | AttemptStage::Removing(_), _) => {
+                Err(EnterRefusal::Ended)
+            }
+            _ => Err(EnterRefusal::Preparing),
         }
     }
 

@@ -34,7 +34,7 @@ impl Attempts {
         if let Some(attempt) = self.known.get_mut(&fence)
             && attempt.saved == Some(content)
         {
-            tracing::info!(%fence, %content, "a checkpoint is kept by the controllers");
+            tracing::info!(parent: &attempt.span, %content, "a checkpoint is kept by the controllers");
             attempt.saved = None;
         }
     }

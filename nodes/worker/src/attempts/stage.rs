@@ -8,6 +8,7 @@ use tidegate_scheduler::{
     message::{Assignment, End, Phase, Progress, StopCause},
     time::WallMicros,
 };
+use tracing::Span;
 
 use super::{Parcel, ToKeeper};
 use crate::contract::NoticeReason;
@@ -81,11 +82,15 @@ pub(super) struct AgentAttempt {
     pub(super) disk_full: bool,
     /// Process id of its command, once that was started.
     pub(super) pid: Option<u32>,
+    /// Puts the run and the fence on each log line about the attempt.
+    pub(super) span: Span,
 }
 
 impl AgentAttempt {
     pub(super) fn new(assignment: Arc<Assignment>, stage: AttemptStage, now: WallMicros) -> Self {
         Self {
+            // At this level no filter drops the span but keeps a line.
+            span: tracing::error_span!(parent: None, "attempt", run = %assignment.run, fence = %assignment.fence),
             assignment,
             stage,
             since: now,

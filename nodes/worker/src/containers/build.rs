@@ -7,7 +7,7 @@ use std::{
 };
 
 use tidegate_scheduler::message::End;
-use tidegate_spec::{Build, DataPath, ImageName, OutsideAccess};
+use tidegate_spec::{Build, DataPath, ImageName, OutsideAccess, OutsideForbidden};
 
 use super::{
     cannot_start,
@@ -81,12 +81,20 @@ pub(super) async fn build(
     Ok((name.clone(), EngineImage { facts, own_names: vec![name] }))
 }
 
+/// A Dockerfile needs an image from outside of the cluster, where nothing may be asked.
+#[derive(Debug, thiserror::Error)]
+enum DockerfileError {
+    #[error("the Dockerfile says `{line}`: write the image without a variable, so that a local one is found")]
+    VariableImage { line: String },
+    #[error(transparent)]
+    Outside(#[from] OutsideForbidden),
+}
+
 /// The Dockerfile with the local images in place of those from outside, and these images.
-///
-/// # Errors
-///
-/// An image is outside of the cluster, has no local one, and nothing outside may be asked.
-fn with_local_images(dockerfile: &str, outside: &OutsideAccess) -> Result<(String, Vec<ImageName>), String> {
+fn with_local_images(
+    dockerfile: &str,
+    outside: &OutsideAccess,
+) -> Result<(String, Vec<ImageName>), DockerfileError> {
     let mut stages = BTreeSet::from(["scratch".to_owned()]);
     let (mut lines, mut bases) = (Vec::new(), Vec::new());
     for line in dockerfile.lines() {
@@ -98,15 +106,13 @@ fn with_local_images(dockerfile: &str, outside: &OutsideAccess) -> Result<(Strin
             continue;
         };
         if image.contains('$') && !outside.allowed {
-            return Err(format!(
-                "the Dockerfile says `{line}`: write the image without a variable, so that a local one is found"
-            ));
+            return Err(DockerfileError::VariableImage { line: line.to_owned() });
         }
         let is_known = stages.contains(&image.to_lowercase()) || image.contains('$');
         lines.push(match is_known {
             true => line.to_owned(),
             false => {
-                let local = ImageName::resolve(image, outside).map_err(|error| error.to_string())?;
+                let local = ImageName::resolve(image, outside)?;
                 let line = line.replacen(image, &local.to_string(), 1);
                 bases.push(local);
                 line
@@ -133,7 +139,7 @@ mod tests {
         let expected = text.replace("python:3", "localhost:5000/python:3") + "\n";
         let bases = vec![ImageName::parse("localhost:5000/python:3")];
         assert_eq!(with_local_images(text, &closed).unwrap(), (expected, bases));
-        assert!(with_local_images("FROM quay.io/x", &closed).unwrap_err().contains("quay.io/x"));
+        assert!(with_local_images("FROM quay.io/x", &closed).unwrap_err().to_string().contains("quay.io/x"));
         assert!(with_local_images("ARG V\nFROM python:$V", &closed).is_err());
     }
 }

@@ -74,6 +74,25 @@ impl ImageFacts {
     }
 }
 
+/// Why podman or docker, or a step around it, failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ImageEngineError {
+    #[error("{program} cannot be started: {error}")]
+    CannotStart { program: PathBuf, error: io::Error },
+    #[error("{engine} does not work on this node: {printed}")]
+    Broken { engine: String, printed: String },
+    #[error("`{engine} image inspect {image}` has an unknown form: {error}")]
+    UnknownAnswer { engine: String, image: String, error: serde_json::Error },
+    #[error("{last_lines}")]
+    Failed { last_lines: String },
+    #[error("cannot make {folder}: {error}")]
+    NoFolder { folder: PathBuf, error: io::Error },
+    #[error("cannot {0}: {1}")]
+    Step(&'static str, io::Error),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
 impl ImageEngine {
     /// The program of the settings, or the first one in `PATH`.
     pub(super) fn find(setting: Option<&Path>) -> Result<Self, End> {
@@ -99,14 +118,14 @@ impl ImageEngine {
         command
     }
 
-    fn cannot_start(&self, error: &io::Error) -> String {
-        format!("{} cannot be started: {error}", self.program.display())
+    fn cannot_start(&self, error: io::Error) -> ImageEngineError {
+        ImageEngineError::CannotStart { program: self.program.clone(), error }
     }
 
     /// What the engine knows about an image; `None` if it does not have it.
-    pub(super) async fn inspect(&self, image: &str) -> Result<Option<ImageFacts>, String> {
+    pub(super) async fn inspect(&self, image: &str) -> Result<Option<ImageFacts>, ImageEngineError> {
         let output = self.command(&["image", "inspect", image]).stdout(Stdio::piped()).output().await;
-        let output = output.map_err(|error| self.cannot_start(&error))?;
+        let output = output.map_err(|error| self.cannot_start(error))?;
         if !output.status.success() {
             let why = end_of(&output);
             let is_absent =
@@ -114,31 +133,27 @@ impl ImageEngine {
             return if is_absent {
                 Ok(None)
             } else {
-                Err(format!("{} does not work on this node: {why}", self.name()))
+                Err(ImageEngineError::Broken { engine: self.name(), printed: why })
             };
         }
         let facts: Vec<ImageFacts> = serde_json::from_slice(&output.stdout).map_err(|error| {
-            format!("`{} image inspect {image}` has an unknown form: {error}", self.name())
+            ImageEngineError::UnknownAnswer { engine: self.name(), image: image.to_owned(), error }
         })?;
         Ok(facts.into_iter().next())
     }
 
     /// Executes a step that may take long. All that it prints goes to the log at once.
-    ///
-    /// # Errors
-    ///
-    /// The end of what it has printed.
     pub(super) async fn execute(
         &self,
         arguments: &[&str],
         login: Option<&LoginFile>,
         log: &PreparationLog,
-    ) -> Result<(), String> {
+    ) -> Result<(), ImageEngineError> {
         let mut command = self.command(arguments);
         command.envs(login.into_iter().flat_map(LoginFile::variables));
-        let unwritable = |error: io::Error| format!("cannot write the run's log: {error}");
+        let unwritable = |error| ImageEngineError::Step("write the run's log", error);
         let mut file = log.open().map_err(unwritable)?;
-        let mut child = command.stdout(Stdio::piped()).spawn().map_err(|error| self.cannot_start(&error))?;
+        let mut child = command.stdout(Stdio::piped()).spawn().map_err(|error| self.cannot_start(error))?;
         let mut last = VecDeque::new();
         if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {
             let errors = async {
@@ -155,10 +170,10 @@ impl ImageEngine {
             };
             tokio::try_join!(log.copy(stdout), errors).map_err(unwritable)?;
         }
-        let status = child.wait().await.map_err(|error| error.to_string())?;
+        let status = child.wait().await?;
         match status.success() {
             true => Ok(()),
-            false => Err(Vec::from(last).join("\n")),
+            false => Err(ImageEngineError::Failed { last_lines: Vec::from(last).join("\n") }),
         }
     }
 
@@ -172,16 +187,16 @@ impl ImageEngine {
     }
 
     /// Writes the files of an image into `root`, which exists.
-    pub(super) async fn unpack(&self, image: &str, root: &Path) -> Result<(), String> {
+    pub(super) async fn unpack(&self, image: &str, root: &Path) -> Result<(), ImageEngineError> {
         let container = format!("tidegate-{}", short_digest(root.as_os_str().as_encoded_bytes()));
         // An unpacking that was cut may have left it. There is none otherwise, which some engines call an error.
         let remove = async || self.command(&["rm", "--force", &container]).output().await;
         drop(remove().await);
         // It never starts, but must name a command.
         let made = self.command(&["create", "--name", &container, image, "true"]).output().await;
-        let made = made.map_err(|error| self.cannot_start(&error))?;
+        let made = made.map_err(|error| self.cannot_start(error))?;
         if !made.status.success() {
-            return Err(end_of(&made));
+            return Err(ImageEngineError::Failed { last_lines: end_of(&made) });
         }
         let unpacked = self.export(&container, root).await;
         match remove().await {
@@ -192,11 +207,11 @@ impl ImageEngine {
         unpacked
     }
 
-    async fn export(&self, container: &str, root: &Path) -> Result<(), String> {
+    async fn export(&self, container: &str, root: &Path) -> Result<(), ImageEngineError> {
         let mut export = self.command(&["export", container]);
-        let mut export = export.stdout(Stdio::piped()).spawn().map_err(|error| self.cannot_start(&error))?;
-        let stream = export.stdout.take().ok_or("its output is missing")?;
-        let stream: Stdio = stream.try_into().map_err(|error: io::Error| error.to_string())?;
+        let mut export = export.stdout(Stdio::piped()).spawn().map_err(|error| self.cannot_start(error))?;
+        let stream = export.stdout.take().ok_or_else(|| io::Error::other("its output is missing"))?;
+        let stream: Stdio = stream.try_into()?;
         let mut tar = Command::new("tar");
         tar.args(["--extract", "--file=-", "--preserve-permissions", "--warning=no-unknown-keyword"]);
         match rustix::process::geteuid().is_root() {
@@ -205,13 +220,14 @@ impl ImageEngine {
             false => tar.args(["--no-same-owner", "--anchored", "--exclude=dev/*", "--exclude=./dev/*"]),
         };
         tar.arg("--directory").arg(root).stdin(stream).stdout(Stdio::null()).stderr(Stdio::piped());
-        let tar = tar.kill_on_drop(true).spawn().map_err(|error| format!("cannot start tar: {error}"))?;
+        let tar =
+            tar.kill_on_drop(true).spawn().map_err(|error| ImageEngineError::Step("start tar", error))?;
         let (tar, export) = tokio::join!(tar.wait_with_output(), export.wait_with_output());
         // If tar fails, the other one fails for no reason of its own.
         for done in [tar, export] {
-            let done = done.map_err(|error| error.to_string())?;
+            let done = done?;
             if !done.status.success() {
-                return Err(end_of(&done));
+                return Err(ImageEngineError::Failed { last_lines: end_of(&done) });
             }
         }
         Ok(())

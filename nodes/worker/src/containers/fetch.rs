@@ -14,13 +14,16 @@ use tidegate_spec::ImageName;
 
 use super::{
     cannot_start,
-    engine::{ImageEngine, ImageFacts},
+    engine::{ImageEngine, ImageEngineError, ImageFacts},
     fetch_failure,
     login::LoginFile,
     private::ImageLogins,
     short_digest,
 };
-use crate::environments::{EnvironmentUser, PreparationLog, make_private};
+use crate::{
+    environments::{EnvironmentUser, PreparationLog, make_private},
+    threads::spawn_blocking,
+};
 
 /// An image that the engine has.
 #[derive(Debug)]
@@ -127,14 +130,14 @@ impl ImageFetch<'_> {
         let draft = DraftFile::beside(&file);
         let save = async {
             self.engine.execute(&["tag", &self.name.to_string(), &tag], None, log).await?;
-            make_private(file.parent().unwrap_or(&file), None).map_err(|error| error.to_string())?;
+            make_private(file.parent().unwrap_or(&file), None)?;
             if let Some(fingerprint) = fingerprint {
-                fs::write(private_mark(&file), fingerprint).map_err(|error| error.to_string())?;
+                fs::write(private_mark(&file), fingerprint)?;
             }
             self.engine
                 .execute(&["save", "--output", &draft.path().display().to_string(), &tag], None, log)
                 .await?;
-            draft.publish().map_err(|error| error.to_string())
+            draft.publish().map_err(ImageEngineError::Io)
         };
         if let Err(why) = save.await {
             log.line(&format!("cannot share the image with other machines as {}: {why}", file.display()));
@@ -158,7 +161,13 @@ pub(super) async fn pull(
     log.line(&format!("fetching the image {name}"));
     let pulled = engine.execute(&["pull", &name.to_string()], login, log).await;
     pulled.map_err(|printed| {
-        cannot_start(fetch_failure::explain(name, &engine.name(), &printed, login.is_some(), folder))
+        cannot_start(fetch_failure::explain(
+            name,
+            &engine.name(),
+            &printed.to_string(),
+            login.is_some(),
+            folder,
+        ))
     })
 }
 
@@ -175,6 +184,6 @@ pub(super) async fn take_turn(folder: &Path, image: &ImageName, log: &Preparatio
         }
         Ok::<_, io::Error>(file)
     };
-    let taken = tokio::task::spawn_blocking(wait).await.map_err(io::Error::other).flatten();
+    let taken = spawn_blocking(wait).await.map_err(io::Error::other).flatten();
     taken.map_err(|error| End::System { reason: format!("cannot lock the folder of images: {error}") })
 }

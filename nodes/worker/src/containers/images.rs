@@ -15,7 +15,7 @@ use tidegate_spec::{ImageName, InlineEnvironment};
 
 use super::{
     PreparedImage, build, cannot_start,
-    engine::{ImageEngine, ImageFacts},
+    engine::{ImageEngine, ImageEngineError, ImageFacts},
     fetch::{EngineImage, ImageFetch},
     private::ImageLogins,
 };
@@ -23,6 +23,7 @@ use crate::{
     config::PreparationSettings,
     environments::{BuildError, EnvironmentUser, MadeFolder, PreparationLog, made_folders, make_once},
     folder::DiskSpace,
+    threads::spawn_blocking,
 };
 
 /// The images of a machine.
@@ -124,10 +125,12 @@ impl Images {
             if unpacked.is_err() {
                 // A full disk must not stay full. If this fails, the next attempt deletes it.
                 let partial = place.clone();
-                drop(tokio::task::spawn_blocking(move || fs::remove_dir_all(partial)).await);
+                drop(spawn_blocking(move || fs::remove_dir_all(partial)).await);
             }
-            let failed = |last_lines| BuildError::Refused { step: "unpacking".to_owned(), last_lines };
-            unpacked.map_err(failed)
+            unpacked.map_err(|error| BuildError::Refused {
+                step: "unpacking".to_owned(),
+                last_lines: error.to_string(),
+            })
         };
         match make_once(&place, log, build).await {
             Ok(()) => {}
@@ -171,20 +174,27 @@ fn check_architecture(name: &str, facts: &ImageFacts) -> Result<(), End> {
     }
 }
 
-async fn unpack(engine: &ImageEngine, image: &str, place: &Path, root: &Path) -> Result<(), String> {
+async fn unpack(
+    engine: &ImageEngine,
+    image: &str,
+    place: &Path,
+    root: &Path,
+) -> Result<(), ImageEngineError> {
     let make = || {
         DirBuilder::new().mode(0o700).create(place)?;
         DirBuilder::new().mode(0o755).create(root)
     };
-    make().map_err(|error| format!("cannot make {}: {error}", root.display()))?;
+    make().map_err(|error| ImageEngineError::NoFolder { folder: root.to_owned(), error })?;
     let unpacked = engine.unpack(image, root).await;
     if !rustix::process::geteuid().is_root() {
         // Folders that are closed to their owner could not be deleted later. Files that cannot be opened are of no use either.
         let mut open = tokio::process::Command::new("chmod");
         open.args(["-R", "u+rwX"]).arg(root).stdin(Stdio::null()).kill_on_drop(true);
-        let opened = open.output().await.map_err(|error| format!("cannot start chmod: {error}"))?;
+        let opened = open.output().await.map_err(|error| ImageEngineError::Step("start chmod", error))?;
         if unpacked.is_ok() && !opened.status.success() {
-            return Err(String::from_utf8_lossy(&opened.stderr).into_owned());
+            return Err(ImageEngineError::Failed {
+                last_lines: String::from_utf8_lossy(&opened.stderr).into_owned(),
+            });
         }
     }
     unpacked

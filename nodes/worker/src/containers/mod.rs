@@ -18,8 +18,8 @@ pub(crate) use login::LoginSource;
 
 use tidegate_scheduler::message::End;
 
-fn cannot_start(reason: impl Into<String>) -> End {
-    End::CannotStart { reason: reason.into() }
+fn cannot_start(reason: impl ToString) -> End {
+    End::CannotStart { reason: reason.to_string() }
 }
 
 /// Digits that tell contents apart in the names of files, images and containers.

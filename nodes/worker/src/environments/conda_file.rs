@@ -31,6 +31,17 @@ pub(super) struct PipPackages {
     pub(super) requirements: Vec<String>,
 }
 
+/// What is wrong with a conda file.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CondaFileError {
+    #[error("`{0}` must be a list")]
+    NoList(&'static str),
+    #[error("{0} is no channel")]
+    NoChannel(Value),
+    #[error("{0} is neither a package nor a list of packages for pip")]
+    NoPackage(Value),
+}
+
 impl CondaFileContent {
     /// The file for packages of Python's index.
     pub(super) fn of_index(python: &str, packages: &[&str]) -> Self {
@@ -42,18 +53,15 @@ impl CondaFileContent {
         }
     }
 
-    /// # Errors
-    ///
-    /// What is wrong with the file.
-    pub(super) fn read(content: &Map<String, Value>) -> Result<Self, String> {
-        let texts = |key: &str| match content.get(key) {
+    pub(super) fn read(content: &Map<String, Value>) -> Result<Self, CondaFileError> {
+        let texts = |key: &'static str| match content.get(key) {
             None | Some(Value::Null) => Ok(Vec::new()),
             Some(Value::Array(items)) => Ok(items.clone()),
-            Some(_) => Err(format!("`{key}` must be a list")),
+            Some(_) => Err(CondaFileError::NoList(key)),
         };
         let mut read = Self { name: content.get("name").and_then(as_text), ..Self::default() };
         for channel in texts("channels")? {
-            let channel = as_text(&channel).ok_or_else(|| format!("{channel} is no channel"))?;
+            let channel = as_text(&channel).ok_or(CondaFileError::NoChannel(channel))?;
             // It says that conda's own list of channels is not used, which it never is here.
             if channel != "nodefaults" {
                 read.channels.push(channel);
@@ -66,7 +74,7 @@ impl CondaFileContent {
             match (&dependency, dependency.get("pip")) {
                 (Value::String(package), _) => read.packages.push(package.trim().to_owned()),
                 (_, Some(Value::Array(lines))) => read.pip.extend(lines.iter().filter_map(as_text)),
-                _ => return Err(format!("{dependency} is neither a package nor a list of packages for pip")),
+                _ => return Err(CondaFileError::NoPackage(dependency)),
             }
         }
         if let Some(Value::Object(variables)) = content.get("variables") {
@@ -164,7 +172,7 @@ fn python_version(version: &str) -> String {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<CondaFileContent, String> {
+    fn read(text: &str) -> Result<CondaFileContent, CondaFileError> {
         CondaFileContent::read(serde_json::from_str::<Value>(text).unwrap().as_object().unwrap())
     }
 
@@ -215,6 +223,6 @@ mod tests {
         );
         let other = read(r#"{"channels":["bioconda"]}"#).unwrap().with_local_channels(&outside).unwrap_err();
         assert_eq!(other.0, "bioconda");
-        assert!(read(r#"{"dependencies":[{"npm":["x"]}]}"#).unwrap_err().contains("npm"));
+        assert!(read(r#"{"dependencies":[{"npm":["x"]}]}"#).unwrap_err().to_string().contains("npm"));
     }
 }

@@ -90,7 +90,8 @@ impl NodeEnvironments {
         let outside = &self.settings.outside;
         let forbidden = |error: OutsideForbidden| of_environment(error.to_string());
         if let Some(PythonProject { pyproject, lock }) = &environment.project {
-            let pyproject = without_links(pyproject).map_err(of_environment)?;
+            let pyproject = without_links(pyproject)
+                .map_err(|error| of_environment(format!("its pyproject.toml is invalid: {error}")))?;
             let pyproject = resolve_all(&pyproject, outside).map_err(forbidden)?;
             let lock = resolve_all(lock, outside).map_err(forbidden)?;
             return Ok(Some(Described::Project { pyproject, lock }));
@@ -202,16 +203,24 @@ pub(super) fn refuse(reason: String) -> End {
     End::CannotStart { reason }
 }
 
+/// What is wrong with a `pyproject.toml`.
+#[derive(Debug, thiserror::Error)]
+enum PyprojectError {
+    #[error(transparent)]
+    Read(#[from] toml::de::Error),
+    #[error(transparent)]
+    Write(#[from] toml::ser::Error),
+}
+
 /// A project's file without addresses that are only for people.
-fn without_links(pyproject: &str) -> Result<String, String> {
-    let unreadable = |error: &dyn std::fmt::Display| format!("its pyproject.toml is invalid: {error}");
-    let mut content: toml::Table = toml::from_str(pyproject).map_err(|error| unreadable(&error))?;
+fn without_links(pyproject: &str) -> Result<String, PyprojectError> {
+    let mut content: toml::Table = toml::from_str(pyproject)?;
     if let Some(toml::Value::Table(project)) = content.get_mut("project") {
         for key in ["urls", "readme", "license", "license-files", "description"] {
             project.remove(key);
         }
     }
-    toml::to_string(&content).map_err(|error| unreadable(&error))
+    Ok(toml::to_string(&content)?)
 }
 
 #[cfg(test)]
@@ -224,6 +233,6 @@ mod tests {
             "[project]\nname = \"x\"\ndependencies = [\"numpy\"]\n[project.urls]\nHome = \"https://x\"\n";
         let kept = without_links(text).unwrap();
         assert!(kept.contains("numpy") && !kept.contains("https"), "{kept}");
-        assert!(without_links("[project").unwrap_err().contains("pyproject.toml"));
+        assert!(matches!(without_links("[project"), Err(PyprojectError::Read(_))));
     }
 }

@@ -15,6 +15,7 @@ use rustix::fs::{FlockOperation, flock};
 use tokio::task;
 
 use super::{BuildError, PreparationLog};
+use crate::threads::spawn_blocking;
 
 /// Largest part of a lock file that is read.
 const LOCK_MAX_BYTES: u64 = 1 << 20;
@@ -237,7 +238,7 @@ pub(super) async fn on_thread<T: Send + 'static>(
     what: &'static str,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, BuildError> {
-    let done = task::spawn_blocking(work).await.unwrap_or_else(|panicked| Err(io::Error::other(panicked)));
+    let done = spawn_blocking(work).await.unwrap_or_else(|panicked| Err(io::Error::other(panicked)));
     done.map_err(|error| BuildError::Io { what: what.to_owned(), error })
 }
 

@@ -20,6 +20,7 @@ use super::{
     once::is_ready,
     recipe::Recipe,
 };
+use crate::threads::spawn_blocking;
 
 /// Programs that make conda environments, the fastest first.
 const CONDA_PROGRAMS: [&str; 3] = ["micromamba", "mamba", "conda"];
@@ -92,7 +93,7 @@ impl NodeEnvironments {
             match own.or_else(|| std::env::var(env_vars::CONDA_OVERRIDE_CUDA).ok()) {
                 Some(own) => own,
                 None if !self.has_gpus => String::new(),
-                None => tokio::task::spawn_blocking(ask_driver).await.unwrap_or_default(),
+                None => spawn_blocking(ask_driver).await.unwrap_or_default(),
             }
         };
         self.cuda.get_or_init(find).await

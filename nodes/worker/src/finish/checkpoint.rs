@@ -1,5 +1,7 @@
 //! The last checkpoint of an attempt that has ended, from which the next attempt continues.
 
+use std::io;
+
 use tidegate_store::Digest;
 
 use super::outputs::collect_folder;
@@ -40,7 +42,7 @@ pub(super) fn collect(
     if !exists(finish, folder) {
         return None;
     }
-    let taken = Snapshot::take(&folder.checkpoint(), &folder.linked(true)).map_err(|error| error.to_string());
+    let taken = Snapshot::take(&folder.checkpoint(), &folder.linked(true));
     let doubtful = finish.ending.ended.0.saturating_sub(DOUBTFUL_US);
     let collected = taken.and_then(|snapshot| {
         let late = snapshot.stamps().written_since(doubtful);
@@ -52,7 +54,7 @@ pub(super) fn collect(
             return Ok(None);
         }
         let mut contents = UploadContents::default();
-        let tree = collect_folder(snapshot.folder(), "checkpoint", &mut contents, notes)?;
+        let tree = collect_folder(snapshot.folder(), "checkpoint", &mut contents, notes).map_err(io::Error::other)?;
         Ok(Some(LastCheckpoint { tree, contents, _snapshot: snapshot }))
     });
     collected.unwrap_or_else(|error| {

@@ -2,13 +2,22 @@
 
 use std::{fs, io, path::Path};
 
-use tidegate_store::{Digest, FolderTree, leave_out_code_files};
+use tidegate_store::{Digest, FolderTree, TreeError, leave_out_code_files};
 
 use super::tree_collector::TreeCollector;
 use crate::{
     folder::{AttemptFolder, KEPT_FOLDERS},
     link::{ContentSource, UploadContents},
 };
+
+/// The files of a folder make no valid tree.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FolderNotKept {
+    #[error("outputs/ and logs/ were not kept: {0}")]
+    Default(TreeError),
+    #[error("`{shown}` was not kept: {error}")]
+    Named { shown: String, error: TreeError },
+}
 
 /// Which of `outputs` and `logs` are not empty.
 pub(super) fn not_empty(folder: &AttemptFolder, notes: &mut Vec<String>) -> Vec<&'static str> {
@@ -33,7 +42,7 @@ pub(super) fn collect_default(
     rest: &[&str],
     contents: &mut UploadContents,
     notes: &mut Vec<String>,
-) -> Result<Option<Digest>, String> {
+) -> Result<Option<Digest>, FolderNotKept> {
     if rest.is_empty() {
         return Ok(None);
     }
@@ -53,7 +62,7 @@ pub(super) fn collect_default(
         return Ok(None);
     }
     let tree = FolderTree::new(entries);
-    let tree = tree.map_err(|error| format!("outputs/ and logs/ were not kept: {error}"))?;
+    let tree = tree.map_err(FolderNotKept::Default)?;
     Ok(Some(add_tree(&tree, contents)))
 }
 
@@ -63,7 +72,7 @@ pub(super) fn collect_named(
     folder: &AttemptFolder,
     contents: &mut UploadContents,
     notes: &mut Vec<String>,
-) -> Result<Digest, String> {
+) -> Result<Digest, FolderNotKept> {
     let path = folder.output(name);
     let is_folder = fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir());
     if !is_folder {
@@ -79,11 +88,11 @@ pub(crate) fn collect_folder(
     shown: &str,
     contents: &mut UploadContents,
     notes: &mut Vec<String>,
-) -> Result<Digest, String> {
+) -> Result<Digest, FolderNotKept> {
     let mut collector = TreeCollector::default();
     collector.add(path, "", contents);
     let tree = FolderTree::new(collector.finish(&format!("{shown}/"), notes));
-    let tree = tree.map_err(|error| format!("`{shown}` was not kept: {error}"))?;
+    let tree = tree.map_err(|error| FolderNotKept::Named { shown: shown.to_owned(), error })?;
     Ok(add_tree(&tree, contents))
 }
 

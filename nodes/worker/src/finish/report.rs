@@ -7,7 +7,7 @@ use std::{
 };
 
 use tidegate_scheduler::message::{End, Report};
-use tidegate_wire::{artifacts::Artifacts, bulk::lacks_room, node::INLINE_BYTES};
+use tidegate_wire::{artifacts::Artifacts, bulk::BulkRefusal, node::INLINE_BYTES};
 
 use super::{LastCheckpoint, checkpoint, disk_filled, logs, outputs};
 use crate::{
@@ -112,12 +112,12 @@ pub(crate) fn collect(
     found.checkpoint = checkpoint::collect(&found.finish, &folder, &mut found.notes);
     match outputs::collect_default(&folder, &rest, &mut found.contents, &mut found.notes) {
         Ok(default) => found.artifacts.default = default,
-        Err(error) => found.notes.push(error),
+        Err(error) => found.notes.push(error.to_string()),
     }
     for name in &record.outputs {
         match outputs::collect_named(name, &folder, &mut found.contents, &mut found.notes) {
             Ok(digest) => found.artifacts.named.push((name.clone(), digest)),
-            Err(error) => found.notes.push(error),
+            Err(error) => found.notes.push(error.to_string()),
         }
     }
     found.note_full_disk(disk_space);
@@ -202,7 +202,7 @@ pub(crate) async fn store(
         Ok(()) => found.contents = UploadContents::default(),
         Err(TransferError::Refused(reason)) if found.has_filled_disk => {
             let folder = node.attempt(found.finish.assignment.fence);
-            disk_filled::keep_ends_of_logs(&mut found, &folder, &reason);
+            disk_filled::keep_ends_of_logs(&mut found, &folder, &reason.to_string());
         }
         Err(error) => found.fail(format!("cannot store the results of the run: {error}")),
     }
@@ -219,8 +219,8 @@ async fn put_when_there_is_space(
     let since = Instant::now();
     loop {
         match remote.put(contents).await {
-            Err(TransferError::Refused(reason))
-                if !has_filled_disk && lacks_room(&reason) && since.elapsed() < SPACE_TIMEOUT =>
+            Err(TransferError::Refused(BulkRefusal::DiskFull(reason)))
+                if !has_filled_disk && since.elapsed() < SPACE_TIMEOUT =>
             {
                 tracing::warn!(%reason, "the results of a run wait until the controllers have disk space");
             }

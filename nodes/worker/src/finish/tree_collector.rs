@@ -111,7 +111,7 @@ impl TreeCollector {
             } else {
                 match read_entry(&entry.path(), contents) {
                     Ok(kind) => self.push(inner, kind),
-                    Err(reason) => self.leave_out(&inner, &reason),
+                    Err(error) => self.leave_out(&inner, &error.to_string()),
                 }
             }
         }
@@ -145,27 +145,34 @@ fn obstacle(path: &str) -> Option<&'static str> {
     }
 }
 
+/// Why an entry is left out.
+#[derive(Debug, thiserror::Error)]
+enum EntryNotKept {
+    #[error("it cannot be read: {0}")]
+    Unreadable(#[from] io::Error),
+    #[error("in a folder that is kept only in part, links are kept only if they lead to a path below it")]
+    LinkLeaves,
+    #[error("it is neither a file nor a folder")]
+    Special,
+}
+
 /// Reads an entry that is not a folder.
-fn read_entry(place: &Path, contents: &mut UploadContents) -> Result<TreeKind, String> {
-    let unreadable = |error: io::Error| format!("it cannot be read: {error}");
-    let found = fs::symlink_metadata(place).map_err(unreadable)?;
+fn read_entry(place: &Path, contents: &mut UploadContents) -> Result<TreeKind, EntryNotKept> {
+    let found = fs::symlink_metadata(place)?;
     if found.is_symlink() {
-        let target = fs::read_link(place).map_err(unreadable)?;
+        let target = fs::read_link(place)?;
         let stays = target.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
         return match target.to_str().filter(|target| stays && !target.is_empty()) {
             Some(target) => Ok(TreeKind::Symlink { target: target.to_owned() }),
-            None => Err(
-                "in a folder that is kept only in part, links are kept only if they lead to a path below it"
-                    .to_owned(),
-            ),
+            None => Err(EntryNotKept::LinkLeaves),
         };
     }
     if !found.is_file() {
-        return Err("it is neither a file nor a folder".to_owned());
+        return Err(EntryNotKept::Special);
     }
     open_up(place);
     let parts = vec![FilePart::Bytes { from: 0, len: found.len() }];
-    let (digest, size, source) = stream(place, parts).map_err(unreadable)?;
+    let (digest, size, source) = stream(place, parts)?;
     contents.add(digest, size, source);
     Ok(TreeKind::File { digest, size, executable: found.mode() & 0o100 != 0 })
 }

@@ -8,13 +8,13 @@ use std::{
 use tidegate_scheduler::ids::ContentId;
 use tidegate_store::Digest;
 
-use super::JobPlan;
+use super::{JobPlan, plan::JobPlanError};
 
 /// Total size of the bodies that are kept, before parsing.
 const KEPT_BYTES: usize = 32 << 20;
 
 /// A job, or why its body cannot run.
-pub(crate) type ParsedBody = Arc<Result<JobPlan, String>>;
+pub(crate) type ParsedBody = Arc<Result<JobPlan, JobPlanError>>;
 
 /// A bounded cache. A body that is not in it is fetched again.
 #[derive(Debug, Default)]

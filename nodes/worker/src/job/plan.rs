@@ -1,6 +1,8 @@
 //! The body of a job, parsed once for all attempts that share it.
 
-use tidegate_spec::{CommandJob, CommandReference, DataKind, DataPath, InputMode, JobInput, Template};
+use tidegate_spec::{
+    CommandJob, CommandReference, DataKind, DataPath, InputMode, JobInput, SpecError, Template,
+};
 use tidegate_store::Digest;
 
 use crate::folder::AttemptFolder;
@@ -45,21 +47,32 @@ pub(crate) struct OutputPlan {
     pub(crate) is_file: bool,
 }
 
+/// Why a job cannot run. Another attempt would not help.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum JobPlanError {
+    #[error("cannot read the run's specification: {0}")]
+    Unreadable(SpecError),
+    #[error("this node cannot run the job: {0}")]
+    Unsupported(SpecError),
+    #[error(transparent)]
+    Template(#[from] SpecError),
+    #[error(
+        "`{key}` is not the address of an uploaded folder or file: submit the job with `tidegate submit`"
+    )]
+    NotUploaded { key: String },
+}
+
 impl JobPlan {
     /// Parses a body.
-    ///
-    /// # Errors
-    /// Why the job cannot run, for the user. Another attempt would not help.
-    pub(crate) fn read(body: &[u8]) -> Result<JobPlan, String> {
-        let spec = CommandJob::from_json_bytes(body)
-            .map_err(|error| format!("cannot read the run's specification: {error}"))?;
-        tidegate_spec::supported(&spec).map_err(|error| format!("this node cannot run the job: {error}"))?;
-        let template = spec.template().map_err(|error| error.to_string())?;
-        let preparation = spec.preparation().map_err(|error| error.to_string())?;
+    pub(crate) fn read(body: &[u8]) -> Result<JobPlan, JobPlanError> {
+        let spec = CommandJob::from_json_bytes(body).map_err(JobPlanError::Unreadable)?;
+        tidegate_spec::supported(&spec).map_err(JobPlanError::Unsupported)?;
+        let template = spec.template()?;
+        let preparation = spec.preparation()?;
         let code = match spec.code.as_ref().map(|path| ("code", InputContent::at(path))) {
             None => None,
             Some((_, Some(InputContent::Tree(digest)))) => Some(digest),
-            Some((key, _)) => return Err(not_uploaded(key)),
+            Some((key, _)) => return Err(JobPlanError::NotUploaded { key: key.to_owned() }),
         };
         let inputs = spec
             .inputs
@@ -85,7 +98,7 @@ impl JobPlan {
         run: &str,
         folder: &AttemptFolder,
         paths: &[(String, String)],
-    ) -> Result<String, String> {
+    ) -> Result<String, SpecError> {
         self.render(&self.template, run, folder, paths)
     }
 
@@ -95,7 +108,7 @@ impl JobPlan {
         run: &str,
         folder: &AttemptFolder,
         paths: &[(String, String)],
-    ) -> Result<Option<String>, String> {
+    ) -> Result<Option<String>, SpecError> {
         self.preparation.as_ref().map(|script| self.render(script, run, folder, paths)).transpose()
     }
 
@@ -105,7 +118,7 @@ impl JobPlan {
         run: &str,
         folder: &AttemptFolder,
         paths: &[(String, String)],
-    ) -> Result<String, String> {
+    ) -> Result<String, SpecError> {
         let value = |reference: &CommandReference| match reference {
             CommandReference::Input(name) => self.input_text(name, paths),
             CommandReference::Output(name) => {
@@ -114,7 +127,7 @@ impl JobPlan {
             }
             CommandReference::Name => Some(run.to_owned()),
         };
-        template.render(value).map_err(|error| error.to_string())
+        template.render(value)
     }
 
     /// The value of an input for a command: the text of a literal, or a path.
@@ -134,10 +147,10 @@ impl OutputPlan {
     }
 }
 
-fn plan_input(name: &str, input: &JobInput) -> Option<Result<InputPlan, String>> {
+fn plan_input(name: &str, input: &JobInput) -> Option<Result<InputPlan, JobPlanError>> {
     let data = input.data()?;
     let Some(content) = InputContent::at(&data.path) else {
-        return Some(Err(not_uploaded(&format!("inputs.{name}"))));
+        return Some(Err(JobPlanError::NotUploaded { key: format!("inputs.{name}") }));
     };
     Some(Ok(InputPlan {
         name: name.to_owned(),
@@ -161,17 +174,13 @@ impl InputContent {
     }
 }
 
-fn not_uploaded(key: &str) -> String {
-    format!("`{key}` is not the address of an uploaded folder or file: submit the job with `tidegate submit`")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::folder::WorkerFolder;
     use tidegate_scheduler::ids::Fence;
 
-    fn read(inputs: &str, outputs: &str, command: &str) -> Result<JobPlan, String> {
+    fn read(inputs: &str, outputs: &str, command: &str) -> Result<JobPlan, JobPlanError> {
         let command = serde_json::Value::from(command);
         let body = format!(
             r#"{{"command":{command},"environment":"azureml:e:1","inputs":{{{inputs}}},"outputs":{{{outputs}}}}}"#
@@ -204,11 +213,11 @@ mod tests {
 
     #[test]
     fn invalid_jobs_and_inputs_that_were_not_uploaded_are_refused() {
-        let local = read(r#""d":{"path":"./here"}"#, "", "x").unwrap_err();
+        let local = read(r#""d":{"path":"./here"}"#, "", "x").unwrap_err().to_string();
         assert!(local.contains("`inputs.d`") && local.contains("tidegate submit"), "{local}");
-        let remote = read(r#""d":{"path":"https://h/x"}"#, "", "x").unwrap_err();
+        let remote = read(r#""d":{"path":"https://h/x"}"#, "", "x").unwrap_err().to_string();
         assert!(remote.contains("https://h/x"), "{remote}");
-        assert!(JobPlan::read(b"{}").unwrap_err().contains("command"));
+        assert!(JobPlan::read(b"{}").unwrap_err().to_string().contains("command"));
         assert!(JobPlan::read(b"\xff").is_err());
     }
 }

@@ -8,6 +8,8 @@ use std::{
 use tidegate_store::{BlobStore, StoreError, StoreOptions};
 use tokio::sync::Mutex;
 
+use crate::threads::spawn_blocking;
+
 /// The node's cache. It is opened when it is first needed: nodes with only short runs mostly never need it.
 #[derive(Debug, Clone)]
 pub(crate) struct Cache(Arc<CacheState>);
@@ -83,6 +85,6 @@ impl Cache {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = spawn_blocking(work).await;
     done.unwrap_or_else(|panicked| Err(StoreError::Source(Arc::new(std::io::Error::other(panicked)))))
 }

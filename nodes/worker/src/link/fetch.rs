@@ -30,9 +30,7 @@ impl LeaderClient {
         let actual = Digest::of(&bytes);
         match actual == digest {
             true => Ok(bytes),
-            false => Err(TransferError::Local(format!(
-                "the controller sent wrong content for blob {digest}: its digest is {actual}"
-            ))),
+            false => Err(TransferError::WrongContent { digest, actual }),
         }
     }
 
@@ -62,7 +60,7 @@ impl LeaderClient {
             let _sent = pieces.send(Err(error)).await;
         }
         drop(pieces);
-        let stored = storing.await.map_err(|panicked| TransferError::Local(panicked.to_string()))?;
+        let stored = storing.await?;
         match (got, stored) {
             (
                 Err(
@@ -81,8 +79,7 @@ async fn get_whole(link: Link, digest: Digest, limit: u64) -> Result<Vec<u8>, Re
     let mut stream = link.open_bulk(&BulkRequest::GetBlob { digest, offset: 0 }).await?;
     let len = found(&mut stream, digest).await?;
     if len > limit {
-        let what = format!("blob {digest} has {len} bytes, more than the limit of {limit}");
-        return Err(RequestFailure::Final(TransferError::Local(what)));
+        return Err(TransferError::TooLarge { digest, len, limit }.into());
     }
     let mut bytes = Vec::new();
     while (bytes.len() as u64) < len {

@@ -9,7 +9,7 @@ use rustix::fs::{SeekFrom, seek};
 use tidegate_scheduler::ids::Fence;
 use tidegate_transport::{bulk::BulkStream, error::BulkError};
 use tidegate_wire::{
-    bulk::{BlobData, BulkReply, LogStream, MAX_DATA},
+    bulk::{BlobData, BulkRefusal, BulkReply, LogStream, MAX_DATA},
     log_copy::hole_text,
 };
 
@@ -88,7 +88,7 @@ async fn end(mut stream: BulkStream, last: BulkReply) -> Result<(), BulkError> {
 }
 
 fn refused(error: &io::Error) -> BulkReply {
-    BulkReply::Refused { reason: format!("cannot read the log: {error}") }
+    BulkReply::Refused { reason: BulkRefusal::Other(format!("cannot read the log: {error}")) }
 }
 
 struct AttemptLog {

@@ -12,6 +12,7 @@ use super::{
     fetch::unexpected,
     remote::{LeaderClient, RequestFailure, TransferError},
 };
+use crate::threads::spawn_blocking;
 
 /// Blobs up to this size are sent together in one request.
 const SMALL_BYTES: u64 = 32 << 10;
@@ -57,7 +58,7 @@ impl UploadContents {
     }
 
     /// Reads all contents into memory. Only for few and small ones.
-    pub(crate) fn read_all(&self) -> Result<Vec<serde_bytes::ByteBuf>, String> {
+    pub(crate) fn read_all(&self) -> Result<Vec<serde_bytes::ByteBuf>, TransferError> {
         self.0
             .iter()
             .map(|(digest, (len, source))| source.read_whole(*digest, *len).map(Into::into))
@@ -66,34 +67,27 @@ impl UploadContents {
 }
 
 impl ContentSource {
-    pub(crate) fn open(&self) -> Result<Box<dyn Read + Send>, String> {
+    pub(crate) fn open(&self) -> Result<Box<dyn Read + Send>, TransferError> {
         match self {
             ContentSource::Memory(bytes) => Ok(Box::new(std::io::Cursor::new(bytes.clone()))),
-            ContentSource::Scanned(scanned, path) => scanned
-                .open(path)
-                .map(|file| Box::new(file) as Box<dyn Read + Send>)
-                .map_err(|error| error.to_string()),
+            ContentSource::Scanned(scanned, path) => Ok(Box::new(scanned.open(path)?)),
             ContentSource::OfUser(user, source) => {
-                let _acting = user.act().map_err(|error| error.to_string())?;
+                let _acting = user.act()?;
                 source.open()
             }
             ContentSource::File(path, parts) => crate::finish::open_parts(path, parts)
-                .map_err(|error| format!("cannot read {}: {error}", path.display())),
+                .map_err(|error| TransferError::Unreadable { path: path.clone(), error }),
         }
     }
 
-    fn read_whole(&self, digest: Digest, len: u64) -> Result<Vec<u8>, String> {
+    fn read_whole(&self, digest: Digest, len: u64) -> Result<Vec<u8>, TransferError> {
         let mut bytes = Vec::new();
-        self.open()?.take(len + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+        self.open()?.take(len + 1).read_to_end(&mut bytes)?;
         match Digest::of(&bytes) == digest {
             true => Ok(bytes),
-            false => Err(changed(digest)),
+            false => Err(TransferError::Changed(digest)),
         }
     }
-}
-
-fn changed(digest: Digest) -> String {
-    format!("a file changed while it was being stored (it was {digest})")
 }
 
 impl LeaderClient {
@@ -144,10 +138,7 @@ async fn read_batch(batch: &[Digest], contents: &UploadContents) -> Result<Vec<B
     let read = move || {
         sources.iter().map(|(digest, len, source)| source.read_whole(*digest, *len).map(BlobData)).collect()
     };
-    let read: Result<Vec<BlobData>, String> = tokio::task::spawn_blocking(read)
-        .await
-        .map_err(|panicked| TransferError::Local(panicked.to_string()))?;
-    read.map_err(TransferError::Local)
+    spawn_blocking(read).await?
 }
 
 async fn missing(link: Link, digests: Vec<Digest>) -> Result<Vec<Digest>, RequestFailure> {
@@ -166,13 +157,13 @@ async fn put_small(link: Link, blobs: Vec<BlobData>) -> Result<(), RequestFailur
 async fn put_one(link: Link, digest: Digest, len: u64, source: ContentSource) -> Result<(), RequestFailure> {
     let mut stream = link.open_bulk(&BulkRequest::PutBlob { digest, len }).await?;
     let (give, mut pieces) = mpsc::channel(PIECES);
-    tokio::task::spawn_blocking(move || read_pieces(&source, len, &give));
+    spawn_blocking(move || read_pieces(&source, len, &give));
     let mut left = len;
     while left > 0 {
         let piece: Vec<u8> = match pieces.recv().await {
             Some(Ok(piece)) => piece,
-            Some(Err(error)) => return Err(RequestFailure::Final(TransferError::Local(error))),
-            None => return Err(RequestFailure::Final(TransferError::Local(changed(digest)))),
+            Some(Err(error)) => return Err(error.into()),
+            None => return Err(TransferError::Changed(digest).into()),
         };
         left = left.saturating_sub(piece.len() as u64);
         match stream.send.message(&BlobData(piece)).await {
@@ -185,7 +176,7 @@ async fn put_one(link: Link, digest: Digest, len: u64, source: ContentSource) ->
     stored(stream.recv.message().await?)
 }
 
-fn read_pieces(source: &ContentSource, len: u64, give: &mpsc::Sender<Result<Vec<u8>, String>>) {
+fn read_pieces(source: &ContentSource, len: u64, give: &mpsc::Sender<Result<Vec<u8>, TransferError>>) {
     let mut reader = match source.open() {
         Ok(reader) => reader.take(len),
         Err(error) => return drop(give.blocking_send(Err(error))),
@@ -198,7 +189,7 @@ fn read_pieces(source: &ContentSource, len: u64, give: &mpsc::Sender<Result<Vec<
                 Ok(0) => break,
                 Ok(count) => filled += count,
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(error) => return drop(give.blocking_send(Err(error.to_string()))),
+                Err(error) => return drop(give.blocking_send(Err(error.into()))),
             }
         }
         piece.truncate(filled);
@@ -243,6 +234,6 @@ mod tests {
     fn changed_content_is_not_sent_under_its_old_digest() {
         let mut contents = UploadContents::default();
         contents.add(Digest::of(b"then"), 4, ContentSource::Memory((*b"now!").into()));
-        assert!(contents.read_all().unwrap_err().contains("changed"));
+        assert!(contents.read_all().unwrap_err().to_string().contains("changed"));
     }
 }

@@ -1,10 +1,11 @@
 //! Requests to the leader. They are repeated if the link is lost or another controller becomes leader.
 
-use std::{future::Future, time::Duration};
+use std::{future::Future, io, path::PathBuf, time::Duration};
 
-use tidegate_store::{Digest, StoreError};
+use tidegate_store::{Digest, ScanError, StoreError};
 use tidegate_transport::{error::BulkError, link::Link};
-use tokio::{sync::watch, time};
+use tidegate_wire::bulk::BulkRefusal;
+use tokio::{sync::watch, task::JoinError, time};
 
 use crate::attempts::LinkId;
 
@@ -32,16 +33,27 @@ pub(crate) enum TransferError {
     Missing(Digest),
     /// The controller refused every try.
     #[error("the controller refuses: {0}")]
-    Refused(String),
+    Refused(BulkRefusal),
     /// Every try was interrupted.
     #[error("the transfer was interrupted: {0}")]
     Broken(String),
     /// The node's own cache failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The node's own files, or the content itself, are wrong.
-    #[error("{0}")]
-    Local(String),
+    #[error("the controller sent wrong content for blob {digest}: its digest is {actual}")]
+    WrongContent { digest: Digest, actual: Digest },
+    #[error("blob {digest} has {len} bytes, more than the limit of {limit}")]
+    TooLarge { digest: Digest, len: u64, limit: u64 },
+    #[error("a file changed while it was being stored (it was {0})")]
+    Changed(Digest),
+    #[error("cannot read {path}: {error}")]
+    Unreadable { path: PathBuf, error: io::Error },
+    #[error(transparent)]
+    Scan(#[from] ScanError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
 }
 
 /// Why one try of a request failed.
@@ -50,7 +62,7 @@ pub(super) enum RequestFailure {
     /// Another try would not help.
     Final(TransferError),
     /// The controller refused. Another try may help.
-    Refused(String),
+    Refused(BulkRefusal),
     /// The stream or the link broke.
     Bulk(BulkError),
 }

@@ -6,13 +6,14 @@ use tidegate_os::is_disk_full;
 use tidegate_scheduler::message::End;
 use tidegate_store::{
     BlobStore, Digest, FileMode, FolderTree, MAX_TREE_BYTES, MaterializeError, StoreError, TreeEntry,
-    TreeKind, materialize,
+    TreeError, TreeKind, materialize,
 };
 
 use super::Preparer;
 use crate::{
     folder::{AttemptFolder, DiskSpace, make, plain_name},
     job::{InputContent, InputPlan, JobPlan},
+    threads::spawn_blocking,
 };
 
 /// The trees of a job's folders. All their contents are in the cache.
@@ -88,23 +89,35 @@ pub(super) async fn fetch_folder(preparer: &Preparer, tree: Digest, place: &Path
         std::fs::create_dir_all(&place).map_err(|error| error.to_string())?;
         materialize(&tree, &place, &cache, FileMode::Copy).map_err(|error| error.to_string())
     };
-    let written =
-        tokio::task::spawn_blocking(write).await.unwrap_or_else(|panicked| Err(panicked.to_string()));
+    let written = spawn_blocking(write).await.unwrap_or_else(|panicked| Err(panicked.to_string()));
     written.map_err(|reason| system(&reason))
 }
 
-async fn read_tree(cache: &BlobStore, digest: Digest) -> Result<FolderTree, String> {
+/// Why the list of a folder cannot be read from the cache.
+#[derive(Debug, thiserror::Error)]
+enum CachedTreeError {
+    #[error("{digest} has {size} bytes, which is too much for the list of a folder")]
+    TooLarge { digest: Digest, size: u64 },
+    #[error("{0} was dropped from the cache")]
+    Dropped(Digest),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Invalid(#[from] TreeError),
+    #[error(transparent)]
+    Panicked(#[from] tokio::task::JoinError),
+}
+
+async fn read_tree(cache: &BlobStore, digest: Digest) -> Result<FolderTree, CachedTreeError> {
     let cache = cache.clone();
     let read = move || {
-        let size = cache.len(&digest).map_err(|error| error.to_string())?.unwrap_or(0);
+        let size = cache.len(&digest)?.unwrap_or(0);
         if size > MAX_TREE_BYTES as u64 {
-            return Err(format!("{digest} has {size} bytes, which is too much for the list of a folder"));
+            return Err(CachedTreeError::TooLarge { digest, size });
         }
-        let bytes = cache.get(&digest).map_err(|error| error.to_string())?;
-        let bytes = bytes.ok_or_else(|| format!("{digest} was dropped from the cache"))?;
-        FolderTree::decode(&bytes).map_err(|error| error.to_string())
+        Ok(FolderTree::decode(&cache.get(&digest)?.ok_or(CachedTreeError::Dropped(digest))?)?)
     };
-    tokio::task::spawn_blocking(read).await.unwrap_or_else(|panicked| Err(panicked.to_string()))
+    spawn_blocking(read).await?
 }
 
 impl FetchedContents {

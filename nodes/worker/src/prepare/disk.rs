@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Preparer;
+use crate::threads::spawn_blocking;
 
 impl Preparer {
     /// Deletes what no run uses, if fetched contents, environments and images have grown past a limit.
@@ -11,7 +12,7 @@ impl Preparer {
             tracing::warn!(%error, "cannot shrink the cache");
         }
         // The run need not wait until large environments are deleted.
-        drop(tokio::task::spawn_blocking(move || {
+        drop(spawn_blocking(move || {
             if let Err(error) = self.environments.shrink(self.cache.opened()) {
                 tracing::warn!(%error, "cannot delete old environments");
             }

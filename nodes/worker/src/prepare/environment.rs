@@ -3,7 +3,7 @@
 use std::{fmt::Display, path::Path};
 
 use tidegate_scheduler::message::{Assignment, End};
-use tidegate_spec::{DataPath, EnvironmentRef, PythonProject, hide_passwords};
+use tidegate_spec::{DataPath, EnvironmentRef, MissingSecret, PythonProject, hide_passwords};
 use tidegate_store::Digest;
 
 use super::{Preparer, contents};
@@ -11,6 +11,7 @@ use crate::{
     containers::LoginSource,
     environments::{ChosenEnvironment, EnvironmentUser, PreparationLog},
     job::InputContent,
+    threads::spawn_blocking,
 };
 
 impl Preparer {
@@ -25,7 +26,7 @@ impl Preparer {
             return chosen;
         }
         let (accounts, name) = (self.accounts.clone(), assignment.unix_user.clone());
-        let found = tokio::task::spawn_blocking(move || accounts.find(name.as_deref())).await;
+        let found = spawn_blocking(move || accounts.find(name.as_deref())).await;
         let cannot_start = |error: &dyn std::error::Error| End::CannotStart { reason: error.to_string() };
         let account =
             found.map_err(|panicked| cannot_start(&panicked))?.map_err(|error| cannot_start(&error))?;
@@ -68,7 +69,7 @@ impl Preparer {
             Some(value.as_ref()?.0.clone())
         };
         let mut filled = wanted.clone();
-        filled.fill_secrets(value).map_err(|name| End::CannotStart {
+        filled.fill_secrets(value).map_err(|MissingSecret { name }| End::CannotStart {
             reason: format!(
                 "its environment needs the secret {name}: store it with `tidegate secret set {name}`"
             ),

@@ -130,8 +130,9 @@ impl Preparer {
         paths: &[(String, String)],
         account: Option<&UnixAccount>,
     ) -> Result<StartRequest, End> {
-        let command =
-            job.command(&assignment.run, folder, paths).map_err(|reason| End::CannotStart { reason })?;
+        let command = job
+            .command(&assignment.run, folder, paths)
+            .map_err(|error| End::CannotStart { reason: error.to_string() })?;
         let mut environment = match &chosen.image {
             None => {
                 let own = chosen.variables(self.base.path()).into_iter();
@@ -179,7 +180,9 @@ fn add_preparation(
     paths: &[(String, String)],
 ) -> Result<(), FolderFailure> {
     let script = job.preparation(&assignment.run, folder, paths);
-    let Some(script) = script.map_err(|reason| End::CannotStart { reason })? else { return Ok(()) };
+    let Some(script) = script.map_err(|error| End::CannotStart { reason: error.to_string() })? else {
+        return Ok(());
+    };
     let outcome = ScriptOutcome::of_preparation(&folder.work());
     outcome.begin().map_err(|error| folder_failure(folder.root(), &error))?;
     start.argv = outcome.line(&script, std::mem::take(&mut start.argv));

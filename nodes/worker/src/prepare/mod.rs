@@ -91,7 +91,8 @@ impl Preparer {
 
     async fn try_gather(&self, assignment: &Assignment) -> Result<AttemptInputs, GatherFailure> {
         let parsed = self.body(assignment).await?;
-        let job = parsed.as_ref().as_ref().map_err(|reason| End::CannotStart { reason: reason.clone() })?;
+        let job =
+            parsed.as_ref().as_ref().map_err(|reason| End::CannotStart { reason: reason.to_string() })?;
         let chosen = self.choose_environment(assignment, &job.spec.environment).await?;
         let fetch = async {
             let contents = contents::fetch(self, job, assignment.checkpoint.map(Digest::from)).await?;
@@ -114,7 +115,7 @@ impl Preparer {
     ) -> Option<Result<Prepared, PreparationFailure>> {
         let made = match gathered.parsed.as_ref() {
             Ok(job) => self.make(assignment, job, gathered),
-            Err(reason) => Err(End::CannotStart { reason: reason.clone() }.into()),
+            Err(reason) => Err(End::CannotStart { reason: reason.to_string() }.into()),
         };
         match made {
             Ok(prepared) => Some(Ok(prepared)),

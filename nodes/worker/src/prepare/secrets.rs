@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use tidegate_scheduler::message::{Assignment, End};
-use tidegate_spec::{CommandJob, Literal, fill_secrets};
+use tidegate_spec::{CommandJob, Literal, MissingSecret, fill_secrets};
 use tidegate_wire::bulk::{GANG_KEY, SecretText};
 
 use crate::link::LeaderClient;
@@ -44,8 +44,9 @@ impl SecretValues {
         for (name, literal) in &job.environment_variables {
             let Literal::Text(text) = literal else { continue };
             let value = |name: &str| self.0.get(name).map(|SecretText(text)| text.clone());
-            let filled = fill_secrets(text, value)
-                .map_err(|name| End::System { reason: format!("the secret {name} was not fetched") })?;
+            let filled = fill_secrets(text, value).map_err(|MissingSecret { name }| End::System {
+                reason: format!("the secret {name} was not fetched"),
+            })?;
             if filled != *text
                 && let Some((_, value)) = variables.iter_mut().find(|(known, _)| known == name)
             {

@@ -14,20 +14,29 @@ pub(super) fn decode_changes(bytes: &[u8]) -> Result<Vec<RowChange>, CopyError> 
     while !left.is_empty() {
         let change: RowChange =
             rmp_serde::from_read(&mut left).map_err(|e| CopyError::Unreadable(e.to_string()))?;
-        check(&change).map_err(CopyError::Unreadable)?;
+        check(&change).map_err(|error| CopyError::Unreadable(error.to_string()))?;
         changes.push(change);
     }
     Ok(changes)
 }
 
-fn check(change: &RowChange) -> Result<(), String> {
-    let table = TABLES.get(usize::from(change.table)).ok_or("a row belongs to an unknown table")?;
+/// A row does not fit its table.
+#[derive(Debug, thiserror::Error)]
+enum RowError {
+    #[error("a row belongs to an unknown table")]
+    UnknownTable,
+    #[error("a row of `{table}` has {found} columns, which is the wrong number")]
+    ColumnCount { table: &'static str, found: usize },
+    #[error("column `{column}` of `{table}` has a value of the wrong type")]
+    WrongType { table: &'static str, column: &'static str },
+    #[error("a record of removed rows has an invalid element")]
+    InvalidElement,
+}
+
+fn check(change: &RowChange) -> Result<(), RowError> {
+    let table = TABLES.get(usize::from(change.table)).ok_or(RowError::UnknownTable)?;
     if change.cells.len() != table.columns.len() {
-        return Err(format!(
-            "a row of `{}` has {} columns, which is the wrong number",
-            table.name,
-            change.cells.len()
-        ));
+        return Err(RowError::ColumnCount { table: table.name, found: change.cells.len() });
     }
     for (cell, Column(name, kind, may_be_null)) in change.cells.iter().zip(table.columns) {
         let fits = match cell {
@@ -37,11 +46,11 @@ fn check(change: &RowChange) -> Result<(), String> {
             Cell::Bytes(_) => *kind == ColumnKind::Bytes,
         };
         if !fits {
-            return Err(format!("column `{name}` of `{}` has a value of the wrong type", table.name));
+            return Err(RowError::WrongType { table: table.name, column: name });
         }
     }
     if change.table == GONE && removed_rows(change).is_none() {
-        return Err("a record of removed rows has an invalid element".to_owned());
+        return Err(RowError::InvalidElement);
     }
     Ok(())
 }
