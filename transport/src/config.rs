@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{error::ConfigError, hello::MAX_HELLO_BYTES, tls::PeerRole};
+use crate::{error::ConfigError, tls::PeerRole};
 
 /// The protocol version of this release. Increase it whenever the encoding of messages changes.
 const PROTOCOL: u32 = 5;
@@ -128,6 +128,9 @@ impl Config {
         }
     }
 }
+
+/// The largest `Hello` that is accepted.
+pub const MAX_HELLO_BYTES: usize = 64 * 1024;
 
 #[cfg(test)]
 mod tests {

@@ -170,7 +170,7 @@ impl Endpoint {
         self.use_tls(identity, &self.0.shared.trust.authorities())
     }
 
-    /// As [`Endpoint::set_identity`], and trusts these authorities from now on. Open links are closed if none of them vouches
+    /// As [`Endpoint::set_identity`], and trusts these CAs from now on. Open links are closed if none of them vouches
     /// for the peer.
     ///
     /// # Errors

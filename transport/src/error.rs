@@ -14,7 +14,7 @@ use crate::{
 
 pub use tidegate_frame::{FrameError, FrameIoError};
 
-/// An identity or authority could not be created, read, written or accepted.
+/// An identity or CA could not be created, read, written or accepted.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A name that is not allowed in a certificate.
@@ -35,7 +35,7 @@ pub enum TlsError {
     /// The request for a certificate is damaged, too large, or not signed with its own key.
     #[error("not a usable certificate request: {reason}")]
     Request { reason: String },
-    /// The cluster's authority was renewed more than once while this process was away.
+    /// The cluster's CA was renewed more than once while this process was away.
     #[error(
         "the cluster's new authority cannot be read: it was encrypted for a key that this controller does not have"
     )]

@@ -5,10 +5,11 @@ use std::time::Duration;
 use quinn::{RecvStream, SendStream};
 use serde::{Deserialize, Serialize};
 
-use crate::{config::Config, error::HelloError, frame};
-
-/// The largest `Hello` that is accepted.
-pub const MAX_HELLO_BYTES: usize = 64 * 1024;
+use crate::{
+    config::{Config, MAX_HELLO_BYTES},
+    error::HelloError,
+    frame,
+};
 
 /// The first message on a connection, in both directions. Its layout never changes, so that any two builds can report
 /// why they are incompatible; new data goes into `payload`.

@@ -124,7 +124,7 @@ impl Link {
         &self.0.peer.id
     }
 
-    /// The authority that vouches for the peer.
+    /// The CA that vouches for the peer.
     pub fn authority(&self) -> Fingerprint {
         self.0.peer.authority
     }

@@ -5,7 +5,7 @@
 //! A peer is identified only by its verified certificate. To replace an identity, issue a new one and pass it to
 //! [`crate::endpoint::Endpoint::set_identity`]: new connections use it, open ones keep the old one.
 
-mod authority;
+mod ca;
 mod identity;
 mod name;
 mod private_file;
@@ -15,7 +15,7 @@ mod sealed;
 mod verify;
 pub mod web;
 
-pub use authority::{CaCert, ClusterCa, Fingerprint, Validity};
+pub use ca::{CaCert, ClusterCa, Fingerprint, Validity};
 pub use identity::Identity;
 pub use name::{PeerId, PeerRole};
 pub use request::{MachineKey, SignedCertificate, request_key};

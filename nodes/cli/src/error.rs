@@ -4,6 +4,7 @@ use crate::printable;
 use miette::{GraphicalReportHandler, GraphicalTheme};
 use std::borrow::Cow;
 use std::fmt;
+use std::io::IsTerminal;
 use std::io::Write;
 use tidegate_api::Problem;
 use tidegate_os::env_vars;

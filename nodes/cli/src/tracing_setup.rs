@@ -1,5 +1,7 @@
 //! Logging of servers, agents and keepers.
 
+use std::io::IsTerminal;
+
 use tidegate_os::env_vars;
 use tracing_subscriber::EnvFilter;
 

@@ -11,9 +11,11 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process};
-use serde::{Deserialize, Serialize};
 
-use super::{protocol::CgroupLimits, spawn::SpawnCommand};
+use super::{
+    protocol::{CgroupLimits, Confinement},
+    spawn::SpawnCommand,
+};
 
 mod mounts;
 mod none;
@@ -22,19 +24,6 @@ mod v2;
 
 /// How long killed processes may take to die.
 const DEATH: Duration = Duration::from_secs(10);
-
-/// Which limits the keeper can enforce on the runs of this node.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Confinement {
-    /// `cgroup v1`, `cgroup v2` or `none`.
-    pub mechanism: String,
-    /// Whether memory limits can be enforced; `cpu` and `pids` likewise.
-    pub memory: bool,
-    pub cpu: bool,
-    pub pids: bool,
-    /// Why a limit is not enforced, one sentence each.
-    pub notes: Vec<String>,
-}
 
 /// The parent of all cgroups of this node.
 #[derive(Debug)]
@@ -188,7 +177,7 @@ impl Cgroup {
                 return Err(io::Error::other("processes of the run are still alive after SIGKILL"));
             }
             self.kill()?;
-            super::orphans::reap()?;
+            super::reaper::reap()?;
             thread::sleep(Duration::from_millis(1));
         }
         Ok(())
@@ -231,7 +220,7 @@ pub(super) fn remove_tree(folder: &Path) -> io::Result<()> {
         match fs::remove_dir(folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) if error.raw_os_error() == Some(libc::EBUSY) && Instant::now() < deadline => {
-                super::orphans::reap()?;
+                super::reaper::reap()?;
                 thread::sleep(Duration::from_millis(1));
             }
             Err(error) => {

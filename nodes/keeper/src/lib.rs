@@ -44,6 +44,7 @@ mod output;
 pub mod procfs;
 mod program;
 pub mod protocol;
+mod reaper;
 mod recover;
 mod run;
 mod slot;
@@ -55,8 +56,9 @@ pub mod strict_script;
 #[cfg(test)]
 mod tests;
 
-pub use cgroup::{Confinement, join_command};
+pub use cgroup::join_command;
 pub use main_loop::run;
+pub use protocol::Confinement;
 
 /// Settings of a node's keeper.
 #[derive(Debug, Clone)]

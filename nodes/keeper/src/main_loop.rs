@@ -24,9 +24,9 @@ use super::{
     journal::{Journal, JournalRecord},
     lease::{self, LeaseWatch},
     ledger::AttemptLedger,
-    link, orders, orphans, procfs,
+    link, orders, procfs,
     protocol::Cause,
-    recover,
+    reaper, recover,
     run::RunProcess,
     slots,
 };
@@ -228,7 +228,7 @@ fn wait_for_event(
 
 /// Reaps processes, trims logs and removes ended slots. Returns how long to wait before the next time.
 fn do_chores(keeper: &Arc<KeeperState>, live: &[Arc<RunProcess>]) -> Duration {
-    if let Err(error) = orphans::reap() {
+    if let Err(error) = reaper::reap() {
         tracing::error!(%error, "cannot reap adopted processes");
     }
     if let Err(error) = keeper.slots.clear_ended() {

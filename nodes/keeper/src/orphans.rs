@@ -4,52 +4,29 @@
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     thread,
     time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+use rustix::process::Pid;
 use tidegate_os::env_vars;
 
 use super::{
     procfs::{self, ProcfsProcess},
+    reaper::{reap_if_ended, reaping, signal},
     run::RunProcess,
 };
 
 /// How long killed processes may take to die.
 const DEATH: Duration = Duration::from_secs(10);
 
-/// Held from reading a process id to signalling it: nothing is reaped in between, so the id cannot be reused.
-static REAPING: Mutex<()> = Mutex::new(());
-
 /// The live runs, by fence.
 pub(super) type LiveRuns = BTreeMap<u64, Arc<RunProcess>>;
-
-fn reaping() -> MutexGuard<'static, ()> {
-    REAPING.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The value of `TIDEGATE_RUN_MARK` for an attempt.
 pub(super) fn mark(folder_id: &str, fence: u64) -> String {
     format!("{folder_id}:{fence}")
-}
-
-/// Reaps all adopted processes that have ended.
-pub(super) fn reap() -> io::Result<()> {
-    let _held = reaping();
-    for pid in procfs::adopted()?.into_iter().filter_map(Pid::from_raw) {
-        reap_if_ended(pid)?;
-    }
-    Ok(())
-}
-
-/// Reaps one process if it has ended. A process that is gone, or not our child, is no error.
-fn reap_if_ended(pid: Pid) -> io::Result<()> {
-    match waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOHANG) {
-        Ok(_) | Err(rustix::io::Errno::CHILD) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
 }
 
 /// Whether a process that the run `fence` left behind is alive. With `kill`, each of them gets SIGKILL.
@@ -114,21 +91,4 @@ fn owner(process: &ProcfsProcess, folder_id: &str, live: &LiveRuns) -> Option<u6
     };
     let oldest = live.iter().filter(|(_, run)| could(run)).min_by_key(|(_, run)| run.started_boot_us());
     oldest.map(|(fence, _)| *fence)
-}
-
-/// Sends SIGKILL to the session of `leader` and to all its descendants. The caller must keep the leader from being reaped.
-pub(super) fn kill_tree(leader: i32) -> io::Result<()> {
-    let _held = reaping();
-    let all = procfs::processes()?;
-    let mut tree: Vec<i32> = all.iter().filter(|one| one.session == leader).map(|one| one.pid).collect();
-    procfs::add_descendants(&mut tree, &all);
-    tree.into_iter().filter_map(Pid::from_raw).try_for_each(signal)
-}
-
-fn signal(pid: Pid) -> io::Result<()> {
-    match kill_process(pid, Signal::KILL) {
-        // The process may have ended since.
-        Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
 }

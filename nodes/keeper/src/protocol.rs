@@ -8,8 +8,6 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use tidegate_os::unix_user::RunUser;
 
-use super::cgroup::Confinement;
-
 /// The version of this protocol. Raise it with each change that an older keeper would misread. A keeper answers an older agent in
 /// that agent's version, and an agent sends an older keeper nothing that it does not know.
 pub const VERSION: u32 = 2;
@@ -241,6 +239,19 @@ impl AttemptStatus {
             KeeperPhase::Exited(exit) => Some(FromKeeper::Exited(exit)),
         }
     }
+}
+
+/// Which limits the keeper can enforce on the runs of this node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Confinement {
+    /// `cgroup v1`, `cgroup v2` or `none`.
+    pub mechanism: String,
+    /// Whether memory limits can be enforced; `cpu` and `pids` likewise.
+    pub memory: bool,
+    pub cpu: bool,
+    pub pids: bool,
+    /// Why a limit is not enforced, one sentence each.
+    pub notes: Vec<String>,
 }
 
 #[cfg(test)]

@@ -15,8 +15,8 @@ use tidegate_os::unix_user::RunUser;
 use super::{
     cgroup::Cgroup,
     log_limit::LogLimit,
-    orphans,
     protocol::{Cause, StartRequest},
+    reaper,
 };
 use crate::strict_script::{ScriptOutcome, ScriptState};
 
@@ -112,7 +112,7 @@ impl RunProcess {
         };
         match group.kill()? {
             Some(()) => Ok(()),
-            None => orphans::kill_tree(pid),
+            None => reaper::kill_tree(pid),
         }
     }
 }

@@ -43,7 +43,7 @@ pub(super) fn run_slot(keeper: &Arc<KeeperState>, slot: &Arc<KeeperSlot>) {
         let usable = match &entered {
             Ok(()) => execute_run(keeper, slot, &run),
             Err(error) => {
-                let error = std::io::Error::new(error.kind(), error.to_string());
+                let error = io::Error::new(error.kind(), error.to_string());
                 finish(keeper, &run, Err(CommandStartError::Step("enter the slot's cgroup", error)), None);
                 false
             }

@@ -23,6 +23,7 @@ mod output;
 mod plan;
 mod processes;
 mod ray;
+mod rendezvous;
 mod server;
 mod stand_in;
 #[cfg(test)]

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use miette::{Diagnostic, LabeledSpan, SourceCode};
 
-use crate::kind::alternative;
 use crate::source::SourceText;
 
 /// Why a specification is refused: the problem, its position and how to fix it.
@@ -278,5 +277,28 @@ impl Diagnostic for SpecError {
             _ => "here",
         };
         Some(Box::new(std::iter::once(LabeledSpan::new(Some(label.to_owned()), span.0, span.1))))
+    }
+}
+
+/// What to do instead of using a document of an unsupported kind.
+fn alternative(kind: &str) -> &'static str {
+    match kind {
+        "job.sweep" | "job.parallel" | "component.parallel" => {
+            "instead, submit a command job with `--count N`, whose elements have `$TIDEGATE_ARRAY_INDEX` (examples/array.yml)"
+        }
+        "job.pipeline" | "component.pipeline" => {
+            "instead, submit each step as a command job, with `--after` for their order (examples/after.yml)"
+        }
+        "component.command" => "instead, write a job with `type: command`",
+        "environment" => {
+            "register it with `tidegate environment apply FILE`, and name it under `environment` in a job"
+        }
+        "data" | "data.uri_file" | "data.uri_folder" | "data.mltable" | "datastore" | "model" => {
+            "instead, give a local `path` under the job's `inputs` (examples/inputs.yml)"
+        }
+        kind if kind.starts_with("compute.") => {
+            "instead, write a pool with `type: amlcompute` (examples/pools)"
+        }
+        _ => "supported kinds: `job.command`, `compute.amlcompute`",
     }
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use crate::duration;
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
-use crate::literal::Literal;
 use crate::moment;
 use crate::nearest::nearest;
+use crate::python_float::python_float;
 use crate::source::SourceText;
 use crate::tree::{TextPosition, Value, YamlEntry, YamlNode, resolve};
 
@@ -89,7 +89,7 @@ impl<'a> Field<'a> {
         match &self.node.value {
             // The position of an alias is that of `*name`, not that of its value.
             value if resolve(written) == *value => written.to_owned(),
-            Value::Float(number) => Literal::Float(*number).to_text(),
+            Value::Float(number) => python_float(*number),
             Value::Int(number) => number.to_string(),
             value => (*value == Value::Bool(true)).to_string(),
         }

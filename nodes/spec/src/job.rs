@@ -13,6 +13,7 @@ mod queue;
 mod resources;
 mod service;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -341,4 +342,15 @@ pub(crate) mod schemas {
     pub(crate) use super::output::SCHEMA as OUTPUT;
     pub(crate) use super::resources::SCHEMA as RESOURCES;
     pub(crate) use super::service::SCHEMA as SERVICE;
+}
+
+impl CommandJob {
+    /// The names of the secrets that the environment variables refer to, each once.
+    pub fn secrets(&self) -> BTreeSet<String> {
+        let texts = self.environment_variables.values().filter_map(|value| match value {
+            Literal::Text(text) => Some(text),
+            Literal::Bool(_) | Literal::Int(_) | Literal::Float(_) => None,
+        });
+        texts.flat_map(|text| secret::names(text)).map(str::to_owned).collect()
+    }
 }

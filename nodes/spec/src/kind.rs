@@ -116,29 +116,6 @@ const KEYS: [(&str, &str); 10] = [
     ("code", COMMAND_JOB),
 ];
 
-/// What to do instead of using a document of an unsupported kind.
-pub(crate) fn alternative(kind: &str) -> &'static str {
-    match kind {
-        "job.sweep" | "job.parallel" | "component.parallel" => {
-            "instead, submit a command job with `--count N`, whose elements have `$TIDEGATE_ARRAY_INDEX` (examples/array.yml)"
-        }
-        "job.pipeline" | "component.pipeline" => {
-            "instead, submit each step as a command job, with `--after` for their order (examples/after.yml)"
-        }
-        "component.command" => "instead, write a job with `type: command`",
-        "environment" => {
-            "register it with `tidegate environment apply FILE`, and name it under `environment` in a job"
-        }
-        "data" | "data.uri_file" | "data.uri_folder" | "data.mltable" | "datastore" | "model" => {
-            "instead, give a local `path` under the job's `inputs` (examples/inputs.yml)"
-        }
-        kind if kind.starts_with("compute.") => {
-            "instead, write a pool with `type: amlcompute` (examples/pools)"
-        }
-        _ => "supported kinds: `job.command`, `compute.amlcompute`",
-    }
-}
-
 /// Keys that components have and jobs do not.
 const COMPONENT_KEYS: [&str; 3] = ["version", "is_deterministic", "additional_includes"];
 

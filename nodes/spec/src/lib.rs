@@ -34,6 +34,7 @@ mod nearest;
 mod outside;
 mod plan;
 mod pool;
+mod python_float;
 mod rest;
 mod secret;
 mod size;

@@ -22,8 +22,8 @@ pub(crate) mod sharing;
 pub use identity::{PoolIdentity, PoolIdentityKind, UserAssignedIdentity};
 #[cfg(test)]
 pub(crate) use identity::{SCHEMA as IDENTITY, USER_ASSIGNED};
-use machines::PoolProvider;
 pub use machines::{MachineNodeSize, MachinePool};
+use sharing::PoolProvider;
 use sharing::PoolSharing;
 pub use sharing::{POOL_SETTINGS, pool_setting_like};
 

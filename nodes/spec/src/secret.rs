@@ -7,8 +7,6 @@ use std::ops::Range;
 use crate::CondaFile;
 use crate::EnvironmentRef;
 use crate::credentials::{credentials, replace, texts_mut};
-use crate::job::CommandJob;
-use crate::literal::Literal;
 
 /// A reference, by its position in the text.
 struct SecretReference<'a> {
@@ -38,7 +36,7 @@ pub(crate) fn misspelt(text: &str) -> Option<&str> {
     let usable = |name: &str| {
         name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(plain) && name.len() <= 255
     };
-    references(text).map(|reference| reference.name).find(|name| !usable(name))
+    names(text).find(|name| !usable(name))
 }
 
 /// A text refers to a secret that has no value.
@@ -46,6 +44,11 @@ pub(crate) fn misspelt(text: &str) -> Option<&str> {
 #[error("the secret {name} has no value")]
 pub struct MissingSecret {
     pub name: String,
+}
+
+/// The names of the secrets that a text refers to.
+pub(crate) fn names(text: &str) -> impl Iterator<Item = &str> {
+    references(text).map(|reference| reference.name)
 }
 
 /// Replaces references to secrets by their values.
@@ -104,20 +107,10 @@ impl EnvironmentRef {
     }
 }
 
-impl CommandJob {
-    /// The names of the secrets that the environment variables refer to, each once.
-    pub fn secrets(&self) -> BTreeSet<String> {
-        let texts = self.environment_variables.values().filter_map(|value| match value {
-            Literal::Text(text) => Some(text),
-            Literal::Bool(_) | Literal::Int(_) | Literal::Float(_) => None,
-        });
-        texts.flat_map(|text| references(text)).map(|reference| reference.name.to_owned()).collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::CommandJob;
 
     #[test]
     fn references_to_secrets_are_filled_in_and_other_expressions_stay() {

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Digest;
 use crate::enter::EnterOrder;
+pub use crate::payload::{BlobData, OverLimit};
 
 /// The most bytes in one piece, and in all blobs of one `PutSmall` together.
 pub const MAX_DATA: usize = 256 << 10;
@@ -164,27 +165,6 @@ impl From<BulkRefusal> for String {
             BulkRefusal::DiskFull(text) if !text.contains(DISK_FULL) => format!("{DISK_FULL}: {text}"),
             BulkRefusal::DiskFull(text) | BulkRefusal::Other(text) => text,
         }
-    }
-}
-
-/// A piece of a blob or of a log, or a whole small blob.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct BlobData(#[serde(with = "serde_bytes")] pub Vec<u8>);
-
-/// A message is larger than allowed. It is refused before any of it is processed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{found} {what} in one message; at most {limit} are allowed")]
-pub struct OverLimit {
-    /// The items that are too many.
-    pub what: &'static str,
-    pub found: usize,
-    pub limit: usize,
-}
-
-impl OverLimit {
-    pub(crate) fn check(what: &'static str, found: usize, limit: usize) -> Result<(), Self> {
-        if found > limit { Err(Self { what, found, limit }) } else { Ok(()) }
     }
 }
 

@@ -9,7 +9,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bulk::{BlobData, OverLimit};
+use crate::payload::{BlobData, OverLimit};
 
 /// The most bytes of input that were sent and not taken yet.
 pub const INPUT_WINDOW: usize = 1 << 20;

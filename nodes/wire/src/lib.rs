@@ -17,6 +17,7 @@ pub mod enter;
 pub mod history;
 pub mod log_copy;
 pub mod node;
+mod payload;
 pub mod peer;
 
 pub use digest::{Digest, DigestWriter, NotADigest};

@@ -26,7 +26,7 @@ pub enum ToNode {
         /// A line for the shell.
         command: String,
     },
-    /// The cluster's authority was renewed: get new certificates. Only machines that joined get this.
+    /// The cluster's CA was renewed: get new certificates. Only machines that joined get this.
     RenewCertificates,
 }
 

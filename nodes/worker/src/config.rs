@@ -34,7 +34,7 @@ pub struct WorkerConfig {
     pub controller_file: PathBuf,
     /// The node's certificate and key, in one PEM file that only its owner may read.
     pub identity: PathBuf,
-    /// The certificate of the cluster's authority, in PEM.
+    /// The certificate of the cluster's CA, in PEM.
     pub ca: PathBuf,
     /// The machine joined the cluster by itself. It is then told from copies of it, and its health is checked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

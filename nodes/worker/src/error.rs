@@ -28,7 +28,7 @@ pub enum WorkerError {
     /// Another worker uses the folder, or the folder cannot be locked.
     #[error("cannot use the worker's folder: {0}")]
     Folder(#[from] StoreError),
-    /// The certificate of the node or of the cluster's authority cannot be used.
+    /// The certificate of the node or of the cluster's CA cannot be used.
     #[error("cannot use the worker's certificates: {0}")]
     Tls(#[from] TlsError),
     /// No socket for connections to controllers can be opened.

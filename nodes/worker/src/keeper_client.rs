@@ -101,7 +101,7 @@ pub struct KeeperHandle {
     /// The limits that the keeper can enforce.
     pub confinement: Confinement,
     orders: KeeperSender,
-    news: mpsc::Receiver<FromKeeper>,
+    messages: mpsc::Receiver<FromKeeper>,
 }
 
 /// The sending half of a [`KeeperHandle`], which can be cloned.
@@ -196,10 +196,10 @@ impl KeeperHandle {
             return Err(KeeperClientError::Version { pid, theirs: version });
         }
         let (orders, ordered) = mpsc::channel(QUEUE);
-        let (tell, news) = mpsc::channel(QUEUE);
+        let (tell, messages) = mpsc::channel(QUEUE);
         tokio::spawn(write(writing, ordered));
         tokio::spawn(read(reading, decoder, tell));
-        Ok(Self { pid, version, has_our_user, confinement, orders: KeeperSender(orders), news })
+        Ok(Self { pid, version, has_our_user, confinement, orders: KeeperSender(orders), messages })
     }
 
     /// Sends an order. Waits while the queue is full.
@@ -214,12 +214,12 @@ impl KeeperHandle {
 
     /// The next message from the keeper; `None` when the connection has ended. Safe to cancel.
     pub async fn next(&mut self) -> Option<FromKeeper> {
-        self.news.recv().await
+        self.messages.recv().await
     }
 
     /// Splits the connection into its two halves, for separate tasks.
     pub fn split(self) -> (KeeperSender, mpsc::Receiver<FromKeeper>) {
-        (self.orders, self.news)
+        (self.orders, self.messages)
     }
 }
 

@@ -42,6 +42,7 @@ mod run;
 mod setup;
 mod threads;
 
+pub use actors::{ExitReason, RenewCertificates};
 pub use config::{Capacity, MachineGpus, MappedEnvironment, PreparationSettings, WorkerConfig};
 pub use contract::progress;
 pub use environments::HOST_PROGRAMS;
@@ -51,4 +52,4 @@ pub use link::own_address;
 pub use machine::Machine;
 pub use reach::unreachable_controllers;
 pub use remove::remove_node;
-pub use run::{ExitReason, RenewCertificates, run, run_joined};
+pub use run::{run, run_joined};

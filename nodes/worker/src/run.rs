@@ -26,7 +26,10 @@ use tokio::{
 
 use crate::{
     WorkerConfig, WorkerError,
-    actors::{AgentActor, AgentParts, ControllerLinksActor, DialSettings, KeeperLocation, Terminate},
+    actors::{
+        AgentActor, AgentParts, ControllerLinksActor, DialSettings, ExitReason, KeeperLocation,
+        RenewCertificates, Terminate,
+    },
     attempts::{Attempts, Settings},
     clock::AgentClock,
     environments::NodeEnvironments,
@@ -50,17 +53,6 @@ const LEASE: Duration = Duration::from_secs(3);
 /// Disk space that the cache leaves free, beyond what a run needs to start.
 const CACHE_LEAVES_BYTES: u64 = 32 << 20;
 
-/// Why a worker has ended without an error.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ExitReason {
-    /// A controller has released the node: all runs were stopped, and all files deleted.
-    Left,
-    /// There was no leader for a long time, and no live run. Results that are not acknowledged are still in the folder.
-    NoController,
-    /// SIGTERM or SIGINT: only this process ends, and the runs go on.
-    Terminated,
-}
-
 /// Runs a worker's agent until its node leaves the cluster, or a signal ends it. Blocks; never call it inside an
 /// asynchronous runtime. A later call on the same folder takes over what the earlier one left.
 ///
@@ -71,10 +63,7 @@ pub fn run(config: WorkerConfig) -> Result<ExitReason, WorkerError> {
     run_joined(config, Arc::new(|| {}))
 }
 
-/// Gets new certificates for all nodes of a machine. It must not block.
-pub type RenewCertificates = Arc<dyn Fn() + Send + Sync>;
-
-/// As [`run`], for a node of a machine that has joined: `renew` is called when the cluster's authority was renewed.
+/// As [`run`], for a node of a machine that has joined: `renew` is called when the cluster's CA was renewed.
 ///
 /// # Errors
 ///

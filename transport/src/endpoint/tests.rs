@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use super::*;
-use crate::{error::FrameError, hello::MAX_HELLO_BYTES, tls::ClusterCa};
+use crate::{config::MAX_HELLO_BYTES, error::FrameError, tls::ClusterCa};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

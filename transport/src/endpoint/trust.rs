@@ -1,4 +1,4 @@
-//! The authorities that an endpoint trusts now, and the links that depend on them.
+//! The CAs that an endpoint trusts now, and the links that depend on them.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -83,13 +83,13 @@ impl FromStr for PeerId {
     }
 }
 
-/// The URI in the certificate of a cluster's authority.
-pub(super) fn authority_uri(cluster: &str) -> String {
+/// The URI in the certificate of a cluster's CA.
+pub(super) fn ca_uri(cluster: &str) -> String {
     format!("{SCHEME}{cluster}")
 }
 
-/// The cluster that an authority's URI names, if it is valid.
-pub(super) fn authority_cluster(uri: &str) -> Option<&str> {
+/// The cluster that a CA's URI names, if it is valid.
+pub(super) fn ca_cluster(uri: &str) -> Option<&str> {
     uri.strip_prefix(SCHEME).filter(|cluster| check_name(cluster).is_ok())
 }
 
@@ -100,7 +100,7 @@ pub(super) fn web_uri(cluster: &str) -> String {
 }
 
 pub(super) fn is_web_uri(uri: &str) -> bool {
-    uri.strip_suffix("/web").and_then(authority_cluster).is_some()
+    uri.strip_suffix("/web").and_then(ca_cluster).is_some()
 }
 
 pub(super) fn check_name(name: &str) -> Result<(), TlsError> {
@@ -132,8 +132,8 @@ mod tests {
         {
             assert!(uri.parse::<PeerId>().is_err(), "{uri}");
         }
-        assert_eq!(authority_cluster("tidegate://c1"), Some("c1"));
-        assert_eq!(authority_cluster("tidegate://c1/worker/a"), None);
+        assert_eq!(ca_cluster("tidegate://c1"), Some("c1"));
+        assert_eq!(ca_cluster("tidegate://c1/worker/a"), None);
         assert!(is_web_uri(&web_uri("c1")) && web_uri("c1").parse::<PeerId>().is_err());
         assert!(!is_web_uri("tidegate://c1/worker/web") && !is_web_uri("tidegate://c1"));
     }

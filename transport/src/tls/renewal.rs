@@ -1,20 +1,20 @@
-//! Replaces the authority of a cluster by one with a new key, while the cluster runs.
+//! Replaces the CA of a cluster by one with a new key, while the cluster runs.
 //!
-//! The former authority signs a second certificate over the new key: the proof. It goes with every certificate that the new
-//! authority issues until the renewal has ended, so those who know only the former authority accept them.
+//! The former CA signs a second certificate over the new key: the proof. It goes with every certificate that the new
+//! CA issues until the renewal has ended, so those who know only the former CA accept them.
 
 use rcgen::KeyPair;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 
 use super::{
     CaCert, ClusterCa,
-    authority::{authority_params, certificate_texts},
+    ca::{ca_params, certificate_texts},
 };
 use crate::error::{SealError, TlsError};
 
 const SEALED: &[u8] = b"successor of the authority";
 
-/// The authority that was renewed.
+/// The CA that was renewed.
 #[derive(Clone)]
 pub(super) struct Former {
     cert: CaCert,
@@ -32,14 +32,14 @@ impl Former {
 }
 
 impl ClusterCa {
-    /// Makes the authority that replaces this one, with a new key.
+    /// Makes the CA that replaces this one, with a new key.
     ///
     /// # Errors
     ///
     /// The system provides no random numbers.
     pub fn successor(&self) -> Result<Self, TlsError> {
         let key = KeyPair::generate()?;
-        let mut params = authority_params(self.cert.cluster())?;
+        let mut params = ca_params(self.cert.cluster())?;
         let cert = CaCert::from_pem(&params.self_signed(&key)?.pem())?;
         // Both certificates over the new key have the same name, so that either is found as the issuer of another one.
         params.use_authority_key_identifier_extension = true;
@@ -47,12 +47,12 @@ impl ClusterCa {
         Ok(Self { cert, key, former: Some(Former { cert: self.cert.clone(), proof }) })
     }
 
-    /// The authority that this one replaces, until the renewal has ended.
+    /// The CA that this one replaces, until the renewal has ended.
     pub fn former(&self) -> Option<&CaCert> {
         self.former.as_ref().map(|former| &former.cert)
     }
 
-    /// This authority alone, as after the end of the renewal.
+    /// This CA alone, as after the end of the renewal.
     ///
     /// # Errors
     ///
@@ -61,18 +61,18 @@ impl ClusterCa {
         Ok(Self { cert: self.cert.clone(), key: KeyPair::from_pem(&self.key_pem())?, former: None })
     }
 
-    /// The authorities whose certificates are accepted, this one first.
+    /// The CAs whose certificates are accepted, this one first.
     pub fn trusted(&self) -> Vec<CaCert> {
         [Some(&self.cert), self.former()].into_iter().flatten().cloned().collect()
     }
 
-    /// The authority's certificate in PEM format, followed by the proof and the former authority until the renewal has ended.
+    /// The CA's certificate in PEM format, followed by the proof and the former CA until the renewal has ended.
     pub fn certificates(&self) -> String {
         let former = self.former.as_ref().map(|former| format!("{}{}", former.proof, former.cert.pem()));
         format!("{}{}", self.cert.pem(), former.unwrap_or_default())
     }
 
-    /// Encrypts the authority that replaces this one, for all who have this one's key.
+    /// Encrypts the CA that replaces this one, for all who have this one's key.
     ///
     /// # Errors
     ///
@@ -93,7 +93,7 @@ impl ClusterCa {
         Self::from_pem(&text, &text)
     }
 
-    /// What an HTTPS server sends after its own certificate. The authority itself comes last. While it is renewed, the former
+    /// What an HTTPS server sends after its own certificate. The CA itself comes last. While it is renewed, the former
     /// one is there too, for clients that know nothing but its fingerprint.
     pub(super) fn presented(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let mut chain = Vec::new();
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crash_between_the_two_files_leaves_the_new_authority() {
+    fn a_crash_between_the_two_files_leaves_the_new_ca() {
         let dir = tempfile::tempdir().unwrap();
         let copy = dir.path().join("ca.pem");
         let old = ClusterCa::create("sea").unwrap();

@@ -51,7 +51,7 @@ impl MachineKey {
         private_file::write(path, &self.0.serialize_pem(), 0o600)
     }
 
-    /// A request for a certificate, in PEM format. `name` is for people who read the request: the authority chooses the name
+    /// A request for a certificate, in PEM format. `name` is for people who read the request: the CA chooses the name
     /// in the certificate.
     ///
     /// # Errors
@@ -80,7 +80,7 @@ impl MachineKey {
     }
 }
 
-/// A certificate that the authority made for a request.
+/// A certificate that the CA made for a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedCertificate {
     /// The certificate in PEM format.
@@ -149,7 +149,7 @@ mod tests {
     const DAY: Duration = Duration::from_secs(86_400);
 
     #[test]
-    fn the_authority_names_the_machine_and_the_key_stays_there() {
+    fn the_ca_names_the_machine_and_the_key_stays_there() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("machine.key");
         MachineKey::generate().unwrap().save(&path).unwrap();

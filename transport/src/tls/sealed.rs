@@ -1,5 +1,5 @@
 //! Encrypts secrets for storage. The key of all secrets is itself stored, encrypted for those who have the key of the
-//! cluster's authority.
+//! cluster's CA.
 
 use std::fmt;
 
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_clusters_authority_can_read_a_wrapped_key() {
+    fn only_the_clusters_ca_can_read_a_wrapped_key() {
         let (ca, other) = (ClusterCa::create("sea").unwrap(), ClusterCa::create("sea").unwrap());
         let key = SealingKey::generate().unwrap();
         let wrapped = ca.wrap_key(&key).unwrap();

@@ -1,4 +1,4 @@
-//! Checks certificates in TLS handshakes: signed by the cluster's authority, valid now, and for an expected role of the
+//! Checks certificates in TLS handshakes: signed by the cluster's CA, valid now, and for an expected role of the
 //! same cluster. Both sides make the same checks.
 
 use std::{fmt, sync::Arc};
@@ -35,7 +35,7 @@ pub(crate) struct TlsConfigs {
 }
 
 impl TlsConfigs {
-    /// Configurations that present `identity` and trust only these authorities of its cluster. As a server they accept the
+    /// Configurations that present `identity` and trust only these CAs of its cluster. As a server they accept the
     /// roles in `accept`.
     pub(crate) fn new(
         identity: &Identity,
@@ -80,22 +80,22 @@ impl TlsConfigs {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VerifiedPeer {
     pub(crate) id: PeerId,
-    /// The authority that vouches for it.
+    /// The CA that vouches for it.
     pub(crate) authority: Fingerprint,
 }
 
-/// Identifies the peer of a completed handshake, and the first of the trusted authorities that vouches for it. `chain` must
+/// Identifies the peer of a completed handshake, and the first of the trusted CAs that vouches for it. `chain` must
 /// come from that handshake.
 pub(crate) fn identify(chain: &[CertificateDer<'_>], trusted: &[CaCert]) -> Result<VerifiedPeer, TlsError> {
     let unusable = |reason: &str| TlsError::Certificate { reason: reason.to_owned() };
     let (leaf, rest) = chain.split_first().ok_or_else(|| unusable("the peer sent no certificate"))?;
     let authority = trusted.iter().find(|authority| is_issued_by(leaf, rest, authority.der()));
-    // The trusted authorities can have changed during the handshake.
+    // The trusted CAs can have changed during the handshake.
     let authority = authority.ok_or_else(|| unusable("its authority is not trusted any more"))?;
     Ok(VerifiedPeer { id: peer_id(leaf)?, authority: authority.fingerprint() })
 }
 
-/// Whether an authority vouches for a certificate that is valid now, directly or by the certificates that came with it.
+/// Whether a CA vouches for a certificate that is valid now, directly or by the certificates that came with it.
 pub(super) fn is_issued_by(
     cert: &CertificateDer<'_>,
     chain: &[CertificateDer<'_>],
@@ -149,7 +149,7 @@ fn server(
     Ok(config)
 }
 
-/// What a certificate must state, besides being valid and signed by the authority.
+/// What a certificate must state, besides being valid and signed by the CA.
 #[derive(Debug)]
 struct ExpectedPeer {
     cluster: String,

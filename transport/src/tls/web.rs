@@ -1,6 +1,6 @@
-//! Certificates for HTTPS. The cluster's authority issues them, or the operator has files from another authority.
+//! Certificates for HTTPS. The cluster's CA issues them, or the operator has files from another CA.
 //!
-//! Tidegate's own clients know the cluster's authority, and accept its servers at any address. Other clients, such as
+//! Tidegate's own clients know the cluster's CA, and accept its servers at any address. Other clients, such as
 //! browsers, compare the address with the names in the certificate.
 
 mod acceptor;
@@ -27,7 +27,7 @@ use rustls::{
 
 use super::{
     ClusterCa, Validity,
-    authority::params,
+    ca::params,
     name::{check_name, web_uri},
     private_file,
 };
@@ -36,14 +36,14 @@ use crate::error::TlsError;
 /// Renewed certificates replace each other while the server runs, so a short validity costs nothing.
 const VALID: Duration = Duration::from_secs(90 * 86_400);
 const HTTP: &[u8] = b"http/1.1";
-/// Clients that trust the cluster's authority name this protocol beside HTTP. They get the cluster's certificate even
+/// Clients that trust the cluster's CA name this protocol beside HTTP. They get the cluster's certificate even
 /// if the operator has configured another one for browsers.
 const CLUSTER: &[u8] = b"tidegate-web";
 
 /// A certificate for HTTPS with its chain and key.
 pub struct WebIdentity {
     key: Arc<CertifiedKey>,
-    /// Known only of certificates that this cluster's authority has issued.
+    /// Known only of certificates that this cluster's CA has issued.
     issued: Option<Validity>,
 }
 
@@ -55,7 +55,7 @@ impl fmt::Debug for WebIdentity {
 
 impl ClusterCa {
     /// Issues a server certificate for these host names and IP addresses, with a new key, valid for 90 days. The
-    /// authority's certificate is part of the chain, so that a client can check it by its fingerprint.
+    /// CA's certificate is part of the chain, so that a client can check it by its fingerprint.
     ///
     /// # Errors
     ///

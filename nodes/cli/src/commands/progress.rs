@@ -2,6 +2,7 @@
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
+use anyhow::Context;
 use clap::Args;
 use std::path::{Path, PathBuf};
 use tidegate_api::ProgressView;

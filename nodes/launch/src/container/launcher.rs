@@ -2,7 +2,7 @@
 
 use std::{fs::File, io, os::unix::process::CommandExt, path::Path, process::Command};
 
-use rustix::process::{geteuid, parent_process_death_signal, set_parent_process_death_signal};
+use rustix::process::{parent_process_death_signal, set_parent_process_death_signal};
 
 use super::{
     etc::{EtcFiles, make_temporary_folders},
@@ -96,9 +96,4 @@ fn host_parts(plan: &ContainerPlan) -> io::Result<Vec<HostPart>> {
     parts.extend(own_program::parts()?);
     parts.extend(gpu_driver::parts(&plan.root)?);
     Ok(parts)
-}
-
-/// Whether this process may make mounts without a user namespace.
-pub(super) fn is_root() -> bool {
-    geteuid().is_root()
 }

@@ -19,7 +19,6 @@ use rustix::{
 
 use super::{
     host_part::{attach_mount, change_mount, open_mount},
-    launcher::is_root,
     plan::ContainerPlan,
     swapped_ids,
 };
@@ -149,4 +148,9 @@ pub(super) fn limit_shared_memory(bytes: u64) -> io::Result<()> {
     let options = CString::new(format!("mode=1777,size={bytes}"))?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
     Ok(mount("shm", "/dev/shm", "tmpfs", flags, options.as_c_str())?)
+}
+
+/// Whether this process may make mounts without a user namespace.
+fn is_root() -> bool {
+    geteuid().is_root()
 }

@@ -4,6 +4,7 @@
 //! Its encryption protects nothing: the way is authenticated and encrypted already. It is here because clients speak no other
 //! language. So the server has one method for each purpose, a new key each time, and lets everybody in.
 
+mod channel_ends;
 mod channels;
 mod command;
 mod exchange;

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tidegate_transport::{error::SealError, tls::SealingKey};
+use tidegate_transport::tls::SealingKey;
 use tokio::{sync::mpsc, task::JoinHandle, time};
 
 use super::{
@@ -10,14 +10,10 @@ use super::{
     member,
     message::{FromHub, ToHub},
     plan::RanksPlan,
+    rendezvous::{InstanceEnd, MeetError},
     server,
 };
 
-/// How far below the port of rank 0 the hub listens. So the hub's port also reserves the other one: no two gangs whose rank 0
-/// is on one host have the same.
-pub(super) const HUB_PORT_BELOW: u16 = 10_000;
-/// How long instances that may start alone wait for the others.
-pub(super) const ALONE_AFTER: Duration = Duration::from_secs(30);
 /// How long the last messages may take.
 const CLOSE: Duration = Duration::from_secs(5);
 
@@ -27,26 +23,6 @@ pub(super) struct InstanceLink {
     to_hub: mpsc::UnboundedSender<ToHub>,
     from_hub: mpsc::UnboundedReceiver<FromHub>,
     link: JoinHandle<()>,
-}
-
-/// The other end of a [`InstanceLink`].
-#[derive(Debug)]
-pub(super) struct InstanceEnd {
-    pub(super) heard: mpsc::UnboundedReceiver<ToHub>,
-    pub(super) tell: mpsc::UnboundedSender<FromHub>,
-}
-
-/// Why the instances cannot meet. The run starts again, if possible elsewhere.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum MeetError {
-    #[error("port {port} of {address} is in use by another program: {error}")]
-    Port { address: String, port: u16, error: std::io::Error },
-    #[error("the key of the run cannot be read: {0}")]
-    Key(#[from] SealError),
-    #[error(
-        "the controllers are of an earlier release, which cannot connect the instances of a run: upgrade them"
-    )]
-    NoKey,
 }
 
 impl InstanceLink {

@@ -12,9 +12,10 @@ use tokio::{
 
 use super::{
     cause::{FirstFailure, RankEnd},
-    gang::{HUB_PORT_BELOW, InstanceLink},
+    gang::InstanceLink,
     message::FromHub,
     plan::{RanksFiles, RanksPlan, RanksReport},
+    rendezvous::HUB_PORT_BELOW,
     server,
     work::InstanceWork,
 };

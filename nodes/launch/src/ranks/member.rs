@@ -11,9 +11,9 @@ use tokio::{
 use super::{
     cause::FirstFailure,
     channel::{self, SealedReceiver, SealedSender, Side},
-    gang::{ALONE_AFTER, HUB_PORT_BELOW, InstanceEnd},
     message::{FromHub, ToHub},
     plan::RanksPlan,
+    rendezvous::{ALONE_AFTER, HUB_PORT_BELOW, InstanceEnd},
     server,
 };
 
@@ -68,8 +68,7 @@ async fn dial(plan: &RanksPlan, key: Arc<SealingKey>, host: &str) -> Result<HubL
         let since = if is_there { None } else { Some(unreachable_since.unwrap_or_else(Instant::now)) };
         unreachable_since = since;
         if since.is_some_and(|since| since.elapsed() > UNREACHABLE) {
-            let (from, to) = (plan.own_address().to_owned(), address.to_owned());
-            return Err(HubUnreachable { instance: plan.instance, from, to, port, error });
+            return Err(unreachable(plan, port, error));
         }
         if !reported && began.elapsed() > REPORT {
             reported = true;
@@ -93,6 +92,11 @@ struct HubUnreachable {
     error: io::Error,
 }
 
+fn unreachable(plan: &RanksPlan, port: u16, error: io::Error) -> HubUnreachable {
+    let (from, to) = (plan.own_address().to_owned(), plan.first_address().to_owned());
+    HubUnreachable { instance: plan.instance, from, to, port, error }
+}
+
 async fn greet(plan: &RanksPlan, key: Arc<SealingKey>, host: &str, port: u16) -> io::Result<HubLink> {
     let stream = TcpStream::connect(server::resolve(plan.first_address(), port).await?).await?;
     server::keep_alive(&stream)?;
@@ -110,7 +114,7 @@ async fn try_port(plan: &RanksPlan) -> Option<String> {
         Ok(_) => None,
         // The first instance closes such connections at once, perhaps before this one has noticed that it was open.
         Err(error) if error.kind() == io::ErrorKind::ConnectionReset => None,
-        Err(error) => Some(unreachable(plan, plan.port, &error)),
+        Err(error) => Some(unreachable(plan, plan.port, error).to_string()),
     }
 }
 

@@ -17,6 +17,8 @@ use tokio::process::Command;
 
 use super::{host_name, interface, plan::RanksPlan};
 
+/// Open MPI's parameter that selects the components for collective operations.
+const COLLECTIVES: &str = "OMPI_MCA_coll";
 /// The script in the attempt's folder that `mpirun` starts in place of `ssh`.
 const AGENT: &str = "mpi-agent";
 
@@ -75,8 +77,8 @@ impl MpiInstance {
         command.args(["sh", "-c", &format!("exec \"${TIDEGATE_RANKS_LAUNCHER}\" ranks rank")]);
         // If a daemon cannot get a host name of its own, these collectives of Open MPI 5 hang.
         let shares_hosts = plan.addresses.iter().collect::<BTreeSet<_>>().len() < plan.addresses.len();
-        if shares_hosts && env::var_os("OMPI_MCA_coll").is_none() {
-            command.env("OMPI_MCA_coll", "^han");
+        if shares_hosts && env::var_os(COLLECTIVES).is_none() {
+            command.env(COLLECTIVES, "^han");
         }
         self.complete(&mut command);
         Ok(command)

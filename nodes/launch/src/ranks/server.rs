@@ -13,10 +13,10 @@ use tokio::{
 
 use super::{
     channel::{self, SealedReceiver, SealedSender, Side},
-    gang::{ALONE_AFTER, HUB_PORT_BELOW, InstanceEnd, MeetError},
     hub::Hub,
     message::{FromHub, ToHub},
     plan::RanksPlan,
+    rendezvous::{ALONE_AFTER, HUB_PORT_BELOW, InstanceEnd, MeetError},
 };
 
 /// How long a new connection may take to prove that it has the key.

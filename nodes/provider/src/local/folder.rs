@@ -197,6 +197,8 @@ fn make_accessible(folder: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
     use super::*;
 
     fn folder() -> (tempfile::TempDir, LocalNodeFolder) {

@@ -11,17 +11,6 @@ use super::POOL_SETTINGS;
 /// Keys of `tidegate` that only a pool of machines has.
 const MACHINE_SETTINGS: [&str; 6] = ["cpus", "memory", "gpus", "setup", "conda", "containers"];
 
-/// What makes the nodes of a pool.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum PoolProvider {
-    #[default]
-    Local,
-    Static,
-}
-
-pub(super) const PROVIDERS: [(&str, PoolProvider); 2] =
-    [("local", PoolProvider::Local), ("static", PoolProvider::Static)];
-
 /// The settings that only a pool of machines has.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MachinePool {

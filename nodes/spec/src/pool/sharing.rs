@@ -8,8 +8,6 @@ use crate::error::SpecError;
 use crate::fields::Field;
 use crate::nearest::nearest;
 
-use super::machines::{PROVIDERS, PoolProvider};
-
 /// The keys of a pool's `tidegate` map that are not provider settings.
 pub const POOL_SETTINGS: [&str; 8] =
     ["provider", "team", "order", "backfill", "preemption", "min_run_time", "headroom", "fallbacks"];
@@ -64,3 +62,14 @@ fn pools(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
     };
     field.list()?.iter().map(name).collect()
 }
+
+/// What makes the nodes of a pool.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum PoolProvider {
+    #[default]
+    Local,
+    Static,
+}
+
+const PROVIDERS: [(&str, PoolProvider); 2] =
+    [("local", PoolProvider::Local), ("static", PoolProvider::Static)];

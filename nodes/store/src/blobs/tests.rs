@@ -398,11 +398,3 @@ fn the_last_handle_may_be_dropped_on_the_writers_thread() {
         thread::yield_now();
     }
 }
-
-#[test]
-fn the_text_of_a_full_disk_error_is_recognized() {
-    use tidegate_wire::bulk::lacks_room;
-    let full = StoreError::DiskFull { folder: "/blobs".into(), free: 7, keep_free: 9, more: 0 };
-    assert!(lacks_room(&full.to_string()));
-    assert!(!lacks_room(&StoreError::TooLarge { limit: 7 }.to_string()));
-}

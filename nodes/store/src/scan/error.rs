@@ -4,7 +4,6 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::walk::FoundFile;
 use crate::{StoreError, TreeError};
 
 /// Why a folder could not be scanned or stored.
@@ -89,28 +88,4 @@ impl ScanError {
         let path = if path.is_empty() { folder.to_owned() } else { folder.join(path) };
         Self::Io { doing, path, source: source.into() }
     }
-}
-
-/// Checks the total size of all files. The error lists the largest ones.
-pub(super) fn check_size(
-    folder: &Path,
-    files: &[FoundFile],
-    limit: u64,
-    ignore_file: Option<&'static str>,
-) -> Result<(), ScanError> {
-    let bytes = files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.size));
-    if bytes <= limit {
-        return Ok(());
-    }
-    let mut largest: Vec<&FoundFile> = files.iter().collect();
-    largest.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.path.cmp(&b.path)));
-    largest.truncate(5);
-    Err(ScanError::TooLarge {
-        folder: folder.to_owned(),
-        bytes,
-        files: files.len(),
-        limit,
-        largest: LargestFiles(largest.into_iter().map(|file| (file.path.clone(), file.size)).collect()),
-        ignore_file,
-    })
 }

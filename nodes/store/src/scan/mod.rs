@@ -105,7 +105,7 @@ pub fn scan_folder(folder: &Path, options: &ScanOptions) -> Result<ScannedFolder
         }
     };
     let followed = found.files.iter().filter(|file| file.followed).map(|file| file.path.clone()).collect();
-    error::check_size(folder, &found.files, options.max_bytes, ignored.file())?;
+    walk::check_size(folder, &found.files, options.max_bytes, ignored.file())?;
     let contents = content::read(&root, folder, &found.files, options.max_bytes)?;
     let mut entries = found.others;
     entries.extend(found.files.into_iter().zip(contents).map(|(file, (digest, size))| TreeEntry {

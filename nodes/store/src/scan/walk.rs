@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, Dir, FileType, readlinkat, statat};
 
 use super::default_ignores::default_ignore;
+use super::error::LargestFiles;
 use super::ignore_file::{IgnoreFile, IgnoreVerdict, IgnoredPath};
 use super::{ScanError, UnsupportedFiles};
 use crate::beneath::open_folder;
@@ -218,4 +219,28 @@ impl Walk<'_> {
             }),
         }
     }
+}
+
+/// Checks the total size of all files. The error lists the largest ones.
+pub(super) fn check_size(
+    folder: &Path,
+    files: &[FoundFile],
+    limit: u64,
+    ignore_file: Option<&'static str>,
+) -> Result<(), ScanError> {
+    let bytes = files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.size));
+    if bytes <= limit {
+        return Ok(());
+    }
+    let mut largest: Vec<&FoundFile> = files.iter().collect();
+    largest.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.path.cmp(&b.path)));
+    largest.truncate(5);
+    Err(ScanError::TooLarge {
+        folder: folder.to_owned(),
+        bytes,
+        files: files.len(),
+        limit,
+        largest: LargestFiles(largest.into_iter().map(|file| (file.path.clone(), file.size)).collect()),
+        ignore_file,
+    })
 }

@@ -19,7 +19,7 @@ use super::{
     link::{ControllerLinksActor, Follow, ReportAddress, SendToLeader, StartDialing, UseControllers},
 };
 use crate::{
-    ExitReason, RenewCertificates, WorkerError,
+    WorkerError,
     attempts::{Action, Attempts, LinkId, Parcel, PreparationFailure, Prepared},
     clock::AgentClock,
     enter::{EnterRefusal, RunningCommand},
@@ -397,3 +397,17 @@ impl Handler<Terminate> for AgentActor {
         self.exit(Ok(ExitReason::Terminated));
     }
 }
+
+/// Why a worker has ended without an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ExitReason {
+    /// A controller has released the node: all runs were stopped, and all files deleted.
+    Left,
+    /// There was no leader for a long time, and no live run. Results that are not acknowledged are still in the folder.
+    NoController,
+    /// SIGTERM or SIGINT: only this process ends, and the runs go on.
+    Terminated,
+}
+
+/// Gets new certificates for all nodes of a machine. It must not block.
+pub type RenewCertificates = Arc<dyn Fn() + Send + Sync>;

@@ -73,15 +73,15 @@ async fn talk(handle: KeeperHandle, agent: &Addr<AgentActor>) {
     let confinement = sentence(&handle.confinement);
     let (pid, knows_users) = (handle.pid, handle.version >= START_AS && handle.has_our_user);
     let is_outdated = handle.version < VERSION || !handle.has_our_user;
-    let (orders, mut news) = handle.split();
-    let Some((list, rest)) = list(&orders, &mut news).await else { return };
+    let (orders, mut messages) = handle.split();
+    let Some((list, rest)) = list(&orders, &mut messages).await else { return };
     let (sender, waiting) = mpsc::unbounded_channel();
     actix::spawn(forward(orders, waiting, agent.clone(), knows_users));
     let orders = KeeperOrders { sender, pid, confinement, is_outdated };
     tell(agent, AgentEvent::KeeperUp { orders, list }).await;
     tell(agent, AgentEvent::KeeperMessages(rest)).await;
     let mut batch = Vec::new();
-    while news.recv_many(&mut batch, BATCH_MESSAGES).await > 0 {
+    while messages.recv_many(&mut batch, BATCH_MESSAGES).await > 0 {
         tell(agent, AgentEvent::KeeperMessages(std::mem::take(&mut batch))).await;
     }
 }
@@ -89,7 +89,7 @@ async fn talk(handle: KeeperHandle, agent: &Addr<AgentActor>) {
 /// All attempts that the keeper has, and the messages that arrived between them.
 async fn list(
     orders: &KeeperSender,
-    news: &mut mpsc::Receiver<FromKeeper>,
+    messages: &mut mpsc::Receiver<FromKeeper>,
 ) -> Option<(Vec<AttemptStatus>, Vec<FromKeeper>)> {
     if let Err(error) = orders.send(&ToKeeper::List).await {
         tracing::warn!(%error, "cannot ask the keeper for its attempts");
@@ -97,7 +97,7 @@ async fn list(
     }
     let (mut all, mut rest) = (Vec::new(), Vec::new());
     loop {
-        match news.recv().await? {
+        match messages.recv().await? {
             FromKeeper::Attempts { attempts, last } => {
                 all.extend(attempts);
                 if last {

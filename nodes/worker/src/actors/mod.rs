@@ -13,6 +13,7 @@ mod watch;
 mod work;
 
 pub(crate) use agent::{AgentActor, AgentParts, Terminate};
+pub use agent::{ExitReason, RenewCertificates};
 pub(crate) use keeper::KeeperLocation;
 pub(crate) use leave::wait_for_end;
 pub(crate) use link::{ControllerLinksActor, DialSettings};

@@ -10,7 +10,7 @@ use tidegate_scheduler::{
     time::{Millis, WallMicros},
 };
 
-use super::{AttemptRecord, LinkId};
+use super::LinkId;
 use crate::contract::Notice;
 
 /// What the driver must do.
@@ -116,4 +116,19 @@ pub(crate) struct Finish {
 pub(crate) struct Parcel {
     pub(crate) report: Box<Report>,
     pub(crate) blobs: Vec<serde_bytes::ByteBuf>,
+}
+
+/// What is written to disk before an attempt's command starts: all that a later agent needs to finish the attempt.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct AttemptRecord {
+    pub(crate) assignment: Assignment,
+    /// The outputs that the job names.
+    #[serde(default)]
+    pub(crate) outputs: Vec<String>,
+    /// The environment of the command, for display.
+    #[serde(default)]
+    pub(crate) environment: String,
+    /// Notes for the user about the preparation.
+    #[serde(default)]
+    pub(crate) notes: Vec<String>,
 }

@@ -37,10 +37,9 @@ mod stage;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use action::{Action, AttemptEnding, Finish, Parcel, PreparationFailure, Prepared};
+pub(crate) use action::{Action, AttemptEnding, AttemptRecord, Finish, Parcel, PreparationFailure, Prepared};
 pub(crate) use leader::LinkId;
 pub(crate) use recover::RecoveredAttempt;
-pub(crate) use stage::AttemptRecord;
 
 use leader::{AgentsLeader, LeaderClaim};
 use stage::{AgentAttempt, AttemptStage, ReportLocation, StopReason};

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use tidegate_scheduler::{
     ids::ContentId,
     message::{Assignment, End, Phase, Progress, StopCause},
@@ -10,23 +9,8 @@ use tidegate_scheduler::{
 };
 use tracing::Span;
 
-use super::{Parcel, ToKeeper};
+use super::{Parcel, ToKeeper, action::AttemptRecord};
 use crate::contract::NoticeReason;
-
-/// What is written to disk before an attempt's command starts: all that a later agent needs to finish the attempt.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct AttemptRecord {
-    pub(crate) assignment: Assignment,
-    /// The outputs that the job names.
-    #[serde(default)]
-    pub(crate) outputs: Vec<String>,
-    /// The environment of the command, for display.
-    #[serde(default)]
-    pub(crate) environment: String,
-    /// Notes for the user about the preparation.
-    #[serde(default)]
-    pub(crate) notes: Vec<String>,
-}
 
 #[derive(Debug)]
 pub(super) enum AttemptStage {

@@ -15,9 +15,9 @@ use tidegate_spec::ImageName;
 use super::{
     cannot_start,
     engine::{ImageEngine, ImageEngineError, ImageFacts},
-    fetch_failure,
     login::LoginFile,
     private::ImageLogins,
+    pull::pull,
     short_digest,
 };
 use crate::{
@@ -148,27 +148,6 @@ impl ImageFetch<'_> {
 /// The file with the fingerprint of the login with which a shared image was fetched.
 fn private_mark(shared: &Path) -> PathBuf {
     shared.with_extension("private")
-}
-
-/// Gets an image from its registry. `folder` is where the machine unpacks images.
-pub(super) async fn pull(
-    engine: &ImageEngine,
-    name: &ImageName,
-    login: Option<&LoginFile>,
-    log: &PreparationLog,
-    folder: &Path,
-) -> Result<(), End> {
-    log.line(&format!("fetching the image {name}"));
-    let pulled = engine.execute(&["pull", &name.to_string()], login, log).await;
-    pulled.map_err(|printed| {
-        cannot_start(fetch_failure::explain(
-            name,
-            &engine.name(),
-            &printed.to_string(),
-            login.is_some(),
-            folder,
-        ))
-    })
 }
 
 /// Waits until no other process of this machine fetches or builds the same image. The turn ends with the file.

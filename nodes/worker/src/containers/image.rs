@@ -1,15 +1,10 @@
 //! An image that is ready on this machine, and the variables that its commands get.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::PathBuf;
 
 use tidegate_launch::container::{PROGRAM_FOLDER, shell_in};
 use tidegate_os::{env_vars, unix_user::UnixAccount};
 use tidegate_scheduler::message::End;
-
-use crate::environments::ChosenEnvironment;
 
 /// The `PATH` of an image that sets none.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -50,10 +45,10 @@ impl PreparedImage {
     }
 
     /// The variables that take the place of the host's: those of the image, then those of a virtual or conda environment, then those
-    /// of the run's Unix user, if it has one.
+    /// of the run's Unix user, if it has one. `activate` gives those of the environment, for the `PATH` of the image.
     pub(crate) fn variables(
         &self,
-        chosen: &ChosenEnvironment,
+        activate: impl FnOnce(&str) -> Vec<(String, String)>,
         account: Option<&UnixAccount>,
     ) -> Vec<(String, String)> {
         let set = |name: &str, value: &str| (name.to_owned(), value.to_owned());
@@ -65,7 +60,7 @@ impl PreparedImage {
         }
         all.extend(self.variables.iter().cloned());
         let path = self.variables.iter().find(|(name, _)| name == env_vars::PATH);
-        all.extend(chosen.variables(path.map_or(DEFAULT_PATH, |(_, value)| value)));
+        all.extend(activate(path.map_or(DEFAULT_PATH, |(_, value)| value)));
         all.extend(account.into_iter().flat_map(UnixAccount::variables));
         all.extend(shell_in(&self.root).map(|shell| set(env_vars::SHELL, shell)));
         all
@@ -74,7 +69,10 @@ impl PreparedImage {
 
 #[cfg(test)]
 mod tests {
+    use std::{fs, path::Path};
+
     use super::*;
+    use crate::environments::ChosenEnvironment;
 
     fn image(root: &Path) -> PreparedImage {
         let variables = vec![("PATH".to_owned(), "/opt/bin:/bin".to_owned()), ("A".into(), "1".into())];
@@ -99,7 +97,7 @@ mod tests {
     fn an_environment_comes_before_the_image_on_its_path() {
         let mut chosen = ChosenEnvironment::default();
         chosen.venv = Some("/envs/e".into());
-        let all = image(Path::new("/none")).variables(&chosen, None);
+        let all = image(Path::new("/none")).variables(|path| chosen.variables(path), None);
         let last = |name: &str| all.iter().rfind(|(known, _)| known == name).map(|(_, value)| value.as_str());
         let expected = format!("/envs/e/bin:/opt/bin:/bin:{}", PROGRAM_FOLDER);
         assert_eq!((last("PATH"), last("A")), (Some(expected.as_str()), Some("1")));

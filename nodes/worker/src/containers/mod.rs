@@ -11,6 +11,7 @@ mod image;
 mod images;
 mod login;
 mod private;
+mod pull;
 
 pub(crate) use image::PreparedImage;
 pub(crate) use images::Images;

@@ -13,7 +13,7 @@ use std::{
 use tidegate_scheduler::message::End;
 use tidegate_spec::ImageName;
 
-use super::{cannot_start, engine::ImageEngine, fetch, login::LoginFile};
+use super::{cannot_start, engine::ImageEngine, login::LoginFile, pull::pull};
 use crate::environments::EnvironmentUser;
 
 /// The fingerprint of a workspace without a login.
@@ -62,7 +62,7 @@ impl ImageLogins {
             return Ok(());
         }
         let folder = self.file.parent().unwrap_or(&self.file);
-        fetch::pull(&engine()?, name, login.as_ref(), requester.log, folder).await?;
+        pull(&engine()?, name, login.as_ref(), requester.log, folder).await?;
         self.restrict(fingerprint)
     }
 

@@ -12,24 +12,23 @@ mod once;
 mod program_choice;
 mod programs;
 mod recipe;
+mod request;
 mod steps;
 mod variables;
 
 use std::{
     collections::BTreeMap,
-    io,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use tidegate_os::unix_user::UnixAccount;
 use tidegate_scheduler::message::End;
 use tidegate_spec::EnvironmentRef;
 use tokio::sync::OnceCell;
 
 use crate::{
     config::{MappedEnvironment, PreparationSettings, WorkerConfig},
-    containers::{Images, LoginSource},
+    containers::Images,
 };
 
 pub(crate) use chosen::ChosenEnvironment;
@@ -37,6 +36,7 @@ pub use chosen::HOST_PROGRAMS;
 pub(crate) use log::PreparationLog;
 pub(crate) use makers::make_private;
 pub(crate) use once::{MadeFolder, made_folders, make_once};
+pub(crate) use request::{BuildError, EnvironmentUser};
 
 use recipe::{Recipe, table_key};
 
@@ -56,16 +56,6 @@ pub(crate) struct NodeEnvironments {
     /// The version of CUDA that the node's driver offers, once that was asked.
     cuda: OnceCell<String>,
     pauses: Vec<Duration>,
-}
-
-/// The attempt and the user that need an environment.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct EnvironmentUser<'a> {
-    /// The log of the attempt that needs it.
-    pub(crate) log: &'a PreparationLog,
-    /// The Unix user of the run; `None`: that of the agent.
-    pub(crate) account: Option<&'a UnixAccount>,
-    pub(crate) logins: Option<LoginSource<'a>>,
 }
 
 impl NodeEnvironments {
@@ -169,17 +159,6 @@ fn existing(key: &str, venv: &Path) -> Result<ChosenEnvironment, End> {
             ),
         }),
     }
-}
-
-/// Why an environment could not be made.
-#[derive(Debug)]
-pub(crate) enum BuildError {
-    /// A program cannot be started.
-    NoProgram { program: PathBuf, error: io::Error },
-    /// A step of a program failed.
-    Refused { step: String, last_lines: String },
-    /// An operation on the node's folder failed.
-    Io { what: String, error: io::Error },
 }
 
 impl BuildError {

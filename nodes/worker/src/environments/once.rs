@@ -12,7 +12,6 @@ use std::{
 };
 
 use rustix::fs::{FlockOperation, flock};
-use tokio::task;
 
 use super::{BuildError, PreparationLog};
 use crate::threads::spawn_blocking;

@@ -1,16 +1,15 @@
 //! A log as it is stored: the whole file, or its start and its end if it grew past its limit.
 
 use std::{
-    fs::{File, OpenOptions},
-    io::{self, Cursor, Read, Seek, SeekFrom},
-    os::unix::fs::OpenOptionsExt,
+    fs::File,
+    io::{self, Read},
     path::Path,
 };
 
 use tidegate_store::{Digest, DigestWriter};
 use tidegate_wire::{artifacts::StoredLog, log_copy::hole_text};
 
-use crate::link::{ContentSource, FilePart, UploadContents};
+use crate::link::{ContentSource, FilePart, UploadContents, open_log, open_parts};
 
 /// Logs up to this size are read into memory at once.
 const SMALL_BYTES: u64 = 64 << 10;
@@ -30,7 +29,7 @@ pub(super) fn collect(
     let file = match path.symlink_metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Ok(found) if found.is_file() && found.len() == 0 => return Ok(None),
-        _ => open(path)?,
+        _ => open_log(path)?,
     };
     let metadata = file.metadata()?;
     if !metadata.is_file() {
@@ -104,35 +103,13 @@ pub(super) fn collect_ends(
     limit: u64,
     contents: &mut UploadContents,
 ) -> io::Result<Option<StoredLog>> {
-    let written = open(path)?.metadata()?.len();
+    let written = open_log(path)?.metadata()?.len();
     if written <= limit {
         return collect(path, None, limit, contents);
     }
     let (digest, kept, source) = stream(path, ends(written, limit))?;
     contents.add(digest, kept, source);
     Ok(Some(StoredLog { digest, kept, written }))
-}
-
-/// The parts of a file, one after the other.
-pub(crate) fn open_parts(path: &Path, parts: &[FilePart]) -> io::Result<Box<dyn Read + Send>> {
-    let mut all: Box<dyn Read + Send> = Box::new(io::empty());
-    for part in parts {
-        let next: Box<dyn Read + Send> = match part {
-            FilePart::Text(text) => Box::new(Cursor::new(text.clone().into_bytes())),
-            FilePart::Bytes { from, len } => {
-                let mut file = open(path)?;
-                file.seek(SeekFrom::Start(*from))?;
-                Box::new(file.take(*len))
-            }
-        };
-        all = Box::new(all.chain(next));
-    }
-    Ok(all)
-}
-
-/// Opens a log. Follows no link, and does not wait for a pipe, that a run put in its place.
-fn open(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)
 }
 
 #[cfg(test)]

@@ -6,10 +6,9 @@ mod logs;
 mod outputs;
 mod report;
 mod tree_collector;
+mod upload;
 
 pub(crate) use checkpoint::LastCheckpoint;
-pub(crate) use logs::open_parts;
 pub(crate) use outputs::collect_folder;
-pub(crate) use report::{
-    CollectedResults, Effort, FinishedReport, collect, make_report, store, without_results,
-};
+pub(crate) use report::{CollectedResults, Effort, FinishedReport, collect, make_report, without_results};
+pub(crate) use upload::store;

@@ -129,7 +129,7 @@ mod tests {
         let (mut contents, mut notes) = (UploadContents::default(), Vec::new());
         for _ in 0..2 {
             assert!(not_empty(&folder, &mut notes).is_empty());
-            assert_eq!(collect_default(&folder, &[], &mut contents, &mut notes), Ok(None));
+            assert_eq!(collect_default(&folder, &[], &mut contents, &mut notes).unwrap(), None);
         }
         assert!(contents.bytes() == 0 && notes.is_empty());
     }

@@ -1,19 +1,15 @@
 //! The report of an attempt: how it ended, and its results.
 
-use std::{
-    io,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+use std::{io, path::PathBuf};
 
 use tidegate_scheduler::message::{End, Report};
-use tidegate_wire::{artifacts::Artifacts, bulk::BulkRefusal, node::INLINE_BYTES};
+use tidegate_wire::{artifacts::Artifacts, node::INLINE_BYTES};
 
-use super::{LastCheckpoint, checkpoint, disk_filled, logs, outputs};
+use super::{LastCheckpoint, checkpoint, logs, outputs};
 use crate::{
     attempts::{Finish, Parcel},
     folder::{AttemptFolder, DiskSpace, StoredReport, WorkerFolder},
-    link::{LeaderClient, TransferError, UploadContents},
+    link::UploadContents,
 };
 
 /// Reports with more content than this are not kept in memory until they are acknowledged.
@@ -24,8 +20,6 @@ const LIGHT_BYTES: u64 = 64 << 10;
 const AFFECTED_BYTES: u64 = 64 << 10;
 /// A run that wrote less than this did not fill the disk: others did.
 const FILLED_BYTES: u64 = 32 << 20;
-/// How long the results of a run wait for controllers that have disk space.
-const SPACE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// The results of an attempt, collected but not stored.
 #[derive(Debug)]
@@ -39,7 +33,7 @@ pub(crate) struct CollectedResults {
     /// A log was too large for [`Effort::Light`].
     too_much: bool,
     /// The disk was full at the end of the attempt, and would not have been without its results.
-    has_filled_disk: bool,
+    pub(super) has_filled_disk: bool,
 }
 
 /// A report that can be sent.
@@ -168,7 +162,7 @@ impl CollectedResults {
     }
 
     /// Turns the end into a failure of the system, because the results cannot be stored.
-    fn fail(&mut self, reason: String) {
+    pub(super) fn fail(&mut self, reason: String) {
         let Artifacts { environment, confinement, .. } = std::mem::take(&mut self.artifacts);
         self.artifacts = Artifacts { environment, confinement, ..Artifacts::default() };
         self.contents = UploadContents::default();
@@ -190,43 +184,6 @@ pub(crate) fn without_results(finish: Box<Finish>, fault: &str) -> CollectedResu
     };
     found.fail(format!("cannot collect the results of the run: {fault}"));
     found
-}
-
-/// Stores contents that are too large to go with the report.
-pub(crate) async fn store(
-    mut found: CollectedResults,
-    node: &WorkerFolder,
-    remote: &LeaderClient,
-) -> CollectedResults {
-    match put_when_there_is_space(&found.contents, found.has_filled_disk, remote).await {
-        Ok(()) => found.contents = UploadContents::default(),
-        Err(TransferError::Refused(reason)) if found.has_filled_disk => {
-            let folder = node.attempt(found.finish.assignment.fence);
-            disk_filled::keep_ends_of_logs(&mut found, &folder, &reason.to_string());
-        }
-        Err(error) => found.fail(format!("cannot store the results of the run: {error}")),
-    }
-    found
-}
-
-/// If the disks of the controllers are full, the results wait for space: the run has done its work, and another attempt
-/// would leave as much. A run that has filled the disk itself waits only for a short time.
-async fn put_when_there_is_space(
-    contents: &UploadContents,
-    has_filled_disk: bool,
-    remote: &LeaderClient,
-) -> Result<(), TransferError> {
-    let since = Instant::now();
-    loop {
-        match remote.put(contents).await {
-            Err(TransferError::Refused(BulkRefusal::DiskFull(reason)))
-                if !has_filled_disk && since.elapsed() < SPACE_TIMEOUT =>
-            {
-                tracing::warn!(%reason, "the results of a run wait until the controllers have disk space");
-            }
-            done => return done,
-        }
-    }
 }
 
 /// Makes the report, with the contents that are sent with it. Writes it to disk, unless the keeper and the attempt's folder

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::{
     cache::blocking,
-    remote::{LeaderClient, RequestFailure, TransferError},
+    remote::{BlobTransferError, LeaderClient, RequestFailure},
 };
 
 /// Blobs that are fetched at the same time.
@@ -25,17 +25,21 @@ const LARGEST: u64 = 1 << 40;
 
 impl LeaderClient {
     /// Fetches a blob of at most `limit` bytes into memory.
-    pub(crate) async fn get(&self, digest: Digest, limit: u64) -> Result<Vec<u8>, TransferError> {
+    pub(crate) async fn get(&self, digest: Digest, limit: u64) -> Result<Vec<u8>, BlobTransferError> {
         let bytes = self.retry(|link| get_whole(link, digest, limit)).await?;
         let actual = Digest::of(&bytes);
         match actual == digest {
             true => Ok(bytes),
-            false => Err(TransferError::WrongContent { digest, actual }),
+            false => Err(BlobTransferError::WrongContent { digest, actual }),
         }
     }
 
     /// Fetches those `digests` that the cache does not have.
-    pub(crate) async fn fetch(&self, cache: &BlobStore, digests: Vec<Digest>) -> Result<(), TransferError> {
+    pub(crate) async fn fetch(
+        &self,
+        cache: &BlobStore,
+        digests: Vec<Digest>,
+    ) -> Result<(), BlobTransferError> {
         let known = cache.clone();
         let missing = blocking(move || known.missing(&digests)).await?;
         stream::iter(missing)
@@ -45,7 +49,7 @@ impl LeaderClient {
             .await
     }
 
-    async fn fetch_one(&self, cache: &BlobStore, digest: Digest) -> Result<(), TransferError> {
+    async fn fetch_one(&self, cache: &BlobStore, digest: Digest) -> Result<(), BlobTransferError> {
         let (pieces, arriving) = mpsc::channel(PIECES);
         let cache = cache.clone();
         let reader = FetchedPieces { arriving, piece: Vec::new(), at: 0 };
@@ -64,8 +68,9 @@ impl LeaderClient {
         match (got, stored) {
             (
                 Err(
-                    error
-                    @ (TransferError::Missing(_) | TransferError::Refused(_) | TransferError::Broken(_)),
+                    error @ (BlobTransferError::Missing(_)
+                    | BlobTransferError::Refused(_)
+                    | BlobTransferError::Broken(_)),
                 ),
                 _,
             ) => Err(error),
@@ -79,7 +84,7 @@ async fn get_whole(link: Link, digest: Digest, limit: u64) -> Result<Vec<u8>, Re
     let mut stream = link.open_bulk(&BulkRequest::GetBlob { digest, offset: 0 }).await?;
     let len = found(&mut stream, digest).await?;
     if len > limit {
-        return Err(TransferError::TooLarge { digest, len, limit }.into());
+        return Err(BlobTransferError::TooLarge { digest, len, limit }.into());
     }
     let mut bytes = Vec::new();
     while (bytes.len() as u64) < len {
@@ -116,7 +121,7 @@ async fn get_pieces(
 async fn found(stream: &mut BulkStream, digest: Digest) -> Result<u64, RequestFailure> {
     match stream.recv.message().await? {
         BulkReply::Found { len } => Ok(len),
-        BulkReply::Missing => Err(RequestFailure::Final(TransferError::Missing(digest))),
+        BulkReply::Missing => Err(RequestFailure::Final(BlobTransferError::Missing(digest))),
         reply => Err(unexpected(reply)),
     }
 }

@@ -1,4 +1,4 @@
-//! The files with the certificates of the node and of the cluster's authority, which are replaced while the agent runs.
+//! The files with the certificates of the node and of the cluster's CA, which are replaced while the agent runs.
 
 use std::{
     fs, io,
@@ -47,7 +47,7 @@ impl CertificateFiles {
         [&self.identity, &self.authority].map(|path| FileVersion::of(path).ok())
     }
 
-    /// Uses new certificates for new connections. Open ones are closed only if the authority was renewed.
+    /// Uses new certificates for new connections. Open ones are closed only if the CA was renewed.
     pub(crate) fn follow(&mut self, endpoint: &Endpoint) {
         let now = self.now();
         if now.contains(&None) || std::mem::replace(&mut self.versions, now) == now {

@@ -16,5 +16,5 @@ pub(crate) use cache::Cache;
 pub(crate) use identity::CertificateFiles;
 pub(crate) use log_copy::{PrintingAttempts, copy_logs};
 pub(crate) use logs::{LogRequest, serve};
-pub(crate) use put::{ContentSource, FilePart, UploadContents};
-pub(crate) use remote::{LeaderClient, LeaderLink, TransferError};
+pub(crate) use put::{ContentSource, FilePart, UploadContents, open_log, open_parts};
+pub(crate) use remote::{BlobTransferError, LeaderClient, LeaderLink};

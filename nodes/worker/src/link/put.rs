@@ -1,6 +1,13 @@
 //! Sends blobs to a controller.
 
-use std::{collections::BTreeMap, io::Read, path::PathBuf, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fs::{File, OpenOptions},
+    io::{self, Cursor, Read, Seek, SeekFrom},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use tidegate_os::unix_user::FileUser;
 use tidegate_store::{Digest, ScannedFolder};
@@ -10,7 +17,7 @@ use tokio::sync::mpsc;
 
 use super::{
     fetch::unexpected,
-    remote::{LeaderClient, RequestFailure, TransferError},
+    remote::{BlobTransferError, LeaderClient, RequestFailure},
 };
 use crate::threads::spawn_blocking;
 
@@ -58,7 +65,7 @@ impl UploadContents {
     }
 
     /// Reads all contents into memory. Only for few and small ones.
-    pub(crate) fn read_all(&self) -> Result<Vec<serde_bytes::ByteBuf>, TransferError> {
+    pub(crate) fn read_all(&self) -> Result<Vec<serde_bytes::ByteBuf>, BlobTransferError> {
         self.0
             .iter()
             .map(|(digest, (len, source))| source.read_whole(*digest, *len).map(Into::into))
@@ -67,32 +74,32 @@ impl UploadContents {
 }
 
 impl ContentSource {
-    pub(crate) fn open(&self) -> Result<Box<dyn Read + Send>, TransferError> {
+    pub(crate) fn open(&self) -> Result<Box<dyn Read + Send>, BlobTransferError> {
         match self {
-            ContentSource::Memory(bytes) => Ok(Box::new(std::io::Cursor::new(bytes.clone()))),
+            ContentSource::Memory(bytes) => Ok(Box::new(Cursor::new(bytes.clone()))),
             ContentSource::Scanned(scanned, path) => Ok(Box::new(scanned.open(path)?)),
             ContentSource::OfUser(user, source) => {
                 let _acting = user.act()?;
                 source.open()
             }
-            ContentSource::File(path, parts) => crate::finish::open_parts(path, parts)
-                .map_err(|error| TransferError::Unreadable { path: path.clone(), error }),
+            ContentSource::File(path, parts) => open_parts(path, parts)
+                .map_err(|error| BlobTransferError::Unreadable { path: path.clone(), error }),
         }
     }
 
-    fn read_whole(&self, digest: Digest, len: u64) -> Result<Vec<u8>, TransferError> {
+    fn read_whole(&self, digest: Digest, len: u64) -> Result<Vec<u8>, BlobTransferError> {
         let mut bytes = Vec::new();
         self.open()?.take(len + 1).read_to_end(&mut bytes)?;
         match Digest::of(&bytes) == digest {
             true => Ok(bytes),
-            false => Err(TransferError::Changed(digest)),
+            false => Err(BlobTransferError::Changed(digest)),
         }
     }
 }
 
 impl LeaderClient {
     /// Stores contents on the controller. Those that it already has are not sent.
-    pub(crate) async fn put(&self, contents: &UploadContents) -> Result<(), TransferError> {
+    pub(crate) async fn put(&self, contents: &UploadContents) -> Result<(), BlobTransferError> {
         let digests: Vec<Digest> = contents.0.keys().copied().collect();
         for chunk in digests.chunks(MAX_DIGESTS) {
             let missing = self.retry(|link| missing(link, chunk.to_vec())).await?;
@@ -130,7 +137,7 @@ fn batches(small: &[Digest], contents: &UploadContents) -> Vec<Vec<Digest>> {
     batches
 }
 
-async fn read_batch(batch: &[Digest], contents: &UploadContents) -> Result<Vec<BlobData>, TransferError> {
+async fn read_batch(batch: &[Digest], contents: &UploadContents) -> Result<Vec<BlobData>, BlobTransferError> {
     let sources: Vec<_> = batch
         .iter()
         .filter_map(|digest| contents.0.get(digest).map(|(len, source)| (*digest, *len, source.clone())))
@@ -163,7 +170,7 @@ async fn put_one(link: Link, digest: Digest, len: u64, source: ContentSource) ->
         let piece: Vec<u8> = match pieces.recv().await {
             Some(Ok(piece)) => piece,
             Some(Err(error)) => return Err(error.into()),
-            None => return Err(TransferError::Changed(digest).into()),
+            None => return Err(BlobTransferError::Changed(digest).into()),
         };
         left = left.saturating_sub(piece.len() as u64);
         match stream.send.message(&BlobData(piece)).await {
@@ -176,7 +183,7 @@ async fn put_one(link: Link, digest: Digest, len: u64, source: ContentSource) ->
     stored(stream.recv.message().await?)
 }
 
-fn read_pieces(source: &ContentSource, len: u64, give: &mpsc::Sender<Result<Vec<u8>, TransferError>>) {
+fn read_pieces(source: &ContentSource, len: u64, give: &mpsc::Sender<Result<Vec<u8>, BlobTransferError>>) {
     let mut reader = match source.open() {
         Ok(reader) => reader.take(len),
         Err(error) => return drop(give.blocking_send(Err(error))),
@@ -188,7 +195,7 @@ fn read_pieces(source: &ContentSource, len: u64, give: &mpsc::Sender<Result<Vec<
             match reader.read(&mut piece[filled..]) {
                 Ok(0) => break,
                 Ok(count) => filled += count,
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return drop(give.blocking_send(Err(error.into()))),
             }
         }
@@ -205,6 +212,28 @@ fn stored(reply: BulkReply) -> Result<(), RequestFailure> {
         BulkReply::Stored => Ok(()),
         reply => Err(unexpected(reply)),
     }
+}
+
+/// The parts of a file, one after the other.
+pub(crate) fn open_parts(path: &Path, parts: &[FilePart]) -> io::Result<Box<dyn Read + Send>> {
+    let mut all: Box<dyn Read + Send> = Box::new(io::empty());
+    for part in parts {
+        let next: Box<dyn Read + Send> = match part {
+            FilePart::Text(text) => Box::new(Cursor::new(text.clone().into_bytes())),
+            FilePart::Bytes { from, len } => {
+                let mut file = open_log(path)?;
+                file.seek(SeekFrom::Start(*from))?;
+                Box::new(file.take(*len))
+            }
+        };
+        all = Box::new(all.chain(next));
+    }
+    Ok(all)
+}
+
+/// Opens a log. Follows no link, and does not wait for a pipe, that a run put in its place.
+pub(crate) fn open_log(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub(crate) struct LeaderClient(watch::Receiver<Option<LeaderLink>>);
 
 /// Why content was not fetched or stored.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TransferError {
+pub(crate) enum BlobTransferError {
     #[error("the controller does not have blob {0}")]
     Missing(Digest),
     /// The controller refused every try.
@@ -60,7 +60,7 @@ pub(crate) enum TransferError {
 #[derive(Debug)]
 pub(super) enum RequestFailure {
     /// Another try would not help.
-    Final(TransferError),
+    Final(BlobTransferError),
     /// The controller refused. Another try may help.
     Refused(BulkRefusal),
     /// The stream or the link broke.
@@ -73,7 +73,7 @@ impl From<BulkError> for RequestFailure {
     }
 }
 
-impl<E: Into<TransferError>> From<E> for RequestFailure {
+impl<E: Into<BlobTransferError>> From<E> for RequestFailure {
     fn from(error: E) -> Self {
         Self::Final(error.into())
     }
@@ -98,7 +98,7 @@ impl LeaderClient {
     /// Repeats a request until it succeeds, or fails for good. There is no limit on waiting for a lost link, but one on
     /// all other failures. If another controller becomes leader, the request is repeated there at once: the former leader
     /// may be stopped or cut off, and never answer.
-    pub(super) async fn retry<T, F>(&self, mut attempt: impl FnMut(Link) -> F) -> Result<T, TransferError>
+    pub(super) async fn retry<T, F>(&self, mut attempt: impl FnMut(Link) -> F) -> Result<T, BlobTransferError>
     where
         F: Future<Output = Result<T, RequestFailure>>,
     {
@@ -115,9 +115,9 @@ impl LeaderClient {
             let error = match tried {
                 Some(Ok(done)) => return Ok(done),
                 Some(Err(RequestFailure::Final(error))) => return Err(error),
-                Some(Err(RequestFailure::Refused(reason))) => TransferError::Refused(reason),
-                Some(Err(RequestFailure::Bulk(error))) => TransferError::Broken(error.to_string()),
-                None => TransferError::Broken("another controller leads now".to_owned()),
+                Some(Err(RequestFailure::Refused(reason))) => BlobTransferError::Refused(reason),
+                Some(Err(RequestFailure::Bulk(error))) => BlobTransferError::Broken(error.to_string()),
+                None => BlobTransferError::Broken("another controller leads now".to_owned()),
             };
             let leads = self.0.borrow().as_ref().is_some_and(|current| current.id == id);
             if leads && link.close_reason().is_none() {

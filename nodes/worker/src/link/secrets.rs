@@ -6,7 +6,7 @@ use tidegate_wire::bulk::{BulkReply, BulkRequest, SecretText};
 
 use super::{
     fetch::unexpected,
-    remote::{LeaderClient, RequestFailure, TransferError},
+    remote::{BlobTransferError, LeaderClient, RequestFailure},
 };
 
 impl LeaderClient {
@@ -15,7 +15,7 @@ impl LeaderClient {
         &self,
         fence: Fence,
         names: &[String],
-    ) -> Result<Vec<Option<SecretText>>, TransferError> {
+    ) -> Result<Vec<Option<SecretText>>, BlobTransferError> {
         self.retry(|link| ask(link, fence, names)).await
     }
 }

@@ -138,7 +138,7 @@ impl Preparer {
                 let own = chosen.variables(self.base.path()).into_iter();
                 own.chain(account.into_iter().flat_map(UnixAccount::variables)).collect()
             }
-            Some(image) => image.variables(chosen, account),
+            Some(image) => image.variables(|path| chosen.variables(path), account),
         };
         environment.extend(container_options(job)?.variables);
         let env = variables(&self.base, assignment, job, folder, paths, &environment);

@@ -41,9 +41,9 @@ pub struct WebAcceptor {
 
 #[derive(Debug, Default)]
 struct Certificates {
-    /// Issued by the cluster's authority.
+    /// Issued by the cluster's CA.
     cluster: RwLock<Option<Arc<CertifiedKey>>>,
-    /// The operator's own, for clients that do not know the cluster's authority.
+    /// The operator's own, for clients that do not know the cluster's CA.
     own: RwLock<Option<Arc<CertifiedKey>>>,
 }
 
@@ -64,7 +64,7 @@ impl WebAcceptor {
         Ok(Self { acceptor: TlsAcceptor::from(Arc::new(config)), certificates })
     }
 
-    /// Sets the certificate that the cluster's authority has issued. Open connections keep the previous one.
+    /// Sets the certificate that the cluster's CA has issued. Open connections keep the previous one.
     pub fn set_cluster(&self, identity: &WebIdentity) {
         set(&self.certificates.cluster, identity);
     }

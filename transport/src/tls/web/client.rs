@@ -35,9 +35,9 @@ use crate::{
 pub enum WebTrust {
     /// Servers whose certificate is valid for their address, by the certificates that this machine trusts.
     System,
-    /// Servers of the cluster with this authority, at any address.
+    /// Servers of the cluster with this CA, at any address.
     Authority(CaCert),
-    /// As `Authority`, for a client that knows only the fingerprint of the authority's certificate.
+    /// As `Authority`, for a client that knows only the fingerprint of the CA's certificate.
     Fingerprint(Fingerprint),
 }
 
@@ -45,7 +45,7 @@ pub enum WebTrust {
 #[derive(Clone)]
 pub struct WebClient {
     config: Arc<ClientConfig>,
-    /// The authority that servers must belong to, if the client knows one.
+    /// The CA that servers must belong to, if the client knows one.
     authority: Option<Fingerprint>,
 }
 
@@ -136,12 +136,12 @@ fn server_name(host: &str) -> Result<ServerName<'static>, WebError> {
     name.map_err(|_| WebError::Name(host.to_owned()))
 }
 
-/// The fingerprint of the authority that a server presents, so that a person can compare it. Nothing is sent to the server,
+/// The fingerprint of the CA that a server presents, so that a person can compare it. Nothing is sent to the server,
 /// which can be any.
 ///
 /// # Errors
 ///
-/// The server does not speak TLS, presents no authority of a cluster, or the socket fails.
+/// The server does not speak TLS, presents no CA of a cluster, or the socket fails.
 pub fn presented_authority<S: Read + Write>(host: &str, socket: S) -> Result<Fingerprint, WebError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let stream = WebClient::of_cluster(provider, Expected::Any)?.connect(host, socket)?;
@@ -152,7 +152,7 @@ pub fn presented_authority<S: Read + Write>(host: &str, socket: S) -> Result<Fin
     }
 }
 
-/// The authority that has replaced the known one. The server was accepted, so the known one has confirmed the key that its
+/// The CA that has replaced the known one. The server was accepted, so the known one has confirmed the key that its
 /// certificate is signed with.
 fn successor(known: Fingerprint, chain: &[CertificateDer<'_>]) -> Option<Fingerprint> {
     let [leaf, .., newest] = chain else { return None };
@@ -165,7 +165,7 @@ impl<S: Read + Write> WebClientStream<S> {
         &mut self.stream.sock
     }
 
-    /// The authority that the client must know from now on, because the one that it knows was renewed.
+    /// The CA that the client must know from now on, because the one that it knows was renewed.
     pub fn successor(&self) -> Option<Fingerprint> {
         self.successor
     }
@@ -231,7 +231,7 @@ impl VerifyWebServer {
         let algorithms = self.provider.signature_verification_algorithms.all;
         let parsed = ParsedCertificate::try_from(cert)?;
         match verify_server_cert_signed_by_trust_anchor(&parsed, &roots, chain, now, algorithms) {
-            // Authorities of clusters with the same name differ only in their key.
+            // CAs of clusters with the same name differ only in their key.
             Err(Error::InvalidCertificate(
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
             )) => Err(refuse(RefusedServer::OtherAuthority {
@@ -239,7 +239,7 @@ impl VerifyWebServer {
                 presented: Fingerprint::of(chain.last().unwrap_or(cert)),
             })),
             Err(error) => Err(error),
-            // A node has a certificate of the same authority, and must not pass for a server.
+            // A node has a certificate of the same CA, and must not pass for a server.
             Ok(()) if !has_uri(cert, is_web_uri) => Err(refuse(RefusedServer::NotAServer)),
             Ok(()) => Ok(()),
         }

@@ -11,7 +11,7 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport, TransportAdapter,
 };
 
-/// Stores the fingerprint of the authority that has replaced the known one.
+/// Stores the fingerprint of the CA that has replaced the known one.
 pub type LearnAuthority = Arc<dyn Fn(Fingerprint) + Send + Sync>;
 
 /// Encrypts connections to `https` URLs, and passes others on.
@@ -35,7 +35,7 @@ impl HttpsConnector {
         }
     }
 
-    /// The known authority has confirmed its successor. The former one will soon be worthless.
+    /// The known CA has confirmed its successor. The former one will soon be worthless.
     fn trust_only(&self, successor: Fingerprint) {
         *self.state.lock().unwrap_or_else(PoisonError::into_inner) = (WebTrust::Fingerprint(successor), None);
         (self.learn)(successor);

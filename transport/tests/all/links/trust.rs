@@ -58,7 +58,7 @@ async fn each_side_knows_the_other_by_its_certificate() {
 }
 
 #[tokio::test]
-async fn another_authority_of_the_same_name_is_refused() {
+async fn another_ca_of_the_same_name_is_refused() {
     let (ca, other) = (ClusterCa::create("test").unwrap(), ClusterCa::create("test").unwrap());
     let server = bind(&ca.issue(PeerRole::Controller, "c", HOUR).unwrap(), ca.cert(), Config::default());
     let client = bind(&other.issue(PeerRole::Worker, "w", HOUR).unwrap(), other.cert(), Config::default());
@@ -66,7 +66,7 @@ async fn another_authority_of_the_same_name_is_refused() {
     assert!(dialer_refuses(&dialed).contains("BadSignature"), "{dialed}");
     assert!(matches!(accepted.source, HelloError::Closed(CloseReason::Rejected { .. })), "{accepted}");
 
-    // A client that trusts the server's authority, but whose identity comes from another one.
+    // A client that trusts the server's CA, but whose identity comes from another one.
     let stranger = other.issue(PeerRole::Worker, "w", HOUR).unwrap();
     let client = bind(&stranger, ca.cert(), Config::default());
     let (dialed, accepted) = refused(&client, &server, PeerRole::Controller).await;
@@ -153,7 +153,7 @@ async fn a_new_identity_applies_to_new_links_only() {
 }
 
 #[tokio::test]
-async fn a_renewed_authority_is_accepted_by_all_and_the_former_one_only_until_the_end() {
+async fn a_renewed_ca_is_accepted_by_all_and_the_former_one_only_until_the_end() {
     let old = ClusterCa::create("test").unwrap();
     let new = old.successor().unwrap();
     let issue = |ca: &ClusterCa, role| ca.issue(role, "x", HOUR).unwrap();
@@ -166,7 +166,7 @@ async fn a_renewed_authority_is_accepted_by_all_and_the_former_one_only_until_th
         (near.unwrap(), far.unwrap().unwrap())
     };
     let (behind, ahead) = (worker(&old), worker(&new));
-    // The server knows only the former authority, and the client has its successor's certificate.
+    // The server knows only the former CA, and the client has its successor's certificate.
     let both = async { tokio::join!(ahead.connect(address, PeerRole::Controller), server.accept()) };
     let (dialed, _) = soon("the refusal", both).await;
     dialer_refuses(&dialed.unwrap_err());
@@ -183,7 +183,7 @@ async fn a_renewed_authority_is_accepted_by_all_and_the_former_one_only_until_th
     let closed = soon("the end of the former authority's link", near.closed()).await;
     assert!(closed.to_string().contains("not trusted any more"), "{closed}");
     assert_eq!(of_new.close_reason(), None);
-    // Also a certificate that the former authority issues only now.
+    // Also a certificate that the former CA issues only now.
     let (dialed, accepted) = refused(&worker(&old), &server, PeerRole::Controller).await;
     dialer_is_refused(&dialed);
     assert!(accepted.to_string().contains("join again"), "{accepted}");

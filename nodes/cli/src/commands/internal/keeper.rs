@@ -5,7 +5,7 @@ use crate::tracing_setup::log_to_stderr;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
-use tidegate_keeper::{self, KeeperConfig};
+use tidegate_keeper::KeeperConfig;
 
 #[derive(Debug, Args)]
 pub(crate) struct KeeperArgs {
@@ -31,6 +31,6 @@ impl KeeperArgs {
             config.linger = Duration::from_millis(linger);
         }
         config.cgroups = !self.no_cgroups;
-        keeper::run(config).map_err(|error| anyhow::Error::from(error).into())
+        tidegate_keeper::run(config).map_err(|error| anyhow::Error::from(error).into())
     }
 }

@@ -11,7 +11,7 @@ use tokio::{
     sync::{mpsc, watch},
 };
 
-use super::channels::{ChannelEvent, ChannelInput, ChannelOutput};
+use super::channel_ends::{ChannelEvent, ChannelInput, ChannelOutput};
 use crate::enter::{
     signals,
     stdio::{self, CommandStdio, copy_output},

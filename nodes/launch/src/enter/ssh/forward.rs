@@ -8,7 +8,7 @@ use tokio::{
     sync::mpsc,
 };
 
-use super::channels::{ChannelEvent, ChannelInput, ChannelOutput};
+use super::channel_ends::{ChannelEvent, ChannelInput, ChannelOutput};
 
 pub(super) enum ForwardTarget {
     Port(String, u16),

@@ -65,7 +65,7 @@ async fn a_server_of_the_cluster_is_accepted_at_any_address() {
 }
 
 #[tokio::test]
-async fn other_authorities_nodes_and_expired_certificates_are_refused() {
+async fn other_cas_nodes_and_expired_certificates_are_refused() {
     let ca = ClusterCa::create("c1").unwrap();
     let other = ClusterCa::create("c1").unwrap();
     let server = serve_with(&other.issue_web(&[]).unwrap()).await;
@@ -95,7 +95,7 @@ async fn other_authorities_nodes_and_expired_certificates_are_refused() {
 }
 
 #[tokio::test]
-async fn a_client_learns_the_new_authority_until_the_renewal_has_ended() {
+async fn a_client_learns_the_new_ca_until_the_renewal_has_ended() {
     let old = ClusterCa::create("c1").unwrap();
     let new = old.successor().unwrap();
     let successor = async |server, trust| {
@@ -172,7 +172,7 @@ async fn clients_that_know_the_cluster_get_its_certificate_beside_ones_own() {
 }
 
 #[test]
-fn a_certificate_is_due_in_its_last_third_after_a_clock_change_and_for_another_authority() {
+fn a_certificate_is_due_in_its_last_third_after_a_clock_change_and_for_another_ca() {
     let [ca, other] = [(); 2].map(|()| ClusterCa::create("c1").unwrap());
     let identity = ca.issue_web(&[]).unwrap();
     let now = SystemTime::now();

@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 
 use super::{
     Identity, PeerId, PeerRole, SealingKey,
-    name::{authority_cluster, authority_uri, check_name},
+    name::{ca_cluster, ca_uri, check_name},
     private_file,
     renewal::Former,
 };
@@ -22,7 +22,7 @@ use crate::error::{SealError, TlsError};
 
 /// A copy of the certificate, for people and other programs.
 const CERT_FILE: &str = "ca.pem";
-/// The key, and since the authority can be renewed also its certificates, so that one file is replaced as a whole.
+/// The key, and since the CA can be renewed also its certificates, so that one file is replaced as a whole.
 const KEY_FILE: &str = "ca.key";
 const BEGIN_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----";
 const END_CERTIFICATE: &str = "-----END CERTIFICATE-----";
@@ -47,7 +47,7 @@ impl Validity {
     }
 }
 
-/// SHA-256 of a certificate. Operators and join tokens use it to identify the cluster's authority.
+/// SHA-256 of a certificate. Operators and join tokens use it to identify the cluster's CA.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Fingerprint(pub [u8; 32]);
 
@@ -71,7 +71,7 @@ impl fmt::Debug for Fingerprint {
     }
 }
 
-/// The authority's certificate. It is public, and is all that a peer needs to check others.
+/// The CA's certificate. It is public, and is all that a peer needs to check others.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CaCert {
     der: CertificateDer<'static>,
@@ -84,14 +84,14 @@ impl CaCert {
     ///
     /// # Errors
     ///
-    /// It is not the certificate of a Tidegate cluster's authority.
+    /// It is not the certificate of a Tidegate cluster's CA.
     pub fn from_pem(pem: &str) -> Result<Self, TlsError> {
         let first = certificate_texts(pem).next();
         let pem = first.as_deref().unwrap_or(pem);
         let der = CertificateDer::from_pem_slice(pem.as_bytes())
             .map_err(|error| TlsError::Certificate { reason: error.to_string() })?;
         let uri = super::identity::only_uri(&der)?;
-        let cluster = authority_cluster(&uri)
+        let cluster = ca_cluster(&uri)
             .ok_or_else(|| TlsError::Certificate {
                 reason: format!("`{uri}` does not name a cluster's authority"),
             })?
@@ -104,7 +104,7 @@ impl CaCert {
         &self.pem
     }
 
-    /// The name of the authority's cluster.
+    /// The name of the CA's cluster.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
@@ -137,11 +137,11 @@ impl CaCert {
     }
 }
 
-/// The authority with its private key, which issues identities. Only controllers have it.
+/// The CA with its private key, which issues identities. Only controllers have it.
 pub struct ClusterCa {
     pub(super) cert: CaCert,
     pub(super) key: KeyPair,
-    /// Known until the renewal that has made this authority has ended.
+    /// Known until the renewal that has made this CA has ended.
     pub(super) former: Option<Former>,
 }
 
@@ -152,7 +152,7 @@ impl fmt::Debug for ClusterCa {
 }
 
 impl ClusterCa {
-    /// Creates the authority of a new cluster, valid for twenty years.
+    /// Creates the CA of a new cluster, valid for twenty years.
     ///
     /// # Errors
     ///
@@ -160,7 +160,7 @@ impl ClusterCa {
     pub fn create(cluster: &str) -> Result<Self, TlsError> {
         check_name(cluster)?;
         let key = KeyPair::generate()?;
-        let cert = CaCert::from_pem(&authority_params(cluster)?.self_signed(&key)?.pem())?;
+        let cert = CaCert::from_pem(&ca_params(cluster)?.self_signed(&key)?.pem())?;
         Ok(Self { cert, key, former: None })
     }
 
@@ -178,7 +178,7 @@ impl ClusterCa {
                 return Self::from_pem(&private_file::read(&copy)?, &key);
             }
             let authority = Self::from_pem(&key, &key)?;
-            // A crash can have left no copy, or that of the former authority.
+            // A crash can have left no copy, or that of the former CA.
             let copy = copy.exists().then(|| CaCert::load(&copy)).transpose()?;
             let fits = |copy: &CaCert| authority.trusted().contains(copy);
             if copy.as_ref().is_none_or(fits) { Ok(authority) } else { Err(do_not_match()) }
@@ -191,7 +191,7 @@ impl ClusterCa {
         })
     }
 
-    /// Reads the authority from its [certificates](ClusterCa::certificates) and key in PEM format.
+    /// Reads the CA from its [certificates](ClusterCa::certificates) and key in PEM format.
     ///
     /// # Errors
     ///
@@ -211,7 +211,7 @@ impl ClusterCa {
     }
 
     /// Writes `ca.key` (mode 0600) and `ca.pem` to `dir` (mode 0700), each atomically. The first is complete by itself, so a
-    /// crash at any moment leaves either the earlier authority there or this one.
+    /// crash at any moment leaves either the earlier CA there or this one.
     ///
     /// # Errors
     ///
@@ -236,7 +236,7 @@ impl ClusterCa {
         self.cert.save(&copy)
     }
 
-    /// Encrypts a key for storage. Only processes that have the authority's private key can read it.
+    /// Encrypts a key for storage. Only processes that have the CA's private key can read it.
     ///
     /// # Errors
     ///
@@ -249,12 +249,12 @@ impl ClusterCa {
     ///
     /// # Errors
     ///
-    /// Another authority has encrypted it, or it is damaged.
+    /// Another CA has encrypted it, or it is damaged.
     pub fn unwrap_key(&self, wrapped: &[u8]) -> Result<SealingKey, SealError> {
         SealingKey::unwrapped(wrapped, &self.wrapping_key())
     }
 
-    /// The key that the members of a gang share from one start to the next. All who have the authority's key derive the same.
+    /// The key that the members of a gang share from one start to the next. All who have the CA's key derive the same.
     pub fn gang_key(&self, start: &[u8]) -> SealingKey {
         SealingKey::derived(self.key.serialized_der(), &[b"members of a gang: ", start].concat())
     }
@@ -268,12 +268,12 @@ impl ClusterCa {
         self.sealing_key(&[b"tidegate token ", seed].concat())
     }
 
-    /// A key that everyone who has the authority's key can derive.
+    /// A key that everyone who has the CA's key can derive.
     pub(super) fn sealing_key(&self, purpose: &[u8]) -> SealingKey {
         SealingKey::derived(self.key.serialized_der(), purpose)
     }
 
-    /// The authority's public certificate.
+    /// The CA's public certificate.
     pub fn cert(&self) -> &CaCert {
         &self.cert
     }
@@ -303,7 +303,7 @@ impl ClusterCa {
         Identity::from_pem(&format!("{cert}{}", key.serialize_pem()))
     }
 
-    /// Makes a certificate in PEM format over a public key. While the authority is renewed, the proof follows that the former
+    /// Makes a certificate in PEM format over a public key. While the CA is renewed, the proof follows that the former
     /// one has confirmed it.
     pub(super) fn certify(
         &self,
@@ -339,10 +339,10 @@ fn do_not_match() -> TlsError {
     TlsError::Certificate { reason }
 }
 
-/// What the certificate of a cluster's authority says.
-pub(super) fn authority_params(cluster: &str) -> Result<CertificateParams, TlsError> {
+/// What the certificate of a cluster's CA says.
+pub(super) fn ca_params(cluster: &str) -> Result<CertificateParams, TlsError> {
     let validity = Validity::lasting(YEAR * CA_YEARS);
-    let mut params = params(&format!("Tidegate cluster {cluster}"), &authority_uri(cluster), validity)?;
+    let mut params = params(&format!("Tidegate cluster {cluster}"), &ca_uri(cluster), validity)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     Ok(params)
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_saved_authority_is_readable_only_by_its_owner_and_can_be_loaded() {
+    fn a_saved_ca_is_readable_only_by_its_owner_and_can_be_loaded() {
         let dir = tempfile::tempdir().unwrap();
         let home = dir.path().join("tls");
         let ca = ClusterCa::create("c1").unwrap();
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_another_authority_is_refused() {
+    fn a_key_of_another_ca_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         ClusterCa::create("c1").unwrap().save(dir.path()).unwrap();
         ClusterCa::create("c1").unwrap().cert().save(&dir.path().join(CERT_FILE)).unwrap();
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controllers_certificate_is_not_accepted_as_authority() {
+    fn a_controllers_certificate_is_not_accepted_as_ca() {
         let identity = ClusterCa::create("c1").unwrap().issue(PeerRole::Controller, "a", YEAR).unwrap();
         assert!(CaCert::from_pem(identity.pem()).is_err());
     }

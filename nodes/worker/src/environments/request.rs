@@ -1,0 +1,29 @@
+//! For whom an environment or an image is built, and why that can fail.
+
+use std::{io, path::PathBuf};
+
+use tidegate_os::unix_user::UnixAccount;
+
+use super::log::PreparationLog;
+use crate::containers::LoginSource;
+
+/// The attempt and the user that need an environment.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct EnvironmentUser<'a> {
+    /// The log of the attempt that needs it.
+    pub(crate) log: &'a PreparationLog,
+    /// The Unix user of the run; `None`: that of the agent.
+    pub(crate) account: Option<&'a UnixAccount>,
+    pub(crate) logins: Option<LoginSource<'a>>,
+}
+
+/// Why an environment could not be made.
+#[derive(Debug)]
+pub(crate) enum BuildError {
+    /// A program cannot be started.
+    NoProgram { program: PathBuf, error: io::Error },
+    /// A step of a program failed.
+    Refused { step: String, last_lines: String },
+    /// An operation on the node's folder failed.
+    Io { what: String, error: io::Error },
+}
