@@ -1,8 +1,7 @@
 //! Which crates may depend on which, read from `cargo metadata`.
 
-use std::{collections::BTreeSet, process::Command};
 
-use serde::Deserialize;
+use serde::{Deserialize};
 
 use crate::{refuse, tree};
 
@@ -81,12 +80,20 @@ const OURS: &[(&str, &str, &[&str])] = &[
         "nodes/gateway",
         &["admission", "api", "controller", "spec", "store", "transport", "wire", "scheduler"],
     ),
+    ("tidegate-client", "nodes/client", &["api", "os", "scheduler", "spec", "store", "transport"]),
+    (
+        "tidegate-server",
+        "nodes/server",
+        &["api", "controller", "gateway", "os", "provider", "scheduler", "spec", "transport", "worker"],
+    ),
     (
         "tidegate",
         "nodes/cli",
         &[
             "keeper",
             "launch",
+            "server",
+            "client",
             "controller",
             "worker",
             "provider",

@@ -66,8 +66,8 @@ fn one_file_of_the_core_knows_the_command_line() {
     );
 }
 
-/// Raft, QUIC, TLS, actor and SQLite types are named only in the crates listed here. `nodes/cli` is listed for actix
-/// because it starts the runtime.
+/// Raft, QUIC, TLS, actor and SQLite types are named only in the crates listed here. `nodes/server` and `nodes/cli` are
+/// listed for actix because they start the runtime.
 #[test]
 fn each_library_is_named_only_in_its_folders() {
     let owners: [(&[&str], &[&str]); 4] = [
@@ -75,7 +75,7 @@ fn each_library_is_named_only_in_its_folders() {
         (&["quinn::", "quinn_proto::", "rustls::"], &["transport/"]),
         (
             &["actix::", "actix_rt::", "dashmap::"],
-            &["nodes/controller/", "nodes/worker/", "nodes/gateway/", "nodes/cli/"],
+            &["nodes/controller/", "nodes/worker/", "nodes/gateway/", "nodes/server/", "nodes/cli/"],
         ),
         (&["rusqlite::"], &["nodes/store/"]),
     ];

@@ -1,6 +1,5 @@
 //! The command line: all commands and how each is started.
 
-use crate::client::Client;
 use crate::commands::access::{audit, context, login, secret, token, usage, user, workspace};
 use crate::commands::capacity::{node, pool, quota, size};
 use crate::commands::cluster::{controller, drill, server_drain, status, up, worker};
@@ -131,7 +130,7 @@ impl Cli {
     pub(crate) fn run(self) -> Result<(), CliError> {
         let Cli { global, command } = self;
         let format = global.output;
-        let client = || Client::new(&global);
+        let client = || global.client();
         let done = match command {
             CliCommand::Up(up) => return up.run(format),
             CliCommand::Spec(spec) => spec.run(format),

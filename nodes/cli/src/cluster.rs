@@ -20,20 +20,19 @@ mod supervisor;
 
 use self::cluster_file::ClusterFile;
 use self::supervisor::{Supervisor, ask};
-use crate::context::{Context, Contexts};
 use crate::error::CliError;
-use crate::follow::is_transient;
 use crate::other_servers;
 use crate::output::{OutputFormat, note};
-use crate::server::{self, DEFAULT_HTTP, Retention, ServerConfig, Signals, StopOptions};
+use crate::server::{self, Retention, Signals, StopOptions};
 use anyhow::anyhow;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
-use tidegate_api::{Page, PoolView, StatusView};
+use tidegate_client::Context;
 use tidegate_controller::disk::lock_folder;
 use tidegate_gateway::url_for_others;
+use tidegate_server::{DEFAULT_HTTP, ServerConfig};
 
 /// A controller that ends this often right after its start will not come up.
 const MAX_QUICK_EXITS: u32 = 6;
@@ -64,7 +63,7 @@ pub(crate) async fn run_cluster(options: ClusterOptions) -> Result<(), CliError>
     config.extra_sizes()?;
     // Only one supervisor may use the folder. A server with one controller takes the same lock.
     let _lock = lock_folder(&data).map_err(anyhow::Error::from)?;
-    let token = server::token_of(&data)?;
+    let token = tidegate_server::token::load_or_make(&data)?;
     let cluster_file = match ClusterFile::load(&data)? {
         Some(cluster_file) => with_http_address(cluster_file, http, &data)?,
         None => ClusterFile::create(&data, count, http.unwrap_or(DEFAULT_HTTP))?,
@@ -121,7 +120,7 @@ async fn serve(
     let servers = supervisor.client().servers().to_vec();
     let data = supervisor.path();
     let fingerprint = supervisor.fingerprint();
-    Contexts::register(&Context {
+    other_servers::register(&Context {
         servers: servers.clone(),
         token,
         data: Some(data.to_owned()),
@@ -137,7 +136,7 @@ async fn serve(
     }
     let signal = signals.next().await;
     drain::drain(supervisor, signal, stop, signals).await?;
-    let status = ask(supervisor.client(), |client| client.get::<StatusView>("/status", &[])).await;
+    let status = ask(supervisor.client(), |client| client.status()).await;
     // Commands about runs that are left must not reach another server.
     if status.is_ok_and(|status| status.open_runs == 0) {
         other_servers::hand_over(servers).await;
@@ -148,9 +147,9 @@ async fn serve(
 /// Waits for a leader, and for a limited time for the other controllers. Returns the text about the default pool.
 async fn wait_until_up(supervisor: &Supervisor) -> Result<String, CliError> {
     loop {
-        match ask(supervisor.client(), |client| client.get::<Page<PoolView>>("/pools", &[])).await {
+        match ask(supervisor.client(), |client| client.pools()).await {
             Ok(_) => break,
-            Err(failure) if is_transient(&failure) => {}
+            Err(failure) if failure.is_transient() => {}
             Err(failure) => return Err(failure),
         }
         if let Some(last_lines) = supervisor.failing_starts(MAX_QUICK_EXITS) {

@@ -7,9 +7,11 @@ use std::fmt;
 use std::io::IsTerminal;
 use std::io::Write;
 use tidegate_api::Problem;
+use tidegate_client::{ClientError, ContextError};
 use tidegate_os::env_vars;
 use tidegate_scheduler::forecast::in_workspace;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_server::ServerError;
 use tidegate_spec::SpecError;
 
 /// The exit code of a controller whose data folder must not be used again.
@@ -68,6 +70,12 @@ impl CliError {
         }
     }
 
+    /// Whether the same request may succeed a moment later.
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self, CliError::Unreachable(_))
+            || matches!(self, CliError::Refused(problem) if problem.status == 503)
+    }
+
     /// Prints the error on standard error, unless it was already reported. The commands that it suggests name the
     /// workspace.
     pub(crate) fn print_in(&self, workspace: Option<&str>) {
@@ -114,7 +122,7 @@ impl fmt::Display for CliError {
 }
 
 /// An error with its causes. A cause that is already part of the text is not repeated.
-pub(crate) fn with_causes(error: &anyhow::Error) -> String {
+fn with_causes(error: &anyhow::Error) -> String {
     let mut text = String::new();
     for cause in error.chain().map(ToString::to_string) {
         if text.is_empty() {
@@ -162,6 +170,33 @@ impl From<SpecError> for CliError {
 impl From<anyhow::Error> for CliError {
     fn from(error: anyhow::Error) -> CliError {
         CliError::Local(error)
+    }
+}
+
+impl From<ClientError> for CliError {
+    fn from(error: ClientError) -> CliError {
+        match error {
+            ClientError::Refused(problem) => CliError::Refused(problem),
+            ClientError::Spec(error) => error.into(),
+            ClientError::Unreachable { .. } => CliError::Unreachable(error.to_string()),
+            ClientError::Untrusted { .. } => CliError::Untrusted(error.to_string()),
+            local => CliError::Local(local.into()),
+        }
+    }
+}
+
+impl From<ServerError> for CliError {
+    fn from(error: ServerError) -> CliError {
+        match error {
+            ServerError::Damaged { .. } => CliError::Damaged(error.to_string()),
+            other => CliError::Local(other.into()),
+        }
+    }
+}
+
+impl From<ContextError> for CliError {
+    fn from(error: ContextError) -> CliError {
+        CliError::Local(error.into())
     }
 }
 

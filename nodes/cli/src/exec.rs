@@ -7,11 +7,10 @@ mod terminal;
 
 use self::conversation::Conversation;
 use self::streams::{reader, writer};
-use crate::client::{Client, segment};
 use crate::error::CliError;
-use serde::de::IgnoredAny;
 use std::io::{Read, Write};
 use tidegate_api::{ExecStart, ExecTerminal};
+use tidegate_client::Client;
 use tidegate_os::env_vars;
 use tokio::runtime;
 
@@ -50,15 +49,13 @@ pub(crate) fn exec(
     streams: CommandStreams,
     signals: LocalSignals,
 ) -> Result<i32, CliError> {
-    let path = format!("/runs/{}", segment(run.name));
     // Finds a server that answers, and tells if there is no such run.
-    client.get::<IgnoredAny>(&path, &[])?;
-    let element = run.element.map(|element| ("element", element.to_string()));
+    client.run_json(run.name)?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(anyhow::Error::from)?;
     let CommandStreams { input, stdout, stderr } = streams;
     let ((stdout, out), (stderr, err)) = (writer(stdout), writer(stderr));
     let ended = runtime.block_on(async {
-        let socket = client.open_socket(&format!("{path}/exec"), element.as_slice()).await?;
+        let socket = client.open_exec(run.name, run.element).await?;
         let conversation = Conversation::new(run.name, stdout, stderr);
         conversation.hold(socket, start, reader(input), signals).await
     });

@@ -1,12 +1,12 @@
 //! The failed elements of an array or distributed run, grouped by cause.
 
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::table::{count, table};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use tidegate_api::{ElementView, Page, RunDetails, RunState};
+use tidegate_api::{ElementView, RunDetails, RunState};
+use tidegate_client::Client;
 
 /// Causes are read for this many failed elements at most.
 const MAX_ELEMENTS: usize = 1000;
@@ -37,16 +37,10 @@ pub(crate) struct FailureGroup {
 
 /// Requests the failed elements of a run, and groups them: the most common cause first.
 pub(crate) fn failures_of(client: &Client, name: &str) -> Result<Vec<FailureGroup>, CliError> {
-    let path = format!("/runs/{}/elements", segment(name));
     let mut failed: Vec<ElementView> = Vec::new();
     let mut cursor = None;
     loop {
-        let mut query = vec![
-            ("state", RunState::Failed.to_string()),
-            ("limit", (MAX_ELEMENTS - failed.len()).to_string()),
-        ];
-        query.extend(cursor.map(|cursor| ("cursor", cursor)));
-        let page: Page<ElementView> = client.get(&path, &query)?;
+        let page = client.elements(name, RunState::Failed, MAX_ELEMENTS - failed.len(), cursor)?;
         failed.extend(page.items);
         cursor = page.next_cursor.filter(|_| failed.len() < MAX_ELEMENTS);
         if cursor.is_none() {

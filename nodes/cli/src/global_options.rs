@@ -1,7 +1,10 @@
 //! Options that all commands have.
 
-use crate::output::OutputFormat;
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::printable;
 use clap::Args;
+use tidegate_client::{Client, ClusterChoice};
 use tidegate_os::env_vars;
 
 #[derive(Debug, Clone, Args)]
@@ -49,4 +52,18 @@ pub(crate) struct GlobalOptions {
         help_heading = "Global options"
     )]
     pub(crate) workspace: Option<String>,
+}
+
+impl GlobalOptions {
+    /// A client for the cluster that the options name, otherwise for that of the current context.
+    pub(crate) fn client(&self) -> Result<Client, CliError> {
+        let (server, context, token) =
+            (self.server.as_deref(), self.context.as_deref(), self.token.as_deref());
+        let client = Client::choose(ClusterChoice { server, context, token }, note)?
+            .in_workspace(self.workspace.clone());
+        Ok(match self.output {
+            OutputFormat::Table => client.escaping(|answer| printable::answer(answer, "")),
+            OutputFormat::Json | OutputFormat::Yaml => client,
+        })
+    }
 }

@@ -1,41 +1,16 @@
 //! Prints the logs of a run.
 
-use crate::background_reader::{SILENCE_LIMIT, read_in_background};
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::failures::{part_name, processes_per_instance};
-use crate::follow::{RETRY_PAUSE, is_transient, report_retries, retry_timeout};
 use crate::output;
-use std::borrow::Cow;
-use std::io::{self, Read, Write};
-use std::sync::mpsc::RecvTimeoutError;
-use std::time::Instant;
-use tidegate_api::RunDetails;
-use ureq::BodyReader;
+use std::io::{self, Write};
+use tidegate_client::{Client, LogAttempts, LogReader, RunOutputStream};
 
 mod rank_filter;
 use rank_filter::RankFilter;
 
-/// A log is given up after this many connections without data.
-const MAX_EMPTY_CONNECTIONS: u32 = 10;
 /// How many bytes are read before those ahead of the last lines are dropped.
 const TAIL_BUFFER: usize = 16 << 20;
-
-/// One of the two output streams of a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RunOutputStream {
-    Stdout,
-    Stderr,
-}
-
-impl RunOutputStream {
-    fn name(self) -> &'static str {
-        match self {
-            RunOutputStream::Stdout => "stdout",
-            RunOutputStream::Stderr => "stderr",
-        }
-    }
-}
 
 /// The run, element and attempts whose log is printed.
 #[derive(Debug, Clone, Copy)]
@@ -50,16 +25,6 @@ pub(crate) struct LogTarget<'a> {
     pub(crate) tail: Option<usize>,
 }
 
-/// The attempts of an element whose output is printed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogAttempts {
-    /// The latest attempt, and later ones while the log is followed.
-    Latest,
-    /// All attempts. Used for a run that was just submitted, since its first attempts may have ended already.
-    All,
-    Only(u32),
-}
-
 /// The log that has the output of a rank.
 pub(crate) fn of_rank<'a>(
     client: &Client,
@@ -72,7 +37,7 @@ pub(crate) fn of_rank<'a>(
 
 /// The instance with a rank, and how many processes each instance has.
 pub(crate) fn instance_of_rank(client: &Client, name: &str, rank: u32) -> Result<(u32, u32), CliError> {
-    let run: RunDetails = client.get(&format!("/runs/{}", segment(name)), &[])?;
+    let run = client.run(name, None)?;
     let processes = processes_per_instance(&run);
     let instances = if run.gang.is_some() { run.summary.count } else { 1 };
     let all = processes.saturating_mul(instances);
@@ -94,26 +59,44 @@ pub(crate) fn print_log(
     stream: RunOutputStream,
     follow: bool,
 ) -> Result<(), CliError> {
-    let only = target.rank.map(RankFilter::new);
-    let mut log =
-        LogPrinter { client, target, stream, follow, only, attempts: None, printed: 0, empty_connections: 0 };
-    // The server does not know which of the last lines are those of a rank.
+    let mut log = LogReader::new(client, (target.name, target.element), target.attempts, stream);
+    let mut to: Box<dyn Write> = match stream {
+        RunOutputStream::Stdout => Box::new(io::stdout()),
+        RunOutputStream::Stderr => Box::new(io::stderr()),
+    };
+    let mut only = None;
+    let mut wanted = |offset: u64, piece: Vec<u8>| {
+        if offset == 0 {
+            only = target.rank.map(RankFilter::new);
+        }
+        match &mut only {
+            Some(only) => only.pass(&piece),
+            None => piece,
+        }
+    };
+    // The server does not know which of the last lines are those of a rank. And only the length of the whole log tells where
+    // to follow it.
     if let Some(lines) = target.tail.filter(|_| follow || target.rank.is_some()) {
-        log.print_tail(lines)?;
+        let (mut last, mut most) = (Vec::new(), TAIL_BUFFER);
+        if follow {
+            log.pin_attempt()?;
+        }
+        log.read_present::<CliError>(None, |offset, piece| {
+            last.extend(wanted(offset, piece));
+            // Cut now and then, so that a long log needs little memory and time.
+            if last.len() > most {
+                last.drain(..tail_start(&last, lines));
+                most = TAIL_BUFFER.max(2 * last.len());
+            }
+            Ok(())
+        })?;
+        output::bytes(&last[tail_start(&last, lines)..], &mut to)?;
         if !follow {
             return Ok(());
         }
     }
-    loop {
-        match log.print() {
-            Err(failure)
-                if follow && log.empty_connections < MAX_EMPTY_CONNECTIONS && is_transient(&failure) =>
-            {
-                log.reconnect(failure)?
-            }
-            ended => return ended,
-        }
-    }
+    let print = |offset, piece| output::bytes(&wanted(offset, piece), &mut to);
+    if follow { log.follow(print) } else { log.read_present(target.tail, print) }
 }
 
 pub(crate) fn print_both(client: &Client, target: LogTarget<'_>, follow: bool) -> Result<(), CliError> {
@@ -131,10 +114,9 @@ pub(crate) fn print_both(client: &Client, target: LogTarget<'_>, follow: bool) -
 
 /// Notes on standard error that there are other elements or earlier attempts, or that the log may be incomplete.
 pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<(), CliError> {
-    let query: Vec<_> = target.element.map(|element| ("element", element.to_string())).into_iter().collect();
-    let run: RunDetails = match client.get(&format!("/runs/{}", segment(target.name)), &query) {
+    let run = match client.run(target.name, target.element) {
         // Printing the log will retry.
-        Err(failure) if is_transient(&failure) => return Ok(()),
+        Err(failure) if failure.is_transient() => return Ok(()),
         run => run?,
     };
     let (count, logs) =
@@ -163,148 +145,6 @@ pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<
     Ok(())
 }
 
-/// Copies one output stream of a run to this process.
-struct LogPrinter<'a> {
-    client: &'a Client,
-    target: LogTarget<'a>,
-    stream: RunOutputStream,
-    follow: bool,
-    only: Option<RankFilter>,
-    /// The number of attempts at the last connection.
-    attempts: Option<usize>,
-    /// Bytes printed so far.
-    printed: u64,
-    /// Connections since the last data.
-    empty_connections: u32,
-}
-
-impl LogPrinter<'_> {
-    fn print(&mut self) -> Result<(), CliError> {
-        if self.follow && self.attempts.is_none() {
-            self.attempts = Some(self.count_attempts()?);
-        }
-        let (log, server) = self.connect(self.follow)?;
-        let mut to = self.output();
-        let pieces = read_in_background(log);
-        loop {
-            match pieces.recv_timeout(SILENCE_LIMIT) {
-                Ok(Ok(piece)) if piece.is_empty() => return Ok(()),
-                Ok(Ok(piece)) => {
-                    self.printed += piece.len() as u64;
-                    output::bytes(&self.wanted(&piece), &mut to)?;
-                    self.empty_connections = 0;
-                }
-                Ok(Err(error)) => return Err(self.interrupted(&error.to_string())),
-                Err(RecvTimeoutError::Timeout) => {
-                    if self.client.has_several() && !self.client.is_ready(server) {
-                        return Err(self.interrupted("the server has stopped answering"));
-                    }
-                }
-                Err(RecvTimeoutError::Disconnected) => {
-                    return Err(self.interrupted("the thread that reads it has ended"));
-                }
-            }
-        }
-    }
-
-    /// Prints the last lines of what is there, before the log is followed. The whole log is read for that: only its length
-    /// tells where to continue after a broken connection.
-    fn print_tail(&mut self, lines: usize) -> Result<(), CliError> {
-        self.attempts = Some(self.count_attempts()?);
-        let (mut log, _) = self.connect(false)?;
-        let (mut last, mut piece, mut most) = (Vec::new(), [0; 1 << 16], TAIL_BUFFER);
-        loop {
-            let read = log.read(&mut piece).map_err(|error| self.interrupted(&error.to_string()))?;
-            if read == 0 {
-                break;
-            }
-            self.printed += read as u64;
-            last.extend_from_slice(&self.wanted(&piece[..read]));
-            // Cut now and then, so that a long log needs little memory and time.
-            if last.len() > most {
-                last.drain(..tail_start(&last, lines));
-                most = TAIL_BUFFER.max(2 * last.len());
-            }
-        }
-        output::bytes(&last[tail_start(&last, lines)..], &mut self.output())
-    }
-
-    fn wanted<'a>(&mut self, piece: &'a [u8]) -> Cow<'a, [u8]> {
-        match &mut self.only {
-            Some(only) => only.pass(piece).into(),
-            None => piece.into(),
-        }
-    }
-
-    fn output(&self) -> Box<dyn Write> {
-        match self.stream {
-            RunOutputStream::Stdout => Box::new(io::stdout()),
-            RunOutputStream::Stderr => Box::new(io::stderr()),
-        }
-    }
-
-    /// Requests the log from the present position on. Returns it, and the index of the server that sends it.
-    fn connect(&self, follow: bool) -> Result<(BodyReader<'static>, usize), CliError> {
-        let mut query = vec![
-            ("stream", self.stream.name().to_owned()),
-            ("follow", follow.to_string()),
-            ("offset", self.printed.to_string()),
-        ];
-        query.extend(self.target.element.map(|element| ("element", element.to_string())));
-        let tail = self.target.tail.filter(|_| !self.follow && self.only.is_none());
-        query.extend(tail.map(|lines| ("tail", lines.to_string())));
-        match self.target.attempts {
-            LogAttempts::Latest => {}
-            LogAttempts::All => query.push(("all_attempts", "true".to_owned())),
-            LogAttempts::Only(attempt) => query.push(("attempt", attempt.to_string())),
-        }
-        self.client.get_stream(&format!("/runs/{}/logs", segment(self.target.name)), &query)
-    }
-
-    fn interrupted(&self, why: &str) -> CliError {
-        let name = self.target.name;
-        CliError::Unreachable(format!(
-            "the connection to the log of {name} was lost: {why}. The run is not affected; read its log again with \
-             `tidegate run logs {name}`"
-        ))
-    }
-
-    fn count_attempts(&self) -> Result<usize, CliError> {
-        let query: Vec<_> =
-            self.target.element.map(|element| ("element", element.to_string())).into_iter().collect();
-        let details: RunDetails = self.client.get(&format!("/runs/{}", segment(self.target.name)), &query)?;
-        Ok(details.attempts.len())
-    }
-
-    /// Waits until a server answers. A new attempt is printed from its start, unless all attempts are printed: then
-    /// the position counts over all of them.
-    fn reconnect(&mut self, failure: CliError) -> Result<(), CliError> {
-        let since = Instant::now();
-        self.empty_connections += 1;
-        if !self.client.had_contact() && matches!(self.stream, RunOutputStream::Stdout) {
-            report_retries(self.client, &failure);
-        }
-        loop {
-            std::thread::sleep(RETRY_PAUSE);
-            match self.count_attempts() {
-                Ok(attempts) => {
-                    let same = self.target.attempts == LogAttempts::All
-                        || self.attempts.is_none_or(|before| is_same_attempt(before, attempts));
-                    if !same {
-                        self.printed = 0;
-                        self.only = self.target.rank.map(RankFilter::new);
-                    }
-                    self.attempts = Some(attempts);
-                    return Ok(());
-                }
-                Err(again) if is_transient(&again) && since.elapsed() < retry_timeout(self.client) => {}
-                Err(again) if is_transient(&again) => return Err(failure),
-                Err(again) => return Err(again),
-            }
-        }
-    }
-}
-
 /// Where the last `lines` lines begin. An unfinished last line counts.
 fn tail_start(text: &[u8], lines: usize) -> usize {
     let body = text.strip_suffix(b"\n").unwrap_or(text);
@@ -313,12 +153,6 @@ fn tail_start(text: &[u8], lines: usize) -> usize {
         Some(earlier) => breaks.nth(earlier).unwrap_or(0),
         None => text.len(),
     }
-}
-
-/// Whether the printed attempt is still the latest. `before` and `now` are numbers of attempts; 0 means that the
-/// first one has not started yet.
-fn is_same_attempt(before: usize, now: usize) -> bool {
-    before.max(1) == now.max(1)
 }
 
 #[cfg(test)]
@@ -330,14 +164,5 @@ mod tests {
         let tail = |text: &'static str, lines| &text[tail_start(text.as_bytes(), lines)..];
         assert_eq!([tail("a\nb\nc\n", 2), tail("a\nb\nc", 2), tail("a\nb", 5)], ["b\nc\n", "b\nc", "a\nb"]);
         assert_eq!([tail("a\n\n", 1), tail("", 1), tail("a\nb\n", 0)], ["\n", "", ""]);
-    }
-
-    #[test]
-    fn the_shown_attempt_is_recognised_by_the_count() {
-        for (before, now, same) in
-            [(0, 0, true), (0, 1, true), (1, 1, true), (1, 2, false), (3, 3, true), (0, 2, false)]
-        {
-            assert_eq!(is_same_attempt(before, now), same, "{before} {now}");
-        }
     }
 }

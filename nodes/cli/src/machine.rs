@@ -14,5 +14,5 @@ pub(crate) use agents::run;
 pub(crate) use folder::MachineFolder;
 pub(crate) use joining::{JoinOptions, ask_to_join, join};
 pub(crate) use leaving::leave;
-pub(crate) use node_files::NodeSettings;
+
 pub(crate) use start_help::{how_to_start, unit};

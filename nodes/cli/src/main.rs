@@ -1,12 +1,10 @@
 //! `tidegate`: the program for servers, agents and user commands.
 
 mod args;
-mod background_reader;
-mod blob_download;
-mod client;
+
 mod cluster;
 mod commands;
-mod context;
+
 mod copy;
 mod duration;
 mod error;
@@ -21,6 +19,7 @@ mod machine;
 mod other_servers;
 mod output;
 mod printable;
+mod private_file;
 mod prompt;
 mod reader_watch;
 mod server;

@@ -1,11 +1,27 @@
-//! Finds other servers of this user, for when the one that commands use has stopped.
+//! Tells commands which server of this user to use, when one starts or stops.
 
-use crate::client::Client;
-use crate::context::{Context, Contexts};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
+use crate::output::note;
 use std::fs;
 use std::path::Path;
+use tidegate_client::{Client, ClusterChoice, Context, Contexts};
+
+/// Makes a new cluster known to the user's commands. A failure is only noted, since a service may have no home folder.
+pub(crate) fn register(context: &Context) {
+    let Err(error) = Contexts::of_user().and_then(|contexts| contexts.write(context)) else { return };
+    let data = context.data.as_deref().unwrap_or(Path::new(""));
+    let ca = match context.fingerprint {
+        Some(_) => format!(", and SSL_CERT_FILE to the path of tls/ca.pem in {}", data.display()),
+        None => String::new(),
+    };
+    note(format_args!(
+        "cannot save the address of this server for other commands: {error}\nset TIDEGATE_SERVER={} for them, and \
+         TIDEGATE_TOKEN to the content of {}{ca}",
+        context.servers.join(","),
+        data.join("token").display()
+    ));
+}
 
 /// Lets commands use the server that was started before this one, if it still runs. Called when this one stops.
 pub(crate) async fn hand_over(servers: Vec<String>) {
@@ -25,7 +41,7 @@ pub(crate) fn suggest(failure: CliError, global: &GlobalOptions) -> CliError {
 }
 
 fn only_other(global: &GlobalOptions) -> Option<String> {
-    let asked = Client::new(global).ok().filter(|client| !client.is_any_ready())?;
+    let asked = global.client().ok().filter(|client| !client.is_any_ready())?;
     let contexts = Contexts::of_user().ok()?.all().ok()?;
     let is_other = |context: &Context| !context.has_any_of(asked.servers()) && answers(context);
     let mut others = contexts.into_iter().filter(is_other);
@@ -39,6 +55,7 @@ fn answers(context: &Context) -> bool {
     // Another program can have taken the address of a server that has ended, but not its data folder.
     let lock = fs::read_to_string(data.join("lock")).unwrap_or_default();
     let process = lock.trim().parse::<u32>().ok();
+    let choice = ClusterChoice { server: Some(&context.servers.join(",")), ..ClusterChoice::default() };
     process.is_some_and(|process| Path::new("/proc").join(process.to_string()).exists())
-        && Client::of_context(context).is_ok_and(|client| client.is_any_ready())
+        && Client::choose(choice, note).is_ok_and(|client| client.is_any_ready())
 }

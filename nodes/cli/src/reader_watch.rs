@@ -1,10 +1,11 @@
 //! Ends a command that prints for a long time when nothing reads its output any more, as in `... | head -1`.
 
 use crate::error::CliError;
-use crate::log::RunOutputStream;
+
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use std::io;
+use tidegate_client::RunOutputStream;
 
 /// From now on, this process ends when the reader of the stream closes it, even if there is nothing to print.
 pub(crate) fn exit_with_reader(stream: RunOutputStream) {

@@ -1,9 +1,9 @@
 //! Tells a waiting user why a run does not start, and tells it again when the reason changes.
 
-use crate::client::{Client, segment};
 use crate::output::note;
 use std::time::{Duration, Instant};
-use tidegate_api::{Explanation, RunState, RunStatus};
+use tidegate_api::{Explanation, RunState};
+use tidegate_client::Client;
 
 /// A run that should start by itself is not explained before this time.
 const QUIET_PERIOD: Duration = Duration::from_secs(4);
@@ -20,31 +20,19 @@ pub(crate) fn explain_wait(client: &Client, name: &str) {
         let (mut state, mut pause) = (RunState::Queued, QUIET_PERIOD);
         while !state.is_over() {
             if state == RunState::Queued
-                && let Ok(explanation) =
-                    client.get::<Explanation>(&format!("/runs/{}/explain", segment(&name)), &[])
+                && let Ok(explanation) = client.explain_run(&name)
                 && let Some(text) =
                     reported.next(&explanation, submitted.elapsed(), &client.workspace_option())
             {
                 note(text);
             }
-            match wait_for_change(&client, &name, state, pause) {
+            match client.wait_for_change(&name, state, pause).ok().map(|status| status.state) {
                 Some(now) if now != state => (state, pause) = (now, QUIET_PERIOD),
                 Some(_) => pause = (pause * 2).min(MAX_PAUSE),
                 None => std::thread::sleep(pause),
             }
         }
     });
-}
-
-/// The state of the run when it has changed or the time is over; `None` if the server does not answer.
-fn wait_for_change(client: &Client, name: &str, state: RunState, longest: Duration) -> Option<RunState> {
-    let query = [
-        ("until", "changed".to_owned()),
-        ("state", state.to_string()),
-        ("timeout_s", longest.as_secs().to_string()),
-    ];
-    let path = format!("/runs/{}/wait", segment(name));
-    client.get_with_wait::<RunStatus>(&path, &query, longest).ok().map(|status| status.state)
 }
 
 /// The last reason that was printed, without its numbers: a shorter queue is no new reason.

@@ -9,7 +9,7 @@ pub mod machines;
 mod provider;
 mod settings;
 
-pub use catalogue::{Catalogue, UnknownVmSize};
+pub use catalogue::{Catalogue, InvalidVmSize, UnknownVmSize};
 pub use local::{LocalConfig, LocalProvider, LocalSettings};
 pub use machines::{MachineProvider, MachineSettings};
 pub use provider::{InvalidSettings, NodeOrder, Provider, ProviderError};

@@ -1,17 +1,17 @@
 //! The file `cluster.toml` in a data folder: its controllers, as chosen at the first start.
 
-use crate::client::new_key;
-use crate::context::write_private;
 use crate::error::CliError;
-use crate::server::CLUSTER;
+use crate::private_file::write_private;
 use anyhow::{Context as _, anyhow};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
+use tidegate_client::new_key;
 use tidegate_controller::{JoinBundle, found, stored_authority};
 use tidegate_gateway::{GatewaySocket, local_url};
+use tidegate_server::CLUSTER;
 use tidegate_transport::tls::CaCert;
 
 const FILE: &str = "cluster.toml";

@@ -5,14 +5,12 @@ use super::process;
 use super::process_end::ProcessEnd;
 use super::supervisor::{Supervisor, ask};
 use crate::error::CliError;
-use crate::follow::is_transient;
 use crate::output::note;
-use crate::server;
 use anyhow::Context as _;
 use std::fs;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use tidegate_api::{ControllerView, Invite, Page};
+use tidegate_api::Invite;
 use tidegate_controller::{JoinBundle, membership};
 use tidegate_os::restarts::{RestartPolicy, Restarts};
 
@@ -84,8 +82,7 @@ fn report_exit(number: u32, how: &str, pause: Duration, last_line: Option<&str>)
 /// Whether the cluster no longer lists the controller. If the cluster does not answer, the controller
 /// counts as listed.
 async fn was_removed(supervisor: &Supervisor, id: u64) -> bool {
-    let listed =
-        ask(supervisor.client(), |client| client.get::<Page<ControllerView>>("/controllers", &[])).await;
+    let listed = ask(supervisor.client(), |client| client.controllers()).await;
     listed.is_ok_and(|list| !list.items.iter().any(|controller| controller.id == id))
 }
 
@@ -101,7 +98,7 @@ async fn make_ready(supervisor: &Supervisor, number: u32) -> Result<(), CliError
         }
         invite(supervisor, number).await?;
     }
-    let member = server::join(&data, bundle.exists().then_some(bundle.as_path()))?;
+    let member = tidegate_server::join(&data, bundle.exists().then_some(bundle.as_path()), note)?;
     if member.id != slot.id {
         supervisor.change(number, |slot| (slot.id, slot.replacing) = (member.id, None))?;
         note(format_args!("c{number} has a new controller: c{} in place of c{}", member.id, slot.id));
@@ -130,12 +127,11 @@ async fn invite(supervisor: &Supervisor, number: u32) -> Result<(), CliError> {
     let path = slot.bundle(supervisor.path());
     loop {
         let (key, wanted) = (key.clone(), Invite { voter: true, replaces: Some(slot.id) });
-        let asked = ask(supervisor.client(), move |client| {
-            client.post_as::<JoinBundle>(&key, "/controllers", &wanted)
-        });
+        let asked =
+            ask(supervisor.client(), move |client| client.add_controller::<JoinBundle>(&key, &wanted));
         match asked.await {
             Ok(bundle) => return Ok(bundle.save(&path).map_err(anyhow::Error::from)?),
-            Err(failure) if is_transient(&failure) => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(failure) if failure.is_transient() => tokio::time::sleep(RETRY_PAUSE).await,
             Err(failure) => return Err(failure),
         }
     }

@@ -2,10 +2,9 @@
 
 use super::supervisor::{Supervisor, ask};
 use crate::error::CliError;
-use crate::follow::is_transient;
 use crate::server::{self, Signals, StopOptions, StopSignal};
 use std::time::Duration;
-use tidegate_api::{Drain, DrainView, StatusView};
+use tidegate_api::Drain;
 
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 
@@ -16,7 +15,7 @@ pub(super) async fn drain(
     options: &StopOptions,
     signals: &mut Signals,
 ) -> Result<(), CliError> {
-    let status = ask(supervisor.client(), |client| client.get::<StatusView>("/status", &[])).await;
+    let status = ask(supervisor.client(), |client| client.status()).await;
     let active = status.map_or(0, |status| status.running_elements);
     let drain = async |force| wait_until_empty(supervisor, force).await;
     server::stop_runs(signal, options, signals, active, drain).await
@@ -33,7 +32,7 @@ async fn wait_until_empty(supervisor: &Supervisor, force: bool) -> Result<(), Cl
         match nodes {
             Ok(Some(0)) => return Ok(()),
             Ok(left) => asked = left.is_some(),
-            Err(failure) if is_transient(&failure) => {}
+            Err(failure) if failure.is_transient() => {}
             Err(failure) => return Err(failure),
         }
         tokio::time::sleep(POLL_PAUSE).await;
@@ -42,13 +41,13 @@ async fn wait_until_empty(supervisor: &Supervisor, force: bool) -> Result<(), Cl
 
 async fn start_drain(supervisor: &Supervisor, force: bool) -> Result<Option<u64>, CliError> {
     let wanted = Drain { force };
-    let started = ask(supervisor.client(), move |client| client.post::<DrainView>("/drain", &[], &wanted));
+    let started = ask(supervisor.client(), move |client| client.drain(&wanted));
     started.await.map(|view| Some(view.nodes))
 }
 
 /// The number of nodes left, or `None` if the current leader is not draining.
 async fn remaining_nodes(supervisor: &Supervisor) -> Result<Option<u64>, CliError> {
-    let status = ask(supervisor.client(), |client| client.get::<StatusView>("/status", &[])).await?;
+    let status = ask(supervisor.client(), |client| client.status()).await?;
     let nodes = &status.nodes;
     let left = [nodes.coming, nodes.idle, nodes.running, nodes.drained, nodes.unusable, nodes.leaving];
     let left: u64 = left.into_iter().map(u64::from).sum();

@@ -2,19 +2,18 @@
 
 use super::supervisor::{Supervisor, ask};
 use crate::error::CliError;
-use crate::server::default_pool;
-use crate::server::machine_pool::{self, ExistingMachinePool, ExistingPools};
+use crate::output::note;
 use crate::table::mib;
 use serde_json::{Value, json};
-use tidegate_api::{Page, PoolView};
-use tidegate_provider::Catalogue;
+use tidegate_api::PoolView;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_server::default_pool;
+use tidegate_server::machine_pool::{self, ExistingMachinePool, ExistingPools};
 
 /// Creates the pool `default` if there are no pools, and `this-machine` beside it. Returns a text about them.
 pub(super) async fn ensure(supervisor: &Supervisor) -> Result<String, CliError> {
-    let catalogue =
-        Catalogue::builtin().with(supervisor.config.extra_sizes()?).map_err(anyhow::Error::from)?;
+    let catalogue = supervisor.config.catalogue()?;
     let mut pools = pools(supervisor).await?;
     let is_new = pools.is_empty();
     if is_new {
@@ -23,15 +22,13 @@ pub(super) async fn ensure(supervisor: &Supervisor) -> Result<String, CliError> 
     }
     if let Ok(size) = catalogue.find(THIS_MACHINE) {
         let existing = existing(&pools, is_new);
-        let delete = async || {
-            let path = format!("/pools/{THIS_MACHINE}");
-            ask(supervisor.client(), move |client| client.delete(&path, &[])).await
-        };
+        let delete =
+            async || ask(supervisor.client(), |client| client.delete_pool(THIS_MACHINE, false)).await;
         let create = async || {
             pools.retain(|pool| pool.name != THIS_MACHINE);
             create(supervisor, THIS_MACHINE, THIS_MACHINE, 1).await.map(|pool| pools.push(pool))
         };
-        machine_pool::update(&size.capacity, existing, delete, create).await;
+        machine_pool::update(&size.capacity, existing, delete, create).await.into_iter().for_each(note);
     }
     let default = find(&pools, default_pool::NAME).map(describe);
     let default = default.unwrap_or_else(|| "see `tidegate pool list`".to_owned());
@@ -55,7 +52,7 @@ fn existing(pools: &[PoolView], is_new: bool) -> ExistingPools {
 }
 
 async fn pools(supervisor: &Supervisor) -> Result<Vec<PoolView>, CliError> {
-    Ok(ask(supervisor.client(), |client| client.get::<Page<PoolView>>("/pools", &[])).await?.items)
+    Ok(ask(supervisor.client(), |client| client.pools()).await?.items)
 }
 
 fn find<'a>(pools: &'a [PoolView], name: &str) -> Option<&'a PoolView> {
@@ -64,7 +61,7 @@ fn find<'a>(pools: &'a [PoolView], name: &str) -> Option<&'a PoolView> {
 
 async fn create(
     supervisor: &Supervisor,
-    name: &str,
+    name: &'static str,
     size: &str,
     max_instances: u32,
 ) -> Result<PoolView, CliError> {
@@ -74,8 +71,8 @@ async fn create(
         "max_instances": max_instances,
         "idle_time_before_scale_down": default_pool::IDLE.0 / 1000,
     });
-    let path = format!("/pools/{name}");
-    ask(supervisor.client(), move |client| client.put::<PoolView>(&path, &[], &wanted)).await
+
+    ask(supervisor.client(), move |client| client.apply_pool(name, &wanted)).await
 }
 
 fn capacity(pool: &PoolView) -> Resources {

@@ -2,8 +2,8 @@
 
 use super::cluster_file::ControllerSlot;
 use super::supervisor::Supervisor;
-use crate::context::write_private;
 use crate::output::note;
+use crate::private_file::write_private;
 use anyhow::{Context as _, anyhow};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, DirBuilder, File, OpenOptions};

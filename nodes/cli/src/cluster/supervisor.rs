@@ -1,14 +1,14 @@
 //! State that is shared by the tasks of a supervisor.
 
 use super::cluster_file::{ClusterFile, ControllerSlot};
-use crate::client::{Client, ServerTrust, Servers};
 use crate::error::CliError;
-use crate::server::{ControllerFile, ServerConfig};
 use anyhow::anyhow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use tidegate_client::{Client, ClientError, ServerTrust, Servers};
 use tidegate_controller::membership;
+use tidegate_server::{ControllerFile, ServerConfig};
 use tidegate_transport::tls::{CaCert, Fingerprint};
 use tokio::sync::watch;
 
@@ -42,7 +42,7 @@ impl Supervisor {
         let fingerprint = authority.as_ref().map(CaCert::fingerprint);
         let mut client = Client::of(servers, Some(token)).without_retries();
         if let Some(authority) = authority {
-            client = client.trusting(ServerTrust::Authority(authority.pem().to_owned()))?;
+            client = client.trusting(ServerTrust::Ca(authority.pem().to_owned()))?;
         }
         Ok(Supervisor {
             fingerprint: Cell::new(fingerprint),
@@ -66,7 +66,7 @@ impl Supervisor {
         if self.fingerprint.replace(Some(authority.fingerprint())) == Some(authority.fingerprint()) {
             return client;
         }
-        match client.clone().trusting(ServerTrust::Authority(authority.pem().to_owned())) {
+        match client.clone().trusting(ServerTrust::Ca(authority.pem().to_owned())) {
             Ok(renewed) => {
                 self.client.replace(renewed.clone());
                 renewed
@@ -170,8 +170,9 @@ impl Supervisor {
 /// Sends a blocking request from another thread.
 pub(super) async fn ask<T: Send + 'static>(
     client: Client,
-    question: impl FnOnce(&Client) -> Result<T, CliError> + Send + 'static,
+    question: impl FnOnce(&Client) -> Result<T, ClientError> + Send + 'static,
 ) -> Result<T, CliError> {
     let asked = tokio::task::spawn_blocking(move || question(&client)).await;
-    asked.map_err(|error| anyhow::Error::from(error).context("a request to the controllers was aborted"))?
+    Ok(asked
+        .map_err(|error| anyhow::Error::from(error).context("a request to the controllers was aborted"))??)
 }

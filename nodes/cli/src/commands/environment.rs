@@ -1,7 +1,6 @@
 //! `tidegate environment` registers environments, so that jobs can name them.
 
 use super::submit::EnvironmentBuildArgs;
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
@@ -11,6 +10,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use tidegate_api::{AssetPut, AssetView, Page};
+use tidegate_client::{Client, segment};
 use tidegate_spec::{CommandJob, EnvironmentRef, InlineEnvironment, read_environment};
 
 const EXAMPLES: &str = "\
@@ -39,7 +39,7 @@ pub(crate) enum EnvironmentCommand {
 
 impl EnvironmentCommand {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
-        let client = || Client::new(global);
+        let client = || global.client();
         match self {
             EnvironmentCommand::Apply(apply) => apply.run(format, &client()?),
             EnvironmentCommand::List => list(format, &client()?),

@@ -16,7 +16,6 @@ mod study;
 mod trace;
 mod turnaround;
 
-use crate::client::Client;
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -119,7 +118,7 @@ impl PlanArgs {
             return Study::of_file(path, &sizes);
         }
         if let Some(span) = self.span() {
-            return Study::of_cluster(&Client::new(global)?, span, self.policy.as_deref(), &sizes);
+            return Study::of_cluster(&global.client()?, span, self.policy.as_deref(), &sizes);
         }
         if self.trace.trace.is_none() {
             let what = "say what to plan for: --from-cluster 30d, --trace FILE, or a scenario file";

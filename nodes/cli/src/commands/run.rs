@@ -25,10 +25,10 @@ use self::logs::RunLogsArgs;
 use self::retry::RunRetryArgs;
 use self::show::RunShowArgs;
 use self::wait::RunWaitArgs;
-use crate::client::Client;
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use clap::Subcommand;
+use tidegate_client::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RunCommand {

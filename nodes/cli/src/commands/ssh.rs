@@ -2,18 +2,18 @@
 //! `tidegate ssh-proxy` makes.
 
 use super::run::exec::exit_with;
-use crate::client::Client;
-use crate::context::{user_folder, write_private};
 use crate::error::CliError;
 use crate::exec::{CommandStreams, EnteredRun, LocalSignals, exec};
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::printable::one_line;
+use crate::private_file::write_private;
 use anyhow::Context as _;
 use clap::Args;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use tidegate_api::ExecStart;
+use tidegate_client::{Client, user_folder};
 use tidegate_os::env_vars;
 use tidegate_scheduler::forecast::quoted;
 

@@ -15,22 +15,20 @@ pub(super) use build::EnvironmentBuildArgs;
 pub(super) use change::{scalar, set};
 use change::{with_changes, with_labels, with_variables};
 use source::JobSource;
+use tidegate_client::{Client, ClientError, LogAttempts, RunOutputStream};
 
-use crate::client::{Client, segment};
 use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
-use crate::follow;
 use crate::global_options::GlobalOptions;
-use crate::interrupt;
-use crate::log::{self, LogAttempts, LogTarget, RunOutputStream};
+use crate::log::{self, LogTarget};
 use crate::output::{self, OutputFormat, note};
 use crate::reader_watch::exit_with_reader;
 use crate::upload::{note_ignored_files, preview_files, upload};
-use crate::wait_reason;
+use crate::{follow, interrupt, wait_reason};
 use clap::Args;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
-use tidegate_api::{RunDetails, SubmitAnswer, SubmitRequest, friendly_name};
+use tidegate_api::{SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_spec::{CommandJob, MemorySize, SpecError, ignored, inputs_from_addresses, unsupported};
 
 const EXAMPLES: &str = "\
@@ -149,7 +147,7 @@ impl SubmitArgs {
         // Errors in the job are reported without a server.
         let job = source.map(|source| source.read().and_then(|job| self.with_options(job))).transpose()?;
         let given = job.as_ref().map(|checked| &checked.job);
-        let client = Client::new(global).map_err(|error| outside_inputs::or_without_server(error, given))?;
+        let client = global.client().map_err(|error| outside_inputs::or_without_server(error, given))?;
         let (CheckedJob { mut job, without_effect }, count) = match (job, &self.like) {
             (Some(job), _) => (job, None),
             (None, Some(run)) => {
@@ -275,9 +273,9 @@ impl SubmitArgs {
             follow::report_pending_results(client, name);
             log::print_both(client, target, true)?;
         }
-        let status = follow::wait(client, name, false)?;
+        let status = follow::wait(client, name)?;
         if self.wait && format != OutputFormat::Table {
-            let details: RunDetails = client.get(&format!("/runs/{}", segment(name)), &[])?;
+            let details = client.run(name, None)?;
             format.print(&details, |_| String::new())?;
         }
         follow::conclude(client, &status)
@@ -298,22 +296,21 @@ fn send(
     request: SubmitRequest,
     earlier_job: Option<CommandJob>,
 ) -> Result<SubmitAnswer, CliError> {
-    match (client.post("/runs", &[], &request), earlier_job) {
-        (Err(CliError::Refused(problem)), _) if environment::is_unknown_form(&problem) => {
+    match (client.submit(&request), earlier_job) {
+        (Err(ClientError::Refused(problem)), _) if environment::is_unknown_form(&problem) => {
             Err(environment::older_server(problem))
         }
-        (Err(CliError::Refused(problem)), Some(job)) if problem.word() == "name-conflict" => {
+        (Err(ClientError::Refused(problem)), Some(job)) if problem.word() == "name-conflict" => {
             let job = serde_json::to_value(&job).map_err(anyhow::Error::from)?;
-            let answer = client.post("/runs", &[], &SubmitRequest { job, ..request });
-            answer.map_err(|_same| CliError::Refused(problem))
+            client.submit(&SubmitRequest { job, ..request }).map_err(|_same| CliError::Refused(problem))
         }
-        (answer, _) => answer,
+        (answer, _) => Ok(answer?),
     }
 }
 
 /// The job of a run, and the number of its elements if it is an array.
 fn job_from_run(name: &str, client: &Client) -> Result<(CommandJob, Option<u32>), CliError> {
-    let run: RunDetails = client.get(&format!("/runs/{}", segment(name)), &[])?;
+    let run = client.run(name, None)?;
     let job = CommandJob::from_json(&run.job).map_err(|error| CliError::Spec(vec![error]))?;
     let count = Some(run.summary.count).filter(|count| *count > 1 && run.gang.is_none());
     Ok((job, count))

@@ -1,10 +1,10 @@
 //! Warns about names in accepted requests that do not exist in the cluster, since they may be misspelled.
 
-use crate::client::Client;
 use crate::error::CliError;
 use crate::output::note;
 use std::collections::BTreeSet;
-use tidegate_api::{Page, PoolView, QuotaPut, QuotaView, WorkspaceView};
+use tidegate_api::{PoolView, QuotaPut, QuotaView, WorkspaceView};
+use tidegate_client::Client;
 
 /// The workspaces, pools and quotas that exist.
 pub(crate) struct ClusterNames {
@@ -16,7 +16,7 @@ pub(crate) struct ClusterNames {
 impl ClusterNames {
     /// Prints warnings about an accepted request.
     pub(crate) fn warn(client: &Client, warnings: impl FnOnce(&ClusterNames) -> Vec<String>) {
-        match ClusterNames::ask(&client.of_all_workspaces()) {
+        match ClusterNames::ask(&client.in_workspace(None)) {
             Ok(known) => warnings(&known).into_iter().for_each(note),
             // The request was accepted, so this is not an error.
             Err(error) => note(format_args!("cannot check the names in the request: {error}")),
@@ -25,9 +25,9 @@ impl ClusterNames {
 
     fn ask(client: &Client) -> Result<ClusterNames, CliError> {
         Ok(ClusterNames {
-            workspaces: client.get::<Page<_>>("/workspaces", &[])?.items,
-            pools: client.get::<Page<_>>("/pools", &[])?.items,
-            quotas: client.get::<Page<_>>("/quotas", &[])?.items,
+            workspaces: client.workspaces()?.items,
+            pools: client.pools()?.items,
+            quotas: client.quotas()?.items,
         })
     }
 

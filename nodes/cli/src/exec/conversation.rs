@@ -3,13 +3,13 @@
 use super::LocalSignals;
 use super::streams::PIECE_BYTES;
 use super::terminal::terminal_size;
-use crate::client::{ClientSocketReader, ServerMessage, SocketWriter};
 use crate::error::CliError;
 use crate::output::note;
 use std::cell::Cell;
 use std::io;
 use std::time::Duration;
 use tidegate_api::{ExecEvent, ExecRequest, ExecStart, Problem, STDERR_BYTE};
+use tidegate_client::{ClientSocketReader, ServerMessage, SocketWriter};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{interval, timeout};

@@ -1,10 +1,10 @@
 //! The options that choose the part of a run in which a command is started.
 
 use super::EnteredRun;
-use crate::client::Client;
 use crate::error::CliError;
 use crate::log::instance_of_rank;
 use clap::Args;
+use tidegate_client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct PartOptions {

@@ -1,10 +1,10 @@
 //! Compares this machine's clock with that of the controllers. Certificates have a start and an end.
 
-use crate::client::Client;
 use crate::error::CliError;
 use crate::output::note;
 use crate::table::span;
 use std::time::{Duration, SystemTime};
+use tidegate_client::Client;
 
 /// Smaller differences are not worth a message: the header has whole seconds.
 const NOTED: Duration = Duration::from_secs(5);

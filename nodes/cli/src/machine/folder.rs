@@ -9,8 +9,8 @@
 //! environments/, gpus-in-use     what all nodes of the machine share
 //! ```
 
-use crate::context::{user_folder, write_private};
 use crate::error::CliError;
+use crate::private_file::write_private;
 use anyhow::{Context as _, anyhow};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder};
@@ -19,6 +19,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use tidegate_client::user_folder;
 use tidegate_os::env_vars;
 use tidegate_store::{FolderLock, StoreError};
 use tidegate_transport::tls::{CaCert, MachineKey};

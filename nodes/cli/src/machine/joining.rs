@@ -1,20 +1,20 @@
 //! Joins a cluster: exchanges a token for certificates, and checks that the controllers can be reached.
 
 use super::clock;
-use super::controller_client::{controller_client, with_advice};
+use super::controller_client::controller_client;
 use super::folder::{MachineFile, MachineFolder};
 use super::leaving::remove_nodes;
 use super::node_files::OwnSettings;
 use crate::error::CliError;
 use crate::output::note;
 use anyhow::{Context as _, anyhow};
-use std::fs;
 use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 use tidegate_api::{
     JoinAnswer, JoinRequest, JoinTokenText, MachineMember, MachineRequest, NodeOffer, write_secret,
 };
+use tidegate_client::{ClientError, ConnectAdvice};
 use tidegate_scheduler::gpus::Gpus;
 use tidegate_scheduler::machine::{GPU_LABEL, Labels};
 use tidegate_worker::{Machine, remove_node, unreachable_controllers};
@@ -91,21 +91,22 @@ pub(crate) fn ask_to_join(
     let (answered, answer) = mpsc::channel();
     // The client itself would wait longer, for example for an election.
     thread::spawn(move || {
-        let joined = clock::check(&client).and_then(|()| client.post("/join", &[], &request));
+        let joined = clock::check(&client).map(|()| client.join(&request));
         // The command may have ended.
         drop(answered.send(joined));
     });
     let servers = token.servers.join(", ");
     match answer.recv_timeout(ANSWER_TIMEOUT) {
-        Ok(Err(CliError::Unreachable(why))) => Err(CliError::Unreachable(with_advice(
-            &why,
-            "check that a controller runs there, and that this machine may connect to its TCP port",
-        ))),
-        Ok(Err(CliError::Untrusted(why))) => Err(CliError::Untrusted(with_advice(
-            &why,
-            "if it was renewed since this token was made, get a new one with `tidegate token create` on a controller",
-        ))),
-        Ok(answer) => answer,
+        Ok(Ok(Err(error @ ClientError::Unreachable { .. }))) => {
+            let advice =
+                "check that a controller runs there, and that this machine may connect to its TCP port";
+            Err(error.with_advice(ConnectAdvice::Custom(advice)).into())
+        }
+        Ok(Ok(Err(error @ ClientError::Untrusted { .. }))) => {
+            let advice = "if it was renewed since this token was made, get a new one with `tidegate token create` on a controller";
+            Err(error.with_advice(ConnectAdvice::Custom(advice)).into())
+        }
+        Ok(answer) => Ok(answer??),
         Err(_) => Err(CliError::Unreachable(format!(
             "no controller at {servers} has answered within {} s; check that this machine may connect there, and try again",
             ANSWER_TIMEOUT.as_secs()

@@ -9,6 +9,7 @@ use anyhow::{Context as _, anyhow};
 use std::thread;
 use std::time::{Duration, Instant};
 use tidegate_api::RenewRequest;
+use tidegate_client::ClientError;
 use tidegate_worker::{boot, remove_node};
 
 /// How long running agents may take to stop their runs, beyond the longest usual grace period.
@@ -43,11 +44,10 @@ pub(crate) fn leave(folder: &MachineFolder) -> Result<MachineFile, CliError> {
 fn tell_controllers(folder: &MachineFolder, member: &MachineFile) -> Result<(), CliError> {
     let client = controller_client(member.servers.clone(), folder.authority()?.fingerprint().0)?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
-    // In the query, because controllers of earlier releases refuse a field of the body that they do not know.
-    match client.command_with("/leave", &[("boot", boot())], &RenewRequest { request }) {
+    match client.leave(boot(), &RenewRequest { request }) {
         // It was revoked before.
-        Err(CliError::Refused(problem)) if problem.word() == UNKNOWN => Ok(()),
-        left => left,
+        Err(ClientError::Refused(problem)) if problem.word() == UNKNOWN => Ok(()),
+        left => Ok(left?),
     }
 }
 

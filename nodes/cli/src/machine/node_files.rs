@@ -1,35 +1,21 @@
 //! Writes the files of a machine's nodes: certificates, addresses of the controllers, and the configuration of each agent.
 
 use super::folder::{MachineFile, MachineFolder};
-use crate::context::write_private;
-use crate::server::MachinePreparation;
+use crate::private_file::write_private;
 use anyhow::Context as _;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::time::{Duration, SystemTime};
 use tidegate_api::{MachineMember, MemberNode};
 use tidegate_scheduler::resources::Resources;
+use tidegate_server::NodeSettings;
 use tidegate_transport::tls::{CaCert, Identity, MachineKey};
-use tidegate_worker::{MachineGpus, MappedEnvironment, WorkerConfig};
+use tidegate_worker::{MachineGpus, WorkerConfig};
 
 /// A certificate is renewed when it is valid for less than this: a third of its 30 days.
 const RENEWED_BEFORE_END: Duration = Duration::from_secs(10 * 24 * 3600);
 /// Seconds without a controller after which an agent leaves its cluster. A machine that joined never does so by itself.
 const NEVER: u64 = 100 * 365 * 24 * 3600;
-
-/// Settings for the agents of machines that join, from the configuration of the controllers. Keys that a later release adds are
-/// ignored.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct NodeSettings {
-    /// Python environments, by the name or image that jobs use.
-    pub(crate) environments: BTreeMap<String, MappedEnvironment>,
-    pub(crate) log_limit_mib: Option<u64>,
-    /// Absent in answers of older releases, which make no environments.
-    pub(crate) preparation: Option<MachinePreparation>,
-}
 
 /// What only the machine itself knows.
 pub(super) struct OwnSettings {

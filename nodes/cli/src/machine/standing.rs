@@ -1,9 +1,10 @@
 //! Asks the controllers whether this machine is still a member, and renews its certificates.
 
-use super::controller_client::{controller_client, with_advice};
+use super::controller_client::controller_client;
 use super::folder::MachineFolder;
 use crate::error::CliError;
-use tidegate_api::{RenewAnswer, RenewRequest};
+use tidegate_api::RenewRequest;
+use tidegate_client::{ClientError, ConnectAdvice};
 
 /// The word of the problem that controllers send to a machine that is no member.
 pub(super) const UNKNOWN: &str = "unknown-machine";
@@ -21,20 +22,20 @@ pub(super) fn refresh(folder: &MachineFolder) -> Result<MachineStanding, CliErro
     let member = folder.joined()?;
     let client = controller_client(member.servers.clone(), folder.authority()?.fingerprint().0)?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
-    match client.post::<RenewAnswer>("/certificates", &[], &RenewRequest { request }) {
+    match client.renew_certificates(&RenewRequest { request }) {
         // `tidegate worker leave` has ended the membership meanwhile.
         Ok(_) if folder.member()?.is_none() => Ok(MachineStanding::Member),
         Ok(answer) => {
             folder.install(&member.name, &member.servers, &answer.machine, None)?;
             Ok(MachineStanding::Member)
         }
-        Err(CliError::Refused(problem)) if problem.word() == UNKNOWN => {
+        Err(ClientError::Refused(problem)) if problem.word() == UNKNOWN => {
             Ok(MachineStanding::Removed(problem.detail))
         }
-        Err(CliError::Untrusted(why)) => Err(CliError::Untrusted(with_advice(
-            &why,
-            "if it was renewed while this machine was away, join again with `tidegate worker join TOKEN --new`",
-        ))),
-        Err(error) => Err(error),
+        Err(error @ ClientError::Untrusted { .. }) => {
+            let advice = "if it was renewed while this machine was away, join again with `tidegate worker join TOKEN --new`";
+            Err(error.with_advice(ConnectAdvice::Custom(advice)).into())
+        }
+        Err(error) => Err(error.into()),
     }
 }

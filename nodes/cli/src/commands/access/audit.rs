@@ -1,12 +1,12 @@
 //! `tidegate audit` lists the changes that users have made.
 
-use crate::client::Client;
 use crate::commands::run::list::note_next_page;
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::table;
 use clap::Args;
-use tidegate_api::{AuditEntry, Page};
+use tidegate_api::AuditEntry;
+use tidegate_client::{AuditSelection, Client};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -33,10 +33,8 @@ pub(crate) struct AuditArgs {
 
 impl AuditArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let options = [("action", self.action), ("user", self.user), ("cursor", self.cursor)];
-        let mut query = vec![("limit", self.limit.to_string())];
-        query.extend(options.into_iter().filter_map(|(key, value)| Some((key, value?))));
-        let page: Page<AuditEntry> = client.get("/audit", &query)?;
+        let AuditArgs { action, user, limit, cursor } = self;
+        let page = client.audit(AuditSelection { action, user, limit, cursor })?;
         format.print(&page, |page| {
             table(["TIME", "USER", "FROM", "ACTION", "WORKSPACE", "TARGET"], page.items.iter().map(row))
         })?;

@@ -1,12 +1,12 @@
 //! `tidegate context` lists, selects and deletes the clusters that commands can use.
 
-use crate::context::{Context, Contexts};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::table;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use tidegate_api::Page;
+use tidegate_client::{Context, Contexts};
 use tidegate_transport::tls::Fingerprint;
 
 const EXAMPLES: &str = "\

@@ -1,15 +1,15 @@
 //! `tidegate login` saves the address, token and authority of a cluster for other commands.
 
-use crate::client::{Client, ServerTrust, Servers, parse_fingerprint, untrusted_authority};
 use crate::commands::access::context::ContextView;
-use crate::context::{Context, Contexts};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::prompt;
 use clap::Args;
 use std::net::IpAddr;
-use tidegate_api::StatusView;
+use tidegate_client::{
+    Client, ClientError, Context, Contexts, ServerTrust, Servers, parse_fingerprint, untrusted_ca,
+};
 use tidegate_transport::tls::Fingerprint;
 
 const EXAMPLES: &str = "\
@@ -58,12 +58,12 @@ impl LoginArgs {
         if token.is_empty() {
             return Err(CliError::Usage("the token is empty; nothing was saved".to_owned()));
         }
-        let mut client = Client::of(servers, Some(token.clone()));
+        let mut client = Client::of(servers, Some(token.clone())).notifying(note);
         if let Some(fingerprint) = fingerprint {
             client = client.trusting(ServerTrust::Fingerprint(fingerprint))?;
         }
         // The server refuses a wrong token.
-        let status = client.get::<StatusView>("/status", &[])?;
+        let status = client.status()?;
         // While the authority is renewed, the former fingerprint is accepted too, but not for long.
         let present = status.authority.and_then(|authority| parse_fingerprint(&authority.fingerprint).ok());
         let fingerprint = fingerprint.map(|known| present.unwrap_or(known));
@@ -123,14 +123,14 @@ fn refuse_readable_tokens(servers: &[String]) -> Result<(), CliError> {
 fn confirmed_authority(servers: &[String]) -> Result<Option<[u8; 32]>, CliError> {
     let mut failure = None;
     for server in servers.iter().filter(|server| server.starts_with("https://")) {
-        let fingerprint = match untrusted_authority(server) {
+        let fingerprint = match untrusted_ca(server) {
             Ok(None) => return Ok(None),
             Ok(Some(fingerprint)) => fingerprint,
-            Err(CliError::Unreachable(text)) => {
-                failure.get_or_insert(CliError::Unreachable(text));
+            Err(error @ ClientError::Unreachable { .. }) => {
+                failure.get_or_insert(CliError::from(error));
                 continue;
             }
-            Err(other) => return Err(other),
+            Err(other) => return Err(other.into()),
         };
         let shown = Fingerprint(fingerprint);
         note(format_args!(

@@ -1,14 +1,13 @@
 //! `tidegate secret` stores, lists and deletes secrets.
 
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::prompt;
 use crate::table::table;
-use anyhow::Context;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
-use tidegate_api::{Page, SecretPut, SecretView};
+use tidegate_api::{SecretPut, SecretView};
+use tidegate_client::Client;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -55,7 +54,7 @@ impl SecretSetArgs {
         if value.is_empty() {
             return Err(CliError::Usage("the value is empty; nothing was stored".to_owned()));
         }
-        client.put_without_answer(&format!("/secrets/{}", segment(&self.name)), &SecretPut { value })?;
+        client.set_secret(&self.name, &SecretPut { value })?;
         note(format_args!("secret {} is stored; runs get it as ${{{{secrets.{}}}}}", self.name, self.name));
         Ok(())
     }
@@ -77,7 +76,7 @@ pub(crate) struct SecretDeleteArgs {
 impl SecretDeleteArgs {
     fn run(&self, client: &Client) -> Result<(), CliError> {
         for name in &self.names {
-            client.delete(&format!("/secrets/{}", segment(name)), &[])?;
+            client.delete_secret(name)?;
             note(format_args!("secret {name} is deleted; queued runs that need it will fail"));
         }
         Ok(())
@@ -85,7 +84,7 @@ impl SecretDeleteArgs {
 }
 
 fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let page: Page<SecretView> = client.get("/secrets", &[])?;
+    let page = client.secrets()?;
     format.print(&page, |page| {
         let row = |secret: &SecretView| {
             [secret.name.clone(), secret.set_at.as_ref().map(|set| set.0.clone()).unwrap_or_default()]

@@ -1,14 +1,14 @@
 //! `tidegate token` creates, lists and deletes the tokens with which machines and controllers join.
 
-use crate::client::{Client, segment};
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
-use crate::server::machine_pool::amounts;
 use crate::table::{count, table};
 use clap::{Args, Subcommand, ValueEnum};
 use std::time::Duration;
-use tidegate_api::{CreatedToken, Joins, NodeOffer, Page, TokenCreate, TokenView};
+use tidegate_api::{CreatedToken, Joins, NodeOffer, TokenCreate, TokenView};
+use tidegate_client::Client;
+use tidegate_server::machine_pool::amounts;
 use tidegate_spec::MemorySize;
 
 const EXAMPLES: &str = "\
@@ -98,7 +98,7 @@ impl TokenCreateArgs {
             uses: self.uses,
             servers: self.url,
         };
-        let created: CreatedToken = client.post("/tokens", &[], &wanted)?;
+        let created = client.create_join_token(&wanted)?;
         if !created.servers.iter().any(|url| url.starts_with("https://")) {
             note(
                 "warning: the controllers serve clients on their own machines alone, so only those can use this token; let \
@@ -151,14 +151,14 @@ pub(crate) struct TokenDeleteArgs {
 
 impl TokenDeleteArgs {
     fn run(&self, client: &Client) -> Result<(), CliError> {
-        client.delete(&format!("/tokens/{}", segment(&self.id)), &[])?;
+        client.delete_join_token(&self.id)?;
         note(format_args!("token {} is deleted", self.id));
         Ok(())
     }
 }
 
 fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let page: Page<TokenView> = client.get("/tokens", &[])?;
+    let page = client.join_tokens()?;
     format.print(&page, |page| {
         table(["ID", "FOR", "POOL", "NODE", "USES", "EXPIRES", "WORKSPACE"], page.items.iter().map(row))
     })

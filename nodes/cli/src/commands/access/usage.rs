@@ -1,11 +1,11 @@
 //! `tidegate usage` shows what the runs of each user and team have used.
 
-use crate::client::Client;
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::table;
 use clap::Args;
-use tidegate_api::{Page, UsageView};
+use tidegate_api::UsageView;
+use tidegate_client::Client;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -29,10 +29,7 @@ pub(crate) struct UsageArgs {
 
 impl UsageArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let filters = [("month", self.month), ("user", self.user)];
-        let filters: Vec<(&str, String)> =
-            filters.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
-        let page: Page<UsageView> = client.get("/usage", &filters)?;
+        let page = client.usage(self.month, self.user)?;
         format.print(&page, |page| {
             let headings =
                 ["MONTH", "WORKSPACE", "TEAM", "USER", "ATTEMPTS", "HOURS", "VCPU HOURS", "GPU HOURS"];

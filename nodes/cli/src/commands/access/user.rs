@@ -1,6 +1,5 @@
 //! `tidegate user` creates users, gives them roles, and makes their tokens.
 
-use crate::client::{Client, segment};
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -8,8 +7,9 @@ use crate::table::table;
 use clap::{Args, Subcommand, ValueEnum};
 use std::time::Duration;
 use tidegate_api::{
-    Page, RequestLimit, RoleName, RolePut, UnixUserPut, UserCreate, UserToken, UserTokenCreate, UserView,
+    RequestLimit, RoleName, RolePut, UnixUserPut, UserCreate, UserToken, UserTokenCreate, UserView,
 };
+use tidegate_client::Client;
 use tidegate_scheduler::access::AccessRole;
 
 const EXAMPLES: &str = "\
@@ -165,11 +165,11 @@ impl UserCommand {
         match self {
             UserCommand::Create(create) => create.run(format, client),
             UserCommand::List => {
-                let page: Page<UserView> = client.get("/users", &[])?;
+                let page = client.users()?;
                 format.print(&page, |page| table(COLUMNS, page.items.iter().map(row)))
             }
             UserCommand::Whoami => {
-                let user: UserView = client.get("/whoami", &[])?;
+                let user = client.whoami()?;
                 let expiry = user.expires_at.as_ref().map(|at| format!("; the token expires at {}", at.0));
                 let expiry = expiry.unwrap_or_default();
                 format.print(&user, |user| format!("{}: {}{expiry}", user.name, roles(user)))
@@ -182,18 +182,17 @@ impl UserCommand {
             }
             UserCommand::Token(token) => token.run(format, client),
             UserCommand::Limit(UserLimitArgs { name, limit }) => {
-                let user: UserView = client.put(&format!("/users/{}/limit", segment(&name)), &[], &limit)?;
+                let user = client.set_request_limit(&name, &limit)?;
                 format.print(&user, |user| table(COLUMNS, [row(user)]))
             }
             UserCommand::Map(UserMapArgs { name, unix_user }) => {
                 let wanted = UnixUserPut { unix_user: (unix_user != "none").then_some(unix_user) };
-                let user: UserView =
-                    client.put(&format!("/users/{}/unix-user", segment(&name)), &[], &wanted)?;
+                let user = client.set_unix_user(&name, &wanted)?;
                 format.print(&user, |user| table(COLUMNS, [row(user)]))
             }
             UserCommand::Delete(UserDeleteArgs { names }) => {
                 for name in &names {
-                    client.delete(&format!("/users/{}", segment(name)), &[])?;
+                    client.delete_user(name)?;
                     note(format_args!("user {name} is deleted, and its token is refused from now on"));
                 }
                 Ok(())
@@ -215,7 +214,7 @@ impl UserCreateArgs {
         };
         let (role, ttl_s) = (role.into(), expires.map(|time| time.as_secs()));
         let wanted = UserCreate { name, role, workspaces, requests_per_second, unix_user, ttl_s };
-        let made: UserToken = client.post("/users", &[], &wanted)?;
+        let made = client.create_user(&wanted)?;
         note(format_args!("user {} is {} in {place}", made.name, AccessRole::from(role)));
         print_token(format, client, &made)
     }
@@ -224,7 +223,7 @@ impl UserCreateArgs {
 impl UserTokenArgs {
     fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let wanted = UserTokenCreate { ttl_s: self.expires.map(|time| time.as_secs()) };
-        let made: UserToken = client.post(&format!("/users/{}/token", segment(&self.name)), &[], &wanted)?;
+        let made = client.create_user_token(&self.name, &wanted)?;
         if wanted.ttl_s.is_some() && made.expires_at.is_none() {
             note(
                 "warning: this token never expires, because the server runs an earlier release; upgrade it, and make another",
@@ -249,7 +248,7 @@ fn print_token(format: OutputFormat, client: &Client, made: &UserToken) -> Resul
 
 fn set_role(format: OutputFormat, client: &Client, name: &str, change: RolePut) -> Result<(), CliError> {
     let change = RolePut { workspace: change.workspace.or_else(|| client.workspace()), ..change };
-    let user: UserView = client.put(&format!("/users/{}/role", segment(name)), &[], &change)?;
+    let user = client.set_role(name, &change)?;
     format.print(&user, |user| format!("{}: {}", user.name, roles(user)))?;
     if let (None, None, Some(workspace)) = (change.role, &change.workspace, user.workspaces.keys().next()) {
         note(format_args!(

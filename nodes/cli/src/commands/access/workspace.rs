@@ -1,12 +1,12 @@
 //! `tidegate workspace` lists workspaces and limits their runs.
 
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::table;
 use clap::{Args, Subcommand};
 use std::str::FromStr;
 use tidegate_api::{Page, WorkspaceLimits, WorkspaceView};
+use tidegate_client::Client;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -72,7 +72,7 @@ impl WorkspaceSetArgs {
             max_running: self.max_running.map_or(max_running, |most| most.0),
             max_open: self.max_open.map_or(max_open, |most| most.0),
         };
-        let set: WorkspaceView = client.put(&format!("/workspaces/{}", segment(&self.name)), &[], &limits)?;
+        let set = client.set_workspace_limits(&self.name, &limits)?;
         format.print(&set, |workspace| workspaces(std::slice::from_ref(workspace)))
     }
 }
@@ -82,7 +82,7 @@ pub(crate) fn list(format: OutputFormat, client: &Client) -> Result<(), CliError
 }
 
 fn all(client: &Client) -> Result<Page<WorkspaceView>, CliError> {
-    client.get("/workspaces", &[])
+    Ok(client.workspaces()?)
 }
 
 fn workspaces(workspaces: &[WorkspaceView]) -> String {

@@ -1,12 +1,12 @@
 //! `tidegate node` lists, shows and drains nodes.
 
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{labels, mib, pairs, span, table};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tidegate_api::{DrainReason, NodeState, NodeView, Page};
+use tidegate_api::{DrainReason, NodeState, NodeView};
+use tidegate_client::{Client, NodeSelection};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeCommand {
@@ -49,10 +49,8 @@ pub(crate) struct NodeListArgs {
 
 impl NodeListArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let mut query = vec![("limit", self.limit.to_string())];
-        query.extend(self.pool.iter().map(|pool| ("pool", pool.clone())));
-        query.extend(self.cursor.iter().map(|cursor| ("cursor", cursor.clone())));
-        let page: Page<NodeView> = client.get("/nodes", &query)?;
+        let (pool, cursor) = (self.pool.clone(), self.cursor.clone());
+        let page = client.nodes(NodeSelection { pool, machine: None, limit: Some(self.limit), cursor })?;
         crate::commands::run::list::note_next_page(&page.next_cursor);
         format.print(&page, |page| list(&page.items))
     }
@@ -66,17 +64,17 @@ pub(crate) struct NodeShowArgs {
 
 impl NodeShowArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let node: NodeView = client.get(&format!("/nodes/{}", segment(&self.name)), &[])?;
+        let node = client.node(&self.name)?;
         if node.name == self.name {
             return format.print(&node, page);
         }
-        let all: Page<NodeView> = client.get("/nodes", &[("machine", self.name.clone())])?;
+        let all =
+            client.nodes(NodeSelection { machine: Some(self.name.clone()), ..NodeSelection::default() })?;
         format.print(&all, |all| all.items.iter().map(page).collect::<Vec<_>>().join("\n\n"))
     }
 
     fn resume(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let node: NodeView =
-            client.post(&format!("/nodes/{}/resume", segment(&self.name)), &[], &json!({}))?;
+        let node = client.resume_node(&self.name)?;
         let named = named(&node, &self.name);
         match &node.reason {
             Some(why) if node.state == NodeState::Unusable => {
@@ -106,7 +104,7 @@ pub(crate) struct NodeDrainArgs {
 impl NodeDrainArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let why = DrainReason { reason: self.reason.clone() };
-        let node: NodeView = client.post(&format!("/nodes/{}/drain", segment(&self.name)), &[], &why)?;
+        let node = client.drain_node(&self.name, &why)?;
         let (name, named) = (&self.name, named(&node, &self.name));
         let runs = if node.runs.is_empty() { "" } else { "; its runs end by themselves" };
         note(format_args!("no run starts on {named} until `tidegate node resume {name}`{runs}"));
@@ -122,8 +120,7 @@ pub(crate) struct NodeRevokeArgs {
 
 impl NodeRevokeArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let path = format!("/nodes/{}/revoke", segment(&self.name));
-        let node: NodeView = client.post(&path, &[], &json!({}))?;
+        let node = client.revoke_node(&self.name)?;
         let runs = if node.runs.is_empty() { "" } else { "; its runs are queued again" };
         note(format_args!("the machine of node {} is no member any more{runs}", node.name));
         format.print(&node, |_| String::new())

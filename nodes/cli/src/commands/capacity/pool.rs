@@ -1,6 +1,5 @@
 //! `tidegate pool` creates, changes, lists, drains and deletes pools.
 
-use crate::client::{Client, segment};
 use crate::commands::cluster::status::nodes;
 use crate::commands::submit::{scalar, set};
 use crate::commands::warnings::ClusterNames;
@@ -11,7 +10,8 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use tidegate_api::{DrainReason, Page, PoolView};
+use tidegate_api::{DrainReason, PoolView};
+use tidegate_client::Client;
 use tidegate_scheduler::forecast::in_workspace;
 use tidegate_spec::{Document, PoolSpec, read_file, unsupported_pool};
 
@@ -111,7 +111,7 @@ impl PoolApplyArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut pool = match (self.file.as_ref().or(self.file_option.as_ref()), &self.name) {
             (Some(file), _) => from_file(file)?,
-            (None, Some(name)) => spec_of(&client.get(&format!("/pools/{}", segment(name)), &[])?)?,
+            (None, Some(name)) => spec_of(&client.pool(name)?)?,
             (None, None) => {
                 return Err(CliError::Usage(
                     "give a pool file, or the name of an existing pool with --name".to_owned(),
@@ -129,7 +129,7 @@ impl PoolApplyArgs {
             pool.name = name.clone();
         }
         let body: Value = serde_json::to_value(&pool).map_err(anyhow::Error::from)?;
-        let view: PoolView = client.put(&format!("/pools/{}", segment(&pool.name)), &[], &body)?;
+        let view = client.apply_pool(&pool.name, &body)?;
         format.print(&view, pool_table)?;
         ClusterNames::warn(client, |names| names.about_pool(&view));
         Ok(())
@@ -188,13 +188,12 @@ fn with_changes(pool: &PoolSpec, changes: &[String]) -> Result<PoolSpec, String>
 
 impl PoolShowArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let view: PoolView = client.get(&format!("/pools/{}", segment(&self.name)), &[])?;
+        let view = client.pool(&self.name)?;
         format.print(&view, pool_table)
     }
 
     fn resume(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let pool: PoolView =
-            client.post(&format!("/pools/{}/resume", segment(&self.name)), &[], &json!({}))?;
+        let pool = client.resume_pool(&self.name)?;
         note(format_args!("runs may start in pool {} again", pool.name));
         format.print(&pool, |_| String::new())
     }
@@ -203,7 +202,7 @@ impl PoolShowArgs {
 impl PoolDrainArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let why = DrainReason { reason: self.reason.clone() };
-        let pool: PoolView = client.post(&format!("/pools/{}/drain", segment(&self.name)), &[], &why)?;
+        let pool = client.drain_pool(&self.name, &why)?;
         let (name, workspace) = (&pool.name, client.workspace_option());
         note(format_args!(
             "no run starts in pool {name} until `tidegate pool resume {name}{workspace}`; its runs end by themselves"
@@ -221,15 +220,14 @@ struct DeletedPool<'a> {
 
 impl PoolDeleteArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let query = [("force", self.force.to_string())];
-        client.delete(&format!("/pools/{}", segment(&self.name)), &query)?;
+        client.delete_pool(&self.name, self.force)?;
         note(format_args!("pool {} will be deleted when its nodes are released", self.name));
         format.print(&DeletedPool { name: &self.name, deleting: true }, |_| String::new())
     }
 }
 
 pub(crate) fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let page: Page<PoolView> = client.get("/pools", &[])?;
+    let page = client.pools()?;
     format.print(&page, |page| {
         let headings = ["NAME", "SIZE", "TIER", "LOCATION", "NODES", "MIN", "MAX", "OPEN RUNS", "QUEUED"];
         table(headings, page.items.iter().map(row))

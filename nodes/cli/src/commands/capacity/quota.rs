@@ -5,13 +5,13 @@ mod quota_table;
 
 use self::import::QuotaImportArgs;
 use self::quota_table::quota_table;
-use crate::client::Client;
 use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::{Args, Subcommand};
 use std::str::FromStr;
-use tidegate_api::{Page, QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView};
+use tidegate_api::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut};
+use tidegate_client::Client;
 use tidegate_os::env_vars;
 
 const EXAMPLES: &str = "\
@@ -147,11 +147,11 @@ impl QuotaSetArgs {
             allowance: None,
         };
         if self.limit.is_none() {
-            let quotas: Page<QuotaView> = client.get("/quotas", &[])?;
+            let quotas = client.quotas()?;
             let granted = quotas.items.iter().find(|quota| wanted.is_for(quota));
             wanted.allowance = self.changed(granted.and_then(|quota| quota.allowance));
         }
-        let quota: QuotaView = client.put("/quotas", &[], &wanted)?;
+        let quota = client.set_quota(&wanted)?;
         format.print(&quota, |quota| quota_table(std::slice::from_ref(quota)))?;
         ClusterNames::warn(client, |names| names.about_quota(&wanted, &quota));
         Ok(())
@@ -192,7 +192,7 @@ fn family(name: &str) -> Option<String> {
 }
 
 pub(crate) fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let page: Page<QuotaView> = client.get("/quotas", &[])?;
+    let page = client.quotas()?;
     format.print(&page, |page| quota_table(&page.items))
 }
 

@@ -1,11 +1,11 @@
 //! `tidegate size` lists the VM sizes that pools and runs can name.
 
-use crate::client::Client;
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::{mib, table};
 use clap::{Args, Subcommand};
-use tidegate_api::{Page, SizeView};
+use tidegate_api::SizeView;
+use tidegate_client::Client;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,8 +39,7 @@ impl SizeCommand {
 
 impl SizeListArgs {
     fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let query: Vec<(&str, String)> = self.family.map(|family| ("family", family)).into_iter().collect();
-        let page: Page<SizeView> = client.get("/sizes", &query)?;
+        let page = client.sizes(self.family)?;
         format.print(&page, |page| sizes(&page.items))
     }
 }

@@ -6,7 +6,6 @@ mod members;
 mod renew_authority;
 mod run;
 
-use crate::client::Client;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::OutputFormat;
@@ -41,7 +40,7 @@ pub(crate) enum ControllerCommand {
 
 impl ControllerCommand {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
-        let client = || Client::new(global);
+        let client = || global.client();
         match self {
             ControllerCommand::Init(init) => init.run(format),
             ControllerCommand::Run(run) => run.run(format),

@@ -5,7 +5,6 @@ mod report;
 
 use self::node_lifetimes::{DrillRate, NodeLifetimes};
 use self::report::{DrillReport, EvictedNode};
-use crate::client::{Client, segment};
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -13,7 +12,8 @@ use crate::table::span;
 use clap::{Args, Subcommand};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
-use tidegate_api::{Eviction, NodeState, NodeView, Page, PoolView};
+use tidegate_api::{Eviction, NodeState, NodeView, PoolView};
+use tidegate_client::{Client, ClientError, NodeSelection};
 
 const POLL_PAUSE: Duration = Duration::from_millis(500);
 /// The page size for node lists; no pool has more nodes.
@@ -71,7 +71,7 @@ pub(crate) struct DrillEvictArgs {
 
 impl DrillEvictArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let pool: PoolView = client.get(&format!("/pools/{}", segment(&self.pool)), &[])?;
+        let pool = client.pool(&self.pool)?;
         let seed = self.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
         let mut lifetimes = NodeLifetimes::new(seed, self.rate);
         if self.dry_run {
@@ -121,10 +121,10 @@ impl DrillEvictArgs {
         at: Duration,
     ) -> Result<Option<EvictedNode>, CliError> {
         let how = Eviction { notice_s: self.notice.as_secs_f64() };
-        let node: NodeView = match client.post(&format!("/nodes/{}/evict", segment(&node.name)), &[], &how) {
+        let node = match client.evict_node(&node.name, &how) {
             Ok(node) => node,
-            Err(CliError::Refused(problem)) if problem.status == 404 => return Ok(None),
-            Err(failure) => return Err(failure),
+            Err(ClientError::Refused(problem)) if problem.status == 404 => return Ok(None),
+            Err(failure) => return Err(failure.into()),
         };
         let runs = match node.runs.as_slice() {
             [] => "no runs were active".to_owned(),
@@ -162,12 +162,9 @@ impl DrillEvictArgs {
 
 /// The nodes that can have runs.
 fn active_nodes(client: &Client, pool: &PoolView) -> Result<Vec<NodeView>, CliError> {
-    let query = [
-        ("pool", pool.name.clone()),
-        ("workspace", pool.workspace.clone()),
-        ("limit", MAX_NODES.to_string()),
-    ];
-    let page: Page<NodeView> = client.get("/nodes", &query)?;
+    let of_pool =
+        NodeSelection { pool: Some(pool.name.clone()), limit: Some(MAX_NODES), ..NodeSelection::default() };
+    let page = client.in_workspace(Some(pool.workspace.clone())).nodes(of_pool)?;
     let is_active = |node: &NodeView| matches!(node.state, NodeState::Idle | NodeState::Running);
     Ok(page.items.into_iter().filter(is_active).collect())
 }

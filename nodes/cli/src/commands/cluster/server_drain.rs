@@ -1,12 +1,11 @@
 //! `tidegate drain` and `tidegate resume`.
 
-use crate::client::Client;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::count;
 use clap::Args;
-use serde_json::json;
-use tidegate_api::{Drain, DrainView};
+use tidegate_api::Drain;
+use tidegate_client::Client;
 
 const EXAMPLES: &str = "\
 No run starts until `tidegate resume`. Running runs end by themselves, and each node is released
@@ -25,7 +24,7 @@ pub(crate) struct DrainArgs {
 
 impl DrainArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let drain: DrainView = client.post("/drain", &[], &Drain { force: self.force })?;
+        let drain = client.drain(&Drain { force: self.force })?;
         let nodes = count(drain.nodes as usize, "node");
         note(format_args!("the server is drained: no run starts until `tidegate resume`; {nodes} left"));
         format.print(&drain, |_| String::new())
@@ -33,7 +32,7 @@ impl DrainArgs {
 }
 
 pub(crate) fn resume(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let drain: DrainView = client.post("/resume", &[], &json!({}))?;
+    let drain = client.resume()?;
     note("runs start again");
     format.print(&drain, |_| String::new())
 }

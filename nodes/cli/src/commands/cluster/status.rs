@@ -1,15 +1,15 @@
 //! `tidegate status` shows the state of the server.
 
 use super::controller::describe_renewal;
-use crate::client::Client;
 use crate::error::CliError;
 use crate::output::OutputFormat;
-use crate::server::machine_pool::amounts;
 use crate::table::{pairs, span};
 use tidegate_api::{ControllerRole, ControllerView, NodeCounts, StatusView};
+use tidegate_client::Client;
+use tidegate_server::machine_pool::amounts;
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let status: StatusView = client.get("/status", &[])?;
+    let status = client.status()?;
     format.print(&status, |status| table(&client.server(), status))
 }
 

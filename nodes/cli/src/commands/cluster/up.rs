@@ -1,18 +1,19 @@
 //! `tidegate up` starts a server on this machine.
 
 use crate::cluster;
-use crate::context::user_folder;
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
-use crate::server::{self, DEFAULT_HTTP, OnSigterm, ServerConfig, StopOptions};
+use crate::server::{self, OnSigterm, StopOptions};
 use crate::tracing_setup::log_to_stderr;
 use anyhow::Context as _;
 use clap::Args;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use tidegate_os::env_vars;
+use tidegate_client::user_folder;
+use tidegate_os::{env_vars, program};
+use tidegate_server::{DEFAULT_HTTP, ServerConfig, ServerOptions};
 use tidegate_worker::Machine;
 
 const EXAMPLES: &str = "\
@@ -84,7 +85,7 @@ impl UpArgs {
     pub(crate) fn run(self, format: OutputFormat) -> Result<(), CliError> {
         log_to_stderr();
         let mut config = self.config.as_deref().map(ServerConfig::load).transpose()?.unwrap_or_default();
-        config.add_this_machine(&Machine::find());
+
         config.preparation_notes().into_iter().for_each(note);
         let data = match self.data {
             Some(data) => {
@@ -98,10 +99,13 @@ impl UpArgs {
         match choose_controller_count(&data, wanted)? {
             1 => {
                 let http = http.unwrap_or(DEFAULT_HTTP);
-                let options = server::StandaloneOptions { data, http, config, format, stop };
-                actix_rt::System::new().block_on(server::run_standalone(options))
+                let program =
+                    program::program().context("cannot find the `tidegate` program to start agents")?;
+                let options = ServerOptions { data, http, program, config };
+                actix_rt::System::new().block_on(server::run_standalone(options, format, stop))
             }
             count => {
+                config.add_this_machine(&Machine::find());
                 let options = cluster::ClusterOptions { data, count, http, config, format, stop };
                 actix_rt::System::new().block_on(cluster::run_cluster(options))
             }

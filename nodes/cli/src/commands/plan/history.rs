@@ -3,12 +3,12 @@
 use super::boots::boots;
 use super::sizes::Sizes;
 use super::turnaround::Turnaround;
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidegate_api::{Page, PoolView, QuotaView, RunDetails, RunSummary};
+use tidegate_api::{PoolView, QuotaView, RunDetails};
+use tidegate_client::{Client, RunSelection};
 use tidegate_planner::report::words::span;
 use tidegate_planner::scenario::{Evictions, PlannedPool, PlannedQuota, PricedSize, Scenario, Spread};
 use tidegate_planner::workload::{TraceFormat, TraceOptions, Workload, read};
@@ -50,8 +50,8 @@ impl History {
             .map_err(anyhow::Error::from)?;
         let turnaround = Turnaround::of(&runs);
         turnaround.add_to(&mut workload.jobs);
-        let pools: Page<PoolView> = client.get("/pools", &[])?;
-        let quotas: Page<QuotaView> = client.get("/quotas", &[])?;
+        let pools = client.pools()?;
+        let quotas = client.quotas()?;
         one_workspace(&pools.items)?;
         let mut assumptions = turnaround.note();
         let scenario = Scenario {
@@ -71,11 +71,10 @@ impl History {
 fn runs(client: &Client, span: Duration) -> Result<Vec<Value>, CliError> {
     let (mut details, mut cursor) = (Vec::new(), None::<String>);
     loop {
-        let mut query = vec![("limit", PAGE.to_string()), ("since", format!("{}s", span.as_secs()))];
-        query.extend(cursor.take().map(|cursor| ("cursor", cursor)));
-        let page: Page<RunSummary> = client.get("/runs", &query)?;
+        let recent = RunSelection { since: Some(format!("{}s", span.as_secs())), ..RunSelection::default() };
+        let page = client.runs(&recent, PAGE, cursor.take())?;
         for run in &page.items {
-            details.push(client.get(&format!("/runs/{}", segment(&run.name)), &[])?);
+            details.push(client.run_json(&run.name)?);
         }
         match page.next_cursor {
             Some(next) => cursor = Some(next),

@@ -1,15 +1,14 @@
 //! `tidegate run cancel` cancels runs by name or by filter.
 
 use super::control::for_each;
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::prompt;
 use crate::table::count;
 use clap::Args;
 use serde::Serialize;
-use serde_json::json;
-use tidegate_api::{Page, RunState, RunSummary, Touched};
+use tidegate_api::{RunState, Touched};
+use tidegate_client::{Client, RunSelection};
 
 /// How many names a question lists.
 const NAMED: usize = 10;
@@ -91,9 +90,7 @@ impl RunCancelArgs {
     }
 
     fn cancel(&self, client: &Client, name: &str) -> Result<Touched, CliError> {
-        let query: Vec<_> =
-            self.element.map(|element| ("element", element.to_string())).into_iter().collect();
-        let touched: Touched = client.post(&format!("/runs/{}/cancel", segment(name)), &query, &json!({}))?;
+        let touched = client.cancel_run(name, self.element)?;
         match touched.elements {
             0 => note(format_args!("run {name} is already being cancelled")),
             1 => note(format_args!("run {name} is being cancelled")),
@@ -104,23 +101,19 @@ impl RunCancelArgs {
 
     /// The names of all runs that match the filter and have not ended.
     fn selected(&self, client: &Client) -> Result<Vec<String>, CliError> {
-        let mut query = vec![("limit", PAGE.to_string())];
         // Without a state, the server would list the whole history.
         let states: Vec<String> = match self.state.as_slice() {
             [] => RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect(),
             states => states.to_vec(),
         };
-        query.push(("state", states.join(",")));
-        let filters = [("pool", &self.pool), ("experiment", &self.experiment), ("tag", &self.tag)];
-        query.extend(filters.into_iter().filter_map(|(key, value)| Some((key, value.clone()?))));
+        let (pool, experiment, tag) = (self.pool.clone(), self.experiment.clone(), self.tag.clone());
+        let open = RunSelection { states, pool, experiment, tag, ..RunSelection::default() };
         // A list covers all workspaces unless one is named, and a cancellation only one.
-        query.push(("workspace", client.workspace().unwrap_or_else(|| "default".to_owned())));
+        let client = client.in_workspace(client.workspace().or_else(|| Some("default".to_owned())));
         let mut names = Vec::new();
         let mut cursor: Option<String> = None;
         loop {
-            let mut query = query.clone();
-            query.extend(cursor.map(|cursor| ("cursor", cursor)));
-            let page: Page<RunSummary> = client.get("/runs", &query)?;
+            let page = client.runs(&open, PAGE, cursor)?;
             let open = page.items.into_iter().filter(|run| !run.state.is_over());
             names.extend(open.map(|run| run.name));
             match page.next_cursor {

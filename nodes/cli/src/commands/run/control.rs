@@ -1,12 +1,12 @@
 //! `tidegate run hold`, `release`, `set` and `delete`.
 
-use crate::client::{Client, segment};
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use serde::Serialize;
 use tidegate_api::RunChange;
+use tidegate_client::Client;
 
 /// What `tidegate run set` can change.
 const SETTINGS: &str = "priority, team, expected_time and max_concurrent";
@@ -29,7 +29,7 @@ pub(crate) struct RunNamesArgs {
 impl RunNamesArgs {
     pub(crate) fn hold(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         self.change(format, client, |name| {
-            client.command(&format!("/runs/{}/hold", segment(name)))?;
+            client.hold_run(name)?;
             let workspace = client.workspace_option();
             note(format_args!(
                 "run {name} is held: what runs goes on, and nothing else starts until `tidegate run release {name}{workspace}`"
@@ -40,7 +40,7 @@ impl RunNamesArgs {
 
     pub(crate) fn release(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         self.change(format, client, |name| {
-            client.command(&format!("/runs/{}/release", segment(name)))?;
+            client.release_run(name)?;
             note(format_args!("run {name} is released"));
             Ok(())
         })
@@ -48,7 +48,7 @@ impl RunNamesArgs {
 
     pub(crate) fn delete(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         self.change(format, client, |name| {
-            client.delete(&format!("/runs/{}", segment(name)), &[])?;
+            client.delete_run(name)?;
             note(format_args!("run {name} is deleted, with its logs and outputs"));
             Ok(())
         })
@@ -120,7 +120,7 @@ pub(crate) struct RunSetArgs {
 impl RunSetArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let change = change(&self.settings).map_err(CliError::Usage)?;
-        client.command_with(&format!("/runs/{}/set", segment(&self.name)), &[], &change)?;
+        client.change_run(&self.name, &change)?;
         note(format_args!("run {}: {}", self.name, self.settings.join(", ")));
         format.print(&change, |_| String::new())
     }

@@ -1,6 +1,5 @@
 //! `tidegate run cp` copies files and folders into a run, or out of it.
 
-use crate::client::Client;
 use crate::copy::{pack, unpack};
 use crate::error::CliError;
 use crate::exec::{CommandStreams, EnteredRun, LocalSignals, PartOptions, exec};
@@ -11,6 +10,7 @@ use std::io::{self, PipeReader, PipeWriter};
 use std::path::{Path, PathBuf};
 use std::thread;
 use tidegate_api::ExecStart;
+use tidegate_client::Client;
 
 const EXAMPLES: &str = "\
 Examples:

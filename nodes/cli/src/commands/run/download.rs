@@ -3,8 +3,6 @@
 mod outputs;
 
 use self::outputs::{DownloadOutput, OutputSelection, tree_of};
-use crate::blob_download::ServerBlobs;
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::size;
@@ -12,7 +10,8 @@ use crate::upload::progress;
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use tidegate_api::{RunDetails, RunStatus};
+use tidegate_api::RunDetails;
+use tidegate_client::{Client, ServerBlobs};
 use tidegate_store::MissingEntries;
 
 const EXAMPLES: &str = "\
@@ -45,8 +44,7 @@ pub(crate) struct RunDownloadArgs {
 
 impl RunDownloadArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let path = format!("/runs/{}", segment(&self.name));
-        let run: RunDetails = client.get(&path, &[])?;
+        let run = client.run(&self.name, None)?;
         let folder = self.path.clone().unwrap_or_else(|| PathBuf::from(&run.summary.name));
         let found = self.find(client, &run, &folder)?;
         let trees =
@@ -55,12 +53,11 @@ impl RunDownloadArgs {
         let missing = found.iter().zip(&trees).map(|(found, tree)| MissingEntries::of(tree, &found.place));
         let missing = missing.collect::<Result<Vec<_>, _>>().map_err(anyhow::Error::from)?;
         let bar = progress("downloading", missing.iter().map(MissingEntries::bytes).sum());
-        let blobs = ServerBlobs { client, bar: &bar };
+        let blobs = ServerBlobs { client, received: &|bytes| bar.inc(bytes) };
         missing.iter().try_for_each(|missing| missing.write(&blobs)).map_err(anyhow::Error::from)?;
         bar.finish_and_clear();
         self.report(&run, &found);
-        let now = [("timeout_s", "0".to_owned())];
-        client.get::<RunStatus>(&format!("{path}/wait"), &now)?.notes.iter().for_each(note);
+        client.run_status(&self.name)?.notes.iter().for_each(note);
         format.print(
             &found,
             |found| if found.is_empty() { String::new() } else { folder.display().to_string() },

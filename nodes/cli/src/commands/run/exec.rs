@@ -1,12 +1,12 @@
 //! `tidegate run exec` starts a command inside a run.
 
-use crate::client::Client;
 use crate::error::CliError;
 use crate::exec::{CommandStreams, LocalSignals, PartOptions, RawTerminal, exec, terminal_here};
 use crate::output::OutputFormat;
 use clap::Args;
 use std::io::{self, IsTerminal};
 use tidegate_api::ExecStart;
+use tidegate_client::Client;
 
 const EXAMPLES: &str = "\
 Examples:

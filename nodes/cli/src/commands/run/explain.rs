@@ -1,10 +1,10 @@
 //! `tidegate run explain` explains why a run waits.
 
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use clap::Args;
 use tidegate_api::{AdviceView, Explanation};
+use tidegate_client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunExplainArgs {
@@ -14,7 +14,7 @@ pub(crate) struct RunExplainArgs {
 
 impl RunExplainArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let explanation: Explanation = client.get(&format!("/runs/{}/explain", segment(&self.name)), &[])?;
+        let explanation = client.explain_run(&self.name)?;
         format.print(&explanation, text)
     }
 }

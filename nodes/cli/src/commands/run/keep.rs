@@ -1,10 +1,10 @@
 //! `tidegate run keep` changes how long an ended run is kept.
 
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use tidegate_api::{KeepAnswer, KeepRequest};
+use tidegate_client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunKeepArgs {
@@ -21,7 +21,7 @@ pub(crate) struct RunKeepArgs {
 impl RunKeepArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let wanted = KeepRequest { until: self.until.clone(), no_longer: self.no_longer };
-        let answer: KeepAnswer = client.post(&format!("/runs/{}/keep", segment(&self.name)), &[], &wanted)?;
+        let answer = client.keep_run(&self.name, &wanted)?;
         note(confirmation(&self.name, &answer));
         format.print(&answer, |_| String::new())
     }

@@ -1,12 +1,12 @@
 //! `tidegate run list` lists runs.
 
-use crate::client::Client;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::printable::one_line;
 use crate::table::{between, elements, table};
 use clap::Args;
-use tidegate_api::{Page, RunSummary};
+use tidegate_api::RunSummary;
+use tidegate_client::{Client, RunSelection};
 
 /// Runs per request when they are only counted.
 const PAGE: usize = 1000;
@@ -57,21 +57,17 @@ pub(crate) struct RunListArgs {
 
 impl RunListArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let mine = self.mine.then(|| "true".to_owned());
-        let states = (!self.state.is_empty()).then(|| self.state.join(","));
-        let filters = [
-            ("state", &states),
-            ("since", &self.since),
-            ("experiment", &self.experiment),
-            ("pool", &self.pool),
-            ("text", &self.name),
-            ("tag", &self.tag),
-            ("owner", &self.owner),
-            ("mine", &mine),
-        ];
-        let filters: Vec<(&str, String)> =
-            filters.into_iter().filter_map(|(key, value)| Some((key, value.clone()?))).collect();
-        let page = runs(client, &filters, self.limit, self.cursor.clone())?;
+        let filters = RunSelection {
+            states: self.state.clone(),
+            since: self.since.clone(),
+            experiment: self.experiment.clone(),
+            pool: self.pool.clone(),
+            text: self.name.clone(),
+            tag: self.tag.clone(),
+            owner: self.owner.clone(),
+            mine: self.mine,
+        };
+        let page = client.runs(&filters, self.limit, self.cursor.clone())?;
         format.print(&page, |page| {
             let headings = [
                 "NAME",
@@ -104,30 +100,14 @@ impl RunListArgs {
     }
 }
 
-fn runs(
-    client: &Client,
-    filters: &[(&str, String)],
-    limit: usize,
-    cursor: Option<String>,
-) -> Result<Page<RunSummary>, CliError> {
-    let mut query = vec![("limit", limit.to_string())];
-    query.extend(filters.iter().cloned());
-    query.extend(cursor.map(|cursor| ("cursor", cursor)));
-    client.get("/runs", &query)
-}
-
 /// How many runs follow after this position; `None` if they are more than `COUNTED`.
-fn count_after(
-    client: &Client,
-    filters: &[(&str, String)],
-    cursor: String,
-) -> Result<Option<usize>, CliError> {
+fn count_after(client: &Client, filters: &RunSelection, cursor: String) -> Result<Option<usize>, CliError> {
     let (mut count, mut next) = (0, Some(cursor));
     while let Some(cursor) = next {
         if count >= COUNTED {
             return Ok(None);
         }
-        let page = runs(client, filters, PAGE, Some(cursor))?;
+        let page = client.runs(filters, PAGE, Some(cursor))?;
         count += page.items.len();
         next = page.next_cursor;
     }

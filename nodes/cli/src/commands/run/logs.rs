@@ -1,12 +1,12 @@
 //! `tidegate run logs` prints logs.
 
-use crate::client::Client;
 use crate::error::CliError;
 use crate::interrupt;
-use crate::log::{self, LogAttempts, LogTarget, RunOutputStream};
+use crate::log::{self, LogTarget};
 use crate::output::OutputFormat;
 use crate::reader_watch::exit_with_reader;
 use clap::{Args, ValueEnum};
+use tidegate_client::{Client, LogAttempts, RunOutputStream};
 
 const EXAMPLES: &str = "\
 Examples:

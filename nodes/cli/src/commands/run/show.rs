@@ -1,6 +1,5 @@
 //! `tidegate run show` shows the details of a run.
 
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::failures::{FailureGroup, failure_table, failures_of, part_name};
 use crate::output::OutputFormat;
@@ -13,6 +12,7 @@ use tidegate_api::{
     AfterView, AttemptView, BandName, DependsOnName, NeedView, ProgressView, RunDetails, RunSettings,
     Timestamp,
 };
+use tidegate_client::Client;
 use tidegate_scheduler::forecast::in_workspace;
 use tidegate_spec::{CommandReference, Literal, Template};
 
@@ -27,7 +27,7 @@ pub(crate) struct RunShowArgs {
 
 impl RunShowArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let details = self.details(client, self.element)?;
+        let details = client.run(&self.name, self.element)?;
         let has_failures = details.summary.count > 1 && details.summary.elements.failed > 0;
         if !has_failures || self.element.is_some() {
             return format.print(&details, page);
@@ -36,7 +36,7 @@ impl RunShowArgs {
         // Programs get element 0, as for runs without failures.
         let first = failures.first().and_then(|group| group.elements.first().copied());
         let details = match format {
-            OutputFormat::Table => self.details(client, first)?,
+            OutputFormat::Table => client.run(&self.name, first)?,
             OutputFormat::Json | OutputFormat::Yaml => details,
         };
         format.print(&RunWithFailures { details, failures }, |run| {
@@ -44,11 +44,6 @@ impl RunShowArgs {
             let failures = failure_table(&run.failures, &self.name, part, &client.workspace_option());
             format!("{}\n\n{failures}", page(&run.details))
         })
-    }
-
-    fn details(&self, client: &Client, element: Option<u32>) -> Result<RunDetails, CliError> {
-        let query: Vec<_> = element.map(|element| ("element", element.to_string())).into_iter().collect();
-        client.get(&format!("/runs/{}", segment(&self.name)), &query)
     }
 }
 

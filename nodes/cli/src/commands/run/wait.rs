@@ -1,10 +1,10 @@
 //! `tidegate run wait` waits for the end of a run.
 
-use crate::client::Client;
 use crate::error::CliError;
 use crate::follow;
 use crate::output::OutputFormat;
 use clap::Args;
+use tidegate_client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunWaitArgs {
@@ -14,7 +14,7 @@ pub(crate) struct RunWaitArgs {
 
 impl RunWaitArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let status = follow::wait(client, &self.name, false)?;
+        let status = follow::wait(client, &self.name)?;
         format.print(&status, |_| String::new())?;
         follow::conclude(client, &status)
     }

@@ -1,12 +1,11 @@
 //! `tidegate environment build` submits a run that does nothing but need the environment.
 
 use super::{JobSource, SubmitArgs};
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use clap::Args;
-use tidegate_api::{RunDetails, friendly_name};
+use tidegate_api::friendly_name;
 use tidegate_worker::HOST_PROGRAMS;
 
 const EXAMPLES: &str = "\
@@ -45,7 +44,7 @@ impl EnvironmentBuildArgs {
             ..SubmitArgs::default()
         };
         submit.submit(Some(JobSource::Build), format, global)?;
-        let run: RunDetails = Client::new(global)?.get(&format!("/runs/{}", segment(&name)), &[])?;
+        let run = global.client()?.run(&name, None)?;
         match run.attempts.last().and_then(|attempt| attempt.environment.as_deref()) {
             Some(made) if made != HOST_PROGRAMS => {
                 note(format_args!("the environment is ready: {made}"));

@@ -1,15 +1,15 @@
 //! `tidegate submit --dry-run` shows what would happen to a run.
 
-use crate::client::Client;
 use crate::commands::run::explain::advice;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::count;
 use tidegate_api::{Preview, PriceView, SubmitRequest};
+use tidegate_client::Client;
 use tidegate_scheduler::forecast::{SUBMIT, quoted};
 
 pub(super) fn run(format: OutputFormat, client: &Client, request: &SubmitRequest) -> Result<(), CliError> {
-    let mut preview: Preview = client.post("/runs:dry-run", &[], request)?;
+    let mut preview = client.dry_run(request)?;
     let typed_command = typed_command(std::env::args());
     let commands = preview.advice.suggestions.iter_mut().flat_map(|suggestion| &mut suggestion.commands);
     commands.for_each(|command| *command = repeated(command, &typed_command));

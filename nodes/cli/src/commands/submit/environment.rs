@@ -1,10 +1,10 @@
 //! The environment of a job: `--environment`, and what the server makes of it.
 
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use serde_json::json;
 use std::path::Path;
 use tidegate_api::{AssetView, Problem};
+use tidegate_client::{Client, segment};
 use tidegate_spec::{CommandJob, Document, EnvironmentRef, ImageName, read_str};
 
 /// Endings of the files that describe environments. A word with another ending is the name of a registered environment, unless

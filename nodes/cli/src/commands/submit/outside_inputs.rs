@@ -1,8 +1,7 @@
 //! Inputs from addresses: only the server knows whether it has a local file or folder for one.
 
-use crate::client::Client;
 use crate::error::CliError;
-use tidegate_api::StatusView;
+use tidegate_client::Client;
 use tidegate_spec::{CommandJob, OutsideAccess, inputs_from_addresses};
 
 /// Refuses a job with an input from an address for which the server has no content, before anything is uploaded.
@@ -11,7 +10,7 @@ pub(super) fn check(client: &Client, job: &CommandJob) -> Result<(), CliError> {
     if inputs.is_empty() {
         return Ok(());
     }
-    let status: StatusView = client.get("/status", &[])?;
+    let status = client.status()?;
     let addresses = status.preparation.unwrap_or_default().addresses;
     let known = OutsideAccess {
         allowed: false,

@@ -1,9 +1,9 @@
 //! Warns about a run that will not run as its user may expect.
 
 use super::environment;
-use crate::client::{Client, segment};
 use crate::output::note;
-use tidegate_api::{PoolView, PreparationView, StatusView};
+use tidegate_api::{PreparationView, StatusView};
+use tidegate_client::Client;
 use tidegate_spec::{CommandJob, EnvironmentRef, SpecError, azure_environment, ignored};
 
 /// Prints warnings about the run of a job.
@@ -17,9 +17,9 @@ pub(super) fn warn(client: &Client, job: &CommandJob) {
 /// accepted the run already.
 fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView> {
     let client = client.clone().without_retries();
-    let mut status: StatusView = client.get("/status", &[]).ok()?;
+    let mut status = client.status().ok()?;
     if let Some(pool) = job.pool().filter(|_| !job.environment.is_host())
-        && let Ok(pool) = client.get::<PoolView>(&format!("/pools/{}", segment(pool)), &[])
+        && let Ok(pool) = client.pool(pool)
     {
         let made = status.preparation.get_or_insert_default();
         made.conda = pool.tidegate["conda"].as_bool().unwrap_or(made.conda);

@@ -1,16 +1,16 @@
 //! `tidegate quota import` sets the limits that `az vm list-usage` prints.
 
 use super::quota_table::quota_table;
-use crate::client::Client;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
-use anyhow::{Context, anyhow};
+use anyhow::anyhow;
 use clap::Args;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::PathBuf;
-use tidegate_api::{Page, QuotaPut, QuotaView, SizeView};
+use tidegate_api::{Page, QuotaPut, QuotaView};
+use tidegate_client::Client;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -81,7 +81,7 @@ impl QuotaImportArgs {
             serde_json::from_str(&self.read().map_err(CliError::Local)?).map_err(|error| {
                 CliError::Usage(format!("{file} is not what `az vm list-usage -o json` writes: {error}"))
             })?;
-        let sizes: Page<SizeView> = client.get("/sizes", &[])?;
+        let sizes = client.sizes(None)?;
         let families: BTreeSet<String> = sizes.items.into_iter().map(|size| size.family).collect();
         let unreadable =
             |usage: &CloudUsage| Some((usage.name.value.clone(), usage.limit.unreadable()?.to_owned()));
@@ -116,7 +116,7 @@ impl QuotaImportArgs {
         }
         let mut set = Vec::new();
         for put in &wanted {
-            set.push(client.put("/quotas", &[], put)?);
+            set.push(client.set_quota(put)?);
         }
         let set: Page<QuotaView> = Page::whole(set);
         format.print(&set, |set| quota_table(&set.items))

@@ -2,7 +2,6 @@
 
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
-use crate::server;
 use anyhow::Context as _;
 use clap::Args;
 use serde::Serialize;
@@ -52,7 +51,7 @@ impl ControllerInitArgs {
             .mode(0o700)
             .create(&self.out)
             .with_context(|| format!("cannot create {}", self.out.display()))?;
-        let token = server::new_token();
+        let token = tidegate_server::token::make();
         let mut founders = Vec::new();
         // Create all files before writing any, so that a folder never has the bundles of two clusters.
         let mut files = Vec::new();
@@ -62,7 +61,7 @@ impl ControllerInitArgs {
             founders.push(Founder { id: bundle.id, address: *address, bundle: path });
         }
         for ((bundle, file), founder) in files.into_iter().zip(&founders) {
-            server::save_token(&server::token_path(&founder.bundle), &token)?;
+            tidegate_server::token::save(&tidegate_server::token_path(&founder.bundle), &token)?;
             file.write(bundle).map_err(anyhow::Error::from)?;
         }
         note(

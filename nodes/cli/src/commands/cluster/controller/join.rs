@@ -4,13 +4,13 @@ use crate::error::CliError;
 use crate::join_token;
 use crate::machine::ask_to_join;
 use crate::output::{OutputFormat, note};
-use crate::server::{self, ControllerFile, DEFAULT_HTTP, ServerConfig};
 use anyhow::{Context as _, anyhow};
 use clap::Args;
 use serde::Serialize;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use tidegate_controller::{JoinBundle, membership};
+use tidegate_server::{ControllerFile, DEFAULT_HTTP, ServerConfig};
 use tidegate_worker::own_address;
 
 /// The port of controllers in all examples.
@@ -69,10 +69,10 @@ impl ControllerJoinArgs {
         let bundle: JoinBundle =
             serde_json::from_value(joined.bundle).context("the join bundle is not valid")?;
         let listen = self.listen.map_or_else(|| listen_address(&bundle), Ok)?;
-        server::install_bundle(&data, &bundle, Some(&joined.clients_token))?;
+        tidegate_server::install_bundle(&data, &bundle, Some(&joined.clients_token))?;
         let file = ControllerFile::new(data.clone(), listen, self.http, ServerConfig::default());
         let config = data.join("controller.toml");
-        crate::context::write_private(&config, file.to_toml()?.as_bytes())?;
+        crate::private_file::write_private(&config, file.to_toml()?.as_bytes())?;
         note(format_args!(
             "c{} is let into cluster {}; start it:\ntidegate controller run --config {}",
             bundle.id,

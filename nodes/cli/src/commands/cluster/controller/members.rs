@@ -1,15 +1,14 @@
 //! `tidegate controller add`, `remove`, `list` and `lead`.
 
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
-use crate::server;
 use crate::table::table;
 use anyhow::Context as _;
 use clap::Args;
 use serde::Serialize;
 use std::path::PathBuf;
-use tidegate_api::{ControllerRole, ControllerView, Invite, Page};
+use tidegate_api::{ControllerRole, ControllerView, Invite};
+use tidegate_client::{Client, new_key};
 use tidegate_controller::{BundleFile, JoinBundle};
 use tidegate_scheduler::controllers::Missing;
 
@@ -76,7 +75,7 @@ impl ControllerAddArgs {
         // Create the file first: if that fails, no controller is added to the cluster.
         let file = BundleFile::make(&path).map_err(anyhow::Error::from)?;
         let wanted = Invite { voter: !self.learner, replaces: self.replaces };
-        let bundle: JoinBundle = client.post("/controllers", &[], &wanted)?;
+        let bundle: JoinBundle = client.add_controller(&new_key(), &wanted)?;
         let lost = || {
             let id = bundle.id;
             format!(
@@ -86,7 +85,7 @@ impl ControllerAddArgs {
         };
         file.write(&bundle).with_context(lost)?;
         if let Some(token) = client.token() {
-            server::save_token(&server::token_path(&path), token)?;
+            tidegate_server::token::save(&tidegate_server::token_path(&path), token)?;
         }
         note(format_args!(
             "controller c{} is let in; on its machine: tidegate controller run --config controller.toml --join {}",
@@ -115,7 +114,7 @@ struct NewLeader {
 
 impl ControllerRemoveArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        client.delete(&format!("/controllers/{}", segment(&self.id.to_string())), &[])?;
+        client.remove_controller(self.id)?;
         note(format_args!(
             "controller c{} is being removed; its process will end by itself once the others have all files and history. \
              Keep its folder until then: `tidegate controller list` says what the removal waits for",
@@ -127,14 +126,14 @@ impl ControllerRemoveArgs {
 
 impl ControllerLeadArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        client.command(&format!("/controllers/{}/lead", self.id))?;
+        client.transfer_leadership(self.id)?;
         note(format_args!("controller c{} is now the leader", self.id));
         format.print(&NewLeader { id: self.id, leader: true }, |_| String::new())
     }
 }
 
 pub(crate) fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let page: Page<ControllerView> = client.get("/controllers", &[])?;
+    let page = client.controllers()?;
     format.print(&page, |page| {
         let headings = ["NAME", "ROLE", "STATE", "BEHIND", "ADDRESS", "HTTP", "MISSING"];
         let table = table(headings, page.items.iter().map(row));

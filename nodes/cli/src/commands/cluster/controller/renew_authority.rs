@@ -1,13 +1,13 @@
 //! `tidegate controller renew-authority` replaces the key of the cluster's certificate authority.
 
-use crate::client::Client;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{pairs, span};
 use clap::Args;
 use std::thread;
 use std::time::{Duration, Instant};
-use tidegate_api::{AuthorityView, MemberView, RenewalView, StatusView};
+use tidegate_api::{AuthorityView, MemberView, RenewalView};
+use tidegate_client::Client;
 
 const NOTES: &str = "\
 All controllers, nodes and machines get new certificates while everything runs. Until then the former
@@ -36,18 +36,16 @@ pub(crate) struct ControllerRenewAuthorityArgs {
 
 impl ControllerRenewAuthorityArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let path = match self.now {
-            true => {
-                let away = wait_for_connected(client)?;
-                if !away.is_empty() {
-                    note(format_args!("these must join again: {away}"));
-                }
-                "/authority/end-renewal"
+        let ca = if self.now {
+            let away = wait_for_connected(client)?;
+            if !away.is_empty() {
+                note(format_args!("these must join again: {away}"));
             }
-            false => "/authority/renew",
+            client.end_ca_renewal()?
+        } else {
+            client.renew_ca()?
         };
-        let authority: AuthorityView = client.post(path, &[], &serde_json::json!({}))?;
-        format.print(&authority, page)
+        format.print(&ca, page)
     }
 }
 
@@ -55,7 +53,7 @@ impl ControllerRenewAuthorityArgs {
 fn wait_for_connected(client: &Client) -> Result<String, CliError> {
     let since = Instant::now();
     loop {
-        let status: StatusView = client.get("/status", &[])?;
+        let status = client.status()?;
         let renewal = status.authority.and_then(|authority| authority.renewal);
         let renewal = renewal.ok_or_else(|| {
             let how = "`tidegate controller renew-authority` begins one";

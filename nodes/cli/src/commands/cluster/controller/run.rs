@@ -2,10 +2,13 @@
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
-use crate::server::{ControllerFile, ControllerOptions, run_controller};
+use crate::server::run_controller;
 use crate::tracing_setup::log_to_stderr;
+use anyhow::Context as _;
 use clap::Args;
 use std::path::PathBuf;
+use tidegate_os::program;
+use tidegate_server::{ControllerFile, MemberOptions};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -54,13 +57,8 @@ impl ControllerRunArgs {
     pub(crate) fn run(self, format: OutputFormat) -> Result<(), CliError> {
         log_to_stderr();
         let file = ControllerFile::load(&self.config)?;
-        let options = ControllerOptions {
-            file,
-            join: self.join,
-            record: self.record,
-            supervised: self.supervised,
-            format,
-        };
-        actix_rt::System::new().block_on(run_controller(options))
+        let program = program::program().context("cannot find the `tidegate` program to start agents")?;
+        let options = MemberOptions { file, join: self.join, record: self.record, program };
+        actix_rt::System::new().block_on(run_controller(options, self.supervised, format))
     }
 }

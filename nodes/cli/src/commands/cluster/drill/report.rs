@@ -1,12 +1,12 @@
 //! The result of a drill: evicted nodes, and the state of the stopped runs.
 
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use crate::table::{count, pairs, span, table};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tidegate_api::{PoolView, RunDetails, RunState};
+use tidegate_api::{PoolView, RunState};
+use tidegate_client::Client;
 
 #[derive(Debug, Serialize)]
 pub(super) struct DrillReport {
@@ -53,9 +53,9 @@ impl DrillReport {
             // An element such as `name[3]` counts for its run.
             *times.entry(run.split('[').next().unwrap_or(run)).or_default() += 1;
         }
-        let workspace = [("workspace", pool.workspace.clone())];
+        let client = client.in_workspace(Some(pool.workspace.clone()));
         let stopped = |(run, times): (&str, usize)| {
-            let details: RunDetails = client.get(&format!("/runs/{}", segment(run)), &workspace)?;
+            let details = client.run(run, None)?;
             Ok(StoppedRun { run: run.to_owned(), times, state: details.summary.state })
         };
         let runs = times.into_iter().map(stopped).collect::<Result<_, CliError>>()?;

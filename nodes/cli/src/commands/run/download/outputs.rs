@@ -1,14 +1,13 @@
 //! Selects the outputs of a run to download.
 
-use crate::blob_download::BlobDownload;
-use crate::client::{Client, segment};
 use crate::error::CliError;
 use anyhow::{Context as _, anyhow};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use tidegate_api::{OutputList, OutputView};
+use tidegate_api::OutputView;
+use tidegate_client::{BlobDownload, Client};
 use tidegate_store::{Digest, FolderTree, MAX_TREE_BYTES};
 
 /// An output and its target folder.
@@ -42,8 +41,7 @@ impl OutputSelection<'_> {
         folder: &Path,
         names: &mut BTreeSet<String>,
     ) -> Result<Vec<DownloadOutput>, CliError> {
-        let query: Vec<_> = element.map(|element| ("element", element.to_string())).into_iter().collect();
-        let list: OutputList = client.get(&format!("/runs/{}/outputs", segment(run)), &query)?;
+        let list = client.outputs(run, element)?;
         names.extend(list.items.iter().map(|output| output.name.clone()));
         let has_default = list.items.iter().any(|output| output.name == "default");
         let is_wanted = |output: &OutputView| match self {

@@ -1,0 +1,165 @@
+//! Downloads blobs. If a controller fails, the download continues from another one.
+
+use crate::background_reader::{SILENCE_LIMIT, read_in_background};
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::follow::{RETRY_PAUSE, RETRY_TIMEOUT};
+use crate::transfer::CountingReader;
+use std::io::{self, Cursor, Read};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Instant;
+use tidegate_store::{Digest, ResumableSource, StoreError};
+
+/// Blobs of the server. Their digests are checked by the code that writes them.
+pub struct ServerBlobs<'a> {
+    pub client: &'a Client,
+    /// Gets the length of each piece that arrives.
+    pub received: &'a dyn Fn(u64),
+}
+
+impl ResumableSource for ServerBlobs<'_> {
+    fn read_from(&self, digest: &Digest, offset: u64) -> Result<Option<Box<dyn Read + '_>>, StoreError> {
+        match BlobDownload::open(self.client, digest, offset) {
+            Ok(blob) => Ok(Some(Box::new(CountingReader { bytes: blob, count: self.received }))),
+            Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(None),
+            Err(failure) => Err(StoreError::Source(Arc::new(io::Error::other(failure)))),
+        }
+    }
+}
+
+/// Reads one blob. Fails if no data has arrived for `RETRY_TIMEOUT`.
+pub struct BlobDownload<'a> {
+    client: &'a Client,
+    path: String,
+    /// Position in the blob: bytes received or skipped.
+    offset: u64,
+    piece: Cursor<Vec<u8>>,
+    /// The body that is being received, and the index of its server.
+    connection: Option<(Receiver<io::Result<Vec<u8>>>, usize)>,
+    last_received: Instant,
+    ended: bool,
+}
+
+impl<'a> BlobDownload<'a> {
+    /// Requests the blob from byte `offset` on.
+    pub fn open(client: &'a Client, digest: &Digest, offset: u64) -> Result<BlobDownload<'a>, ClientError> {
+        let path = format!("/blobs/{digest}");
+        let piece = Cursor::default();
+        let mut blob = BlobDownload {
+            client,
+            path,
+            offset,
+            piece,
+            connection: None,
+            last_received: Instant::now(),
+            ended: false,
+        };
+        blob.connect()?;
+        Ok(blob)
+    }
+
+    /// Retries until a server answers, since a server may be restarting.
+    fn connect(&mut self) -> Result<(), ClientError> {
+        let mut first_failure = true;
+        loop {
+            match self.client.get_from(&self.path, self.offset) {
+                Ok((answer, server)) => {
+                    self.connection = Some((read_in_background(answer), server));
+                    return Ok(());
+                }
+                Err(failure)
+                    if failure.is_transient()
+                        && self.last_received.elapsed() < self.client.restart_timeout() =>
+                {
+                    if std::mem::take(&mut first_failure) {
+                        self.client.report_retries(&failure);
+                    }
+                    std::thread::sleep(RETRY_PAUSE);
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    /// The next chunk; empty at the end of the blob.
+    fn next_piece(&mut self) -> io::Result<Vec<u8>> {
+        loop {
+            let Some((pieces, server)) = &self.connection else {
+                self.connect().map_err(io::Error::other)?;
+                continue;
+            };
+            let server = *server;
+            let broken = match pieces.recv_timeout(SILENCE_LIMIT) {
+                Ok(Ok(piece)) => {
+                    self.offset += piece.len() as u64;
+                    self.last_received = Instant::now();
+                    return Ok(piece);
+                }
+                Ok(Err(error)) => error,
+                Err(RecvTimeoutError::Timeout) if !self.client.should_leave(server) => {
+                    continue;
+                }
+                Err(_) => io::Error::other("the server has stopped answering"),
+            };
+            if self.last_received.elapsed() >= RETRY_TIMEOUT {
+                return Err(broken);
+            }
+            self.connection = None;
+            self.client.switch_from(server);
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+}
+
+impl Read for BlobDownload<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if !self.ended && self.piece.position() == self.piece.get_ref().len() as u64 {
+            self.piece = Cursor::new(self.next_piece()?);
+            self.ended = self.piece.get_ref().is_empty();
+        }
+        self.piece.read(into)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::servers::Servers;
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+    use std::thread::JoinHandle;
+
+    /// A controller that sends one answer and exits. Returns its URL and the request it received.
+    fn controller(answer: &'static str) -> (String, JoinHandle<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let request = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            let head = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<String> = head.take_while(|line| !line.is_empty()).collect();
+            stream.write_all(answer.as_bytes()).unwrap();
+            head.join("\n").to_lowercase()
+        });
+        (url, request)
+    }
+
+    fn read_from(second: &'static str) -> (String, String) {
+        let (first, _) = controller("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhello");
+        let (next, request) = controller(second);
+        let client = Client::of(Servers::new(vec![first, next]).unwrap(), None);
+        let mut text = String::new();
+        BlobDownload::open(&client, &Digest::of(b""), 0).unwrap().read_to_string(&mut text).unwrap();
+        (text, request.join().unwrap())
+    }
+
+    #[test]
+    fn another_controller_continues_a_download() {
+        let rest = "HTTP/1.1 206 Partial Content\r\ncontent-length: 5\r\n\r\nworld";
+        let (text, request) = read_from(rest);
+        assert_eq!(text, "helloworld");
+        assert!(request.contains("range: bytes=5-"), "{request}");
+        // Older releases ignore the range and send the whole blob.
+        assert_eq!(read_from("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhelloworld").0, "helloworld");
+    }
+}

@@ -1,0 +1,10 @@
+//! One method of the client for each route. `/openapi.json` of a server describes the routes.
+
+mod access;
+mod capacity;
+mod cluster;
+mod runs;
+
+pub use access::AuditSelection;
+pub use capacity::NodeSelection;
+pub use runs::RunSelection;

@@ -1,0 +1,89 @@
+//! Typed calls about users, workspaces and secrets.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::{present, segment};
+use tidegate_api::{
+    AuditEntry, Page, RequestLimit, RolePut, SecretPut, SecretView, UnixUserPut, UsageView, UserCreate,
+    UserToken, UserTokenCreate, UserView, WorkspaceLimits, WorkspaceView,
+};
+
+/// Which changes are listed. The fields are the query parameters of `GET /audit`.
+#[derive(Debug, Clone)]
+pub struct AuditSelection {
+    pub action: Option<String>,
+    pub user: Option<String>,
+    pub limit: usize,
+    pub cursor: Option<String>,
+}
+
+impl Client {
+    pub fn users(&self) -> Result<Page<UserView>, ClientError> {
+        self.get("/users", &[])
+    }
+
+    pub fn whoami(&self) -> Result<UserView, ClientError> {
+        self.get("/whoami", &[])
+    }
+
+    pub fn create_user(&self, body: &UserCreate) -> Result<UserToken, ClientError> {
+        self.post("/users", &[], body)
+    }
+
+    pub fn create_user_token(&self, name: &str, body: &UserTokenCreate) -> Result<UserToken, ClientError> {
+        self.post(&format!("/users/{}/token", segment(name)), &[], body)
+    }
+
+    pub fn set_role(&self, name: &str, body: &RolePut) -> Result<UserView, ClientError> {
+        self.put(&format!("/users/{}/role", segment(name)), &[], body)
+    }
+
+    pub fn set_request_limit(&self, name: &str, body: &RequestLimit) -> Result<UserView, ClientError> {
+        self.put(&format!("/users/{}/limit", segment(name)), &[], body)
+    }
+
+    pub fn set_unix_user(&self, name: &str, body: &UnixUserPut) -> Result<UserView, ClientError> {
+        self.put(&format!("/users/{}/unix-user", segment(name)), &[], body)
+    }
+
+    pub fn delete_user(&self, name: &str) -> Result<(), ClientError> {
+        self.delete(&format!("/users/{}", segment(name)), &[])
+    }
+
+    pub fn workspaces(&self) -> Result<Page<WorkspaceView>, ClientError> {
+        self.get("/workspaces", &[])
+    }
+
+    pub fn set_workspace_limits(
+        &self,
+        name: &str,
+        body: &WorkspaceLimits,
+    ) -> Result<WorkspaceView, ClientError> {
+        self.put(&format!("/workspaces/{}", segment(name)), &[], body)
+    }
+
+    pub fn secrets(&self) -> Result<Page<SecretView>, ClientError> {
+        self.get("/secrets", &[])
+    }
+
+    pub fn set_secret(&self, name: &str, body: &SecretPut) -> Result<(), ClientError> {
+        self.put_without_answer(&format!("/secrets/{}", segment(name)), body)
+    }
+
+    pub fn delete_secret(&self, name: &str) -> Result<(), ClientError> {
+        self.delete(&format!("/secrets/{}", segment(name)), &[])
+    }
+
+    pub fn audit(&self, which: AuditSelection) -> Result<Page<AuditEntry>, ClientError> {
+        let AuditSelection { action, user, limit, cursor } = which;
+        let limit = Some(limit.to_string());
+        self.get(
+            "/audit",
+            &present([("limit", limit), ("action", action), ("user", user), ("cursor", cursor)]),
+        )
+    }
+
+    pub fn usage(&self, month: Option<String>, user: Option<String>) -> Result<Page<UsageView>, ClientError> {
+        self.get("/usage", &present([("month", month), ("user", user)]))
+    }
+}

@@ -1,0 +1,85 @@
+//! Typed calls about pools, nodes, sizes and quota.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::{present, segment};
+use serde_json::{Value, json};
+use tidegate_api::{DrainReason, Eviction, NodeView, Page, PoolView, QuotaPut, QuotaView, SizeView};
+
+/// Which nodes are listed. The fields are the query parameters of `GET /nodes`.
+#[derive(Debug, Clone, Default)]
+pub struct NodeSelection {
+    pub pool: Option<String>,
+    pub machine: Option<String>,
+    pub limit: Option<usize>,
+    pub cursor: Option<String>,
+}
+
+impl Client {
+    pub fn pools(&self) -> Result<Page<PoolView>, ClientError> {
+        self.get("/pools", &[])
+    }
+
+    pub fn pool(&self, name: &str) -> Result<PoolView, ClientError> {
+        self.get(&format!("/pools/{}", segment(name)), &[])
+    }
+
+    /// Creates or changes a pool. The body has the keys of a pool file.
+    pub fn apply_pool(&self, name: &str, body: &Value) -> Result<PoolView, ClientError> {
+        self.put(&format!("/pools/{}", segment(name)), &[], body)
+    }
+
+    pub fn drain_pool(&self, name: &str, body: &DrainReason) -> Result<PoolView, ClientError> {
+        self.post(&format!("/pools/{}/drain", segment(name)), &[], body)
+    }
+
+    pub fn resume_pool(&self, name: &str) -> Result<PoolView, ClientError> {
+        self.post(&format!("/pools/{}/resume", segment(name)), &[], &json!({}))
+    }
+
+    pub fn node(&self, name: &str) -> Result<NodeView, ClientError> {
+        self.get(&format!("/nodes/{}", segment(name)), &[])
+    }
+
+    pub fn drain_node(&self, name: &str, body: &DrainReason) -> Result<NodeView, ClientError> {
+        self.post(&format!("/nodes/{}/drain", segment(name)), &[], body)
+    }
+
+    pub fn resume_node(&self, name: &str) -> Result<NodeView, ClientError> {
+        self.post(&format!("/nodes/{}/resume", segment(name)), &[], &json!({}))
+    }
+
+    pub fn revoke_node(&self, name: &str) -> Result<NodeView, ClientError> {
+        self.post(&format!("/nodes/{}/revoke", segment(name)), &[], &json!({}))
+    }
+
+    pub fn evict_node(&self, name: &str, body: &Eviction) -> Result<NodeView, ClientError> {
+        self.post(&format!("/nodes/{}/evict", segment(name)), &[], body)
+    }
+
+    pub fn quotas(&self) -> Result<Page<QuotaView>, ClientError> {
+        self.get("/quotas", &[])
+    }
+
+    pub fn set_quota(&self, body: &QuotaPut) -> Result<QuotaView, ClientError> {
+        self.put("/quotas", &[], body)
+    }
+
+    /// With `force`, the runs of the pool are cancelled.
+    pub fn delete_pool(&self, name: &str, force: bool) -> Result<(), ClientError> {
+        self.delete(&format!("/pools/{}", segment(name)), &[("force", force.to_string())])
+    }
+
+    pub fn nodes(&self, which: NodeSelection) -> Result<Page<NodeView>, ClientError> {
+        let NodeSelection { pool, machine, limit, cursor } = which;
+        let limit = limit.map(|limit| limit.to_string());
+        self.get(
+            "/nodes",
+            &present([("limit", limit), ("pool", pool), ("machine", machine), ("cursor", cursor)]),
+        )
+    }
+
+    pub fn sizes(&self, family: Option<String>) -> Result<Page<SizeView>, ClientError> {
+        self.get("/sizes", &present([("family", family)]))
+    }
+}

@@ -1,0 +1,79 @@
+//! Typed calls about the cluster: its state, controllers, CA, and the machines that join.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::segment;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tidegate_api::{
+    AuthorityView, ControllerView, CreatedToken, Drain, DrainView, Invite, JoinAnswer, JoinRequest, Page,
+    RenewAnswer, RenewRequest, StatusView, TokenCreate, TokenView,
+};
+
+impl Client {
+    pub fn status(&self) -> Result<StatusView, ClientError> {
+        self.get("/status", &[])
+    }
+
+    /// Starts no more runs in the whole cluster.
+    pub fn drain(&self, body: &Drain) -> Result<DrainView, ClientError> {
+        self.post("/drain", &[], body)
+    }
+
+    pub fn resume(&self) -> Result<DrainView, ClientError> {
+        self.post("/resume", &[], &json!({}))
+    }
+
+    pub fn controllers(&self) -> Result<Page<ControllerView>, ClientError> {
+        self.get("/controllers", &[])
+    }
+
+    pub fn renew_ca(&self) -> Result<AuthorityView, ClientError> {
+        self.post("/authority/renew", &[], &json!({}))
+    }
+
+    /// From now on the former CA is not accepted.
+    pub fn end_ca_renewal(&self) -> Result<AuthorityView, ClientError> {
+        self.post("/authority/end-renewal", &[], &json!({}))
+    }
+
+    pub fn join_tokens(&self) -> Result<Page<TokenView>, ClientError> {
+        self.get("/tokens", &[])
+    }
+
+    pub fn create_join_token(&self, body: &TokenCreate) -> Result<CreatedToken, ClientError> {
+        self.post("/tokens", &[], body)
+    }
+
+    pub fn delete_join_token(&self, name: &str) -> Result<(), ClientError> {
+        self.delete(&format!("/tokens/{}", segment(name)), &[])
+    }
+
+    pub fn join(&self, body: &JoinRequest) -> Result<JoinAnswer, ClientError> {
+        self.post("/join", &[], body)
+    }
+
+    pub fn renew_certificates(&self, body: &RenewRequest) -> Result<RenewAnswer, ClientError> {
+        self.post("/certificates", &[], body)
+    }
+
+    /// Returns the join bundle of a new controller, whose type the controller's crate has. A call that is repeated with its
+    /// `key` adds no second controller: see [`new_key`](crate::new_key).
+    pub fn add_controller<B: DeserializeOwned>(&self, key: &str, invite: &Invite) -> Result<B, ClientError> {
+        self.post_as(key, "/controllers", invite)
+    }
+
+    pub fn remove_controller(&self, id: u64) -> Result<(), ClientError> {
+        self.delete(&format!("/controllers/{id}"), &[])
+    }
+
+    pub fn transfer_leadership(&self, id: u64) -> Result<(), ClientError> {
+        self.command(&format!("/controllers/{id}/lead"))
+    }
+
+    /// Ends the membership of a machine. `boot` identifies the present boot of the machine.
+    pub fn leave(&self, boot: String, request: &RenewRequest) -> Result<(), ClientError> {
+        // In the query, because controllers of earlier releases refuse a field of the body that they do not know.
+        self.command_with("/leave", &[("boot", boot)], request)
+    }
+}

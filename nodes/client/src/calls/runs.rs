@@ -1,0 +1,130 @@
+//! Typed calls about runs.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::{present, segment};
+use serde_json::{Value, json};
+use tidegate_api::{
+    ElementView, Explanation, KeepAnswer, KeepRequest, OutputList, Page, Preview, RunChange, RunDetails,
+    RunState, RunSummary, SubmitAnswer, SubmitRequest, Touched,
+};
+
+/// Which runs are listed. The fields are the query parameters of `GET /runs`.
+#[derive(Debug, Clone, Default)]
+pub struct RunSelection {
+    /// Any of these states; all if empty.
+    pub states: Vec<String>,
+    /// A span such as `2d`, or a date.
+    pub since: Option<String>,
+    pub experiment: Option<String>,
+    pub pool: Option<String>,
+    /// A part of the name or display name.
+    pub text: Option<String>,
+    /// `KEY` or `KEY=VALUE`.
+    pub tag: Option<String>,
+    pub owner: Option<String>,
+    pub mine: bool,
+}
+
+fn of_element(element: Option<u32>) -> Vec<(&'static str, String)> {
+    present([("element", element.map(|element| element.to_string()))])
+}
+
+impl Client {
+    /// Queues a run. Its local files must be uploaded before: see [`Client::upload`].
+    pub fn submit(&self, body: &SubmitRequest) -> Result<SubmitAnswer, ClientError> {
+        self.post("/runs", &[], body)
+    }
+
+    /// What a submission would do.
+    pub fn dry_run(&self, body: &SubmitRequest) -> Result<Preview, ClientError> {
+        self.post("/runs:dry-run", &[], body)
+    }
+
+    /// The details of a run as the server has sent them, with the keys of later releases.
+    pub fn run_json(&self, name: &str) -> Result<Value, ClientError> {
+        self.get(&format!("/runs/{}", segment(name)), &[])
+    }
+
+    /// Why a run waits.
+    pub fn explain_run(&self, name: &str) -> Result<Explanation, ClientError> {
+        self.get(&format!("/runs/{}/explain", segment(name)), &[])
+    }
+
+    pub fn keep_run(&self, name: &str, body: &KeepRequest) -> Result<KeepAnswer, ClientError> {
+        self.post(&format!("/runs/{}/keep", segment(name)), &[], body)
+    }
+
+    pub fn hold_run(&self, name: &str) -> Result<(), ClientError> {
+        self.command(&format!("/runs/{}/hold", segment(name)))
+    }
+
+    pub fn release_run(&self, name: &str) -> Result<(), ClientError> {
+        self.command(&format!("/runs/{}/release", segment(name)))
+    }
+
+    pub fn change_run(&self, name: &str, body: &RunChange) -> Result<(), ClientError> {
+        self.command_with(&format!("/runs/{}/set", segment(name)), &[], body)
+    }
+
+    pub fn delete_run(&self, name: &str) -> Result<(), ClientError> {
+        self.delete(&format!("/runs/{}", segment(name)), &[])
+    }
+
+    /// Runs, newest first. `cursor` is the `next_cursor` of the page before.
+    pub fn runs(
+        &self,
+        which: &RunSelection,
+        limit: usize,
+        cursor: Option<String>,
+    ) -> Result<Page<RunSummary>, ClientError> {
+        let RunSelection { states, since, experiment, pool, text, tag, owner, mine } = which.clone();
+        let query = present([
+            ("limit", Some(limit.to_string())),
+            ("state", (!states.is_empty()).then(|| states.join(","))),
+            ("since", since),
+            ("experiment", experiment),
+            ("pool", pool),
+            ("text", text),
+            ("tag", tag),
+            ("owner", owner),
+            ("mine", mine.then(|| "true".to_owned())),
+            ("cursor", cursor),
+        ]);
+        self.get("/runs", &query)
+    }
+
+    /// The details of a run, with the attempts of one element; 0 if absent.
+    pub fn run(&self, name: &str, element: Option<u32>) -> Result<RunDetails, ClientError> {
+        self.get(&format!("/runs/{}", segment(name)), &of_element(element))
+    }
+
+    pub fn elements(
+        &self,
+        name: &str,
+        state: RunState,
+        limit: usize,
+        cursor: Option<String>,
+    ) -> Result<Page<ElementView>, ClientError> {
+        let query = present([
+            ("state", Some(state.to_string())),
+            ("limit", Some(limit.to_string())),
+            ("cursor", cursor),
+        ]);
+        self.get(&format!("/runs/{}/elements", segment(name)), &query)
+    }
+
+    pub fn outputs(&self, name: &str, element: Option<u32>) -> Result<OutputList, ClientError> {
+        self.get(&format!("/runs/{}/outputs", segment(name)), &of_element(element))
+    }
+
+    /// Cancels one element, or the whole run.
+    pub fn cancel_run(&self, name: &str, element: Option<u32>) -> Result<Touched, ClientError> {
+        self.post(&format!("/runs/{}/cancel", segment(name)), &of_element(element), &json!({}))
+    }
+
+    /// Queues one element again, or all that have failed or were cancelled.
+    pub fn retry_run(&self, name: &str, element: Option<u32>) -> Result<Touched, ClientError> {
+        self.post(&format!("/runs/{}/retry", segment(name)), &of_element(element), &json!({}))
+    }
+}

@@ -1,0 +1,126 @@
+//! Chooses the cluster of a client: from options, their variables, or the saved contexts.
+
+use crate::client::Client;
+use crate::context::{Context, Contexts};
+use crate::error::{ClientError, ContextError};
+use crate::servers::Servers;
+use crate::trust::ServerTrust;
+use std::env;
+use std::sync::Arc;
+use tidegate_os::env_vars;
+use tidegate_transport::tls::Fingerprint;
+
+/// Used if neither an option nor a context names a server.
+const DEFAULT_SERVER: &str = "http://127.0.0.1:8770";
+
+/// Names a cluster as the options `--server`, `--context` and `--token` do. The default is the current context.
+#[derive(Clone, Copy, Default)]
+pub struct ClusterChoice<'a> {
+    /// URLs, separated by commas.
+    pub server: Option<&'a str>,
+    pub context: Option<&'a str>,
+    pub token: Option<&'a str>,
+}
+
+impl Client {
+    /// A client for the chosen cluster. See [`Client::notifying`] for `notify`.
+    pub fn choose(
+        choice: ClusterChoice<'_>,
+        notify: impl Fn(String) + Send + Sync + 'static,
+    ) -> Result<Client, ClientError> {
+        let ChosenCluster { servers, token, context } = choose(choice)?;
+        let mut client = Client::of(servers, token).notifying(notify);
+        let Some(context) = context else { return Ok(client) };
+        client.sender.data = context.data.clone();
+        let Some(known) = context.fingerprint else { return Ok(client) };
+        let notify = client.sender.notify.clone();
+        // If saving fails, this process goes on with the new CA, and the next one learns it again.
+        let learn = move |new: Fingerprint| {
+            let label = context.label();
+            match Contexts::of_user().and_then(|contexts| contexts.replace_ca(&context, new.0)) {
+                Ok(true) => {
+                    notify(format!("{label} has a new authority, which the former one has confirmed: {new}"))
+                }
+                Ok(false) => {}
+                Err(error) => notify(format!("cannot save the new authority of {label}: {error}")),
+            }
+        };
+        client.trusting_and_learning(ServerTrust::Fingerprint(known), Arc::new(learn))
+    }
+}
+
+/// A cluster, and what is known about it.
+struct ChosenCluster {
+    servers: Servers,
+    token: Option<String>,
+    context: Option<Context>,
+}
+
+/// Uses the named context, otherwise the servers from the options, otherwise the current context.
+fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
+    let is_variable = |name: &str, value: &str| env::var(name).is_ok_and(|set| set == value);
+    let (server, context) = stronger(choice.server, choice.context, is_variable)?;
+    // Without a home folder there are no contexts.
+    let contexts = Contexts::of_user().ok();
+    if let Some(name) = context {
+        let found = contexts.map(|contexts| contexts.named(name)).transpose()?.flatten();
+        let context = found.ok_or_else(|| ContextError::Unknown(name.to_owned()))?;
+        // A variable for other commands must not replace the token of a context that is named here.
+        let typed =
+            choice.token.map(str::to_owned).filter(|token| !is_variable(env_vars::TIDEGATE_TOKEN, token));
+        let token = typed.or_else(|| Some(context.token.clone()));
+        return Ok(ChosenCluster {
+            servers: Servers::new(context.servers.clone())?,
+            token,
+            context: Some(context),
+        });
+    }
+    let (servers, context) = match (server, &contexts) {
+        (Some(server), contexts) => {
+            let servers = Servers::parse(server)?;
+            let is_needed = choice.token.is_none() || servers.has_https();
+            let known = contexts.as_ref().filter(|_| is_needed);
+            let context = known.map(|contexts| contexts.find(servers.all())).transpose()?.flatten();
+            (servers, context)
+        }
+        (None, contexts) => {
+            let current = contexts.as_ref().map(Contexts::current).transpose()?.flatten();
+            let servers = current.as_ref().map(|current| current.servers.clone());
+            (Servers::new(servers.unwrap_or_else(|| vec![DEFAULT_SERVER.to_owned()]))?, current)
+        }
+    };
+    let token =
+        choice.token.map(str::to_owned).or_else(|| context.as_ref().map(|context| context.token.clone()));
+    Ok(ChosenCluster { servers, token, context })
+}
+
+/// `--server` and `--context` each name a cluster. A typed option is stronger than the variable of the other.
+fn stronger<'a>(
+    server: Option<&'a str>,
+    context: Option<&'a str>,
+    is_variable: impl Fn(&str, &str) -> bool,
+) -> Result<(Option<&'a str>, Option<&'a str>), ClientError> {
+    let (Some(url), Some(name)) = (server, context) else { return Ok((server, context)) };
+    match (is_variable(env_vars::TIDEGATE_SERVER, url), is_variable(env_vars::TIDEGATE_CONTEXT, name)) {
+        (true, false) => Ok((None, context)),
+        (false, true) => Ok((server, None)),
+        _ => Err(ClientError::TwoClusters { url: url.to_owned(), name: name.to_owned() }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_option_is_stronger_than_the_variable_of_the_other() {
+        let choose = |variables: &[&str]| {
+            let is_variable = |name: &str, _: &str| variables.contains(&name);
+            stronger(Some("http://h:1"), Some("lab"), is_variable).ok()
+        };
+        assert_eq!(choose(&["TIDEGATE_SERVER"]), Some((None, Some("lab"))));
+        assert_eq!(choose(&["TIDEGATE_CONTEXT"]), Some((Some("http://h:1"), None)));
+        assert_eq!([choose(&[]), choose(&["TIDEGATE_SERVER", "TIDEGATE_CONTEXT"])], [None, None]);
+        assert_eq!(stronger(None, Some("lab"), |_, _| true).unwrap(), (None, Some("lab")));
+    }
+}

@@ -1,0 +1,272 @@
+//! The client, and its requests to any path.
+
+use crate::error::ClientError;
+use crate::request::{ApiRequest, RequestBody};
+use crate::retry::RETRY_TIMEOUT;
+use crate::send::{READY_TIMEOUT, RequestSender, agent};
+use crate::servers::Servers;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_transport::tls::web::WebTrust;
+use ureq::http::{Method, Response, StatusCode};
+use ureq::{Body, BodyReader};
+
+const ANSWER_MAX_BYTES: u64 = 256 << 20;
+/// Extra time for the answer to a blob upload, since several disks write the blob first.
+const BLOB_STORE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A client of one cluster. Its clones share their connections and the server in use.
+#[derive(Clone)]
+pub struct Client {
+    pub(crate) sender: RequestSender,
+    workspace: Option<String>,
+    escape: Option<fn(&mut Value)>,
+}
+
+impl Client {
+    /// A client for these servers, which reads no saved context.
+    pub fn of(servers: Servers, token: Option<String>) -> Client {
+        let trust = WebTrust::System;
+        let sender = RequestSender {
+            agent: agent(trust.clone(), Arc::new(|_| {})),
+            trust,
+            servers: Arc::new(servers),
+            token,
+            data: None,
+            retry_timeout: RETRY_TIMEOUT,
+            notify: Arc::new(drop),
+        };
+        Client { sender, workspace: None, escape: None }
+    }
+
+    /// The same client, which passes notices for people to `notify`, such as that a request is being retried.
+    pub fn notifying(mut self, notify: impl Fn(String) + Send + Sync + 'static) -> Client {
+        self.sender.notify = Arc::new(notify);
+        self
+    }
+
+    /// The same client, which lets `escape` change each answer whose JSON has an escape sequence, such as a line break.
+    pub fn escaping(self, escape: fn(&mut Value)) -> Client {
+        Client { escape: Some(escape), ..self }
+    }
+
+    /// The same client, but each server is asked only once.
+    pub fn without_retries(self) -> Client {
+        let sender = RequestSender { retry_timeout: Duration::ZERO, ..self.sender };
+        Client { sender, ..self }
+    }
+
+    /// The workspace that requests name, if any.
+    pub fn workspace(&self) -> Option<String> {
+        self.workspace.clone()
+    }
+
+    /// The option that makes a suggested command use the same workspace.
+    pub fn workspace_option(&self) -> String {
+        self.workspace.as_ref().map(|name| format!(" --workspace {name}")).unwrap_or_default()
+    }
+
+    /// The same client for another workspace. Without one, lists cover all workspaces, and other calls use `default`.
+    pub fn in_workspace(&self, workspace: Option<String>) -> Client {
+        Client { workspace, ..self.clone() }
+    }
+
+    pub fn token(&self) -> Option<&str> {
+        self.sender.token.as_deref()
+    }
+
+    /// All server URLs as text.
+    pub fn server(&self) -> String {
+        self.sender.servers.list()
+    }
+
+    pub fn servers(&self) -> &[String] {
+        self.sender.servers.all()
+    }
+
+    /// Whether a server was running since this client was made. If none was, it is useless to wait for one.
+    pub(crate) fn had_contact(&self) -> bool {
+        self.sender.servers.were_running()
+    }
+
+    /// Sends a GET request to a path below `/api/v1`, for routes without a typed call. So do `post`, `put` and `delete`.
+    pub fn get<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> Result<T, ClientError> {
+        self.get_with_wait(path, query, Duration::ZERO)
+    }
+
+    /// Like `get`, for a request that the server may hold for up to `server_wait` before it answers.
+    pub(crate) fn get_with_wait<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, String)],
+        server_wait: Duration,
+    ) -> Result<T, ClientError> {
+        self.sender.send(&ApiRequest { server_wait, ..self.request(Method::GET, path, query) }, |answer| {
+            self.json(answer)
+        })
+    }
+
+    /// Returns a body to be read piece by piece, and the index of the server that sends it.
+    pub(crate) fn get_stream(
+        &self,
+        path: &str,
+        query: &[(&str, String)],
+    ) -> Result<(BodyReader<'static>, usize), ClientError> {
+        let request = self.request(Method::GET, path, query);
+        self.sender
+            .send(&request, |answer| Ok((answer.into_body().into_reader(), self.sender.servers.current().0)))
+    }
+
+    /// Returns the body from byte `skip` on, and the index of the server that sends it.
+    pub(crate) fn get_from(
+        &self,
+        path: &str,
+        skip: u64,
+    ) -> Result<(BodyReader<'static>, usize), ClientError> {
+        let request = ApiRequest { skip, ..self.request(Method::GET, path, &[]) };
+        self.sender.send(&request, |answer| {
+            let is_rest = answer.status() == StatusCode::PARTIAL_CONTENT;
+            let mut body = answer.into_body().into_reader();
+            if !is_rest {
+                io::copy(&mut body.by_ref().take(skip), &mut io::sink())?;
+            }
+            Ok((body, self.sender.servers.current().0))
+        })
+    }
+
+    /// Sends the next requests to another server than the one with this index.
+    pub(crate) fn switch_from(&self, at: usize) {
+        self.sender.servers.switch_from(at);
+    }
+
+    /// Whether the server with this index is ready. If not, the next requests go to another one.
+    pub fn is_ready(&self, at: usize) -> bool {
+        let url = format!("{}/readyz", self.sender.servers.all()[at]);
+        let answer = self.sender.agent.get(url).config().timeout_global(Some(READY_TIMEOUT)).build().call();
+        let ready = answer.is_ok_and(|answer| answer.status().is_success());
+        if !ready {
+            self.sender.servers.switch_from(at);
+        }
+        ready
+    }
+
+    /// Whether a silent server has failed and another one could take over.
+    pub(crate) fn should_leave(&self, at: usize) -> bool {
+        self.sender.has_several() && !self.is_ready(at)
+    }
+
+    pub fn is_any_ready(&self) -> bool {
+        (0..self.servers().len()).any(|at| self.is_ready(at))
+    }
+
+    pub fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, String)],
+        body: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        self.sender.send(&self.request(Method::POST, path, query).with(RequestBody::json(body)?), |answer| {
+            self.json(answer)
+        })
+    }
+
+    /// Like `post`, with a given idempotency key: a request that is repeated with its key is executed once.
+    pub(crate) fn post_as<T: DeserializeOwned>(
+        &self,
+        key: &str,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        let request = ApiRequest { key: Some(key.to_owned()), ..self.request(Method::POST, path, &[]) };
+        self.sender.send(&request.with(RequestBody::json(body)?), |answer| self.json(answer))
+    }
+
+    /// Sends a POST request and ignores the body of the answer.
+    pub(crate) fn command(&self, path: &str) -> Result<(), ClientError> {
+        self.command_with(path, &[], &serde_json::json!({}))
+    }
+
+    /// Like `command`, with a body.
+    pub(crate) fn command_with(
+        &self,
+        path: &str,
+        query: &[(&str, String)],
+        body: &impl Serialize,
+    ) -> Result<(), ClientError> {
+        let body = RequestBody::json(body)?;
+        self.sender.send(&self.request(Method::POST, path, query).with(body), |_| Ok(()))
+    }
+
+    pub fn put<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, String)],
+        body: &impl Serialize,
+    ) -> Result<T, ClientError> {
+        self.sender.send(&self.request(Method::PUT, path, query).with(RequestBody::json(body)?), |answer| {
+            self.json(answer)
+        })
+    }
+
+    /// Sends a PUT request and ignores the body of the answer.
+    pub(crate) fn put_without_answer(&self, path: &str, body: &impl Serialize) -> Result<(), ClientError> {
+        let body = RequestBody::json(body)?;
+        self.sender.send(&self.request(Method::PUT, path, &[]).with(body), |_| Ok(()))
+    }
+
+    /// Uploads `length` bytes. `open` returns them from the start and is called again for each retry.
+    pub(crate) fn put_bytes<'a>(
+        &self,
+        path: &'a str,
+        length: u64,
+        open: impl Fn() -> Result<Box<dyn Read + 'a>, ClientError> + 'a,
+    ) -> Result<(), ClientError> {
+        let request = ApiRequest { server_wait: BLOB_STORE_TIMEOUT, ..self.request(Method::PUT, path, &[]) };
+        self.sender.send(&request.with(RequestBody::bytes(length, open)), |_| Ok(()))
+    }
+
+    /// Sends `length` bytes and reads the reply. `open` is called for each try and returns the bytes from the start.
+    pub(crate) fn post_bytes<'a, T: DeserializeOwned>(
+        &self,
+        path: &'a str,
+        length: u64,
+        open: impl Fn() -> Result<Box<dyn Read + 'a>, ClientError> + 'a,
+    ) -> Result<T, ClientError> {
+        let request = ApiRequest { server_wait: BLOB_STORE_TIMEOUT, ..self.request(Method::POST, path, &[]) };
+        self.sender.send(&request.with(RequestBody::bytes(length, open)), |answer| self.json(answer))
+    }
+
+    pub fn delete(&self, path: &str, query: &[(&str, String)]) -> Result<(), ClientError> {
+        self.sender.send(&self.request(Method::DELETE, path, query), |_| Ok(()))
+    }
+
+    pub(crate) fn request<'a>(
+        &self,
+        method: Method,
+        path: &'a str,
+        query: &[(&'a str, String)],
+    ) -> ApiRequest<'a> {
+        let mut request = ApiRequest::new(method, path, query);
+        if let Some(workspace) = &self.workspace
+            && !query.iter().any(|(name, _)| *name == "workspace")
+        {
+            request.query.push(("workspace", workspace.clone()));
+        }
+        request
+    }
+
+    fn json<T: DeserializeOwned>(&self, answer: Response<Body>) -> Result<T, ureq::Error> {
+        let bytes = answer.into_body().into_with_config().limit(ANSWER_MAX_BYTES).read_to_vec()?;
+        // JSON has no line break in a text without a backslash.
+        let Some(escape) = self.escape.filter(|_| bytes.contains(&b'\\')) else {
+            return Ok(serde_json::from_slice(&bytes)?);
+        };
+        let mut value = serde_json::from_slice(&bytes)?;
+        escape(&mut value);
+        Ok(serde_json::from_value(value)?)
+    }
+}

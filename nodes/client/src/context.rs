@@ -1,0 +1,358 @@
+//! Contexts: files with the address and token of a cluster. `tidegate up` and `tidegate login` write them, and other
+//! commands read them.
+//!
+//! `$XDG_CONFIG_HOME/tidegate/contexts/` has a file for each cluster, named after the URL of its first server. The
+//! file `current` names the cluster that commands use: the one that was added or selected last, unless it has withdrawn.
+
+use crate::error::ContextError;
+use crate::fingerprint::{InvalidFingerprint, parse_fingerprint};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use tidegate_os::{
+    atomic_file::{self, Durability, PRIVATE},
+    env_vars,
+};
+use tidegate_transport::tls::Fingerprint;
+
+const FILE_MAX_BYTES: u64 = 64 << 10;
+/// This file holds the name of the current context.
+const CURRENT: &str = "current";
+
+/// The address and token of a cluster.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "ContextFile", into = "ContextFile")]
+pub struct Context {
+    /// URLs of the servers; at least one.
+    pub servers: Vec<String>,
+    pub token: String,
+    /// The data folder, if the servers were started by this user on this machine.
+    pub data: Option<PathBuf>,
+    pub name: Option<String>,
+    /// The fingerprint of the CA of servers with HTTPS. Without it, this machine must trust their certificate.
+    pub fingerprint: Option<[u8; 32]>,
+}
+
+impl Context {
+    /// The name that the user has given, otherwise the address of the first server.
+    pub fn label(&self) -> &str {
+        let server = self.servers.first().map_or("", String::as_str);
+        let address = server.split_once("://").map_or(server, |(_, address)| address);
+        self.name.as_deref().unwrap_or(address)
+    }
+
+    pub fn has_any_of(&self, servers: &[String]) -> bool {
+        self.servers.iter().any(|server| servers.contains(server))
+    }
+
+    fn save(&self, path: &Path) -> Result<(), ContextError> {
+        let text = serde_json::to_vec_pretty(self)
+            .map_err(io::Error::from)
+            .map_err(ContextError::io("write", path))?;
+        write(path, &text)
+    }
+
+    fn file_name(&self) -> Result<String, ContextError> {
+        Ok(file_name(self.servers.first().ok_or(ContextError::NoServer)?))
+    }
+}
+
+/// The file format. Releases that support one server only read `server`.
+#[derive(Serialize, Deserialize)]
+struct ContextFile {
+    server: String,
+    #[serde(default)]
+    servers: Vec<String>,
+    token: String,
+    /// Empty for a cluster on other machines: older releases require the key.
+    data: PathBuf,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fingerprint: Option<String>,
+}
+
+impl TryFrom<ContextFile> for Context {
+    type Error = InvalidFingerprint;
+
+    fn try_from(written: ContextFile) -> Result<Context, InvalidFingerprint> {
+        let ContextFile { server, servers, token, data, name, fingerprint } = written;
+        let servers = if servers.is_empty() { vec![server] } else { servers };
+        let data = Some(data).filter(|data| !data.as_os_str().is_empty());
+        let fingerprint = fingerprint.as_deref().map(parse_fingerprint).transpose()?;
+        Ok(Context { servers, token, data, name, fingerprint })
+    }
+}
+
+impl From<Context> for ContextFile {
+    fn from(context: Context) -> ContextFile {
+        let Context { servers, token, data, name, fingerprint } = context;
+        let fingerprint = fingerprint.map(|bytes| Fingerprint(bytes).to_string());
+        let (server, data) = (servers.first().cloned().unwrap_or_default(), data.unwrap_or_default());
+        ContextFile { server, servers, token, data, name, fingerprint }
+    }
+}
+
+/// The folder with all contexts.
+pub struct Contexts(PathBuf);
+
+impl Contexts {
+    pub fn of_user() -> Result<Contexts, ContextError> {
+        Ok(Contexts(user_folder(env_vars::XDG_CONFIG_HOME, ".config")?.join("contexts")))
+    }
+
+    /// Saves the fingerprint of a renewed CA. Returns `false` if the context has changed meanwhile.
+    pub(crate) fn replace_ca(&self, known: &Context, new: [u8; 32]) -> Result<bool, ContextError> {
+        let name = known.file_name()?;
+        let Some(saved) = self.read(&name)?.filter(|saved| saved == known) else { return Ok(false) };
+        let renewed = Context { fingerprint: Some(new), ..saved };
+        renewed.save(&self.0.join(name))?;
+        Ok(true)
+    }
+
+    /// The context that contains one of these servers.
+    pub fn find(&self, servers: &[String]) -> Result<Option<Context>, ContextError> {
+        for server in servers {
+            // Different URLs can have the same file name.
+            if let Some(context) = self.read(&file_name(server))?
+                && context.servers.contains(server)
+            {
+                return Ok(Some(context));
+            }
+        }
+        Ok(self.all()?.into_iter().find(|context| context.has_any_of(servers)))
+    }
+
+    /// The context with this name, or with a server of this URL.
+    pub fn named(&self, name: &str) -> Result<Option<Context>, ContextError> {
+        let is_it =
+            |context: &Context| context.label() == name || context.servers.iter().any(|url| url == name);
+        Ok(self.all()?.into_iter().find(is_it))
+    }
+
+    /// Lets commands use this cluster.
+    pub fn make_current(&self, context: &Context) -> Result<(), ContextError> {
+        write(&self.0.join(CURRENT), context.file_name()?.as_bytes())
+    }
+
+    /// Removes a context with its token.
+    pub fn delete(&self, context: &Context) -> Result<(), ContextError> {
+        let is_current = self.current().ok().flatten().as_ref() == Some(context);
+        let mut files = vec![self.0.join(context.file_name()?)];
+        files.extend(is_current.then(|| self.0.join(CURRENT)));
+        for path in files {
+            fs::remove_file(&path).map_err(ContextError::io("remove", &path))?;
+        }
+        Ok(())
+    }
+
+    /// All contexts, the last written first. Broken files are skipped.
+    pub fn all(&self) -> Result<Vec<Context>, ContextError> {
+        let entries = match fs::read_dir(&self.0) {
+            Ok(entries) => entries,
+            Err(error) if is_absent(&error) => return Ok(Vec::new()),
+            Err(error) => return Err(ContextError::io("read", &self.0)(error)),
+        };
+        let read = |entry: fs::DirEntry| {
+            let name = entry.file_name().into_string().ok().filter(|name| name.ends_with(".json"))?;
+            Some((entry.metadata().ok()?.modified().ok()?, self.read(&name).ok()??))
+        };
+        let mut found: Vec<(SystemTime, Context)> =
+            entries.filter_map(|entry| entry.ok().and_then(read)).collect();
+        found.sort_by_key(|(written, _)| Reverse(*written));
+        Ok(found.into_iter().map(|(_, context)| context).collect())
+    }
+
+    /// If the cluster with these servers is the current one, makes another one current: the last started of those that
+    /// still answer.
+    pub fn withdraw(
+        &self,
+        servers: &[String],
+        answers: impl Fn(&Context) -> bool,
+    ) -> Result<(), ContextError> {
+        let is_current = || self.current().map(|current| current.is_some_and(|it| it.servers == servers));
+        if !is_current()? {
+            return Ok(());
+        }
+        let mut others = self.all()?.into_iter().filter(|context| !context.has_any_of(servers));
+        let other = others.find(answers).and_then(|other| other.servers.into_iter().next());
+        // Another server can have started meanwhile.
+        match other {
+            Some(other) if is_current()? => write(&self.0.join(CURRENT), file_name(&other).as_bytes()),
+            _ => Ok(()),
+        }
+    }
+
+    /// The context of the cluster that commands use.
+    pub fn current(&self) -> Result<Option<Context>, ContextError> {
+        let path = self.0.join(CURRENT);
+        match fs::read_to_string(&path) {
+            Ok(name) if !name.trim().contains('/') => self.read(name.trim()),
+            Ok(_) => Ok(None),
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) => Err(ContextError::io("read", &path)(error)),
+        }
+    }
+
+    /// Writes a context that only its owner can read, and makes it the current one.
+    pub fn write(&self, context: &Context) -> Result<PathBuf, ContextError> {
+        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
+        made.map_err(ContextError::io("create", &self.0))?;
+        let name = context.file_name()?;
+        let path = self.0.join(&name);
+        context.save(&path)?;
+        write(&self.0.join(CURRENT), name.as_bytes())?;
+        Ok(path)
+    }
+
+    fn read(&self, name: &str) -> Result<Option<Context>, ContextError> {
+        let path = self.0.join(name);
+        let unreadable = ContextError::io("read", &path);
+        let length = match fs::metadata(&path) {
+            Ok(metadata) => metadata.len(),
+            Err(error) if is_absent(&error) => return Ok(None),
+            Err(error) => return Err(unreadable(error)),
+        };
+        if length > FILE_MAX_BYTES {
+            return Err(ContextError::TooLarge(path.clone()));
+        }
+        let text = fs::read(&path).map_err(unreadable)?;
+        serde_json::from_slice(&text)
+            .map(Some)
+            .map_err(|cause| ContextError::Invalid { path: path.clone(), cause })
+    }
+}
+
+/// Whether a path does not exist, or cannot exist because a parent is a file.
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+}
+
+fn write(path: &Path, content: &[u8]) -> Result<(), ContextError> {
+    atomic_file::write(path, content, PRIVATE, Durability::Synced).map_err(ContextError::io("write", path))
+}
+
+/// The folder `tidegate` in an XDG base directory, such as `$XDG_DATA_HOME`.
+pub fn user_folder(variable: &'static str, otherwise: &str) -> Result<PathBuf, ContextError> {
+    let set = std::env::var_os(variable).map(PathBuf::from).filter(|path| path.is_absolute());
+    let home = || std::env::var_os(env_vars::HOME).map(|home| PathBuf::from(home).join(otherwise));
+    let base = set.or_else(home).ok_or(ContextError::NoHome(variable))?;
+    Ok(base.join("tidegate"))
+}
+
+fn file_name(server: &str) -> String {
+    let plain = |c: char| if c.is_ascii_alphanumeric() || c == '.' || c == '-' { c } else { '_' };
+    format!("{}.json", server.chars().take(200).map(plain).collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    fn context(servers: &[&str]) -> Context {
+        let servers = servers.iter().map(|server| (*server).to_owned()).collect();
+        Context { servers, token: "t".into(), data: Some("/d".into()), name: None, fingerprint: None }
+    }
+
+    fn find(contexts: &Contexts, server: &str) -> Option<Context> {
+        contexts.find(&[server.to_owned()]).unwrap()
+    }
+
+    #[test]
+    fn contexts_are_found_by_any_server_and_the_last_is_current() {
+        let folder = tempfile::tempdir().unwrap();
+        let contexts = Contexts(folder.path().join("a/contexts"));
+        assert!(contexts.current().unwrap().is_none());
+        assert!(find(&contexts, "http://127.0.0.1:1").is_none());
+        for servers in [&["http://127.0.0.1:1"][..], &["http://127.0.0.1:2", "http://127.0.0.1:3"]] {
+            let path = contexts.write(&context(servers)).unwrap();
+            assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o600);
+        }
+        let both = ["http://127.0.0.1:2", "http://127.0.0.1:3"];
+        assert_eq!(contexts.current().unwrap().unwrap().servers, both);
+        assert_eq!(find(&contexts, "http://127.0.0.1:1").unwrap().servers, ["http://127.0.0.1:1"]);
+        assert_eq!(find(&contexts, "http://127.0.0.1:3").unwrap().servers, both);
+        // A different server with the same file name.
+        assert!(find(&contexts, "http_//127.0.0.1:1").is_none());
+    }
+
+    #[test]
+    fn a_stopped_server_gives_way_to_the_last_one_that_answers() {
+        let folder = tempfile::tempdir().unwrap();
+        let contexts = Contexts(folder.path().to_owned());
+        let [old, dead, recent, stopped] = ["http://h:1", "http://h:2", "http://h:3", "http://h:4"];
+        for (age, server) in [(3, old), (1, dead), (2, recent), (0, stopped)] {
+            let file = fs::File::options().write(true).open(contexts.write(&context(&[server])).unwrap());
+            let written = SystemTime::now() - std::time::Duration::from_secs(60 * age);
+            file.unwrap().set_modified(written).unwrap();
+        }
+        let withdraw = |server: &str, answers: &[&str]| {
+            let answer = |context: &Context| answers.contains(&context.servers[0].as_str());
+            contexts.withdraw(&[server.to_owned()], answer).unwrap();
+            contexts.current().unwrap().unwrap().servers
+        };
+        assert_eq!(withdraw(recent, &[old, recent, stopped]), [stopped], "only its own entry");
+        assert_eq!(withdraw(stopped, &[stopped]), [stopped], "no other server runs");
+        assert_eq!(withdraw(stopped, &[old, recent, stopped]), [recent]);
+    }
+
+    #[test]
+    fn contexts_of_older_releases_are_read() {
+        let old = r#"{"server": "http://h:1", "token": "t", "data": "/d"}"#;
+        let read: Context = serde_json::from_str(old).unwrap();
+        assert_eq!(read.servers, ["http://h:1"]);
+        let written = serde_json::to_value(context(&["http://h:1", "http://h:2"])).unwrap();
+        assert_eq!(written["server"], "http://h:1");
+        assert_eq!(written["servers"][1], "http://h:2");
+    }
+
+    #[test]
+    fn a_cluster_on_other_machines_has_a_name_and_a_ca_and_can_be_forgotten() {
+        let folder = tempfile::tempdir().unwrap();
+        let contexts = Contexts(folder.path().to_owned());
+        let named = Some("lab".to_owned());
+        let lab =
+            Context { data: None, name: named, fingerprint: Some([7; 32]), ..context(&["https://h:1"]) };
+        let local = context(&["http://127.0.0.1:2"]);
+        contexts.write(&lab).unwrap();
+        contexts.write(&local).unwrap();
+        assert!(contexts.named("lab").unwrap().unwrap() == lab);
+        assert!(contexts.named("https://h:1").unwrap().unwrap() == lab);
+        assert!(contexts.named("127.0.0.1:2").unwrap().unwrap() == local);
+        contexts.make_current(&lab).unwrap();
+        assert!(contexts.current().unwrap().unwrap() == lab);
+        contexts.delete(&lab).unwrap();
+        assert!(contexts.current().unwrap().is_none() && contexts.named("lab").unwrap().is_none());
+        assert_eq!(contexts.all().unwrap().len(), 1);
+        // Older releases require all keys that they know.
+        assert_eq!(serde_json::to_value(&lab).unwrap()["data"], "");
+    }
+
+    #[test]
+    fn a_renewed_ca_replaces_only_the_known_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let contexts = Contexts(folder.path().to_owned());
+        let known = Context { fingerprint: Some([1; 32]), ..context(&["https://h:1"]) };
+        contexts.write(&known).unwrap();
+        contexts.write(&context(&["https://h:2"])).unwrap();
+        assert!(contexts.replace_ca(&known, [2; 32]).unwrap());
+        assert_eq!(find(&contexts, "https://h:1").unwrap().fingerprint, Some([2; 32]));
+        assert_eq!(contexts.current().unwrap().unwrap().servers, ["https://h:2"]);
+        assert!(!contexts.replace_ca(&known, [3; 32]).unwrap(), "it has changed meanwhile");
+    }
+
+    #[test]
+    fn a_broken_context_is_reported() {
+        let folder = tempfile::tempdir().unwrap();
+        let contexts = Contexts(folder.path().to_owned());
+        let path = contexts.write(&context(&["http://h"])).unwrap();
+        fs::write(&path, "{").unwrap();
+        let error = contexts.find(&["http://h".to_owned()]).err().unwrap();
+        assert!(format!("{error:#}").contains("remove it"), "{error:#}");
+    }
+}

@@ -1,0 +1,109 @@
+//! Waits for the end of a run.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::segment;
+use std::time::{Duration, Instant};
+use tidegate_api::{RunState, RunStatus};
+
+/// How long the server may hold a request. Short, so that a server that hangs is noticed, and new notes appear soon.
+const LONG_POLL: Duration = Duration::from_secs(15);
+/// As `LONG_POLL`, after a failure. Very short, so that a server that works again is noticed even if it is killed soon.
+const SHORT_POLL: Duration = Duration::from_secs(1);
+/// How long requests are retried if no server answers, since a server may be restarting.
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// As `RETRY_TIMEOUT`, if no server was running since the command began. Then a restart is less likely.
+const START_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+impl Client {
+    /// Waits until a run has ended, also if the server is restarted meanwhile. `on_note` gets each note that the run has
+    /// before its end, once.
+    pub fn wait(&self, name: &str, mut on_note: impl FnMut(String)) -> Result<RunStatus, ClientError> {
+        let mut unreachable_since: Option<Instant> = None;
+        let mut reported = Vec::new();
+        // The client reports its own retries. After the first failure this loop retries instead.
+        let once = self.clone().without_retries();
+        loop {
+            let (client, poll) =
+                if unreachable_since.is_some() { (&once, SHORT_POLL) } else { (self, LONG_POLL) };
+            match client.long_poll(name, &[("until", "ended".to_owned())], poll) {
+                Ok(status) if status.state.is_over() => return Ok(status),
+                Ok(status) => {
+                    unreachable_since = None;
+                    unreported(status.notes, &mut reported).into_iter().for_each(&mut on_note);
+                }
+                Err(failure) if !failure.is_transient() => return Err(failure),
+                Err(failure) => {
+                    let since = *unreachable_since.get_or_insert_with(|| {
+                        self.report_retries(&failure);
+                        Instant::now()
+                    });
+                    if since.elapsed() > self.restart_timeout() {
+                        return Err(failure);
+                    }
+                    std::thread::sleep(RETRY_PAUSE);
+                }
+            }
+        }
+    }
+
+    /// The status of a run when it has left `state`, or after `longest`.
+    pub fn wait_for_change(
+        &self,
+        name: &str,
+        state: RunState,
+        longest: Duration,
+    ) -> Result<RunStatus, ClientError> {
+        self.long_poll(name, &[("until", "changed".to_owned()), ("state", state.to_string())], longest)
+    }
+
+    /// The status of a run now.
+    pub fn run_status(&self, name: &str) -> Result<RunStatus, ClientError> {
+        self.long_poll(name, &[], Duration::ZERO)
+    }
+
+    fn long_poll(
+        &self,
+        name: &str,
+        until: &[(&str, String)],
+        longest: Duration,
+    ) -> Result<RunStatus, ClientError> {
+        let query = [until, &[("timeout_s", longest.as_secs().to_string())]].concat();
+        self.get_with_wait(&format!("/runs/{}/wait", segment(name)), &query, longest)
+    }
+
+    /// How long to retry if no server answers.
+    pub(crate) fn restart_timeout(&self) -> Duration {
+        if self.had_contact() { RETRY_TIMEOUT } else { START_TIMEOUT }
+    }
+
+    pub(crate) fn report_retries(&self, failure: &ClientError) {
+        let seconds = self.restart_timeout().as_secs();
+        (self.sender.notify)(format!("error: {failure}\nretrying for up to {seconds} seconds"));
+    }
+}
+
+/// The notes that have not been reported yet.
+fn unreported(notes: Vec<String>, reported: &mut Vec<String>) -> Vec<String> {
+    let new: Vec<String> = notes.into_iter().filter(|note| !reported.contains(note)).collect();
+    reported.extend(new.iter().cloned());
+    new
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_note_is_reported_once() {
+        let mut reported = Vec::new();
+        let full = || vec!["the disk is full".to_owned()];
+        assert_eq!(unreported(full(), &mut reported), full());
+        assert!(unreported(full(), &mut reported).is_empty());
+        assert_eq!(
+            unreported(vec!["the disk is full".to_owned(), "and another".to_owned()], &mut reported),
+            ["and another"]
+        );
+    }
+}

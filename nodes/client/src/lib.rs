@@ -1,0 +1,43 @@
+//! A client for the REST API of a Tidegate cluster. It uses any controller that answers, and has each change executed once.
+//!
+//! Start with [`Client`]. All calls block, except [`Client::open_exec`]. The crate prints nothing: notices and progress go to
+//! callbacks.
+
+#![deny(clippy::print_stdout, clippy::print_stderr)]
+
+mod background_reader;
+mod blob_download;
+mod calls;
+mod choice;
+mod client;
+mod context;
+mod error;
+mod fingerprint;
+mod follow;
+mod log_reader;
+mod request;
+mod retry;
+mod send;
+mod server_time;
+mod servers;
+#[cfg(test)]
+mod tests;
+mod transfer;
+mod trust;
+mod upload;
+mod websocket;
+
+pub use blob_download::{BlobDownload, ServerBlobs};
+pub use calls::{AuditSelection, NodeSelection, RunSelection};
+pub use choice::ClusterChoice;
+pub use client::Client;
+pub use context::{Context, Contexts, user_folder};
+pub use error::{ClientError, ConnectAdvice, ConnectFailure, ContextError, UploadError};
+pub use fingerprint::{InvalidFingerprint, parse_fingerprint};
+pub use log_reader::{LogAttempts, LogReader, RunOutputStream};
+pub use request::{new_key, segment};
+pub use servers::Servers;
+pub use tidegate_api as api;
+pub use trust::{ServerTrust, untrusted_ca};
+pub use upload::{UploadEvent, preview_files};
+pub use websocket::{ClientSocketReader, ServerMessage, SocketWriter};

@@ -1,0 +1,189 @@
+//! An HTTP request that can be sent to several servers, one after another.
+
+use crate::error::{ClientError, UploadError};
+use serde::Serialize;
+use std::io::{self, Cursor, Read};
+use std::time::{Duration, Instant};
+use ureq::http::request::Builder;
+use ureq::http::{Method, Request};
+
+/// Header by which the server recognises a repeated change.
+const IDEMPOTENCY_KEY: &str = "idempotency-key";
+
+/// A request without its server.
+pub(crate) struct ApiRequest<'a> {
+    pub(crate) method: Method,
+    pub(crate) path: &'a str,
+    pub(crate) query: Vec<(&'a str, String)>,
+    /// Idempotency key of a change; the same in every retry.
+    pub(crate) key: Option<String>,
+    /// How long the server may hold the request on purpose before it answers.
+    pub(crate) server_wait: Duration,
+    /// Bytes of the answer to skip. A server that does not support ranges sends them anyway.
+    pub(crate) skip: u64,
+    pub(crate) body: Option<RequestBody<'a>>,
+}
+
+/// A body that can be read again for each retry.
+pub(crate) struct RequestBody<'a> {
+    kind: &'static str,
+    length: u64,
+    open: Box<dyn Fn() -> Result<Box<dyn Read + 'a>, ClientError> + 'a>,
+}
+
+/// Reads the body, and keeps its read error: that one must not be taken for a failure of the server.
+pub(crate) struct BodyUpload<'a> {
+    bytes: Box<dyn Read + 'a>,
+    failed: Option<io::Error>,
+    pub(crate) bytes_read: u64,
+    /// When data was last read from the body.
+    pub(crate) last: Instant,
+}
+
+/// A new random idempotency key.
+pub fn new_key() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}
+
+impl<'a> ApiRequest<'a> {
+    pub(crate) fn new(method: Method, path: &'a str, query: &[(&'a str, String)]) -> ApiRequest<'a> {
+        let key = (method != Method::GET).then(new_key);
+        ApiRequest {
+            method,
+            path,
+            query: query.to_vec(),
+            key,
+            server_wait: Duration::ZERO,
+            skip: 0,
+            body: None,
+        }
+    }
+
+    pub(crate) fn with(self, body: RequestBody<'a>) -> ApiRequest<'a> {
+        ApiRequest { body: Some(body), ..self }
+    }
+
+    /// The request line and headers for this server.
+    pub(crate) fn head(&self, server: &str, token: Option<&str>) -> Builder {
+        let mut url = format!("{server}/api/v1{}", self.path);
+        for (at, (name, value)) in self.query.iter().enumerate() {
+            let before = if at == 0 { '?' } else { '&' };
+            url.push_str(&format!("{before}{name}={}", segment(value)));
+        }
+        let mut head = Request::builder().method(self.method.clone()).uri(url);
+        if let Some(token) = token {
+            head = head.header("authorization", format!("Bearer {token}"));
+        }
+        if let Some(key) = &self.key {
+            head = head.header(IDEMPOTENCY_KEY, key);
+        }
+        if self.skip > 0 {
+            head = head.header("range", format!("bytes={}-", self.skip));
+        }
+        if let Some(body) = &self.body {
+            head = head.header("content-type", body.kind).header("content-length", body.length);
+        }
+        head
+    }
+}
+
+impl<'a> RequestBody<'a> {
+    pub(crate) fn json(value: &impl Serialize) -> Result<RequestBody<'a>, ClientError> {
+        let bytes = serde_json::to_vec(value)?;
+        let length = bytes.len() as u64;
+        let open = move || Ok(Box::new(Cursor::new(bytes.clone())) as Box<dyn Read>);
+        Ok(RequestBody { kind: "application/json", length, open: Box::new(open) })
+    }
+
+    /// A body of `length` bytes; `open` returns them from the start.
+    pub(crate) fn bytes(
+        length: u64,
+        open: impl Fn() -> Result<Box<dyn Read + 'a>, ClientError> + 'a,
+    ) -> RequestBody<'a> {
+        RequestBody { kind: "application/octet-stream", length, open: Box::new(open) }
+    }
+
+    pub(crate) fn open(&self) -> Result<BodyUpload<'a>, ClientError> {
+        Ok(BodyUpload { bytes: (self.open)()?, failed: None, bytes_read: 0, last: Instant::now() })
+    }
+}
+
+impl BodyUpload<'_> {
+    /// The error if the body could not be read.
+    pub(crate) fn failure(&mut self) -> Option<ClientError> {
+        Some(UploadError::Body(self.failed.take()?).into())
+    }
+}
+
+impl Read for BodyUpload<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let count =
+            self.bytes.read(into).map_err(|error| io::Error::from(self.failed.insert(error).kind()))?;
+        self.bytes_read += count as u64;
+        self.last = Instant::now();
+        Ok(count)
+    }
+}
+
+/// A query of the keys that have a value.
+pub(crate) fn present<const N: usize>(pairs: [(&str, Option<String>); N]) -> Vec<(&str, String)> {
+    pairs.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+}
+
+/// Percent-encodes a part of a path or a value in a query.
+pub fn segment(name: &str) -> String {
+    let mut text = String::with_capacity(name.len());
+    for byte in name.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
+                text.push(char::from(byte))
+            }
+            other => text.push_str(&format!("%{other:02X}")),
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_escaped_in_paths() {
+        assert_eq!(segment("a.b-c_d"), "a.b-c_d");
+        assert_eq!(segment("../x y?é"), "..%2Fx%20y%3F%C3%A9");
+    }
+
+    #[test]
+    fn a_change_keeps_its_idempotency_key_and_a_read_has_none() {
+        let query = [("a", "x&y".to_owned()), ("b", "2".to_owned())];
+        let change = ApiRequest::new(Method::POST, "/runs", &query);
+        let heads =
+            ["http://h:1", "http://i:2"].map(|server| change.head(server, Some("t")).body(()).unwrap());
+        assert_eq!(heads[0].uri(), "http://h:1/api/v1/runs?a=x%26y&b=2");
+        assert_eq!(heads[0].headers()[IDEMPOTENCY_KEY], heads[1].headers()[IDEMPOTENCY_KEY]);
+        assert_eq!(heads[0].headers()["authorization"], "Bearer t");
+        let other = ApiRequest::new(Method::DELETE, "/pools/p", &[]).head("http://h", None).body(()).unwrap();
+        assert_ne!(other.headers()[IDEMPOTENCY_KEY], heads[0].headers()[IDEMPOTENCY_KEY]);
+        let question = ApiRequest::new(Method::GET, "/runs", &[]).head("http://h", None).body(()).unwrap();
+        assert!(question.headers().is_empty());
+    }
+
+    #[test]
+    fn a_body_can_be_sent_again_and_its_read_error_is_kept() {
+        let sent = RequestBody::json(&serde_json::json!({"a": 1})).unwrap();
+        for _ in 0..2 {
+            assert_eq!(io::read_to_string(sent.open().unwrap()).unwrap(), "{\"a\":1}");
+        }
+        struct UnreadableBody;
+        impl Read for UnreadableBody {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                Err(io::Error::other("broken disk"))
+            }
+        }
+        let mut source = RequestBody::bytes(1, || Ok(Box::new(UnreadableBody))).open().unwrap();
+        assert!(source.failure().is_none());
+        assert!(source.read(&mut [0]).is_err());
+        assert!(source.failure().unwrap().to_string().contains("broken disk"));
+    }
+}

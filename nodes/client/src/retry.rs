@@ -1,0 +1,225 @@
+//! Decides when a failed request is sent again, and when to give up.
+
+use std::time::{Duration, Instant};
+
+/// How long a request is retried after the first failure since its last progress.
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a request is retried if all servers refuse connections: then none is running.
+pub(crate) const REFUSED_TIMEOUT: Duration = Duration::from_secs(3);
+/// After this time the user is told that the request is being retried.
+const NOTIFY_AFTER: Duration = Duration::from_secs(2);
+/// How long one of several servers may take to begin its answer. Doubles with each round of servers.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// An upload may stall this many times longer than an answer may take, since the disk of the server may be slow.
+const UPLOAD_FACTOR: u32 = 3;
+/// The pause after the first round of servers; it doubles with each further round.
+const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_millis(800);
+
+/// The progress of one request over all servers.
+pub(crate) struct RetryState {
+    servers: usize,
+    retry_timeout: Duration,
+    /// As `retry_timeout`, while all servers refuse connections.
+    refused_timeout: Duration,
+    /// Start of the request, or its last progress.
+    since: Instant,
+    /// The first failure since then.
+    failing_since: Option<Instant>,
+    /// Refused connections since the last other failure.
+    refusals: usize,
+    failures: u32,
+    failures_since_progress: usize,
+    /// The largest number of body bytes that a server has taken.
+    sent_bytes: u64,
+    notified: bool,
+}
+
+/// What to do after a failed request.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum RetryStep {
+    /// Send the request to the next server after this pause; `notify` the user that it takes long.
+    TryNext { pause: Duration, notify: bool },
+    /// The request was retried for long enough.
+    GiveUp,
+}
+
+impl RetryState {
+    /// If the servers `were_running` during this command, they are probably restarting, and it is worth waiting for them.
+    pub(crate) fn new(servers: usize, retry_timeout: Duration, were_running: bool) -> RetryState {
+        let refused_timeout = if were_running { retry_timeout } else { retry_timeout.min(REFUSED_TIMEOUT) };
+        let (servers, since) = (servers.max(1), Instant::now());
+        RetryState {
+            servers,
+            retry_timeout,
+            refused_timeout,
+            since,
+            failing_since: None,
+            refusals: 0,
+            failures: 0,
+            failures_since_progress: 0,
+            sent_bytes: 0,
+            notified: false,
+        }
+    }
+
+    /// How many times all servers have failed.
+    fn rounds(&self) -> u32 {
+        self.failures / u32::try_from(self.servers).unwrap_or(u32::MAX)
+    }
+
+    /// How long the current server may take to begin its answer, on top of an intended wait. There is no limit if it
+    /// is the only server. The limit grows with each failed round, since the answer itself may take long.
+    pub(crate) fn answer_timeout(&self) -> Option<Duration> {
+        (self.servers > 1).then(|| ANSWER_TIMEOUT * 2_u32.saturating_pow(self.rounds().min(6)))
+    }
+
+    /// How long the current server may go without taking more of the body.
+    pub(crate) fn upload_timeout(&self) -> Option<Duration> {
+        self.answer_timeout().map(|timeout| timeout * UPLOAD_FACTOR)
+    }
+
+    /// Records that a server has taken `bytes` of the body, the last of them at `last`. A long upload that gets
+    /// further than ever before counts as progress: the timeout and the round of servers start again.
+    pub(crate) fn record_upload(&mut self, bytes: u64, last: Instant) {
+        if bytes > self.sent_bytes {
+            self.sent_bytes = bytes;
+            if last.saturating_duration_since(self.since) >= NOTIFY_AFTER {
+                (self.since, self.failing_since, self.failures_since_progress) = (last, None, 0);
+            }
+        }
+    }
+
+    /// Whether each server has refused a connection when it was last asked.
+    pub(crate) fn all_refuse(&self) -> bool {
+        self.refusals >= self.servers
+    }
+
+    /// Decides what to do after a failure; `refused` tells that the server did not accept a connection.
+    pub(crate) fn after_failure(&mut self, refused: bool) -> RetryStep {
+        let since = *self.failing_since.get_or_insert_with(Instant::now);
+        self.after_failure_at(since.elapsed(), refused)
+    }
+
+    /// As [`after_failure`](Self::after_failure), this long after the first failure.
+    fn after_failure_at(&mut self, elapsed: Duration, refused: bool) -> RetryStep {
+        self.failures += 1;
+        self.failures_since_progress += 1;
+        self.refusals = if refused { self.refusals + 1 } else { 0 };
+        let whole_round = self.failures.is_multiple_of(u32::try_from(self.servers).unwrap_or(u32::MAX));
+        let timeout = if self.all_refuse() { self.refused_timeout } else { self.retry_timeout };
+        // All servers are tried, even if the first one used up the time.
+        let all_failed = self.failures_since_progress >= self.servers;
+        if elapsed >= timeout && all_failed {
+            return RetryStep::GiveUp;
+        }
+        let pause = match whole_round {
+            true => (PAUSE * 2_u32.saturating_pow((self.rounds() - 1).min(6))).min(PAUSE_MAX),
+            false => Duration::ZERO,
+        };
+        // There is nothing to report while another server may answer, or while a leader is being elected.
+        let notify = all_failed && (self.all_refuse() || elapsed >= NOTIFY_AFTER) && !self.notified;
+        self.notified |= notify;
+        RetryStep::TryNext { pause, notify }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn a_pause_follows_each_round_of_servers() {
+        let mut retry = RetryState::new(3, RETRY_TIMEOUT, false);
+        let pauses: Vec<RetryStep> = (0..7).map(|_| retry.after_failure_at(ms(100), false)).collect();
+        let ask = |pause| RetryStep::TryNext { pause: ms(pause), notify: false };
+        assert_eq!(pauses, [0, 0, 50, 0, 0, 100, 0].map(ask));
+        for _ in 0..100 {
+            assert!(
+                matches!(retry.after_failure_at(ms(100), false), RetryStep::TryNext { pause, .. } if pause <= PAUSE_MAX)
+            );
+        }
+    }
+
+    #[test]
+    fn the_user_is_notified_once_and_retries_end() {
+        let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);
+        let notified = |retry: &mut RetryState, at| {
+            matches!(retry.after_failure_at(ms(at), false), RetryStep::TryNext { notify: true, .. })
+        };
+        assert!(!notified(&mut retry, 1_900));
+        assert!(notified(&mut retry, 2_000));
+        assert!(!notified(&mut retry, 29_000));
+        assert_eq!(retry.after_failure_at(RETRY_TIMEOUT, false), RetryStep::GiveUp);
+    }
+
+    #[test]
+    fn refused_connections_are_reported_at_once_and_end_the_request_soon() {
+        let steps = |were_running| {
+            let mut retry = RetryState::new(2, RETRY_TIMEOUT, were_running);
+            let mut at = |at| match retry.after_failure_at(at, true) {
+                RetryStep::TryNext { notify: true, .. } => "notify",
+                RetryStep::TryNext { .. } => "try",
+                RetryStep::GiveUp => "end",
+            };
+            [at(ms(0)), at(ms(1)), at(ms(2)), at(REFUSED_TIMEOUT)]
+        };
+        assert_eq!(steps(false), ["try", "notify", "try", "end"]);
+        assert_eq!(steps(true), ["try", "notify", "try", "try"], "the servers are restarting");
+        // A server that answers during an election is waited for.
+        let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);
+        for refused in [true, false].repeat(3) {
+            let step = retry.after_failure_at(REFUSED_TIMEOUT, refused);
+            assert!(matches!(step, RetryStep::TryNext { .. }) && !retry.all_refuse());
+        }
+    }
+
+    #[test]
+    fn without_retries_every_server_is_asked_once() {
+        let mut retry = RetryState::new(3, Duration::ZERO, false);
+        assert!(matches!(retry.after_failure_at(ms(1), false), RetryStep::TryNext { .. }));
+        assert!(matches!(retry.after_failure_at(ms(2), false), RetryStep::TryNext { .. }));
+        assert_eq!(retry.after_failure_at(ms(3), false), RetryStep::GiveUp);
+    }
+
+    #[test]
+    fn all_servers_are_asked_even_after_the_timeout() {
+        let mut retry = RetryState::new(3, RETRY_TIMEOUT, false);
+        for _ in 0..2 {
+            let step = retry.after_failure_at(2 * RETRY_TIMEOUT, false);
+            assert!(matches!(step, RetryStep::TryNext { notify: false, .. }), "the next server may answer");
+        }
+        assert_eq!(retry.after_failure_at(2 * RETRY_TIMEOUT, false), RetryStep::GiveUp);
+    }
+
+    #[test]
+    fn the_timeout_counts_from_the_last_progress() {
+        let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);
+        let begun = retry.since;
+        retry.record_upload(100, begun + ms(100));
+        assert_eq!(retry.since, begun, "a short upload does not extend the timeout");
+        retry.record_upload(5_000, begun + 4 * RETRY_TIMEOUT);
+        assert_eq!(retry.since, begun + 4 * RETRY_TIMEOUT);
+        assert!(matches!(retry.after_failure_at(RETRY_TIMEOUT, false), RetryStep::TryNext { .. }));
+        retry.record_upload(5_000, begun + 8 * RETRY_TIMEOUT);
+        assert_eq!(retry.since, begun + 4 * RETRY_TIMEOUT, "no more bytes than before is no progress");
+        assert_eq!(retry.after_failure_at(4 * RETRY_TIMEOUT, false), RetryStep::GiveUp);
+    }
+
+    #[test]
+    fn the_answer_timeout_grows_with_each_round() {
+        assert_eq!(RetryState::new(1, RETRY_TIMEOUT, false).answer_timeout(), None);
+        assert_eq!(RetryState::new(1, RETRY_TIMEOUT, false).upload_timeout(), None);
+        let mut retry = RetryState::new(2, RETRY_TIMEOUT, false);
+        let mut limits = Vec::new();
+        for _ in 0..5 {
+            limits.push(retry.answer_timeout().unwrap().as_secs());
+            retry.after_failure_at(ms(1), false);
+        }
+        assert_eq!(limits, [5, 5, 10, 10, 20]);
+    }
+}

@@ -1,0 +1,258 @@
+//! Sends a request to the servers of a cluster until one of them answers.
+
+use crate::error::{ClientError, ConnectAdvice, ConnectFailure};
+use crate::request::ApiRequest;
+use crate::retry::{RetryState, RetryStep};
+use crate::servers::Servers;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_api::Problem;
+use tidegate_transport::error::{RefusedServer, WebError};
+use tidegate_transport::tls::web::{HttpsConnector, LearnAuthority, WebTrust};
+use ureq::http::request::Builder;
+use ureq::http::{Response, StatusCode, header};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{Connector, TcpConnector};
+use ureq::{Agent, AsSendBody, Body, SendBody};
+
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBLEM_MAX_BYTES: u64 = 1 << 20;
+
+/// The HTTP library with our settings and TLS.
+pub(crate) fn agent(trust: WebTrust, learn: LearnAuthority) -> Agent {
+    let config = Agent::config_builder()
+        .http_status_as_error(false)
+        .timeout_connect(Some(CONNECT_TIMEOUT))
+        .proxy(None)
+        .max_redirects(0)
+        .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
+    let connector = ().chain(TcpConnector::default()).chain(HttpsConnector::new(trust, learn));
+    Agent::with_parts(config.build(), connector, DefaultResolver::default())
+}
+
+#[derive(Clone)]
+pub(crate) struct RequestSender {
+    pub(crate) agent: Agent,
+    /// The same as that of `agent`, for connections that it cannot make.
+    pub(crate) trust: WebTrust,
+    pub(crate) servers: Arc<Servers>,
+    pub(crate) token: Option<String>,
+    /// The data folder of the servers, if they were started by this user.
+    pub(crate) data: Option<PathBuf>,
+    /// How long a request is retried after its last progress.
+    pub(crate) retry_timeout: Duration,
+    pub(crate) notify: Arc<dyn Fn(String) + Send + Sync>,
+}
+
+/// Why a server did not give a usable answer.
+enum ServerFailure {
+    /// Nothing listens at the server's address. Another server may answer.
+    ConnectionRefused(ClientError),
+    /// No connection for another reason, or a broken one. Another server may answer.
+    Unreachable(ClientError),
+    /// No answer at the moment, for example during an election. Retry on any server.
+    Busy(Box<Problem>),
+    /// The server takes no new runs. Another one may if only this one is stopping; a full disk needs the user.
+    Refusing(ClientError),
+    /// The disk of the leader is full. Another controller with free disk space may soon lead.
+    Full(ClientError),
+    /// An answer that no retry would change.
+    Final(ClientError),
+}
+
+impl RequestSender {
+    /// Whether there is another server to try if one fails.
+    pub(crate) fn has_several(&self) -> bool {
+        self.servers.all().len() > 1
+    }
+
+    /// Sends a request to one server after another until one answers, and reads the answer with `take`.
+    pub(crate) fn send<T>(
+        &self,
+        request: &ApiRequest<'_>,
+        take: impl Fn(Response<Body>) -> Result<T, ureq::Error>,
+    ) -> Result<T, ClientError> {
+        let mut retry =
+            RetryState::new(self.servers.all().len(), self.retry_timeout, self.servers.were_running());
+        let mut refusals = 0;
+        // The latest reason of a server that did answer, such as an election.
+        let mut busy = None;
+        loop {
+            let (at, server) = self.servers.current();
+            let failure = match self.send_once(request, server, &mut retry, &take) {
+                Ok(taken) => {
+                    self.servers.record_contact();
+                    return Ok(taken);
+                }
+                Err(failure) => failure,
+            };
+            let refused = matches!(failure, ServerFailure::ConnectionRefused(_));
+            if !refused {
+                self.servers.record_contact();
+            }
+            let is_full = matches!(failure, ServerFailure::Full(_));
+            let failure = match failure {
+                ServerFailure::Final(failure) => return Err(failure),
+                // There is no other server to try.
+                ServerFailure::Unreachable(failure) | ServerFailure::ConnectionRefused(failure)
+                    if !self.has_several() =>
+                {
+                    return Err(failure);
+                }
+                ServerFailure::Refusing(failure) if refusals + 1 >= self.servers.all().len() => {
+                    return Err(failure);
+                }
+                ServerFailure::Refusing(failure) => {
+                    refusals += 1;
+                    failure
+                }
+                ServerFailure::Busy(problem) => ClientError::Refused(busy.insert(problem).clone()),
+                ServerFailure::Unreachable(failure)
+                | ServerFailure::ConnectionRefused(failure)
+                | ServerFailure::Full(failure) => failure,
+            };
+            self.servers.switch_from(at);
+            let step = retry.after_failure(refused);
+            if is_full && step == RetryStep::GiveUp {
+                return Err(failure);
+            }
+            let reason = self.no_answer(&retry, busy.clone(), failure);
+            let RetryStep::TryNext { pause, notify } = step else {
+                let advice = if retry.all_refuse() { self.advice() } else { ConnectAdvice::None };
+                return Err(ClientError::Unreachable { reason, advice });
+            };
+            if notify {
+                (self.notify)(format!("{reason}; trying again"));
+            }
+            std::thread::sleep(pause);
+        }
+    }
+
+    fn send_once<T>(
+        &self,
+        request: &ApiRequest<'_>,
+        server: &str,
+        retry: &mut RetryState,
+        take: impl Fn(Response<Body>) -> Result<T, ureq::Error>,
+    ) -> Result<T, ServerFailure> {
+        let head = request.head(server, self.token.as_deref());
+        let timeout = retry.answer_timeout().map(|timeout| timeout + request.server_wait);
+        let answer = match &request.body {
+            None => self.run(head, (), timeout, None),
+            Some(body) => {
+                let mut source = body.open().map_err(ServerFailure::Final)?;
+                let write_timeout = retry.upload_timeout();
+                let answer = self.run(head, SendBody::from_reader(&mut source), timeout, write_timeout);
+                retry.record_upload(source.bytes_read, source.last);
+                if let Some(failure) = source.failure() {
+                    return Err(ServerFailure::Final(failure));
+                }
+                answer
+            }
+        };
+        let answer = answer.map_err(|error| self.unreachable(server, error))?;
+        if !answer.status().is_success() {
+            return Err(self.refusal(server, answer));
+        }
+        take(answer).map_err(|error| match error {
+            ureq::Error::Json(cause) if !cause.is_io() => {
+                ServerFailure::Final(ConnectFailure::Incompatible { server: server.to_owned(), cause }.into())
+            }
+            other => self.unreachable(server, other),
+        })
+    }
+
+    fn run(
+        &self,
+        head: Builder,
+        body: impl AsSendBody,
+        timeout: Option<Duration>,
+        write_timeout: Option<Duration>,
+    ) -> Result<Response<Body>, ureq::Error> {
+        let request = self.agent.configure_request(head.body(body)?);
+        self.agent.run(request.timeout_recv_response(timeout).timeout_per_write(write_timeout).build())
+    }
+
+    /// Classifies an answer with an error status.
+    fn refusal(&self, server: &str, answer: Response<Body>) -> ServerFailure {
+        let status = answer.status();
+        let is_temporary = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS].contains(&status);
+        let can_retry = is_temporary && answer.headers().contains_key(header::RETRY_AFTER);
+        let body =
+            answer.into_body().into_with_config().limit(PROBLEM_MAX_BYTES).read_to_vec().unwrap_or_default();
+        match serde_json::from_slice::<Problem>(&body) {
+            Ok(problem) if problem.status == 401 => ServerFailure::Final(self.unauthorized(server, problem)),
+            Ok(problem) if status == StatusCode::INSUFFICIENT_STORAGE && self.has_several() => {
+                ServerFailure::Full(problem.into())
+            }
+            Ok(problem) if can_retry && problem.word() == "unavailable" => {
+                ServerFailure::Refusing(problem.into())
+            }
+            Ok(problem) if can_retry => ServerFailure::Busy(problem.into()),
+            Ok(problem) => ServerFailure::Final(problem.into()),
+            Err(_) => ServerFailure::Final(
+                ConnectFailure::OtherProgram { server: server.to_owned(), status }.into(),
+            ),
+        }
+    }
+
+    fn unauthorized(&self, server: &str, mut problem: Problem) -> ClientError {
+        if self.token.is_none() {
+            problem.detail = format!(
+                "{server} requires a token; set TIDEGATE_TOKEN to the content of the file `token` in its data folder"
+            );
+        }
+        problem.into()
+    }
+
+    /// What to do if no server runs.
+    fn advice(&self) -> ConnectAdvice {
+        match &self.data {
+            Some(data) => ConnectAdvice::Restart(data.clone()),
+            None if self.servers.has_https() => ConnectAdvice::CheckAddress,
+            None => ConnectAdvice::Start,
+        }
+    }
+
+    fn unreachable(&self, server: &str, error: ureq::Error) -> ServerFailure {
+        let classify = match error {
+            // Only the TLS connector has such errors.
+            ureq::Error::Other(reason) => return self.untrusted(server, reason),
+            // The request itself is wrong: other servers would refuse it too.
+            ureq::Error::Http(_) | ureq::Error::BadUri(_) => ServerFailure::Final,
+            ureq::Error::Io(ref error) if error.kind() == ErrorKind::ConnectionRefused => {
+                ServerFailure::ConnectionRefused
+            }
+            _ => ServerFailure::Unreachable,
+        };
+        classify(ClientError::unreachable(server, error).with_advice(self.advice()))
+    }
+
+    fn untrusted(&self, server: &str, reason: Box<dyn std::error::Error + Send + Sync>) -> ServerFailure {
+        let advice = match reason.downcast_ref() {
+            Some(WebError::UnknownAuthority | WebError::Store(_)) => ConnectAdvice::Login(server.to_owned()),
+            Some(WebError::Refused(RefusedServer::OtherAuthority { .. })) => {
+                ConnectAdvice::LoginAgain(server.to_owned())
+            }
+            _ => ConnectAdvice::None,
+        };
+        // This controller may be the only one that has not got the new CA yet. Otherwise another server does not help.
+        let try_others = matches!(advice, ConnectAdvice::LoginAgain(_)) && self.has_several();
+        let failure = ClientError::Untrusted { server: server.to_owned(), reason, advice };
+        if try_others { ServerFailure::Refusing(failure) } else { ServerFailure::Final(failure) }
+    }
+
+    /// Why none of the servers has answered so far.
+    fn no_answer(&self, retry: &RetryState, busy: Option<Box<Problem>>, last: ClientError) -> ConnectFailure {
+        let servers = self.servers.list();
+        match busy {
+            _ if retry.all_refuse() => ConnectFailure::AllRefuse { servers },
+            Some(problem) if self.has_several() => ConnectFailure::AllBusy { servers, problem },
+            Some(problem) => ConnectFailure::Busy(problem),
+            None => ConnectFailure::AllFailed { servers, last: Box::new(last) },
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! The time on a server, from the header `Date` of its answers.
+
+use crate::client::Client;
+use crate::send::READY_TIMEOUT;
+use std::time::SystemTime;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc2822;
+
+impl Client {
+    /// The clock of the server that is in use; `None` if it does not answer.
+    pub fn server_time(&self) -> Option<SystemTime> {
+        let url = format!("{}/healthz", self.sender.servers.current().1);
+        let answer = self.sender.agent.get(url).config().timeout_global(Some(READY_TIMEOUT)).build().call();
+        parse(answer.ok()?.headers().get("date")?.to_str().ok()?)
+    }
+}
+
+fn parse(date: &str) -> Option<SystemTime> {
+    // HTTP always writes GMT, which the format of mails does not have.
+    let date = format!("{} +0000", date.strip_suffix(" GMT")?);
+    OffsetDateTime::parse(&date, &Rfc2822).ok().map(SystemTime::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+
+    #[test]
+    fn dates_of_http_are_read() {
+        let date = parse("Sun, 06 Nov 1994 08:49:37 GMT").unwrap();
+        assert_eq!(date, SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_777));
+        assert_eq!(parse("yesterday"), None);
+    }
+}

@@ -1,0 +1,283 @@
+//! Tests the client against small local servers that answer, are busy, hang or break off.
+
+use super::*;
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Cursor, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Instant;
+use tidegate_transport::tls::ClusterCa;
+use tidegate_transport::tls::web::{Accepted, WebAcceptor};
+use tokio::io::copy_bidirectional;
+
+/// How a test server treats each request.
+#[derive(Clone, Copy)]
+enum ServerBehaviour {
+    Answer(&'static str),
+    Busy,
+    Full,
+    NoRoom,
+    BreakOff,
+    Hang,
+}
+
+struct ReceivedRequest {
+    line: String,
+    headers: BTreeMap<String, String>,
+    body: String,
+}
+
+const BUSY: &str =
+    r#"{"type":"urn:tidegate:problem:not-leader","title":"t","status":503,"detail":"an election"}"#;
+const FULL: &str =
+    r#"{"type":"urn:tidegate:problem:unavailable","title":"t","status":503,"detail":"the disk is full"}"#;
+const NO_ROOM: &str =
+    r#"{"type":"urn:tidegate:problem:disk-full","title":"t","status":507,"detail":"no space left"}"#;
+
+/// Starts a server that records its requests until the test ends.
+fn server(behaviour: ServerBehaviour) -> (String, Receiver<ReceivedRequest>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (requests, received) = channel();
+    std::thread::spawn(move || {
+        // Hanging connections must stay open.
+        let mut open = Vec::new();
+        for stream in listener.incoming().map_while(Result::ok) {
+            if requests.send(serve(&stream, behaviour)).is_err() {
+                return;
+            }
+            open.extend(matches!(behaviour, ServerBehaviour::Hang).then_some(stream));
+        }
+    });
+    (url, received)
+}
+
+fn serve(mut stream: &TcpStream, behaviour: ServerBehaviour) -> ReceivedRequest {
+    let mut reader = BufReader::new(stream);
+    let mut lines = Vec::new();
+    loop {
+        let mut line = String::new();
+        reader.read_line(&mut line).unwrap();
+        match line.trim_end() {
+            "" => break,
+            text => lines.push(text.to_owned()),
+        }
+    }
+    let headers: BTreeMap<String, String> = lines[1..]
+        .iter()
+        .filter_map(|line| line.split_once(": "))
+        .map(|(k, v)| (k.to_lowercase(), v.to_owned()))
+        .collect();
+    let length = headers.get("content-length").map_or(0, |length| length.parse().unwrap());
+    let mut body = vec![0; length];
+    reader.read_exact(&mut body).unwrap();
+    let answer = |status: &str, more: &str, body: &str| {
+        format!(
+            "HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n{more}\r\n{body}",
+            body.len()
+        )
+    };
+    let answer = match behaviour {
+        ServerBehaviour::Answer(text) => answer("200 OK", "", text),
+        ServerBehaviour::Busy => answer("503 Service Unavailable", "retry-after: 1\r\n", BUSY),
+        ServerBehaviour::Full => answer("503 Service Unavailable", "retry-after: 1\r\n", FULL),
+        ServerBehaviour::NoRoom => answer("507 Insufficient Storage", "", NO_ROOM),
+        ServerBehaviour::BreakOff => {
+            "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 100\r\n\r\n{\"a\"".to_owned()
+        }
+        ServerBehaviour::Hang => String::new(),
+    };
+    stream.write_all(answer.as_bytes()).unwrap();
+    ReceivedRequest { line: lines[0].clone(), headers, body: String::from_utf8(body).unwrap() }
+}
+
+/// Puts HTTPS in front of a server, until the test ends.
+fn with_https(plain: &str, ca: &ClusterCa) -> String {
+    let server = plain.trim_start_matches("http://").to_owned();
+    let acceptor = WebAcceptor::new().unwrap();
+    acceptor.set_cluster(&ca.issue_web(&[]).unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    let serve = async move {
+        let listener = tokio::net::TcpListener::from_std(listener).unwrap();
+        while let Ok((client, _)) = listener.accept().await {
+            let (acceptor, server) = (acceptor.clone(), server.clone());
+            tokio::spawn(async move {
+                if let Ok(Accepted::Tls(mut client)) = acceptor.accept(client).await {
+                    let mut server = tokio::net::TcpStream::connect(server).await.unwrap();
+                    // A client that breaks off is part of the tests.
+                    drop(copy_bidirectional(&mut client, &mut server).await);
+                }
+            });
+        }
+    };
+    std::thread::spawn(move || {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(serve)
+    });
+    url
+}
+
+/// A URL where no server listens.
+fn nowhere() -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    format!("http://{}", listener.local_addr().unwrap())
+}
+
+fn client(servers: &[&str]) -> Client {
+    let servers = servers.iter().map(|server| (*server).to_owned()).collect();
+    Client::of(Servers::new(servers).unwrap(), Some("token".to_owned()))
+}
+
+#[test]
+fn a_change_is_sent_to_the_next_server_with_the_same_key() {
+    let (busy, at_busy) = server(ServerBehaviour::Busy);
+    let (broken, at_broken) = server(ServerBehaviour::BreakOff);
+    let (good, at_good) = server(ServerBehaviour::Answer("7"));
+    let client = client(&[&nowhere(), &busy, &broken, &good]);
+    let answer: u32 = client.post("/x", &[], &"body").unwrap();
+    assert_eq!(answer, 7);
+    let received = [at_busy, at_broken, at_good].map(|at| at.recv().unwrap());
+    for one in &received {
+        assert_eq!((one.line.as_str(), one.body.as_str()), ("POST /api/v1/x HTTP/1.1", "\"body\""));
+        assert_eq!(one.headers["authorization"], "Bearer token");
+        assert_eq!(one.headers["idempotency-key"], received[0].headers["idempotency-key"]);
+    }
+    // The server that answered is asked first now; the other change has another key.
+    let again: u32 = client.post("/x", &[], &"body").unwrap();
+    assert_eq!(again, 7);
+}
+
+#[test]
+fn a_hanging_server_is_replaced_by_the_next() {
+    let (hangs, _at_hangs) = server(ServerBehaviour::Hang);
+    let (good, _at_good) = server(ServerBehaviour::Answer("[1]"));
+    let got: Vec<u32> = client(&[&hangs, &good]).get("/x", &[]).unwrap();
+    assert_eq!(got, [1]);
+}
+
+#[test]
+fn an_upload_is_repeated_from_its_first_byte() {
+    let (busy, at_busy) = server(ServerBehaviour::Busy);
+    let (good, at_good) = server(ServerBehaviour::Answer(""));
+    let open = || Ok(Box::new(Cursor::new("content")) as Box<dyn Read>);
+    client(&[&busy, &good]).put_bytes("/blobs/d", 7, open).unwrap();
+    assert_eq!([at_busy, at_good].map(|at| at.recv().unwrap().body), ["content", "content"]);
+}
+
+#[test]
+fn retries_end_and_final_errors_are_returned_at_once() {
+    let failure = client(&[&nowhere(), &nowhere()]).without_retries().get::<u32>("/x", &[]).unwrap_err();
+    assert!(matches!(failure, ClientError::Unreachable { .. }));
+    assert!(failure.to_string().contains("no controller answers at http://"), "{failure}");
+    assert!(
+        failure.to_string().contains("all refuse connections; start one with `tidegate up`"),
+        "{failure}"
+    );
+    // A single server is not retried.
+    let alone = client(&[&nowhere()]).get::<u32>("/x", &[]).unwrap_err();
+    assert!(
+        matches!(alone, ClientError::Unreachable { .. })
+            && alone.to_string().contains("start one with `tidegate up`"),
+        "{alone}"
+    );
+    let (busy, _at_busy) = server(ServerBehaviour::Busy);
+    let busy = client(&[&busy]).without_retries().get::<u32>("/x", &[]).unwrap_err();
+    assert!(
+        matches!(busy, ClientError::Unreachable { .. }) && busy.to_string().contains("an election"),
+        "{busy}"
+    );
+    // A full disk is reported at once, unless another server takes the run.
+    let [(full, _at_full), (other, _at_other)] = [(); 2].map(|()| server(ServerBehaviour::Full));
+    let failure = client(&[&full, &other]).post::<u32>("/x", &[], &1).unwrap_err();
+    assert!(
+        matches!(failure, ClientError::Refused(_)) && failure.to_string().contains("the disk is full"),
+        "{failure}"
+    );
+    let (good, _at_good) = server(ServerBehaviour::Answer("7"));
+    assert_eq!(client(&[&full, &good]).post::<u32>("/x", &[], &1).unwrap(), 7);
+}
+
+#[test]
+fn servers_that_do_not_run_end_a_command_soon() {
+    let since = Instant::now();
+    let dead = client(&[&nowhere(), &nowhere(), &nowhere()]);
+    let failure = dead.get::<u32>("/x", &[]).unwrap_err();
+    assert!(since.elapsed() < retry::RETRY_TIMEOUT / 2, "{:?}", since.elapsed());
+    assert!(
+        matches!(failure, ClientError::Unreachable { .. }) && failure.to_string().contains("`tidegate up`"),
+        "{failure}"
+    );
+    assert!(!dead.had_contact());
+    // The reason of a server that answers is more useful than that of a dead one.
+    let (busy, _at_busy) = server(ServerBehaviour::Busy);
+    let failure = client(&[&busy, &nowhere()]).without_retries().get::<u32>("/x", &[]).unwrap_err();
+    assert!(failure.to_string().ends_with("can execute the request now: an election"), "{failure}");
+}
+
+#[test]
+fn an_upload_moves_on_from_a_full_disk() {
+    let (full, _at_full) = server(ServerBehaviour::NoRoom);
+    let (good, _at_good) = server(ServerBehaviour::Answer(""));
+    let open = || Ok(Box::new(Cursor::new("content")) as Box<dyn Read>);
+    client(&[&full, &good]).put_bytes("/blobs/d", 7, open).unwrap();
+    let failure = client(&[&full, &full]).without_retries().put_bytes("/blobs/d", 7, open).unwrap_err();
+    assert!(
+        matches!(failure, ClientError::Refused(_)) && failure.to_string().contains("no space left"),
+        "{failure}"
+    );
+}
+
+#[test]
+fn an_answer_of_another_program_is_reported() {
+    let (stranger, _came) = server(ServerBehaviour::Answer("<html>"));
+    let failure = client(&[&stranger]).get::<u32>("/x", &[]).unwrap_err();
+    assert!(
+        matches!(failure, ClientError::Unreachable { .. })
+            && failure.to_string().contains("not from a compatible Tidegate server"),
+        "{failure}"
+    );
+}
+
+#[test]
+fn servers_with_https_are_used_like_others() {
+    let ca = ClusterCa::create("c1").unwrap();
+    let trusting = |servers: &[&str]| {
+        let servers: Vec<String> = servers.iter().map(|server| with_https(server, &ca)).collect();
+        let servers: Vec<&str> = servers.iter().map(String::as_str).collect();
+        client(&servers).trusting(ServerTrust::Fingerprint(ca.fingerprint().0)).unwrap()
+    };
+    let (hangs, _at_hangs) = server(ServerBehaviour::Hang);
+    let (good, _at_good) = server(ServerBehaviour::Answer("[1]"));
+    assert_eq!(trusting(&[&hangs, &good]).get::<Vec<u32>>("/x", &[]).unwrap(), [1], "a time-out applies");
+    let (busy, at_busy) = server(ServerBehaviour::Busy);
+    let (good, at_good) = server(ServerBehaviour::Answer(""));
+    let content = "content ".repeat(100_000);
+    let open = || Ok(Box::new(Cursor::new(&content)) as Box<dyn Read>);
+    trusting(&[&busy, &good]).put_bytes("/blobs/d", content.len() as u64, open).unwrap();
+    assert!([at_busy, at_good].iter().all(|at| at.recv().unwrap().body == content));
+}
+
+#[test]
+fn a_server_of_another_cluster_ends_the_request_at_once() {
+    let [ours, other] = [(); 2].map(|()| ClusterCa::create("c1").unwrap());
+    let (good, received) = server(ServerBehaviour::Answer("7"));
+    let [one, two] = [(); 2].map(|()| with_https(&good, &other));
+    let since = Instant::now();
+    let trust = || ServerTrust::Ca(ours.cert().pem().to_owned());
+    let failure = client(&[&one, &two]).trusting(trust()).unwrap().get::<u32>("/x", &[]).unwrap_err();
+    assert!(
+        matches!(failure, ClientError::Untrusted { .. })
+            && failure.to_string().contains("another cluster answers"),
+        "{failure}"
+    );
+    // Without a CA, the machine would have to trust the certificate.
+    let failure = client(&[&one]).get::<u32>("/x", &[]).unwrap_err();
+    assert!(
+        matches!(failure, ClientError::Untrusted { .. })
+            && failure.to_string().contains("`tidegate login https://"),
+        "{failure}"
+    );
+    assert!(since.elapsed() < retry::RETRY_TIMEOUT / 2 && received.try_recv().is_err(), "no token was sent");
+    assert_eq!(untrusted_ca(&one).unwrap(), Some(other.fingerprint().0));
+}

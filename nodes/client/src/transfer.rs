@@ -1,0 +1,15 @@
+//! Counts the bytes of a transfer, for progress bars.
+
+use std::io::{self, Read};
+
+/// Calls `count` with the length of each piece that is read.
+pub(crate) struct CountingReader<R, F> {
+    pub(crate) bytes: R,
+    pub(crate) count: F,
+}
+
+impl<R: Read, F: FnMut(u64)> Read for CountingReader<R, F> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.bytes.read(into).inspect(|length| (self.count)(*length as u64))
+    }
+}

@@ -1,0 +1,74 @@
+//! Which HTTPS servers a client accepts. Without more, they are those whose certificate this machine trusts.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::send::{CONNECT_TIMEOUT, agent};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use tidegate_transport::error::WebError;
+use tidegate_transport::tls::web::{LearnAuthority, WebClient, WebTrust, presented_authority};
+use tidegate_transport::tls::{CaCert, Fingerprint};
+use ureq::http::Uri;
+use ureq::http::uri::InvalidUri;
+
+/// The CA of the cluster whose servers are accepted, at any address.
+pub enum ServerTrust {
+    /// Its certificate in PEM.
+    Ca(String),
+    /// SHA-256 of its certificate.
+    Fingerprint([u8; 32]),
+}
+
+impl Client {
+    /// The same client, which accepts only the HTTPS servers of this cluster.
+    pub fn trusting(self, trust: ServerTrust) -> Result<Client, ClientError> {
+        self.trusting_and_learning(trust, Arc::new(|_| {}))
+    }
+
+    /// As [`Client::trusting`]. While the cluster's CA is renewed, `learn` gets the new one.
+    pub(crate) fn trusting_and_learning(
+        mut self,
+        trust: ServerTrust,
+        learn: LearnAuthority,
+    ) -> Result<Client, ClientError> {
+        let trust = match trust {
+            ServerTrust::Ca(pem) => WebTrust::Authority(CaCert::from_pem(&pem)?),
+            ServerTrust::Fingerprint(bytes) => WebTrust::Fingerprint(Fingerprint(bytes)),
+        };
+        (self.sender.agent, self.sender.trust) = (agent(trust.clone(), learn), trust);
+        Ok(self)
+    }
+}
+
+/// The fingerprint of the CA that an `https` server presents. `None` if this machine trusts the server's certificate
+/// already. No token is sent.
+pub fn untrusted_ca(server: &str) -> Result<Option<[u8; 32]>, ClientError> {
+    let uri: Uri = server.parse().map_err(|error: InvalidUri| ClientError::unreachable(server, error))?;
+    let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443));
+    let connect = || {
+        let mut refused = std::io::Error::other("the name has no address");
+        for address in (host.trim_matches(['[', ']']), port).to_socket_addrs()? {
+            match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
+                Ok(stream) => {
+                    stream.set_read_timeout(Some(CONNECT_TIMEOUT))?;
+                    return Ok(stream);
+                }
+                Err(error) => refused = error,
+            }
+        }
+        Err(refused)
+    };
+    let stream = connect().map_err(|error| ClientError::unreachable(server, error))?;
+    let trusted = WebClient::new(WebTrust::System).and_then(|client| client.connect(host, stream));
+    match trusted {
+        Ok(_) => return Ok(None),
+        Err(error @ (WebError::Io(_) | WebError::NotTls)) => {
+            return Err(ClientError::unreachable(server, error));
+        }
+        Err(_) => {}
+    }
+    let stream = connect().map_err(|error| ClientError::unreachable(server, error))?;
+    presented_authority(host, stream)
+        .map(|found| Some(found.0))
+        .map_err(|error| ClientError::untrusted(server, error))
+}

@@ -1,0 +1,290 @@
+//! Uploads the code and local inputs of a job, except for content that the server already has.
+
+mod batches;
+
+use crate::client::Client;
+use crate::error::{ClientError, UploadError};
+use crate::transfer::CountingReader;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Cursor, Read};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use tidegate_api::MissingBlobs;
+use tidegate_spec::{
+    CommandJob, DataInput, DataKind, EnvironmentRef, JobInput, LocalPath, LocalPathKind, LocalPathRole,
+    SpecError,
+};
+use tidegate_store::{
+    Digest, DigestWriter, FolderTree, IgnoredPath, ScanOptions, TreeEntry, TreeKind, scan_folder,
+};
+
+/// Size limit for one input folder, in case a path such as `/` was given by mistake.
+const INPUT_MAX_BYTES: u64 = 1 << 40;
+
+const DIGESTS_PER_REQUEST: usize = 4096;
+/// A longer lock file is uploaded, because the server limits the size of a job.
+const MAX_LOCK_BYTES: usize = 32 << 10;
+
+/// What happens during an upload.
+pub enum UploadEvent<'a> {
+    /// The folder from which an image would be built is missing. The job goes on without it.
+    NoBuildFolder(SpecError),
+    /// The conda file is missing. The job goes on without it.
+    NoCondaFile(SpecError),
+    /// These files of a folder are left out.
+    Ignored(&'a [IgnoredPath]),
+    /// The server lacks this many bytes.
+    Begun(u64),
+    /// This many of them have been sent. A retry lowers the number.
+    Sent(u64),
+}
+
+type UploadReporter<'a> = &'a dyn Fn(UploadEvent<'_>);
+
+impl Client {
+    /// Makes a job complete: uploads its local content, replaces the paths by addresses, and puts the content of its conda file into
+    /// it. Also returns the job as older releases would have sent it, if that differs: they did not keep the names of input files,
+    /// and did not read the files of environments.
+    pub fn upload(
+        &self,
+        job: &mut CommandJob,
+        folder: &Path,
+        report: UploadReporter<'_>,
+    ) -> Result<Option<CommandJob>, ClientError> {
+        let mut earlier = job.clone();
+        include_files(job, folder, report)?;
+        let mut upload = Upload::default();
+        if let Some((digest, lock)) = move_long_lock(job) {
+            upload.contents.insert(digest, (lock.len() as u64, UploadSource::Bytes(lock)));
+        }
+        let mut addresses = Vec::new();
+        for local in job.local_paths(folder) {
+            let found = match job.check_local_path(&local) {
+                Err(missing) if local.role == LocalPathRole::Build => {
+                    report(UploadEvent::NoBuildFolder(missing));
+                    continue;
+                }
+                found => found?,
+            };
+            let is_data = data_of(job, &local.role).is_some_and(|data| is_data_file(data.kind));
+            let gathered = upload.gather(&local, found, is_data, report)?;
+            addresses.push((local.role, gathered));
+        }
+        if !upload.contents.is_empty() {
+            upload.send(self, report)?;
+        }
+        for (role, Address { address, content_only }) in addresses {
+            job.set_uploaded(&role, &address)?;
+            if role != LocalPathRole::Build {
+                earlier.set_uploaded(&role, content_only.as_ref().unwrap_or(&address))?;
+            }
+            if let Some(data) = data_of(job, &role).filter(|_| content_only.is_some()) {
+                // Without this kind the folder would be meant, not the file in it.
+                data.kind = Some(DataKind::UriFile);
+            }
+        }
+        Ok((earlier != *job).then_some(earlier))
+    }
+}
+
+/// Puts the content of the environment's files into a job that is not submitted.
+pub fn preview_files(
+    job: &mut CommandJob,
+    folder: &Path,
+    report: UploadReporter<'_>,
+) -> Result<(), ClientError> {
+    include_files(job, folder, report)?;
+    move_long_lock(job);
+    Ok(())
+}
+
+fn include_files(job: &mut CommandJob, folder: &Path, report: UploadReporter<'_>) -> Result<(), ClientError> {
+    if let Some(missing) = job.include_conda_file(folder)? {
+        report(UploadEvent::NoCondaFile(missing));
+    }
+    Ok(())
+}
+
+/// Replaces the text of a long lock file by its address. Returns the digest and the text.
+fn move_long_lock(job: &mut CommandJob) -> Option<(Digest, Vec<u8>)> {
+    let EnvironmentRef::Inline(environment) = &mut job.environment else { return None };
+    let project = environment.project.as_mut().filter(|project| project.lock.len() > MAX_LOCK_BYTES)?;
+    let digest = Digest::of(project.lock.as_bytes());
+    let text = std::mem::replace(&mut project.lock, format!("blob:{digest}"));
+    Some((digest, text.into_bytes()))
+}
+
+fn data_of<'a>(job: &'a mut CommandJob, role: &LocalPathRole) -> Option<&'a mut DataInput> {
+    let LocalPathRole::Input(name) = role else { return None };
+    match job.inputs.get_mut(name) {
+        Some(JobInput::Data(data)) => Some(data),
+        _ => None,
+    }
+}
+
+/// Whether the input is a data file. Models that are single files are handled as models.
+fn is_data_file(kind: Option<DataKind>) -> bool {
+    matches!(kind, None | Some(DataKind::UriFile))
+}
+
+/// The name of a file if it is UTF-8.
+fn name(path: &Path) -> Option<&str> {
+    path.file_name()?.to_str()
+}
+
+/// The content of a job, by digest.
+#[derive(Default)]
+struct Upload {
+    contents: BTreeMap<Digest, (u64, UploadSource)>,
+}
+
+/// The address by which a job refers to uploaded content.
+struct Address {
+    address: String,
+    /// For a file that is uploaded with its name: the address without the name.
+    content_only: Option<String>,
+}
+
+impl From<String> for Address {
+    fn from(address: String) -> Address {
+        Address { address, content_only: None }
+    }
+}
+
+enum UploadSource {
+    File(PathBuf),
+    Bytes(Vec<u8>),
+}
+
+impl Upload {
+    fn gather(
+        &mut self,
+        local: &LocalPath,
+        found: LocalPathKind,
+        is_data: bool,
+        report: UploadReporter<'_>,
+    ) -> Result<Address, UploadError> {
+        let path = &local.path;
+        Ok(match (&local.role, found) {
+            (LocalPathRole::Code | LocalPathRole::Build, LocalPathKind::Folder) => {
+                self.folder(path, &ScanOptions::CODE, report)?.into()
+            }
+            (LocalPathRole::Input(_), LocalPathKind::Folder) => {
+                self.folder(path, &ScanOptions::input(INPUT_MAX_BYTES), report)?.into()
+            }
+            // A single code file is uploaded as a folder with that file.
+            (LocalPathRole::Code | LocalPathRole::Build, LocalPathKind::File) => {
+                let mode = std::fs::metadata(path).map_err(UploadError::read(path))?.permissions().mode();
+                self.folder_of_file(path, mode & 0o100 != 0)?.0.into()
+            }
+            // Keep the file name: programs may need its extension.
+            (LocalPathRole::Input(_), LocalPathKind::File) if is_data && name(path).is_some() => {
+                let (address, digest) = self.folder_of_file(path, false)?;
+                Address { address, content_only: Some(format!("blob:{digest}")) }
+            }
+            (LocalPathRole::Input(_), LocalPathKind::File) => format!("blob:{}", self.file(path)?.0).into(),
+        })
+    }
+
+    fn folder(
+        &mut self,
+        path: &Path,
+        options: &ScanOptions,
+        report: UploadReporter<'_>,
+    ) -> Result<String, UploadError> {
+        let scanned = scan_folder(path, options)?;
+        report(UploadEvent::Ignored(&scanned.ignored));
+        for (name, digest, length) in scanned.tree.files() {
+            self.contents.entry(digest).or_insert_with(|| (length, UploadSource::File(path.join(name))));
+        }
+        Ok(self.tree(&scanned.tree))
+    }
+
+    /// Adds a folder that contains only this file. Returns its address and the digest of the file.
+    fn folder_of_file(&mut self, path: &Path, executable: bool) -> Result<(String, Digest), UploadError> {
+        let name = name(path).ok_or_else(|| UploadError::Name(path.to_owned()))?;
+        let (digest, size) = self.file(path)?;
+        let entry = TreeEntry { path: name.to_owned(), kind: TreeKind::File { digest, size, executable } };
+        Ok((self.tree(&FolderTree::new(vec![entry])?), digest))
+    }
+
+    fn tree(&mut self, tree: &FolderTree) -> String {
+        let bytes = tree.encode();
+        let digest = Digest::of(&bytes);
+        self.contents.insert(digest, (bytes.len() as u64, UploadSource::Bytes(bytes)));
+        format!("tree:{digest}")
+    }
+
+    fn file(&mut self, path: &Path) -> Result<(Digest, u64), UploadError> {
+        let mut digest = DigestWriter::new();
+        let length = io::copy(&mut File::open(path).map_err(UploadError::read(path))?, &mut digest)
+            .map_err(UploadError::read(path))?;
+        let digest = digest.finish();
+        self.contents.insert(digest, (length, UploadSource::File(path.to_owned())));
+        Ok((digest, length))
+    }
+
+    fn send(&self, client: &Client, report: UploadReporter<'_>) -> Result<(), ClientError> {
+        let digests: Vec<&Digest> = self.contents.keys().collect();
+        let mut missing = Vec::new();
+        for part in digests.chunks(DIGESTS_PER_REQUEST) {
+            let asked = MissingBlobs { digests: part.iter().map(|digest| digest.to_string()).collect() };
+            let answer: MissingBlobs = client.post("/blobs:missing", &[], &asked)?;
+            missing.extend(answer.digests);
+        }
+        let known: BTreeMap<String, &Digest> =
+            digests.into_iter().map(|digest| (digest.to_string(), digest)).collect();
+        let missing: Vec<&Digest> = missing.iter().filter_map(|digest| known.get(digest).copied()).collect();
+        let length = |digest: &&Digest| self.contents.get(*digest).map_or(0, |(length, _)| *length);
+        report(UploadEvent::Begun(missing.iter().map(length).sum()));
+        let mut sent = 0;
+        let singles = batches::send_small(client, &self.contents, missing, |bytes| {
+            sent += bytes;
+            report(UploadEvent::Sent(sent));
+        })?;
+        for digest in singles {
+            let Some((length, source)) = self.contents.get(digest) else { continue };
+            send_one(client, digest, *length, source, &|bytes| report(UploadEvent::Sent(sent + bytes)))?;
+            sent += length;
+        }
+        Ok(())
+    }
+}
+
+fn send_one(
+    client: &Client,
+    digest: &Digest,
+    length: u64,
+    source: &UploadSource,
+    progress: &dyn Fn(u64),
+) -> Result<(), ClientError> {
+    let path = format!("/blobs/{digest}");
+
+    let open = || -> Result<Box<dyn Read + '_>, ClientError> {
+        let bytes: Box<dyn Read> = match source {
+            UploadSource::Bytes(bytes) => Box::new(Cursor::new(bytes)),
+            UploadSource::File(path) => {
+                Box::new(File::open(path).map_err(UploadError::read(path))?.take(length))
+            }
+        };
+        // A retry sends everything again.
+        let mut sent = 0;
+        let count = move |piece| {
+            sent += piece;
+            progress(sent);
+        };
+        Ok(Box::new(CountingReader { bytes, count }))
+    };
+    client.put_bytes(&path, length, open).map_err(|failure| {
+        match (failure, source) {
+            // The server reports a wrong digest if the file was changed during the upload.
+            (ClientError::Refused(problem), UploadSource::File(path))
+                if problem.word() == "digest-mismatch" =>
+            {
+                UploadError::Changed(path.clone()).into()
+            }
+            (failure, _) => failure,
+        }
+    })
+}

@@ -1,0 +1,106 @@
+//! Uploads to a small real server, which stores what it gets and notes each request.
+
+use super::*;
+use crate::servers::Servers;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use tidegate_store::{BlobStore, StoreOptions};
+
+/// Answers until the test ends. Without a store it has no folder uploads, as earlier releases.
+fn server(store: Option<BlobStore>) -> (Client, Receiver<String>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (seen, requests) = channel();
+    std::thread::spawn(move || {
+        for stream in listener.incoming().map_while(Result::ok) {
+            answer(&stream, store.as_ref(), &seen);
+        }
+    });
+    (Client::of(Servers::new(vec![url]).unwrap(), None), requests)
+}
+
+/// Answers one request. Its first line is noted before the answer, so that a test can count all answered requests.
+fn answer(mut stream: &TcpStream, store: Option<&BlobStore>, seen: &Sender<String>) {
+    let mut reader = BufReader::new(stream);
+    let (mut first, mut length) = (String::new(), 0);
+    reader.read_line(&mut first).unwrap();
+    loop {
+        let mut line = String::new();
+        reader.read_line(&mut line).unwrap();
+        match line.trim_end().to_lowercase().split_once(": ") {
+            None => break,
+            Some(("content-length", text)) => length = text.parse().unwrap(),
+            Some(_) => {}
+        }
+    }
+    let mut body = vec![0; length];
+    reader.read_exact(&mut body).unwrap();
+    let (status, body) = match store {
+        Some(store) => {
+            let stored = store.put_archive(&*body, u64::MAX).unwrap();
+            let path = format!("tree:{}", stored.tree);
+            let folder = UploadedFolder { path, files: stored.files as u64, bytes: stored.bytes };
+            ("201 Created", serde_json::json!(folder))
+        }
+        None => {
+            let problem = tidegate_api::Problem::new(404, "not-found", "Not found", "no such path");
+            ("404 Not Found", serde_json::json!(problem))
+        }
+    };
+    // A test that does not count has dropped the receiver.
+    drop(seen.send(first.trim_end().to_owned()));
+    let body = body.to_string();
+    let head = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());
+    stream.write_all((head + &body).as_bytes()).unwrap();
+}
+
+type Contents = BTreeMap<Digest, (u64, UploadSource)>;
+
+fn contents(files: u32) -> Contents {
+    let content = |file: u32| {
+        let bytes = format!("file {file}").into_bytes();
+        (Digest::of(&bytes), (bytes.len() as u64, UploadSource::Bytes(bytes)))
+    };
+    (0..files).map(content).collect()
+}
+
+fn send<'a>(client: &Client, contents: &'a Contents) -> Vec<&'a Digest> {
+    send_small(client, contents, contents.keys().collect(), drop).unwrap()
+}
+
+#[test]
+fn many_small_files_need_few_requests() {
+    let folder = tempfile::tempdir().unwrap();
+    let options = StoreOptions { durable: false, ..StoreOptions::default() };
+    let store = BlobStore::open(folder.path().join("store"), options).unwrap();
+    let (client, requests) = server(Some(store.clone()));
+    let mut contents = contents(10_000);
+    let small: Vec<Digest> = contents.keys().copied().collect();
+    let large = vec![0; SMALL_BYTES as usize + 1];
+    let large_digest = Digest::of(&large);
+    contents.insert(large_digest, (large.len() as u64, UploadSource::Bytes(large)));
+    assert_eq!(send(&client, &contents), [&large_digest]);
+    assert_eq!(store.missing(&small).unwrap(), []);
+    assert_eq!(requests.try_iter().collect::<Vec<_>>(), ["POST /api/v1/folders HTTP/1.1"; 2]);
+}
+
+#[test]
+fn a_server_without_folder_uploads_gets_single_files() {
+    let (client, requests) = server(None);
+    let contents = contents(10_000);
+    assert_eq!(send(&client, &contents).len(), 10_000);
+    assert_eq!(requests.try_iter().count(), 1, "it is asked once");
+}
+
+#[test]
+fn files_that_have_changed_are_sent_again_one_by_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let options = StoreOptions { durable: false, ..StoreOptions::default() };
+    let (client, _requests) = server(Some(BlobStore::open(folder.path().join("store"), options).unwrap()));
+    let path = folder.path().join("changed");
+    std::fs::write(&path, "after").unwrap();
+    let mut contents = contents(2);
+    contents.insert(Digest::of(b"before"), (6, UploadSource::File(path)));
+    assert_eq!(send(&client, &contents).len(), 3);
+}

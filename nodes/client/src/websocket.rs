@@ -1,0 +1,200 @@
+//! The client's side of a WebSocket. The HTTP library has none: it uses one direction of a connection after the other.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::segment;
+use crate::send::CONNECT_TIMEOUT;
+use actix_codec::{Decoder, Encoder};
+use actix_http::ws::{Codec, Frame, Message, hash_key};
+use bytes::{Bytes, BytesMut};
+use data_encoding::BASE64;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+use tidegate_api::Problem;
+use tidegate_transport::error::WebError;
+use tidegate_transport::tls::web::WebClient;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf, split};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use ureq::http::{Method, Uri};
+
+/// A controller without a leader waits for one before it answers.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const HEAD_MAX_BYTES: usize = 64 << 10;
+const MESSAGE_MAX_BYTES: usize = 1 << 20;
+
+trait Duplex: AsyncRead + AsyncWrite + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
+
+pub struct ClientSocketReader {
+    from: ReadHalf<Box<dyn Duplex>>,
+    codec: Codec,
+    bytes: BytesMut,
+}
+
+pub struct SocketWriter {
+    to: WriteHalf<Box<dyn Duplex>>,
+    codec: Codec,
+}
+
+pub enum ServerMessage {
+    Text(Bytes),
+    Binary(Bytes),
+    /// A sign of life.
+    Alive,
+}
+
+impl Client {
+    /// Opens the WebSocket for a command inside a run, with the server that has answered last. Call this after another request,
+    /// which finds such a server.
+    pub async fn open_exec(
+        &self,
+        run: &str,
+        element: Option<u32>,
+    ) -> Result<(ClientSocketReader, SocketWriter), ClientError> {
+        let server = self.sender.servers.current().1;
+        let path = format!("/runs/{}/exec", segment(run));
+        let element = element.map(|element| ("element", element.to_string()));
+        let head = self.request(Method::GET, &path, element.as_slice()).head(server, self.token()).body(());
+        let head = head.map_err(|error| ClientError::unreachable(server, error))?;
+        let (uri, key) = (head.uri(), BASE64.encode(&rand::random::<[u8; 16]>()));
+        let stream = connect(uri, &self.sender.trust);
+        let mut stream = match timeout(CONNECT_TIMEOUT, stream).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(WebError::Io(error))) => return Err(ClientError::unreachable(server, error)),
+            Ok(Err(error)) => return Err(ClientError::untrusted(server, error)),
+            Err(_) => return Err(ClientError::unreachable(server, "it does not accept the connection")),
+        };
+        let target = uri.path_and_query().map_or("/", |target| target.as_str());
+        let host = uri.authority().map_or(server, |host| host.as_str());
+        let mut text = format!(
+            "GET {target} HTTP/1.1\r\nhost: {host}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
+             sec-websocket-version: 13\r\nsec-websocket-key: {key}\r\n"
+        );
+        for (name, value) in head.headers() {
+            text.push_str(&format!(
+                "{name}: {}\r\n",
+                value.to_str().map_err(|error| ClientError::unreachable(server, error))?
+            ));
+        }
+        let answered = async {
+            stream.write_all(format!("{text}\r\n").as_bytes()).await?;
+            read_answer(&mut stream).await
+        };
+        let answer = timeout(ANSWER_TIMEOUT, answered).await;
+        let answer = answer
+            .unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+            .map_err(|error| ClientError::unreachable(server, error))?;
+        if answer.status != 101 {
+            return Err(match serde_json::from_slice::<Problem>(&answer.rest) {
+                Ok(problem) => problem.into(),
+                Err(_) => {
+                    ClientError::unreachable(server, format!("it answers {} to a WebSocket", answer.status))
+                }
+            });
+        }
+        if answer.header("sec-websocket-accept") != std::str::from_utf8(&hash_key(key.as_bytes())).ok() {
+            return Err(ClientError::unreachable(server, "it is no WebSocket server"));
+        }
+        let codec = Codec::new().client_mode().max_size(MESSAGE_MAX_BYTES);
+        let (from, to) = split(stream);
+        let reader = ClientSocketReader { from, codec: codec.clone(), bytes: answer.rest[..].into() };
+        Ok((reader, SocketWriter { to, codec }))
+    }
+}
+
+async fn connect(
+    uri: &Uri,
+    trust: &tidegate_transport::tls::web::WebTrust,
+) -> Result<Box<dyn Duplex>, WebError> {
+    let host = uri.host().unwrap_or_default();
+    let is_secure = uri.scheme_str() == Some("https");
+    let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
+    let stream = TcpStream::connect((host.trim_matches(['[', ']']), port)).await.map_err(WebError::Io)?;
+    // Each key that is typed is sent at once.
+    stream.set_nodelay(true).map_err(WebError::Io)?;
+    Ok(match is_secure {
+        true => Box::new(WebClient::new(trust.clone())?.connect_duplex(host, stream).await?),
+        false => Box::new(stream),
+    })
+}
+
+struct UpgradeAnswer {
+    status: u16,
+    head: String,
+    /// The body, or the first bytes of the WebSocket.
+    rest: Vec<u8>,
+}
+
+impl UpgradeAnswer {
+    fn header(&self, name: &str) -> Option<&str> {
+        let pairs = self.head.lines().filter_map(|line| line.split_once(':'));
+        pairs.filter(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim()).next()
+    }
+}
+
+async fn read_answer(stream: &mut Box<dyn Duplex>) -> io::Result<UpgradeAnswer> {
+    let mut bytes = Vec::new();
+    let end = loop {
+        if let Some(end) = bytes.windows(4).position(|four| four == b"\r\n\r\n") {
+            break end;
+        }
+        if bytes.len() > HEAD_MAX_BYTES {
+            return Err(io::Error::new(ErrorKind::InvalidData, "its answer is no HTTP"));
+        }
+        if stream.read_buf(&mut bytes).await? == 0 {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+    };
+    let rest = bytes.split_off(end + 4);
+    let head = String::from_utf8_lossy(&bytes).into_owned();
+    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or_default();
+    let mut answer = UpgradeAnswer { status, head, rest };
+    if status != 101 {
+        let length = answer.header("content-length").and_then(|length| length.parse::<usize>().ok());
+        let length = length.unwrap_or_default().min(MESSAGE_MAX_BYTES);
+        while answer.rest.len() < length && stream.read_buf(&mut answer.rest).await? > 0 {}
+    }
+    Ok(answer)
+}
+
+impl ClientSocketReader {
+    /// The next message of the server; `None` if it has closed the socket.
+    pub async fn next(&mut self) -> io::Result<Option<ServerMessage>> {
+        loop {
+            match self.codec.decode(&mut self.bytes).map_err(io::Error::other)? {
+                Some(Frame::Text(text)) => return Ok(Some(ServerMessage::Text(text))),
+                Some(Frame::Binary(bytes)) => return Ok(Some(ServerMessage::Binary(bytes))),
+                Some(Frame::Close(_)) => return Ok(None),
+                // This server sends every message whole.
+                Some(Frame::Ping(_) | Frame::Pong(_) | Frame::Continuation(_)) => {
+                    return Ok(Some(ServerMessage::Alive));
+                }
+                None if self.from.read_buf(&mut self.bytes).await? == 0 => return Ok(None),
+                None => {}
+            }
+        }
+    }
+}
+
+impl SocketWriter {
+    pub async fn binary(&mut self, bytes: Vec<u8>) -> io::Result<()> {
+        self.send(Message::Binary(bytes.into())).await
+    }
+
+    pub async fn json(&mut self, value: &impl serde::Serialize) -> io::Result<()> {
+        self.send(Message::Text(serde_json::to_string(value)?.into())).await
+    }
+
+    /// Tells the server that this client is there, without a question. So it is heard even while it reads nothing.
+    pub async fn beat(&mut self) -> io::Result<()> {
+        self.send(Message::Pong(Bytes::new())).await
+    }
+
+    async fn send(&mut self, message: Message) -> io::Result<()> {
+        let mut bytes = BytesMut::new();
+        self.codec.encode(message, &mut bytes).map_err(io::Error::other)?;
+        self.to.write_all(&bytes).await?;
+        self.to.flush().await
+    }
+}

@@ -1,0 +1,325 @@
+//! The configuration file of a server, in TOML. All keys are optional, and unknown keys are refused.
+
+use crate::error::{InvalidSetting, ServerError};
+use crate::http_settings::HttpSettings;
+use tidegate_os::search_path::resolve_program;
+use tidegate_provider::Catalogue;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use tidegate_scheduler::Limits;
+use tidegate_scheduler::gpus::Gpus;
+use tidegate_scheduler::resources::{Resources, VmSize};
+use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_scheduler::time::Millis;
+use tidegate_worker::{Machine, MappedEnvironment};
+
+const FILE_MAX_BYTES: u64 = 1 << 20;
+
+/// The configuration of a server, with the keys of the file for `tidegate up --config`.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ServerConfig {
+    /// Python environments, by the name or image that jobs use.
+    pub environments: BTreeMap<String, MappedEnvironment>,
+    /// VM sizes in addition to the built-in catalogue.
+    pub sizes: Vec<ExtraSize>,
+    pub retention: RetentionSettings,
+    pub logs: LogSettings,
+    pub http: HttpSettings,
+    pub workers: WorkerSettings,
+    /// Whether runs may use addresses outside of the cluster for which `mirrors` has no local one. Default: true.
+    pub outside: Option<bool>,
+    /// Local addresses of images, conda channels and inputs, by the addresses that jobs name.
+    pub mirrors: BTreeMap<String, String>,
+    pub preparation: PreparationTable,
+}
+
+/// The table `preparation`. Without it, a run that names an image or packages uses the host's own programs.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct PreparationTable {
+    /// Nodes make the conda environments and Python packages that jobs name.
+    pub conda: Option<bool>,
+    /// Nodes run commands in the container images that jobs name.
+    pub containers: Option<bool>,
+    /// Name or path of `micromamba`, `mamba` or `conda`.
+    pub conda_program: Option<PathBuf>,
+    /// Name or path of `podman` or `docker`.
+    pub container_program: Option<PathBuf>,
+    /// MiB that environments, images and fetched contents may take together on a machine.
+    pub limit_mib: Option<u64>,
+    /// A folder that all machines have at this path, for downloaded packages and images.
+    pub shared_folder: Option<PathBuf>,
+}
+
+/// A VM size that the configuration adds to the catalogue.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ExtraSize {
+    pub name: String,
+    pub family: String,
+    pub vcpu: u32,
+    pub memory_mib: u64,
+    #[serde(default)]
+    pub gpus: u32,
+    /// US dollars per hour.
+    #[serde(default)]
+    pub hourly_price: f64,
+}
+
+/// How long ended runs are kept.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct RetentionSettings {
+    pub days: Option<u64>,
+    /// How long the outputs of an ended run are kept, if that is shorter than `days`.
+    pub outputs_days: Option<u64>,
+    pub runs: Option<u64>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct LogSettings {
+    /// Limit in MiB for each output stream of a run; a longer one keeps its start and end. 0 means no limit.
+    pub limit_mib: Option<u64>,
+}
+
+/// Settings for the agents of local nodes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct WorkerSettings {
+    /// An agent ends after this many seconds without a controller and without runs.
+    pub leave_after: Option<u64>,
+    /// The runs of a node are queued again after this many seconds of silence.
+    pub lost_after: Option<u64>,
+    /// Server variables that are passed to runs, in addition to `PATH`, `HOME` and similar ones.
+    pub pass_environment: Vec<String>,
+    /// Path of the program `uv`, which builds environments.
+    pub uv: Option<PathBuf>,
+    /// Command line that starts an agent, such as `["ip", "netns", "exec", "w{node}"]`; `{node}` is the number of the
+    /// node. The launcher must replace itself with the agent (exec) or pass on its environment.
+    pub launcher: Vec<String>,
+}
+
+impl RetentionSettings {
+    /// Refuses outputs that would outlive their run, by whose name they are found.
+    fn check(&self) -> Result<(), InvalidSetting> {
+        let run = self.days.unwrap_or(Limits::default().retention.0 / 86_400_000);
+        match self.outputs_days {
+            Some(outputs) if outputs > run => Err(InvalidSetting::OutputsOutliveRun { outputs, run }),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl ServerConfig {
+    /// Reads a file. Relative paths in it start at its folder.
+    pub fn load(path: &Path) -> Result<ServerConfig, ServerError> {
+        let (mut config, folder): (ServerConfig, _) = read(path)?;
+        config.check().map_err(|cause| ServerError::ConfigSetting { path: path.to_owned(), cause })?;
+        config.resolve(&folder);
+        Ok(config)
+    }
+
+    /// Refuses settings that cannot be used.
+    pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
+        self.retention.check().and(self.http.check()).and(self.check_preparation())
+    }
+
+    fn check_preparation(&self) -> Result<(), InvalidSetting> {
+        if self.preparation.limit_mib == Some(0) {
+            return Err(InvalidSetting::NoSpace);
+        }
+        match self.mirrors.iter().find(|(address, local)| address.is_empty() || local.is_empty()) {
+            Some((address, local)) => {
+                Err(InvalidSetting::EmptyMirror { address: address.clone(), local: local.clone() })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Makes paths absolute. A local address is a path of the file's folder if it begins with `./` or `../`.
+    fn resolve_preparation(&mut self, folder: &Path) {
+        for local in self.mirrors.values_mut() {
+            if local.starts_with("./") || local.starts_with("../") {
+                *local = folder.join(local.trim_start_matches("./")).display().to_string();
+            }
+        }
+        let table = &mut self.preparation;
+        resolve_program(&mut table.conda_program, folder);
+        resolve_program(&mut table.container_program, folder);
+        table.shared_folder = table.shared_folder.take().map(|path| folder.join(path));
+    }
+
+    pub(crate) fn resolve(&mut self, folder: &Path) {
+        for environment in self.environments.values_mut() {
+            if let MappedEnvironment::Existing { venv } = environment {
+                *venv = folder.join(&*venv);
+            }
+        }
+        self.http.resolve(folder);
+        resolve_program(&mut self.workers.uv, folder);
+        self.resolve_preparation(folder);
+    }
+
+    /// How long the outputs of ended runs are stored, if that is shorter than the runs are kept.
+    pub fn outputs_retention(&self) -> Option<Millis> {
+        self.retention.outputs_days.map(days).filter(|outputs| *outputs < self.limits().retention)
+    }
+
+    pub fn limits(&self) -> Limits {
+        let usual = Limits::default();
+        Limits {
+            retention: self.retention.days.map_or(usual.retention, days),
+            retained_runs: self.retention.runs.unwrap_or(usual.retained_runs),
+            // A node is not silent before its lease has ended.
+            lost_after: self
+                .workers
+                .lost_after
+                .map_or(usual.lost_after, |seconds| Millis::seconds(seconds).max(usual.lease)),
+            ..usual
+        }
+    }
+
+    /// Adds the VM size that stands for this machine. One of that name in the file takes precedence.
+    pub fn add_this_machine(&mut self, machine: &Machine) {
+        if machine.memory_mib == 0 || self.this_machine().is_some() {
+            return;
+        }
+        self.sizes.push(ExtraSize {
+            name: THIS_MACHINE.to_owned(),
+            family: THIS_MACHINE.to_owned(),
+            vcpu: machine.cores,
+            memory_mib: machine.memory_mib,
+            gpus: machine.gpus.min(Gpus::COUNT as u32),
+            hourly_price: 0.0,
+        });
+    }
+
+    /// The GPUs of this machine, if its VM size is known.
+    pub(crate) fn machine_gpus(&self) -> u32 {
+        self.this_machine().map_or(0, |size| size.gpus)
+    }
+
+    fn this_machine(&self) -> Option<&ExtraSize> {
+        self.sizes.iter().find(|size| size.name.eq_ignore_ascii_case(THIS_MACHINE))
+    }
+
+    /// The built-in VM sizes and those of the configuration.
+    pub fn catalogue(&self) -> Result<Catalogue, ServerError> {
+        Ok(Catalogue::builtin().with(self.extra_sizes()?)?)
+    }
+
+    fn extra_sizes(&self) -> Result<Vec<VmSize>, InvalidSetting> {
+        self.sizes.iter().map(ExtraSize::size).collect()
+    }
+}
+
+/// Reads a TOML file. Also returns its folder.
+pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<(T, PathBuf), ServerError> {
+    let unreadable = ServerError::io("read the configuration", path);
+    let length = fs::metadata(path).map_err(unreadable)?.len();
+    if length > FILE_MAX_BYTES {
+        return Err(ServerError::ConfigTooLarge { path: path.to_owned(), length, most: FILE_MAX_BYTES });
+    }
+    let text = fs::read_to_string(path).map_err(unreadable)?;
+    let config = toml::from_str(&text)
+        .map_err(|cause| ServerError::ConfigSyntax { path: path.to_owned(), cause: Box::new(cause) })?;
+    let folder = std::path::absolute(path).map_err(unreadable)?;
+    Ok((config, folder.parent().unwrap_or(Path::new("/")).to_owned()))
+}
+
+impl ExtraSize {
+    fn size(&self) -> Result<VmSize, InvalidSetting> {
+        let gpu_milli =
+            self.gpus.checked_mul(1000).ok_or_else(|| InvalidSetting::TooManyGpus(self.name.clone()))?;
+        if !(0.0..1e9).contains(&self.hourly_price) {
+            return Err(InvalidSetting::NegativePrice(self.name.clone()));
+        }
+        Ok(VmSize {
+            name: self.name.clone(),
+            family: self.family.clone(),
+            capacity: Resources { vcpu: self.vcpu, memory_mib: self.memory_mib, gpu_milli },
+            hourly_price_micros: (self.hourly_price * 1e6).round() as u64,
+        })
+    }
+}
+
+fn days(days: u64) -> Millis {
+    Millis::seconds(days.saturating_mul(86_400))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn load(text: &str) -> Result<ServerConfig, ServerError> {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("server.toml");
+        fs::write(&path, text).unwrap();
+        ServerConfig::load(&path)
+    }
+
+    #[test]
+    fn every_key_is_optional() {
+        assert!(load("").unwrap().environments.is_empty());
+        let config = load(
+            "[environments]\nsklearn = { packages = [\"scikit-learn\"], python = \"3.11\" }\npy = { venv = \"v\" }\n\
+             [[sizes]]\nname = \"Big\"\nfamily = \"own\"\nvcpu = 64\nmemory_mib = 1024\ngpus = 2\nhourly_price = 1.5\n\
+             [retention]\ndays = 7\noutputs_days = 2\nruns = 100\n[logs]\nlimit_mib = 1\n[http]\nnames = [\"tide\"]\n\
+             listen = \"0.0.0.0:8770\"\ntls = true\ncertificate = \"web.pem\"\nkey = \"web.key\"\n\
+             [workers]\nleave_after = 5\nlost_after = 20\npass_environment = [\"LANG\"]\nuv = \"bin/uv\"\n",
+        )
+        .unwrap();
+        let size = &config.extra_sizes().unwrap()[0];
+        assert_eq!((size.capacity.gpu_milli, size.hourly_price_micros), (2000, 1_500_000));
+        assert_eq!(
+            (config.limits().retention, config.limits().retained_runs),
+            (Millis::seconds(7 * 86_400), 100)
+        );
+        assert_eq!(config.outputs_retention(), Some(Millis::seconds(2 * 86_400)));
+        assert_eq!(config.limits().lost_after, Millis::seconds(20));
+        assert!(
+            matches!(&config.environments["py"], MappedEnvironment::Existing { venv } if venv.is_absolute())
+        );
+        assert!(config.workers.uv.unwrap().is_absolute() && config.http.key.unwrap().is_absolute());
+    }
+
+    #[test]
+    fn errors_name_the_file_and_the_key() {
+        for (text, word) in [
+            ("[http]\nname = 1\n", "name"),
+            ("[[sizes]]\nname = \"x\"\n", "family"),
+            ("x = ", "line 1"),
+            ("http.certificate = \"web.pem\"", "no key"),
+            ("retention.outputs_days = 31", "retention.days = 31"),
+            ("preparation.limit_mib = 0", "no space"),
+            ("mirrors.\"\" = \"/srv\"", "empty side"),
+        ] {
+            let error = format!("{:#}", load(text).unwrap_err());
+            assert!(error.contains(word) && error.contains("server.toml"), "{error}");
+        }
+        let negative =
+            load("[[sizes]]\nname = \"x\"\nfamily = \"f\"\nvcpu = 1\nmemory_mib = 1\nhourly_price = -1.0\n");
+        assert!(negative.unwrap().extra_sizes().is_err());
+    }
+
+    #[test]
+    fn the_file_may_say_what_this_machine_offers() {
+        let machine = Machine { cores: 8, memory_mib: 32_000, gpus: 20 };
+        let offered = |text: &str| {
+            let mut config = load(text).unwrap();
+            config.add_this_machine(&machine);
+            let sizes = config.extra_sizes().unwrap();
+            sizes.iter().map(|size| size.capacity).collect::<Vec<_>>()
+        };
+        assert_eq!(offered(""), [Resources { vcpu: 8, memory_mib: 32_000, gpu_milli: 16_000 }]);
+        let own =
+            "[[sizes]]\nname = \"this-machine\"\nfamily = \"own\"\nvcpu = 4\nmemory_mib = 8000\ngpus = 1\n";
+        assert_eq!(offered(own), [Resources { vcpu: 4, memory_mib: 8000, gpu_milli: 1000 }]);
+    }
+}

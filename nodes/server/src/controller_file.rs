@@ -1,0 +1,196 @@
+//! The configuration file of one controller, in TOML.
+
+use crate::config::{
+    ExtraSize, LogSettings, PreparationTable, RetentionSettings, ServerConfig, WorkerSettings, read,
+};
+use crate::error::ServerError;
+use crate::http_settings::HttpSettings;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use tidegate_worker::MappedEnvironment;
+
+/// HTTP address if none is configured.
+pub const DEFAULT_HTTP: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8770);
+
+/// The configuration file for `tidegate controller run`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ControllerFile {
+    pub data: PathBuf,
+    /// Address for other controllers and agents (UDP).
+    pub listen: SocketAddr,
+    /// The address that others use, if it differs from `listen`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub advertise: Option<SocketAddr>,
+    /// Address for clients: HTTPS, or HTTP on loopback.
+    #[serde(default = "default_http")]
+    pub http: SocketAddr,
+    /// The URL that the cluster lists for `http`; by default made from the address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http_url: Option<String>,
+    /// Host names that clients may use, in addition to loopback addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub http_names: Vec<String>,
+    /// HTTPS on loopback too.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub http_tls: bool,
+    /// Files of a certificate and its key, for clients that do not know the cluster's CA.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    http_certificate: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    http_key: Option<PathBuf>,
+    /// File with the clients' token, which is the same for all controllers; by default `token` in the data folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<PathBuf>,
+    /// Folder of the local nodes, which controllers on one machine may share; by default `nodes` in the data folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    outside: Option<bool>,
+    #[serde(default)]
+    mirrors: BTreeMap<String, String>,
+    #[serde(default)]
+    preparation: PreparationTable,
+    #[serde(default)]
+    retention: RetentionSettings,
+    #[serde(default)]
+    logs: LogSettings,
+    #[serde(default)]
+    workers: WorkerSettings,
+    #[serde(default)]
+    environments: BTreeMap<String, MappedEnvironment>,
+    #[serde(default)]
+    sizes: Vec<ExtraSize>,
+}
+
+fn is_false(value: &bool) -> bool {
+    !value
+}
+
+fn default_http() -> SocketAddr {
+    DEFAULT_HTTP
+}
+
+impl ControllerFile {
+    /// Takes the remaining settings from the configuration of a server.
+    pub fn new(data: PathBuf, listen: SocketAddr, http: SocketAddr, config: ServerConfig) -> ControllerFile {
+        let ServerConfig {
+            environments,
+            sizes,
+            retention,
+            logs,
+            http: clients,
+            workers,
+            outside,
+            mirrors,
+            preparation,
+        } = config;
+        ControllerFile {
+            data,
+            listen,
+            advertise: None,
+            http,
+            http_url: None,
+            http_names: clients.names,
+            http_tls: clients.tls,
+            http_certificate: clients.certificate,
+            http_key: clients.key,
+            token: None,
+            nodes: None,
+            outside,
+            mirrors,
+            preparation,
+            retention,
+            logs,
+            workers,
+            environments,
+            sizes,
+        }
+    }
+
+    /// Reads a file. Relative paths in it start at its folder.
+    pub fn load(path: &Path) -> Result<ControllerFile, ServerError> {
+        let (mut file, folder): (ControllerFile, _) = read(path)?;
+
+        file.data = folder.join(&file.data);
+        file.token = file.token.map(|token| folder.join(token));
+        file.nodes = file.nodes.map(|nodes| folder.join(nodes));
+        let mut config = file.server();
+        config.check().map_err(|cause| ServerError::ConfigSetting { path: path.to_owned(), cause })?;
+        config.resolve(&folder);
+        (file.environments, file.workers) = (config.environments, config.workers);
+        (file.mirrors, file.preparation) = (config.mirrors, config.preparation);
+        (file.http_certificate, file.http_key) = (config.http.certificate, config.http.key);
+        Ok(file)
+    }
+
+    /// The text that [`ControllerFile::load`] reads.
+    pub fn to_toml(&self) -> Result<String, ServerError> {
+        Ok(toml::to_string(self)?)
+    }
+
+    /// The settings that a controller shares with a server started by `tidegate up`.
+    pub fn server(&self) -> ServerConfig {
+        ServerConfig {
+            environments: self.environments.clone(),
+            sizes: self.sizes.clone(),
+            retention: self.retention.clone(),
+            logs: self.logs.clone(),
+            http: HttpSettings {
+                listen: None,
+                names: self.http_names.clone(),
+                tls: self.http_tls,
+                certificate: self.http_certificate.clone(),
+                key: self.http_key.clone(),
+            },
+            workers: self.workers.clone(),
+            outside: self.outside,
+            mirrors: self.mirrors.clone(),
+            preparation: self.preparation.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn a_controller_file_takes_the_keys_of_a_server() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("controller.toml");
+        fs::write(
+            &path,
+            "data = \"d\"\nlisten = \"10.0.0.1:8771\"\nhttp_names = [\"tide\"]\ntoken = \"t\"\n\
+             http_tls = true\nhttp_certificate = \"web.pem\"\nhttp_key = \"web.key\"\n\
+             outside = false\nmirrors.\"https://h/\" = \"./data\"\npreparation.containers = true\n\
+             [environments]\npy = { venv = \"v\" }\n[workers]\nlauncher = [\"ip\", \"netns\", \"exec\", \"w{node}\"]\n",
+        )
+        .unwrap();
+        let file = ControllerFile::load(&path).unwrap();
+        assert_eq!((&file.data, file.http), (&folder.path().join("d"), DEFAULT_HTTP));
+        assert_eq!(file.token, Some(folder.path().join("t")));
+        let config = file.server();
+        assert_eq!((config.http.tls, config.http.key), (true, Some(folder.path().join("web.key"))));
+        assert!(
+            matches!(&config.environments["py"], MappedEnvironment::Existing { venv } if venv.is_absolute())
+        );
+        assert_eq!(config.workers.launcher.len(), 4);
+        let preparation = file.server().preparation();
+        assert!(preparation.containers && !preparation.outside.allowed);
+        assert!(preparation.outside.mirrors["https://h/"].starts_with('/'));
+        // The file stays the same when it is read and written again.
+        fs::write(&path, file.to_toml().unwrap()).unwrap();
+        assert_eq!(ControllerFile::load(&path).unwrap().to_toml().unwrap(), file.to_toml().unwrap());
+        for (text, word) in
+            [("listen = \"h:1\"\n", "listen"), ("data = \"d\"\n", "listen"), ("dta = 1\n", "dta")]
+        {
+            fs::write(&path, text).unwrap();
+            let error = format!("{:#}", ControllerFile::load(&path).unwrap_err());
+            assert!(error.contains(word), "{error}");
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Creates the pools of a new server: `default`, and `this-machine` for runs that name an amount of resources.
+
+use crate::error::ServerError;
+use crate::machine_pool::{self, ExistingMachinePool, ExistingPools};
+use tidegate_api::PoolView;
+use tidegate_controller::Controller;
+use tidegate_provider::{Catalogue, LocalSettings};
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::command::{ClientCommand, PoolSettings, QueueOrder};
+use tidegate_scheduler::policy::PoolPolicy;
+use tidegate_scheduler::resources::{Tier, VmSize};
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_scheduler::time::Millis;
+
+/// Common VM sizes, from small to large.
+const SIZES: [&str; 8] = [
+    "Standard_D2s_v5",
+    "Standard_D4s_v5",
+    "Standard_D8s_v5",
+    "Standard_D16s_v5",
+    "Standard_D32s_v5",
+    "Standard_D48s_v5",
+    "Standard_D64s_v5",
+    "Standard_D96s_v5",
+];
+/// Runs without a `compute` go to the pool of this name.
+pub const NAME: &str = "default";
+pub const MAX_INSTANCES: u32 = 4;
+pub const IDLE: Millis = Millis::seconds(120);
+
+/// Creates the pool `default` if there are no pools, and `this-machine` beside it. Returns a text about them.
+pub(crate) async fn ensure(controller: &Controller, notify: impl Fn(String)) -> Result<String, ServerError> {
+    let is_new = controller.read(|core| core.state().pools().next().is_none()).await?;
+    if is_new {
+        let size = largest_fitting_size(controller.catalogue(), cores())?;
+        match ask(controller, ClientCommand::ApplyPool(Box::new(settings(NAME, size, MAX_INSTANCES)))).await {
+            Ok(()) => {}
+            Err(Refusal::Unavailable(reason)) => {
+                tracing::warn!(%reason, "cannot create the default pool");
+                return Ok("none, since the server accepts no changes: see `tidegate status`".to_owned());
+            }
+            Err(refusal) => return Err(ServerError::DefaultPool(Box::new(refusal))),
+        }
+    }
+    ensure_this_machine(controller, is_new).await?.into_iter().for_each(notify);
+    describe(controller).await
+}
+
+async fn ask(controller: &Controller, command: ClientCommand) -> Result<(), Refusal> {
+    controller.ask(None, command).await.map(drop)
+}
+
+async fn ensure_this_machine(controller: &Controller, is_new: bool) -> Result<Option<String>, ServerError> {
+    // Without this size, the memory of the machine is unknown.
+    let Ok(size) = controller.catalogue().find(THIS_MACHINE) else { return Ok(None) };
+    let existing = controller.read(move |core| {
+        let state = core.state();
+        let find = |name| state.workspace(DEFAULT_WORKSPACE).and_then(|id| state.find_pool(id, name));
+        let machine = find(THIS_MACHINE).map(|(_, pool)| ExistingMachinePool {
+            capacity: *pool.capacity(),
+            has_machine_size: pool.is_this_machine(),
+            is_used: pool.nodes > 0 || pool.open_runs > 0 || pool.deleting,
+        });
+        let default_is_unchanged =
+            find(NAME).is_some_and(|(_, pool)| !pool.deleting && is_unchanged(&pool.settings));
+        ExistingPools { machine, default_is_unchanged, is_new }
+    });
+    let delete = async || {
+        let (workspace, pool) = (DEFAULT_WORKSPACE.to_owned(), THIS_MACHINE.to_owned());
+        ask(controller, ClientCommand::DeletePool { workspace, pool, force: false }).await
+    };
+    let create = async || {
+        let settings = settings(THIS_MACHINE, size.clone(), 1);
+        ask(controller, ClientCommand::ApplyPool(Box::new(settings))).await
+    };
+    Ok(machine_pool::update(&size.capacity, existing.await?, delete, create).await)
+}
+
+fn settings(name: &str, size: VmSize, max_instances: u32) -> PoolSettings {
+    PoolSettings {
+        workspace: DEFAULT_WORKSPACE.to_owned(),
+        name: name.to_owned(),
+        team: None,
+        region: "local".to_owned(),
+        size,
+        tier: Tier::Dedicated,
+        min_instances: 0,
+        max_instances,
+        idle_time_before_scale_down: IDLE,
+        order: QueueOrder::Fair,
+        policy: PoolPolicy::default(),
+        provider: LocalSettings::default().to_json(),
+    }
+}
+
+/// Whether the pool `default` is still as `tidegate up` has made it.
+fn is_unchanged(pool: &PoolSettings) -> bool {
+    // Settings that a later release adds are not in the stored text.
+    let provider = LocalSettings::parse(&pool.provider).map(|settings| settings.to_json());
+    let found = PoolSettings { provider: provider.unwrap_or_default(), ..pool.clone() };
+    SIZES.contains(&pool.size.name.as_str()) && found == settings(NAME, pool.size.clone(), MAX_INSTANCES)
+}
+
+/// The same for a pool as clients see it.
+pub fn is_unchanged_view(pool: &PoolView) -> bool {
+    let amounts = (pool.min_instances, pool.max_instances, pool.headroom);
+    let words = [&pool.order, &pool.backfill, &pool.preemption, &pool.tier].map(String::as_str);
+    SIZES.contains(&pool.size.as_str())
+        && amounts == (0, MAX_INSTANCES, 0)
+        && pool.idle_time_before_scale_down == IDLE.0 as f64 / 1000.0
+        && words == ["fair", "easy", "none", "dedicated"]
+        && pool.team.is_none()
+        && pool.fallbacks.is_empty()
+}
+
+async fn describe(controller: &Controller) -> Result<String, ServerError> {
+    let found = controller.read(|core| {
+        let state = core.state();
+        let workspace = state.workspace(DEFAULT_WORKSPACE);
+        let default = workspace.and_then(|workspace| state.default_pool(workspace));
+        let machine = workspace.and_then(|workspace| state.find_pool(workspace, THIS_MACHINE));
+        (default.map(|(_, pool)| pool.settings.clone()), machine.map(|(_, pool)| *pool.capacity()))
+    });
+    let (default, machine) = found.await?;
+    let default = match default {
+        Some(pool) => format!(
+            "{}: {} ({}), {} to {} nodes",
+            pool.name, pool.size.name, pool.size.capacity, pool.min_instances, pool.max_instances
+        ),
+        None => "no default pool for runs without a `compute`; see `tidegate pool list`".to_owned(),
+    };
+    Ok([default]
+        .into_iter()
+        .chain(machine.as_ref().map(machine_pool::describe))
+        .collect::<Vec<_>>()
+        .join("\n"))
+}
+
+/// The number of CPU cores of this machine.
+pub fn cores() -> u32 {
+    std::thread::available_parallelism().map_or(1, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX))
+}
+
+/// The largest common size with no more vCPU than this machine has cores, or else the smallest one.
+pub fn largest_fitting_size(catalogue: &Catalogue, cores: u32) -> Result<VmSize, ServerError> {
+    let sizes: Vec<VmSize> = SIZES.iter().filter_map(|name| catalogue.find(name).ok()).collect();
+    let fits = sizes.iter().rev().find(|size| size.capacity.vcpu <= cores).or(sizes.first());
+    fits.cloned().ok_or(ServerError::NoCommonSize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_size_fits_this_machine() {
+        let catalogue = Catalogue::builtin();
+        let vcpu = |cores| largest_fitting_size(&catalogue, cores).unwrap().capacity.vcpu;
+        assert_eq!([1, 2, 3, 12, 1000].map(vcpu), [2, 2, 2, 8, 96]);
+        assert_eq!(SIZES.iter().filter(|name| catalogue.find(name).is_ok()).count(), SIZES.len());
+    }
+
+    #[test]
+    fn a_changed_default_pool_is_recognised() {
+        let size = Catalogue::builtin().find(SIZES[1]).unwrap();
+        let made = settings(NAME, size, MAX_INSTANCES);
+        assert!(is_unchanged(&made));
+        assert!(is_unchanged(&PoolSettings { provider: br#"{"kind":"local"}"#.to_vec(), ..made.clone() }));
+        assert!(!is_unchanged(&PoolSettings { max_instances: 1, ..made.clone() }));
+        assert!(!is_unchanged(&PoolSettings { order: QueueOrder::Strict, ..made.clone() }));
+        let provider = br#"{"kind":"local","stock":2}"#.to_vec();
+        assert!(!is_unchanged(&PoolSettings { provider, ..made }));
+    }
+}

@@ -1,0 +1,126 @@
+//! Why a server does not start, or ends.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use thiserror::Error;
+use tidegate_controller::{BundleError, MembershipError, StartError, Stopping};
+use tidegate_gateway::ListenError;
+use tidegate_provider::InvalidVmSize;
+use tidegate_scheduler::Refusal;
+use tidegate_transport::error::TlsError;
+use tidegate_worker::WorkerError;
+
+/// Why a server does not start, or ends.
+#[derive(Debug, Error)]
+pub enum ServerError {
+    #[error("cannot {verb} {path}: {cause}")]
+    Io { verb: &'static str, path: PathBuf, cause: io::Error },
+    #[error("{path} is too large: it has {length} bytes, and a configuration at most {most}")]
+    ConfigTooLarge { path: PathBuf, length: u64, most: u64 },
+    #[error("{path}: {cause}")]
+    ConfigSyntax { path: PathBuf, cause: Box<toml::de::Error> },
+    #[error("{path}: {cause}")]
+    ConfigSetting { path: PathBuf, cause: InvalidSetting },
+    #[error("cannot write the configuration: a path or a name in it is not UTF-8: {0}")]
+    ConfigEncoding(#[from] toml::ser::Error),
+    #[error(transparent)]
+    Setting(#[from] InvalidSetting),
+    #[error(transparent)]
+    Size(#[from] InvalidVmSize),
+    #[error(
+        "local nodes need the program `tidegate`, and there is no {0}: install it, or set `ServerOptions::program` to its path"
+    )]
+    NoProgram(PathBuf),
+    #[error("{0} can be read by others; remove it to get a new token, or `chmod 600 {0}`")]
+    ReadableToken(PathBuf),
+    #[error("{0} does not contain a valid token; remove it to get a new one")]
+    InvalidToken(PathBuf),
+    #[error(
+        "the clients' token is not in {0}. All controllers of a cluster have the same token: copy it from the data folder of \
+         another one, or set `token` in the configuration to the path of its file"
+    )]
+    NoToken(PathBuf),
+    #[error(
+        "{0} is not the data folder of a controller; initialise it with `--join BUNDLE`. Bundles are written by \
+         `tidegate controller init` for a new cluster, and by `tidegate controller add` for an existing one. To replace a \
+         controller whose folder was lost, use `tidegate controller add --replaces ID`"
+    )]
+    NotJoined(PathBuf),
+    /// The data folder and the bundle belong to different controllers, each given by number and cluster.
+    #[error(
+        "{data} belongs to controller c{} of cluster {}, and {bundle} is for c{} of cluster {}; use another data folder for \
+         that one", .known.0, .known.1, .offered.0, .offered.1
+    )]
+    OtherController { data: Box<Path>, known: (u64, String), bundle: Box<Path>, offered: (u64, String) },
+    #[error(
+        "{bundle} does not exist; a bundle is removed after its use. If the data folder {data} was lost, replace the \
+         controller: `tidegate controller add --replaces ID --out FILE` writes a new bundle"
+    )]
+    NoBundle { bundle: PathBuf, data: PathBuf },
+    #[error(transparent)]
+    Bundle(#[from] BundleError),
+    #[error(transparent)]
+    Membership(#[from] MembershipError),
+    #[error("the cluster's certificates cannot be used: {0}")]
+    ClusterCertificates(TlsError),
+    #[error(transparent)]
+    Certificate(#[from] TlsError),
+    #[error(transparent)]
+    Node(#[from] WorkerError),
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// The data folder has lost acknowledged data and must not be used again.
+    #[error(
+        "{cause}\ncontroller c{id} must not be started on this folder again, since the folder has lost data that the other \
+         controllers rely on. If there are others, replace this one: run `tidegate controller add --replaces {id} --out \
+         c.join`, and then `tidegate controller run --join c.join` with an empty folder"
+    )]
+    Damaged { id: u64, cause: Box<StartError> },
+    #[error("cannot create the default pool: {0}")]
+    DefaultPool(Box<Refusal>),
+    #[error("the catalogue has none of the common VM sizes")]
+    NoCommonSize,
+    #[error("cannot start the gateway: {0}")]
+    GatewayStart(io::Error),
+    #[error("the gateway has failed: {0}")]
+    GatewayFailed(io::Error),
+    #[error("cannot start the thread of the server: {0}")]
+    Thread(io::Error),
+    /// The controller cannot go on, for the reason that it has reported.
+    #[error("{0}")]
+    Fatal(String),
+    #[error(transparent)]
+    Stopping(#[from] Stopping),
+}
+
+impl ServerError {
+    pub(crate) fn io(verb: &'static str, path: &Path) -> impl Fn(io::Error) -> ServerError + Copy {
+        move |cause| ServerError::Io { verb, path: path.to_owned(), cause }
+    }
+}
+
+/// A setting that has the right type, but cannot be used.
+#[derive(Debug, Error)]
+pub enum InvalidSetting {
+    #[error(
+        "retention.outputs_days is {outputs}, but ended runs are removed with their outputs after {run} days; set \
+         retention.days = {outputs} too"
+    )]
+    OutputsOutliveRun { outputs: u64, run: u64 },
+    #[error("the certificate for HTTPS has no key: name its file too")]
+    NoKey,
+    #[error("the key for HTTPS has no certificate: name its file too")]
+    NoCertificate,
+    #[error(
+        "preparation.limit_mib is 0, which leaves no space for any environment; remove the key for no limit of its own"
+    )]
+    NoSpace,
+    #[error("mirrors: {address:?} = {local:?} has an empty side; write \"ADDRESS\" = \"LOCAL ADDRESS\"")]
+    EmptyMirror { address: String, local: String },
+    #[error("VM size {0:?}: `gpus` is too large")]
+    TooManyGpus(String),
+    #[error("VM size {0:?}: `hourly_price` must be 0 or more")]
+    NegativePrice(String),
+}

@@ -1,0 +1,51 @@
+//! The settings for clients in the configuration of a server: address, names and certificate.
+
+use crate::error::{InvalidSetting, ServerError};
+use serde::Deserialize;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tidegate_controller::stored_authority;
+use tidegate_gateway::HttpsConfig;
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct HttpSettings {
+    /// Address for clients if there is no `--http`.
+    pub listen: Option<SocketAddr>,
+    /// Host names that clients may use, in addition to those of the machine.
+    pub names: Vec<String>,
+    /// HTTPS on loopback too. Everywhere else there is nothing but HTTPS.
+    pub tls: bool,
+    /// File with a certificate and its chain, for clients that do not know the cluster's CA.
+    pub certificate: Option<PathBuf>,
+    /// File with the key of `certificate`.
+    pub key: Option<PathBuf>,
+}
+
+impl HttpSettings {
+    pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
+        match (&self.certificate, &self.key) {
+            (Some(_), None) => Err(InvalidSetting::NoKey),
+            (None, Some(_)) => Err(InvalidSetting::NoCertificate),
+            _ => Ok(()),
+        }
+    }
+
+    pub(crate) fn resolve(&mut self, folder: &Path) {
+        for file in [&mut self.certificate, &mut self.key] {
+            *file = file.take().map(|file| folder.join(file));
+        }
+    }
+
+    /// The gateway's settings for a controller with this data folder.
+    pub(crate) fn https(&self, data: &Path) -> Result<HttpsConfig, ServerError> {
+        let authority = stored_authority(data).map_err(ServerError::ClusterCertificates)?;
+        Ok(HttpsConfig {
+            on_loopback: self.tls,
+            files: self.certificate.clone().zip(self.key.clone()),
+            names: self.names.clone(),
+            authority: authority.map(Arc::new),
+        })
+    }
+}

@@ -1,0 +1,172 @@
+//! Keeps the pool `this-machine`: one node that offers what the machine has, shared by runs that name an amount.
+//!
+//! The pool `default` stays for other runs. Its nodes are not counted against the machine.
+
+use std::fmt::Display;
+use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::state::pools::THIS_MACHINE;
+
+/// Said when the pool is added to a data folder that had pools.
+const ADDED: &str = "\
+    the pool `this-machine` is new in this data folder: runs that name `cpus`, `memory` or `gpus`, but no `compute`, go \
+    there from now on. The pool `default` stays as it is";
+
+/// Said when the machine has changed and the pool cannot follow yet.
+const CHANGED: &str = "\
+    this machine has other cores, memory or GPUs than before; the pool `this-machine` offers the new amounts after a \
+    start without runs or nodes in it";
+
+/// The pools of a server at its start.
+pub struct ExistingPools {
+    pub machine: Option<ExistingMachinePool>,
+    pub default_is_unchanged: bool,
+    /// Whether the server had no pool before this start.
+    pub is_new: bool,
+}
+
+/// Makes the pool offer what the machine has. `delete` and `create` ask the server to do that to the pool. Returns a notice
+/// for the operator, also in case of an error, because the server is useful without this pool.
+pub async fn update<E: Display>(
+    offered: &Resources,
+    existing: ExistingPools,
+    delete: impl AsyncFnOnce() -> Result<(), E>,
+    create: impl AsyncFnOnce() -> Result<(), E>,
+) -> Option<String> {
+    let step = next_step(offered, existing.machine, existing.default_is_unchanged);
+    let changed = match step {
+        MachinePoolStep::Keep => return None,
+        MachinePoolStep::ReplaceLater => return Some(CHANGED.to_owned()),
+        MachinePoolStep::Create => create().await,
+        MachinePoolStep::Replace => match delete().await {
+            Ok(()) => create().await,
+            Err(error) => Err(error),
+        },
+    };
+    match changed {
+        Ok(()) if step == MachinePoolStep::Create && !existing.is_new => Some(ADDED.to_owned()),
+        Ok(()) => None,
+        Err(error) => Some(format!("cannot create the pool `{THIS_MACHINE}`: {error}")),
+    }
+}
+
+/// What to do about the pool.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum MachinePoolStep {
+    Keep,
+    Create,
+    /// Deletes the pool and creates it again, because the size of a pool cannot change.
+    Replace,
+    /// The machine has changed, but the pool has runs or nodes.
+    ReplaceLater,
+}
+
+/// The pool as it is.
+#[derive(Debug, Clone, Copy)]
+pub struct ExistingMachinePool {
+    pub capacity: Resources,
+    /// Whether its VM size is `this-machine`. A client of an earlier release may have given the name to another pool, which
+    /// is left as it is.
+    pub has_machine_size: bool,
+    pub is_used: bool,
+}
+
+/// Compares the pool with what the machine offers. No pool is added beside a pool `default` that was changed.
+fn next_step(
+    offered: &Resources,
+    pool: Option<ExistingMachinePool>,
+    default_is_unchanged: bool,
+) -> MachinePoolStep {
+    match pool {
+        None if default_is_unchanged => MachinePoolStep::Create,
+        Some(pool) if pool.has_machine_size && differs(offered, &pool.capacity) => match pool.is_used {
+            true => MachinePoolStep::ReplaceLater,
+            false => MachinePoolStep::Replace,
+        },
+        None | Some(_) => MachinePoolStep::Keep,
+    }
+}
+
+/// Ended runs of a replaced pool cannot be retried, so a small difference in memory, as after an update of the kernel,
+/// does not count.
+fn differs(offered: &Resources, pool: &Resources) -> bool {
+    (offered.vcpu, offered.gpu_milli) != (pool.vcpu, pool.gpu_milli)
+        || offered.memory_mib.abs_diff(pool.memory_mib) > pool.memory_mib / 16
+}
+
+/// What a machine offers, such as `8 vCPU, 62.4 GiB, 2 GPUs`.
+pub fn amounts(vcpu: u32, memory_mib: u64, gpus: f64) -> String {
+    let gpus = match gpus as usize {
+        _ if gpus <= 0.0 => String::new(),
+        1 => ", 1 GPU".to_owned(),
+        many => format!(", {many} GPUs"),
+    };
+    format!("{vcpu} vCPU, {:.1} GiB{gpus}", memory_mib as f64 / 1024.0)
+}
+
+/// The line about the pool that `tidegate up` prints.
+pub fn describe(capacity: &Resources) -> String {
+    let Resources { vcpu, memory_mib, gpu_milli } = *capacity;
+    let amounts = amounts(vcpu, memory_mib, f64::from(gpu_milli) / 1000.0);
+    format!("this-machine: {amounts}, for runs that name `cpus`, `memory` or `gpus`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::RefCell;
+
+    const MACHINE: Resources = Resources { vcpu: 8, memory_mib: 32_000, gpu_milli: 2000 };
+
+    #[test]
+    fn the_pool_is_added_only_beside_an_unchanged_default_pool() {
+        assert_eq!(next_step(&MACHINE, None, true), MachinePoolStep::Create);
+        assert_eq!(next_step(&MACHINE, None, false), MachinePoolStep::Keep);
+    }
+
+    #[test]
+    fn the_pool_follows_the_machine_once_it_is_unused() {
+        let step = |capacity, is_used| {
+            let pool = ExistingMachinePool { capacity, has_machine_size: true, is_used };
+            next_step(&MACHINE, Some(pool), false)
+        };
+        assert_eq!(step(MACHINE, false), MachinePoolStep::Keep);
+        assert_eq!(step(Resources { memory_mib: 31_900, ..MACHINE }, false), MachinePoolStep::Keep);
+        assert_eq!(step(Resources { memory_mib: 16_000, ..MACHINE }, false), MachinePoolStep::Replace);
+        let without_gpus = Resources { gpu_milli: 0, ..MACHINE };
+        assert_eq!(step(without_gpus, false), MachinePoolStep::Replace);
+        assert_eq!(step(without_gpus, true), MachinePoolStep::ReplaceLater);
+    }
+
+    #[test]
+    fn a_replaced_pool_is_deleted_before_it_is_created() {
+        let requests = |machine| {
+            let sent = RefCell::new(Vec::new());
+            let send = |request: &'static str| -> Result<(), &'static str> {
+                sent.borrow_mut().push(request);
+                Ok(())
+            };
+            let existing = ExistingPools { machine, default_is_unchanged: true, is_new: true };
+            let updating = update(&MACHINE, existing, async || send("delete"), async || send("create"));
+            actix_rt::System::new().block_on(updating);
+            sent.into_inner()
+        };
+        assert_eq!(requests(None), ["create"]);
+        let capacity = Resources { gpu_milli: 0, ..MACHINE };
+        let pool = ExistingMachinePool { capacity, has_machine_size: true, is_used: false };
+        assert_eq!(requests(Some(pool)), ["delete", "create"]);
+        assert!(requests(Some(ExistingMachinePool { is_used: true, ..pool })).is_empty());
+    }
+
+    #[test]
+    fn a_pool_of_another_size_stays() {
+        let capacity = Resources { gpu_milli: 0, ..MACHINE };
+        let pool = ExistingMachinePool { capacity, has_machine_size: false, is_used: false };
+        assert_eq!(next_step(&MACHINE, Some(pool), true), MachinePoolStep::Keep);
+    }
+
+    #[test]
+    fn amounts_are_short() {
+        assert_eq!(amounts(8, 63_898, 2.0), "8 vCPU, 62.4 GiB, 2 GPUs");
+        assert_eq!(amounts(1, 1024, 0.0), "1 vCPU, 1.0 GiB");
+    }
+}

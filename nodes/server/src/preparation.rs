@@ -1,0 +1,146 @@
+//! What the configuration of a server says about environments: which ones nodes make for runs, and from which addresses.
+
+use crate::config::{PreparationTable, ServerConfig};
+use std::path::PathBuf;
+use tidegate_os::search_path::find_program;
+use tidegate_spec::OutsideAccess;
+use tidegate_worker::PreparationSettings;
+
+/// Programs of which one is needed, and what it is for.
+struct ProgramChoice<'a> {
+    key: &'static str,
+    is_on: Option<bool>,
+    /// The path in the configuration.
+    named: Option<&'a PathBuf>,
+    programs: &'static [&'static str],
+    use_of_it: &'static str,
+}
+
+impl ServerConfig {
+    fn outside(&self) -> OutsideAccess {
+        OutsideAccess { allowed: self.outside.unwrap_or(true), mirrors: self.mirrors.clone() }
+    }
+
+    /// The settings for local nodes.
+    pub(crate) fn preparation(&self) -> PreparationSettings {
+        let PreparationTable {
+            conda,
+            containers,
+            conda_program,
+            container_program,
+            limit_mib,
+            shared_folder,
+        } = self.preparation.clone();
+        PreparationSettings {
+            conda: conda.unwrap_or_default(),
+            containers: containers.unwrap_or_default(),
+            conda_program,
+            container_program,
+            limit_mib,
+            shared_folder,
+            outside: self.outside(),
+        }
+    }
+
+    /// Lines for a user who starts a server here: what this machine could do for runs, or lacks.
+    pub fn preparation_notes(&self) -> Vec<String> {
+        self.notes_about_programs(|program| find_program(&[program]).is_some())
+    }
+
+    fn notes_about_programs(&self, is_here: impl Fn(&str) -> bool) -> Vec<String> {
+        let table = &self.preparation;
+        let choices = [
+            ProgramChoice {
+                key: "containers",
+                is_on: table.containers,
+                named: table.container_program.as_ref(),
+                programs: &["podman", "docker"],
+                use_of_it: "images",
+            },
+            ProgramChoice {
+                key: "conda",
+                is_on: table.conda,
+                named: table.conda_program.as_ref(),
+                programs: &["micromamba", "mamba", "conda", "uv"],
+                use_of_it: "conda files and packages",
+            },
+        ];
+        let mut notes = Vec::new();
+        let mut could = Vec::new();
+        for ProgramChoice { key, is_on, named, programs, use_of_it } in choices {
+            if let Some(named) = named.map(|path| path.to_string_lossy()).filter(|named| !is_here(named)) {
+                notes.push(format!(
+                    "`preparation` names the program {named}, which this machine does not have: install it, or correct the path"
+                ));
+            }
+            let found = programs.iter().find(|program| is_here(program));
+            match (is_on, found) {
+                (None, Some(program)) => could.push(format!("`{key} = true` ({use_of_it}, by {program})")),
+                (Some(true), None) if named.is_none() => notes.push(format!(
+                    "`preparation.{key}` is on, but this machine has none of {}: runs that need one fail here",
+                    programs.join(", ")
+                )),
+                _ => {}
+            }
+        }
+        if !could.is_empty() {
+            notes.push(format!(
+                "this machine can make the environments that jobs name: add {} below `[preparation]` to the file of --config",
+                could.join(" and ")
+            ));
+        }
+        notes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> ServerConfig {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("server.toml");
+        std::fs::write(&path, text).unwrap();
+        ServerConfig::load(&path).unwrap()
+    }
+
+    #[test]
+    fn nodes_make_nothing_until_the_file_says_so() {
+        assert_eq!(read("").preparation(), PreparationSettings::default());
+        let config = read(
+            "outside = false\n[mirrors]\n\"https://h/\" = \"/srv/\"\n\"https://d/\" = \"./data/\"\n\
+             [preparation]\nconda = true\nlimit_mib = 5\nconda_program = \"bin/mamba\"\n",
+        );
+        let settings = config.preparation();
+        assert!(settings.conda && !settings.containers && !settings.outside.allowed);
+        assert_eq!(settings.limit_mib, Some(5));
+        assert!(settings.conda_program.unwrap().is_absolute());
+        assert_eq!(settings.outside.mirror("https://h/x").as_deref(), Some("/srv/x"));
+        let local = settings.outside.mirror("https://d/x").unwrap();
+        assert!(local.starts_with('/') && local.ends_with("/data/x") && !local.contains("./"), "{local}");
+    }
+
+    #[test]
+    fn a_user_is_told_once_what_the_machine_could_do() {
+        let notes = |text: &str, programs: &[&str]| {
+            read(text).notes_about_programs(|program| programs.contains(&program)).join("\n")
+        };
+        assert_eq!(notes("", &[]), "");
+        let both = notes("", &["docker", "uv"]);
+        assert!(both.contains("`containers = true` (images, by docker) and `conda = true`"), "{both}");
+        assert!(!both.contains('\n'), "{both}");
+        assert_eq!(notes("[preparation]\nconda = true\ncontainers = false\n", &["docker", "uv"]), "");
+        let lacks = notes("[preparation]\ncontainers = true\n", &[]);
+        assert!(lacks.contains("none of podman, docker"), "{lacks}");
+        let named = "[preparation]\ncontainers = true\ncontainer_program = \"p\"\n";
+        assert_eq!(notes(named, &["p"]), "");
+        assert!(notes(named, &["podman"]).contains("the program p, which this machine does not have"));
+    }
+
+    #[test]
+    fn a_program_without_a_path_is_searched_in_path() {
+        let config = read("workers.uv = \"uv\"\n[preparation]\ncontainer_program = \"docker\"\n");
+        assert_eq!(config.preparation().container_program, Some("docker".into()));
+        assert_eq!(config.workers.uv, Some("uv".into()));
+    }
+}

@@ -1,0 +1,236 @@
+//! Starts and stops a controller with its gateway, inside an actix system.
+
+use crate::agents_address::agents_address;
+use crate::config::ServerConfig;
+use crate::controller_file::ControllerFile;
+use crate::error::ServerError;
+use crate::join::{clients_token, create_private_folder, join};
+use crate::node_setup::set_up_node;
+use crate::worker_program::{find_program, worker_program};
+use crate::{default_pool, token};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use tidegate_controller::disk::LogError;
+use tidegate_controller::{ControllerConfig, Membership, RunningController, StartError};
+use tidegate_gateway::{Gateway, GatewayConfig, GatewaySocket};
+use tidegate_os::program;
+use tidegate_worker::{Machine, PreparationSettings};
+use tokio::task::JoinHandle;
+
+/// The name of a standalone server's cluster in certificates.
+pub const CLUSTER: &str = "local";
+
+/// How to start a standalone server: a cluster with one controller.
+#[derive(Debug, Clone)]
+pub struct ServerOptions {
+    /// The folder with the whole state. It is created if it does not exist.
+    pub data: PathBuf,
+    /// The address for clients; port 0 selects a free one. `config.http.listen` is not read.
+    pub http: SocketAddr,
+    /// The program `tidegate`, as a path or a name in `PATH`. Local nodes are processes of it.
+    pub program: PathBuf,
+    pub config: ServerConfig,
+}
+
+impl ServerOptions {
+    /// A free port on loopback, the `tidegate` in `PATH`, and the default configuration.
+    pub fn new(data: impl Into<PathBuf>) -> ServerOptions {
+        let http = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        ServerOptions { data: data.into(), http, program: "tidegate".into(), config: ServerConfig::default() }
+    }
+}
+
+/// How to start one controller of a cluster.
+pub struct MemberOptions {
+    pub file: ControllerFile,
+    /// The join bundle that initialises an empty data folder.
+    pub join: Option<PathBuf>,
+    /// File for a record of all inputs of the core.
+    pub record: Option<PathBuf>,
+    /// As [`ServerOptions::program`].
+    pub program: PathBuf,
+}
+
+/// A controller whose gateway serves.
+pub struct RunningServer {
+    pub running: RunningController,
+    /// The URL for clients on this machine.
+    pub url: String,
+    /// The URL for clients on other machines, if they can reach the server.
+    pub public_url: Option<String>,
+    /// The token of the cluster's owner.
+    pub token: String,
+    /// Stops the gateway when it is awaited.
+    stop_gateway: Pin<Box<dyn Future<Output = ()>>>,
+    serving: JoinHandle<io::Result<()>>,
+}
+
+impl RunningServer {
+    /// Starts a standalone server, and gives it its first pools. Also returns a text about the pools. `notify` gets notices for
+    /// the operator.
+    pub async fn standalone(
+        options: ServerOptions,
+        notify: impl Fn(String),
+    ) -> Result<(RunningServer, String), ServerError> {
+        let ServerOptions { data, http, program, mut config } = options;
+        let data = std::path::absolute(&data).map_err(ServerError::io("use", &data))?;
+        config.check()?;
+        config.add_this_machine(&Machine::find());
+        let program = find_program(&program)?;
+        // Bind the port first, so that a port in use stops the start before anything is changed.
+        let mut socket = GatewaySocket::bind(http)?.with_https(config.http.https(&data)?);
+        socket.answer_while_starting().map_err(ServerError::GatewayStart)?;
+        let url = if socket.is_secure() { socket.url_for_others(None) } else { String::new() };
+        let usual = controller_config(&config, &data, None, &program)?;
+        let running =
+            start(ControllerConfig { listen: agents_address(http), http: url.clone(), ..usual }).await?;
+        let prepared = async {
+            Ok((token::load_or_make(&data)?, default_pool::ensure(&running.controller, notify).await?))
+        };
+        match prepared.await {
+            Ok((token, pools)) => {
+                Ok((serve(running, socket, gateway_config(config, token, program), url).await?, pools))
+            }
+            Err(error) => {
+                running.stop().await;
+                Err(error)
+            }
+        }
+    }
+
+    /// Starts one controller of a cluster. Also returns which one it is.
+    pub async fn member(
+        options: &MemberOptions,
+        notify: impl Fn(String),
+    ) -> Result<(RunningServer, Membership), ServerError> {
+        let (file, config) = (&options.file, options.file.server());
+        let program = find_program(&options.program)?;
+        // Bind the port first, so that a port in use stops the start before anything is changed.
+        let socket = GatewaySocket::bind(file.http)?;
+        let member = join(&file.data, options.join.as_deref(), notify)?;
+        let mut socket = socket.with_https(config.http.https(&file.data)?);
+        let token = clients_token(&file.data, file.token.as_deref())?;
+        // Controllers on one machine share this folder; the first one creates it.
+        file.nodes.as_deref().map(create_private_folder).transpose()?;
+        let known = file.advertise.unwrap_or(file.listen).ip();
+        let url = file.http_url.clone().unwrap_or_else(|| socket.url_for_others(Some(known)));
+        let controller = ControllerConfig {
+            cluster: member.cluster.clone(),
+            listen: file.listen,
+            advertise: file.advertise,
+            http: url.clone(),
+            record: options.record.clone(),
+            ..controller_config(&config, &file.data, file.nodes.as_deref(), &program)?
+        };
+        socket.answer_while_starting().map_err(ServerError::GatewayStart)?;
+        let running = start(controller).await.map_err(|error| start_error(error, member.id))?;
+        Ok((serve(running, socket, gateway_config(config, token, program), url).await?, member))
+    }
+
+    /// Starts no more runs, and waits until all nodes are released. `force` stops the active runs; they are queued again at the
+    /// next start. No client can end this drain.
+    pub async fn drain(&self, force: bool) {
+        self.running.controller.end_with_drain();
+        self.running.controller.drain(force).await;
+    }
+
+    /// Waits for an error that the controller cannot recover from.
+    pub async fn failure(&self) -> ServerError {
+        ServerError::Fatal(self.running.fatal.happened().await)
+    }
+
+    /// Answers the last requests, and stops. Nodes that still run belong to the next start on the same folder.
+    pub async fn stop(self) -> Result<(), ServerError> {
+        self.stop_gateway.await;
+        self.running.stop().await;
+        self.serving.await.map_err(io::Error::other).flatten().map_err(ServerError::GatewayFailed)
+    }
+}
+
+fn controller_config(
+    config: &ServerConfig,
+    data: &Path,
+    nodes: Option<&Path>,
+    program: &Path,
+) -> Result<ControllerConfig, ServerError> {
+    let is_own_program = program::program().is_ok_and(|own| own == program);
+    Ok(ControllerConfig {
+        data: data.to_owned(),
+        cluster: CLUSTER.to_owned(),
+        listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+        advertise: None,
+        http: String::new(),
+        nodes: nodes.map(Path::to_owned),
+        record: None,
+        limits: config.limits(),
+        outputs_retention: config.outputs_retention(),
+        log: Default::default(),
+        catalogue: config.catalogue()?,
+        worker_program: worker_program(program.to_owned(), &config.workers),
+        set_up_node: set_up_node(config.clone(), nodes.unwrap_or(data).to_owned(), is_own_program),
+    })
+}
+
+fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> GatewayConfig {
+    let PreparationSettings { conda, containers, outside, .. } = config.preparation();
+    let usual = GatewayConfig::new(token);
+    GatewayConfig {
+        conda,
+        containers,
+        outside,
+        machine_settings: config.for_machines(),
+        names: config.http.names,
+        environments: config.environments.into_keys().collect(),
+        // The gateway hands this file to anyone. By default it is the running program, which may be one that embeds the server.
+        program: if program::program().is_ok_and(|own| own == program) {
+            usual.program.clone()
+        } else {
+            program
+        },
+        ..usual
+    }
+}
+
+async fn start(config: ControllerConfig) -> Result<RunningController, StartError> {
+    let running = tidegate_controller::start(config).await?;
+    for notice in &running.notices {
+        tracing::warn!("{notice}");
+    }
+    Ok(running)
+}
+
+/// Starts the gateway. If that fails, the controller is stopped.
+async fn serve(
+    running: RunningController,
+    socket: GatewaySocket,
+    config: GatewayConfig,
+    public_url: String,
+) -> Result<RunningServer, ServerError> {
+    let token = config.token.clone();
+    let Gateway { address, url, server, handle } =
+        match Gateway::start(socket, config, running.controller.clone()) {
+            Ok(gateway) => gateway,
+            Err(error) => {
+                running.stop().await;
+                return Err(ServerError::GatewayStart(error));
+            }
+        };
+    let serving = actix_rt::spawn(server);
+    let stop_gateway = Box::pin(async move { handle.stop(true).await });
+    let public_url = (!address.ip().is_loopback()).then_some(public_url);
+    Ok(RunningServer { running, url, public_url, token, stop_gateway, serving })
+}
+
+/// Recognises the errors of a data folder that has lost data.
+fn start_error(error: StartError, id: u64) -> ServerError {
+    match error {
+        StartError::Gap { .. }
+        | StartError::LogLost { .. }
+        | StartError::Log(
+            LogError::Damaged { .. } | LogError::MissingFile { .. } | LogError::Incomplete { .. },
+        ) => ServerError::Damaged { id, cause: Box::new(error) },
+        other => other.into(),
+    }
+}

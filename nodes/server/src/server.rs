@@ -1,0 +1,83 @@
+//! A standalone server on threads of its own, for programs without a runtime.
+
+use crate::error::ServerError;
+use crate::running::{RunningServer, ServerOptions};
+use std::panic::resume_unwind;
+use std::sync::mpsc;
+use std::thread::{self, JoinHandle};
+use tokio::sync::oneshot;
+
+/// A server that runs until it is stopped or dropped. Dropping it stops its active runs, which the next start on the same data
+/// folder queues again.
+pub struct Server {
+    url: String,
+    token: String,
+    /// Asks for a drain. If it is dropped instead, the runs are stopped.
+    drain: Option<oneshot::Sender<()>>,
+    thread: Option<JoinHandle<Result<(), ServerError>>>,
+}
+
+impl Server {
+    /// Starts a server with the pools of `tidegate up`, and returns when it takes requests. It saves no context, so the user's
+    /// commands keep their server.
+    pub fn start(options: ServerOptions) -> Result<Server, ServerError> {
+        let (started, has_started) = mpsc::channel();
+        let (drain, asked) = oneshot::channel();
+        let serve = async move || {
+            let (server, _pools) =
+                RunningServer::standalone(options, |notice| tracing::info!("{notice}")).await?;
+            // `start` waits for this.
+            drop(started.send((server.url.clone(), server.token.clone())));
+            let ended = tokio::select! {
+                () = async { server.drain(asked.await.is_err()).await } => Ok(()),
+                failure = server.failure() => Err(failure),
+            };
+            ended.and(server.stop().await)
+        };
+        let thread = thread::Builder::new()
+            .name("tidegate".to_owned())
+            .spawn(|| actix_rt::System::new().block_on(serve()));
+        let mut server = Server {
+            url: String::new(),
+            token: String::new(),
+            drain: Some(drain),
+            thread: Some(thread.map_err(ServerError::Thread)?),
+        };
+        match has_started.recv() {
+            Ok(address) => (server.url, server.token) = address,
+            // The thread has ended with the reason.
+            Err(mpsc::RecvError) => server.join()?,
+        }
+        Ok(server)
+    }
+
+    /// The URL for clients on this machine.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// The token of the cluster's owner.
+    pub fn token(&self) -> &str {
+        &self.token
+    }
+
+    /// Starts no more runs, waits for the active ones, and stops. Returns the error if the server has failed before.
+    pub fn stop(mut self) -> Result<(), ServerError> {
+        // A server that has failed does not listen any more.
+        let _failed = self.drain.take().map(|drain| drain.send(()));
+        self.join()
+    }
+
+    fn join(&mut self) -> Result<(), ServerError> {
+        self.thread.take().map_or(Ok(()), |thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.drain = None;
+        if let Err(error) = self.join() {
+            tracing::error!(%error, "the server has failed");
+        }
+    }
+}
