@@ -13,6 +13,7 @@ mod failures;
 mod follow;
 mod global_options;
 mod interrupt;
+mod invalid_argument;
 mod join_token;
 mod log;
 mod machine;

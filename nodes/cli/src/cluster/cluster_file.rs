@@ -122,7 +122,7 @@ impl ClusterFile {
         Ok(cluster_file)
     }
 
-    /// The certificate of the cluster's authority, from any controller's data or bundle.
+    /// The certificate of the cluster's CA, from any controller's data or bundle.
     pub(super) fn authority(&self, folder: &Path) -> anyhow::Result<CaCert> {
         for slot in self.active_slots() {
             if let Some(authority) = stored_authority(&slot.data(folder))? {

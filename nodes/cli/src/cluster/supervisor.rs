@@ -21,7 +21,7 @@ pub(super) struct Supervisor {
     pub(super) folder: PathBuf,
     pub(super) config: ServerConfig,
     client: RefCell<Client>,
-    /// The fingerprint of the cluster's authority, if clients use HTTPS.
+    /// The fingerprint of the cluster's CA, if clients use HTTPS.
     fingerprint: Cell<Option<Fingerprint>>,
     cluster_file: RefCell<ClusterFile>,
     /// For each slot: exits in quick succession, and the last line of the log.
@@ -61,7 +61,7 @@ impl Supervisor {
         if self.fingerprint.get().is_none() {
             return client;
         }
-        // The authority can have been renewed. If it cannot be read now, the known one may still do.
+        // The CA can have been renewed. If it cannot be read now, the known one may still do.
         let Ok(authority) = self.cluster_file.borrow().authority(&self.folder) else { return client };
         if self.fingerprint.replace(Some(authority.fingerprint())) == Some(authority.fingerprint()) {
             return client;

@@ -12,7 +12,8 @@ mod source;
 
 use after::AfterArg;
 pub(super) use build::EnvironmentBuildArgs;
-pub(super) use change::{scalar, set};
+use change::set;
+pub(super) use change::{scalar, set_all};
 use change::{with_changes, with_labels, with_variables};
 use source::JobSource;
 use tidegate_client::{Client, ClientError, LogAttempts, RunOutputStream};
@@ -226,7 +227,7 @@ impl SubmitArgs {
         let mut value = serde_json::to_value(&job).map_err(anyhow::Error::from)?;
         for (key, new) in changes {
             let Some(new) = new else { continue };
-            set(&mut value, &format!("resources.{key}"), new).map_err(CliError::Usage)?;
+            set(&mut value, &format!("resources.{key}"), new).map_err(anyhow::Error::from)?;
         }
         CommandJob::from_json(&value).map_err(|error| CliError::Spec(vec![error]))
     }

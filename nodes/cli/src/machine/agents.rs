@@ -74,13 +74,13 @@ enum MachineEvent {
     AgentEnded {
         node: u64,
         ran: Duration,
-        how: Result<ExitReason, String>,
+        how: anyhow::Result<ExitReason>,
     },
     StartAgain(u64),
     Standing(Result<MachineStanding, CliError>),
     AskControllers,
     /// The leader asks for new certificates. Each agent reports that.
-    AuthorityRenewed,
+    CaRenewed,
 }
 
 struct Agents {
@@ -99,7 +99,7 @@ struct Agents {
 enum Asking {
     No,
     Yes,
-    /// The answer can be older than the new authority.
+    /// The answer can be older than the new CA.
     Again,
 }
 
@@ -109,14 +109,11 @@ impl Agents {
         let run = move || {
             let began = Instant::now();
             let asking = events.clone();
-            let renew = Arc::new(move || drop(asking.send(MachineEvent::AuthorityRenewed)));
+            let renew = Arc::new(move || drop(asking.send(MachineEvent::CaRenewed)));
             let run = || {
                 tidegate_worker::run_joined(folder.worker(node)?, renew.clone()).map_err(anyhow::Error::from)
             };
-            let how = match catch_unwind(AssertUnwindSafe(run)) {
-                Ok(ended) => ended.map_err(|error| format!("{error:#}")),
-                Err(_) => Err("it has panicked".to_owned()),
-            };
+            let how = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(anyhow!("it has panicked")));
             // The other end is gone only if this process is ending.
             drop(events.send(MachineEvent::AgentEnded { node, ran: began.elapsed(), how }));
         };
@@ -180,7 +177,7 @@ impl Agents {
                     }
                     Some(MachineEvent::StartAgain(node)) if ending.is_none() => self.start(node)?,
                     Some(MachineEvent::AskControllers) if ending.is_none() => self.ask_controllers()?,
-                    Some(MachineEvent::AuthorityRenewed) if ending.is_none() => match self.asking {
+                    Some(MachineEvent::CaRenewed) if ending.is_none() => match self.asking {
                         Asking::No => self.ask_controllers()?,
                         Asking::Yes | Asking::Again => self.asking = Asking::Again,
                     },
@@ -192,7 +189,7 @@ impl Agents {
                     Some(
                         MachineEvent::StartAgain(_)
                         | MachineEvent::AskControllers
-                        | MachineEvent::AuthorityRenewed
+                        | MachineEvent::CaRenewed
                         | MachineEvent::Standing(_),
                     ) => {}
                     None => return Err(anyhow!("the agents cannot be watched")),
@@ -216,14 +213,14 @@ impl Agents {
         &mut self,
         node: u64,
         ran: Duration,
-        how: Result<ExitReason, String>,
+        how: anyhow::Result<ExitReason>,
     ) -> anyhow::Result<Option<AgentsEnd>> {
         let failure = match how {
             Ok(ExitReason::Terminated) => return Ok(Some(AgentsEnd::BySignal)),
             // All nodes of a machine leave together.
             Ok(ExitReason::Left) => return leave("a controller has ended its membership").map(Some),
             Ok(ExitReason::NoController) => "it has given up without a controller".to_owned(),
-            Err(failure) => failure,
+            Err(failure) => format!("{failure:#}"),
         };
         let pause = self.failed.entry(node).or_default().pause_after(ran, &RESTARTS);
         tracing::error!(

@@ -4,7 +4,7 @@ use crate::error::CliError;
 use crate::output::note;
 use tidegate_client::{Client, ServerTrust, Servers};
 
-/// A client that has no token yet, and accepts only the servers of the cluster whose authority has this fingerprint.
+/// A client that has no token yet, and accepts only the servers of the cluster whose CA has this fingerprint.
 pub(crate) fn controller_client(servers: Vec<String>, authority: [u8; 32]) -> Result<Client, CliError> {
     Ok(Client::of(Servers::new(servers)?, None)
         .notifying(note)

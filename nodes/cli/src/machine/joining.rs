@@ -123,11 +123,11 @@ fn forget_original(folder: &MachineFolder) -> Result<(), CliError> {
     Ok(remove_nodes(folder)?)
 }
 
-/// Refuses a second cluster: the folder has one key and one authority.
+/// Refuses a second cluster: the folder has one key and one CA.
 fn check_cluster(folder: &MachineFolder, token: &JoinTokenText) -> Result<(), CliError> {
     let Some(known) = folder.member()? else { return Ok(()) };
     let authority = folder.authority()?.fingerprint().0;
-    // While the cluster's authority is renewed, its controllers prove that they belong to both.
+    // While the cluster's CA is renewed, its controllers prove that they belong to both.
     if authority == token.authority
         || controller_client(token.servers.clone(), authority)?.without_retries().is_any_ready()
     {

@@ -96,7 +96,7 @@ impl MachineFolder {
         if own.is_some() || is_due(&config, &authority) {
             key.identity(&node.certificate)?.save(&config.identity)?;
         }
-        // Only then, because an agent connects anew with its certificate when the authority has changed.
+        // Only then, because an agent connects anew with its certificate when the CA has changed.
         authority.save(&config.ca)?;
         let controllers: String = member.controllers.iter().map(|address| format!("{address}\n")).collect();
         write_private(&config.controller_file, controllers.as_bytes())?;
@@ -194,7 +194,7 @@ mod tests {
         let short = certificate();
         folder.install("m1", &[], &member(&ca, &key, DAY * 30), None).unwrap();
         assert_ne!(certificate(), short);
-        // The cluster's authority was renewed.
+        // The cluster's CA was renewed.
         let new = ca.successor().unwrap();
         folder.install("m1", &[], &member(&new, &key, DAY * 30), None).unwrap();
         assert!(Identity::load(&config.identity).unwrap().is_from(new.cert()));

@@ -1,6 +1,6 @@
 //! `tidegate up --controllers 3`: killed controllers, lost and damaged data folders.
 
-use crate::harness::{DEADLINE, RunningServer, StoryHome};
+use crate::harness::{DEADLINE, StoryHome, UpProcess};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};
@@ -18,7 +18,7 @@ pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// The id of a controller's process, from the lock file in its data folder.
-pub(crate) fn pid(up: &RunningServer<'_>, slot: &str) -> String {
+pub(crate) fn pid(up: &UpProcess<'_>, slot: &str) -> String {
     fs::read_to_string(up.data.join(slot).join("lock")).unwrap().trim().to_owned()
 }
 

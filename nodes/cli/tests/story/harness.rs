@@ -8,7 +8,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tidegate");
+pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_tidegate");
 /// The path of an installed program in the home folder.
 const PROGRAM: &str = "bin/tidegate";
 /// Time limit for each step of a test, generous for slow machines.
@@ -124,7 +124,7 @@ impl StoryHome {
     }
 
     /// Starts a server and waits until it is up.
-    pub(crate) fn up(&self, more: &str) -> RunningServer<'_> {
+    pub(crate) fn up(&self, more: &str) -> UpProcess<'_> {
         let log = self.path().join("up.log");
         // If a test fails, the agents end soon.
         self.write("server.toml", "workers.leave_after = 20\n");
@@ -142,7 +142,7 @@ impl StoryHome {
             panic!("the server did not start: {line:?} {}", fs::read_to_string(&log).unwrap())
         });
         let text = |key: &str| announced[key].as_str().unwrap().to_owned();
-        RunningServer { home: self, child: Some(child), server: text("server"), data: text("data").into() }
+        UpProcess { home: self, child: Some(child), server: text("server"), data: text("data").into() }
     }
 }
 
@@ -162,14 +162,14 @@ pub(crate) fn end_of(mut child: Child, what: impl Fn() -> String) -> i32 {
 }
 
 /// A running server, which is stopped when dropped.
-pub(crate) struct RunningServer<'a> {
+pub(crate) struct UpProcess<'a> {
     home: &'a StoryHome,
     child: Option<Child>,
     pub(crate) server: String,
     pub(crate) data: PathBuf,
 }
 
-impl RunningServer<'_> {
+impl UpProcess<'_> {
     pub(crate) fn signal(&self, name: &str) {
         let pid = self.child.as_ref().unwrap().id().to_string();
         assert!(Command::new("kill").args([&format!("-{name}"), &pid]).status().unwrap().success());
@@ -185,7 +185,7 @@ impl RunningServer<'_> {
     }
 }
 
-impl Drop for RunningServer<'_> {
+impl Drop for UpProcess<'_> {
     fn drop(&mut self) {
         if self.child.is_some() {
             self.signal("TERM");

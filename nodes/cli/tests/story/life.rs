@@ -1,6 +1,6 @@
 //! Starting, stopping and killing a server.
 
-use crate::harness::{DEADLINE, RunningServer, StoryHome};
+use crate::harness::{DEADLINE, StoryHome, UpProcess};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Stdio;
@@ -41,7 +41,7 @@ fn sigterm_leaves_waits_for_or_stops_runs_as_its_option_says() {
     home.run("submit j.yml --name j").ok();
     let running = || home.until("run show j -o json", |run| run["state"] == "Running");
     running();
-    let stop = |mut up: RunningServer<'_>, words: &[&str]| {
+    let stop = |mut up: UpProcess<'_>, words: &[&str]| {
         up.signal("TERM");
         assert_eq!(up.ended(), 0, "{}", up.log());
         let log = up.log();

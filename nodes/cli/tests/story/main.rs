@@ -4,6 +4,7 @@ mod bad_input;
 mod capacity;
 mod cluster;
 mod dependencies_and_quota;
+mod embedded;
 mod harness;
 mod life;
 mod members;

@@ -1,7 +1,7 @@
 //! The key of the cluster's authority is replaced while runs go on, on three controllers and a machine that has joined.
 
 use crate::cluster::{kill, pid, until};
-use crate::harness::{RunningServer, StoryHome, end_of};
+use crate::harness::{StoryHome, UpProcess, end_of};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::Read;
@@ -44,7 +44,7 @@ impl Drop for MachineAgents<'_> {
 }
 
 /// A client's home folder, logged in with the fingerprint of the former authority.
-fn laptop(up: &RunningServer<'_>, former: &ClusterCa) -> StoryHome {
+fn laptop(up: &UpProcess<'_>, former: &ClusterCa) -> StoryHome {
     let client = StoryHome::new();
     let token = fs::read_to_string(up.data.join("token")).unwrap();
     let mut login = client.command(&format!("login {} --fingerprint {}", up.server, former.fingerprint()));
@@ -84,7 +84,7 @@ fn connect(issuer: &ClusterCa, known: &CaCert, role: PeerRole, to: SocketAddr) -
 }
 
 /// What the former key signs is worth nothing any more, for a node as for a controller.
-fn the_former_key_is_refused(home: &StoryHome, up: &RunningServer<'_>, former: &ClusterCa) {
+fn the_former_key_is_refused(home: &StoryHome, up: &UpProcess<'_>, former: &ClusterCa) {
     let present = CaCert::load(&up.data.join("c1/tls/ca.pem")).unwrap();
     let list = home.run("controller list -o json").json();
     for controller in list["items"].as_array().unwrap() {

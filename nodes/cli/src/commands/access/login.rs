@@ -1,4 +1,4 @@
-//! `tidegate login` saves the address, token and authority of a cluster for other commands.
+//! `tidegate login` saves the address, token and CA of a cluster for other commands.
 
 use crate::commands::access::context::ContextView;
 use crate::error::CliError;
@@ -64,7 +64,7 @@ impl LoginArgs {
         }
         // The server refuses a wrong token.
         let status = client.status()?;
-        // While the authority is renewed, the former fingerprint is accepted too, but not for long.
+        // While the CA is renewed, the former fingerprint is accepted too, but not for long.
         let present = status.authority.and_then(|authority| parse_fingerprint(&authority.fingerprint).ok());
         let fingerprint = fingerprint.map(|known| present.unwrap_or(known));
         let (name, data) = replaced.clone().map(|known| (known.name, known.data)).unwrap_or_default();
@@ -119,7 +119,7 @@ fn refuse_readable_tokens(servers: &[String]) -> Result<(), CliError> {
     }
 }
 
-/// The authority of the first server that answers, once the user has compared it. `None` if it needs no comparison.
+/// The CA of the first server that answers, once the user has compared it. `None` if it needs no comparison.
 fn confirmed_authority(servers: &[String]) -> Result<Option<[u8; 32]>, CliError> {
     let mut failure = None;
     for server in servers.iter().filter(|server| server.starts_with("https://")) {

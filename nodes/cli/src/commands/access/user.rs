@@ -2,6 +2,7 @@
 
 use crate::duration::duration;
 use crate::error::CliError;
+use crate::invalid_argument::InvalidArgument;
 use crate::output::{OutputFormat, note};
 use crate::table::table;
 use clap::{Args, Subcommand, ValueEnum};
@@ -286,10 +287,10 @@ fn roles(user: &UserView) -> String {
     if all.is_empty() { "none".to_owned() } else { all.join(", ") }
 }
 
-fn read_limit(text: &str) -> Result<RequestLimit, String> {
+fn read_limit(text: &str) -> Result<RequestLimit, InvalidArgument> {
     match text.parse() {
         _ if text == "none" => Ok(RequestLimit { requests_per_second: None }),
         Ok(limit) if limit > 0 => Ok(RequestLimit { requests_per_second: Some(limit) }),
-        _ => Err("give a number from 1 on, or `none`".to_owned()),
+        _ => Err(InvalidArgument::Expected("a number from 1 on, or `none`")),
     }
 }

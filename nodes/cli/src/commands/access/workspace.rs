@@ -1,6 +1,7 @@
 //! `tidegate workspace` lists workspaces and limits their runs.
 
 use crate::error::CliError;
+use crate::invalid_argument::InvalidArgument;
 use crate::output::OutputFormat;
 use crate::table::table;
 use clap::{Args, Subcommand};
@@ -51,14 +52,14 @@ pub(crate) struct WorkspaceSetArgs {
 pub(crate) struct RunLimitArg(Option<u32>);
 
 impl FromStr for RunLimitArg {
-    type Err = String;
+    type Err = InvalidArgument;
 
-    fn from_str(text: &str) -> Result<RunLimitArg, String> {
+    fn from_str(text: &str) -> Result<RunLimitArg, InvalidArgument> {
         match text {
             "none" => Ok(RunLimitArg(None)),
             number => match number.parse() {
                 Ok(number) => Ok(RunLimitArg(Some(number))),
-                Err(_) => Err("give a number, or `none`".to_owned()),
+                Err(_) => Err(InvalidArgument::Expected("a number, or `none`")),
             },
         }
     }

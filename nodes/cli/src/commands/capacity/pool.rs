@@ -1,7 +1,7 @@
 //! `tidegate pool` creates, changes, lists, drains and deletes pools.
 
 use crate::commands::cluster::status::nodes;
-use crate::commands::submit::{scalar, set};
+use crate::commands::submit::{scalar, set_all};
 use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -119,7 +119,7 @@ impl PoolApplyArgs {
             }
         };
         if !self.set.is_empty() {
-            pool = with_changes(&pool, &self.set).map_err(CliError::Usage)?;
+            pool = with_changes(&pool, &self.set)?;
         }
         let wrong = unsupported_pool(&pool);
         if !wrong.is_empty() {
@@ -176,14 +176,11 @@ fn spec_of(pool: &PoolView) -> Result<PoolSpec, CliError> {
 }
 
 /// The pool is checked after the last change, since some keys belong together.
-fn with_changes(pool: &PoolSpec, changes: &[String]) -> Result<PoolSpec, String> {
-    let mut value = serde_json::to_value(pool).map_err(|error| error.to_string())?;
-    for change in changes {
-        let pair = change.split_once('=').ok_or_else(|| "give KEY=VALUE".to_owned());
-        pair.and_then(|(key, new)| set(&mut value, key, scalar(new)))
-            .map_err(|what| format!("--set {change}: {what}"))?;
-    }
-    PoolSpec::from_json(&value).map_err(|error| format!("--set {}: {error}", changes.join(" --set ")))
+fn with_changes(pool: &PoolSpec, changes: &[String]) -> Result<PoolSpec, CliError> {
+    let mut value = serde_json::to_value(pool).map_err(anyhow::Error::from)?;
+    set_all(&mut value, changes, scalar)?;
+    PoolSpec::from_json(&value)
+        .map_err(|error| CliError::Usage(format!("--set {}: {error}", changes.join(" --set "))))
 }
 
 impl PoolShowArgs {

@@ -7,6 +7,7 @@ use self::import::QuotaImportArgs;
 use self::quota_table::quota_table;
 use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
+use crate::invalid_argument::InvalidArgument;
 use crate::output::{OutputFormat, note};
 use clap::{Args, Subcommand};
 use std::str::FromStr;
@@ -92,15 +93,15 @@ pub(crate) struct QuotaSetArgs {
 struct VcpuLimit(Option<u64>);
 
 impl FromStr for VcpuLimit {
-    type Err = String;
+    type Err = InvalidArgument;
 
-    fn from_str(text: &str) -> Result<VcpuLimit, String> {
+    fn from_str(text: &str) -> Result<VcpuLimit, InvalidArgument> {
         match text {
             "none" => Ok(VcpuLimit(None)),
             number => number
                 .parse()
                 .map(|limit| VcpuLimit(Some(limit)))
-                .map_err(|_| "give a number of vCPU, or `none`".into()),
+                .map_err(|_| InvalidArgument::Expected("a number of vCPU, or `none`")),
         }
     }
 }
@@ -110,9 +111,9 @@ impl FromStr for VcpuLimit {
 struct BudgetArg(Option<QuotaBudget>);
 
 impl FromStr for BudgetArg {
-    type Err = String;
+    type Err = InvalidArgument;
 
-    fn from_str(text: &str) -> Result<BudgetArg, String> {
+    fn from_str(text: &str) -> Result<BudgetArg, InvalidArgument> {
         if text == "none" {
             return Ok(BudgetArg(None));
         }
@@ -122,12 +123,15 @@ impl FromStr for BudgetArg {
             "week" => QuotaPeriod::Week,
             "month" => QuotaPeriod::Month,
             _ => {
-                return Err(
-                    "give vCPU-hours per `day`, `week` or `month`, such as `500/week`, or `none`".into()
-                );
+                return Err(InvalidArgument::Expected(
+                    "vCPU-hours per `day`, `week` or `month`, such as `500/week`, or `none`",
+                ));
             }
         };
-        let vcpu_hours = hours.parse().map_err(|_| format!("`{hours}` is not a number of vCPU-hours"))?;
+        let vcpu_hours = hours.parse().map_err(|_| InvalidArgument::Word {
+            word: hours.to_owned(),
+            expected: "a number of vCPU-hours",
+        })?;
         Ok(BudgetArg(Some(QuotaBudget { vcpu_hours, period })))
     }
 }

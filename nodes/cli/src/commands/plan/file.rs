@@ -94,7 +94,10 @@ impl TraceCache<'_> {
         };
         for (at, pool) in spec.pools.iter().enumerate() {
             let key = |name: &str| format!("pools[{at}].{name}");
-            let size = self.sizes.find(&pool.size, spec).map_err(|error| spec.error(&key("size"), error))?;
+            let size = self
+                .sizes
+                .find(&pool.size, spec)
+                .map_err(|error| spec.error(&key("size"), error.to_string()))?;
             let name = size.name.clone();
             if scenario.size(&name).is_none() {
                 scenario.sizes.push(size);

@@ -1,10 +1,10 @@
 //! VM sizes with their prices: those of the catalogue, unless a file says otherwise.
 
-use crate::error::CliError;
-use std::path::Path;
-use tidegate_planner::scenario::PricedSize;
-use tidegate_planner::workload::WorkloadJob;
-use tidegate_provider::Catalogue;
+use crate::error::{CliError};
+use std::path::{Path};
+use tidegate_planner::scenario::{PricedSize};
+use tidegate_planner::workload::{WorkloadJob};
+use tidegate_provider::{Catalogue, UnknownVmSize};
 use tidegate_scheduler::resources::{Resources, VmSize};
 use tidegate_spec::{PlanPrice, PlanSpec, SpecError, read_prices};
 
@@ -26,7 +26,7 @@ impl Sizes {
     }
 
     /// A size of the scenario or of the catalogue. The scenario's prices come first, then those of the price file.
-    pub(super) fn find(&self, name: &str, spec: &PlanSpec) -> Result<PricedSize, String> {
+    pub(super) fn find(&self, name: &str, spec: &PlanSpec) -> Result<PricedSize, UnknownVmSize> {
         let own = spec.sizes.iter().find(|size| size.name.eq_ignore_ascii_case(name));
         let size = match own {
             Some(size) => PricedSize {
@@ -46,8 +46,8 @@ impl Sizes {
     }
 
     /// A size of the catalogue.
-    pub(super) fn named(&self, name: &str) -> Result<PricedSize, String> {
-        self.catalogue.find(name).map(|size| self.priced(&size)).map_err(|error| error.to_string())
+    pub(super) fn named(&self, name: &str) -> Result<PricedSize, UnknownVmSize> {
+        self.catalogue.find(name).map(|size| self.priced(&size))
     }
 
     /// Refuses prices and quotas of a scenario that concern no VM size, since they would change nothing.

@@ -119,48 +119,52 @@ pub(crate) struct RunSetArgs {
 
 impl RunSetArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let change = change(&self.settings).map_err(CliError::Usage)?;
+        let change = change(&self.settings)?;
         client.change_run(&self.name, &change)?;
         note(format_args!("run {}: {}", self.name, self.settings.join(", ")));
         format.print(&change, |_| String::new())
     }
 }
 
-fn change(settings: &[String]) -> Result<RunChange, String> {
+fn change(settings: &[String]) -> Result<RunChange, CliError> {
     let mut change = RunChange::default();
     for setting in settings {
         let Some((key, value)) = setting.split_once('=') else {
-            return Err(format!("`{setting}` has no value; give KEY=VALUE, such as priority=80"));
+            return Err(CliError::Usage(format!(
+                "`{setting}` has no value; give KEY=VALUE, such as priority=80"
+            )));
         };
         let value = if value == "none" { "" } else { value };
+        let wrong = |what: &str| CliError::Usage(format!("{setting}: {what}"));
         let number = |most: u32| match value {
             "" => Ok(0),
             _ => value
                 .parse()
                 .ok()
                 .filter(|number| *number <= most)
-                .ok_or_else(|| format!("{setting}: give a whole number up to {most}")),
+                .ok_or_else(|| wrong(&format!("give a whole number up to {most}"))),
         };
         match key {
-            "priority" if value.is_empty() => return Err("priority: give a number from 0 to 100".to_owned()),
+            "priority" if value.is_empty() => {
+                return Err(CliError::Usage("priority: give a number from 0 to 100".to_owned()));
+            }
             "priority" => change.priority = Some(number(100)? as u8),
             "max_concurrent" if value == "0" => {
-                return Err(
-                    "max_concurrent: give 1 or more, or `none`; to start nothing, use `tidegate run hold`"
-                        .to_owned(),
-                );
+                let what =
+                    "max_concurrent: give 1 or more, or `none`; to start nothing, use `tidegate run hold`";
+                return Err(CliError::Usage(what.to_owned()));
             }
             "max_concurrent" => change.max_concurrent = Some(number(u32::MAX)?),
             "team" => change.team = Some(value.to_owned()),
             "expected_time" if value.is_empty() => change.expected_time = Some(0),
             "expected_time" => {
-                let time = duration(value).map_err(|error| format!("{setting}: {error}"))?;
+                let time = duration(value).map_err(wrong)?;
                 change.expected_time = Some(time.as_secs());
             }
             other => {
-                return Err(format!(
+                return Err(CliError::Usage(format!(
                     "`{other}` cannot change after the submission; {SETTINGS} can. Cancel the run and submit it again"
-                ));
+                )));
             }
         }
     }
@@ -171,7 +175,7 @@ fn change(settings: &[String]) -> Result<RunChange, String> {
 mod tests {
     use super::*;
 
-    fn parsed(settings: &[&str]) -> Result<RunChange, String> {
+    fn parsed(settings: &[&str]) -> Result<RunChange, CliError> {
         change(&settings.iter().map(|setting| (*setting).to_owned()).collect::<Vec<_>>())
     }
 
@@ -205,9 +209,9 @@ mod tests {
         {
             assert!(parsed(&[wrong]).is_err(), "{wrong}");
         }
-        let no_time = parsed(&["expected_time=soon"]).unwrap_err();
+        let no_time = parsed(&["expected_time=soon"]).unwrap_err().to_string();
         assert_eq!(no_time, "expected_time=soon: give a duration such as 90s, 45m, 1h30m or 2d");
-        let refused = parsed(&["compute=big"]).unwrap_err();
+        let refused = parsed(&["compute=big"]).unwrap_err().to_string();
         assert!(
             refused.contains("`compute` cannot change") && refused.contains("submit it again"),
             "{refused}"

@@ -1,5 +1,6 @@
 //! Parses the values of `--after`: `RUN`, `RUN:failed` or `RUN:ended`.
 
+use crate::invalid_argument::InvalidArgument;
 use std::str::FromStr;
 use tidegate_spec::{After, DependsOn};
 
@@ -7,20 +8,21 @@ use tidegate_spec::{After, DependsOn};
 pub(crate) struct AfterArg(pub(crate) After);
 
 impl FromStr for AfterArg {
-    type Err = String;
+    type Err = InvalidArgument;
 
-    fn from_str(text: &str) -> Result<AfterArg, String> {
+    fn from_str(text: &str) -> Result<AfterArg, InvalidArgument> {
         let (run, on) = match text.split_once(':') {
             None => (text, DependsOn::default()),
             Some((run, word)) => {
-                let on = DependsOn::named(word).ok_or_else(|| {
-                    format!("`{word}` is not a result of a run; use `completed`, `failed` or `ended`")
+                let on = DependsOn::named(word).ok_or_else(|| InvalidArgument::Word {
+                    word: word.to_owned(),
+                    expected: "a result of a run; use `completed`, `failed` or `ended`",
                 })?;
                 (run, on)
             }
         };
         match run {
-            "" => Err("the name of the run is missing".to_owned()),
+            "" => Err(InvalidArgument::NoRun),
             run => Ok(AfterArg(After { run: run.to_owned(), on })),
         }
     }

@@ -1,6 +1,7 @@
 //! Applies `--set KEY=VALUE`, `--env NAME=VALUE` and `--require LABEL=VALUE` to a job.
 
 use crate::error::CliError;
+use crate::invalid_argument::InvalidArgument;
 use serde_json::{Number, Value};
 use tidegate_spec::{CommandJob, Literal};
 
@@ -42,11 +43,7 @@ pub(super) fn with_labels(mut job: CommandJob, labels: &[String]) -> Result<Comm
 
 fn changed(job: &CommandJob, changes: &[String], read: fn(&str) -> Value) -> Result<CommandJob, CliError> {
     let mut value = serde_json::to_value(job).map_err(anyhow::Error::from)?;
-    for change in changes {
-        let wrong = |what: &str| CliError::Usage(format!("--set {change}: {what}"));
-        let (key, new) = change.split_once('=').ok_or_else(|| wrong("give KEY=VALUE"))?;
-        set(&mut value, key, read(new)).map_err(|what| wrong(&what))?;
-    }
+    set_all(&mut value, changes, read)?;
     let changed =
         CommandJob::from_json(&value).map_err(|error| CliError::Usage(format!("--set: {error}")))?;
     let inputs = unused("input", job.inputs.keys(), changed.inputs.keys(), &changed.command);
@@ -54,6 +51,19 @@ fn changed(job: &CommandJob, changes: &[String], read: fn(&str) -> Value) -> Res
         Some(what) => Err(CliError::Usage(what)),
         None => Ok(changed),
     }
+}
+
+/// Applies each `--set KEY=VALUE`. `read` converts the values.
+pub(in crate::commands) fn set_all(
+    value: &mut Value,
+    changes: &[String],
+    read: fn(&str) -> Value,
+) -> Result<(), CliError> {
+    changes.iter().try_for_each(|change| {
+        let pair = change.split_once('=').ok_or(InvalidArgument::Expected("KEY=VALUE"));
+        pair.and_then(|(key, new)| set(value, key, read(new)))
+            .map_err(|what| CliError::Usage(format!("--set {change}: {what}")))
+    })
 }
 
 /// Finds an input or output that the changes have added although the command does not use it: its name
@@ -107,19 +117,19 @@ fn text(typed: &str) -> Value {
     }
 }
 
-pub(in crate::commands) fn set(value: &mut Value, key: &str, new: Value) -> Result<(), String> {
+pub(super) fn set(value: &mut Value, key: &str, new: Value) -> Result<(), InvalidArgument> {
     let mut place = value;
     let mut parts = key.split('.').peekable();
     while let Some(part) = parts.next() {
         if part.is_empty() {
-            return Err(format!("`{key}` has an empty part"));
+            return Err(InvalidArgument::EmptyKeyPart(key.to_owned()));
         }
         // Optional keys without a value are null here.
         if place.is_null() {
             *place = Value::Object(serde_json::Map::new());
         }
         let Some(map) = place.as_object_mut() else {
-            return Err(format!("the value before `{part}` is not a map"));
+            return Err(InvalidArgument::NoMap(part.to_owned()));
         };
         if parts.peek().is_none() {
             // Null removes the key.
@@ -131,7 +141,7 @@ pub(in crate::commands) fn set(value: &mut Value, key: &str, new: Value) -> Resu
         }
         place = map.entry(part).or_insert(Value::Null);
     }
-    Err("the key is empty".to_owned())
+    Err(InvalidArgument::EmptyKeyPart(key.to_owned()))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! `tidegate controller add`, `remove`, `list` and `lead`.
 
 use crate::error::CliError;
+use crate::invalid_argument::InvalidArgument;
 use crate::output::{OutputFormat, note};
 use crate::table::table;
 use anyhow::Context as _;
@@ -190,9 +191,9 @@ fn row(controller: &ControllerView) -> [String; 7] {
 }
 
 /// Parses a controller's number, with or without the `c` that lists show.
-fn number(text: &str) -> Result<u64, String> {
+fn number(text: &str) -> Result<u64, InvalidArgument> {
     let digits = text.strip_prefix('c').unwrap_or(text);
-    digits.parse().map_err(|_| "give a controller's number, such as 2 or c2".to_owned())
+    digits.parse().map_err(|_| InvalidArgument::Expected("a controller's number, such as 2 or c2"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `tidegate controller renew-authority` replaces the key of the cluster's certificate authority.
+//! `tidegate controller renew-authority` replaces the key of the cluster's CA.
 
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -74,7 +74,7 @@ fn page(authority: &AuthorityView) -> String {
     ])
 }
 
-/// Until when the former authority is trusted, and who is missing.
+/// Until when the former CA is trusted, and who is missing.
 pub(crate) fn describe(renewal: &RenewalView) -> String {
     let missing = match renewal.missing_count {
         0 => "all members have new certificates".to_owned(),

@@ -1,0 +1,18 @@
+//! Why the value of an argument cannot be read.
+
+use thiserror::Error;
+
+#[derive(Debug, PartialEq, Eq, Error)]
+pub(crate) enum InvalidArgument {
+    /// The value has another form than this one.
+    #[error("give {0}")]
+    Expected(&'static str),
+    #[error("`{word}` is not {expected}")]
+    Word { word: String, expected: &'static str },
+    #[error("the name of the run is missing")]
+    NoRun,
+    #[error("`{0}` has an empty part")]
+    EmptyKeyPart(String),
+    #[error("the value before `{0}` is not a map")]
+    NoMap(String),
+}

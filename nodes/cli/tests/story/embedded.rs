@@ -1,0 +1,37 @@
+//! Another program starts a server and runs a job, as the example `one_job` of `tidegate-server` does.
+
+use crate::harness::{BINARY, StoryHome};
+use tidegate_client::api::{RunState, SubmitRequest};
+use tidegate_client::{Client, ClientError, LogAttempts, LogReader, RunOutputStream, Servers};
+use tidegate_server::{Server, ServerError, ServerOptions};
+
+#[test]
+fn a_program_starts_a_server_and_runs_a_job() {
+    let home = StoryHome::new();
+    let options = ServerOptions { program: BINARY.into(), ..ServerOptions::new(home.path().join("data")) };
+    let missing = Server::start(ServerOptions { program: home.path().join("none"), ..options.clone() });
+    assert!(matches!(missing, Err(ServerError::NoProgram(_))) && !options.data.exists());
+
+    let connect =
+        |server: &Server| Client::of(Servers::parse(server.url()).unwrap(), Some(server.token().to_owned()));
+    let server = Server::start(options.clone()).unwrap();
+    let client = connect(&server);
+    let job = serde_json::json!({"command": "echo hello"});
+    let request = SubmitRequest { name: None, job, count: None, experiment: None, workspace: None };
+    let run = client.submit(&request).unwrap().name;
+    let mut log = Vec::new();
+    let followed = LogReader::new(&client, (&run, None), LogAttempts::All, RunOutputStream::Stdout).follow(
+        |_, piece| {
+            log.extend(piece);
+            Ok::<_, ClientError>(())
+        },
+    );
+    followed.unwrap();
+    assert_eq!((client.wait(&run, drop).unwrap().state, &log[..]), (RunState::Completed, &b"hello\n"[..]));
+    server.stop().unwrap();
+    assert!(matches!(client.status(), Err(ClientError::Unreachable { .. })));
+
+    // The same process can use the data folder again.
+    let again = Server::start(options).unwrap();
+    assert_eq!(connect(&again).run(&run, None).unwrap().summary.state, RunState::Completed);
+}
