@@ -11,7 +11,7 @@ pub enum ToNode {
     /// A message of the core.
     Say(ToWorker),
     /// Where the controllers are, as `ip:port`. Only machines that joined get this: older agents on a controller's own machine
-    /// do not know the message, and read a file.
+    /// do not know the message, and read a file. Entries that begin with [`CONTROLLER_URL`] have the URLs for clients.
     Controllers { addresses: Vec<String> },
     /// A job specification. It is sent once for each connection, before the first `Start` that names it.
     Body {
@@ -29,6 +29,9 @@ pub enum ToNode {
     /// The cluster's CA was renewed: get new certificates. Only machines that joined get this.
     RenewCertificates,
 }
+
+/// Precedes a URL in [`ToNode::Controllers`]. Agents of earlier releases would refuse another field, but take this for a comment.
+pub const CONTROLLER_URL: &str = "# url ";
 
 /// A message from a node to a controller.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

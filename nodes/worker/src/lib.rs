@@ -48,7 +48,7 @@ pub use contract::progress;
 pub use environments::HOST_PROGRAMS;
 pub use error::WorkerError;
 pub use host::boot;
-pub use link::own_address;
+pub use link::{controller_urls, own_address};
 pub use machine::Machine;
 pub use reach::unreachable_controllers;
 pub use remove::remove_node;

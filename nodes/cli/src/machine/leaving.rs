@@ -42,7 +42,7 @@ pub(crate) fn leave(folder: &MachineFolder) -> Result<MachineFile, CliError> {
 }
 
 fn tell_controllers(folder: &MachineFolder, member: &MachineFile) -> Result<(), CliError> {
-    let client = controller_client(member.servers.clone(), folder.authority()?.fingerprint().0)?;
+    let client = controller_client(folder.controller_urls(member), folder.authority()?.fingerprint().0)?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
     match client.leave(boot(), &RenewRequest { request }) {
         // It was revoked before.

@@ -10,7 +10,7 @@ use tidegate_api::{MachineMember, MemberNode};
 use tidegate_scheduler::resources::Resources;
 use tidegate_server::NodeSettings;
 use tidegate_transport::tls::{CaCert, Identity, MachineKey};
-use tidegate_worker::{MachineGpus, WorkerConfig};
+use tidegate_worker::{MachineGpus, WorkerConfig, controller_urls};
 
 /// A certificate is renewed when it is valid for less than this: a third of its 30 days.
 const RENEWED_BEFORE_END: Duration = Duration::from_secs(10 * 24 * 3600);
@@ -104,6 +104,15 @@ impl MachineFolder {
             write_private(&file, config.to_toml()?.as_bytes())?;
         }
         Ok(())
+    }
+
+    /// The URLs at which the controllers are asked: first those that the agents have learnt, since all controllers may have been
+    /// replaced after the last answer.
+    pub(super) fn controller_urls(&self, member: &MachineFile) -> Vec<String> {
+        let workers = member.nodes.iter().filter_map(|node| self.worker(*node).ok());
+        workers.fold(member.servers.clone(), |known, worker| {
+            servers(&controller_urls(&worker.controller_file), &known)
+        })
     }
 
     /// When the first certificate of the machine ends; `None` if one of them cannot be read.

@@ -20,13 +20,14 @@ pub(super) enum MachineStanding {
 /// Asks once, and stores what has changed: addresses, settings, and certificates that are due. Blocks.
 pub(super) fn refresh(folder: &MachineFolder) -> Result<MachineStanding, CliError> {
     let member = folder.joined()?;
-    let client = controller_client(member.servers.clone(), folder.authority()?.fingerprint().0)?;
+    let servers = folder.controller_urls(&member);
+    let client = controller_client(servers.clone(), folder.authority()?.fingerprint().0)?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
     match client.renew_certificates(&RenewRequest { request }) {
         // `tidegate worker leave` has ended the membership meanwhile.
         Ok(_) if folder.member()?.is_none() => Ok(MachineStanding::Member),
         Ok(answer) => {
-            folder.install(&member.name, &member.servers, &answer.machine, None)?;
+            folder.install(&member.name, &servers, &answer.machine, None)?;
             Ok(MachineStanding::Member)
         }
         Err(ClientError::Refused(problem)) if problem.word() == UNKNOWN => {

@@ -1,6 +1,7 @@
 //! A cluster set up by hand with `tidegate controller init`, `run`, `add`, `remove`, `list` and `lead`.
 
 use crate::harness::{DEADLINE, StoryHome, end_of};
+use crate::renewed_authority::MachineAgents;
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -8,6 +9,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
+use tidegate_transport::tls::ClusterCa;
 
 /// A controller in the foreground, which is stopped when dropped.
 struct MemberProcess<'a> {
@@ -31,9 +33,20 @@ fn records(home: &StoryHome, name: &str) -> usize {
 impl<'a> MemberProcess<'a> {
     /// Starts a controller and waits until it is up.
     fn start(home: &'a StoryHome, name: &str, listen: SocketAddr, bundle: Option<&str>) -> MemberProcess<'a> {
+        MemberProcess::start_with(home, name, listen, bundle, "")
+    }
+
+    /// `more` has further lines of the configuration.
+    fn start_with(
+        home: &'a StoryHome,
+        name: &str,
+        listen: SocketAddr,
+        bundle: Option<&str>,
+        more: &str,
+    ) -> MemberProcess<'a> {
         home.write(
             &format!("{name}.toml"),
-            &format!("data = \"{name}\"\nlisten = \"{listen}\"\nhttp = \"127.0.0.1:0\"\nnodes = \"nodes\"\nworkers.leave_after = 20\n"),
+            &format!("data = \"{name}\"\nlisten = \"{listen}\"\nhttp = \"127.0.0.1:0\"\nnodes = \"nodes\"\nworkers.leave_after = 20\n{more}"),
         );
         let join = bundle.map_or_else(String::new, |bundle| format!("--join {bundle}"));
         let log =
@@ -192,6 +205,34 @@ fn controllers_join_lead_and_leave() {
     });
     drop((c2, c3, c5, c6));
     records_replay_without_difference(&home, &["c1.1", "c2.1", "c2.2", "c3.1", "c5.1", "c6.1"]);
+}
+
+#[test]
+fn a_machine_can_leave_after_the_only_controller_was_replaced() {
+    let home = StoryHome::new();
+    let at = ports(2);
+    home.run(&format!("controller init --out b {}", at[0])).ok();
+    let token = fs::read_to_string(home.path().join("b/c1.token")).unwrap();
+    let start =
+        |name, at, bundle| MemberProcess::start_with(&home, name, at, Some(bundle), "http_tls = true");
+    let mut c1 = start("c1", at[0], "b/c1.join");
+    let ca = ClusterCa::load(&home.path().join("c1/tls")).unwrap().fingerprint();
+    let login =
+        |url: &str| home.run(&format!("login {url} --fingerprint {ca} --token {}", token.trim())).ok();
+    login(&c1.server);
+    let machine = MachineAgents::join(&home);
+    home.job("job.yml", "echo", "compute: lab");
+    home.run("submit job.yml --wait").ok();
+
+    home.run("controller add --out c2.join").ok();
+    let c2 = start("c2", at[1], "c2.join");
+    home.until("controller list -o json", |list| table(list) == voters(&[1, 2]));
+    home.run("controller remove 1").ok();
+    assert_eq!(c1.ended(), 0);
+    login(&c2.server);
+    home.run("submit job.yml --wait").ok();
+    // It leaves, which only c2 can accept.
+    drop(machine);
 }
 
 /// Replays the records of leaders and followers. The core must repeat all effects.

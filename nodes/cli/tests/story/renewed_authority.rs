@@ -15,10 +15,10 @@ use tidegate_transport::tls::web::{WebClient, WebTrust};
 use tidegate_transport::tls::{CaCert, ClusterCa, PeerRole};
 
 /// The agents of a machine that has joined, which leaves when dropped.
-struct MachineAgents<'a>(&'a StoryHome, Option<Child>);
+pub(crate) struct MachineAgents<'a>(&'a StoryHome, Option<Child>);
 
 impl<'a> MachineAgents<'a> {
-    fn join(home: &'a StoryHome) -> MachineAgents<'a> {
+    pub(crate) fn join(home: &'a StoryHome) -> MachineAgents<'a> {
         let token = home.run("token create --for worker --pool lab --uses 2 -o json").json();
         let token = token["token"].as_str().unwrap();
         home.run(&format!("worker join {token} --name m1 --data m1")).ok();

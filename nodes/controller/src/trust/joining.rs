@@ -16,7 +16,7 @@ use tidegate_scheduler::{Core, Outcome, Refusal, State};
 use tidegate_transport::error::TlsError;
 use tidegate_transport::link::MessageClass;
 use tidegate_transport::tls::{CaCert, PeerRole, request_key};
-use tidegate_wire::node::ToNode;
+use tidegate_wire::node::{CONTROLLER_URL, ToNode};
 
 /// The validity of a machine's certificate. The machine renews it when a third is left.
 const VALID: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -168,10 +168,11 @@ pub(crate) fn tell_node(node: NodeId, state: &State, links: &NodeLinks) {
     if state.machines().node(node).is_none() {
         return;
     }
-    if let Some(link) = links.link(node)
-        && let Err(error) =
-            link.try_send(MessageClass::Control, &ToNode::Controllers { addresses: addresses(state) })
-    {
+    let Some(link) = links.link(node) else { return };
+    let urls = state.controllers().map(|(_, controller)| &controller.card.http).filter(|url| !url.is_empty());
+    let addresses =
+        addresses(state).into_iter().chain(urls.map(|url| format!("{CONTROLLER_URL}{url}"))).collect();
+    if let Err(error) = link.try_send(MessageClass::Control, &ToNode::Controllers { addresses }) {
         // The next change, or the next connection, repeats it.
         tracing::debug!(%node, %error, "a node was not told where the controllers are");
     }

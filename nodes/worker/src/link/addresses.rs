@@ -7,6 +7,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
     path::Path,
 };
+use tidegate_wire::node::CONTROLLER_URL;
 
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 
@@ -89,10 +90,16 @@ pub(crate) fn write_addresses(file: &Path, addresses: &[String]) -> io::Result<(
     let text: String = addresses.iter().map(|address| format!("{address}\n")).collect();
     let named = AddressFile::parse(&text, file);
     let is_usable = named.problem.is_none() && text.len() as u64 <= FILE_MAX_BYTES;
-    if !is_usable || AddressFile::read(file) == named {
+    if !is_usable || self::text(file).is_ok_and(|known| known == text) {
         return Ok(());
     }
     atomic_file::write(file, text, PRIVATE, Durability::Unsynced)
+}
+
+/// The controllers' URLs for clients, as the leader has last sent them. None if the file cannot be read, which the agent reports.
+pub fn controller_urls(file: &Path) -> Vec<String> {
+    let text = text(file).unwrap_or_default();
+    text.lines().filter_map(|line| line.strip_prefix(CONTROLLER_URL)).map(str::to_owned).collect()
 }
 
 /// The address of this machine on the way to `peer`. Nothing is sent.

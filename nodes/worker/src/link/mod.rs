@@ -10,8 +10,8 @@ mod put;
 mod remote;
 mod secrets;
 
-pub use addresses::own_address;
 pub(crate) use addresses::{AddressFile, write_addresses};
+pub use addresses::{controller_urls, own_address};
 pub(crate) use cache::Cache;
 pub(crate) use identity::CertificateFiles;
 pub(crate) use log_copy::{PrintingAttempts, copy_logs};
