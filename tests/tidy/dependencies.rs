@@ -1,7 +1,6 @@
 //! Which crates may depend on which, read from `cargo metadata`.
 
-
-use serde::{Deserialize};
+use serde::Deserialize;
 
 use crate::{refuse, tree};
 

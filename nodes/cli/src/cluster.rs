@@ -60,7 +60,7 @@ pub(crate) async fn run_cluster(options: ClusterOptions) -> Result<(), CliError>
     let mut signals = Signals::new()?;
     let ClusterOptions { data, count, http, config, format, stop } = options;
     // An error in the configured VM sizes is reported once here, not by each controller.
-    config.extra_sizes()?;
+    config.catalogue()?;
     // Only one supervisor may use the folder. A server with one controller takes the same lock.
     let _lock = lock_folder(&data).map_err(anyhow::Error::from)?;
     let token = tidegate_server::token::load_or_make(&data)?;

@@ -4,7 +4,7 @@ use crate::error::CliError;
 use crate::failures::{part_name, processes_per_instance};
 use crate::output;
 use std::io::{self, Write};
-use tidegate_client::{Client, LogAttempts, LogReader, RunOutputStream};
+use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
 
 mod rank_filter;
 use rank_filter::RankFilter;
@@ -59,7 +59,7 @@ pub(crate) fn print_log(
     stream: RunOutputStream,
     follow: bool,
 ) -> Result<(), CliError> {
-    let mut log = LogReader::new(client, (target.name, target.element), target.attempts, stream);
+    let mut log = RunLogReader::new(client, (target.name, target.element), target.attempts, stream);
     let mut to: Box<dyn Write> = match stream {
         RunOutputStream::Stdout => Box::new(io::stdout()),
         RunOutputStream::Stderr => Box::new(io::stderr()),

@@ -34,7 +34,7 @@ pub use client::Client;
 pub use context::{Context, Contexts, user_folder};
 pub use error::{ClientError, ConnectAdvice, ConnectFailure, ContextError, UploadError};
 pub use fingerprint::{InvalidFingerprint, parse_fingerprint};
-pub use log_reader::{LogAttempts, LogReader, RunOutputStream};
+pub use log_reader::{LogAttempts, RunLogReader, RunOutputStream};
 pub use request::{new_key, segment};
 pub use servers::Servers;
 pub use tidegate_api as api;

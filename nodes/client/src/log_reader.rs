@@ -40,7 +40,7 @@ pub enum LogAttempts {
 
 /// Reads one output stream of a run, and passes it to a sink piece by piece, each with its offset. The offset is 0 again when
 /// a new attempt begins.
-pub struct LogReader<'a> {
+pub struct RunLogReader<'a> {
     client: &'a Client,
     run: &'a str,
     element: Option<u32>,
@@ -53,15 +53,15 @@ pub struct LogReader<'a> {
     empty_connections: u32,
 }
 
-impl<'a> LogReader<'a> {
+impl<'a> RunLogReader<'a> {
     /// `element` is an index in an array, or the number of an instance; 0 if absent.
     pub fn new(
         client: &'a Client,
         (run, element): (&'a str, Option<u32>),
         wanted: LogAttempts,
         stream: RunOutputStream,
-    ) -> LogReader<'a> {
-        LogReader { client, run, element, wanted, stream, attempts: None, offset: 0, empty_connections: 0 }
+    ) -> RunLogReader<'a> {
+        RunLogReader { client, run, element, wanted, stream, attempts: None, offset: 0, empty_connections: 0 }
     }
 
     /// Notes which attempt is the latest. Call this before `read_present`, if `follow` comes after that.

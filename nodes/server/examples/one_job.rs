@@ -1,21 +1,23 @@
 //! Starts a server in a data folder, runs one job on it, and prints its output. Local nodes need `tidegate` in `PATH`.
 
 use tidegate_client::api::SubmitRequest;
-use tidegate_client::{Client, ClientError, LogAttempts, LogReader, RunOutputStream, Servers};
-use tidegate_server::{Server, ServerOptions};
+use tidegate_client::{Client, ClientError, LogAttempts, RunLogReader, RunOutputStream, Servers};
+use tidegate_server::{Server, StandaloneOptions};
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let data = std::env::args().nth(1).ok_or("give a data folder")?;
-    let server = Server::start(ServerOptions::new(data))?;
+    let server = Server::start(StandaloneOptions::new(data))?;
     let client = Client::of(Servers::parse(server.url())?, Some(server.token().to_owned()));
 
     let job = r#"{"command": "echo hello from a node"}"#.parse()?;
     let request = SubmitRequest { name: None, job, count: None, experiment: None, workspace: None };
     let run = client.submit(&request)?.name;
-    LogReader::new(&client, (&run, None), LogAttempts::All, RunOutputStream::Stdout).follow(|_, piece| {
-        print!("{}", String::from_utf8_lossy(&piece));
-        Ok::<_, ClientError>(())
-    })?;
+    RunLogReader::new(&client, (&run, None), LogAttempts::All, RunOutputStream::Stdout).follow(
+        |_, piece| {
+            print!("{}", String::from_utf8_lossy(&piece));
+            Ok::<_, ClientError>(())
+        },
+    )?;
     println!("{run}: {}", client.wait(&run, drop)?.state);
     Ok(server.stop()?)
 }

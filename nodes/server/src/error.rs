@@ -28,7 +28,7 @@ pub enum ServerError {
     #[error(transparent)]
     Size(#[from] InvalidVmSize),
     #[error(
-        "local nodes need the program `tidegate`, and there is no {0}: install it, or set `ServerOptions::program` to its path"
+        "local nodes need the program `tidegate`, and there is no {0}: install it, or set `StandaloneOptions::program` to its path"
     )]
     NoProgram(PathBuf),
     #[error("{0} can be read by others; remove it to get a new token, or `chmod 600 {0}`")]

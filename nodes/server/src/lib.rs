@@ -28,5 +28,5 @@ pub use http_settings::HttpSettings;
 pub use join::{install_bundle, join, token_path};
 pub use machine_settings::{MachinePreparation, NodeSettings};
 
-pub use running::{CLUSTER, MemberOptions, RunningServer, ServerOptions};
+pub use running::{CLUSTER, MemberOptions, RunningServer, StandaloneOptions};
 pub use server::Server;

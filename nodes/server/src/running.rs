@@ -24,7 +24,7 @@ pub const CLUSTER: &str = "local";
 
 /// How to start a standalone server: a cluster with one controller.
 #[derive(Debug, Clone)]
-pub struct ServerOptions {
+pub struct StandaloneOptions {
     /// The folder with the whole state. It is created if it does not exist.
     pub data: PathBuf,
     /// The address for clients; port 0 selects a free one. `config.http.listen` is not read.
@@ -34,11 +34,16 @@ pub struct ServerOptions {
     pub config: ServerConfig,
 }
 
-impl ServerOptions {
+impl StandaloneOptions {
     /// A free port on loopback, the `tidegate` in `PATH`, and the default configuration.
-    pub fn new(data: impl Into<PathBuf>) -> ServerOptions {
+    pub fn new(data: impl Into<PathBuf>) -> StandaloneOptions {
         let http = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        ServerOptions { data: data.into(), http, program: "tidegate".into(), config: ServerConfig::default() }
+        StandaloneOptions {
+            data: data.into(),
+            http,
+            program: "tidegate".into(),
+            config: ServerConfig::default(),
+        }
     }
 }
 
@@ -49,7 +54,7 @@ pub struct MemberOptions {
     pub join: Option<PathBuf>,
     /// File for a record of all inputs of the core.
     pub record: Option<PathBuf>,
-    /// As [`ServerOptions::program`].
+    /// As [`StandaloneOptions::program`].
     pub program: PathBuf,
 }
 
@@ -71,10 +76,10 @@ impl RunningServer {
     /// Starts a standalone server, and gives it its first pools. Also returns a text about the pools. `notify` gets notices for
     /// the operator.
     pub async fn standalone(
-        options: ServerOptions,
+        options: StandaloneOptions,
         notify: impl Fn(String),
     ) -> Result<(RunningServer, String), ServerError> {
-        let ServerOptions { data, http, program, mut config } = options;
+        let StandaloneOptions { data, http, program, mut config } = options;
         let data = std::path::absolute(&data).map_err(ServerError::io("use", &data))?;
         config.check()?;
         config.add_this_machine(&Machine::find());

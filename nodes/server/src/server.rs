@@ -1,7 +1,7 @@
 //! A standalone server on threads of its own, for programs without a runtime.
 
 use crate::error::ServerError;
-use crate::running::{RunningServer, ServerOptions};
+use crate::running::{RunningServer, StandaloneOptions};
 use std::panic::resume_unwind;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
@@ -20,7 +20,7 @@ pub struct Server {
 impl Server {
     /// Starts a server with the pools of `tidegate up`, and returns when it takes requests. It saves no context, so the user's
     /// commands keep their server.
-    pub fn start(options: ServerOptions) -> Result<Server, ServerError> {
+    pub fn start(options: StandaloneOptions) -> Result<Server, ServerError> {
         let (started, has_started) = mpsc::channel();
         let (drain, asked) = oneshot::channel();
         let serve = async move || {

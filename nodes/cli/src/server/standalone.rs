@@ -8,11 +8,11 @@ use crate::other_servers;
 use crate::output::{OutputFormat, note};
 use tidegate_client::Context;
 use tidegate_scheduler::Core;
-use tidegate_server::{RunningServer, ServerOptions, token};
+use tidegate_server::{RunningServer, StandaloneOptions, token};
 
 /// Starts a server and returns when it has stopped.
 pub(crate) async fn run_standalone(
-    options: ServerOptions,
+    options: StandaloneOptions,
     format: OutputFormat,
     stop: StopOptions,
 ) -> Result<(), CliError> {

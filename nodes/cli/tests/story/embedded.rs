@@ -2,14 +2,15 @@
 
 use crate::harness::{BINARY, StoryHome};
 use tidegate_client::api::{RunState, SubmitRequest};
-use tidegate_client::{Client, ClientError, LogAttempts, LogReader, RunOutputStream, Servers};
-use tidegate_server::{Server, ServerError, ServerOptions};
+use tidegate_client::{Client, ClientError, LogAttempts, RunLogReader, RunOutputStream, Servers};
+use tidegate_server::{Server, ServerError, StandaloneOptions};
 
 #[test]
 fn a_program_starts_a_server_and_runs_a_job() {
     let home = StoryHome::new();
-    let options = ServerOptions { program: BINARY.into(), ..ServerOptions::new(home.path().join("data")) };
-    let missing = Server::start(ServerOptions { program: home.path().join("none"), ..options.clone() });
+    let options =
+        StandaloneOptions { program: BINARY.into(), ..StandaloneOptions::new(home.path().join("data")) };
+    let missing = Server::start(StandaloneOptions { program: home.path().join("none"), ..options.clone() });
     assert!(matches!(missing, Err(ServerError::NoProgram(_))) && !options.data.exists());
 
     let connect =
@@ -20,12 +21,11 @@ fn a_program_starts_a_server_and_runs_a_job() {
     let request = SubmitRequest { name: None, job, count: None, experiment: None, workspace: None };
     let run = client.submit(&request).unwrap().name;
     let mut log = Vec::new();
-    let followed = LogReader::new(&client, (&run, None), LogAttempts::All, RunOutputStream::Stdout).follow(
-        |_, piece| {
+    let followed = RunLogReader::new(&client, (&run, None), LogAttempts::All, RunOutputStream::Stdout)
+        .follow(|_, piece| {
             log.extend(piece);
             Ok::<_, ClientError>(())
-        },
-    );
+        });
     followed.unwrap();
     assert_eq!((client.wait(&run, drop).unwrap().state, &log[..]), (RunState::Completed, &b"hello\n"[..]));
     server.stop().unwrap();

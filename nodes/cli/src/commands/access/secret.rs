@@ -4,6 +4,7 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::prompt;
 use crate::table::table;
+use anyhow::Context;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use tidegate_api::{SecretPut, SecretView};

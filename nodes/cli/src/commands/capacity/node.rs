@@ -4,7 +4,6 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{labels, mib, pairs, span, table};
 use clap::{Args, Subcommand};
-use serde_json::json;
 use tidegate_api::{DrainReason, NodeState, NodeView};
 use tidegate_client::{Client, NodeSelection};
 
@@ -186,6 +185,7 @@ fn row(node: &NodeView) -> [String; 7] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn node_details() {

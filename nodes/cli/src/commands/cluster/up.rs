@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tidegate_client::user_folder;
 use tidegate_os::{env_vars, program};
-use tidegate_server::{DEFAULT_HTTP, ServerConfig, ServerOptions};
+use tidegate_server::{DEFAULT_HTTP, ServerConfig, StandaloneOptions};
 use tidegate_worker::Machine;
 
 const EXAMPLES: &str = "\
@@ -101,7 +101,7 @@ impl UpArgs {
                 let http = http.unwrap_or(DEFAULT_HTTP);
                 let program =
                     program::program().context("cannot find the `tidegate` program to start agents")?;
-                let options = ServerOptions { data, http, program, config };
+                let options = StandaloneOptions { data, http, program, config };
                 actix_rt::System::new().block_on(server::run_standalone(options, format, stop))
             }
             count => {

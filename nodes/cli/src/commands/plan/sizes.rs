@@ -1,9 +1,9 @@
 //! VM sizes with their prices: those of the catalogue, unless a file says otherwise.
 
-use crate::error::{CliError};
-use std::path::{Path};
-use tidegate_planner::scenario::{PricedSize};
-use tidegate_planner::workload::{WorkloadJob};
+use crate::error::CliError;
+use std::path::Path;
+use tidegate_planner::scenario::PricedSize;
+use tidegate_planner::workload::WorkloadJob;
 use tidegate_provider::{Catalogue, UnknownVmSize};
 use tidegate_scheduler::resources::{Resources, VmSize};
 use tidegate_spec::{PlanPrice, PlanSpec, SpecError, read_prices};

@@ -210,7 +210,7 @@ mod tests {
             assert!(parsed(&[wrong]).is_err(), "{wrong}");
         }
         let no_time = parsed(&["expected_time=soon"]).unwrap_err().to_string();
-        assert_eq!(no_time, "expected_time=soon: give a duration such as 90s, 45m, 1h30m or 2d");
+        assert_eq!(no_time, "error: expected_time=soon: give a duration such as 90s, 45m, 1h30m or 2d");
         let refused = parsed(&["compute=big"]).unwrap_err().to_string();
         assert!(
             refused.contains("`compute` cannot change") && refused.contains("submit it again"),

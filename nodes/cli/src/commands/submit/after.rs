@@ -38,7 +38,7 @@ mod tests {
         assert_eq!(parsed("a"), Ok(("a".to_owned(), DependsOn::Completed)));
         assert_eq!(parsed("a:failed"), Ok(("a".to_owned(), DependsOn::Failed)));
         assert_eq!(parsed("a:ended"), Ok(("a".to_owned(), DependsOn::Ended)));
-        assert!(parsed("a:done").unwrap_err().contains("`failed`"));
+        assert!(parsed("a:done").unwrap_err().to_string().contains("`failed`"));
         assert!(parsed(":ended").is_err());
     }
 }

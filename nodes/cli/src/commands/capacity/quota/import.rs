@@ -3,7 +3,7 @@
 use super::quota_table::quota_table;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
-use anyhow::anyhow;
+use anyhow::{Context, anyhow};
 use clap::Args;
 use serde::Deserialize;
 use std::collections::BTreeSet;
