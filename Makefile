@@ -2,8 +2,8 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help demo test test-build test-doc test-run test-seeds bench soak mutants upgrade-test fmt lint build portable \
-	install uninstall deb deny fuzz needs
+.PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench soak mutants upgrade-test fmt lint build portable \
+	install uninstall deb deny fuzz
 
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 # Tools that cargo installs go into the build folder, so the user's own installation stays unchanged.
@@ -25,7 +25,7 @@ PROGRAM ?= $(TARGET)/release/tidegate
 NEXTEST := 0.9.143
 DENY := 0.20.2
 FUZZ_SECONDS ?= 60
-# The seeds that `make test` plays in the simulator: how many, and the first one. 250 take a few minutes.
+# The seeds that `make test` simulates: how many, and the first one. 250 take a few minutes.
 SEEDS ?= 250
 FIRST_SEED ?= 1
 # How many minutes `make soak` searches, and its first seed.
@@ -35,18 +35,23 @@ SOAK_SEED ?= $(shell date +%s)
 RAY := 2.61.0
 
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # A debug build: compiles in half the time of a release build and is fast enough for the demo.
 demo: ## Show the main features with real runs on a local cluster (two minutes after the build)
-	.ci/needs demo
+	.ci/needs
 	cargo build --locked -p tidegate
 	demo/run.sh $(TARGET)/debug/tidegate
 
 # The quickest checks come first. All steps use one build profile, so code is compiled once to check it and once to run
 # it.
-test: needs $(TOOLS)/nextest $(PYTHON_TOOLS) $(REGISTRY) ## Run all checks: format, lints, docs and tests; prints how long each took
-	.ci/phases lint test-build test-doc test-run test-seeds
+test: $(TOOLS)/nextest ## Run all checks: format, lints, docs and tests; prints how long each took, and what was skipped
+	.ci/needs test
+	.ci/phases lint test-build test-doc test-run
+
+test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(REGISTRY) ## Run the tests with large outside programs: podman, Open MPI, uv, generated clients
+	.ci/needs test clients
+	.ci/phases test-build test-clients-run
 
 test-build:
 	cargo build --locked --workspace --bins --tests
@@ -54,12 +59,18 @@ test-build:
 test-doc:
 	cargo test --locked --workspace --doc --quiet
 
-# Most tests spend their time waiting for processes, so run two per processor.
+# Most tests spend their time waiting for processes, so run two per processor. The seeds get the time that is left.
+NEXTEST_RUN := cargo nextest run --locked --workspace --tests --test-threads $$((2 * $$(nproc)))
 test-run:
-	cargo nextest run --locked --workspace --tests --test-threads $$((2 * $$(nproc)))
+	nice -n 19 $(SIMULATE) >$(TARGET)/seeds.log 2>&1 & trap 'kill $$! 2>/dev/null || true' EXIT; \
+	$(NEXTEST_RUN); status=0; wait $$! || status=$$?; cat $(TARGET)/seeds.log; exit $$status
 
+test-clients-run:
+	$(NEXTEST_RUN) --profile clients
+
+SIMULATE = $(TARGET)/debug/tidegate sim fuzz --seeds $(SEEDS) --first $(FIRST_SEED)
 test-seeds:
-	$(TARGET)/debug/tidegate sim fuzz --seeds $(SEEDS) --first $(FIRST_SEED)
+	$(SIMULATE)
 
 lint: ## Check format, lints and documentation; a warning is an error
 	cargo fmt --all --check
@@ -71,7 +82,8 @@ fmt: ## Format all sources
 	cargo fmt --all
 	rustfmt --edition 2024 fuzz/fuzz_targets/*.rs
 
-build: needs ## Build the optimised program: target/release/tidegate
+build: ## Build the optimised program: target/release/tidegate
+	.ci/needs
 	cargo build --release --locked -p tidegate
 	touch $(TARGET)/release/tidegate
 
@@ -80,7 +92,8 @@ GLIBC := 2.28
 ZIG := $(TOOLS)/zig
 PORTABLE := $(shell uname -m)-unknown-linux-gnu
 
-portable: needs $(ZIG)/installed ## Build the program for Linux with glibc 2.28 or later; `make install PROGRAM=...` installs it
+portable: $(ZIG)/installed ## Build the program for Linux with glibc 2.28 or later; `make install PROGRAM=...` installs it
+	.ci/needs
 	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --release --locked -p tidegate --target $(PORTABLE).$(GLIBC)
 	@echo $(TARGET)/$(PORTABLE)/release/tidegate
 
@@ -107,7 +120,7 @@ deb: $(PROGRAM) ## Make a Debian package, in target/
 	packaging/deb.sh '$(PROGRAM)' '$(TARGET)'
 
 bench: $(REGISTRY) ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
-	.ci/needs venv
+	.ci/needs test clients venv
 	cargo build --release --locked -p tidegate -p tidegate-bench
 	$(TARGET)/release/tidegate-bench $(ONLY)
 
@@ -115,7 +128,7 @@ mutants: ## Switch on known bugs one by one; the simulator must find each; print
 	cargo run --release --locked -p tidegate-sim --features mutants --example mutants
 
 soak: build $(TOOLS)/nextest $(PYTHON_TOOLS) ## Search for bugs for an hour (SOAK_MINUTES): in the simulator, by crashing real processes, by random requests
-	.ci/needs soak
+	.ci/needs test clients soak
 	$(TOOLS)/python/bin/pip install --quiet --disable-pip-version-check ray==$(RAY)
 	$(TARGET)/release/tidegate sim fuzz --minutes $(SOAK_MINUTES) --first $(SOAK_SEED)
 	TIDEGATE_BIN=$(TARGET)/release/tidegate cargo nextest run --locked --cargo-profile release --profile soak -p tidegate-tests -p tidegate-planner \
@@ -125,7 +138,8 @@ RELEASED = $(shell grep -v '^\#' RELEASES | tail -n 1)
 RELEASED_SOURCE := $(TARGET)/released/source
 RELEASED_PROGRAM = $(TARGET)/released/tidegate-$(RELEASED)
 
-upgrade-test: needs $(TOOLS)/nextest ## Upgrade three controllers from the last release to this build, one by one, under load
+upgrade-test: $(TOOLS)/nextest ## Upgrade three controllers from the last release to this build, one by one, under load
+	.ci/needs
 	if [ ! -x $(RELEASED_PROGRAM) ]; then \
 		rm -rf $(RELEASED_SOURCE); \
 		git clone --quiet . $(RELEASED_SOURCE); \
@@ -146,10 +160,8 @@ fuzz: ## Fuzz the code that reads untrusted input; needs nightly Rust and cargo-
 		cargo +nightly fuzz run $$target fuzz/corpus/$$target fuzz/seeds/$$target -- -max_total_time=$(FUZZ_SECONDS); \
 	done
 
-needs:
-	@.ci/needs
-
 $(TOOLS)/nextest:
+	.ci/needs
 	mkdir -p $(TOOLS)
 	cargo nextest --version 2>/dev/null || \
 		cargo install --locked --root $(TOOLS) --no-default-features --features default-no-update \

@@ -7,6 +7,7 @@
 mod azure_jobs;
 mod fault;
 mod language_model;
+mod large_data;
 mod large_requests;
 mod mpi;
 mod ray;

@@ -16,6 +16,6 @@ pub fn python_tool(test: &str, program: &str) -> Result<Option<PathBuf>> {
     if environment.join("installed").is_file() && path.is_file() {
         return Ok(Some(path));
     }
-    tidegate_skip::skipped(test, &format!("{} is missing; `make test` installs it", path.display()));
+    tidegate_skip::skipped(test, &format!("{} is missing; `make test-clients` installs it", path.display()));
     Ok(None)
 }

@@ -1,9 +1,9 @@
 //! Skips tests that this machine cannot run, unless that is forbidden. It has no dependencies, so the tests of every crate can
 //! use it.
 
-use std::{env, path::PathBuf};
+use std::{env, fs::File, io::Write, path::PathBuf};
 
-/// Reports a test as skipped; the test must then return.
+/// Reports a test as skipped; the test must then return. `make test` ends with the list of them.
 ///
 /// # Panics
 ///
@@ -13,6 +13,11 @@ pub fn skipped(test: &str, why: &str) {
     let is_required = env::var_os("TIDEGATE_FAULTS").is_some_and(|faults| faults == "required");
     assert!(!is_required, "{test}: {why}; it must not be skipped, because TIDEGATE_FAULTS is `required`");
     eprintln!("skipped: {test}: {why}");
+    if let Some(list) = env::var_os("TIDEGATE_SKIPPED") {
+        // One write, since tests run side by side.
+        let noted = File::options().append(true).open(list).and_then(|mut list| list.write_all(format!("{test}: {why}\n").as_bytes()));
+        noted.expect("the list of skipped tests can be written");
+    }
 }
 
 /// Whether this process is root. If not, reports `test` as skipped.

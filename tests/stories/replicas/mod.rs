@@ -2,7 +2,6 @@
 
 mod failover;
 mod kept;
-mod large_data;
 mod lost_data;
 mod lost_log;
 mod members;
