@@ -53,6 +53,27 @@ fn links_in_documents_point_to_existing_files() {
     );
 }
 
+#[test]
+fn source_files_that_documents_name_exist() {
+    let sources = tree::files(".rs");
+    let mut offenders = Vec::new();
+    for file in tree::files(".md") {
+        let quoted = prose(&file).into_iter().flat_map(|line| line.split('`').skip(1).step_by(2));
+        for path in quoted.filter(|text| text.ends_with(".rs") && text.contains('/') && !text.contains(' ')) {
+            if !sources.iter().any(|source| source.path.ends_with(path)) {
+                offenders.push(format!("{}: {path}", file.path));
+            }
+        }
+    }
+    refuse("a source file that a document names exists", "Correct the path.", &offenders);
+}
+
+#[test]
+fn the_architecture_is_a_map() {
+    let bytes = tree::files("ARCHITECTURE.md")[0].text.len();
+    assert!(bytes <= 12_000, "ARCHITECTURE.md has {bytes} bytes; move details to a page of docs/design/");
+}
+
 /// The targets of the Markdown links in a line.
 fn targets(line: &str) -> Vec<&str> {
     let parts = line.split("](").skip(1);

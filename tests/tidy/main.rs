@@ -7,6 +7,7 @@ mod drivers;
 mod file_lengths;
 mod functions;
 mod os;
+mod habits;
 mod packages;
 mod promised_words;
 mod purity;

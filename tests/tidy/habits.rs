@@ -1,0 +1,46 @@
+//! Habits that clippy cannot check: typed errors, and folders that can be taken in at a glance.
+
+use std::collections::BTreeMap;
+
+use crate::{refuse, tree};
+
+/// Whether a line names a `Result` whose error is a `String`.
+fn has_text_as_error(line: &str) -> bool {
+    line.match_indices("Result<").any(|(at, found)| {
+        let (rest, mut depth) = (&line[at + found.len()..], 0);
+        for (at, letter) in rest.char_indices() {
+            match letter {
+                '<' | '(' => depth += 1,
+                '>' | ')' if depth == 0 => break,
+                '>' | ')' => depth -= 1,
+                ',' if depth == 0 => return rest[at..].starts_with(", String>"),
+                _ => {}
+            }
+        }
+        false
+    })
+}
+
+#[test]
+fn errors_have_types() {
+    assert!(has_text_as_error("fn f() -> Option<Result<(u8, u8), String>> {"));
+    assert!(!has_text_as_error("fn f() -> Result<BTreeMap<u8, String>, Fault> {"));
+    let mut offenders = Vec::new();
+    for file in tree::files(".rs").iter().filter(|file| file.is_production() && !file.path.ends_with("tests.rs")) {
+        let product = file.code().take_while(|(_, line)| *line != "mod tests {");
+        let found = product.filter(|(_, line)| has_text_as_error(line));
+        offenders.extend(found.map(|(line, text)| format!("{}:{line}: {}", file.path, text.trim())));
+    }
+    refuse("an error has a type", "Declare an enum with `thiserror`, so that callers match variants.", &offenders);
+}
+
+#[test]
+fn no_folder_has_35_modules_side_by_side() {
+    let mut counts = BTreeMap::<String, usize>::new();
+    for file in tree::files(".rs") {
+        *counts.entry(file.path.rsplit_once('/').unwrap_or_default().0.to_owned()).or_default() += 1;
+    }
+    let crowded = counts.iter().filter(|(_, count)| **count >= 35);
+    let offenders: Vec<String> = crowded.map(|(folder, count)| format!("{folder}: {count}")).collect();
+    refuse("a folder has fewer than 35 modules", "Sort them into folders by subject.", &offenders);
+}
