@@ -26,12 +26,18 @@ fn errors_have_types() {
     assert!(has_text_as_error("fn f() -> Option<Result<(u8, u8), String>> {"));
     assert!(!has_text_as_error("fn f() -> Result<BTreeMap<u8, String>, Fault> {"));
     let mut offenders = Vec::new();
-    for file in tree::files(".rs").iter().filter(|file| file.is_production() && !file.path.ends_with("tests.rs")) {
+    for file in
+        tree::files(".rs").iter().filter(|file| file.is_production() && !file.path.ends_with("tests.rs"))
+    {
         let product = file.code().take_while(|(_, line)| *line != "mod tests {");
         let found = product.filter(|(_, line)| has_text_as_error(line));
         offenders.extend(found.map(|(line, text)| format!("{}:{line}: {}", file.path, text.trim())));
     }
-    refuse("an error has a type", "Declare an enum with `thiserror`, so that callers match variants.", &offenders);
+    refuse(
+        "an error has a type",
+        "Declare an enum with `thiserror`, so that callers match variants.",
+        &offenders,
+    );
 }
 
 #[test]

@@ -19,7 +19,7 @@ struct KnownEnvironment {
     defined: Option<Result<Value, Refusal>>,
     /// The run that has the job's name already.
     submitted: Option<RunId>,
-    pool: PoolPreparation,
+    pool: Result<PoolPreparation, tidegate_provider::InvalidSettings>,
 }
 
 /// Replaces the reference of a job by its definition. If nodes will make the environment, checks that they can, and adds the digest
@@ -79,7 +79,11 @@ pub(crate) async fn complete_environment(
     // An invalid job is refused later.
     let Ok(job) = CommandJob::from_json(&request.job) else { return Ok(None) };
     // The pools that are made for such runs have no settings of their own.
-    let pool = if job.serverless().is_some() { PoolPreparation::default() } else { pool };
+    let pool = if job.serverless().is_some() {
+        PoolPreparation::default()
+    } else {
+        pool.map_err(AdmissionError::internal)?
+    };
     let containers = pool.containers.unwrap_or(admission.config.containers);
     if is_in_table(&job.environment) || !(containers || pool.conda.unwrap_or(admission.config.conda)) {
         return Ok(None);

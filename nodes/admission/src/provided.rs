@@ -1,12 +1,12 @@
 //! Refuses environments that the nodes of a run would have to make, and cannot.
 
 use crate::error::{AdmissionError, UnusableEnvironment};
-use serde::Deserialize;
+use tidegate_provider::{InvalidSettings, ProviderSettings};
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{CondaFile, DataPath, EnvironmentRef, ImageName, azure_environment, nearest};
 
-/// What a pool's file says about making environments. All providers store it under the same keys.
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
+/// What a pool's file says about making environments.
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PoolPreparation {
     pub(crate) conda: Option<bool>,
     pub(crate) containers: Option<bool>,
@@ -14,12 +14,18 @@ pub(crate) struct PoolPreparation {
 
 impl PoolPreparation {
     /// That of the named pool, or of the workspace's default pool.
-    pub(crate) fn of(state: &State, workspace: &str, pool: Option<&str>) -> PoolPreparation {
+    pub(crate) fn of(
+        state: &State,
+        workspace: &str,
+        pool: Option<&str>,
+    ) -> Result<PoolPreparation, InvalidSettings> {
         let found = state.workspace(workspace).and_then(|workspace| match pool {
             Some(pool) => state.find_pool(workspace, pool),
             None => state.default_pool(workspace),
         });
-        found.and_then(|(_, pool)| serde_json::from_slice(&pool.settings.provider).ok()).unwrap_or_default()
+        let Some((pool, _)) = found else { return Ok(PoolPreparation::default()) };
+        let (conda, containers) = ProviderSettings::of(state, pool)?.preparation();
+        Ok(PoolPreparation { conda, containers })
     }
 }
 

@@ -18,7 +18,7 @@ pub struct NodeSetup<'a> {
     pub folder: &'a Path,
     /// The node's certificate and key.
     pub identity: Identity,
-    /// The certificate of the cluster's authority.
+    /// The certificate of the cluster's CA.
     pub ca: &'a CaCert,
     /// A file with the `ip:port` of each controller. It can change while the node runs.
     pub controllers: &'a Path,

@@ -109,12 +109,12 @@ impl Controller {
         self.0.outputs_retention
     }
 
-    /// The cluster's authority, which issues all certificates.
+    /// The cluster's CA, which issues all certificates.
     pub fn authority(&self) -> Arc<ClusterCa> {
         self.0.handles.authority.now()
     }
 
-    /// The cluster's authority, and each one that replaces it.
+    /// The cluster's CA, and each one that replaces it.
     pub fn watch_authority(&self) -> watch::Receiver<Arc<ClusterCa>> {
         self.0.handles.authority.watch()
     }

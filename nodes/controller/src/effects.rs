@@ -98,7 +98,7 @@ impl Effects {
         }
     }
 
-    /// Passes on what the controllers have agreed on about their authority. The leader also gives new certificates to nodes.
+    /// Passes on what the controllers have agreed on about their CA. The leader also gives new certificates to nodes.
     fn follow_authority(&mut self, state: &State) {
         let (handles, agreed) = (&self.handles, state.authority());
         let step =

@@ -32,7 +32,7 @@ const TRANSFER: Duration = Duration::from_secs(2);
 /// All handles that more than one part of the controller uses. There is one value for each controller, behind an `Arc`.
 pub(crate) struct Handles {
     pub(crate) authority: HeldAuthority,
-    /// What the controllers have agreed on about their authority.
+    /// What the controllers have agreed on about their CA.
     pub(crate) agreed_authority: watch::Sender<Authority>,
     pub(crate) core: CoreHandle,
     pub(crate) history_writer: Addr<HistoryActor>,

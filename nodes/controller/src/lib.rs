@@ -56,7 +56,7 @@ pub use replicate::leader_view::NotCaughtUp;
 pub use start::error::StartError;
 pub use start::{RunningController, start};
 pub use stop_signals::{FatalSignal, RemovalSignal};
-pub use tidegate_provider::{InvalidSettings, MachineSettings, ProviderSettings};
+pub use tidegate_provider::{InvalidSettings, LocalSettings, MachineSettings, ProviderSettings};
 pub use transfer_error::{BlobError, TransferError};
 pub use trust::bundle::{BundleError, JoinBundle, found};
 pub use trust::bundle_file::BundleFile;

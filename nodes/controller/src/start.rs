@@ -160,7 +160,7 @@ fn start_core(
 }
 
 /// What this controller tells the others about itself.
-fn card(address: String, config: &ControllerConfig, authority: &ClusterCa) -> ControllerCard {
+fn member_info(address: String, config: &ControllerConfig, authority: &ClusterCa) -> ControllerCard {
     let authority = authority.former().is_some().then(|| id_of(authority));
     ControllerCard { address, http: config.http.clone(), supports: version::NEWEST, authority }
 }
@@ -182,9 +182,9 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
 
     let (clock, fatal, behind) = (Clock::start(), FatalSignal::default(), restored.point.index);
     let core = make_core(&config, &member, state, restored, &clock, &fatal)?;
-    let card = card(address.clone(), &config, &authority);
+    let info = member_info(address.clone(), &config, &authority);
     let authority = HeldAuthority::new(authority);
-    let peers = Peers::new(member.id, card, endpoint.clone(), threads.net.handle());
+    let peers = Peers::new(member.id, info, endpoint.clone(), threads.net.handle());
     let roster = watch::Sender::new(core.0.roster());
     let blobs = ReplicatedBlobs::new(blobs, member.id, peers.clone(), roster.subscribe());
     let (sender, mailbox) = channel(MAILBOX);

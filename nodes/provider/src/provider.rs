@@ -50,7 +50,7 @@ pub trait Provider: Send {
         now: Instant,
     ) -> Vec<(NodeId, ProviderEvent)>;
 
-    /// Gives new certificates to these nodes, which exist: the cluster's authority was renewed. A provider whose nodes ask the
+    /// Gives new certificates to these nodes, which exist: the cluster's CA was renewed. A provider whose nodes ask the
     /// controllers for them has nothing to do.
     fn renew(&mut self, _nodes: &[NodeOrder]) {}
 

@@ -15,7 +15,10 @@ pub fn skipped(test: &str, why: &str) {
     eprintln!("skipped: {test}: {why}");
     if let Some(list) = env::var_os("TIDEGATE_SKIPPED") {
         // One write, since tests run side by side.
-        let noted = File::options().append(true).open(list).and_then(|mut list| list.write_all(format!("{test}: {why}\n").as_bytes()));
+        let noted = File::options()
+            .append(true)
+            .open(list)
+            .and_then(|mut list| list.write_all(format!("{test}: {why}\n").as_bytes()));
         noted.expect("the list of skipped tests can be written");
     }
 }

@@ -177,7 +177,7 @@ impl Actor for CoreActor {
 
     fn started(&mut self, ctx: &mut Context<CoreActor>) {
         // The first step tells the core this controller's address, and carries out the effects of the core's creation.
-        let (peer, card) = (self.core.id(), self.effects.handles().peers.card());
+        let (peer, card) = (self.core.id(), self.effects.handles().peers.member_info());
         self.step(Input::PeerSaid { peer, card }, ctx);
     }
 }

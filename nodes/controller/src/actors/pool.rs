@@ -52,7 +52,7 @@ impl Actor for PoolActor {
 struct DesiredNodes {
     wanted: Vec<NodeOrder>,
     released: Vec<NodeId>,
-    /// The wanted nodes whose certificates are from the cluster's former authority.
+    /// The wanted nodes whose certificates are from the cluster's former CA.
     outdated: Vec<NodeOrder>,
 }
 

@@ -73,7 +73,7 @@ fn accept_controller(link: Link, handles: &Arc<Handles>) {
     };
     // The core knows whether the controller was removed, and then closes the link.
     handles.core.send(CoreMessage::ControllerConnected { id, link: link.clone() });
-    if let Err(error) = link.try_send(MessageClass::Control, &handles.peers.card()) {
+    if let Err(error) = link.try_send(MessageClass::Control, &handles.peers.member_info()) {
         tracing::debug!(%error, "this controller's address and version were not sent");
     }
     handles.peers.adopt(id.0, link.clone());

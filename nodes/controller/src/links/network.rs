@@ -99,7 +99,7 @@ impl ControllersFile {
     }
 }
 
-/// The authority of the cluster to which the controller with this data folder belongs. `None` before its first start.
+/// The CA of the cluster to which the controller with this data folder belongs. `None` before its first start.
 pub fn stored_authority(data: &Path) -> Result<Option<ClusterCa>, TlsError> {
     load_authority(&data.join(TLS_FOLDER))
 }

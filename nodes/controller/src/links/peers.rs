@@ -39,7 +39,7 @@ pub(crate) struct Peers(Arc<PeerTable>);
 
 struct PeerTable {
     own: u64,
-    card: watch::Sender<ControllerCard>,
+    member_info: watch::Sender<ControllerCard>,
     endpoint: Endpoint,
     arbiter: ArbiterHandle,
     peers: DashMap<u64, Peer>,
@@ -63,10 +63,15 @@ impl Drop for Peer {
 }
 
 impl Peers {
-    pub(crate) fn new(own: u64, card: ControllerCard, endpoint: Endpoint, arbiter: ArbiterHandle) -> Peers {
+    pub(crate) fn new(
+        own: u64,
+        member_info: ControllerCard,
+        endpoint: Endpoint,
+        arbiter: ArbiterHandle,
+    ) -> Peers {
         let (peers, incoming, refusals) = (DashMap::new(), DashMap::new(), RefusalLog::default());
-        let (card, events) = (watch::Sender::new(card), Mutex::new(None));
-        Peers(Arc::new(PeerTable { own, card, endpoint, arbiter, peers, incoming, refusals, events }))
+        let (member_info, events) = (watch::Sender::new(member_info), Mutex::new(None));
+        Peers(Arc::new(PeerTable { own, member_info, endpoint, arbiter, peers, incoming, refusals, events }))
     }
 
     /// Sets the receiver of events. Must be called before [`Peers::set`], which dials.
@@ -92,21 +97,21 @@ impl Peers {
     }
 
     /// What this controller tells the others about itself.
-    pub(crate) fn card(&self) -> ControllerCard {
-        self.0.card.borrow().clone()
+    pub(crate) fn member_info(&self) -> ControllerCard {
+        self.0.member_info.borrow().clone()
     }
 
-    /// Tells all others that this controller has stored a renewed authority. Returns its new card.
+    /// Tells all others that this controller has stored a renewed CA. Returns the updated member info.
     pub(crate) fn set_authority(&self, authority: ContentId) -> ControllerCard {
-        self.0.card.send_modify(|card| card.authority = Some(authority));
-        let card = self.card();
+        self.0.member_info.send_modify(|member_info| member_info.authority = Some(authority));
+        let member_info = self.member_info();
         for link in self.ids().into_iter().filter_map(|id| self.link(id)) {
-            // A controller that misses this gets the card with the next connection.
-            if let Err(error) = link.try_send(MessageClass::Control, &card) {
+            // A controller that misses this gets the member info with the next connection.
+            if let Err(error) = link.try_send(MessageClass::Control, &member_info) {
                 tracing::debug!(%error, "this controller's new authority was not reported");
             }
         }
-        card
+        member_info
     }
 
     /// Sets the addresses of all controllers. New controllers are dialled, and links to removed ones are closed. The link
@@ -147,8 +152,8 @@ impl Peers {
         let link = watch::Sender::new(None);
         let events = self.0.events.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let Some(events) = events else { return };
-        let (card, refusals) = (self.0.card.subscribe(), self.0.refusals.clone());
-        let dialer = PeerDialer { id, card, link: link.clone(), refusals, events };
+        let (member_info, refusals) = (self.0.member_info.subscribe(), self.0.refusals.clone());
+        let dialer = PeerDialer { id, member_info, link: link.clone(), refusals, events };
         let endpoint = self.0.endpoint.clone();
         let (dialing, abort) = abortable(dialer.run(endpoint, addresses, self.0.own));
         self.0.arbiter.spawn(async move {
@@ -194,7 +199,7 @@ impl Peers {
 /// Dials one controller whenever the link to it is down.
 struct PeerDialer {
     id: u64,
-    card: watch::Receiver<ControllerCard>,
+    member_info: watch::Receiver<ControllerCard>,
     link: watch::Sender<Option<Link>>,
     refusals: RefusalLog,
     events: Arc<dyn PeerEvents>,
@@ -217,8 +222,8 @@ impl PeerDialer {
                 continue;
             }
             tracing::info!(controller = %link.peer(), "connected");
-            let card = self.card.borrow().clone();
-            if let Err(error) = link.try_send(MessageClass::Control, &card) {
+            let member_info = self.member_info.borrow().clone();
+            if let Err(error) = link.try_send(MessageClass::Control, &member_info) {
                 tracing::debug!(%error, "this controller's address and version were not sent");
             }
             self.events.connected(ControllerId(self.id), &link);

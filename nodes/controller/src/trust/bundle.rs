@@ -1,5 +1,5 @@
 //! Join bundles. A bundle holds what a controller needs to join a cluster: its number, its certificate, the key of the
-//! cluster's authority, and the addresses of the other controllers. It is installed into an empty data folder.
+//! cluster's CA, and the addresses of the other controllers. It is installed into an empty data folder.
 
 use crate::membership::{self, Membership, MembershipError};
 use crate::trust::certificate_names::controller_name;
@@ -51,9 +51,9 @@ pub struct JoinBundle {
     pub founders: Vec<u64>,
     /// The number and `ip:port` of each controller.
     pub peers: Vec<(u64, String)>,
-    /// The authority's certificate in PEM. While it is renewed, the proof and the former one follow.
+    /// The CA's certificate in PEM. While it is renewed, the proof and the former one follow.
     pub ca: String,
-    /// The authority's key, in PEM.
+    /// The CA's key, in PEM.
     pub ca_key: String,
     /// The controller's certificate and key, in PEM.
     pub identity: String,

@@ -1,11 +1,11 @@
-//! The cluster's authority with its key, as this controller has it now.
+//! The cluster's CA with its key, as this controller has it now.
 
 use std::sync::Arc;
 use tidegate_scheduler::ids::ContentId;
 use tidegate_transport::tls::ClusterCa;
 use tokio::sync::watch;
 
-/// The authority, which can be replaced while the controller runs. Clones share it.
+/// The CA, which can be replaced while the controller runs. Clones share it.
 #[derive(Clone)]
 pub(crate) struct HeldAuthority(Arc<watch::Sender<Arc<ClusterCa>>>);
 
@@ -18,7 +18,7 @@ impl HeldAuthority {
         self.0.borrow().clone()
     }
 
-    /// The authority, and each one that replaces it.
+    /// The CA, and each one that replaces it.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<ClusterCa>> {
         self.0.subscribe()
     }
@@ -28,7 +28,7 @@ impl HeldAuthority {
     }
 }
 
-/// The name of an authority in the state.
+/// The name of a CA in the state.
 pub(crate) fn id_of(authority: &ClusterCa) -> ContentId {
     ContentId(authority.fingerprint().0)
 }

@@ -1,6 +1,6 @@
-//! Follows the renewal of the cluster's authority that the controllers have agreed on, and begins one.
+//! Follows the renewal of the cluster's CA that the controllers have agreed on, and begins one.
 //!
-//! Each controller reads the new authority with the key of the former one, stores it, and uses it from then on. Then it tells
+//! Each controller reads the new CA with the key of the former one, stores it, and uses it from then on. Then it tells
 //! the others. The leader gives new certificates to the nodes that still have old ones.
 
 use crate::controller::Controller;
@@ -30,7 +30,7 @@ use tokio::time::timeout;
 /// time, and no node can join with an expired certificate.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
-/// Why the renewal of the authority has not begun.
+/// Why the renewal of the CA has not begun.
 #[derive(Debug, Error)]
 pub enum RenewalError {
     #[error(transparent)]
@@ -44,7 +44,7 @@ pub enum RenewalError {
 }
 
 impl Controller {
-    /// Begins to replace the authority's key, unless that is in progress.
+    /// Begins to replace the CA's key, unless that is in progress.
     pub async fn renew_authority(&self, requester: Option<Requester>) -> Result<(), RenewalError> {
         let present = self.authority();
         let found = self.read(|core| {
@@ -70,7 +70,7 @@ impl Controller {
             secrets_key,
             new_secrets_key: new.wrap_key(&key)?,
         };
-        // Without the client's idempotency key, since each call makes another authority. The state takes only one.
+        // Without the client's idempotency key, since each call makes another CA. The state takes only one.
         let renew = ClientCommand::RenewAuthority(Box::new(new)).requested_by(requester);
         match self.ask_leader(None, renew).await {
             Ok(_) | Err(Refusal::AuthorityRenewing) => Ok(()),
@@ -78,7 +78,7 @@ impl Controller {
         }
     }
 
-    /// Ends the renewal in progress, if there is one: the former authority is not trusted any more.
+    /// Ends the renewal in progress, if there is one: the former CA is not trusted any more.
     pub async fn end_renewal(&self, requester: Option<Requester>) -> Result<(), RenewalError> {
         let renewal = self.read(|core| core.state().authority().renewal().map(|renewal| renewal.new.id));
         if let Some(id) = renewal.await? {
@@ -89,9 +89,9 @@ impl Controller {
     }
 }
 
-/// Keeps the controller's own certificate valid, and its authority the one that the controllers have agreed on.
+/// Keeps the controller's own certificate valid, and its CA the one that the controllers have agreed on.
 pub(crate) struct CertificateKeeper {
-    /// The folder with the authority.
+    /// The folder with the CA.
     pub(crate) folder: PathBuf,
     pub(crate) certificate: Certificate,
     pub(crate) endpoint: Endpoint,
@@ -141,7 +141,7 @@ impl CertificateKeeper {
     }
 }
 
-/// The authority that a controller must use in place of the one that it has; `None` if that is the right one.
+/// The CA that a controller must use in place of the one that it has; `None` if that is the right one.
 fn next(agreed: &Authority, held: &ClusterCa) -> Result<Option<ClusterCa>, TlsError> {
     let id = id_of(held);
     match (agreed.renewal(), agreed.present()) {
@@ -153,7 +153,7 @@ fn next(agreed: &Authority, held: &ClusterCa) -> Result<Option<ClusterCa>, TlsEr
     }
 }
 
-/// The input that tells the core which authority has issued a node's certificate; `None` if no renewal is in progress. A machine
+/// The input that tells the core which CA has issued a node's certificate; `None` if no renewal is in progress. A machine
 /// with an old certificate is asked to get a new one.
 pub(crate) fn certified(node: NodeId, state: &State, handles: &Handles) -> Option<Input> {
     state.authority().renewal()?;
@@ -162,7 +162,7 @@ pub(crate) fn certified(node: NodeId, state: &State, handles: &Handles) -> Optio
     Some(Input::WorkerCertified { node, authority: tidegate_scheduler::ids::ContentId(authority.0) })
 }
 
-/// Asks the agents of those machines whose certificates are from the former authority to get new ones. Nodes on a controller's
+/// Asks the agents of those machines whose certificates are from the former CA to get new ones. Nodes on a controller's
 /// own machine get them as files.
 pub(crate) fn ask_to_renew(
     held: &HeldAuthority,
@@ -171,7 +171,7 @@ pub(crate) fn ask_to_renew(
     nodes: impl IntoIterator<Item = NodeId>,
 ) {
     let present = held.now().fingerprint();
-    // Until this controller has the new authority, it issues certificates of the former one.
+    // Until this controller has the new CA, it issues certificates of the former one.
     if state.authority().renewal().is_none_or(|renewal| renewal.new.id.0 != present.0) {
         return;
     }

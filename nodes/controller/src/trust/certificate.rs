@@ -25,7 +25,7 @@ impl Certificate {
         let path = folder.join("controller.pem");
         if path.exists() {
             let certificate = Certificate { identity: Identity::load(&path)?, path: path.clone(), id };
-            // A crash can have left one of the former authority.
+            // A crash can have left one of the former CA.
             let is_usable = certificate.identity.is_from(authority.cert());
             if is_usable && !certificate.is_due(SystemTime::now()) {
                 return Ok(certificate);
@@ -44,7 +44,7 @@ impl Certificate {
         is_due(self.identity.not_after(), now)
     }
 
-    /// Uses a new certificate of this authority from now on, and accepts those that the authority trusts.
+    /// Uses a new certificate of this CA from now on, and accepts those that the CA trusts.
     pub(crate) fn renew(&mut self, authority: &ClusterCa, endpoint: &Endpoint) -> Result<(), TlsError> {
         let identity = issue(authority, self.id)?;
         endpoint.set_authorities(&identity, &authority.trusted())?;
@@ -101,7 +101,7 @@ mod tests {
         expired_identity(&ca).save(&temp.path().join("controller.pem")).unwrap();
         let renewed = Certificate::open(temp.path(), &ca, 3).unwrap();
         assert!(renewed.identity().not_after() > SystemTime::now() + VALID / 2);
-        // The authority was renewed, and the certificate not yet.
+        // The CA was renewed, and the certificate not yet.
         let new = ca.successor().unwrap();
         assert!(Certificate::open(temp.path(), &new, 3).unwrap().identity().is_from(new.cert()));
     }

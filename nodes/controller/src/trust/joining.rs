@@ -52,7 +52,7 @@ pub enum MachineError {
 pub struct JoinedMachine {
     /// The name of the cluster.
     pub cluster: String,
-    /// The certificate of the cluster's authority, in PEM.
+    /// The certificate of the cluster's CA, in PEM.
     pub authority: String,
     pub workspace: String,
     pub pool: String,
@@ -75,7 +75,7 @@ pub fn machine_key(request: &str) -> Result<ContentId, MachineError> {
 }
 
 impl Controller {
-    /// SHA-256 of the certificate of the cluster's authority.
+    /// SHA-256 of the certificate of the cluster's CA.
     pub fn authority_fingerprint(&self) -> [u8; 32] {
         self.authority().fingerprint().0
     }

@@ -39,7 +39,7 @@ impl Controller {
         (workspace, name): (String, String),
         value: &str,
     ) -> Result<(), SecretError> {
-        // Read before the state, which then has the key for this authority.
+        // Read before the state, which then has the key for this CA.
         let ca = self.authority();
         let id = id_of(&ca);
         let stored = self.read(move |core| {
@@ -62,7 +62,7 @@ impl Controller {
 
     /// The value of a secret, for a request that the controller makes for a run of its workspace. `None` if there is no such secret.
     pub async fn secret(&self, workspace: &str, name: &str) -> Result<Option<SecretText>, SecretError> {
-        // Read before the state, which then has the key for this authority.
+        // Read before the state, which then has the key for this CA.
         let ca = self.authority();
         let (id, of, named) = (id_of(&ca), workspace.to_owned(), name.to_owned());
         let stored = self.read(move |core| {
@@ -90,7 +90,7 @@ pub(crate) async fn answer(
         return refused(format!("{} secrets in one request; at most {MAX_SECRETS} are allowed", names.len()));
     }
     let wanted = names.clone();
-    // Read before the state, which then has the key for this authority.
+    // Read before the state, which then has the key for this CA.
     let authority = handles.authority.now();
     let id = id_of(&authority);
     let found = handles.core.read(move |core| sealed(core, (node, fence), &wanted, id)).await;

@@ -1,4 +1,4 @@
-//! The renewal of the cluster's authority, when a controller is away.
+//! The renewal of the cluster's CA, when a controller is away.
 
 use crate::group::{free_addresses, install_and_start, start_controller, wait_for_leader};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use tidegate_transport::tls::Fingerprint;
 /// The time limit of each wait, far above the usual time.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
-/// Waits until a controller has this authority, with or without the former one.
+/// Waits until a controller has this CA, with or without the former one.
 async fn wait_for_authority(running: &RunningController, wanted: Fingerprint, is_renewing: bool) {
     let mut held = running.controller.watch_authority();
     let is_there = held.wait_for(|authority| {
@@ -42,7 +42,7 @@ fn a_controller_that_was_away_gets_the_new_authority() {
         let away = running.remove((at + 1) % 3);
         let id = away.controller.membership().id;
         let former = away.controller.authority().fingerprint();
-        // Its bundle has the former authority. It is used only later.
+        // Its bundle has the former CA. It is used only later.
         let leader = running[wait_for_leader(&running).await].controller.clone();
         let invited = leader.invite(None, None, false, None).await.unwrap();
         away.stop().await;

@@ -17,6 +17,7 @@ use actix_web::{HttpResponse, delete, get, post, put, web};
 use serde_json::{Map, Value, json};
 use sizes::catalogue_size;
 use tidegate_api::{DrainReason, Page, PoolDelete, PoolView, PutEffect, PutPreview, read_region};
+use tidegate_controller::{InvalidSettings, LocalSettings, ProviderSettings};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::state::pools::Pool;
@@ -249,21 +250,17 @@ fn as_it_was_made(state: &State, mut settings: PoolSettings) -> PoolSettings {
 
 /// Converts the provider's error about its part of a pool's settings. An unknown key may be a misspelt setting of
 /// the pool itself.
-fn settings_error(error: &str, keys: &[String]) -> ApiError {
-    let unknown = keys.iter().find(|key| error.contains(&format!("unknown field `{key}`")));
-    let (key_path, detail) = match unknown {
-        None => ("tidegate".to_owned(), error.to_owned()),
+fn settings_error(error: &InvalidSettings, keys: &[String]) -> ApiError {
+    let (key_path, detail) = match keys.iter().find(|key| !LocalSettings::KEYS.contains(&key.as_str())) {
+        None => ("tidegate".to_owned(), error.to_string()),
         Some(key) => {
             let meant = match pool_setting_like(key) {
                 Some(known) => format!("did you mean `{known}`?"),
-                None => {
-                    let (_, known) = error.split_once("expected one of ").unwrap_or(("", ""));
-                    let known = known.split(" at line").next().unwrap_or_default().replace('`', "");
-                    format!(
-                        "the settings of a pool are {}, and those of its provider {known}",
-                        POOL_SETTINGS.join(", ")
-                    )
-                }
+                None => format!(
+                    "the settings of a pool are {}, and those of its provider {}",
+                    POOL_SETTINGS.join(", "),
+                    LocalSettings::KEYS.join(", ")
+                ),
             };
             (format!("tidegate.{key}"), format!("unknown pool setting; {meant}"))
         }
@@ -278,7 +275,7 @@ fn provider_settings(app: &App, given: Option<Map<String, Value>>) -> Result<Vec
         keys.entry("kind").or_insert_with(|| json!("local"));
         Value::Object(keys).to_string().into_bytes()
     });
-    app.controller.provider_settings(&bytes).map_err(|error| settings_error(&error.to_string(), &names))
+    app.controller.provider_settings(&bytes).map_err(|error| settings_error(&error, &names))
 }
 
 /// The name of an enum's value, as in job and pool files.
@@ -321,10 +318,12 @@ fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
         drained: core.state().pool_drain(id).map(str::to_owned),
         boot_failures: pool.boot_failures,
         last_failure: pool.last_failure.clone(),
-        tidegate: match has_machines {
-            true => machine_pools::file_settings(&settings.provider),
-            // Only the provider knows the format. Settings that are not valid JSON are omitted.
-            false => serde_json::from_slice(&settings.provider).unwrap_or(Value::Null),
+        tidegate: match ProviderSettings::of(core.state(), id) {
+            Ok(ProviderSettings::Machines(machines)) => machine_pools::file_settings(machines),
+            // As they are stored, also if this release cannot use them.
+            Ok(ProviderSettings::Local(_)) | Err(_) => {
+                serde_json::from_slice(&settings.provider).unwrap_or(Value::Null)
+            }
         },
     }
 }
@@ -354,15 +353,14 @@ mod tests {
 
     #[test]
     fn an_unknown_pool_setting_is_reported_with_its_key() {
-        let error = "unknown field `preemtion`, expected one of `kind`, `seed` at line 1 column 14";
+        let error = &LocalSettings::parse(b"{}").unwrap_err();
         let problem = settings_error(error, &["seed".into(), "preemtion".into()]);
         assert_eq!(
             problem.to_string(),
             "tidegate.preemtion: unknown pool setting; did you mean `preemption`?"
         );
-        let error = error.replace("preemtion", "colour");
-        let problem = settings_error(&error, &["colour".into()]).to_string();
-        assert!(problem.ends_with("fallbacks, and those of its provider kind, seed"), "{problem}");
-        assert_eq!(settings_error("stock is wrong", &["stock".into()]).key.as_deref(), Some("tidegate"));
+        let problem = settings_error(error, &["colour".into()]).to_string();
+        assert!(problem.contains("fallbacks, and those of its provider kind, boot_delay_s"), "{problem}");
+        assert_eq!(settings_error(error, &["stock".into()]).key.as_deref(), Some("tidegate"));
     }
 }

@@ -87,6 +87,22 @@ impl Default for LocalSettings {
 }
 
 impl LocalSettings {
+    /// The keys of the JSON.
+    pub const KEYS: [&str; 12] = [
+        "kind",
+        "boot_delay_s",
+        "boot_failure_rate",
+        "boot_failures",
+        "eviction_rate",
+        "eviction_notice_s",
+        "pool_eviction_share",
+        "stock",
+        "domains",
+        "seed",
+        "conda",
+        "containers",
+    ];
+
     /// Parses a pool's settings; empty input gives the defaults.
     ///
     /// # Errors
@@ -175,6 +191,8 @@ mod tests {
                 .contains("unknown field `boot_dely_s`, expected one of")
         );
         assert!(refused(r#"{"kind":"cloud"}"#).contains("unknown variant `cloud`, expected `local`"));
+        let keys = format!("expected one of `{}` at", LocalSettings::KEYS.join("`, `"));
+        assert!(refused(r#"{"x":1}"#).contains(&keys));
         assert!(refused("{}").contains("missing field `kind`"));
         assert!(refused("x").contains("expected value"));
         let range = refused(r#"{"kind":"local","boot_failure_rate":1.5}"#);

@@ -14,7 +14,7 @@ use tidegate_api::{
     ControllerMember, JoinAnswer, JoinRequest, MachineMember, MachineRequest, MemberNode, NodeOffer,
     RenewAnswer, RenewRequest, read_secret,
 };
-use tidegate_controller::{JoinedMachine, machine_key};
+use tidegate_controller::{JoinedMachine, ProviderSettings, machine_key};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::machine::JoiningMachine;
@@ -127,12 +127,15 @@ async fn member(app: &App, joined: JoinedMachine) -> Result<MachineMember, ApiEr
         cards.filter(|card| !card.http.is_empty()).map(|card| card.http.clone()).collect()
     });
     let (workspace, pool) = (joined.workspace.clone(), joined.pool.clone());
-    let provider = app.read(move |core| -> Vec<u8> {
+    let provider = app.read(move |core| {
         let state = core.state();
         let found = state.workspace(&workspace).and_then(|workspace| state.find_pool(workspace, &pool));
-        found.map(|(_, pool)| pool.settings.provider.clone()).unwrap_or_default()
+        found.map(|(pool, _)| ProviderSettings::of(state, pool)).transpose()
     });
-    let settings = agent_settings(app.config.machine_settings.clone(), &provider.await?);
+    let mut settings = app.config.machine_settings.clone();
+    if let Some(pool) = provider.await?.map_err(crate::problem::internal)? {
+        settings = agent_settings(settings, &pool);
+    }
     let nodes = joined.nodes.into_iter().map(|(node, certificate)| MemberNode { node: node.0, certificate });
     Ok(MachineMember {
         cluster: joined.cluster,

@@ -4,7 +4,7 @@ use super::sizes::catalogue_size;
 use crate::app::App;
 use crate::problem::ApiError;
 use serde_json::{Value, json};
-use tidegate_controller::MachineSettings;
+use tidegate_controller::{MachineSettings, ProviderSettings};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::resources::{Resources, VmSize};
@@ -78,8 +78,7 @@ pub(super) fn refuse_for_machines(state: &State, settings: &PoolSettings) -> Res
 }
 
 /// The map `tidegate` of a pool file that would make the same pool again, without the settings that all pools have.
-pub(super) fn file_settings(stored: &[u8]) -> Value {
-    let MachineSettings { setup, conda, containers, .. } = MachineSettings::parse(stored).unwrap_or_default();
+pub(super) fn file_settings(MachineSettings { setup, conda, containers, .. }: MachineSettings) -> Value {
     let given = [
         ("setup", setup.map(Value::from)),
         ("conda", conda.map(Value::from)),
@@ -90,9 +89,9 @@ pub(super) fn file_settings(stored: &[u8]) -> Value {
 }
 
 /// The settings for the agents of a pool's machines. The pool's file can turn the making of environments on or off.
-pub(crate) fn agent_settings(mut settings: Value, stored: &[u8]) -> Value {
-    let pool = MachineSettings::parse(stored).unwrap_or_default();
-    for (key, choice) in [("conda", pool.conda), ("containers", pool.containers)] {
+pub(crate) fn agent_settings(mut settings: Value, pool: &ProviderSettings) -> Value {
+    let (conda, containers) = pool.preparation();
+    for (key, choice) in [("conda", conda), ("containers", containers)] {
         if let (Some(choice), Some(table)) =
             (choice, settings.get_mut("preparation").and_then(Value::as_object_mut))
         {
@@ -125,18 +124,18 @@ mod tests {
 
     #[test]
     fn a_setup_command_is_shown_as_in_a_pool_file() {
-        assert_eq!(file_settings(b""), json!({"provider": "static"}));
-        let stored = MachineSettings { setup: Some("make".into()), ..MachineSettings::default() }.to_json();
-        assert_eq!(file_settings(&stored), json!({"provider": "static", "setup": "make"}));
+        assert_eq!(file_settings(MachineSettings::default()), json!({"provider": "static"}));
+        let stored = MachineSettings { setup: Some("make".into()), ..MachineSettings::default() };
+        assert_eq!(file_settings(stored), json!({"provider": "static", "setup": "make"}));
     }
 
     #[test]
     fn a_pool_of_machines_can_turn_environments_on_or_off() {
-        let stored = MachineSettings { conda: Some(false), ..MachineSettings::default() }.to_json();
+        let stored = MachineSettings { conda: Some(false), ..MachineSettings::default() };
         let all = json!({"log_limit_mib": 1, "preparation": {"conda": true, "containers": true}});
         let changed = json!({"log_limit_mib": 1, "preparation": {"conda": false, "containers": true}});
-        assert_eq!(agent_settings(all.clone(), &stored), changed);
-        assert_eq!(agent_settings(all.clone(), b""), all);
-        assert_eq!(file_settings(&stored), json!({"provider": "static", "conda": false}));
+        assert_eq!(agent_settings(all.clone(), &ProviderSettings::Machines(stored.clone())), changed);
+        assert_eq!(agent_settings(all.clone(), &ProviderSettings::Machines(MachineSettings::default())), all);
+        assert_eq!(file_settings(stored), json!({"provider": "static", "conda": false}));
     }
 }
