@@ -54,8 +54,9 @@ pub enum Cause {
     /// `errors` is not empty. `prefix` comes before their keys.
     #[error("{}", .errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Spec { prefix: &'static str, errors: Vec<SpecError> },
-    #[error("a definition is an object with `image`, `build`, `conda_file` or `project`")]
-    NoDefinition,
+    /// With the keys of the asset's kind.
+    #[error("a definition is an object with {0}")]
+    NoDefinition(&'static str),
     #[error(
         "the job has {0} bytes, but the limit is {BODY_BYTES}; move large values into a file in `code` or in an input"
     )]

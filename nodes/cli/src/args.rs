@@ -4,7 +4,7 @@ use crate::commands::access::{audit, context, login, secret, token, usage, user,
 use crate::commands::capacity::{node, pool, quota, size};
 use crate::commands::cluster::{controller, drill, server_drain, status, up, worker};
 use crate::commands::internal::{contained, inside, keeper, ranks};
-use crate::commands::{completions, environment, man, plan, progress, run, sim, spec, ssh, submit};
+use crate::commands::{apply, assets, completions, man, plan, progress, run, sim, spec, ssh, submit};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::other_servers;
@@ -42,6 +42,8 @@ pub(crate) enum CliCommand {
     Spec(spec::SpecArgs),
     /// Submit a run
     Submit(submit::SubmitArgs),
+    /// Apply files of pools, environments and jobs, or folders of them
+    Apply(apply::ApplyArgs),
     /// List, show, follow, hold, change, cancel and retry runs
     #[command(subcommand)]
     Run(run::RunCommand),
@@ -62,9 +64,8 @@ pub(crate) enum CliCommand {
     /// List workspaces and limit how many runs they have
     #[command(subcommand)]
     Workspace(workspace::WorkspaceCommand),
-    /// Register environments, so that jobs can name them
-    #[command(subcommand)]
-    Environment(environment::EnvironmentCommand),
+    #[command(flatten)]
+    Asset(assets::AssetSubcommand),
     /// Store secrets for the environment variables of runs
     #[command(subcommand)]
     Secret(secret::SecretCommand),
@@ -135,13 +136,14 @@ impl Cli {
             CliCommand::Up(up) => return up.run(format),
             CliCommand::Spec(spec) => spec.run(format),
             CliCommand::Submit(submit) => submit.run(format, &global),
+            CliCommand::Apply(apply) => apply.run(format, &global),
             CliCommand::Run(run) => run.run(format, &client()?),
             CliCommand::Pool(pool) => pool.run(format, &client()?),
             CliCommand::Node(node) => node.run(format, &client()?),
             CliCommand::Size(size) => size.run(format, &client()?),
             CliCommand::Quota(quota) => quota.run(format, &client()?),
             CliCommand::Workspace(workspace) => workspace.run(format, &client()?),
-            CliCommand::Environment(environment) => environment.run(format, &global),
+            CliCommand::Asset(asset) => asset.run(format, &global),
             CliCommand::Secret(secret) => secret.run(format, &client()?),
             CliCommand::User(user) => user.run(format, &client()?),
             CliCommand::Usage(usage) => usage.run(format, &client()?),

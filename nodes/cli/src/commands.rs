@@ -1,10 +1,11 @@
 //! The commands of the program, one module each.
 
 pub(crate) mod access;
+pub(crate) mod apply;
+pub(crate) mod assets;
 pub(crate) mod capacity;
 pub(crate) mod cluster;
 pub(crate) mod completions;
-pub(crate) mod environment;
 pub(crate) mod internal;
 pub(crate) mod man;
 pub(crate) mod plan;

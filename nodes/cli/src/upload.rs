@@ -8,7 +8,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::cell::OnceCell;
 use std::io::{self, IsTerminal};
 use std::path::Path;
-use tidegate_client::{Client, UploadEvent};
+use tidegate_client::{Client, Upload, UploadEvent};
 use tidegate_spec::{CommandJob, LocalPathRole};
 use tidegate_store::{IgnoredPath, ignored_code_paths};
 
@@ -17,16 +17,20 @@ const MAX_NAMED: usize = 5;
 /// Files ignored by rules of the user are listed up to this number.
 const MAX_LISTED: usize = 100;
 
-/// [`Client::upload`] with notes and a progress bar.
-pub(crate) fn upload(
+/// [`tidegate_client::gather_files`] with notes.
+pub(crate) fn gather_files(
     job: &mut CommandJob,
     folder: &Path,
-    client: &Client,
-) -> Result<Option<CommandJob>, CliError> {
+) -> Result<(Upload, Option<CommandJob>), CliError> {
+    Ok(tidegate_client::gather_files(job, folder, &|event| report(event, &OnceCell::new()))?)
+}
+
+/// [`Upload::send`] with a progress bar.
+pub(crate) fn send_files(upload: &Upload, client: &Client) -> Result<(), CliError> {
     let bar = OnceCell::new();
-    let uploaded = client.upload(job, folder, &|event| report(event, &bar));
+    let sent = upload.send(client, &|event| report(event, &bar));
     bar.get().into_iter().for_each(ProgressBar::finish_and_clear);
-    Ok(uploaded?)
+    Ok(sent?)
 }
 
 /// Puts the content of the environment's files into a job that is not submitted.

@@ -1,6 +1,7 @@
 //! One method of the client for each route. `/openapi.json` of a server describes the routes.
 
 mod access;
+mod assets;
 mod capacity;
 mod cluster;
 mod runs;

@@ -131,7 +131,7 @@ pub(crate) fn present<const N: usize>(pairs: [(&str, Option<String>); N]) -> Vec
 }
 
 /// Percent-encodes a part of a path or a value in a query.
-pub fn segment(name: &str) -> String {
+pub(crate) fn segment(name: &str) -> String {
     let mut text = String::with_capacity(name.len());
     for byte in name.bytes() {
         match byte {

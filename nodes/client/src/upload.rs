@@ -52,40 +52,48 @@ impl Client {
         folder: &Path,
         report: UploadReporter<'_>,
     ) -> Result<Option<CommandJob>, ClientError> {
-        let mut earlier = job.clone();
-        include_files(job, folder, report)?;
-        let mut upload = Upload::default();
-        if let Some((digest, lock)) = move_long_lock(job) {
-            upload.contents.insert(digest, (lock.len() as u64, UploadSource::Bytes(lock)));
-        }
-        let mut addresses = Vec::new();
-        for local in job.local_paths(folder) {
-            let found = match job.check_local_path(&local) {
-                Err(missing) if local.role == LocalPathRole::Build => {
-                    report(UploadEvent::NoBuildFolder(missing));
-                    continue;
-                }
-                found => found?,
-            };
-            let is_data = data_of(job, &local.role).is_some_and(|data| is_data_file(data.kind));
-            let gathered = upload.gather(&local, found, is_data, report)?;
-            addresses.push((local.role, gathered));
-        }
-        if !upload.contents.is_empty() {
-            upload.send(self, report)?;
-        }
-        for (role, Address { address, content_only }) in addresses {
-            job.set_uploaded(&role, &address)?;
-            if role != LocalPathRole::Build {
-                earlier.set_uploaded(&role, content_only.as_ref().unwrap_or(&address))?;
-            }
-            if let Some(data) = data_of(job, &role).filter(|_| content_only.is_some()) {
-                // Without this kind the folder would be meant, not the file in it.
-                data.kind = Some(DataKind::UriFile);
-            }
-        }
-        Ok((earlier != *job).then_some(earlier))
+        let (upload, earlier) = gather_files(job, folder, report)?;
+        upload.send(self, report)?;
+        Ok(earlier)
     }
+}
+
+/// The first half of [`Client::upload`], which needs no server. The job is complete once the content is [sent](Upload::send).
+pub fn gather_files(
+    job: &mut CommandJob,
+    folder: &Path,
+    report: UploadReporter<'_>,
+) -> Result<(Upload, Option<CommandJob>), ClientError> {
+    let mut earlier = job.clone();
+    include_files(job, folder, report)?;
+    let mut upload = Upload::default();
+    if let Some((digest, lock)) = move_long_lock(job) {
+        upload.contents.insert(digest, (lock.len() as u64, UploadSource::Bytes(lock)));
+    }
+    let mut addresses = Vec::new();
+    for local in job.local_paths(folder) {
+        let found = match job.check_local_path(&local) {
+            Err(missing) if local.role == LocalPathRole::Build => {
+                report(UploadEvent::NoBuildFolder(missing));
+                continue;
+            }
+            found => found?,
+        };
+        let is_data = data_of(job, &local.role).is_some_and(|data| is_data_file(data.kind));
+        let gathered = upload.gather(&local, found, is_data, report)?;
+        addresses.push((local.role, gathered));
+    }
+    for (role, Address { address, content_only }) in addresses {
+        job.set_uploaded(&role, &address)?;
+        if role != LocalPathRole::Build {
+            earlier.set_uploaded(&role, content_only.as_ref().unwrap_or(&address))?;
+        }
+        if let Some(data) = data_of(job, &role).filter(|_| content_only.is_some()) {
+            // Without this kind the folder would be meant, not the file in it.
+            data.kind = Some(DataKind::UriFile);
+        }
+    }
+    Ok((upload, (earlier != *job).then_some(earlier)))
 }
 
 /// Puts the content of the environment's files into a job that is not submitted.
@@ -135,7 +143,7 @@ fn name(path: &Path) -> Option<&str> {
 
 /// The content of a job, by digest.
 #[derive(Default)]
-struct Upload {
+pub struct Upload {
     contents: BTreeMap<Digest, (u64, UploadSource)>,
 }
 
@@ -225,7 +233,8 @@ impl Upload {
         Ok((digest, length))
     }
 
-    fn send(&self, client: &Client, report: UploadReporter<'_>) -> Result<(), ClientError> {
+    /// Uploads what the server lacks.
+    pub fn send(&self, client: &Client, report: UploadReporter<'_>) -> Result<(), ClientError> {
         let digests: Vec<&Digest> = self.contents.keys().collect();
         let mut missing = Vec::new();
         for part in digests.chunks(DIGESTS_PER_REQUEST) {

@@ -344,7 +344,7 @@ impl From<AdmissionError> for ApiError {
         let problem = match *cause {
             Cause::Refused(refusal) => refusal.into(),
             Cause::Spec { prefix, errors } => bad_spec(prefix, &errors),
-            Cause::NoDefinition => bad_request(detail),
+            Cause::NoDefinition(_) => bad_request(detail),
             Cause::JobTooLarge(_) | Cause::LocalCopyTooLarge(_) => too_large(detail),
             Cause::ArrayOfGangs { .. } => {
                 wrong("array-of-gangs", "A run is an array or has several instances")

@@ -30,6 +30,43 @@ impl Document {
     }
 }
 
+/// What a file holds, by its `$schema`, its `type` or its keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FileKind {
+    Job,
+    Pool,
+    /// Another kind of Azure ML, without its subtype: such as `environment` or `data`.
+    Other(String),
+}
+
+/// Tells the kind of a YAML file without checking the rest. `None` if nothing in it tells a kind, as in a conda file.
+///
+/// # Errors
+/// When the file cannot be read, is not YAML, or has an unknown `type`.
+pub fn file_kind(path: &Path) -> Result<Option<FileKind>, SpecError> {
+    let source = read_source(path)?;
+    let tree = parse_yaml(&source).map_err(|error| likely_cause(&source, &error).unwrap_or(error))?;
+    let root = Field::root(&tree, &source);
+    match kind::detect(&root) {
+        Ok((kind, _)) => Ok(Some(match kind.as_str() {
+            kind::COMMAND_JOB => FileKind::Job,
+            kind::POOL => FileKind::Pool,
+            other => FileKind::Other(other.split_once('.').map_or(other, |(main, _)| main).to_owned()),
+        })),
+        Err(error) if kind::is_told(&root) => Err(error),
+        Err(_) => Ok(None),
+    }
+}
+
+/// Reads the keys of a YAML file, for a kind whose keys only the server checks.
+///
+/// # Errors
+/// When the file cannot be read, or is not a map in YAML.
+pub fn read_keys(path: &Path) -> Result<serde_json::Map<String, serde_json::Value>, SpecError> {
+    let source = read_source(path)?;
+    Field::root(&parse_yaml(&source)?, &source).object()
+}
+
 /// Reads a YAML file of at most [`FILE_LIMIT`] bytes.
 ///
 /// Relative paths start at the file's folder, which also names the default experiment. Whether the paths exist is not

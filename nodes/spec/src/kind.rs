@@ -155,6 +155,12 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
     Ok((kind.to_owned(), field))
 }
 
+/// Whether the document has a key that tells a kind, be its value right or wrong.
+pub(crate) fn is_told(root: &Field<'_>) -> bool {
+    let tells = |key: &str| key == "type" || lookup(&KEYS, key).is_some();
+    matches!(&root.node.value, Value::Map(entries) if entries.iter().any(|entry| tells(&entry.key)))
+}
+
 /// Whether the kind from `type` is more specific than the kind from `$schema`.
 fn is_more_specific(schema: &str, kind: &str) -> bool {
     (schema.starts_with("job.") && kind.starts_with("job."))

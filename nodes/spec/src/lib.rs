@@ -47,7 +47,7 @@ mod tree;
 pub use azure_environments::{AzureEnvironment, azure_environment};
 pub use credentials::{has_hidden_password, hide_passwords, hide_passwords_in};
 pub use data_path::DataPath;
-pub use document::{Document, read_file, read_str};
+pub use document::{Document, FileKind, file_kind, read_file, read_keys, read_str};
 pub use duration::{iso8601, parse_duration};
 pub use error::{ErrorLocation, SpecError, SpecProblem};
 pub use expand::{CommandReference, Template};

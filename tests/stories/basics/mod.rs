@@ -1,5 +1,6 @@
 //! Everyday use of a real server: submitting, watching, downloading, cancelling, retrying and sharing nodes.
 
+mod apply;
 mod array;
 mod as_elsewhere;
 mod cancel;

@@ -23,7 +23,8 @@ impl Definition for Environment {
             |error| AdmissionError::new(Cause::Spec { prefix: "", errors: vec![error] }, "definition"),
         )?;
         let EnvironmentRef::Inline(environment) = &job.environment else {
-            return Err(AdmissionError::new(Cause::NoDefinition, "definition"));
+            let keys = "`image`, `build`, `conda_file` or `project`";
+            return Err(AdmissionError::new(Cause::NoDefinition(keys), "definition"));
         };
         if let Some(CondaFile::Path(path)) = &environment.conda_file {
             return Err(AdmissionError::new(

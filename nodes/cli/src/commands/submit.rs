@@ -6,6 +6,7 @@ mod change;
 mod command_line;
 mod dry_run;
 mod environment;
+mod job_file;
 mod outside_inputs;
 mod run_warnings;
 mod source;
@@ -15,6 +16,7 @@ pub(super) use build::EnvironmentBuildArgs;
 use change::set;
 pub(super) use change::{scalar, set_all};
 use change::{with_changes, with_labels, with_variables};
+pub(super) use job_file::JobFile;
 use source::JobSource;
 use tidegate_client::{Client, ClientError, LogAttempts, RunOutputStream};
 
@@ -24,7 +26,7 @@ use crate::global_options::GlobalOptions;
 use crate::log::{self, LogTarget};
 use crate::output::{self, OutputFormat, note};
 use crate::reader_watch::exit_with_reader;
-use crate::upload::{note_ignored_files, preview_files, upload};
+use crate::upload::{gather_files, note_ignored_files, preview_files, send_files};
 use crate::{follow, interrupt, wait_reason};
 use clap::Args;
 use serde_json::Value;
@@ -170,7 +172,9 @@ impl SubmitArgs {
             preview_files(&mut job, folder)?;
             None
         } else {
-            upload(&mut job, folder, &client)?
+            let (upload, earlier_job) = gather_files(&mut job, folder)?;
+            send_files(&upload, &client)?;
+            earlier_job
         };
         // The client chooses the name, so that a repeated request cannot create a second run.
         let name = self.name.clone().or_else(|| job.name.clone()).unwrap_or_else(friendly_name);

@@ -4,7 +4,9 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::{present, segment};
 use serde_json::{Value, json};
-use tidegate_api::{DrainReason, Eviction, NodeView, Page, PoolView, QuotaPut, QuotaView, SizeView};
+use tidegate_api::{
+    DrainReason, Eviction, NodeView, Page, PoolView, PutPreview, QuotaPut, QuotaView, SizeView,
+};
 
 /// Which nodes are listed. The fields are the query parameters of `GET /nodes`.
 #[derive(Debug, Clone, Default)]
@@ -27,6 +29,11 @@ impl Client {
     /// Creates or changes a pool. The body has the keys of a pool file.
     pub fn apply_pool(&self, name: &str, body: &Value) -> Result<PoolView, ClientError> {
         self.put(&format!("/pools/{}", segment(name)), &[], body)
+    }
+
+    /// What [`Client::apply_pool`] would do.
+    pub fn dry_run_pool(&self, name: &str, body: &Value) -> Result<PutPreview, ClientError> {
+        self.post(&format!("/pools/{}/dry-run", segment(name)), &[], body)
     }
 
     pub fn drain_pool(&self, name: &str, body: &DrainReason) -> Result<PoolView, ClientError> {

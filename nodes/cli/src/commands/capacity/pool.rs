@@ -136,7 +136,7 @@ impl PoolApplyArgs {
     }
 }
 
-fn from_file(file: &Path) -> Result<PoolSpec, CliError> {
+pub(crate) fn from_file(file: &Path) -> Result<PoolSpec, CliError> {
     match read_file(file)? {
         Document::Pool(pool) => Ok(*pool),
         Document::Command(_) => {

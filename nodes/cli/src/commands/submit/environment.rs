@@ -3,8 +3,9 @@
 use crate::error::CliError;
 use serde_json::json;
 use std::path::Path;
-use tidegate_api::{AssetView, Problem};
-use tidegate_client::{Client, segment};
+use tidegate_api::Problem;
+use tidegate_client::Client;
+use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{CommandJob, Document, EnvironmentRef, ImageName, read_str};
 
 /// Endings of the files that describe environments. A word with another ending is the name of a registered environment, unless
@@ -37,9 +38,8 @@ pub(super) fn named(written: &str) -> Result<EnvironmentRef, CliError> {
 pub(super) fn defined(client: &Client, environment: &EnvironmentRef) -> EnvironmentRef {
     let find = || {
         let (name, version) = environment.in_workspace()?;
-        let path = format!("/environments/{}/versions/{}", segment(name), segment(version));
         // The run was accepted, so a server that does not answer now is no error.
-        let found = client.clone().without_retries().get::<AssetView>(&path, &[]).ok()?;
+        let found = client.clone().without_retries().asset(AssetKind::ENVIRONMENT, name, version).ok()?;
         let mut definition = found.definition?;
         // Warnings name it.
         definition

@@ -1,0 +1,112 @@
+//! `tidegate apply` brings files of pools, assets and jobs to the server. It checks all before it changes anything.
+
+mod files;
+mod item;
+mod order;
+
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use crate::output::{OutputFormat, note};
+use clap::Args;
+use files::Skipped;
+use item::{ApplyItem, ItemReport, ItemResult};
+use serde::Serialize;
+use std::path::PathBuf;
+use tidegate_client::Client;
+
+const EXAMPLES: &str = "\
+Examples:
+  tidegate apply pool.yml torch.yml train.yml
+  tidegate apply lab/              all files in lab/ that end in .yml or .yaml
+  tidegate apply lab/ --dry-run    say what would change
+
+`$schema`, `type` or the keys of a file tell its kind. All files are checked before anything
+changes. Pools come first, then environments, then jobs in the order of their `after`.
+To apply again is harmless, except for a job without `name`: it gets a new run each time.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct ApplyArgs {
+    /// Files and folders to apply
+    #[arg(value_name = "FILE|FOLDER", required_unless_present = "file")]
+    paths: Vec<PathBuf>,
+    /// Same as FILE or FOLDER, as in `kubectl`; can be repeated
+    #[arg(short, long, value_name = "FILE|FOLDER")]
+    file: Vec<PathBuf>,
+    /// Also apply the folders within folders, except hidden ones
+    #[arg(short = 'R', long)]
+    recursive: bool,
+    /// Change nothing; say what would happen
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// The output for programs.
+#[derive(Serialize)]
+struct Applied {
+    dry_run: bool,
+    items: Vec<ItemReport>,
+    skipped: Vec<Skipped>,
+}
+
+impl ApplyArgs {
+    pub(crate) fn run(&self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let (mut items, mut skipped, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        for found in files::find(self.paths.iter().chain(&self.file), self.recursive)? {
+            match files::read(&found) {
+                Ok(Ok(item)) => items.push(item),
+                Ok(Err(other)) => skipped.push(other),
+                Err(error) => errors.push(item::in_file(error, &found.path)),
+            }
+        }
+        for Skipped { file, reason } in &skipped {
+            note(format_args!("skipped {file}: {reason}"));
+        }
+        fail_on(errors, global)?;
+        if items.is_empty() {
+            let text = "no file of a pool, an environment or a job was found; `--recursive` also looks into folders within";
+            return Err(CliError::Usage(text.to_owned()));
+        }
+        let items = order::by_dependencies(items)?;
+        let client = global.client()?;
+        let previews = check(&items, &client, global)?;
+        let mut applied = Applied { dry_run: self.dry_run, items: Vec::new(), skipped };
+        let done = items.iter().zip(previews).try_for_each(|(item, preview)| {
+            let is_needed = !self.dry_run && preview.result != ItemResult::Unchanged;
+            let report = if is_needed { item.apply(preview, &client)? } else { preview };
+            if format == OutputFormat::Table {
+                format.print(&report, |report| {
+                    format!("{report}{}", if self.dry_run { " (dry run)" } else { "" })
+                })?;
+            }
+            applied.items.push(report);
+            Ok(())
+        });
+        // After a failure, too: a program must learn what was changed.
+        format.print(&applied, |_| String::new())?;
+        done
+    }
+}
+
+/// Asks the server what each item would do.
+fn check(items: &[ApplyItem], client: &Client, global: &GlobalOptions) -> Result<Vec<ItemReport>, CliError> {
+    let (mut previews, mut errors) = (Vec::new(), Vec::new());
+    for item in items {
+        match item.dry_run(&previews, client) {
+            Ok(preview) => previews.push(preview),
+            Err(error @ (CliError::Refused(_) | CliError::Spec(_))) => {
+                errors.push(item::in_file(error, &item.path))
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    fail_on(errors, global).map(|()| previews)
+}
+
+/// Reports all errors at once. The last one decides the exit code.
+fn fail_on(mut errors: Vec<CliError>, global: &GlobalOptions) -> Result<(), CliError> {
+    let Some(last) = errors.pop() else { return Ok(()) };
+    note("nothing was changed, because not all files can be applied");
+    errors.iter().for_each(|error| error.print_in(global.workspace.as_deref()));
+    Err(last)
+}

@@ -1,0 +1,101 @@
+//! Finds the files to apply, and reads each as its kind demands.
+
+use super::item::{ApplyItem, Content};
+use crate::commands::assets::AssetFile;
+use crate::commands::capacity::pool;
+use crate::commands::submit::JobFile;
+use crate::error::CliError;
+use anyhow::Context as _;
+use serde::Serialize;
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use tidegate_scheduler::asset::AssetKind;
+use tidegate_spec::{FileKind, file_kind, unsupported_pool};
+
+pub(super) struct PathToApply {
+    pub(super) path: PathBuf,
+    /// The user named the file itself, not its folder.
+    is_named: bool,
+}
+
+/// A YAML file in a folder that is there for another purpose.
+#[derive(Serialize)]
+pub(super) struct Skipped {
+    pub(super) file: String,
+    pub(super) reason: &'static str,
+}
+
+/// Each file once, those of a folder in the order of their names.
+pub(super) fn find<'a>(
+    paths: impl Iterator<ApplyItem = &'a PathBuf>,
+    recursive: bool,
+) -> Result<Vec<PathToApply>, CliError> {
+    let mut found = Vec::new();
+    for path in paths {
+        if path.is_dir() {
+            add_folder(path, recursive, &mut found)?;
+        } else {
+            found.push(PathToApply { path: path.clone(), is_named: true });
+        }
+    }
+    let mut seen = HashSet::new();
+    // A missing file is reported when it is read.
+    found.retain(|file| seen.insert(file.path.canonicalize().unwrap_or_else(|_| file.path.clone())));
+    Ok(found)
+}
+
+fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> anyhow::Result<()> {
+    let entries = std::fs::read_dir(folder).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let mut entries = entries.with_context(|| format!("cannot read the folder {}", folder.display()))?;
+    entries.sort_by_key(std::fs::DirEntry::file_name);
+    for entry in entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
+        let path = entry.path();
+        if !path.is_dir() && path.extension().is_some_and(|ending| ending == "yml" || ending == "yaml") {
+            found.push(PathToApply { path, is_named: false });
+        } else if recursive && path.is_dir() && !path.is_symlink() {
+            add_folder(&path, recursive, found)?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads a file without a server. Only a file that was found in a folder is ever skipped.
+pub(super) fn read(
+    PathToApply { path, is_named }: &PathToApply,
+) -> Result<Result<ApplyItem, Skipped>, CliError> {
+    let file = path.display().to_string();
+    let skip = |reason: &'static str, advice: &str| {
+        if *is_named {
+            return Err(CliError::Usage(format!("{file}: {reason}; {advice}")));
+        }
+        Ok(Err(Skipped { file: file.clone(), reason }))
+    };
+    let kind = file_kind(path)?;
+    let is_it = |asset: &&AssetKind| kind == Some(FileKind::Other(asset.name.to_owned()));
+    let content = match (AssetKind::ALL.iter().find(is_it), &kind) {
+        (_, None) => {
+            return skip(
+                "no `$schema`, `type` or key tells its kind",
+                "add `type: command` for a job or `type: amlcompute` for a pool, or register a conda file with \
+                 `tidegate environment apply FILE`",
+            );
+        }
+        (_, Some(FileKind::Job)) => Content::Job(Box::new(JobFile::read(path)?)),
+        (Some(kind), _) => {
+            let asset = AssetFile::read(*kind, path)?;
+            // A job can name such a file as its environment.
+            let Some(name) = asset.name.clone() else { return skip("it has no `name`", "add one") };
+            Content::Asset(name, asset)
+        }
+        // The reader refuses other kinds, and says what to use instead.
+        (None, Some(FileKind::Pool | FileKind::Other(_))) => {
+            let pool = pool::from_file(path)?;
+            let wrong = unsupported_pool(&pool);
+            if !wrong.is_empty() {
+                return Err(CliError::Spec(wrong));
+            }
+            Content::Pool(pool.name.clone(), serde_json::to_value(&pool).map_err(anyhow::Error::from)?)
+        }
+    };
+    Ok(Ok(ApplyItem { path: path.clone(), content }))
+}

@@ -1,0 +1,184 @@
+//! One file to apply: what it would do, and what it has done.
+
+use crate::commands::assets::AssetFile;
+use crate::commands::submit::JobFile;
+use crate::commands::warnings::ClusterNames;
+use crate::error::CliError;
+use crate::output::note;
+use serde::Serialize;
+use serde_json::Value;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use tidegate_api::{PutEffect, PutPreview};
+use tidegate_client::Client;
+use tidegate_scheduler::asset::AssetKind;
+use tidegate_spec::CommandJob;
+
+const POOL: &str = "pool";
+const RUN: &str = "run";
+
+pub(super) struct ApplyItem {
+    pub(super) path: PathBuf,
+    pub(super) content: Content,
+}
+
+/// Pools and assets come with their names.
+pub(super) enum Content {
+    Pool(String, Value),
+    Asset(String, AssetFile),
+    Job(Box<JobFile>),
+}
+
+/// What happens to an item.
+#[derive(Serialize)]
+pub(super) struct ItemReport {
+    file: String,
+    kind: &'static str,
+    /// Absent in a dry run of a job without a name.
+    name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
+    pub(super) result: ItemResult,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum ItemResult {
+    Created,
+    Changed,
+    Unchanged,
+    Submitted,
+}
+
+impl fmt::Display for ItemReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = self.name.clone().unwrap_or_else(|| format!("of {}", self.file));
+        let version = self.version.as_ref().map(|version| format!(":{version}")).unwrap_or_default();
+        let result = match self.result {
+            ItemResult::Created => "created",
+            ItemResult::Changed => "changed",
+            ItemResult::Unchanged => "unchanged",
+            ItemResult::Submitted => "submitted",
+        };
+        write!(f, "{} {name}{version} {result}", self.kind)
+    }
+}
+
+impl ApplyItem {
+    /// The kind, the name and the version that the file gives.
+    pub(super) fn identity(&self) -> (&'static str, Option<&str>, Option<&str>) {
+        match &self.content {
+            Content::Pool(name, _) => (POOL, Some(name), None),
+            Content::Asset(name, asset) => (asset.kind.name, Some(name), asset.put.version.as_deref()),
+            Content::Job(file) => (RUN, file.job.name.as_deref(), None),
+        }
+    }
+
+    /// Asks the server what the item would do. `earlier` are the items that will be applied before it.
+    pub(super) fn dry_run(&self, earlier: &[ItemReport], client: &Client) -> Result<ItemReport, CliError> {
+        let of_put = |PutPreview { effect, version }| match effect {
+            PutEffect::Created => (ItemResult::Created, version),
+            PutEffect::Changed => (ItemResult::Changed, version),
+            PutEffect::Unchanged => (ItemResult::Unchanged, version),
+        };
+        let (result, version) = match &self.content {
+            Content::Pool(name, body) => of_put(client.dry_run_pool(name, body)?),
+            Content::Asset(name, asset) => of_put(client.dry_run_asset(asset.kind, name, &asset.put)?),
+            Content::Job(file) => (self.dry_run_job(file, earlier, client)?, None),
+        };
+        let (kind, name, _) = self.identity();
+        Ok(ItemReport {
+            file: self.path.display().to_string(),
+            kind,
+            name: name.map(str::to_owned),
+            version,
+            result,
+        })
+    }
+
+    fn dry_run_job(
+        &self,
+        file: &JobFile,
+        earlier: &[ItemReport],
+        client: &Client,
+    ) -> Result<ItemResult, CliError> {
+        if file.job.name.is_none() {
+            note(format_args!("{} has no `name`, so each `apply` submits a new run", self.path.display()));
+        }
+        match file.dry_run(client) {
+            Ok(true) => Ok(ItemResult::Unchanged),
+            // The server lacks only what an earlier item will bring.
+            Err(CliError::Refused(problem))
+                if earlier.iter().any(|item| item.provides(problem.word(), &file.job)) =>
+            {
+                Ok(ItemResult::Submitted)
+            }
+            Err(CliError::Refused(mut problem)) if problem.word() == "name-conflict" => {
+                (problem.hint, problem.action) = (None, None);
+                problem.detail = format!(
+                    "run {} exists with another job, and a run never changes; give the job another `name`, or delete the run",
+                    file.job.name.as_deref().unwrap_or_default()
+                );
+                Err(CliError::Refused(problem))
+            }
+            checked => checked.map(|_| ItemResult::Submitted),
+        }
+    }
+
+    pub(super) fn apply(&self, preview: ItemReport, client: &Client) -> Result<ItemReport, CliError> {
+        let apply = || match &self.content {
+            Content::Pool(name, body) => {
+                let view = client.apply_pool(name, body)?;
+                ClusterNames::warn(client, |names| names.about_pool(&view));
+                Ok(preview)
+            }
+            Content::Asset(name, asset) => {
+                Ok(ItemReport { version: Some(asset.send(name, client)?.version), ..preview })
+            }
+            Content::Job(file) => {
+                let answer = file.submit(client)?;
+                let result = if answer.known { ItemResult::Unchanged } else { ItemResult::Submitted };
+                Ok(ItemReport { name: Some(answer.name), result, ..preview })
+            }
+        };
+        apply().map_err(|error| in_file(error, &self.path))
+    }
+}
+
+impl ItemReport {
+    /// Whether this item will remove the reason for which the server refuses a job now.
+    fn provides(&self, problem: &str, job: &CommandJob) -> bool {
+        let name = self.name.as_deref().unwrap_or_default();
+        self.result != ItemResult::Unchanged
+            && match problem {
+                // A new pool may become the default, and a changed one may have more nodes.
+                "unknown-pool" | "no-pool" | "never-fits" => {
+                    self.kind == POOL && job.pool().is_none_or(|pool| pool.eq_ignore_ascii_case(name))
+                }
+                "unknown-environment" => {
+                    self.kind == AssetKind::ENVIRONMENT.name
+                        && job.environment.in_workspace().is_some_and(|(wanted, _)| wanted == name)
+                }
+                "unknown-run" => self.kind == RUN && job.tidegate.after.iter().any(|after| after.run == name),
+                _ => false,
+            }
+    }
+}
+
+/// Names the file in an error that does not name it.
+pub(super) fn in_file(error: CliError, path: &Path) -> CliError {
+    let file = path.display();
+    match error {
+        CliError::Refused(mut problem) => {
+            let key = problem.key.take().filter(|key| !problem.detail.starts_with(key.as_str()));
+            problem.detail =
+                format!("{file}: {}{}", key.map(|key| key + ": ").unwrap_or_default(), problem.detail);
+            CliError::Refused(problem)
+        }
+        CliError::Spec(errors) if errors.iter().all(|error| error.place().file.is_none()) => CliError::Usage(
+            errors.iter().map(|error| format!("{file}: {error}")).collect::<Vec<_>>().join("\n"),
+        ),
+        CliError::Local(error) => CliError::Local(error.context(file.to_string())),
+        other => other,
+    }
+}

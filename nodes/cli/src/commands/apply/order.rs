@@ -1,0 +1,54 @@
+//! Puts each item after those that it may need.
+
+use super::item::{ApplyItem, Content};
+use crate::error::CliError;
+use tidegate_scheduler::asset::AssetKind;
+
+/// Pools, then assets in the order of their kinds, then jobs in the order of their `after`.
+pub(super) fn by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem>, CliError> {
+    refuse_duplicates(&items)?;
+    items.sort_by_key(|item| match &item.content {
+        Content::Pool(..) => (0, None, false),
+        // A file without a version is compared with the latest one. If it came first, the next `apply` would add it again.
+        Content::Asset(_, asset) => {
+            (1, AssetKind::ALL.iter().position(|kind| *kind == asset.kind), asset.put.version.is_none())
+        }
+        Content::Job(_) => (2, None, false),
+    });
+    let mut ordered = Vec::new();
+    while !items.is_empty() {
+        let Some(ready) = items.iter().position(|item| !items.iter().any(|other| waits_for(item, other)))
+        else {
+            let files: Vec<String> = items.iter().map(|item| item.path.display().to_string()).collect();
+            return Err(CliError::Usage(format!(
+                "the `after` of these jobs leads in a circle, so none could start: {}",
+                files.join(", ")
+            )));
+        };
+        ordered.push(items.remove(ready));
+    }
+    Ok(ordered)
+}
+
+fn waits_for(item: &ApplyItem, other: &ApplyItem) -> bool {
+    let (Content::Job(item), Content::Job(other)) = (&item.content, &other.content) else { return false };
+    item.job.tidegate.after.iter().any(|after| other.job.name.as_ref() == Some(&after.run))
+}
+
+/// Two files for one thing would undo each other at every `apply`.
+fn refuse_duplicates(items: &[ApplyItem]) -> Result<(), CliError> {
+    let mut seen = std::collections::HashMap::new();
+    for item in items {
+        let (kind, Some(name), version) = item.identity() else { continue };
+        // Names of pools ignore case.
+        let key =
+            if matches!(item.content, Content::Pool(..)) { name.to_lowercase() } else { name.to_owned() };
+        if let Some(first) = seen.insert((kind, key, version), &item.path) {
+            let (first, second) = (first.display(), item.path.display());
+            return Err(CliError::Usage(format!(
+                "{first} and {second} both define the {kind} {name}; rename or remove one"
+            )));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! `tidegate KIND apply|list|show|delete`, for every kind of asset.
+
+mod environment;
+mod file;
+mod subcommands;
+
+pub(super) use file::AssetFile;
+pub(crate) use subcommands::AssetSubcommand;
+
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::table::table;
+use clap::Args;
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use tidegate_api::AssetView;
+use tidegate_client::Client;
+use tidegate_scheduler::asset::{AssetKind, LATEST};
+
+#[derive(Debug, Args)]
+#[command(disable_version_flag = true)]
+pub(crate) struct AssetApplyArgs {
+    /// YAML file with the definition
+    file: PathBuf,
+    #[arg(short, long)]
+    name: Option<String>,
+    #[arg(long)]
+    version: Option<String>,
+}
+
+impl AssetApplyArgs {
+    fn run(self, kind: AssetKind, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let mut file = AssetFile::read(kind, &self.file)?;
+        let Some(name) = self.name.or(file.name.take()) else {
+            let file = self.file.display();
+            return Err(CliError::Usage(format!("{file} has no `name`; give one with `--name NAME`")));
+        };
+        file.put.version = self.version.or(file.put.version);
+        let applied = file.send(&name, client)?;
+        let AssetView { name, version, .. } = &applied;
+        format.print(&applied, |_| format!("{name}:{version}"))?;
+        if kind == AssetKind::ENVIRONMENT {
+            note(format_args!("jobs name it as `environment: azureml:{name}:{version}`"));
+        }
+        Ok(())
+    }
+}
+
+/// An asset and perhaps its version.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct NamedVersion {
+    name: String,
+    version: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("give NAME or NAME:VERSION")]
+pub(crate) struct EmptyPart;
+
+impl std::str::FromStr for NamedVersion {
+    type Err = EmptyPart;
+
+    fn from_str(text: &str) -> Result<NamedVersion, EmptyPart> {
+        let bare = text.strip_prefix("azureml:").unwrap_or(text);
+        let (name, version) =
+            bare.split_once([':', '@']).map_or((bare, None), |(name, version)| (name, Some(version)));
+        if name.is_empty() || version == Some("") {
+            return Err(EmptyPart);
+        }
+        Ok(NamedVersion { name: name.to_owned(), version: version.map(str::to_owned) })
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AssetShowArgs {
+    #[arg(value_name = "NAME[:VERSION]")]
+    asset: NamedVersion,
+}
+
+impl AssetShowArgs {
+    fn run(&self, kind: AssetKind, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let found = client.asset(kind, &self.asset.name, self.asset.version.as_deref().unwrap_or(LATEST))?;
+        if format != OutputFormat::Table {
+            return format.print(&found, |_| String::new());
+        }
+        // As in a file for `apply`.
+        let mut file = json!({"name": found.name, "version": found.version});
+        if let (Some(file), Some(Value::Object(definition))) = (file.as_object_mut(), found.definition) {
+            file.extend(definition);
+        }
+        OutputFormat::Yaml.print(&file, |_| String::new())
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AssetDeleteArgs {
+    /// Names with their versions
+    #[arg(required = true, value_name = "NAME:VERSION")]
+    assets: Vec<NamedVersion>,
+}
+
+impl AssetDeleteArgs {
+    fn run(&self, kind: AssetKind, client: &Client) -> Result<(), CliError> {
+        if let Some(NamedVersion { name, .. }) = self.assets.iter().find(|named| named.version.is_none()) {
+            return Err(CliError::Usage(format!(
+                "say which version of {name} to delete, such as {name}:1; `tidegate {kind} list` shows them"
+            )));
+        }
+        for NamedVersion { name, version } in &self.assets {
+            let Some(version) = version else { continue };
+            client.delete_asset(kind, name, version)?;
+            note(format_args!("{kind} {name}:{version} is deleted"));
+        }
+        Ok(())
+    }
+}
+
+fn list(kind: AssetKind, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    format.print(&client.assets(kind)?, |page| {
+        let row = |asset: &AssetView| {
+            [
+                asset.name.clone(),
+                asset.version.clone(),
+                if asset.latest { "yes".to_owned() } else { String::new() },
+                asset.added_at.as_ref().map(|added| added.0.clone()).unwrap_or_default(),
+            ]
+        };
+        table(["NAME", "VERSION", "LATEST", "ADDED"], page.items.iter().map(row))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_asset_is_named_with_or_without_its_version() {
+        let named = |text: &str| text.parse::<NamedVersion>().map(|named| (named.name, named.version));
+        assert_eq!(named("torch"), Ok(("torch".to_owned(), None)));
+        for text in ["torch:2", "azureml:torch:2", "torch@2"] {
+            assert_eq!(named(text), Ok(("torch".to_owned(), Some("2".to_owned()))));
+        }
+        assert!(named(":2").is_err() && named("torch:").is_err());
+    }
+}

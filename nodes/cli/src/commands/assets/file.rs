@@ -1,0 +1,63 @@
+//! Reads the file of an asset, and sends it.
+
+use crate::error::CliError;
+use crate::upload::{gather_files, send_files};
+use serde_json::{Value, json};
+use std::path::Path;
+use tidegate_api::{AssetPut, AssetView};
+use tidegate_client::{Client, Upload};
+use tidegate_scheduler::asset::AssetKind;
+use tidegate_spec::{CommandJob, read_keys};
+
+/// A version of an asset, with the local content that its definition names.
+pub(crate) struct AssetFile {
+    pub(crate) kind: AssetKind,
+    pub(crate) name: Option<String>,
+    pub(crate) put: AssetPut,
+    upload: Upload,
+}
+
+impl AssetFile {
+    /// Needs no server. A kind has a reader of its own if its files name local files.
+    pub(crate) fn read(kind: AssetKind, file: &Path) -> Result<AssetFile, CliError> {
+        if kind == AssetKind::ENVIRONMENT {
+            return read_environment(file);
+        }
+        let mut keys = read_keys(file)?;
+        let mut take = |key| {
+            keys.shift_remove(key)
+                .map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+        };
+        let [_schema, name, version] = ["$schema", "name", "version"].map(&mut take);
+        Ok(AssetFile {
+            kind,
+            name,
+            put: AssetPut { version, definition: Value::Object(keys) },
+            upload: Upload::default(),
+        })
+    }
+
+    pub(crate) fn send(&self, name: &str, client: &Client) -> Result<AssetView, CliError> {
+        send_files(&self.upload, client)?;
+        Ok(client.put_asset(self.kind, name, &self.put)?)
+    }
+}
+
+/// The definition has the content of all files that it names, or their addresses, as in a job.
+fn read_environment(file: &Path) -> Result<AssetFile, CliError> {
+    let mut environment = tidegate_spec::read_environment(file)?;
+    let (name, version) = (environment.name.take(), environment.version.take());
+    let name = name.or_else(|| json!(environment.conda_file)["name"].as_str().map(str::to_owned));
+    let folder = file.parent().unwrap_or(Path::new(""));
+    let mut job = CommandJob::from_json(&json!({"command": "true", "environment": environment}))?;
+    // A job goes on without these files, but an environment would be useless.
+    if let Some(missing) = job.include_conda_file(folder)? {
+        return Err(missing.into());
+    }
+    for local in job.local_paths(folder) {
+        job.check_local_path(&local)?;
+    }
+    let (upload, _) = gather_files(&mut job, folder)?;
+    let put = AssetPut { version, definition: json!(job)["environment"].take() };
+    Ok(AssetFile { kind: AssetKind::ENVIRONMENT, name, put, upload })
+}

@@ -1,0 +1,104 @@
+//! Gives each kind in the core's table a command. Clap cannot derive commands from a table.
+
+use super::{AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, environment, list};
+use crate::commands::submit::EnvironmentBuildArgs;
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use crate::output::OutputFormat;
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
+use tidegate_scheduler::asset::AssetKind;
+
+#[derive(Debug)]
+pub(crate) enum AssetSubcommand {
+    Apply(AssetKind, AssetApplyArgs),
+    List(AssetKind),
+    Show(AssetKind, AssetShowArgs),
+    Delete(AssetKind, AssetDeleteArgs),
+    BuildEnvironment(EnvironmentBuildArgs),
+}
+
+impl AssetSubcommand {
+    pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        match self {
+            AssetSubcommand::Apply(kind, apply) => apply.run(kind, format, &global.client()?),
+            AssetSubcommand::List(kind) => list(kind, format, &global.client()?),
+            AssetSubcommand::Show(kind, show) => show.run(kind, format, &global.client()?),
+            AssetSubcommand::Delete(kind, delete) => delete.run(kind, &global.client()?),
+            AssetSubcommand::BuildEnvironment(build) => build.run(format, global),
+        }
+    }
+}
+
+fn command_of(kind: AssetKind) -> Command {
+    let (one, all) = (kind.with_article(), kind.plural);
+    // `create` is the verb of the `az` command line.
+    let apply = AssetApplyArgs::augment_args(Command::new("apply").alias("create"))
+        .about(format!("Register {one} from a file"))
+        .mut_arg("name", |arg| arg.help(format!("Name of the {kind}; overrides the name in the file")))
+        .mut_arg("version", |arg| {
+            arg.help(format!("Version of the {kind}; overrides the version in the file"))
+        });
+    let list = Command::new("list").about(format!("List {all} with their versions"));
+    let show = AssetShowArgs::augment_args(Command::new("show"))
+        .about(format!("Show what {one} is"))
+        .mut_arg("asset", |arg| arg.help(format!("Name of the {kind}, and its version if not the latest")));
+    let delete = AssetDeleteArgs::augment_args(Command::new("delete"))
+        .about(format!("Delete versions of {all}; runs that were submitted with them keep them"));
+    let command = Command::new(kind.name)
+        .about(format!("Register {all}, so that jobs can name them"))
+        .subcommand_required(true)
+        .arg_required_else_help(true);
+    let command = if kind == AssetKind::ENVIRONMENT {
+        command.subcommands([environment::explain(apply), list, show, environment::build_command()])
+    } else {
+        command.subcommands([apply, list, show])
+    };
+    command.subcommand(delete)
+}
+
+fn kind_named(name: &str) -> Option<AssetKind> {
+    AssetKind::ALL.iter().find(|kind| kind.name == name).copied()
+}
+
+impl Subcommand for AssetSubcommand {
+    fn augment_subcommands(command: Command) -> Command {
+        command.subcommands(AssetKind::ALL.iter().copied().map(command_of))
+    }
+
+    fn augment_subcommands_for_update(command: Command) -> Command {
+        AssetSubcommand::augment_subcommands(command)
+    }
+
+    fn has_subcommand(name: &str) -> bool {
+        kind_named(name).is_some()
+    }
+}
+
+impl FromArgMatches for AssetSubcommand {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<AssetSubcommand, clap::Error> {
+        let chosen =
+            matches.subcommand().and_then(|(name, rest)| Some((kind_named(name)?, rest.subcommand()?)));
+        Ok(match chosen {
+            Some((kind, ("apply", args))) => {
+                AssetSubcommand::Apply(kind, FromArgMatches::from_arg_matches(args)?)
+            }
+            Some((kind, ("list", _))) => AssetSubcommand::List(kind),
+            Some((kind, ("show", args))) => {
+                AssetSubcommand::Show(kind, FromArgMatches::from_arg_matches(args)?)
+            }
+            Some((kind, ("delete", args))) => {
+                AssetSubcommand::Delete(kind, FromArgMatches::from_arg_matches(args)?)
+            }
+            Some((_, ("build", args))) => {
+                AssetSubcommand::BuildEnvironment(FromArgMatches::from_arg_matches(args)?)
+            }
+            _ => return Err(clap::Error::new(ErrorKind::InvalidSubcommand)),
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = AssetSubcommand::from_arg_matches(matches)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,42 @@
+//! Calls about assets of any kind, such as environments.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::segment;
+use tidegate_api::{AssetPut, AssetView, Page, PutPreview};
+use tidegate_scheduler::asset::AssetKind;
+
+impl Client {
+    /// All versions in the workspace, without their definitions.
+    pub fn assets(&self, kind: AssetKind) -> Result<Page<AssetView>, ClientError> {
+        self.get(&format!("/{}", kind.plural), &[])
+    }
+
+    /// The version may be `latest`.
+    pub fn asset(&self, kind: AssetKind, name: &str, version: &str) -> Result<AssetView, ClientError> {
+        self.get(&format!("{}/versions/{}", path(kind, name), segment(version)), &[])
+    }
+
+    /// Adds a version, unless it exists with this definition.
+    pub fn put_asset(&self, kind: AssetKind, name: &str, body: &AssetPut) -> Result<AssetView, ClientError> {
+        self.put(&path(kind, name), &[], body)
+    }
+
+    /// What [`Client::put_asset`] would do.
+    pub fn dry_run_asset(
+        &self,
+        kind: AssetKind,
+        name: &str,
+        body: &AssetPut,
+    ) -> Result<PutPreview, ClientError> {
+        self.post(&format!("{}/dry-run", path(kind, name)), &[], body)
+    }
+
+    pub fn delete_asset(&self, kind: AssetKind, name: &str, version: &str) -> Result<(), ClientError> {
+        self.delete(&format!("{}/versions/{}", path(kind, name), segment(version)), &[])
+    }
+}
+
+fn path(kind: AssetKind, name: &str) -> String {
+    format!("/{}/{}", kind.plural, segment(name))
+}

@@ -1,0 +1,54 @@
+//! A folder of pools, environments and jobs is applied as a whole, or not at all.
+
+use anyhow::Result;
+use serde_json::json;
+use tidegate_tests::TestCluster;
+
+use super::POOL;
+
+#[test]
+fn a_folder_is_checked_first_and_can_be_applied_again() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let write = |name: &str, text: &str| cluster.home().write(&format!("lab/{name}"), text).map(drop);
+    let folder = cluster.home().path().join("lab").display().to_string();
+    let apply = || cluster.tidegate(["apply", &folder]);
+    write("a.yml", "{name: test, command: 'true', compute: small, tidegate: {after: [train]}}")?;
+    write(
+        "b.yml",
+        "{name: train, command: cat data, code: src, compute: small, environment: 'azureml:py:1'}",
+    )?;
+    write("src/data", "1")?;
+    write("conda.yml", "dependencies: [python]")?;
+    write("environment.yml", "{name: py, image: python, conda_file: conda.yml}")?;
+    write("pool.yml", POOL)?;
+
+    write("wrong.yml", "command: 'true'\ncomptue: small\n")?;
+    assert!(apply()?.ended_with(2)?.stderr.contains("wrong.yml:2:1"));
+    write("wrong.yml", "{command: 'true', compute: other}")?;
+    assert!(apply()?.ended_with(3)?.stderr.contains("wrong.yml: "));
+    write("wrong.yml", "rate: 0.1")?;
+    let preview = cluster.json(["apply", &folder, "--dry-run"])?;
+    assert_eq!(
+        (&preview["items"][0]["result"], &preview["skipped"][0]["file"]),
+        (&json!("created"), &json!(format!("{folder}/conda.yml")))
+    );
+
+    let first = apply()?.succeeded()?;
+    assert_eq!(
+        first.stdout,
+        "pool small created\nenvironment py:1 created\nrun train submitted\nrun test submitted\n"
+    );
+    assert!(first.stderr.contains(&format!("skipped {folder}/conda.yml")), "{first}");
+    cluster.tidegate(["run", "wait", "test"])?.succeeded()?;
+    write("pool.yml", &POOL.replace("max_instances: 2", "max_instances: 1"))?;
+    assert_eq!(
+        apply()?.succeeded()?.stdout,
+        "pool small changed\nenvironment py:1 unchanged\nrun train unchanged\nrun test unchanged\n"
+    );
+
+    write("pool.yml", POOL)?;
+    write("src/data", "2")?;
+    assert!(apply()?.ended_with(3)?.stderr.contains("b.yml: run train exists with another job"));
+    assert_eq!(cluster.json(["pool", "show", "small"])?["max_instances"], 1, "nothing was changed");
+    Ok(())
+}
