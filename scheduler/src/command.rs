@@ -8,7 +8,7 @@ mod plan;
 mod settings;
 
 pub use crate::job::{After, DependsOn, OnDisconnect, Scheduling, Submit};
-pub use asset::{AssetChange, AssetCommand, Expected};
+pub use asset::{AssetChange, AssetCommand, ExpectedAsset};
 pub use client::{ClientCommand, Outcome, RunSelector, UserRequest};
 pub use observation::Observation;
 pub use plan::{Place, PlanCommand, ReleaseReason};

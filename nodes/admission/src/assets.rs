@@ -3,7 +3,7 @@
 pub(crate) mod environment;
 pub(crate) mod kind;
 
-pub use kind::Kind;
+pub use kind::AdmittedKind;
 
 use crate::admission::Admission;
 use crate::error::AdmissionError;
@@ -15,7 +15,7 @@ use tidegate_scheduler::asset::KeptBlob;
 use tidegate_scheduler::command::AssetChange;
 
 /// Every kind that has routes.
-pub const KINDS: &[Kind] = &[Kind::of::<environment::Environment>()];
+pub const KINDS: &[AdmittedKind] = &[AdmittedKind::of::<environment::Environment>()];
 
 impl Admission {
     /// Checks a new version, and protects its content until the change is made. Only the core can still refuse the result. A
@@ -23,7 +23,7 @@ impl Admission {
     pub async fn admit_asset(
         &self,
         user: &str,
-        kind: &Kind,
+        kind: &AdmittedKind,
         wanted: AssetPut,
         purpose: SubmitPurpose,
     ) -> Result<AssetChange, AdmissionError> {

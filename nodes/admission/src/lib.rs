@@ -24,7 +24,7 @@ mod submissions;
 mod this_machine;
 
 pub use admission::{Admission, AdmissionConfig};
-pub use assets::{KINDS, Kind};
+pub use assets::{AdmittedKind, KINDS};
 pub use error::{
     AdmissionError, Cause, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };

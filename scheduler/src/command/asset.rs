@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 pub struct AssetCommand {
     pub key: AssetKey,
     /// The change is refused unless the asset is as its sender read it.
-    pub expected: Option<Expected>,
+    pub expected: Option<ExpectedAsset>,
     pub change: AssetChange,
 }
 
 /// What the sender of a change knows about the asset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Expected {
+pub enum ExpectedAsset {
     Absent,
-    /// See [`Asset::revision`](crate::state::assets::Asset::revision).
+    /// It exists with this [revision](crate::state::assets::Asset::revision).
     Revision(u64),
 }
 

@@ -2,7 +2,7 @@
 
 use super::names::check_name;
 use crate::asset::{AssetKey, AssetKind, KeptBlob, LATEST, Labels};
-use crate::command::{AssetChange, AssetCommand, Expected, Outcome};
+use crate::command::{AssetChange, AssetCommand, ExpectedAsset, Outcome};
 use crate::limits::agreed;
 use crate::page_map::PageMap;
 use crate::refusal::{Refusal, check_limit};
@@ -102,7 +102,7 @@ impl Assets {
     ) -> Result<Outcome, Refusal> {
         let AssetCommand { key, expected, change } = command;
         let known = self.get(key);
-        let found = known.map_or(Expected::Absent, |known| Expected::Revision(known.revision));
+        let found = known.map_or(ExpectedAsset::Absent, |known| ExpectedAsset::Revision(known.revision));
         if expected.is_some_and(|expected| expected != found) {
             return Err(Refusal::AssetChanged { kind: key.kind, name: key.name.chars().take(300).collect() });
         }

@@ -14,16 +14,18 @@ use std::sync::Arc;
 
 /// How [`Assets`] are stored.
 #[derive(Default, Serialize, Deserialize)]
-struct Environments {
+#[serde(rename = "Environments")]
+struct StoredAssets {
     /// By workspace, then by name.
-    by_workspace: BTreeMap<String, BTreeMap<String, Environment>>,
+    by_workspace: BTreeMap<String, BTreeMap<String, StoredEnvironment>>,
     /// All that have a revision.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     assets: Vec<(AssetKey, Arc<Asset>)>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Environment {
+#[serde(rename = "Environment")]
+struct StoredEnvironment {
     versions: Vec<EnvironmentVersion>,
     last_number: u64,
 }
@@ -38,7 +40,7 @@ struct EnvironmentVersion {
 
 impl Serialize for Assets {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut stored = Environments::default();
+        let mut stored = StoredAssets::default();
         for (key, asset) in self.by_key.entries() {
             if asset.revision > 0 {
                 stored.assets.push((key.clone(), Arc::clone(asset)));
@@ -49,7 +51,8 @@ impl Serialize for Assets {
                 definition: known.definition.clone(),
                 added: known.added,
             });
-            let environment = Environment { versions: versions.collect(), last_number: asset.last_number };
+            let environment =
+                StoredEnvironment { versions: versions.collect(), last_number: asset.last_number };
             stored
                 .by_workspace
                 .entry(key.workspace.clone())
@@ -62,10 +65,10 @@ impl Serialize for Assets {
 
 impl<'de> Deserialize<'de> for Assets {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Assets, D::Error> {
-        let stored = Environments::deserialize(deserializer)?;
+        let stored = StoredAssets::deserialize(deserializer)?;
         let mut assets = Assets::default();
         for (workspace, environments) in stored.by_workspace {
-            for (name, Environment { versions, last_number }) in environments {
+            for (name, StoredEnvironment { versions, last_number }) in environments {
                 let versions =
                     versions.into_iter().map(|EnvironmentVersion { version, definition, added }| {
                         Arc::new(AssetVersion { version, definition, added, ..AssetVersion::default() })
@@ -106,16 +109,16 @@ impl AssetCommand {
 impl ClientCommand {
     /// The change of an asset that this command is, in whichever form it was logged.
     pub fn asset(&self) -> Option<Cow<'_, AssetCommand>> {
-        Some(match self.bare() {
-            ClientCommand::Asset(command) => Cow::Borrowed(command),
-            ClientCommand::AddEnvironment { workspace, name, version, definition } => {
-                Cow::Owned(AssetCommand::add_environment(workspace, name, version.as_deref(), definition))
-            }
-            ClientCommand::DeleteEnvironment { workspace, name, version } => {
-                Cow::Owned(AssetCommand::delete_environment(workspace, name, version))
-            }
-            _ => return None,
-        })
+        let command = self.bare();
+        if let ClientCommand::AddEnvironment { workspace, name, version, definition } = command {
+            Some(Cow::Owned(AssetCommand::add_environment(workspace, name, version.as_deref(), definition)))
+        } else if let ClientCommand::DeleteEnvironment { workspace, name, version } = command {
+            Some(Cow::Owned(AssetCommand::delete_environment(workspace, name, version)))
+        } else if let ClientCommand::Asset(command) = command {
+            Some(Cow::Borrowed(command))
+        } else {
+            None
+        }
     }
 
     /// This change of an asset as machine version 2 logs it, if that version has it. The blobs of an environment are kept all

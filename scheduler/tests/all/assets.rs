@@ -3,7 +3,7 @@
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::{
-    AssetChange, AssetCommand, ClientCommand, Command, Entry, Expected, Observation, PlanCommand,
+    AssetChange, AssetCommand, ClientCommand, Command, Entry, ExpectedAsset, Observation, PlanCommand,
 };
 use tidegate_scheduler::controllers::ControllerCard;
 use tidegate_scheduler::event::What;
@@ -23,7 +23,7 @@ fn ask_with(state: &mut State, key: Option<RequestKey>, command: ClientCommand) 
     state.apply(state.applied() + 1, &entry(Command::Client { key, command })).replies.remove(0).1
 }
 
-fn command(expected: Option<Expected>, change: AssetChange) -> ClientCommand {
+fn command(expected: Option<ExpectedAsset>, change: AssetChange) -> ClientCommand {
     ClientCommand::Asset(Box::new(AssetCommand {
         key: AssetKey::new("lab", KIND, "torch"),
         expected,
@@ -135,13 +135,13 @@ fn labels_and_versions_follow_a_new_name() {
 #[test]
 fn a_change_is_refused_unless_the_asset_is_as_expected() {
     let state = &mut State::new();
-    let revision = |state: &State| Expected::Revision(get(state, "torch").unwrap().revision());
+    let revision = |state: &State| ExpectedAsset::Revision(get(state, "torch").unwrap().revision());
     let put_if = |state: &mut State, expected, definition| {
         let reply = ask_with(state, None, command(Some(expected), put(None, definition)));
         assert!(matches!(reply, Ok(_) | Err(Refusal::AssetChanged { .. })), "{reply:?}");
         reply.is_ok()
     };
-    assert!(put_if(state, Expected::Absent, "a") && !put_if(state, Expected::Absent, "b"));
+    assert!(put_if(state, ExpectedAsset::Absent, "a") && !put_if(state, ExpectedAsset::Absent, "b"));
     let first = revision(state);
     assert!(put_if(state, first, "b") && !put_if(state, first, "c"));
     ask(state, AssetChange::Delete { version: None }).unwrap();

@@ -7,8 +7,8 @@ use std::fmt::Write;
 use tidegate_scheduler::access::{AccessRole, Act, UserChange};
 use tidegate_scheduler::asset::{AssetKind, KeptBlob};
 use tidegate_scheduler::command::{
-    AssetChange, ClientCommand, Command, DependsOn, Entry, Expected, Observation, OnDisconnect, PlanCommand,
-    QueueOrder, ReleaseReason,
+    AssetChange, ClientCommand, Command, DependsOn, Entry, ExpectedAsset, Observation, OnDisconnect,
+    PlanCommand, QueueOrder, ReleaseReason,
 };
 use tidegate_scheduler::consensus::{EntryKind, HardState, LogEntry, MembershipChange, Role, SnapshotPoint};
 use tidegate_scheduler::controllers::DesiredRole;
@@ -44,7 +44,7 @@ fn stored_types() -> Registry {
     trace!(DependsOn, QueueOrder, OnDisconnect, ReleaseReason, Tier, Need);
     trace!(Backfill, Preemption, Topology, Scarcity, Source, Period, Band);
     trace!(Draining, NodePhase, DesiredRole, Role, EntryKind, StopCause, End, Ending);
-    trace!(AccessRole, UserChange, Act, KeptBlob, Expected, AssetChange);
+    trace!(AccessRole, UserChange, Act, KeptBlob, ExpectedAsset, AssetChange);
     trace!(NodeChange, Outcome, Refusal, RunSetting, Admits);
     trace!(ClientCommand, PlanCommand, Observation, Command, What);
     trace!(Entry, State, Event, LogEntry, HardState, SnapshotPoint, MembershipChange);

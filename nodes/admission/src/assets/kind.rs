@@ -40,7 +40,7 @@ impl CheckedDefinition {
 
 /// A kind of asset that the server accepts.
 #[derive(Clone, Copy)]
-pub struct Kind {
+pub struct AdmittedKind {
     /// Its name, role and limits.
     pub rules: AssetKind,
     /// The schema of its definitions.
@@ -50,8 +50,8 @@ pub struct Kind {
     pub(crate) check: fn(&Value) -> Result<CheckedDefinition, AdmissionError>,
 }
 
-impl Kind {
-    pub(crate) const fn of<D: Definition>() -> Kind {
-        Kind { rules: D::KIND, schema: D::schema, schemas: D::schemas, check: D::check }
+impl AdmittedKind {
+    pub(crate) const fn of<D: Definition>() -> AdmittedKind {
+        AdmittedKind { rules: D::KIND, schema: D::schema, schemas: D::schemas, check: D::check }
     }
 }

@@ -12,7 +12,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, internal};
 use actix_web::{HttpResponse, web};
-use tidegate_admission::{Kind, SubmitPurpose};
+use tidegate_admission::{AdmittedKind, SubmitPurpose};
 use tidegate_api::{AssetPut, AssetView, Page, PutEffect, PutPreview, Timestamp};
 use tidegate_scheduler::asset::{AssetKey, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand};
@@ -21,7 +21,7 @@ use tidegate_scheduler::{Outcome, Refusal, State};
 
 async fn list(
     app: web::Data<App>,
-    kind: web::ThinData<Kind>,
+    kind: web::ThinData<AdmittedKind>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let (workspace, assets) = (scope.name(), app.read(|core| core.state().assets().clone()).await?);
@@ -34,7 +34,7 @@ async fn list(
 
 async fn show(
     app: web::Data<App>,
-    kind: web::ThinData<Kind>,
+    kind: web::ThinData<AdmittedKind>,
     path: web::Path<(String, String)>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
@@ -45,7 +45,7 @@ async fn show(
 
 async fn put(
     app: web::Data<App>,
-    kind: web::ThinData<Kind>,
+    kind: web::ThinData<AdmittedKind>,
     caller: Caller,
     key: IdempotencyKey,
     name: web::Path<String>,
@@ -63,7 +63,7 @@ async fn put(
 
 async fn dry_run(
     app: web::Data<App>,
-    kind: web::ThinData<Kind>,
+    kind: web::ThinData<AdmittedKind>,
     caller: Caller,
     name: web::Path<String>,
     scope: web::Query<WorkspaceQuery>,
@@ -79,7 +79,7 @@ async fn dry_run(
 
 async fn delete(
     app: web::Data<App>,
-    kind: web::ThinData<Kind>,
+    kind: web::ThinData<AdmittedKind>,
     caller: Caller,
     key: IdempotencyKey,
     path: web::Path<(String, String)>,

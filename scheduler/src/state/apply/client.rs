@@ -62,8 +62,7 @@ impl State {
                 self.set_secret((workspace, name), key, value)
             }
             ClientCommand::DeleteSecret { workspace, name } => {
-                self.secrets.delete(workspace, name)?;
-                Ok(Outcome::Done)
+                self.secrets.delete(workspace, name).map(|()| Outcome::Done)
             }
             ClientCommand::Asset(command) => self.change_asset(command, self.applied),
             ClientCommand::AddEnvironment { workspace, name, version, definition } => self

@@ -3,14 +3,14 @@
 
 use tidegate_scheduler::State;
 use tidegate_scheduler::asset::{AssetKey, LATEST};
-use tidegate_scheduler::command::{AssetChange, AssetCommand, Expected};
+use tidegate_scheduler::command::{AssetChange, AssetCommand, ExpectedAsset};
 
 pub(super) fn may_refuse(AssetCommand { key, expected, change }: &AssetCommand, state: &State) -> bool {
     let assets = state.assets();
     let known = assets.get(key);
     let named = change.version().and_then(|version| known?.version(version));
     let is_unknown = known.is_none() || change.version().is_some() && named.is_none();
-    let found = known.map_or(Expected::Absent, |known| Expected::Revision(known.revision()));
+    let found = known.map_or(ExpectedAsset::Absent, |known| ExpectedAsset::Revision(known.revision()));
     expected.is_some_and(|expected| expected != found)
         || match change {
             AssetChange::Put { definition, .. } => {

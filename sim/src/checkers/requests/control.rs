@@ -47,10 +47,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         }
         ClientCommand::Asset(_)
         | ClientCommand::AddEnvironment { .. }
-        | ClientCommand::DeleteEnvironment { .. } => {
-            let Some(change) = command.asset() else { return Ok(RequestEffect::Nothing) };
-            (new_workspace(&change.key.workspace, before), assets::is_done(&change, before, after))
-        }
+        | ClientCommand::DeleteEnvironment { .. } => of_asset(command, before, after),
         ClientCommand::Submit(_)
         | ClientCommand::Cancel(_)
         | ClientCommand::Retry(_)
@@ -78,10 +75,13 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         }
     };
     differs.no_more_than(&allowed)?;
-    match is_so {
-        true => Ok(RequestEffect::Set),
-        false => Err(format!("the state is not as requested by {command:?}")),
-    }
+    is_so.then_some(RequestEffect::Set).ok_or_else(|| format!("the state is not as requested by {command:?}"))
+}
+
+/// What a change of an asset may change besides assets, and whether they are as requested.
+fn of_asset(command: &ClientCommand, before: &State, after: &State) -> (Difference, bool) {
+    let Some(change) = command.asset() else { return (Difference::default(), false) };
+    (new_workspace(&change.key.workspace, before), assets::is_done(&change, before, after))
 }
 
 /// What a drain of a pool or its end may change, and whether all nodes follow it.

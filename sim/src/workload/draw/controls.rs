@@ -3,7 +3,7 @@
 
 use crate::workload::{ClientAction, PlannedRequest, WorkloadMix};
 use tidegate_scheduler::asset::{AssetKey, AssetKind};
-use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Expected, Submit};
+use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset, Submit};
 use tidegate_scheduler::ids::{NodeId, RequestKey};
 use tidegate_scheduler::job::RunSetting;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
@@ -100,7 +100,7 @@ fn asset(workspace: &str, bits: &[u8], changes_again: bool) -> Vec<ClientCommand
     };
     let put =
         AssetChange::Put { version: version(bits[2]), definition: vec![bits[3] % 2], blobs: Vec::new() };
-    let put = command((bits[4] < 32).then_some(Expected::Absent), put);
+    let put = command((bits[4] < 32).then_some(ExpectedAsset::Absent), put);
     let second = match bits[5] % 4 {
         0 => AssetChange::Rename { to: name(bits[6]) },
         1 => {

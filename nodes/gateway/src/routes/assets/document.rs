@@ -1,7 +1,7 @@
 //! Describes the routes of a kind of asset in OpenAPI, with operations and schemas that have the kind's name.
 
 use crate::routes::parameters::WorkspaceQuery;
-use tidegate_admission::Kind;
+use tidegate_admission::AdmittedKind;
 use tidegate_api::{AssetPut, AssetView, Page, PutPreview};
 use tidegate_scheduler::asset::AssetKind;
 use utoipa::openapi::path::{Operation, OperationBuilder, ParameterBuilder, ParameterIn};
@@ -63,7 +63,7 @@ pub(super) fn delete(kind: AssetKind) -> Operation {
 }
 
 /// Adds the bodies of all routes of a kind.
-pub(super) fn add_schemas(kind: &Kind, schemas: &mut Vec<(String, RefOr<Schema>)>) {
+pub(super) fn add_schemas(kind: &AdmittedKind, schemas: &mut Vec<(String, RefOr<Schema>)>) {
     let with = |mut body: RefOr<Schema>, field: &str, schema: RefOr<Schema>| {
         if let RefOr::T(Schema::Object(object)) = &mut body {
             object.properties.insert(field.to_owned(), schema);

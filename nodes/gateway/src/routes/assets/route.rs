@@ -5,7 +5,7 @@ use crate::guard::RouteNeed::InWorkspace;
 use crate::routes::table::Route;
 use actix_web::dev::{AppService, HttpServiceFactory};
 use actix_web::{guard, web};
-use tidegate_admission::{KINDS, Kind};
+use tidegate_admission::{AdmittedKind, KINDS};
 use tidegate_scheduler::access::AccessRole;
 use utoipa::openapi::path::{HttpMethod, Operation, Paths};
 use utoipa::openapi::{RefOr, Schema};
@@ -39,7 +39,7 @@ pub(crate) fn routes() -> impl Iterator<Item = Route> {
 }
 
 struct KindRoute {
-    kind: Kind,
+    kind: AdmittedKind,
     verb: Verb,
 }
 
