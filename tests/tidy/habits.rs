@@ -26,8 +26,11 @@ fn errors_have_types() {
     assert!(has_text_as_error("fn f() -> Option<Result<(u8, u8), String>> {"));
     assert!(!has_text_as_error("fn f() -> Result<BTreeMap<u8, String>, Fault> {"));
     let mut offenders = Vec::new();
-    for file in
-        tree::files(".rs").iter().filter(|file| file.is_production() && !file.path.ends_with("tests.rs"))
+    // The error type of `AccessRole::from_str` is a released name. A checker's text describes a broken guarantee for people.
+    let is_exempt = |path: &str| path == "scheduler/src/access.rs" || path.starts_with("sim/src/checkers/");
+    for file in tree::files(".rs")
+        .iter()
+        .filter(|file| file.is_production() && !file.path.ends_with("tests.rs") && !is_exempt(&file.path))
     {
         let product = file.code().take_while(|(_, line)| *line != "mod tests {");
         let found = product.filter(|(_, line)| has_text_as_error(line));

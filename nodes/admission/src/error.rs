@@ -20,7 +20,7 @@ const UPLOAD: &str = "upload a folder as a tar or zip file with `POST /api/v1/fo
 #[derive(Debug, Error)]
 #[error("{cause}")]
 pub struct AdmissionError {
-    pub cause: Box<Cause>,
+    pub cause: Box<AdmissionFault>,
     /// Dotted path of the wrong key in the request.
     pub key: Option<String>,
 }
@@ -31,16 +31,16 @@ impl AdmissionError {
         AdmissionError { key: Some(key.into()), ..self }
     }
 
-    pub(crate) fn new(cause: impl Into<Cause>, key: impl Into<String>) -> AdmissionError {
+    pub(crate) fn new(cause: impl Into<AdmissionFault>, key: impl Into<String>) -> AdmissionError {
         AdmissionError::from(cause).at(key)
     }
 
     pub(crate) fn internal(error: impl Into<Box<dyn Error + Send + Sync>>) -> AdmissionError {
-        Cause::Internal(error.into()).into()
+        AdmissionFault::Internal(error.into()).into()
     }
 }
 
-impl<T: Into<Cause>> From<T> for AdmissionError {
+impl<T: Into<AdmissionFault>> From<T> for AdmissionError {
     fn from(cause: T) -> AdmissionError {
         AdmissionError { cause: Box::new(cause.into()), key: None }
     }
@@ -48,7 +48,7 @@ impl<T: Into<Cause>> From<T> for AdmissionError {
 
 /// What is wrong. The variants from `Stopping` on are no fault of the request.
 #[derive(Debug, Error)]
-pub enum Cause {
+pub enum AdmissionFault {
     #[error(transparent)]
     Refused(#[from] Refusal),
     /// `errors` is not empty. `prefix` comes before their keys.

@@ -1,6 +1,6 @@
 //! Converts a submitted job into the command that the core queues.
 
-use crate::error::{AdmissionError, Cause, TreeFault};
+use crate::error::{AdmissionError, AdmissionFault, TreeFault};
 use crate::passwords::check_passwords;
 use crate::reference::{ContentReference, references};
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ pub(crate) fn read(
     default_name: impl FnOnce() -> String,
     choices: impl FnOnce(&CommandJob, Tier, &Need) -> Result<Serverless, AdmissionError>,
 ) -> Result<ParsedSubmission, AdmissionError> {
-    let wrong = |errors| Cause::Spec { prefix: "job.", errors };
+    let wrong = |errors| AdmissionFault::Spec { prefix: "job.", errors };
     let mut job = CommandJob::from_json(&request.job).map_err(|error| wrong(vec![error]))?;
     let errors = unsupported(&job);
     if !errors.is_empty() {
@@ -60,7 +60,7 @@ pub(crate) fn read(
     let experiment = job.experiment_name.clone().unwrap_or_else(|| DEFAULT_EXPERIMENT.to_owned());
     let body = serde_json::to_vec(&job).map_err(AdmissionError::internal)?;
     if body.len() > agreed::BODY_BYTES {
-        return Err(AdmissionError::new(Cause::JobTooLarge(body.len()), "job"));
+        return Err(AdmissionError::new(AdmissionFault::JobTooLarge(body.len()), "job"));
     }
     let need = need(&job);
     let serverless = job.serverless().map(|tier| choices(&job, tier, &need)).transpose()?;
@@ -92,7 +92,9 @@ fn count(elements: Option<u32>, instances: u32) -> Result<u32, AdmissionError> {
     match (elements, instances) {
         (None | Some(1), _) => Ok(instances),
         (Some(elements), 1) => Ok(elements),
-        (Some(elements), _) => Err(AdmissionError::new(Cause::ArrayOfGangs { instances, elements }, "count")),
+        (Some(elements), _) => {
+            Err(AdmissionError::new(AdmissionFault::ArrayOfGangs { instances, elements }, "count"))
+        }
     }
 }
 

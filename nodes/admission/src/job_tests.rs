@@ -97,7 +97,7 @@ fn several_instances_form_a_gang() {
     assert_eq!((submit.count, submit.scheduling.gang, submit.need), (3, gang, Need::WholeNode));
     assert_eq!(read_one(SubmitRequest { count: Some(1), ..request(three.clone()) }).unwrap().submit.count, 3);
     let both = read_one(SubmitRequest { count: Some(5), ..request(three) }).err().unwrap();
-    assert!(matches!(*both.cause, Cause::ArrayOfGangs { instances: 3, elements: 5 }), "{both}");
+    assert!(matches!(*both.cause, AdmissionFault::ArrayOfGangs { instances: 3, elements: 5 }), "{both}");
     assert_eq!(both.key.as_deref(), Some("count"));
     let array = SubmitRequest { count: Some(5), ..request(job(json!({}))) };
     let array = read_one(array).unwrap().submit;
@@ -160,7 +160,10 @@ fn only_content_addresses_are_accepted() {
         ]
     );
     let local = read_one(request(job(json!({"code": "./src"})))).unwrap().references.remove(0).unwrap_err();
-    assert!(matches!(*local.cause, Cause::Path(_)) && local.key.as_deref() == Some("job.code"), "{local}");
+    assert!(
+        matches!(*local.cause, AdmissionFault::Path(_)) && local.key.as_deref() == Some("job.code"),
+        "{local}"
+    );
 }
 
 #[test]
@@ -173,10 +176,10 @@ fn unsupported_jobs_are_refused_with_the_wrong_key() {
         (json!({"limits": {"timeout": "soon"}}), "job.limits.timeout", false),
     ] {
         let cause = *read_one(request(job(extra))).err().unwrap().cause;
-        let Cause::Spec { prefix, errors } = cause else { panic!("{cause}") };
+        let AdmissionFault::Spec { prefix, errors } = cause else { panic!("{cause}") };
         let found = format!("{prefix}{}", errors[0].place().key.as_ref().unwrap());
         assert_eq!((found.as_str(), errors[0].is_unsupported()), (key, is_unsupported));
     }
     let huge = job(json!({"description": "x".repeat(70_000)}));
-    assert!(matches!(*read_one(request(huge)).err().unwrap().cause, Cause::JobTooLarge(_)));
+    assert!(matches!(*read_one(request(huge)).err().unwrap().cause, AdmissionFault::JobTooLarge(_)));
 }

@@ -26,7 +26,7 @@ mod this_machine;
 pub use admission::{Admission, AdmissionConfig};
 pub use assets::{AdmittedKind, KINDS};
 pub use error::{
-    AdmissionError, Cause, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
+    AdmissionError, AdmissionFault, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };
 pub use reference::ContentReference;
 pub use submissions::{AdmittedJob, Submissions, SubmitPurpose};

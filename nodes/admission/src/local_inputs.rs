@@ -2,7 +2,7 @@
 //! configuration says which files and folders these are.
 
 use crate::admission::{Admission, blocking};
-use crate::error::{AdmissionError, Cause, LocalCopyError};
+use crate::error::{AdmissionError, AdmissionFault, LocalCopyError};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -96,10 +96,10 @@ fn put(
     (file_limit, folder_limit): (u64, u64),
 ) -> Result<StoredInput, AdmissionError> {
     let LocalInput { address, path, kind, .. } = input;
-    let refuse = |error| Cause::LocalCopy { address: address.clone(), path: path.clone(), error };
+    let refuse = |error| AdmissionFault::LocalCopy { address: address.clone(), path: path.clone(), error };
     let unreadable = |error| refuse(LocalCopyError::Unreadable(error));
     let unstorable = |error| match error {
-        ScanError::TooLarge { .. } => Cause::LocalCopyTooLarge(error),
+        ScanError::TooLarge { .. } => AdmissionFault::LocalCopyTooLarge(error),
         error => refuse(LocalCopyError::Scan(error)),
     };
     let is = |data: DataKind| kind.as_deref() == Some(data.name());

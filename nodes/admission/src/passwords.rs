@@ -1,12 +1,12 @@
 //! Passwords in the URLs of jobs.
 
-use crate::error::{AdmissionError, Cause};
+use crate::error::{AdmissionError, AdmissionFault};
 use serde_json::Value;
 
 /// Refuses a copy of a job or an environment whose password an answer has hidden. It would fail much later.
 pub(crate) fn check_passwords(value: &Value, key: &str) -> Result<(), AdmissionError> {
     if tidegate_spec::has_hidden_password(value) {
-        Err(AdmissionError::new(Cause::HiddenPassword, key))
+        Err(AdmissionError::new(AdmissionFault::HiddenPassword, key))
     } else {
         Ok(())
     }

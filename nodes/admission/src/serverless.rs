@@ -1,6 +1,6 @@
 //! Selects VM sizes for runs that name no pool. The core then chooses one of them.
 
-use crate::error::{AdmissionError, Cause};
+use crate::error::{AdmissionError, AdmissionFault};
 use std::collections::BTreeSet;
 use tidegate_api::read_region;
 use tidegate_controller::Controller;
@@ -24,7 +24,7 @@ pub(crate) fn choices(
     let sizes = match job.instance_type() {
         // Other pools of this size would offer the machine several times.
         Some(name) if name.eq_ignore_ascii_case(THIS_MACHINE) => {
-            return Err(AdmissionError::new(Cause::SizeOfThisMachine, KEY));
+            return Err(AdmissionError::new(AdmissionFault::SizeOfThisMachine, KEY));
         }
         Some(name) => vec![find(name)?],
         None => {

@@ -1,7 +1,7 @@
 //! Checks that content is stored completely, and reads folder trees within a budget of memory.
 
 use crate::admission::{Admission, TREE_MEMORY, blocking};
-use crate::error::{AdmissionError, Cause, TreeFault};
+use crate::error::{AdmissionError, AdmissionFault, TreeFault};
 use crate::reference::ContentReference;
 use tidegate_store::{Digest, FolderTree, MAX_TREE_BYTES};
 use tokio::sync::OwnedSemaphorePermit;
@@ -43,7 +43,7 @@ impl Admission {
             if !reference.tree {
                 return self.hold(vec![digest]).await;
             }
-            let (tree, _memory) = self.read_tree(digest).await?.ok_or(Cause::MissingBlob(digest))?;
+            let (tree, _memory) = self.read_tree(digest).await?.ok_or(AdmissionFault::MissingBlob(digest))?;
             let mut digests = tree.contents();
             // Anybody can upload a tree that lists the files of others.
             self.check_readable(user, &digests).await?;
@@ -55,7 +55,7 @@ impl Admission {
 
     async fn check_readable(&self, user: &str, digests: &[Digest]) -> Result<(), AdmissionError> {
         let foreign = self.foreign(user, digests).await?;
-        foreign.into_iter().min().map_or(Ok(()), |digest| Err(Cause::MissingBlob(digest).into()))
+        foreign.into_iter().min().map_or(Ok(()), |digest| Err(AdmissionFault::MissingBlob(digest).into()))
     }
 
     /// Protects blobs from removal until the run is queued, and makes sure that a majority of the controllers has them. An
@@ -66,7 +66,7 @@ impl Admission {
         let (local, asked) = (blobs.local().clone(), digests.clone());
         for digest in blocking(move || Ok(local.hold(&asked)?)).await? {
             if !blobs.hold(vec![digest]).await?.is_empty() {
-                return Err(Cause::MissingBlob(digest).into());
+                return Err(AdmissionFault::MissingBlob(digest).into());
             }
         }
         Ok(blobs.spread(&digests).await?)

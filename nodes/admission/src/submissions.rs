@@ -2,7 +2,7 @@
 
 use crate::admission::Admission;
 use crate::environment::complete_environment;
-use crate::error::{AdmissionError, Cause, PathError};
+use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::image_digest::ImageDigests;
 use crate::job::{self, ParsedSubmission};
 use crate::passwords::password_warning;
@@ -96,7 +96,7 @@ impl<'a> Submissions<'a> {
         self.purpose == SubmitPurpose::DryRun
             && match found {
                 Ok(reference) => reference.key == LOCK_KEY,
-                Err(error) => matches!(*error.cause, Cause::Path(PathError::Local(_))),
+                Err(error) => matches!(*error.cause, AdmissionFault::Path(PathError::Local(_))),
             }
     }
 
@@ -121,7 +121,8 @@ impl<'a> Submissions<'a> {
         let once = contents().entry(reference.content()).or_default().clone();
         match once.get_or_try_init(|| Box::pin(self.admission.check_content(self.user, reference))).await {
             Err(error)
-                if self.purpose == SubmitPurpose::DryRun && matches!(*error.cause, Cause::MissingBlob(_)) =>
+                if self.purpose == SubmitPurpose::DryRun
+                    && matches!(*error.cause, AdmissionFault::MissingBlob(_)) =>
             {
                 Ok(Some(format!("a submission would be refused now. {}: {error}", reference.key)))
             }

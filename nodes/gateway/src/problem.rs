@@ -5,7 +5,7 @@ use actix_web::http::{StatusCode, header};
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use std::fmt;
 use std::ops::Deref;
-use tidegate_admission::{AdmissionError, Cause};
+use tidegate_admission::{AdmissionError, AdmissionFault};
 use tidegate_api::{Finding, Problem, UnknownWord};
 use tidegate_controller::{BlobError, IncompleteHistory, InviteError, MachineError, SecretError, Stopping};
 use tidegate_scheduler::Refusal;
@@ -342,31 +342,33 @@ impl From<AdmissionError> for ApiError {
         let detail = cause.to_string();
         let wrong = |word, title| ApiError::new(422, word, title, &detail);
         let problem = match *cause {
-            Cause::Refused(refusal) => refusal.into(),
-            Cause::Spec { prefix, errors } => bad_spec(prefix, &errors),
-            Cause::NoDefinition(_) => bad_request(detail),
-            Cause::JobTooLarge(_) | Cause::LocalCopyTooLarge(_) => too_large(detail),
-            Cause::ArrayOfGangs { .. } => {
+            AdmissionFault::Refused(refusal) => refusal.into(),
+            AdmissionFault::Spec { prefix, errors } => bad_spec(prefix, &errors),
+            AdmissionFault::NoDefinition(_) => bad_request(detail),
+            AdmissionFault::JobTooLarge(_) | AdmissionFault::LocalCopyTooLarge(_) => too_large(detail),
+            AdmissionFault::ArrayOfGangs { .. } => {
                 wrong("array-of-gangs", "A run is an array or has several instances")
             }
-            Cause::HiddenPassword => wrong("hidden-password", "A password is missing"),
-            Cause::UnknownSize(_) => wrong("unknown-size", "There is no such VM size"),
-            Cause::SizeOfThisMachine => wrong("unknown-size", "The size is that of one pool only"),
-            Cause::Path(_) => wrong("local-path", "The path is local to another machine"),
-            Cause::NoTree(_) => wrong("not-a-tree", "The content is no folder"),
-            Cause::MissingBlob(_) => {
+            AdmissionFault::HiddenPassword => wrong("hidden-password", "A password is missing"),
+            AdmissionFault::UnknownSize(_) => wrong("unknown-size", "There is no such VM size"),
+            AdmissionFault::SizeOfThisMachine => wrong("unknown-size", "The size is that of one pool only"),
+            AdmissionFault::Path(_) => wrong("local-path", "The path is local to another machine"),
+            AdmissionFault::NoTree(_) => wrong("not-a-tree", "The content is no folder"),
+            AdmissionFault::MissingBlob(_) => {
                 ApiError::new(400, "missing-blob", "Content that the run needs is not stored", detail)
             }
-            Cause::Environment(_) => wrong("no-environment", "The environment cannot be made"),
-            Cause::Image(_) => wrong("no-image", "The image cannot be used"),
-            Cause::LocalCopy { .. } => wrong("no-local-content", "The local copy of an input cannot be used"),
-            Cause::Stopping(error) => stopping(error),
-            Cause::Store(error) => error.into(),
-            Cause::Blob(error) => error.into(),
-            Cause::Secret(error) => error.into(),
-            Cause::History(error) => error.into(),
-            Cause::IncompleteHistory(error) => error.into(),
-            Cause::Internal(error) => internal(error),
+            AdmissionFault::Environment(_) => wrong("no-environment", "The environment cannot be made"),
+            AdmissionFault::Image(_) => wrong("no-image", "The image cannot be used"),
+            AdmissionFault::LocalCopy { .. } => {
+                wrong("no-local-content", "The local copy of an input cannot be used")
+            }
+            AdmissionFault::Stopping(error) => stopping(error),
+            AdmissionFault::Store(error) => error.into(),
+            AdmissionFault::Blob(error) => error.into(),
+            AdmissionFault::Secret(error) => error.into(),
+            AdmissionFault::History(error) => error.into(),
+            AdmissionFault::IncompleteHistory(error) => error.into(),
+            AdmissionFault::Internal(error) => internal(error),
         };
         key.into_iter().fold(problem, ApiError::at)
     }

@@ -1,7 +1,7 @@
 //! Environments that jobs can name.
 
 use super::kind::{CheckedDefinition, Definition};
-use crate::error::{AdmissionError, Cause, PathError};
+use crate::error::{AdmissionError, AdmissionFault, PathError};
 use crate::reference::{environment_contents, reference};
 use serde_json::{Value, json};
 use tidegate_scheduler::asset::AssetKind;
@@ -20,11 +20,13 @@ impl Definition for Environment {
 
     fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
         let job = CommandJob::from_json(&json!({"command": "true", "environment": definition})).map_err(
-            |error| AdmissionError::new(Cause::Spec { prefix: "", errors: vec![error] }, "definition"),
+            |error| {
+                AdmissionError::new(AdmissionFault::Spec { prefix: "", errors: vec![error] }, "definition")
+            },
         )?;
         let EnvironmentRef::Inline(environment) = &job.environment else {
             let keys = "`image`, `build`, `conda_file` or `project`";
-            return Err(AdmissionError::new(Cause::NoDefinition(keys), "definition"));
+            return Err(AdmissionError::new(AdmissionFault::NoDefinition(keys), "definition"));
         };
         if let Some(CondaFile::Path(path)) = &environment.conda_file {
             return Err(AdmissionError::new(
