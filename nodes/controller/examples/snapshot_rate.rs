@@ -5,7 +5,7 @@
 //! cargo run --release -p tidegate-controller --example snapshot_rate -- [RUNS] [NODES]
 //! ```
 
-#[path = "../tests/all/support/mod.rs"]
+#[path = "../tests/all/support.rs"]
 mod support;
 
 use std::net::{SocketAddr, UdpSocket};

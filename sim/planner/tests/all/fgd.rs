@@ -1,6 +1,6 @@
 //! Packing brings as many GPUs into use as was published for it, on the published cluster and trace.
 
-#[path = "../../examples/fgd/study/mod.rs"]
+#[path = "../../examples/fgd/study.rs"]
 mod study;
 
 use std::path::PathBuf;

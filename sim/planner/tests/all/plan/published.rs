@@ -1,6 +1,6 @@
 //! The reference policies give the results that papers have published.
 
-#[path = "../../../examples/published/study/mod.rs"]
+#[path = "../../../examples/published/study.rs"]
 mod study;
 
 use std::path::PathBuf;

@@ -1,15 +1,26 @@
 //! Replays of published experiments. What only one paper does is here; engine and policies are those of the planner.
 
+#[path = "study/committed.rs"]
 mod committed;
+#[path = "study/easy_table.rs"]
 mod easy_table;
+#[path = "study/expected.rs"]
 mod expected;
+#[path = "study/filter.rs"]
 mod filter;
+#[path = "study/log.rs"]
 mod log;
+#[path = "study/measures.rs"]
 mod measures;
+#[path = "study/numbered.rs"]
 mod numbered;
+#[path = "study/one_by_one.rs"]
 mod one_by_one;
+#[path = "study/schedule.rs"]
 mod schedule;
+#[path = "study/tolerance.rs"]
 mod tolerance;
+#[path = "study/window_table.rs"]
 mod window_table;
 
 use anyhow::Result;

@@ -73,7 +73,7 @@ fn a_generated_client_submits_code_and_gets_its_results() -> Result<()> {
 
     let code = write_blobs(&work.path().join("blobs"))?;
     let script = work.path().join("life_of_a_run.py");
-    fs::write(&script, include_str!("life_of_a_run.py"))?;
+    fs::write(&script, include_str!("rest_client/life_of_a_run.py"))?;
     succeed(Command::new(python).current_dir(work.path()).arg(&script).args([
         cluster.url(),
         cluster.token()?,

@@ -12,7 +12,7 @@ use tidegate_scheduler::resources::VmSize;
 
 pub use error::{InvalidVmSize, UnknownVmSize};
 
-const AZURE: &str = include_str!("../../catalogue/azure.txt");
+const AZURE: &str = include_str!("../catalogue/azure.txt");
 
 /// Maximum number of similar names in an error.
 const MAX_SUGGESTIONS: usize = 3;
