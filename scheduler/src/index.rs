@@ -49,9 +49,10 @@ impl Index {
         match touched {
             IndexUpdate::Run(id) => {
                 let run = state.run(id);
-                match run.is_some_and(Run::is_timed) {
-                    true => self.runs_with_deadline.insert(id),
-                    false => self.runs_with_deadline.remove(&id),
+                if run.is_some_and(Run::is_timed) {
+                    self.runs_with_deadline.insert(id)
+                } else {
+                    self.runs_with_deadline.remove(&id)
                 };
                 let Some(run) = run else { return };
                 self.dirty.insert(run.pool);

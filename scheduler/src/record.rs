@@ -161,9 +161,10 @@ impl Replay {
                 let core = self.core.as_ref().ok_or(Diverged::NoStart { line: at })?;
                 let (applied, is) = (core.state().applied(), core.state().hash());
                 self.states += 1;
-                match applied == recorded && is == was {
-                    true => Ok(()),
-                    false => Err(Diverged::State { line: at, applied, is, recorded, was }),
+                if applied == recorded && is == was {
+                    Ok(())
+                } else {
+                    Err(Diverged::State { line: at, applied, is, recorded, was })
                 }
             }
         }

@@ -35,12 +35,11 @@ fn main() -> ExitCode {
         println!("{:24} {seed:>6} {:>8.1}  {how}", mutant.to_string(), began.elapsed().as_secs_f64());
     }
     println!("{} of {} found", mutants.len() - missed.len(), mutants.len());
-    match missed.is_empty() {
-        true => ExitCode::SUCCESS,
-        false => {
-            eprintln!("not found within {seeds} seeds: {}", missed.join(", "));
-            ExitCode::FAILURE
-        }
+    if missed.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        eprintln!("not found within {seeds} seeds: {}", missed.join(", "));
+        ExitCode::FAILURE
     }
 }
 

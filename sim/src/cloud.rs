@@ -135,12 +135,11 @@ impl Cloud {
             self.tally.doubled += 1;
             self.make(now, node);
         }
-        match self.random.chance(self.settings.create_times_out) {
-            true => {
-                self.tally.timed_out += 1;
-                Err(CloudError::TimedOut)
-            }
-            false => Ok(vm),
+        if self.random.chance(self.settings.create_times_out) {
+            self.tally.timed_out += 1;
+            Err(CloudError::TimedOut)
+        } else {
+            Ok(vm)
         }
     }
 

@@ -300,9 +300,10 @@ impl Disk {
             return Err(DiskDamage::Overwritten);
         }
         let snapshot = self.snapshots.newest_whole().map_or(0, |saved| saved.point.index);
-        match self.dropped > snapshot {
-            true => Err(DiskDamage::Gap { first: self.dropped + 1, snapshot }),
-            false => Ok(()),
+        if self.dropped > snapshot {
+            Err(DiskDamage::Gap { first: self.dropped + 1, snapshot })
+        } else {
+            Ok(())
         }
     }
 

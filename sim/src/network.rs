@@ -93,10 +93,7 @@ impl SimulatedNetwork {
         }
         let arrival = self.arrival(now, from, to);
         let last = self.last.entry((from, to)).or_default();
-        let at = match self.random.chance(self.quality.reorder) {
-            true => arrival,
-            false => arrival.max(*last),
-        };
+        let at = if self.random.chance(self.quality.reorder) { arrival } else { arrival.max(*last) };
         self.tally.overtaken += u64::from(at < *last);
         *last = at.max(*last);
         let twice = self.random.chance(self.quality.duplicate);

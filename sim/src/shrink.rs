@@ -74,9 +74,10 @@ impl Shrinking<'_> {
                 let end = (at + part).min(left.len());
                 let mut options = self.best.options.clone();
                 skipped(&mut options).extend(&left[at..end]);
-                match self.fails(&options) {
-                    true => drop(left.drain(at..end)),
-                    false => at = end,
+                if self.fails(&options) {
+                    drop(left.drain(at..end))
+                } else {
+                    at = end;
                 }
             }
             part = if part == 1 { 0 } else { part.div_ceil(2) };

@@ -115,10 +115,7 @@ pub struct WorkloadMix {
 
 impl WorkloadMix {
     pub fn draw(random: &mut Random) -> WorkloadMix {
-        let mut sometimes = |most: u64| match random.flip() {
-            true => random.between(0..=most) as u32,
-            false => 0,
-        };
+        let mut sometimes = |most: u64| if random.flip() { random.between(0..=most) as u32 } else { 0 };
         let [again, storms, quotas] = [200_000, 20_000, 80_000].map(&mut sometimes);
         let [pool_changes, cancels, nonsense] = [80_000, 200_000, 80_000].map(&mut sometimes);
         let membership = sometimes(30_000);
@@ -183,16 +180,17 @@ impl WorkloadMix {
             3 => Micros(random.exponential(self.run_mean.0.saturating_mul(8))),
             _ => Micros(random.exponential(self.run_mean.0)),
         };
-        let end = match random.chance(self.fails) {
-            false => End::Succeeded,
-            true => match random.below(10) {
+        let end = if random.chance(self.fails) {
+            match random.below(10) {
                 0..=4 => End::Exited { code: 1 + random.below(100) as i32 },
                 5 => End::Signaled { signal: 9, out_of_memory: random.flip() },
                 6 => End::TimedOut,
                 7 => End::CannotStart { reason: "no such program".into() },
                 8 => End::Stopped,
                 _ => End::System { reason: "the preparation of ours broke".into() },
-            },
+            }
+        } else {
+            End::Succeeded
         };
         let saves = random.chance(self.saves).then(|| Micros::millis(random.scale(500..=20_000)));
         AttemptScript { prepare, run, finalize, end, saves }

@@ -57,9 +57,10 @@ pub(crate) enum FaultTarget {
 impl SoakFault {
     /// Draws a random fault.
     pub(crate) fn draw(chance: &mut StdRng, controllers: usize, workers: usize) -> SoakFault {
-        let target = match chance.random_bool(0.6) {
-            true => FaultTarget::Leader,
-            false => FaultTarget::Follower(chance.random_range(1..controllers)),
+        let target = if chance.random_bool(0.6) {
+            FaultTarget::Leader
+        } else {
+            FaultTarget::Follower(chance.random_range(1..controllers))
         };
         match chance.random_range(0..12) {
             0 => SoakFault::Kill(target),

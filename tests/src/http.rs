@@ -70,10 +70,7 @@ fn parse(answer: &[u8]) -> Option<ApiResponse> {
     let head = String::from_utf8(answer[..end].to_vec()).ok()?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
     let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    let body = match chunked {
-        true => unchunk(&answer[end + 4..])?,
-        false => answer[end + 4..].to_vec(),
-    };
+    let body = if chunked { unchunk(&answer[end + 4..])? } else { answer[end + 4..].to_vec() };
     Some(ApiResponse { status, head, body: String::from_utf8_lossy(&body).into_owned() })
 }
 

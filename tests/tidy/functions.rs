@@ -40,12 +40,11 @@ fn functions(file: &File) -> Vec<Function<'_>> {
         .filter_map(|(at, name)| {
             let depth = indent(lines[at]);
             let ends = |line: &&str| indent(line) == depth && (line.trim_end().ends_with([';', '}']));
-            let more = match ends(&lines[at]) {
+            let more = if ends(&lines[at]) {
                 // A declaration without body, or a function in one line.
-                true => 0,
-                false => {
-                    1 + lines[at + 1..].iter().position(|line| indent(line) == depth && line.trim() == "}")?
-                }
+                0
+            } else {
+                1 + lines[at + 1..].iter().position(|line| indent(line) == depth && line.trim() == "}")?
             };
             Some(Function { line: at + 1, name, lines: more + 1 })
         })

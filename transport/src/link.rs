@@ -163,9 +163,10 @@ impl Link {
         message: &T,
     ) -> Result<(), LinkSendError> {
         let frame = frame::encode(message, class.max_frame(&self.0.limits))?;
-        match self.0.outboxes[class.index()].push(&frame).await {
-            true => Ok(()),
-            false => Err(LinkSendError::Closed(self.reason())),
+        if self.0.outboxes[class.index()].push(&frame).await {
+            Ok(())
+        } else {
+            Err(LinkSendError::Closed(self.reason()))
         }
     }
 

@@ -48,12 +48,11 @@ mod tests {
         struct BrokenBody(bool);
         impl Read for BrokenBody {
             fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-                match std::mem::replace(&mut self.0, true) {
-                    true => Err(io::Error::other("cut")),
-                    false => {
-                        into[0] = b'a';
-                        Ok(1)
-                    }
+                if std::mem::replace(&mut self.0, true) {
+                    Err(io::Error::other("cut"))
+                } else {
+                    into[0] = b'a';
+                    Ok(1)
                 }
             }
         }

@@ -113,9 +113,10 @@ impl RetryState {
         if elapsed >= timeout && all_failed {
             return RetryStep::GiveUp;
         }
-        let pause = match whole_round {
-            true => (PAUSE * 2_u32.saturating_pow((self.rounds() - 1).min(6))).min(PAUSE_MAX),
-            false => Duration::ZERO,
+        let pause = if whole_round {
+            (PAUSE * 2_u32.saturating_pow((self.rounds() - 1).min(6))).min(PAUSE_MAX)
+        } else {
+            Duration::ZERO
         };
         // There is nothing to report while another server may answer, or while a leader is being elected.
         let notify = all_failed && (self.all_refuse() || elapsed >= NOTIFY_AFTER) && !self.notified;

@@ -113,9 +113,10 @@ async fn connect(
     let stream = TcpStream::connect((host.trim_matches(['[', ']']), port)).await.map_err(WebError::Io)?;
     // Each key that is typed is sent at once.
     stream.set_nodelay(true).map_err(WebError::Io)?;
-    Ok(match is_secure {
-        true => Box::new(WebClient::new(trust.clone())?.connect_duplex(host, stream).await?),
-        false => Box::new(stream),
+    Ok(if is_secure {
+        Box::new(WebClient::new(trust.clone())?.connect_duplex(host, stream).await?)
+    } else {
+        Box::new(stream)
     })
 }
 

@@ -146,9 +146,10 @@ pub(crate) async fn run(app: &App, workspace: String, name: String) -> Result<Li
 /// Checks the index of an element; `None` means element 0.
 pub(crate) fn element(run: &LiveRun, element: Option<u32>) -> Result<Slot, ApiError> {
     let element = element.unwrap_or(0);
-    match element < run.count {
-        true => Ok(Slot { run: run.id, element }),
-        false => Err(Refusal::UnknownElement { name: run.name.clone(), element, count: run.count }.into()),
+    if element < run.count {
+        Ok(Slot { run: run.id, element })
+    } else {
+        Err(Refusal::UnknownElement { name: run.name.clone(), element, count: run.count }.into())
     }
 }
 
@@ -228,9 +229,10 @@ pub(crate) async fn status(
         result: None,
         notes: Vec::new(),
     };
-    match run.state.is_over() {
-        true => status.notes = history_view::missing_result_notes(app, run.id, run.count).await?,
-        false => status.notes.extend(storage_note(app, run.state)),
+    if run.state.is_over() {
+        status.notes = history_view::missing_result_notes(app, run.id, run.count).await?;
+    } else {
+        status.notes.extend(storage_note(app, run.state))
     }
     if run.state.is_over() && run.count == 1 {
         let attempts = history_view::attempts(app, Slot { run: run.id, element: 0 }).await?;

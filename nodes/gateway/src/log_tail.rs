@@ -374,9 +374,10 @@ impl RunLogTail {
 /// Offset in the stored log that follows `sent` bytes of the live log. If the middle of the log was dropped, the
 /// position is counted from the end.
 fn resume_at(log: &StoredLog, sent: u64) -> u64 {
-    match log.kept == log.written || sent == 0 {
-        true => sent.min(log.kept),
-        false => log.kept.saturating_sub(log.written.saturating_sub(sent)),
+    if log.kept == log.written || sent == 0 {
+        sent.min(log.kept)
+    } else {
+        log.kept.saturating_sub(log.written.saturating_sub(sent))
     }
 }
 

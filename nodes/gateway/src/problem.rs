@@ -380,9 +380,10 @@ pub(crate) fn bad_spec(prefix: &str, errors: &[SpecError]) -> ApiError {
     let findings: Vec<Finding> =
         errors.iter().map(|error| Finding { key: key(error), detail: error.to_string() }).collect();
     let unsupported = errors.iter().all(SpecError::is_unsupported);
-    let (word, title) = match unsupported {
-        true => ("unsupported", "The specification asks for what is not supported yet"),
-        false => ("bad-specification", "The specification is wrong"),
+    let (word, title) = if unsupported {
+        ("unsupported", "The specification asks for what is not supported yet")
+    } else {
+        ("bad-specification", "The specification is wrong")
     };
     let detail = findings.first().map(|finding| finding.detail.clone()).unwrap_or_default();
     let mut problem = Problem::new(422, word, title, detail);

@@ -149,11 +149,12 @@ impl RelayedRequest<'_> {
     /// The response when no leader has carried out the request. It says whether the change may have been made, and has the
     /// idempotency key with which the client can send it again.
     fn give_up(&self, last: &ApiError) -> HttpResponse {
-        let problem = match self.is_change() && problem::may_be_done(last) {
-            true => problem::uncertain(format_args!(
+        let problem = if self.is_change() && problem::may_be_done(last) {
+            problem::uncertain(format_args!(
                 "{last}. Send the request again with the same `Idempotency-Key`; this response repeats it"
-            )),
-            false => no_leader(format_args!("{last}. Nothing was changed; send the request again")),
+            ))
+        } else {
+            no_leader(format_args!("{last}. Nothing was changed; send the request again"))
         };
         let mut response = problem.error_response();
         if let Some(key) = self.request.headers.get(idempotency_key::HEADER) {

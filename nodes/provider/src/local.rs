@@ -242,9 +242,10 @@ impl LocalProvider {
         let folder = self.context.folder_of(order.node);
         self.unclaimed.remove(&order.node);
         if let Some(left) = EvictionRecord::of(&self.context.folder, order.node).left() {
-            return match folder.exists() {
-                true => LocalNode::evicted(folder, &self.context, left, now),
-                false => LocalNode::removed(folder),
+            return if folder.exists() {
+                LocalNode::evicted(folder, &self.context, left, now)
+            } else {
+                LocalNode::removed(folder)
             };
         }
         if !order.is_made && !folder.exists() {

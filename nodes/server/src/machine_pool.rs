@@ -78,10 +78,13 @@ fn next_step(
 ) -> MachinePoolStep {
     match pool {
         None if default_is_unchanged => MachinePoolStep::Create,
-        Some(pool) if pool.has_machine_size && differs(offered, &pool.capacity) => match pool.is_used {
-            true => MachinePoolStep::ReplaceLater,
-            false => MachinePoolStep::Replace,
-        },
+        Some(pool) if pool.has_machine_size && differs(offered, &pool.capacity) => {
+            if pool.is_used {
+                MachinePoolStep::ReplaceLater
+            } else {
+                MachinePoolStep::Replace
+            }
+        }
         None | Some(_) => MachinePoolStep::Keep,
     }
 }

@@ -202,12 +202,13 @@ mod tests {
     use super::*;
 
     fn found(written: &str) -> Option<&'static str> {
-        let environment = match written.starts_with("azureml:") {
-            true => EnvironmentRef::Reference(written.to_owned()),
-            false => EnvironmentRef::Inline(Box::new(crate::InlineEnvironment {
+        let environment = if written.starts_with("azureml:") {
+            EnvironmentRef::Reference(written.to_owned())
+        } else {
+            EnvironmentRef::Inline(Box::new(crate::InlineEnvironment {
                 image: Some(written.to_owned()),
                 ..crate::InlineEnvironment::default()
-            })),
+            }))
         };
         azure_environment(&environment).map(|environment| environment.name)
     }

@@ -66,9 +66,12 @@ pub fn fill_secrets(text: &str, value: impl Fn(&str) -> Option<String>) -> Resul
 
 /// A value as it must be written in the credentials of a URL. A `:` stays, so a value may be `USER:PASSWORD`.
 fn in_url(value: &str) -> String {
-    let written = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
+    let written = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
     };
     value.trim().bytes().map(written).collect()
 }

@@ -154,9 +154,10 @@ impl ScannedFolder {
     /// # Errors
     /// When the file can no longer be opened.
     pub fn open(&self, path: &str) -> Result<impl Read + use<>, ScanError> {
-        let opened = match self.followed.contains(path) {
-            true => File::open(self.folder.join(path)),
-            false => beneath::open_file_at(&self.root, path),
+        let opened = if self.followed.contains(path) {
+            File::open(self.folder.join(path))
+        } else {
+            beneath::open_file_at(&self.root, path)
         };
         opened.map_err(|e| ScanError::io("open", &self.folder, path, e))
     }

@@ -317,9 +317,10 @@ impl Attempts {
         self.now = now;
         let fence = parcel.report.fence;
         let Some(attempt) = self.known.get_mut(&fence) else { return };
-        attempt.stage = AttemptStage::Ended(match on_disk && !parcel.blobs.is_empty() {
-            true => ReportLocation::File,
-            false => ReportLocation::Memory(parcel.clone()),
+        attempt.stage = AttemptStage::Ended(if on_disk && !parcel.blobs.is_empty() {
+            ReportLocation::File
+        } else {
+            ReportLocation::Memory(parcel.clone())
         });
         if self.leader.current().is_some() {
             self.deliver(parcel);

@@ -150,14 +150,15 @@ impl NodeEnvironments {
 }
 
 fn existing(key: &str, venv: &Path) -> Result<ChosenEnvironment, End> {
-    match venv.join("bin").is_dir() {
-        true => Ok(ChosenEnvironment::of_venv(format!("{key}: {}", venv.display()), venv.to_owned())),
-        false => Err(End::CannotStart {
+    if venv.join("bin").is_dir() {
+        Ok(ChosenEnvironment::of_venv(format!("{key}: {}", venv.display()), venv.to_owned()))
+    } else {
+        Err(End::CannotStart {
             reason: format!(
                 "environment {key} is mapped to {}, which is not a virtual environment: it has no folder `bin`",
                 venv.display()
             ),
-        }),
+        })
     }
 }
 

@@ -113,19 +113,17 @@ impl WorkerFolder {
         }
         let own = folder.root.join(OWN);
         // Only root can have made it for another user.
-        match rustix::process::geteuid().is_root() && own.is_dir() {
-            true => AttemptFolder { files: own, ..folder },
-            false => folder,
+        if rustix::process::geteuid().is_root() && own.is_dir() {
+            AttemptFolder { files: own, ..folder }
+        } else {
+            folder
         }
     }
 
     /// The folder of an attempt that is to be made. `of_other`: it executes as another user.
     pub(crate) fn new_attempt(&self, fence: Fence, of_other: bool) -> AttemptFolder {
         let folder = AttemptFolder::new(self.runs().join(fence.0.to_string()), self.spares.clone());
-        match of_other {
-            true => AttemptFolder { files: folder.root.join(OWN), ..folder },
-            false => folder,
-        }
+        if of_other { AttemptFolder { files: folder.root.join(OWN), ..folder } } else { folder }
     }
 
     /// Makes an attempt's folder, with all that a command without code needs. Uses a spare folder if there is one.

@@ -200,9 +200,10 @@ pub(crate) fn endpoint(config: &WorkerConfig, is_check: bool) -> Result<Endpoint
         );
         return Err(WorkerError::Config { path: config.ca.clone(), what });
     }
-    let payload = match config.joined {
-        true => rmp_serde::to_vec(&host::hello(config.node)),
-        false => rmp_serde::to_vec(&NodeHello { node: config.node }),
+    let payload = if config.joined {
+        rmp_serde::to_vec(&host::hello(config.node))
+    } else {
+        rmp_serde::to_vec(&NodeHello { node: config.node })
     };
     let payload =
         payload.map_err(|error| WorkerError::Config { path: config.ca.clone(), what: error.to_string() })?;

@@ -113,9 +113,10 @@ pub(super) fn to_ours(mut raft: Message) -> Option<PeerMessage> {
     let entries = raft.take_entries().into_iter();
     // The context of a read travels as the data of one entry that is not part of the log.
     let read = matches!(kind, PeerMessageKind::ReadIndex | PeerMessageKind::ReadIndexResponse);
-    let (context, entries) = match read {
-        true => (entries.map(|mut entry| entry.take_data().to_vec()).next().unwrap_or_default(), Vec::new()),
-        false => (raft.get_context().to_vec(), entries.map(raft_entries::to_ours).collect()),
+    let (context, entries) = if read {
+        (entries.map(|mut entry| entry.take_data().to_vec()).next().unwrap_or_default(), Vec::new())
+    } else {
+        (raft.get_context().to_vec(), entries.map(raft_entries::to_ours).collect())
     };
     let snapshot = raft.has_snapshot().then(|| to_point(raft.get_snapshot())).filter(|point| point.index > 0);
     Some(PeerMessage {

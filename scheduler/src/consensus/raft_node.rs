@@ -97,13 +97,12 @@ impl Consensus {
     /// Replaces the random election timeout of the Raft library by our own.
     pub(super) fn pin_timeout(&mut self) {
         let members = self.node.store().members();
-        let ticks = match members.is_joint() {
-            false => election_timeouts::election_ticks(self.id, self.node.raft.term, &members.voters),
-            true => {
-                let voters: BTreeSet<u64> = members.voters.iter().chain(&members.outgoing).copied().collect();
-                let voters: Vec<u64> = voters.into_iter().collect();
-                election_timeouts::election_ticks(self.id, self.node.raft.term, &voters)
-            }
+        let ticks = if members.is_joint() {
+            let voters: BTreeSet<u64> = members.voters.iter().chain(&members.outgoing).copied().collect();
+            let voters: Vec<u64> = voters.into_iter().collect();
+            election_timeouts::election_ticks(self.id, self.node.raft.term, &voters)
+        } else {
+            election_timeouts::election_ticks(self.id, self.node.raft.term, &members.voters)
         };
         self.node.raft.set_randomized_election_timeout(ticks);
     }

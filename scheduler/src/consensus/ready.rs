@@ -95,9 +95,10 @@ impl Consensus {
             snapshot,
         };
         // Entries after a membership change wait together with it.
-        match changes_members || self.pending.iter().any(|earlier| !earlier.committed.is_empty()) {
-            true => batch.committed = committed,
-            false => output.committed.extend(committed),
+        if changes_members || self.pending.iter().any(|earlier| !earlier.committed.is_empty()) {
+            batch.committed = committed;
+        } else {
+            output.committed.extend(committed)
         }
         self.pending.push_back(batch);
         self.advance(ready);

@@ -74,9 +74,12 @@ impl Core {
         let in_flight = std::mem::take(&mut self.in_flight).into_values().flatten();
         let proposed = in_flight.map(|(_, token)| (token, Refusal::Uncertain));
         let replies = not_proposed.chain(proposed);
-        let result = |refusal| match refusal == Refusal::Uncertain && mutants::is(Mutant::ReplyDespiteLoss) {
-            false => Err(refusal),
-            true => Ok(Outcome::Done),
+        let result = |refusal| {
+            if refusal == Refusal::Uncertain && mutants::is(Mutant::ReplyDespiteLoss) {
+                Ok(Outcome::Done)
+            } else {
+                Err(refusal)
+            }
         };
         self.effects.extend(replies.map(|(token, refusal)| Effect::Reply { token, result: result(refusal) }));
     }

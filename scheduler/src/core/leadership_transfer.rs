@@ -28,9 +28,10 @@ impl Core {
         if self.leading.is_none() || message.term != self.consensus.term() || !is_answer(message.kind) {
             return;
         }
-        match message.has_room {
-            true => self.disk_space.with_space.insert(message.from),
-            false => self.disk_space.with_space.remove(&message.from),
+        if message.has_room {
+            self.disk_space.with_space.insert(message.from)
+        } else {
+            self.disk_space.with_space.remove(&message.from)
         };
     }
 

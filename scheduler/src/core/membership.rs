@@ -64,17 +64,15 @@ impl Core {
 
     /// The survey of the present members. It is empty until the driver has reported one.
     pub(super) fn present_survey(&self) -> FileSurvey {
-        match self.survey.roster == self.roster() {
-            true => self.survey.clone(),
-            false => FileSurvey::default(),
-        }
+        if self.survey.roster == self.roster() { self.survey.clone() } else { FileSurvey::default() }
     }
 
     /// Why controllers do not vote yet, or are not removed yet. Only the leader knows.
     pub(super) fn membership_delays(&self) -> BTreeMap<ControllerId, String> {
-        match self.is_leading() {
-            true => self.with_standing(|standing| membership::delays(&self.state, standing)),
-            false => BTreeMap::new(),
+        if self.is_leading() {
+            self.with_standing(|standing| membership::delays(&self.state, standing))
+        } else {
+            BTreeMap::new()
         }
     }
 

@@ -37,9 +37,10 @@ impl Core {
         };
         let is_other = |node: &NodeId| machines.node(*node).is_some_and(|machine| machine.key != joining.key);
         let others = machines.nodes_with_name(&joining.name);
-        match others.iter().any(|node| is_other(node) && is_connected(node)) {
-            true => Err(Refusal::MachineConnected(joining.name.clone())),
-            false => Ok(command),
+        if others.iter().any(|node| is_other(node) && is_connected(node)) {
+            Err(Refusal::MachineConnected(joining.name.clone()))
+        } else {
+            Ok(command)
         }
     }
 

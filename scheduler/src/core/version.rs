@@ -38,9 +38,10 @@ impl Core {
         // Two settings may be dropped: `owner` does not affect the run, and `survives_silence` only where machines have joined,
         // for which the version must be higher. What else the client asked for must not be dropped.
         let Job { submit, settings } = *job;
-        match (JobSettings { owner: None, survives_silence: false, ..settings }) == JobSettings::default() {
-            true => Ok(ClientCommand::Submit(Box::new(submit))),
-            false => Err(Refusal::NotUpgraded),
+        if (JobSettings { owner: None, survives_silence: false, ..settings }) == JobSettings::default() {
+            Ok(ClientCommand::Submit(Box::new(submit)))
+        } else {
+            Err(Refusal::NotUpgraded)
         }
     }
 

@@ -76,22 +76,20 @@ pub fn dry_run_job(mut fork: Fork, job: Job) -> Result<DryRun, Refusal> {
         starts_now |= events.iter().any(|event| starts(event, run));
         stopped.extend(events.iter().filter_map(|event| stops(event, run)));
     }
-    let present = match starts_now {
-        true => course.into_present(),
-        false => after_refusal(course, run),
-    };
+    let present = if starts_now { course.into_present() } else { after_refusal(course, run) };
     let state = present.state();
     let pool = state.run(run).and_then(|run| state.pool(run.pool));
     let pool = pool.map(|pool| pool.settings.name.clone()).unwrap_or_default();
     let price = price(state, run).ok_or(Refusal::NoPool)?;
     let stops = stopped.into_iter().filter_map(|run| Some(state.run(run)?.name.to_string())).collect();
-    let advice = match starts_now {
-        true => Advice {
+    let advice = if starts_now {
+        Advice {
             estimate: Some(Estimate::NOW),
             range: StartRange::of_estimate(&Estimate::NOW),
             ..Advice::default()
-        },
-        false => as_if_submitted(advise(present, run, false)),
+        }
+    } else {
+        as_if_submitted(advise(present, run, false))
     };
     Ok(DryRun { pool, known, stops, price, advice })
 }

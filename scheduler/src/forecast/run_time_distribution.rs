@@ -85,9 +85,10 @@ impl RunTimeDistribution {
     /// Why these durations tell little about a run that has run for `ran` already.
     pub(super) fn unknown_after(&self, ran: Millis) -> Option<UnknownDuration> {
         let longest = self.ends.last().map_or(Millis(0), |(span, _)| *span);
-        match ran > longest {
-            true => Some(UnknownDuration::LongerThanAll),
-            false => (self.ended < ENOUGH).then_some(UnknownDuration::NotStated),
+        if ran > longest {
+            Some(UnknownDuration::LongerThanAll)
+        } else {
+            (self.ended < ENOUGH).then_some(UnknownDuration::NotStated)
         }
     }
 
@@ -103,10 +104,11 @@ impl RunTimeDistribution {
                 None => return *span,
             }
         }
-        match ran < least {
-            true => least,
+        if ran < least {
+            least
+        } else {
             // It has run longer than any before it, and may well need the same time again.
-            false => Millis(ran.0.saturating_mul(2)),
+            Millis(ran.0.saturating_mul(2))
         }
     }
 }

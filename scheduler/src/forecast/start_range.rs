@@ -42,9 +42,10 @@ impl StartRange {
     /// The estimate as a sentence, with what it depends on.
     pub(super) fn sentence(&self, estimate: &Estimate) -> String {
         let Some(unknown) = self.unknown else {
-            return match self.is_open() {
-                true => format!("{estimate}: the provider decides whether its nodes are near each other"),
-                false => estimate.to_string(),
+            return if self.is_open() {
+                format!("{estimate}: the provider decides whether its nodes are near each other")
+            } else {
+                estimate.to_string()
             };
         };
         let runs: Vec<&str> = self.depends_on.iter().map(String::as_str).collect();

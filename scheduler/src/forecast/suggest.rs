@@ -125,9 +125,10 @@ impl<'a> SuggestionSearch<'a> {
             commands.push(SUBMIT.to_owned());
         }
         // More nodes or quota take nothing from others.
-        let cost = match is_resubmitted {
-            true => cost_to_others(self.present, self.id, &changes),
-            false => CostToOthers::default(),
+        let cost = if is_resubmitted {
+            cost_to_others(self.present, self.id, &changes)
+        } else {
+            CostToOthers::default()
         };
         let text = text.join(", and ") + &cost.clause();
         let CostToOthers { stops, delays } = cost;
@@ -298,9 +299,10 @@ fn usable_pools<'a>(state: &'a State, run: &'a Run) -> impl Iterator<Item = (Poo
 /// The suggestion to wait, if it is known how long; `is_latest` if the run may start sooner.
 pub(super) fn wait(half: u64, is_latest: bool) -> Suggestion {
     let change = Change::Wait { ms: half };
-    let text = match is_latest {
-        true => format!("wait: it should start by itself in {} at the latest", span_in_words(half)),
-        false => change.to_string(),
+    let text = if is_latest {
+        format!("wait: it should start by itself in {} at the latest", span_in_words(half))
+    } else {
+        change.to_string()
     };
     let (stops, delays) = (Vec::new(), Vec::new());
     Suggestion { text, commands: Vec::new(), changes: vec![change], starts_in_ms: half, stops, delays }

@@ -141,9 +141,10 @@ impl Queue {
     }
 
     fn put(&mut self, id: RunId, run: &Run, order: QueueOrder, waiting: u32) {
-        match waiting > 0 && run.is_tired() {
-            true => self.evicted_too_often.insert(id),
-            false => self.evicted_too_often.remove(&id),
+        if waiting > 0 && run.is_tired() {
+            self.evicted_too_often.insert(id)
+        } else {
+            self.evicted_too_often.remove(&id)
         };
         let team = run.team();
         if waiting > 0 && !self.teams.contains_key(team) {

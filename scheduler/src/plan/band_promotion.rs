@@ -18,10 +18,7 @@ pub(super) fn promote(situation: &Situation<'_>, pool: &Pool, queue: &Queue, pla
                 let Some(run) = situation.state.run(head.run()) else { continue };
                 at = run.rises_at(pool.settings.order);
             }
-            match at <= situation.now {
-                true => due.push(head.run()),
-                false => plan.look_again_at(at),
-            }
+            if at <= situation.now { due.push(head.run()) } else { plan.look_again_at(at) }
         }
     }
     if !due.is_empty() {

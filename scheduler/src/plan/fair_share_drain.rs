@@ -278,9 +278,8 @@ impl<'a> DrainSearch<'a> {
             return donor.has.saturating_sub(vcpu) >= request.has + needed;
         }
         // Shares are compared between siblings: workspaces, or teams of one workspace.
-        let part = |standing: Standing| match account.workspace == request.account.workspace {
-            true => standing.own,
-            false => standing.workspace,
+        let part = |standing: Standing| {
+            if account.workspace == request.account.workspace { standing.own } else { standing.workspace }
         };
         let share = |account, more| part(self.projected.held.share(account, more));
         let stands = |account, more| part(self.projected.later.standing(account, more, self.now));

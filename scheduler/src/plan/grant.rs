@@ -53,9 +53,10 @@ pub(super) fn grant(
     for requests in groups.into_values() {
         let mut order = FairShareOrder::of(requests, &grants.quota, now);
         while let Some(next) = order.next(&grants.quota) {
-            match grants.grant_batch(next.request(), plan) {
-                true => next.granted(&grants.quota),
-                false => next.refused(&grants.quota),
+            if grants.grant_batch(next.request(), plan) {
+                next.granted(&grants.quota)
+            } else {
+                next.refused(&grants.quota)
             }
         }
     }

@@ -63,9 +63,10 @@ pub fn next(state: &State, standing: &LeaderView<'_>) -> Option<MembershipStep> 
     }
     if members.is_joint() {
         // A leader that is not a voter of the new configuration must not lead it.
-        return match members.voters.contains(&standing.own.0) {
-            true => Some(MembershipStep::Change(MembershipChange::leave_joint())),
-            false => successor(state, standing).map(MembershipStep::Transfer),
+        return if members.voters.contains(&standing.own.0) {
+            Some(MembershipStep::Change(MembershipChange::leave_joint()))
+        } else {
+            successor(state, standing).map(MembershipStep::Transfer)
         };
     }
     let mut steps = Vec::new();
@@ -112,9 +113,10 @@ pub fn next(state: &State, standing: &LeaderView<'_>) -> Option<MembershipStep> 
             steps.pop();
         }
     }
-    match steps.is_empty() {
-        false => Some(MembershipStep::Change(MembershipChange { steps })),
-        true => gone.map(MembershipStep::Forget),
+    if steps.is_empty() {
+        gone.map(MembershipStep::Forget)
+    } else {
+        Some(MembershipStep::Change(MembershipChange { steps }))
     }
 }
 

@@ -224,10 +224,7 @@ fn one_of_each_gang(state: &State, victims: Vec<Victim>) -> (Vec<Victim>, BTreeM
     for victim in victims {
         let gang = state.attempt(victim.fence).map(|attempt| attempt.slot.run).filter(is_gang);
         let one = gang.map_or(victim.fence, |gang| *first.entry(gang).or_insert(victim.fence));
-        match one == victim.fence {
-            true => ones.push(victim),
-            false => others.entry(one).or_default().push(victim),
-        }
+        if one == victim.fence { ones.push(victim) } else { others.entry(one).or_default().push(victim) }
     }
     (ones, others)
 }

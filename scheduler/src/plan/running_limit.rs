@@ -40,9 +40,10 @@ impl RunningLimit {
     /// How many more elements this run may have.
     pub(super) fn of(&self, state: &State, run: RunId) -> u32 {
         let Some(gang) = self.gang.filter(|gang| gang.run != run) else { return self.all };
-        match state.run(run).is_some_and(|run| run.band > gang.band.0) {
-            true => self.all,
-            false => self.all.saturating_sub(gang.members),
+        if state.run(run).is_some_and(|run| run.band > gang.band.0) {
+            self.all
+        } else {
+            self.all.saturating_sub(gang.members)
         }
     }
 

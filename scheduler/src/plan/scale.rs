@@ -273,9 +273,10 @@ fn release_idle(
         if !shrunk && kept(&node) {
             continue;
         }
-        let due = match mutants::is(Mutant::ReleaseEarly) {
-            false => since.after(settings.idle_time_before_scale_down),
-            true => since,
+        let due = if mutants::is(Mutant::ReleaseEarly) {
+            since
+        } else {
+            since.after(settings.idle_time_before_scale_down)
         };
         let reason = match (shrunk, due <= situation.now, held_for(since)) {
             (true, ..) => ReleaseReason::PoolShrunk,

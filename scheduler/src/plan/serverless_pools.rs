@@ -47,8 +47,9 @@ fn may_move(from: &Pool, to: &Pool) -> bool {
 
 /// When the pool last had a run. One that ran there and then moved away has left only the use of its team.
 fn last_use(pool: &Pool, now: Millis) -> Millis {
-    match pool.nodes > 0 || pool.open_runs > 0 {
-        true => now,
-        false => pool.teams.values().map(DecayingUse::changed).fold(pool.last_end, Millis::max),
+    if pool.nodes > 0 || pool.open_runs > 0 {
+        now
+    } else {
+        pool.teams.values().map(DecayingUse::changed).fold(pool.last_end, Millis::max)
     }
 }

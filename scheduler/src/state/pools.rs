@@ -125,9 +125,10 @@ impl Pool {
 
     /// Notes that a VM could not be created. The pause grows with each failure.
     pub fn boot_failed(&mut self, now: Millis, reason: String) {
-        let pause = match mutants::is(Mutant::EndlessPause) {
-            false => agreed::pause(self.boot_failures),
-            true => Millis::seconds(3600),
+        let pause = if mutants::is(Mutant::EndlessPause) {
+            Millis::seconds(3600)
+        } else {
+            agreed::pause(self.boot_failures)
         };
         self.boot_failures += 1;
         self.retry_at = now.after(pause);

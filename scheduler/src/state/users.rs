@@ -153,10 +153,7 @@ impl Users {
 
     /// Two users with one token could not be told apart.
     fn check_token(&self, token: &ContentId) -> Result<(), Refusal> {
-        match self.by_name.values().any(|user| user.token == *token) {
-            true => Err(Refusal::TokenInUse),
-            false => Ok(()),
-        }
+        if self.by_name.values().any(|user| user.token == *token) { Err(Refusal::TokenInUse) } else { Ok(()) }
     }
 
     fn user_mut(&mut self, name: &str) -> Result<&mut User, Refusal> {
@@ -195,13 +192,10 @@ fn unknown(name: &str) -> Refusal {
 /// Names of a directory service can have a domain: `LAB\\ann`, `ann@lab`. None begins like an option of a command.
 fn check_unix_user(name: &str) -> Result<(), Refusal> {
     let fits = |c: char| c.is_ascii_alphanumeric() || "-_.@\\+$".contains(c);
-    match !name.is_empty()
-        && name.len() <= 255
-        && name.chars().all(fits)
-        && !name.starts_with(['-', '.', '+'])
-    {
-        true => Ok(()),
-        false => Err(Refusal::BadUnixUser(name.chars().take(300).collect())),
+    if !name.is_empty() && name.len() <= 255 && name.chars().all(fits) && !name.starts_with(['-', '.', '+']) {
+        Ok(())
+    } else {
+        Err(Refusal::BadUnixUser(name.chars().take(300).collect()))
     }
 }
 

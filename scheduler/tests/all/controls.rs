@@ -33,9 +33,10 @@ fn drain_node(node: u64) -> ClientCommand {
 
 fn drain_pool(drains: bool) -> ClientCommand {
     let (workspace, pool) = ("default".into(), "main".into());
-    match drains {
-        true => ClientCommand::DrainPool { workspace, pool, reason: String::new() },
-        false => ClientCommand::ResumePool { workspace, pool },
+    if drains {
+        ClientCommand::DrainPool { workspace, pool, reason: String::new() }
+    } else {
+        ClientCommand::ResumePool { workspace, pool }
     }
 }
 

@@ -204,10 +204,11 @@ proptest! {
 
     fn no_acknowledged_run_is_lost_or_doubled(steps in prop::collection::vec(step(), 1..120), tight: bool) {
         // With small limits, snapshots and log compaction happen often.
-        let limits = match tight {
-            true => Limits { entries_per_snapshot: 7, tail_bytes: 0, commands_per_entry: 2, ..Limits::default() },
-            false => Limits::default(),
-        };
+        let limits = if tight {
+Limits { entries_per_snapshot: 7, tail_bytes: 0, commands_per_entry: 2, ..Limits::default() }
+} else {
+Limits::default()
+};
         let mut cluster = ManualCluster::with(limits);
         cluster.apply_pool(pool("main", 4, 0, 3));
         let mut records = ClientRecords::default();

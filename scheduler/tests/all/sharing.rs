@@ -356,15 +356,13 @@ fn nodes_are_not_drained_again_and_again_for_vms_that_the_provider_lacks() {
             if let Some(node) = boots {
                 let state = cluster.core.state();
                 let pool = state.node(node).and_then(|node| state.pool(node.pool)).unwrap();
-                match pool.settings.name == "pool-b" {
-                    true => {
-                        refused += 1;
-                        let (scarce, reason) = (Scarcity::Stock, "no VM is available".into());
-                        cluster
-                            .step(Input::Provider { node, event: ProviderEvent::Refused { scarce, reason } });
-                        cluster.provisioned.remove(&node);
-                    }
-                    false => cluster.boot(node),
+                if pool.settings.name == "pool-b" {
+                    refused += 1;
+                    let (scarce, reason) = (Scarcity::Stock, "no VM is available".into());
+                    cluster.step(Input::Provider { node, event: ProviderEvent::Refused { scarce, reason } });
+                    cluster.provisioned.remove(&node);
+                } else {
+                    cluster.boot(node)
                 }
             } else if let Some(node) = cluster.releasing.first().copied() {
                 cluster.remove_node(node);

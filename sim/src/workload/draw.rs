@@ -123,9 +123,10 @@ impl Draw<'_> {
         let action = ClientAction::Command { key: RequestKey(key), command };
         if self.random.chance(self.mix.again) {
             // Repeated at once by another client, or much later.
-            let later = match self.random.flip() {
-                true => Micros(self.random.below(5000)),
-                false => Micros(self.random.exponential(30_000_000)),
+            let later = if self.random.flip() {
+                Micros(self.random.below(5000))
+            } else {
+                Micros(self.random.exponential(30_000_000))
             };
             self.push(at.after(later), action.clone());
         }
@@ -145,9 +146,10 @@ impl Draw<'_> {
         Need::Part(Resources {
             vcpu: self.random.between(1..=2) as u32,
             memory_mib: self.random.between(0..=2) * 1024,
-            gpu_milli: match has_gpus {
-                true => [0, 250, 500, 700, 1000, 1000][self.random.below(6) as usize],
-                false => 0,
+            gpu_milli: if has_gpus {
+                [0, 250, 500, 700, 1000, 1000][self.random.below(6) as usize]
+            } else {
+                0
             },
         })
     }
@@ -264,9 +266,10 @@ impl Draw<'_> {
     fn cancel_or_retry(&mut self, at: Micros) {
         let picked = self.random.below(self.runs.len().max(1) as u64) as usize;
         let Some((submit, submitted)) = self.runs.get(picked).cloned() else { return };
-        let at = match self.random.flip() {
-            true => submitted.after(Micros(self.random.exponential(3 * self.mix.run_mean.0))),
-            false => at,
+        let at = if self.random.flip() {
+            submitted.after(Micros(self.random.exponential(3 * self.mix.run_mean.0)))
+        } else {
+            at
         };
         let element = self.random.flip().then(|| self.random.below(u64::from(submit.count)) as u32);
         let which = RunSelector { workspace: submit.workspace, run: submit.name, element };

@@ -93,9 +93,10 @@ impl SimulatedWorld {
     fn note_read_back(&mut self, id: u64, back: &ReadBack) {
         for DamagedSnapshot { image, cut_short } in &back.refused {
             self.coverage.mark(Mark::SnapshotRefused);
-            self.note_fault(match cut_short {
-                true => FaultKind::SnapshotTruncated,
-                false => FaultKind::SnapshotFlipped,
+            self.note_fault(if cut_short {
+                FaultKind::SnapshotTruncated
+            } else {
+                FaultKind::SnapshotFlipped
             });
             if State::decode(image).is_ok() && *cut_short {
                 self.problems

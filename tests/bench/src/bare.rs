@@ -66,18 +66,16 @@ fn loop_all(threads: u64, count: u64, parent: &Path, reuse: bool) -> io::Result<
         let root = parent.join(number.to_string());
         let work = root.join("wd");
         let folders = [root.clone(), root.join("tmp"), work.clone(), work.join("outputs"), work.join("logs")];
-        match reuse && number >= threads {
-            true => fs::rename(parent.join((number - threads).to_string()), &root)?,
-            false => folders.iter().try_for_each(|folder| DirBuilder::new().mode(0o700).create(folder))?,
+        if reuse && number >= threads {
+            fs::rename(parent.join((number - threads).to_string()), &root)?
+        } else {
+            folders.iter().try_for_each(|folder| DirBuilder::new().mode(0o700).create(folder))?
         }
         let files = [root.join("assignment"), root.join("stdout"), root.join("stderr")];
         File::create(&files[0])?.write_all(&[b'x'; ASSIGNMENT_BYTES])?;
         run(&SpawnOptions::like_agent(&work, &files[1], &files[2])?)?;
         files.iter().try_for_each(fs::remove_file)?;
-        match reuse {
-            true => Ok(()),
-            false => folders.iter().rev().try_for_each(fs::remove_dir),
-        }
+        if reuse { Ok(()) } else { folders.iter().rev().try_for_each(fs::remove_dir) }
     })
 }
 

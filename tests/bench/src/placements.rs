@@ -83,9 +83,10 @@ fn figures_of(name: &str, mut measurement: ChurnMeasurement, largest: bool) -> V
     let rate = percentile(&mut measurement.rates, 50);
     let rate = BenchFigure::new(name, rate, "placements/s").with("completions_before_a_sync", AT_ONCE);
     let bound = LONGEST_PASS.as_secs_f64() * 1e6;
-    let (rate, p99) = match largest {
-        true => (rate.target(FigureBound::AtLeast(TARGET)), p99.target(FigureBound::Below(bound))),
-        false => (rate, p99),
+    let (rate, p99) = if largest {
+        (rate.target(FigureBound::AtLeast(TARGET)), p99.target(FigureBound::Below(bound)))
+    } else {
+        (rate, p99)
     };
     let run = measurement
         .bytes_per_run

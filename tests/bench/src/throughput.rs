@@ -41,9 +41,10 @@ pub(crate) fn figures(name: &str, elapsed: Duration, used: CpuUsage, has_target:
     let cpu = BenchFigure::new(format!("{name}_cpu"), each(used.all), "us of CPU/run")
         .with("of", "the server, the node's agent and keeper, and the commands")
         .with("counted_by", if used.by_cgroup { "cgroup" } else { "processes" });
-    let (rate, cpu) = match has_target {
-        true => (rate.target(FigureBound::AtLeast(1_000.0)), cpu.target(FigureBound::Below(1_100.0))),
-        false => (rate, cpu),
+    let (rate, cpu) = if has_target {
+        (rate.target(FigureBound::AtLeast(1_000.0)), cpu.target(FigureBound::Below(1_100.0)))
+    } else {
+        (rate, cpu)
     };
     let parts = [
         ("controller", used.controller),

@@ -17,9 +17,10 @@ pub fn has(test: &str, programs: &[&str], packages: &str) -> Result<bool> {
     if root && absent.is_empty() {
         return Ok(true);
     }
-    let problem = match root {
-        true => format!("missing: {}", absent.join(", ")),
-        false => "the tests do not run as root".to_owned(),
+    let problem = if root {
+        format!("missing: {}", absent.join(", "))
+    } else {
+        "the tests do not run as root".to_owned()
     };
     skipped(test, &format!("needs root, {packages}; {problem}"));
     Ok(false)

@@ -15,10 +15,8 @@ fn asked(from: u64, until: u64, acknowledged: bool) -> ClientSubmission {
         until: at(from),
         said: SubmitResponse::Nothing("cut".to_owned()),
     };
-    let said = match acknowledged {
-        true => SubmitResponse::Acknowledged { known: false },
-        false => SubmitResponse::Later(503),
-    };
+    let said =
+        if acknowledged { SubmitResponse::Acknowledged { known: false } } else { SubmitResponse::Later(503) };
     let last = SubmitAttempt { server: 1, at: at(until), until: at(until), said };
     ClientSubmission { name: "it-0".to_owned(), elements: 1, tries: vec![nothing, last] }
 }

@@ -63,12 +63,11 @@ fn an_incomplete_last_write_is_dropped_and_reported() -> Result<()> {
     for garbled in [false, true] {
         let mut cluster = killed_with_runs(5)?;
         let (file, mut bytes, end) = newest_file(&cluster)?;
-        match garbled {
-            true => {
-                bytes[end - 6..end].fill(0xA5);
-                fs::write(&file, bytes)?;
-            }
-            false => fs::write(&file, &bytes[..end - 3])?,
+        if garbled {
+            bytes[end - 6..end].fill(0xA5);
+            fs::write(&file, bytes)?;
+        } else {
+            fs::write(&file, &bytes[..end - 3])?
         }
         cluster.restart()?;
         says(

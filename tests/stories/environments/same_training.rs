@@ -10,12 +10,11 @@ const IMAGE: &str = "localhost/python:3";
 
 /// Submits the example's training. A run in stages trains 20 more epochs in each attempt, and then waits to be stopped.
 fn submit(cluster: &TestCluster, name: &str, in_stages: bool) -> Result<()> {
-    let command = match in_stages {
-        true => {
-            "echo in ${VIRTUAL_ENV:+venv}$(cat /marker 2>/dev/null).; \
+    let command = if in_stages {
+        "echo in ${VIRTUAL_ENV:+venv}$(cat /marker 2>/dev/null).; \
              python3 train.py --epochs $((20 * TIDEGATE_ATTEMPT)); [ $TIDEGATE_ATTEMPT = 3 ] || sleep 1000"
-        }
-        false => "python3 train.py --epochs 60",
+    } else {
+        "python3 train.py --epochs 60"
     };
     let code = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/checkpoint");
     let job = json!({"command": command, "code": code, "environment": {"image": IMAGE}});

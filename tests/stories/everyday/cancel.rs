@@ -71,12 +71,16 @@ pub(super) fn all_open_runs_are_cancelled(cluster: &TestCluster) -> Result<()> {
 fn cancel(cluster: &TestCluster, options: &[&str], is_named: impl Fn(&str) -> bool) -> Result<()> {
     let is_over = |state: &str| ["Completed", "Failed", "Canceled"].contains(&state);
     let before = listed(cluster, &[])?.into_iter();
-    let expected: RunStates = before
-        .map(|(name, state)| match is_named(&name) && !is_over(&state) {
-            true => (name, "Canceled".to_owned()),
-            false => (name, state),
-        })
-        .collect();
+    let expected: RunStates =
+        before
+            .map(|(name, state)| {
+                if is_named(&name) && !is_over(&state) {
+                    (name, "Canceled".to_owned())
+                } else {
+                    (name, state)
+                }
+            })
+            .collect();
     cluster.tidegate([&["run", "cancel"][..], options].concat())?.succeeded()?;
     let wrong = || {
         let mut now = listed(cluster, &[])?;

@@ -25,10 +25,8 @@ pub(super) async fn drain(
 async fn wait_until_empty(supervisor: &Supervisor, force: bool) -> Result<(), CliError> {
     let mut asked = false;
     loop {
-        let nodes = match asked {
-            false => start_drain(supervisor, force).await,
-            true => remaining_nodes(supervisor).await,
-        };
+        let nodes =
+            if asked { remaining_nodes(supervisor).await } else { start_drain(supervisor, force).await };
         match nodes {
             Ok(Some(0)) => return Ok(()),
             Ok(left) => asked = left.is_some(),

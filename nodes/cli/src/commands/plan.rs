@@ -96,10 +96,7 @@ impl PlanArgs {
             study.report(&self.simulation, answers, (simulations, self.reports.are_wanted()), &progress)?;
         self.reports.write(&report)?;
         format.print(&report, printed::summary)?;
-        match report.is_complete {
-            true => Ok(()),
-            false => Err(CliError::Interrupted),
-        }
+        if report.is_complete { Ok(()) } else { Err(CliError::Interrupted) }
     }
 
     /// How much of the cluster's history is simulated.

@@ -60,11 +60,12 @@ impl Conversation<'_> {
 
     fn broken(&self, why: &dyn std::fmt::Display) -> CliError {
         let run = self.run;
-        match self.was_started.get() {
-            true => CliError::Broken(format!(
+        if self.was_started.get() {
+            CliError::Broken(format!(
                 "the connection to run {run} broke: {why}; the command there was ended, and how far it got is not known"
-            )),
-            false => CliError::Unreachable(format!("cannot start a command in run {run}: {why}")),
+            ))
+        } else {
+            CliError::Unreachable(format!("cannot start a command in run {run}: {why}"))
         }
     }
 

@@ -109,10 +109,11 @@ impl MachineFolder {
     /// The membership, or an error that says how to join.
     pub(crate) fn joined(&self) -> Result<MachineFile, CliError> {
         self.member()?.ok_or_else(|| {
-            let as_root = match !self.is_of_system() && Path::new(SYSTEM_FOLDER).exists() {
-                true => format!("; for the machine that root has joined, use `sudo` or `--data {SYSTEM_FOLDER}`"),
-                false => String::new(),
-            };
+            let as_root = if !self.is_of_system() && Path::new(SYSTEM_FOLDER).exists() {
+format!("; for the machine that root has joined, use `sudo` or `--data {SYSTEM_FOLDER}`")
+} else {
+String::new()
+};
             CliError::Usage(format!(
                 "this machine has joined no cluster: {} has no membership. Get a token with `tidegate token create --for \
                  worker --pool NAME` on a controller, and run `tidegate worker join TOKEN` here{as_root}",

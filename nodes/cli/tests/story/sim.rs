@@ -38,9 +38,10 @@ fn a_sweep_sums_up_all_threads() {
     assert!(report["seen"]["a controller began to lead"].as_u64().unwrap() >= 3);
     // A build without known bugs must refuse to enable one.
     let mutant = home.run("sim fuzz --seeds 1 --mutant DropFence");
-    match cfg!(feature = "mutants") {
-        true => assert_ne!(mutant.code, 2, "{mutant:?}"),
-        false => assert!(mutant.code == 2 && mutant.err.contains("--features mutants"), "{mutant:?}"),
+    if cfg!(feature = "mutants") {
+        assert_ne!(mutant.code, 2, "{mutant:?}")
+    } else {
+        assert!(mutant.code == 2 && mutant.err.contains("--features mutants"), "{mutant:?}")
     }
 }
 

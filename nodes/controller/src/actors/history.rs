@@ -115,13 +115,14 @@ impl HistoryActor {
     fn retry(&mut self, ctx: &mut Context<HistoryActor>) {
         self.write();
         let Some(index) = self.pending.take_dropped() else { return };
-        match self.has_no_peers() {
-            false => self.copy_up_to(index, ctx),
-            true => self.fatal.report(
+        if self.has_no_peers() {
+            self.fatal.report(
                 "the disk has space again, but run history has dropped events while it was full: restart this \
                  controller, which reads them from the log. No event is lost"
                     .to_owned(),
-            ),
+            )
+        } else {
+            self.copy_up_to(index, ctx)
         }
     }
 

@@ -115,10 +115,13 @@ async fn settle_attempt(handles: &Arc<Handles>, fence: Fence, stores: bool) -> R
         handles.log_copies.with(fence, |copies| match handles.history.attempt(fence)? {
             None if handles.history.is_behind() => Ok(None),
             Some(attempt) if attempt.ended.is_none() => Ok(None),
-            Some(attempt) if adds_to(copies, &attempt)? => match stores {
-                true => Ok(report_of(copies, fence)?.map(|report| (attempt.node, report))),
-                false => Ok(None),
-            },
+            Some(attempt) if adds_to(copies, &attempt)? => {
+                if stores {
+                    Ok(report_of(copies, fence)?.map(|report| (attempt.node, report)))
+                } else {
+                    Ok(None)
+                }
+            }
             _ => Ok(copies.remove(fence).map(|()| None)?),
         })
     });

@@ -29,9 +29,10 @@ pub(crate) async fn serve_node(node: NodeId, link: Link, may_transfer: bool, han
             Ok((request, stream)) => {
                 let handles = handles.clone();
                 actix_rt::spawn(async move {
-                    let answered = match may_transfer {
-                        true => answer_node(node, request, stream, &handles).await,
-                        false => refuse_released(stream).await,
+                    let answered = if may_transfer {
+                        answer_node(node, request, stream, &handles).await
+                    } else {
+                        refuse_released(stream).await
                     };
                     if let Err(error) = answered {
                         tracing::debug!(%error, "a bulk request ended early");

@@ -97,9 +97,6 @@ impl IncomingSnapshot {
             return Err(SnapshotError::Mismatch);
         }
         let (point, image) = read(bytes)?;
-        match point == self.point {
-            true => Ok(image),
-            false => Err(SnapshotError::Mismatch),
-        }
+        if point == self.point { Ok(image) } else { Err(SnapshotError::Mismatch) }
     }
 }

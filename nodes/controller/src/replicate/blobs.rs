@@ -154,9 +154,10 @@ impl ReplicatedBlobs {
         let Roster { voters, leaving, .. } = self.roster.borrow().clone();
         let needed = voters.len() / 2 + 1;
         let mut have = usize::from(voters.contains(&self.own));
-        let digests = match have >= needed {
-            true => Vec::new(),
-            false => self.majorities.unknown(&voters, digests, Instant::now()),
+        let digests = if have >= needed {
+            Vec::new()
+        } else {
+            self.majorities.unknown(&voters, digests, Instant::now())
         };
         if digests.is_empty() {
             return Ok(());

@@ -152,9 +152,10 @@ impl Controller {
 
     /// What the leader's process says about itself, as of the last question; this controller's own view if it leads.
     pub fn leader_process(&self) -> ProcessView {
-        match self.leadership().borrow().leading {
-            true => self.0.handles.process_view(),
-            false => self.0.handles.process.leader.borrow().clone(),
+        if self.leadership().borrow().leading {
+            self.0.handles.process_view()
+        } else {
+            self.0.handles.process.leader.borrow().clone()
         }
     }
 }

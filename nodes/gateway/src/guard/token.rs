@@ -39,12 +39,13 @@ impl ServerToken {
             return Err(unauthorized("the header `Authorization` must have the form `Bearer TOKEN`"));
         };
         if bool::from(given.as_bytes().ct_eq(self.0.as_bytes())) {
-            return match users.is_revoked(&self.id()) {
-                false => Ok(SERVER_USER.to_owned()),
-                true => Err(unauthorized(
+            return if users.is_revoked(&self.id()) {
+                Err(unauthorized(
                     "the server's first token was revoked; use your own, or remove the file `token` in the data folder of a \
                      controller and restart it, which makes another one",
-                )),
+                ))
+            } else {
+                Ok(SERVER_USER.to_owned())
             };
         }
         let given = ContentId::from(given);

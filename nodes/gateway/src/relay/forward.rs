@@ -105,9 +105,10 @@ async fn answer(
     for header in headers {
         response.append_header(header);
     }
-    ControllerReply::Answer(match is_empty {
-        true => response.finish(),
-        false => response.streaming(response_body(app, from, body, events)),
+    ControllerReply::Answer(if is_empty {
+        response.finish()
+    } else {
+        response.streaming(response_body(app, from, body, events))
     })
 }
 
@@ -139,13 +140,12 @@ fn response_body(
     body: BodyReceiver,
     events: bool,
 ) -> impl Stream<Item = io::Result<Bytes>> + use<> {
-    let moved: LocalBoxFuture<'static, ()> = match events {
-        true => {
-            let controller = app.controller.clone();
-            Box::pin(async move { controller.leadership_moved_from(from).await })
-        }
+    let moved: LocalBoxFuture<'static, ()> = if events {
+        let controller = app.controller.clone();
+        Box::pin(async move { controller.leadership_moved_from(from).await })
+    } else {
         // A controller can finish an ordinary response even after it has lost leadership.
-        false => Box::pin(std::future::pending()),
+        Box::pin(std::future::pending())
     };
     stream::unfold(Some((body, moved)), move |state| async move {
         let (mut body, mut moved) = state?;

@@ -81,9 +81,10 @@ async fn answer(
     let span = request_span::open(&request.method, request.path());
     request_span::name_user(&span, request.caller.as_ref());
     // A change is always completed, even if its client disconnects. A read is stopped.
-    let client_left = match idempotency_key::is_change(&request.method) {
-        true => Either::Left(pending()),
-        false => Either::Right(reply.left()),
+    let client_left = if idempotency_key::is_change(&request.method) {
+        Either::Left(pending())
+    } else {
+        Either::Right(reply.left())
     };
     let answering = async {
         let routes_reply = routes.try_answer(&request, payload(body), as_follower).await;

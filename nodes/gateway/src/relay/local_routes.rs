@@ -145,18 +145,17 @@ impl LocalRoutes {
         body: Payload,
     ) -> Result<HttpResponse, ApiError> {
         let service = self.service(route).await?;
-        let (body, _memory) = match route.takes_json {
-            true => {
-                request_memory::receive_json(
-                    &self.app.memory,
-                    self.app.config.limits.json,
-                    route,
-                    &request.headers,
-                    body,
-                )
-                .await?
-            }
-            false => (body, Vec::new()),
+        let (body, _memory) = if route.takes_json {
+            request_memory::receive_json(
+                &self.app.memory,
+                self.app.config.limits.json,
+                route,
+                &request.headers,
+                body,
+            )
+            .await?
+        } else {
+            (body, Vec::new())
         };
         let mut local = request.to_local(body, limited_to.as_deref())?;
         local.head_mut().method = route.method.clone();

@@ -119,13 +119,12 @@ fn a_user_sees_nothing_outside_its_workspaces() {
         let path = template.trim_start_matches("/api/v1").replace("{name}", "theirs").replace("{path}", "x");
         let path = format!("{path}?workspace=default");
         let (status, text) = send(&server, &far, "GET", &path, &Value::Null);
-        match for_all.contains(&template.as_str()) {
-            true => assert_eq!(status, 200, "{path}: {text}"),
-            false => {
-                let unknown_node = template.contains("/nodes/") && status == 404;
-                assert!(status == 403 || unknown_node, "{path}: {text}");
-                refused += 1;
-            }
+        if for_all.contains(&template.as_str()) {
+            assert_eq!(status, 200, "{path}: {text}")
+        } else {
+            let unknown_node = template.contains("/nodes/") && status == 404;
+            assert!(status == 403 || unknown_node, "{path}: {text}");
+            refused += 1;
         }
     }
     assert!(refused > 10, "{refused}");

@@ -40,9 +40,10 @@ impl HostPart {
     pub(super) fn attach(self) -> io::Result<()> {
         let place = &self.place;
         let attach = || {
-            match self.is_folder {
-                true => fs::create_dir_all(place)?,
-                false => make_file(place)?,
+            if self.is_folder {
+                fs::create_dir_all(place)?
+            } else {
+                make_file(place)?
             }
             attach_mount(&self.mount, place)
         };

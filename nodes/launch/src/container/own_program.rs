@@ -32,11 +32,10 @@ pub(super) fn parts() -> io::Result<Vec<HostPart>> {
 
 /// Writes the script that starts it.
 pub(super) fn write_start_script() -> io::Result<()> {
-    let start = match Path::new(PROGRAM_FOLDER).join(LOADER).exists() {
-        true => {
-            format!("{PROGRAM_FOLDER}/{LOADER} --library-path {PROGRAM_FOLDER} {PROGRAM_FOLDER}/{PROGRAM}")
-        }
-        false => format!("{PROGRAM_FOLDER}/{PROGRAM}"),
+    let start = if Path::new(PROGRAM_FOLDER).join(LOADER).exists() {
+        format!("{PROGRAM_FOLDER}/{LOADER} --library-path {PROGRAM_FOLDER} {PROGRAM_FOLDER}/{PROGRAM}")
+    } else {
+        format!("{PROGRAM_FOLDER}/{PROGRAM}")
     };
     fs::write(IN_CONTAINER, format!("#!/bin/sh\nexec {start} \"$@\"\n"))?;
     fs::set_permissions(IN_CONTAINER, fs::Permissions::from_mode(0o755))

@@ -30,9 +30,10 @@ type HubLink = (SealedSender, SealedReceiver);
 
 /// Connects to the hub, and carries messages until one of both ends.
 pub(super) async fn connect(plan: RanksPlan, key: Arc<SealingKey>, mut end: InstanceEnd, host: String) {
-    let connected = match plan.may_start_alone {
-        true => time::timeout(ALONE_AFTER, dial(&plan, key, &host)).await.ok(),
-        false => Some(dial(&plan, key, &host).await),
+    let connected = if plan.may_start_alone {
+        time::timeout(ALONE_AFTER, dial(&plan, key, &host)).await.ok()
+    } else {
+        Some(dial(&plan, key, &host).await)
     };
     match connected {
         // The first instance has an agent of the first release.

@@ -61,10 +61,8 @@ impl Processes {
             let log = File::from_std(log.try_clone_to_owned()?.into());
             Ok::<_, io::Error>(SharedLog::new(Mutex::new(Box::new(log))))
         };
-        let logs = match labels {
-            true => Some((shared(io::stdout().as_fd())?, shared(io::stderr().as_fd())?)),
-            false => None,
-        };
+        let logs =
+            if labels { Some((shared(io::stdout().as_fd())?, shared(io::stderr().as_fd())?)) } else { None };
         Ok(Self { running: HashMap::new(), ends: JoinSet::new(), rests: Vec::new(), logs })
     }
 

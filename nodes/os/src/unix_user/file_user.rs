@@ -61,9 +61,10 @@ impl FileUser {
         let acting = ActingThread { before, user, group, groups, _of_thread: PhantomData };
         // SAFETY: as above. No user has this number, so nothing changes.
         let now = unsafe { (libc::setfsgid(u32::MAX), libc::setfsuid(u32::MAX)) };
-        match now == (self.group.cast_signed(), self.user.cast_signed()) {
-            true => Ok(acting),
-            false => Err(io::ErrorKind::PermissionDenied.into()),
+        if now == (self.group.cast_signed(), self.user.cast_signed()) {
+            Ok(acting)
+        } else {
+            Err(io::ErrorKind::PermissionDenied.into())
         }
     }
 }

@@ -156,10 +156,7 @@ impl LocalNodeFolder {
         };
         let mut lines: Vec<&str> = text.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
         lines.drain(..lines.len().saturating_sub(TAIL_LINES));
-        match lines.is_empty() {
-            true => "(worker.log is empty)".to_owned(),
-            false => lines.join(" | "),
-        }
+        if lines.is_empty() { "(worker.log is empty)".to_owned() } else { lines.join(" | ") }
     }
 
     /// Removes the folder with its content. Succeeds if it does not exist.

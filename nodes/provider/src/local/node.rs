@@ -216,10 +216,8 @@ impl LocalNode {
     ) {
         match &mut self.phase {
             LocalNodePhase::Booting { due, order, must_fail } if *due <= now => {
-                let made = match must_fail {
-                    true => Err(BootError::Demanded),
-                    false => make(&self.folder, order, context),
-                };
+                let made =
+                    if must_fail { Err(BootError::Demanded) } else { make(&self.folder, order, context) };
                 self.phase = match made {
                     Ok(agent) => LocalNodePhase::Running { agent, since: now, deaths: Restarts::default() },
                     Err(error) => LocalNodePhase::Failed { reason: error.to_string() },

@@ -113,9 +113,12 @@ impl LocalSettings {
             return Ok(LocalSettings::default());
         }
         let settings: LocalSettings = serde_json::from_slice(json)?;
-        let within = |key: &'static str, value: f64, most: f64| match (0.0..=most).contains(&value) {
-            true => Ok(()),
-            false => Err(InvalidSettings::Range { key, value, most }),
+        let within = |key: &'static str, value: f64, most: f64| {
+            if (0.0..=most).contains(&value) {
+                Ok(())
+            } else {
+                Err(InvalidSettings::Range { key, value, most })
+            }
         };
         within("boot_delay_s", settings.boot_delay_s, MAX_DELAY_S)?;
         within("boot_failure_rate", settings.boot_failure_rate, 1.0)?;

@@ -15,10 +15,7 @@ pub(super) fn number(field: &Field<'_>) -> Result<f64, SpecError> {
         Value::Float(number) => *number,
         _ => return Err(field.wrong_type("a number")),
     };
-    match (0.0..1e12).contains(&number) {
-        true => Ok(number),
-        false => Err(field.invalid("a number from 0 on")),
-    }
+    if (0.0..1e12).contains(&number) { Ok(number) } else { Err(field.invalid("a number from 0 on")) }
 }
 
 /// Dollars, in millionths.

@@ -21,9 +21,8 @@ pub(super) fn read(
     let mut archive = Archive::new(LimitedReader { archive, left: Rc::clone(&left) });
     let mut is_first = true;
     for entry in archive.entries().map_err(ArchiveError::broken)? {
-        let entry = entry.map_err(|error| match is_first {
-            true => ArchiveError::Unknown(error.to_string()),
-            false => ArchiveError::broken(error),
+        let entry = entry.map_err(|error| {
+            if is_first { ArchiveError::Unknown(error.to_string()) } else { ArchiveError::broken(error) }
         })?;
         is_first = false;
         left.set(u64::MAX);

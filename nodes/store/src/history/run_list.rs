@@ -167,9 +167,10 @@ fn conditions(filter: &RunFilter, has_rare_tag: bool) -> QueryConditions {
         let key = conditions.value(key.clone());
         let value = value.as_ref().map(|value| conditions.value(value.clone()));
         let value = value.map_or(String::new(), |value| format!(" AND t.value = {value}"));
-        conditions.add(&match has_rare_tag {
-            true => format!("r.run IN (SELECT t.run FROM tags t WHERE t.key = {key}{value})"),
-            false => format!("EXISTS (SELECT 1 FROM tags t WHERE t.run = r.run AND t.key = {key}{value})"),
+        conditions.add(&if has_rare_tag {
+            format!("r.run IN (SELECT t.run FROM tags t WHERE t.key = {key}{value})")
+        } else {
+            format!("EXISTS (SELECT 1 FROM tags t WHERE t.run = r.run AND t.key = {key}{value})")
         });
     }
     if let Some(from) = filter.submitted_from {

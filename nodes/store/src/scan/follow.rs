@@ -93,9 +93,10 @@ impl LinkedFolder<'_> {
         let around = self.around.iter().cloned().chain([target.clone()]).collect();
         let inner =
             LinkedFolder { folder: &target, at: &at, around, ignored: self.ignored, verdict }.gather()?;
-        match verdict.left_out && inner.files.is_empty() {
-            true => found.ignored.push(describe()),
-            false => found.add(&link, inner),
+        if verdict.left_out && inner.files.is_empty() {
+            found.ignored.push(describe())
+        } else {
+            found.add(&link, inner)
         }
         Ok(())
     }

@@ -144,13 +144,15 @@ async fn forward(
 fn sentence(confinement: &Confinement) -> String {
     let parts = [(confinement.cpu, "CPU"), (confinement.memory, "memory")];
     let enforced: Vec<&str> = parts.iter().filter(|(on, _)| *on).map(|(_, name)| *name).collect();
-    let what = match enforced.is_empty() {
-        true => "no limit is enforced".to_owned(),
-        false => format!("limits of {} are enforced", enforced.join(" and ")),
+    let what = if enforced.is_empty() {
+        "no limit is enforced".to_owned()
+    } else {
+        format!("limits of {} are enforced", enforced.join(" and "))
     };
-    match confinement.notes.is_empty() {
-        true => format!("{what} ({})", confinement.mechanism),
-        false => format!("{what} ({}): {}", confinement.mechanism, confinement.notes.join("; ")),
+    if confinement.notes.is_empty() {
+        format!("{what} ({})", confinement.mechanism)
+    } else {
+        format!("{what} ({}): {}", confinement.mechanism, confinement.notes.join("; "))
     }
 }
 

@@ -37,10 +37,7 @@ impl AgentsLeader {
             return LeaderClaim::Stale { highest: self.term };
         }
         self.term = term;
-        match self.current.replace(link) == Some(link) {
-            true => LeaderClaim::Again,
-            false => LeaderClaim::Follow,
-        }
+        if self.current.replace(link) == Some(link) { LeaderClaim::Again } else { LeaderClaim::Follow }
     }
 
     /// This link has closed. Returns whether it was the current one.

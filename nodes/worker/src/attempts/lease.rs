@@ -73,9 +73,10 @@ impl Attempts {
                 continue;
             }
             let stop_at = Millis(lease.stop_ms(attempt.assignment.grace.0));
-            match stop_at <= self.now.elapsed {
-                true => due.push(*fence),
-                false => next = Some(next.map_or(stop_at, |next| next.min(stop_at))),
+            if stop_at <= self.now.elapsed {
+                due.push(*fence)
+            } else {
+                next = Some(next.map_or(stop_at, |next| next.min(stop_at)));
             }
         }
         self.stop_at_end_of_lease(due);

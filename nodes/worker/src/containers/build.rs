@@ -109,14 +109,13 @@ fn with_local_images(
             return Err(DockerfileError::VariableImage { line: line.to_owned() });
         }
         let is_known = stages.contains(&image.to_lowercase()) || image.contains('$');
-        lines.push(match is_known {
-            true => line.to_owned(),
-            false => {
-                let local = ImageName::resolve(image, outside)?;
-                let line = line.replacen(image, &local.to_string(), 1);
-                bases.push(local);
-                line
-            }
+        lines.push(if is_known {
+            line.to_owned()
+        } else {
+            let local = ImageName::resolve(image, outside)?;
+            let line = line.replacen(image, &local.to_string(), 1);
+            bases.push(local);
+            line
         });
         if let [.., word, stage] = words[..]
             && word.eq_ignore_ascii_case("as")

@@ -171,9 +171,10 @@ impl ImageEngine {
             tokio::try_join!(log.copy(stdout), errors).map_err(unwritable)?;
         }
         let status = child.wait().await?;
-        match status.success() {
-            true => Ok(()),
-            false => Err(ImageEngineError::Failed { last_lines: Vec::from(last).join("\n") }),
+        if status.success() {
+            Ok(())
+        } else {
+            Err(ImageEngineError::Failed { last_lines: Vec::from(last).join("\n") })
         }
     }
 
@@ -214,10 +215,11 @@ impl ImageEngine {
         let stream: Stdio = stream.try_into()?;
         let mut tar = Command::new("tar");
         tar.args(["--extract", "--file=-", "--preserve-permissions", "--warning=no-unknown-keyword"]);
-        match rustix::process::geteuid().is_root() {
-            true => tar.args(["--numeric-owner"]),
+        if rustix::process::geteuid().is_root() {
+            tar.args(["--numeric-owner"])
+        } else {
             // Only root can give files to others and make devices. Containers have the host's devices anyway.
-            false => tar.args(["--no-same-owner", "--anchored", "--exclude=dev/*", "--exclude=./dev/*"]),
+            tar.args(["--no-same-owner", "--anchored", "--exclude=dev/*", "--exclude=./dev/*"])
         };
         tar.arg("--directory").arg(root).stdin(stream).stdout(Stdio::null()).stderr(Stdio::piped());
         let tar =

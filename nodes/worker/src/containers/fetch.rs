@@ -68,14 +68,14 @@ impl ImageFetch<'_> {
         let facts = self.find().await?;
         let facts = facts
             .ok_or_else(|| cannot_start(format!("{engine} has fetched {name}, but does not know it")))?;
-        let private = match is_pulled {
-            true => login.map(|login| login.fingerprint().to_owned()),
+        let private = if is_pulled {
+            login.map(|login| login.fingerprint().to_owned())
+        } else {
             // A mark that cannot be read admits no login.
-            false => self
-                .shared_file()
+            self.shared_file()
                 .map(|file| private_mark(&file))
                 .filter(|mark| mark.exists())
-                .map(|mark| fs::read_to_string(mark).unwrap_or_default()),
+                .map(|mark| fs::read_to_string(mark).unwrap_or_default())
         };
         if let Some(fingerprint) = &private {
             ImageLogins::of(&self.folder.join(facts.id_digits())).restrict(fingerprint)?;

@@ -35,11 +35,10 @@ pub(super) fn explain(
         );
     }
     if says(&REFUSALS) {
-        let advice = match had_login {
-            true => format!(
-                "the login in the secret {secret} is wrong: `tidegate secret set {secret}` replaces it"
-            ),
-            false => format!("it needs a login: store USER:PASSWORD with `tidegate secret set {secret}`"),
+        let advice = if had_login {
+            format!("the login in the secret {secret} is wrong: `tidegate secret set {secret}` replaces it")
+        } else {
+            format!("it needs a login: store USER:PASSWORD with `tidegate secret set {secret}`")
         };
         return format!(
             "the registry {registry} refuses to give the image {name}. Either it does not exist, or {advice}. {engine} says: {printed}"

@@ -84,9 +84,10 @@ fn add(root: &Path, inner: &Path, stamps: &mut Vec<FileStamp>) -> io::Result<()>
             add(root, &path, stamps)?;
         }
         // The time of a folder changes with its files, which are listed themselves.
-        let (size, written) = match metadata.is_dir() {
-            true => (0, (0, 0)),
-            false => (metadata.size(), (metadata.mtime(), metadata.mtime_nsec())),
+        let (size, written) = if metadata.is_dir() {
+            (0, (0, 0))
+        } else {
+            (metadata.size(), (metadata.mtime(), metadata.mtime_nsec()))
         };
         stamps.push(FileStamp { path, inode: metadata.ino(), size, written });
     }

@@ -4,9 +4,10 @@ use tidegate_spec::{OutsideAccess, OutsideForbidden};
 
 /// The address to ask instead of this one. Files of the node itself are not outside.
 pub(super) fn resolve(address: &str, outside: &OutsideAccess) -> Result<String, OutsideForbidden> {
-    match address.starts_with('/') || address.starts_with("file:") {
-        true => Ok(address.to_owned()),
-        false => outside.resolve(address),
+    if address.starts_with('/') || address.starts_with("file:") {
+        Ok(address.to_owned())
+    } else {
+        outside.resolve(address)
     }
 }
 

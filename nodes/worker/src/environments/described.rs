@@ -55,10 +55,8 @@ impl NodeEnvironments {
             None if !runs_in_image && self.settings.conda => azure_packages(wanted).map(Described::Conda),
             python => python,
         };
-        let prepared = match runs_in_image {
-            true => Some(self.images.prepare(environment, requester).await?),
-            false => None,
-        };
+        let prepared =
+            if runs_in_image { Some(self.images.prepare(environment, requester).await?) } else { None };
         let mut chosen = match (python, image) {
             (Some(python), _) => self.make_python(name, python, runs_in_image, requester).await?,
             (None, Some(image)) if !runs_in_image => {

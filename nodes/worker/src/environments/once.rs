@@ -281,11 +281,10 @@ mod tests {
             while !waiting.exists() {
                 task::yield_now().await;
             }
-            match fails {
-                true => Err(BuildError::Refused { step: "solve".into(), last_lines: "no x\nno y".into() }),
-                false => {
-                    fs::create_dir(&folder).map_err(|error| BuildError::Io { what: "build".into(), error })
-                }
+            if fails {
+                Err(BuildError::Refused { step: "solve".into(), last_lines: "no x\nno y".into() })
+            } else {
+                fs::create_dir(&folder).map_err(|error| BuildError::Io { what: "build".into(), error })
             }
         };
         let (log_a, log_b) = (log("a"), log("b"));

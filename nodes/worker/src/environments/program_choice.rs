@@ -54,10 +54,13 @@ impl NodeEnvironments {
             return Ok(made.clone());
         }
         match (by_uv, by_conda) {
-            (Some((recipe, uv)), Ok(conda)) => match self.has_python(&recipe, &uv, requester).await {
-                true => Ok((recipe, uv)),
-                false => Ok(conda),
-            },
+            (Some((recipe, uv)), Ok(conda)) => {
+                if self.has_python(&recipe, &uv, requester).await {
+                    Ok((recipe, uv))
+                } else {
+                    Ok(conda)
+                }
+            }
             (Some(by_uv), Err(_)) => Ok(by_uv),
             (None, by_conda) => by_conda,
         }

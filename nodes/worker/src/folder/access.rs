@@ -41,9 +41,10 @@ impl WorkerFolder {
 /// Lets all users pass a folder of this node or machine.
 pub(crate) fn let_pass(folder: &Path) -> io::Result<()> {
     let mode = fs::metadata(folder)?.permissions().mode() & 0o7777;
-    match mode & PASSED == PASSED {
-        true => Ok(()),
-        false => fs::set_permissions(folder, fs::Permissions::from_mode(mode | PASSED)),
+    if mode & PASSED == PASSED {
+        Ok(())
+    } else {
+        fs::set_permissions(folder, fs::Permissions::from_mode(mode | PASSED))
     }
 }
 
@@ -60,9 +61,10 @@ impl AttemptFolder {
 fn give(folder: &Path, user: &FileUser) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            true => give(&entry.path(), user)?,
-            false => lchown(entry.path(), Some(user.user), Some(user.group))?,
+        if entry.file_type()?.is_dir() {
+            give(&entry.path(), user)?
+        } else {
+            lchown(entry.path(), Some(user.user), Some(user.group))?
         }
     }
     lchown(folder, Some(user.user), Some(user.group))

@@ -28,10 +28,7 @@ impl LeaderClient {
     pub(crate) async fn get(&self, digest: Digest, limit: u64) -> Result<Vec<u8>, BlobTransferError> {
         let bytes = self.retry(|link| get_whole(link, digest, limit)).await?;
         let actual = Digest::of(&bytes);
-        match actual == digest {
-            true => Ok(bytes),
-            false => Err(BlobTransferError::WrongContent { digest, actual }),
-        }
+        if actual == digest { Ok(bytes) } else { Err(BlobTransferError::WrongContent { digest, actual }) }
     }
 
     /// Fetches those `digests` that the cache does not have.

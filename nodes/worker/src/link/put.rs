@@ -90,10 +90,7 @@ impl ContentSource {
     fn read_whole(&self, digest: Digest, len: u64) -> Result<Vec<u8>, BlobTransferError> {
         let mut bytes = Vec::new();
         self.open()?.take(len + 1).read_to_end(&mut bytes)?;
-        match Digest::of(&bytes) == digest {
-            true => Ok(bytes),
-            false => Err(BlobTransferError::Changed(digest)),
-        }
+        if Digest::of(&bytes) == digest { Ok(bytes) } else { Err(BlobTransferError::Changed(digest)) }
     }
 }
 

@@ -32,9 +32,10 @@ impl Preparer {
             found.map_err(|panicked| cannot_start(&panicked))?.map_err(|error| cannot_start(&error))?;
         let folder = self.node.new_attempt(assignment.fence, false);
         let log = PreparationLog::new(folder.stdout());
-        let with_files = match self.config.preparation.containers {
-            true => self.with_files_of_build(wanted, folder.root()).await?,
-            false => None,
+        let with_files = if self.config.preparation.containers {
+            self.with_files_of_build(wanted, folder.root()).await?
+        } else {
+            None
         };
         let wanted = with_files.as_ref().unwrap_or(wanted);
         let with_lock = self.with_lock_file(wanted).await?;

@@ -94,9 +94,10 @@ impl Preparer {
     ) -> io::Result<Vec<String>> {
         let files = RanksFiles::new(folder.files());
         files.write_plan(plan)?;
-        let program = match in_container {
-            true => IN_CONTAINER.to_owned(),
-            false => self.node.programs().join("tidegate").display().to_string(),
+        let program = if in_container {
+            IN_CONTAINER.to_owned()
+        } else {
+            self.node.programs().join("tidegate").display().to_string()
         };
         Ok(vec![program, "ranks".to_owned(), "run".to_owned(), files.plan().display().to_string()])
     }

@@ -116,9 +116,12 @@ impl State {
 
     /// Refuses a change of another user, unless the requester owns all that the other has a role for.
     fn check_user_change(&self, user: &str, change: &UserChange) -> Result<(), Refusal> {
-        let owns = |scope: Option<&str>| match self.users.role(user, scope) >= Some(AccessRole::Owner) {
-            true => Ok(()),
-            false => Err(not_allowed(user, AccessRole::Owner, scope)),
+        let owns = |scope: Option<&str>| {
+            if self.users.role(user, scope) >= Some(AccessRole::Owner) {
+                Ok(())
+            } else {
+                Err(not_allowed(user, AccessRole::Owner, scope))
+            }
         };
         match change {
             // The holder of the new token gets the rights of a Unix user on all machines.

@@ -54,9 +54,10 @@ impl State {
         if let Some((run, known)) = self.runs.find(workspace, &submit.name)
             && !mutants::is(Mutant::ForgetNames)
         {
-            return match known.digest == submit.digest && known.elements.count() == submit.count {
-                true => Ok(Outcome::Submitted { run, known: true }),
-                false => Err(Refusal::NameConflict { name: submit.name.clone(), run }),
+            return if known.digest == submit.digest && known.elements.count() == submit.count {
+                Ok(Outcome::Submitted { run, known: true })
+            } else {
+                Err(Refusal::NameConflict { name: submit.name.clone(), run })
             };
         }
         check_amounts(submit)?;
@@ -141,14 +142,15 @@ impl State {
         if pool.deleting {
             return Err(Refusal::PoolDeleting(pool.settings.name.clone()));
         }
-        match fits(pool, &submit.need) {
-            true => Ok(id),
-            false => Err(Refusal::NeverFits {
+        if fits(pool, &submit.need) {
+            Ok(id)
+        } else {
+            Err(Refusal::NeverFits {
                 pool: pool.settings.name.clone(),
                 size: pool.settings.size.name.clone(),
                 need: submit.need.to_string(),
                 capacity: pool.capacity().to_string(),
-            }),
+            })
         }
     }
 }

@@ -136,10 +136,7 @@ fn simulate(options: &StudyOptions) -> Result<bool> {
 
 /// Shows progress; on a terminal each line replaces the one before.
 fn show_progress(what: &str) {
-    match stderr().is_terminal() {
-        true => eprint!("\r\x1b[K{what}"),
-        false => eprintln!("{what}"),
-    }
+    if stderr().is_terminal() { eprint!("\r\x1b[K{what}") } else { eprintln!("{what}") }
 }
 
 fn clear_progress() {

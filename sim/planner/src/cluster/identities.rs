@@ -48,10 +48,7 @@ impl StateCounts {
 }
 
 fn same(what: impl Into<String>, one: u64, other: u64) -> Result<(), BrokenIdentity> {
-    match one == other {
-        true => Ok(()),
-        false => Err(BrokenIdentity { what: what.into(), one, other }),
-    }
+    if one == other { Ok(()) } else { Err(BrokenIdentity { what: what.into(), one, other }) }
 }
 
 /// Checks a simulation that has ended. `asked` jobs were given to the core, each at its moment in `submitted`.

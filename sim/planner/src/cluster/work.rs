@@ -48,9 +48,10 @@ impl AttemptWork {
         let saved = (rounds * self.interval).min(self.left);
         let in_round = worked - rounds * self.interval.saturating_add(self.cost);
         let unsaved = in_round.min(self.interval).min(self.left - saved);
-        match saves {
-            true => WorkDone { kept: saved + unsaved, lost: 0 },
-            false => WorkDone { kept: saved, lost: unsaved },
+        if saves {
+            WorkDone { kept: saved + unsaved, lost: 0 }
+        } else {
+            WorkDone { kept: saved, lost: unsaved }
         }
     }
 }

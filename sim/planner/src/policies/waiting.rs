@@ -136,9 +136,10 @@ mod tests {
         let mut here = vec![false; requests.len()];
         for _ in 0..5000 {
             let job = random.below(requests.len() as u64) as usize;
-            match here[job] {
-                true => waiting.remove(job),
-                false => waiting.insert(job, &requests[job]),
+            if here[job] {
+                waiting.remove(job)
+            } else {
+                waiting.insert(job, &requests[job])
             }
             here[job] = !here[job];
             let room = Room {

@@ -51,10 +51,7 @@ impl NodeSearch<'_, '_> {
             let why_none = Some(why);
             return Ok(Findings { targets: targets.to_vec(), why_none, ..Findings::default() });
         }
-        match waits.is_empty() {
-            true => self.for_money(&costs),
-            false => self.for_waits(&waits, &costs),
-        }
+        if waits.is_empty() { self.for_money(&costs) } else { self.for_waits(&waits, &costs) }
     }
 
     fn for_waits(&mut self, waits: &[Target], costs: &[Target]) -> Result<Findings, Halt> {
@@ -79,9 +76,10 @@ impl NodeSearch<'_, '_> {
             self.simulations.keeps_in_most(&found.scenario, std::slice::from_ref(&demand))?[0];
         let is_known = low_priority::is_known(self.scenario);
         let Some(cheaper) = cheaper else {
-            match dedicated_pays {
-                true => findings.take(found),
-                false => self.too_dear(&mut findings, &found.scenario),
+            if dedicated_pays {
+                findings.take(found)
+            } else {
+                self.too_dear(&mut findings, &found.scenario)
             }
             return Ok(findings);
         };

@@ -49,9 +49,10 @@ pub(super) fn missed(
         Some(TargetLimit::Delay { statistic, .. }) => format!("{statistic} delay"),
         _ => "wait".to_owned(),
     };
-    let time = match value.is_finite() {
-        true => duration::write(Micros::seconds(value.round() as u64)),
-        false => "without end".to_owned(),
+    let time = if value.is_finite() {
+        duration::write(Micros::seconds(value.round() as u64))
+    } else {
+        "without end".to_owned()
     };
     let text =
         format!("with any number of nodes, the {statistic} of jobs in pool {} is {time}: {why}", plan.name);

@@ -124,9 +124,10 @@ fn cost(amount: &str) -> Result<TargetLimit, &'static str> {
         _ => return Err(reason),
     };
     let dollars: f64 = dollars.parse().map_err(|_| reason)?;
-    match (0.01..MOST_MONEY).contains(&dollars) {
-        true => Ok(TargetLimit::Cost { below: (dollars * 1e6).round() as u64, per }),
-        false => Err(reason),
+    if (0.01..MOST_MONEY).contains(&dollars) {
+        Ok(TargetLimit::Cost { below: (dollars * 1e6).round() as u64, per })
+    } else {
+        Err(reason)
     }
 }
 

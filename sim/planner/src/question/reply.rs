@@ -60,9 +60,10 @@ pub fn answer(
     let survey = survey(&mut subject, scenario, &question.targets, watch)?;
     let never_start = survey.never_start.clone();
     let mut simulations = Simulations::new(subject, scenario.seeds, threads, watch);
-    let found = match survey.pools.is_empty() {
-        true => Ok(Findings { why_none: Some(nothing_to_choose(&survey)), ..Findings::default() }),
-        false => search(question, (scenario, &survey), quota, &mut simulations),
+    let found = if survey.pools.is_empty() {
+        Ok(Findings { why_none: Some(nothing_to_choose(&survey)), ..Findings::default() })
+    } else {
+        search(question, (scenario, &survey), quota, &mut simulations)
     };
     let (findings, mut is_complete) = match found {
         Ok(findings) => (findings, true),
@@ -102,9 +103,10 @@ pub fn answer(
 }
 
 fn nothing_to_choose(survey: &Survey) -> String {
-    let why = match survey.never_start.is_empty() {
-        true => "no job in question uses nodes that could be bought",
-        false => "no job in question can ever start",
+    let why = if survey.never_start.is_empty() {
+        "no job in question uses nodes that could be bought"
+    } else {
+        "no job in question can ever start"
     };
     why.to_owned()
 }

@@ -113,9 +113,10 @@ pub(super) fn lower_shared_quotas(
         let (mut kept, mut missed) = (0, (raised - before) / step + 1);
         while missed - kept > 1 {
             let middle = kept + (missed - kept) / 2;
-            match simulations.keeps_in_most(&with(middle), &demands)?.contains(&false) {
-                false => kept = middle,
-                true => missed = middle,
+            if simulations.keeps_in_most(&with(middle), &demands)?.contains(&false) {
+                missed = middle;
+            } else {
+                kept = middle;
             }
         }
         if kept > 0 {
@@ -155,9 +156,10 @@ pub(super) fn most(
             break;
         }
         let middle = least + (dear - least) / 2;
-        match pays(simulations, middle)? {
-            true => paid = Some(middle),
-            false => dear = middle,
+        if pays(simulations, middle)? {
+            paid = Some(middle);
+        } else {
+            dear = middle;
         }
     }
     let Some(paid) = paid else { return Ok(None) };

@@ -19,9 +19,12 @@ pub(super) struct Sizing<'a> {
 
 impl<'a> Sizing<'a> {
     pub(super) fn of_nodes(base: &'a Scenario, survey: &Survey) -> Sizing<'a> {
-        let vcpu = |(number, pool): (usize, &PlannedPool)| match survey.pools.contains(&number) {
-            true => 0,
-            false => u64::from(pool.max_nodes.min(survey.most_vms[number])) * vcpu(base, pool),
+        let vcpu = |(number, pool): (usize, &PlannedPool)| {
+            if survey.pools.contains(&number) {
+                0
+            } else {
+                u64::from(pool.max_nodes.min(survey.most_vms[number])) * vcpu(base, pool)
+            }
         };
         let others = base.pools.iter().enumerate().map(vcpu).collect();
         Sizing { base, pools: survey.pools.clone(), others, all_nodes: None }
@@ -52,9 +55,12 @@ impl<'a> Sizing<'a> {
     fn raise_quotas(&self, scenario: &mut Scenario, chosen: &[usize]) {
         let needs = |quota: &PlannedQuota| -> u64 {
             let counted = scenario.pools.iter().enumerate().filter(|(_, pool)| counts(scenario, quota, pool));
-            let vcpu = counted.map(|(number, pool)| match chosen.contains(&number) {
-                true => u64::from(pool.max_nodes) * vcpu(scenario, pool),
-                false => self.others.get(number).copied().unwrap_or(0),
+            let vcpu = counted.map(|(number, pool)| {
+                if chosen.contains(&number) {
+                    u64::from(pool.max_nodes) * vcpu(scenario, pool)
+                } else {
+                    self.others.get(number).copied().unwrap_or(0)
+                }
             });
             vcpu.sum()
         };

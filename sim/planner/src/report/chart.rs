@@ -46,12 +46,10 @@ pub(super) fn supply(supply: &PoolSupply, begins: Option<WallMicros>) -> String 
     let times: String = (0..5)
         .map(|part| format!("<span>{}</span>", moment(begins, length * f64::from(part) / 4.0, length)))
         .collect();
-    let cut = match needed > top {
-        true => format!(
-            "<p class=\"note\">The chart is cut: demand rises to {} nodes.</p>",
-            number(needed.round())
-        ),
-        false => String::new(),
+    let cut = if needed > top {
+        format!("<p class=\"note\">The chart is cut: demand rises to {} nodes.</p>", number(needed.round()))
+    } else {
+        String::new()
     };
     format!(
         "<div class=\"chart\"><div class=\"high\"><span>{}</span><span>{}</span><span>0</span></div>{svg}<div class=\"long\">{times}</div></div>{cut}",

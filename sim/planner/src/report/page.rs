@@ -87,9 +87,12 @@ fn cell(plan: &PlanPart, figure: Figure) -> String {
     let Some(found) = plan.figure(figure) else { return "<small>unknown</small>".to_owned() };
     let all = plan.groups.iter().find(|part| part.group == Group::All);
     let change = all.and_then(|part| part.changes.get(&figure));
-    let change = change.map(|change| match change.is_clear {
-        true => format!("<br><small>{}</small>", difference(figure.unit(), change.difference.p50)),
-        false => "<br><small>no clear change</small>".to_owned(),
+    let change = change.map(|change| {
+        if change.is_clear {
+            format!("<br><small>{}</small>", difference(figure.unit(), change.difference.p50))
+        } else {
+            "<br><small>no clear change</small>".to_owned()
+        }
     });
     with_range(figure, found) + &change.unwrap_or_default()
 }

@@ -39,16 +39,18 @@ pub(super) fn refuse<T>(field: impl Into<String>, reason: impl Into<String>) -> 
 
 /// Whether a duration may stand in this field.
 fn time(field: String, span: Millis) -> Checked {
-    match span > LONGEST && span != Millis::NEVER {
-        true => refuse(field, "is longer than ten years; is it in milliseconds?"),
-        false => Ok(()),
+    if span > LONGEST && span != Millis::NEVER {
+        refuse(field, "is longer than ten years; is it in milliseconds?")
+    } else {
+        Ok(())
     }
 }
 
 fn mean(field: String, span: Millis) -> Checked {
-    match span < SHORTEST {
-        true => refuse(field, format!("is {span}; a mean time is at least {SHORTEST}")),
-        false => time(field, span),
+    if span < SHORTEST {
+        refuse(field, format!("is {span}; a mean time is at least {SHORTEST}"))
+    } else {
+        time(field, span)
     }
 }
 
@@ -211,11 +213,13 @@ fn check_spread(field: &str, Spread(times): &Spread) -> Checked {
 }
 
 fn check_evictions(field: &str, evictions: &Evictions) -> Checked {
-    let begins =
-        |first: Option<Millis>, is_sorted: bool, list: &str| match first == Some(Millis(0)) && is_sorted {
-            true => Ok(()),
-            false => refuse(format!("{field}.{list}"), "must begin `from` 0 and be in the order of time"),
-        };
+    let begins = |first: Option<Millis>, is_sorted: bool, list: &str| {
+        if first == Some(Millis(0)) && is_sorted {
+            Ok(())
+        } else {
+            refuse(format!("{field}.{list}"), "must begin `from` 0 and be in the order of time")
+        }
+    };
     match evictions {
         Evictions::Exponential { mean: span } => mean(format!("{field}.mean"), *span),
         Evictions::Piecewise { phases } => {

@@ -20,10 +20,7 @@ pub fn value(unit: Unit, value: f64) -> String {
 pub fn band(unit: Unit, band: &SeedBand) -> String {
     let at_least = if band.at_least { "at least " } else { "" };
     let [low, middle, high] = [band.p5, band.p50, band.p95].map(|figure| value(unit, figure));
-    match low == high {
-        true => format!("{at_least}{middle}"),
-        false => format!("{at_least}{middle} ({low} to {high})"),
-    }
+    if low == high { format!("{at_least}{middle}") } else { format!("{at_least}{middle} ({low} to {high})") }
 }
 
 /// A difference with its sign.

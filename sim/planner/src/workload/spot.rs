@@ -114,9 +114,10 @@ fn read_steps<R: BufRead>(mut table: Table<R>) -> Result<SpotTraces, TraceError>
                 if column.is_none() {
                     continue;
                 }
-                let value = match is_price {
-                    true => values.number(&cell(column)?)?.map(dollars),
-                    false => values.count(&cell(column)?)?.map(u64::from),
+                let value = if is_price {
+                    values.number(&cell(column)?)?.map(dollars)
+                } else {
+                    values.count(&cell(column)?)?.map(u64::from)
                 };
                 let series = if is_price { &mut traces.prices } else { &mut traces.available };
                 let step = Step { from, until, value: value.ok_or(NO_VALUE)? };
@@ -137,9 +138,10 @@ fn read_steps<R: BufRead>(mut table: Table<R>) -> Result<SpotTraces, TraceError>
         }
     }
     values.check()?;
-    match traces.available.is_empty() && traces.prices.is_empty() {
-        true => Err(first.unwrap_or_else(|| TraceError::new("the trace has no rows that can be used"))),
-        false => Ok(traces),
+    if traces.available.is_empty() && traces.prices.is_empty() {
+        Err(first.unwrap_or_else(|| TraceError::new("the trace has no rows that can be used")))
+    } else {
+        Ok(traces)
     }
 }
 
@@ -181,9 +183,10 @@ fn read_ticks(reader: impl BufRead) -> Result<SpotTraces, TraceError> {
         }
         BTreeMap::from([(Arc::from(""), series)])
     };
-    let prices = match ticks.prices.is_empty() {
-        true => BTreeMap::new(),
-        false => series(&mut ticks.prices.iter().copied().map(dollars)),
+    let prices = if ticks.prices.is_empty() {
+        BTreeMap::new()
+    } else {
+        series(&mut ticks.prices.iter().copied().map(dollars))
     };
     Ok(SpotTraces {
         available: series(&mut ticks.data.iter().copied().map(u64::from)),

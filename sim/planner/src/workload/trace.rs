@@ -122,9 +122,10 @@ pub fn read(reader: impl BufRead, options: &TraceOptions) -> Result<Workload, Tr
                 let problem = "this is a spot trace: when VMs were available, not which jobs ran";
                 return Err(TraceError::at(table.header().line, problem));
             }
-            match sacct::is_header(table.header()) {
-                true => sacct::read(table, options),
-                false => jobs_table::read(table, options),
+            if sacct::is_header(table.header()) {
+                sacct::read(table, options)
+            } else {
+                jobs_table::read(table, options)
             }
         }
     }

@@ -63,9 +63,10 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
         let mut others = taken.nodes.clone();
         others.remove(node);
         let (with, without) = (without(&others), without(&taken.nodes));
-        let more = match exact {
-            true => nodes(&with) < nodes(&without),
-            false => brings_more(pool, on_its_way, &with, &without),
+        let more = if exact {
+            nodes(&with) < nodes(&without)
+        } else {
+            brings_more(pool, on_its_way, &with, &without)
         };
         if !more {
             return Err(format!("{node} is taken for nothing"));
@@ -88,16 +89,12 @@ fn judge(state: &State, to: PoolId, taken: &TakenNodes, others: &OtherNodes) -> 
             continue;
         }
         let is_one = giver.workspace == pool.workspace && giver.team == pool.team;
-        let fair = match is_one {
-            true => {
-                let has =
-                    |of: PoolId| state.nodes().filter(|(id, node)| node.pool == of && counts(*id)).count();
-                has(from) as i64 * i64::from(giver.size.capacity.vcpu) >= (has(to) as i64 + 1) * vcpu
-            }
-            false => {
-                let teams = giver.workspace == pool.workspace;
-                after.share(giver, teams) >= with.share(pool, teams)
-            }
+        let fair = if is_one {
+            let has = |of: PoolId| state.nodes().filter(|(id, node)| node.pool == of && counts(*id)).count();
+            has(from) as i64 * i64::from(giver.size.capacity.vcpu) >= (has(to) as i64 + 1) * vcpu
+        } else {
+            let teams = giver.workspace == pool.workspace;
+            after.share(giver, teams) >= with.share(pool, teams)
         };
         if !fair {
             return Err(format!(

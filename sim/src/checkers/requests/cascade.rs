@@ -65,8 +65,9 @@ pub(super) fn follows(id: RunId, before: &State, after: &State) -> Result<(), St
         }
         None => is.pending <= was.pending && all.clone().all(same) && !has_unmet_dependency(after, is),
     };
-    match right {
-        true => Ok(()),
-        false => Err(format!("{id} depended on another run, and changed wrongly from {was:?} to {is:?}")),
+    if right {
+        Ok(())
+    } else {
+        Err(format!("{id} depended on another run, and changed wrongly from {was:?} to {is:?}"))
     }
 }

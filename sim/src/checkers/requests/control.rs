@@ -87,9 +87,12 @@ fn of_asset(command: &ClientCommand, before: &State, after: &State) -> (Differen
 /// What a drain of a pool or its end may change, and whether all nodes follow it.
 fn drained_pool(id: PoolId, drains: bool, after: &State) -> (Difference, bool) {
     let nodes = || after.nodes().filter(|(_, node)| node.pool == id);
-    let is_open = |node: &Node| match drains {
-        true => node.is_ready(),
-        false => matches!(node.phase, NodePhase::Cordoned { with_pool: true, .. }),
+    let is_open = |node: &Node| {
+        if drains {
+            node.is_ready()
+        } else {
+            matches!(node.phase, NodePhase::Cordoned { with_pool: true, .. })
+        }
     };
     let is_so = after.pool_drain(id).is_some() == drains && !nodes().any(|(_, node)| is_open(node));
     (Difference { nodes: nodes().map(|(node, _)| node).collect(), ..Difference::default() }, is_so)

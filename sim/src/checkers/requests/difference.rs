@@ -98,9 +98,6 @@ impl Difference {
             && self.allowances.is_subset(&allowed.allowances)
             && self.workspaces.is_subset(&allowed.workspaces)
             && self.used.is_subset(&allowed.used);
-        match within {
-            true => Ok(()),
-            false => Err(format!("the request changed more than it may: {self:?}")),
-        }
+        if within { Ok(()) } else { Err(format!("the request changed more than it may: {self:?}")) }
     }
 }

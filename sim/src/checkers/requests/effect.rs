@@ -78,9 +78,10 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
 /// Checks that a new run has the requested settings.
 fn has_settings(effect: RequestEffect, settings: &JobSettings, after: &State) -> Judged {
     let RequestEffect::Made(run) = effect else { return Ok(effect) };
-    match after.settings(run).cloned().unwrap_or_default() == *settings {
-        true => Ok(effect),
-        false => Err(format!("a run has the settings {:?} instead of {settings:?}", after.settings(run))),
+    if after.settings(run).cloned().unwrap_or_default() == *settings {
+        Ok(effect)
+    } else {
+        Err(format!("a run has the settings {:?} instead of {settings:?}", after.settings(run)))
     }
 }
 
@@ -170,9 +171,10 @@ fn submitted(submit: &Submit, differs: &Difference, before: &State, after: &Stat
         let state = after.element(Slot { run: *id, element });
         state == Some(ElementState::Waiting(Tries::default()))
     };
-    match run.ended.is_none() && !run.cancel_requested && (0..submit.count).all(fresh) {
-        true => Ok(RequestEffect::Made(*id)),
-        false => Err(format!("{id} is new, and not all of its elements wait: {:?}", run.elements.counts())),
+    if run.ended.is_none() && !run.cancel_requested && (0..submit.count).all(fresh) {
+        Ok(RequestEffect::Made(*id))
+    } else {
+        Err(format!("{id} is new, and not all of its elements wait: {:?}", run.elements.counts()))
     }
 }
 
@@ -309,9 +311,10 @@ fn added(
     let wish = if voter { DesiredRole::Voter } else { DesiredRole::Learner };
     let as_asked = after.controller(id).is_some_and(|it| it.wish == wish && it.replaces == replaces);
     let goes = |old| after.controller(old).is_some_and(|it| it.wish == DesiredRole::Leaving);
-    match as_asked && !before.has_left(id) && replaces.is_none_or(goes) {
-        true => Ok(RequestEffect::Joins(id)),
-        false => Err(format!("{id} is not as requested: {:?}", after.controller(id))),
+    if as_asked && !before.has_left(id) && replaces.is_none_or(goes) {
+        Ok(RequestEffect::Joins(id))
+    } else {
+        Err(format!("{id} is not as requested: {:?}", after.controller(id)))
     }
 }
 
@@ -329,9 +332,10 @@ fn set_quota(key: &QuotaKey, allowance: Option<Allowance>, differs: &Difference,
         return differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Nothing);
     }
     differs.no_more_than(&Difference { allowances: [key.clone()].into(), ..Difference::default() })?;
-    match after.quota().allowance(key) == allowance {
-        true => Ok(RequestEffect::Set),
-        false => Err(format!("{key} has the allowance {:?}", after.quota().allowance(key))),
+    if after.quota().allowance(key) == allowance {
+        Ok(RequestEffect::Set)
+    } else {
+        Err(format!("{key} has the allowance {:?}", after.quota().allowance(key)))
     }
 }
 
@@ -341,8 +345,9 @@ fn set_workspace(name: &str, limits: RunLimits, differs: &Difference, after: &St
     }
     differs.no_more_than(&Difference { workspaces: [name.to_owned()].into(), ..Difference::default() })?;
     let is = after.workspaces().find(|workspace| *workspace.name == *name);
-    match is.is_some_and(|workspace| workspace.limits == limits) {
-        true => Ok(RequestEffect::Set),
-        false => Err(format!("workspace {name} is {is:?}")),
+    if is.is_some_and(|workspace| workspace.limits == limits) {
+        Ok(RequestEffect::Set)
+    } else {
+        Err(format!("workspace {name} is {is:?}"))
     }
 }

@@ -60,9 +60,10 @@ impl Checker for OneAttemptIsAccepted {
             if let Command::Observed(Observation::Ended { report, .. }) = command
                 && at.before.attempt(report.fence).is_none()
             {
-                coverage.mark(match self.accepted.contains(&report.fence) {
-                    true => Mark::ReportedTwice,
-                    false => Mark::SupersededRefused,
+                coverage.mark(if self.accepted.contains(&report.fence) {
+                    Mark::ReportedTwice
+                } else {
+                    Mark::SupersededRefused
                 });
             }
         }

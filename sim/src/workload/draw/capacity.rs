@@ -71,9 +71,10 @@ impl Draw<'_> {
     }
 
     pub(super) fn priority(&mut self) -> u8 {
-        match self.random.chance(self.mix.priorities) {
-            true => self.random.below(101) as u8,
-            false => [0, 50, 50, 50, 90][self.random.below(5) as usize],
+        if self.random.chance(self.mix.priorities) {
+            self.random.below(101) as u8
+        } else {
+            [0, 50, 50, 50, 90][self.random.below(5) as usize]
         }
     }
 

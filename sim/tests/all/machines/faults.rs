@@ -53,9 +53,10 @@ impl MachineCluster {
             _ => self.hang(node),
         };
         let lost_after = self.limits.lost_after.0;
-        let span = match self.random.flip() {
-            true => self.random.scale(100..=lost_after),
-            false => self.random.between(lost_after..=3 * lost_after),
+        let span = if self.random.flip() {
+            self.random.scale(100..=lost_after)
+        } else {
+            self.random.between(lost_after..=3 * lost_after)
         };
         if let Some(fault) = fault {
             self.note(&format!("{fault:?} begins, with {node} and controller {id}"));

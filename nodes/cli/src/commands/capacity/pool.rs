@@ -163,14 +163,15 @@ fn spec_of(pool: &PoolView) -> Result<PoolSpec, CliError> {
     let least = (pool.min_run_time > 0.0).then(|| json!(format!("{}s", pool.min_run_time.ceil())));
     tidegate.extend(least.map(|least| ("min_run_time".to_owned(), least)));
     tidegate.extend(pool.team.as_ref().map(|team| ("team".to_owned(), json!(team))));
-    let file = match has_machines(pool) {
+    let file = if has_machines(pool) {
         // The server keeps what a node offers.
-        true => json!({"type": "amlcompute", "name": pool.name, "tidegate": tidegate}),
-        false => json!({
+        json!({"type": "amlcompute", "name": pool.name, "tidegate": tidegate})
+    } else {
+        json!({
             "type": "amlcompute", "name": pool.name, "location": pool.location, "size": pool.size, "tier": pool.tier,
             "min_instances": pool.min_instances, "max_instances": pool.max_instances,
             "idle_time_before_scale_down": pool.idle_time_before_scale_down.ceil() as u64, "tidegate": tidegate,
-        }),
+        })
     };
     PoolSpec::from_json(&file).map_err(|error| CliError::Spec(vec![error]))
 }

@@ -123,9 +123,10 @@ impl Study {
         // What one node more or less would change is only in reports, since it takes several times as many simulations.
         let steps = if with_steps { steps(&self.cases[0]) } else { Vec::new() };
         let all = [cases, &steps].concat();
-        let simulated = match simulations {
-            true => simulate_cases(&all, seeds, options.threads(), &|done| progress.tell(done)),
-            false => Ok(Vec::new()),
+        let simulated = if simulations {
+            simulate_cases(&all, seeds, options.threads(), &|done| progress.tell(done))
+        } else {
+            Ok(Vec::new())
         };
         progress.end();
         let simulated = simulated.map_err(|error| CliError::Usage(error.to_string()))?;

@@ -48,8 +48,9 @@ pub(super) fn read_file(path: &Path, options: &TraceOptions) -> Result<Workload,
     let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
     let workload = read(BufReader::new(file), options)
         .map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))?;
-    match workload.jobs.is_empty() {
-        true => Err(CliError::Usage(format!("{}: the trace has no job that can be used", path.display()))),
-        false => Ok(workload),
+    if workload.jobs.is_empty() {
+        Err(CliError::Usage(format!("{}: the trace has no job that can be used", path.display())))
+    } else {
+        Ok(workload)
     }
 }

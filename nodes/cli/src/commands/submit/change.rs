@@ -133,9 +133,10 @@ pub(super) fn set(value: &mut Value, key: &str, new: Value) -> Result<(), Invali
         };
         if parts.peek().is_none() {
             // Null removes the key.
-            match new.is_null() {
-                true => drop(map.remove(part)),
-                false => drop(map.insert(part.to_owned(), new)),
+            if new.is_null() {
+                drop(map.remove(part))
+            } else {
+                drop(map.insert(part.to_owned(), new))
             }
             return Ok(());
         }

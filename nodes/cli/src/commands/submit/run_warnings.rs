@@ -111,10 +111,7 @@ fn missing_setting(made: &PreparationView, environment: &EnvironmentRef) -> Opti
             inline.conda_file.is_some() || (inline.image.is_none() && inline.build.is_none())
         }
     };
-    match needs_packages {
-        true => (!made.conda).then_some("conda"),
-        false => (!made.containers).then_some("containers"),
-    }
+    if needs_packages { (!made.conda).then_some("conda") } else { (!made.containers).then_some("containers") }
 }
 
 #[cfg(test)]

@@ -94,10 +94,7 @@ fn settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
         max_concurrent.map(|most| RunSetting::MaxConcurrent((most > 0).then_some(most))),
     ];
     let settings: Vec<RunSetting> = settings.into_iter().flatten().collect();
-    match settings.is_empty() {
-        true => Err(bad_request("name at least one setting to change")),
-        false => Ok(settings),
-    }
+    if settings.is_empty() { Err(bad_request("name at least one setting to change")) } else { Ok(settings) }
 }
 
 /// Deletes an ended run now, with its logs and outputs.

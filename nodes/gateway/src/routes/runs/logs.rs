@@ -151,12 +151,11 @@ pub(crate) async fn logs(
     }
     let mut response = HttpResponse::Ok();
     response.insert_header((header::CACHE_CONTROL, "no-store"));
-    Ok(match sse::are_wanted(&request) {
-        true => response.content_type("text/event-stream").streaming(events(arriving, position)),
-        false => {
-            let text = body_of(arriving).filter_map(|output| std::future::ready(as_text(output)));
-            response.content_type("text/plain; charset=utf-8").streaming(text)
-        }
+    Ok(if sse::are_wanted(&request) {
+        response.content_type("text/event-stream").streaming(events(arriving, position))
+    } else {
+        let text = body_of(arriving).filter_map(|output| std::future::ready(as_text(output)));
+        response.content_type("text/plain; charset=utf-8").streaming(text)
     })
 }
 

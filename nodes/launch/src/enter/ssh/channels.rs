@@ -140,9 +140,10 @@ impl Channels {
         let channel = self.channel(&mut reader)?;
         let (kind, wants_reply) = (reader.text()?, reader.flag()?);
         let is_done = channel.carry_out(kind, reader)?;
-        match wants_reply {
-            true => out.push(&Message::new(if is_done { 99 } else { 100 }).u32(channel.theirs).0),
-            false => Ok(()),
+        if wants_reply {
+            out.push(&Message::new(if is_done { 99 } else { 100 }).u32(channel.theirs).0)
+        } else {
+            Ok(())
         }
     }
 

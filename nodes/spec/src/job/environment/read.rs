@@ -32,9 +32,10 @@ impl EnvironmentRef {
             return Ok(EnvironmentRef::Reference(written.clone()));
         }
         let word = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':' | '@');
-        let nearest = match folder.is_some_and(|folder| folder.join(written).is_file()) {
-            true => Some(format!("file:{written}")),
-            false => (!written.is_empty() && written.chars().all(word)).then(|| format!("azureml:{written}")),
+        let nearest = if folder.is_some_and(|folder| folder.join(written).is_file()) {
+            Some(format!("file:{written}"))
+        } else {
+            (!written.is_empty() && written.chars().all(word)).then(|| format!("azureml:{written}"))
         };
         let found = field.node.value.describe();
         Err(field.error(SpecProblem::Invalid { expected: FORMS.to_owned(), found, nearest }))

@@ -88,9 +88,10 @@ impl Requirements {
 
     /// An environment with these packages and a Python such as `python>=3.10`, in the form of a conda file.
     pub(super) fn into_environment(self, python: &str) -> InlineEnvironment {
-        let dependencies = match self.lines.is_empty() {
-            true => json!([python, "pip"]),
-            false => json!([python, "pip", {"pip": self.lines}]),
+        let dependencies = if self.lines.is_empty() {
+            json!([python, "pip"])
+        } else {
+            json!([python, "pip", {"pip": self.lines}])
         };
         let content = serde_json::Map::from_iter([("dependencies".to_owned(), dependencies)]);
         InlineEnvironment { conda_file: Some(CondaFile::Inline(content)), ..InlineEnvironment::default() }

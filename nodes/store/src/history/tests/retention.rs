@@ -161,12 +161,11 @@ fn nothing_is_removed_if_the_results_of_an_attempt_cannot_be_read() {
         let run = fixture.submit(submission("run", 1, "{}"));
         let fence = fixture.start(run, 0);
         // As a later release may write them.
-        let artifacts = match is_tree {
-            false => b"other results".to_vec(),
-            true => {
-                let tree = blobs.put(b"another kind of folder".to_vec()).unwrap();
-                Artifacts { default: Some(tree), ..Artifacts::default() }.encode()
-            }
+        let artifacts = if is_tree {
+            let tree = blobs.put(b"another kind of folder".to_vec()).unwrap();
+            Artifacts { default: Some(tree), ..Artifacts::default() }.encode()
+        } else {
+            b"other results".to_vec()
         };
         let report = Box::new(Report { artifacts, ..report(fence, End::Succeeded) });
         fixture.apply(vec![Command::Observed(Observation::Ended { node: NodeId(1), report })]);

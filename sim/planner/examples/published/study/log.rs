@@ -48,8 +48,9 @@ pub(crate) fn open(path: &Path) -> Result<BufReader<File>> {
 
 pub(crate) fn read(path: &Path) -> Result<Vec<LogRow>> {
     let rows = read_swf_rows(open(path)?).map_err(|error| anyhow!("{}: {error}", path.display()))?;
-    match rows.is_empty() {
-        true => Err(anyhow!("{}: the log has no jobs", path.display())),
-        false => Ok(rows.into_iter().map(LogRow).collect()),
+    if rows.is_empty() {
+        Err(anyhow!("{}: the log has no jobs", path.display()))
+    } else {
+        Ok(rows.into_iter().map(LogRow).collect())
     }
 }

@@ -17,9 +17,10 @@ fn answer(answer: &Answer) -> String {
         Some(best) => {
             text.push_str(&format!("<p class=\"good\"><b>{}</b></p>\n", escape(&best.what)));
             let commands: Vec<String> = best.commands.iter().map(|command| escape(command)).collect();
-            match commands.is_empty() {
-                true => text.push_str("<p>That is what there is: nothing has to change.</p>\n"),
-                false => text.push_str(&format!("<pre>{}</pre>\n", commands.join("\n"))),
+            if commands.is_empty() {
+                text.push_str("<p>That is what there is: nothing has to change.</p>\n")
+            } else {
+                text.push_str(&format!("<pre>{}</pre>\n", commands.join("\n")))
             }
         }
         None => {

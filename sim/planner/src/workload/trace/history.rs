@@ -66,10 +66,7 @@ struct HistoryJobs {
 
 impl HistoryJobs {
     fn take(&mut self, line: u64, record: &HistoryRecord) -> Result<(), TraceError> {
-        let draft = match record.jobid.is_some() {
-            true => self.philly(line, record),
-            false => self.run(line, record),
-        };
+        let draft = if record.jobid.is_some() { self.philly(line, record) } else { self.run(line, record) };
         self.drafts.add(line, draft)
     }
 

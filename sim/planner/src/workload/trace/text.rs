@@ -44,9 +44,10 @@ pub(crate) fn decode<'a>(reader: impl BufRead + 'a) -> Result<TraceText<'a>, Tra
     let (begin, rest) = look(Box::new(reader))?;
     let packed = begin.starts_with(b"\x1F\x8B");
     let whole = Cursor::new(begin).chain(rest);
-    let (begin, rest) = match packed {
-        true => look(Box::new(MultiGzDecoder::new(BufReader::new(whole))))?,
-        false => look(Box::new(whole))?,
+    let (begin, rest) = if packed {
+        look(Box::new(MultiGzDecoder::new(BufReader::new(whole))))?
+    } else {
+        look(Box::new(whole))?
     };
     if let Some((_, kind, remedy)) = NO_TEXT.iter().find(|(mark, ..)| begin.starts_with(mark)) {
         return Err(TraceError::new(format!("the file is {kind}; {remedy}")));

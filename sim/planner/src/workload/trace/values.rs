@@ -54,12 +54,11 @@ impl Values {
         if text.contains(NARROW) {
             text = Cow::Owned(text.replace(NARROW, ""));
         }
-        let parsed = match text.contains(',') {
-            true => self.with_comma(cell, &text)?,
-            false => {
-                self.see_point(cell, &text);
-                text.parse().ok()
-            }
+        let parsed = if text.contains(',') {
+            self.with_comma(cell, &text)?
+        } else {
+            self.see_point(cell, &text);
+            text.parse().ok()
         };
         if self.seen_comma && self.seen_point {
             return Err(RowRefusal::Trace(two_ways(cell)));
@@ -104,12 +103,13 @@ impl Values {
     /// Microseconds, from seconds or from a clock such as `2-03:04:05`.
     pub(crate) fn duration(&mut self, cell: &TableCell<'_>) -> Result<Option<i64>, RowRefusal> {
         let text = cell.text.trim();
-        let seconds = match text.contains(':') {
-            true => Some(
+        let seconds = if text.contains(':') {
+            Some(
                 clock(text)
                     .ok_or_else(|| no_value(cell, NO_DURATION, "a duration", "3600` or `1-02:30:00"))?,
-            ),
-            false => self.number(cell)?,
+            )
+        } else {
+            self.number(cell)?
         };
         match seconds {
             Some(seconds) if seconds.abs() > MAX_SECONDS => {

@@ -58,9 +58,12 @@ fn a_stop_keeps_the_seeds_that_had_ended() {
     let most = |most: u64| {
         let told = &told;
         told.store(0, Ordering::Relaxed);
-        move |_: SimulationProgress| match told.fetch_add(1, Ordering::Relaxed) + 1 >= most {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
+        move |_: SimulationProgress| {
+            if told.fetch_add(1, Ordering::Relaxed) + 1 >= most {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         }
     };
     let stopped = |watch: &(dyn Fn(SimulationProgress) -> ControlFlow<()> + Sync)| {

@@ -51,9 +51,8 @@ fn an_answer_does_not_depend_on_the_number_of_threads() {
 fn a_stopped_search_keeps_what_it_has_found() {
     let (workload, scenario) = (jobs(), cluster());
     let question = "p90 wait < 1h".parse().expect("a question");
-    let stops = |progress: SearchProgress| match progress.done >= 8.0 {
-        true => ControlFlow::Break(()),
-        false => ControlFlow::Continue(()),
+    let stops = |progress: SearchProgress| {
+        if progress.done >= 8.0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
     let stopped = answer(&question, &scenario, &workload, 1, &stops).expect("something was found");
     let best = stopped.best.expect("the best until then");

@@ -124,12 +124,11 @@ impl QuotaImportArgs {
 
     fn read(&self) -> anyhow::Result<String> {
         let mut text = String::new();
-        let reader: Box<dyn Read> = match self.file.as_os_str() == "-" {
-            true => Box::new(std::io::stdin()),
-            false => {
-                let open = std::fs::File::open(&self.file);
-                Box::new(open.with_context(|| format!("cannot read {}", self.file.display()))?)
-            }
+        let reader: Box<dyn Read> = if self.file.as_os_str() == "-" {
+            Box::new(std::io::stdin())
+        } else {
+            let open = std::fs::File::open(&self.file);
+            Box::new(open.with_context(|| format!("cannot read {}", self.file.display()))?)
         };
         let read = reader.take(FILE_MAX_BYTES + 1).read_to_string(&mut text);
         read.with_context(|| format!("cannot read {}", self.file.display()))?;

@@ -30,12 +30,10 @@ impl<'a> RunSearch<'a> {
         filter: RunFilter,
         states: &'a [RunState],
     ) -> Result<RunSearch<'a>, ApiError> {
-        let mut placed: Vec<RunId> = match states.iter().all(|state| state.is_over()) {
-            true => Vec::new(),
-            false => {
-                app.read(|core| core.state().attempts().map(|(_, attempt)| attempt.slot.run).collect())
-                    .await?
-            }
+        let mut placed: Vec<RunId> = if states.iter().all(|state| state.is_over()) {
+            Vec::new()
+        } else {
+            app.read(|core| core.state().attempts().map(|(_, attempt)| attempt.slot.run).collect()).await?
         };
         placed.sort_unstable_by(|a, b| b.cmp(a));
         placed.dedup();

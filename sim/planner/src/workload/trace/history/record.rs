@@ -139,9 +139,10 @@ impl<'de, F: FnMut(u64, HistoryRecord) -> Result<(), ()>> Visitor<'de> for Recor
                 }
             }
         }
-        match is_page {
-            true => Ok(()),
-            false => (self.take)(line, record).map_err(|()| Error::custom("a run is refused")),
+        if is_page {
+            Ok(())
+        } else {
+            (self.take)(line, record).map_err(|()| Error::custom("a run is refused"))
         }
     }
 }
