@@ -279,7 +279,7 @@ mod tests {
             builds.set(builds.get() + 1);
             begun.notify_one();
             while !waiting.exists() {
-                task::yield_now().await;
+                tokio::task::yield_now().await;
             }
             if fails {
                 Err(BuildError::Refused { step: "solve".into(), last_lines: "no x\nno y".into() })
