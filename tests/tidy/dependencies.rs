@@ -1,5 +1,7 @@
 //! Which crates may depend on which, read from `cargo metadata`.
 
+use std::{collections::BTreeSet, process::Command};
+
 use serde::Deserialize;
 
 use crate::{refuse, tree};

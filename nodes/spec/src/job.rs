@@ -330,6 +330,17 @@ fn compute(field: &Field<'_>) -> Result<String, SpecError> {
     }
 }
 
+impl CommandJob {
+    /// The names of the secrets that the environment variables refer to, each once.
+    pub fn secrets(&self) -> BTreeSet<String> {
+        let texts = self.environment_variables.values().filter_map(|value| match value {
+            Literal::Text(text) => Some(text),
+            Literal::Bool(_) | Literal::Int(_) | Literal::Float(_) => None,
+        });
+        texts.flat_map(|text| secret::names(text)).map(str::to_owned).collect()
+    }
+}
+
 /// The schemas of a job and its parts, for the test that compares them with Azure ML's.
 #[cfg(test)]
 pub(crate) mod schemas {
@@ -342,15 +353,4 @@ pub(crate) mod schemas {
     pub(crate) use super::output::SCHEMA as OUTPUT;
     pub(crate) use super::resources::SCHEMA as RESOURCES;
     pub(crate) use super::service::SCHEMA as SERVICE;
-}
-
-impl CommandJob {
-    /// The names of the secrets that the environment variables refer to, each once.
-    pub fn secrets(&self) -> BTreeSet<String> {
-        let texts = self.environment_variables.values().filter_map(|value| match value {
-            Literal::Text(text) => Some(text),
-            Literal::Bool(_) | Literal::Int(_) | Literal::Float(_) => None,
-        });
-        texts.flat_map(|text| secret::names(text)).map(str::to_owned).collect()
-    }
 }

@@ -93,7 +93,7 @@ impl SimulatedWorld {
     fn note_read_back(&mut self, id: u64, back: &ReadBack) {
         for DamagedSnapshot { image, cut_short } in &back.refused {
             self.coverage.mark(Mark::SnapshotRefused);
-            self.note_fault(if cut_short {
+            self.note_fault(if *cut_short {
                 FaultKind::SnapshotTruncated
             } else {
                 FaultKind::SnapshotFlipped

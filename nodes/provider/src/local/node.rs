@@ -217,7 +217,7 @@ impl LocalNode {
         match &mut self.phase {
             LocalNodePhase::Booting { due, order, must_fail } if *due <= now => {
                 let made =
-                    if must_fail { Err(BootError::Demanded) } else { make(&self.folder, order, context) };
+                    if *must_fail { Err(BootError::Demanded) } else { make(&self.folder, order, context) };
                 self.phase = match made {
                     Ok(agent) => LocalNodePhase::Running { agent, since: now, deaths: Restarts::default() },
                     Err(error) => LocalNodePhase::Failed { reason: error.to_string() },

@@ -35,11 +35,11 @@ pub(super) struct PipPackages {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CondaFileError {
     #[error("`{0}` must be a list")]
-    NoList(&'static str),
+    List(&'static str),
     #[error("{0} is no channel")]
-    NoChannel(Value),
+    Channel(Value),
     #[error("{0} is neither a package nor a list of packages for pip")]
-    NoPackage(Value),
+    Package(Value),
 }
 
 impl CondaFileContent {
@@ -57,11 +57,11 @@ impl CondaFileContent {
         let texts = |key: &'static str| match content.get(key) {
             None | Some(Value::Null) => Ok(Vec::new()),
             Some(Value::Array(items)) => Ok(items.clone()),
-            Some(_) => Err(CondaFileError::NoList(key)),
+            Some(_) => Err(CondaFileError::List(key)),
         };
         let mut read = Self { name: content.get("name").and_then(as_text), ..Self::default() };
         for channel in texts("channels")? {
-            let channel = as_text(&channel).ok_or(CondaFileError::NoChannel(channel))?;
+            let channel = as_text(&channel).ok_or(CondaFileError::Channel(channel))?;
             // It says that conda's own list of channels is not used, which it never is here.
             if channel != "nodefaults" {
                 read.channels.push(channel);
@@ -74,7 +74,7 @@ impl CondaFileContent {
             match (&dependency, dependency.get("pip")) {
                 (Value::String(package), _) => read.packages.push(package.trim().to_owned()),
                 (_, Some(Value::Array(lines))) => read.pip.extend(lines.iter().filter_map(as_text)),
-                _ => return Err(CondaFileError::NoPackage(dependency)),
+                _ => return Err(CondaFileError::Package(dependency)),
             }
         }
         if let Some(Value::Object(variables)) = content.get("variables") {
