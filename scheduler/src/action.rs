@@ -25,6 +25,7 @@ pub struct Hint {
 }
 
 impl Hint {
+    /// Advice that no command carries out.
     pub fn plain(text: impl Into<String>) -> Hint {
         Hint { text: text.into(), action: None }
     }

@@ -46,7 +46,10 @@ fn errors_have_types() {
 #[test]
 fn no_folder_has_35_modules_side_by_side() {
     let mut counts = BTreeMap::<String, usize>::new();
-    for file in tree::files(".rs") {
+    // A module with a folder of its own is a subject already.
+    for file in
+        tree::files(".rs").iter().filter(|file| !tree::root().join(&file.path).with_extension("").is_dir())
+    {
         *counts.entry(file.path.rsplit_once('/').unwrap_or_default().0.to_owned()).or_default() += 1;
     }
     let crowded = counts.iter().filter(|(_, count)| **count >= 35);

@@ -56,6 +56,7 @@ pub(crate) async fn complete_environment(
             pool: PoolPreparation::of(core.state(), &of, pool.as_deref()),
         })
         .await?;
+    let pool = pool.map_err(AdmissionError::internal)?;
     let is_in_table = |environment: &EnvironmentRef| {
         environment.lookup_keys().iter().any(|key| admission.config.environments.contains(key))
     };
@@ -79,11 +80,7 @@ pub(crate) async fn complete_environment(
     // An invalid job is refused later.
     let Ok(job) = CommandJob::from_json(&request.job) else { return Ok(None) };
     // The pools that are made for such runs have no settings of their own.
-    let pool = if job.serverless().is_some() {
-        PoolPreparation::default()
-    } else {
-        pool.map_err(AdmissionError::internal)?
-    };
+    let pool = if job.serverless().is_some() { PoolPreparation::default() } else { pool };
     let containers = pool.containers.unwrap_or(admission.config.containers);
     if is_in_table(&job.environment) || !(containers || pool.conda.unwrap_or(admission.config.conda)) {
         return Ok(None);

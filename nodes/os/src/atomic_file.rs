@@ -14,7 +14,7 @@ use std::{
 
 /// The mode of a file that only its owner can read.
 pub const PRIVATE: u32 = 0o600;
-/// The mode of a file that everyone can read whom the umask allows.
+/// The mode of a file that all users can read, as far as the umask allows.
 pub const SHARED: u32 = 0o666;
 /// The ending of a draft's name. A draft stays behind only if its process dies.
 pub const DRAFT_SUFFIX: &str = ".new";

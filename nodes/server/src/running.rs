@@ -54,7 +54,7 @@ pub struct MemberOptions {
     pub join: Option<PathBuf>,
     /// File for a record of all inputs of the core.
     pub record: Option<PathBuf>,
-    /// As [`StandaloneOptions::program`].
+    /// The program that local nodes execute, and that joining machines download.
     pub program: PathBuf,
 }
 

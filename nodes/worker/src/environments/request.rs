@@ -1,4 +1,4 @@
-//! For whom an environment or an image is built, and why that can fail.
+//! The run for which an environment or an image is built, and why that can fail.
 
 use std::{io, path::PathBuf};
 
