@@ -27,7 +27,7 @@ pub(super) struct Skipped {
 
 /// Each file once, those of a folder in the order of their names.
 pub(super) fn find<'a>(
-    paths: impl Iterator<ApplyItem = &'a PathBuf>,
+    paths: impl Iterator<Item = &'a PathBuf>,
     recursive: bool,
 ) -> Result<Vec<PathToApply>, CliError> {
     let mut found = Vec::new();
