@@ -204,7 +204,7 @@ mod tests {
             expected_time: Some(5400),
             max_concurrent: Some(0),
         };
-        assert_eq!(change, Ok(expected));
+        assert_eq!(change.unwrap(), expected);
         for wrong in ["priority", "priority=101", "priority=none", "expected_time=soon", "max_concurrent=-1"]
         {
             assert!(parsed(&[wrong]).is_err(), "{wrong}");
