@@ -302,8 +302,8 @@ impl State {
     }
 
     /// The assets of the kind environment.
-    pub fn environments(&self) -> environments::Environments<'_> {
-        environments::Environments(&self.assets)
+    pub fn environments(&self) -> &environments::Environments {
+        &self.assets
     }
 
     /// The encrypted secrets of all workspaces.

@@ -97,7 +97,7 @@ pub(crate) async fn complete_environment(
 /// The definition with name and version; `None` if the workspace has no environment of this name.
 fn find(state: &State, workspace: &str, name: &str, version: &str) -> Option<Result<Value, Refusal>> {
     let key = AssetKey::new(workspace, AssetKind::ENVIRONMENT, name);
-    let Some(found) = state.assets().get(&key)?.version(version) else {
+    let Some(found) = state.assets().find(&key)?.version(version) else {
         return Some(Err(Refusal::unknown_asset(&key, Some(version))));
     };
     let mut definition = json!({"name": name, "version": found.version});

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The assets of all workspaces. A clone is cheap, and a change copies no other version's definition.
+/// The assets of all workspaces. A clone is cheap, and a change copies no other asset's definitions.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Assets {
     pub(crate) by_key: PageMap<AssetKey, Arc<Asset>>,
@@ -21,7 +21,7 @@ pub struct Assets {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asset {
     /// In the order in which they were added.
-    pub(crate) versions: Vec<Arc<AssetVersion>>,
+    pub(crate) versions: Vec<AssetVersion>,
     /// The highest number that a version had, so that no deleted version's number is given again.
     pub(crate) last_number: u64,
     pub(crate) revision: u64,
@@ -43,7 +43,7 @@ pub struct AssetVersion {
 
 impl Asset {
     /// The versions, the last one that was added last.
-    pub fn versions(&self) -> &[Arc<AssetVersion>] {
+    pub fn versions(&self) -> &[AssetVersion] {
         &self.versions
     }
 
@@ -75,7 +75,7 @@ impl Assets {
     }
 
     /// The asset with this key.
-    pub fn get(&self, key: &AssetKey) -> Option<&Asset> {
+    pub fn find(&self, key: &AssetKey) -> Option<&Asset> {
         self.by_key.get(key).map(Arc::as_ref)
     }
 
@@ -85,7 +85,11 @@ impl Assets {
     }
 
     /// The assets of a kind in a workspace, ordered by name.
-    pub fn of(&self, workspace: &str, kind: AssetKind) -> impl Iterator<Item = (&str, &Asset)> + use<'_> {
+    pub fn of_kind(
+        &self,
+        workspace: &str,
+        kind: AssetKind,
+    ) -> impl Iterator<Item = (&str, &Asset)> + use<'_> {
         let first = AssetKey::new(workspace, kind, "");
         let from_first = self.by_key.entries_from(first.clone());
         let within =
@@ -101,7 +105,7 @@ impl Assets {
         wall: WallMicros,
     ) -> Result<Outcome, Refusal> {
         let AssetCommand { key, expected, change } = command;
-        let known = self.get(key);
+        let known = self.find(key);
         let found = known.map_or(ExpectedAsset::Absent, |known| ExpectedAsset::Revision(known.revision));
         if expected.is_some_and(|expected| expected != found) {
             return Err(Refusal::AssetChanged { kind: key.kind, name: key.name.chars().take(300).collect() });
@@ -128,17 +132,11 @@ impl Assets {
                 asset.last_number = asset.last_number.max(version.parse().unwrap_or(0));
                 outcome = Outcome::Asset { version: version.clone(), known: false };
                 let (definition, blobs, labels) = (definition.clone(), blobs.clone(), Labels::new());
-                asset.versions.push(Arc::new(AssetVersion {
-                    version,
-                    definition,
-                    added: wall,
-                    blobs,
-                    labels,
-                }));
+                asset.versions.push(AssetVersion { version, definition, added: wall, blobs, labels });
             }
             _ if known.is_none() => return Err(unknown()),
             AssetChange::Label { labels, .. } => match at? {
-                Some(at) => set_labels(&mut Arc::make_mut(&mut asset.versions[at]).labels, labels)?,
+                Some(at) => set_labels(&mut asset.versions[at].labels, labels)?,
                 None => set_labels(&mut asset.labels, labels)?,
             },
             AssetChange::Rename { to } => {
@@ -163,7 +161,8 @@ impl Assets {
 
     /// Refuses one more version than the workspace may have.
     fn check_room(&self, key: &AssetKey) -> Result<(), Refusal> {
-        let count: usize = self.of(&key.workspace, key.kind).map(|(_, asset)| asset.versions.len()).sum();
+        let count: usize =
+            self.of_kind(&key.workspace, key.kind).map(|(_, asset)| asset.versions.len()).sum();
         let what = format!("the number of {} in a workspace, with all versions,", key.kind.plural);
         check_limit(what, count as u64 + 1, key.kind.max_versions.into())
     }

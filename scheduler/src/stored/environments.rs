@@ -71,7 +71,7 @@ impl<'de> Deserialize<'de> for Assets {
             for (name, StoredEnvironment { versions, last_number }) in environments {
                 let versions =
                     versions.into_iter().map(|EnvironmentVersion { version, definition, added }| {
-                        Arc::new(AssetVersion { version, definition, added, ..AssetVersion::default() })
+                        AssetVersion { version, definition, added, ..AssetVersion::default() }
                     });
                 let asset = Asset { versions: versions.collect(), last_number, ..Asset::default() };
                 assets

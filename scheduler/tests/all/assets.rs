@@ -56,7 +56,7 @@ fn add(state: &mut State, version: Option<&str>, definition: &str) -> String {
 }
 
 fn get<'a>(state: &'a State, name: &str) -> Option<&'a Asset> {
-    state.assets().get(&AssetKey::new("lab", KIND, name))
+    state.assets().find(&AssetKey::new("lab", KIND, name))
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn versions_are_numbered_unless_the_latest_has_the_same_definition() {
     ask(state, delete("7")).unwrap();
     assert_eq!(add(state, None, "c"), "8", "no number is given twice");
     assert_eq!(
-        ["default", "lab", "other"].map(|workspace| state.assets().of(workspace, KIND).count()),
+        ["default", "lab", "other"].map(|workspace| state.assets().of_kind(workspace, KIND).count()),
         [0, 1, 0]
     );
 }
@@ -208,7 +208,10 @@ fn environments_of_version_2_become_assets() {
     ask(state, label(Some("1"), "stage", Some("live"))).unwrap();
     let read = State::decode(&state.encode()).unwrap();
     assert_eq!(read, *state);
-    let versions = read.environments().get("lab", "torch").unwrap().versions();
+    // Programs of 83587b1 name these types.
+    let environments: &tidegate_scheduler::state::environments::Environments = read.environments();
+    let versions: &[tidegate_scheduler::state::environments::EnvironmentVersion] =
+        environments.get("lab", "torch").unwrap().versions();
     assert_eq!(versions.iter().map(|known| &known.version).collect::<Vec<_>>(), ["1", "2", "8"]);
     assert_eq!(read.environments().get("default", "jax").unwrap().revision(), 0);
 }

@@ -26,7 +26,7 @@ async fn list(
 ) -> ApiResult {
     let (workspace, assets) = (scope.name(), app.read(|core| core.state().assets().clone()).await?);
     let mut views = Vec::new();
-    for (name, asset) in assets.of(&workspace, kind.rules) {
+    for (name, asset) in assets.of_kind(&workspace, kind.rules) {
         views.extend(asset.versions().iter().map(|version| view(&workspace, name, asset, version)));
     }
     Ok(HttpResponse::Ok().json(Page::whole(views)))
@@ -104,7 +104,7 @@ fn added(outcome: Outcome) -> ApiResult<(String, bool)> {
 }
 
 fn find(state: &State, key: &AssetKey, version: &str) -> Result<AssetView, ApiError> {
-    let asset = state.assets().get(key);
+    let asset = state.assets().find(key);
     let Some((asset, found)) = asset.and_then(|asset| Some((asset, asset.version(version)?))) else {
         return Err(Refusal::unknown_asset(key, (version != LATEST).then_some(version)).into());
     };

@@ -7,7 +7,7 @@ use tidegate_scheduler::command::{AssetChange, AssetCommand, ExpectedAsset};
 
 pub(super) fn may_refuse(AssetCommand { key, expected, change }: &AssetCommand, state: &State) -> bool {
     let assets = state.assets();
-    let known = assets.get(key);
+    let known = assets.find(key);
     let named = change.version().and_then(|version| known?.version(version));
     let is_unknown = known.is_none() || change.version().is_some() && named.is_none();
     let found = known.map_or(ExpectedAsset::Absent, |known| ExpectedAsset::Revision(known.revision()));
@@ -15,11 +15,11 @@ pub(super) fn may_refuse(AssetCommand { key, expected, change }: &AssetCommand, 
         || match change {
             AssetChange::Put { definition, .. } => {
                 let count: usize =
-                    assets.of(&key.workspace, key.kind).map(|(_, all)| all.versions().len()).sum();
+                    assets.of_kind(&key.workspace, key.kind).map(|(_, all)| all.versions().len()).sum();
                 count >= key.kind.max_versions as usize
                     || named.is_some_and(|named| named.definition != *definition)
             }
-            AssetChange::Rename { to } => is_unknown || assets.get(&renamed(key, to)).is_some(),
+            AssetChange::Rename { to } => is_unknown || assets.find(&renamed(key, to)).is_some(),
             AssetChange::Label { .. } | AssetChange::Delete { .. } => is_unknown,
         }
 }
@@ -32,9 +32,9 @@ pub(super) fn is_done(
 ) -> bool {
     let new_key = if let AssetChange::Rename { to } = change { &renamed(key, to) } else { key };
     let others = |state| State::assets(state).iter().filter(|(other, _)| ![key, new_key].contains(other));
-    let now = after.assets().get(new_key);
+    let now = after.assets().find(new_key);
     let version = |version: &str| now?.version(version);
-    let mut earlier = before.assets().get(key).into_iter().flat_map(|was| was.versions());
+    let mut earlier = before.assets().find(key).into_iter().flat_map(|was| was.versions());
     let are_kept = earlier.all(|was| {
         let is_deleted = matches!(change, AssetChange::Delete { .. })
             && change.version().is_none_or(|deleted| deleted == was.version);
@@ -51,7 +51,7 @@ pub(super) fn is_done(
             };
             found.is_some_and(|found| labels.iter().all(|(key, value)| found.get(key) == value.as_ref()))
         }
-        AssetChange::Rename { .. } => after.assets().get(key).is_none(),
+        AssetChange::Rename { .. } => after.assets().find(key).is_none(),
         AssetChange::Delete { .. } => now.is_none_or(|asset| !asset.versions().is_empty()),
     };
     is_so && are_kept && others(before).eq(others(after))
