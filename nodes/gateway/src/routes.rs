@@ -95,7 +95,8 @@ pub(crate) fn describe() -> OpenApi {
             .build(),
     );
     for (path, item) in &mut api.paths.paths {
-        let is_ignored = idempotency_key::IGNORED_BY.contains(&path.as_str());
+        let is_ignored =
+            idempotency_key::IGNORED_BY.contains(&path.as_str()) || path.ends_with("{name}/dry-run");
         describe_key(item, if is_ignored { idempotency_key::IGNORED } else { idempotency_key::DESCRIPTION });
         describe_problem(item, "503", UNAVAILABLE);
         if !NEVER_REFUSED.contains(&path.as_str()) {

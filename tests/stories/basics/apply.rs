@@ -11,13 +11,14 @@ fn a_folder_is_checked_first_and_can_be_applied_again() -> Result<()> {
     let cluster = TestCluster::up()?;
     let write = |name: &str, text: &str| cluster.home().write(&format!("lab/{name}"), text).map(drop);
     let folder = cluster.home().path().join("lab").display().to_string();
-    let apply = || cluster.tidegate(["apply", &folder]);
+    let apply = || cluster.tidegate(["apply", "-R", &folder]);
     write("a.yml", "{name: test, command: 'true', compute: small, tidegate: {after: [train]}}")?;
     write(
         "b.yml",
         "{name: train, command: cat data, code: src, compute: small, environment: 'azureml:py:1'}",
     )?;
     write("src/data", "1")?;
+    write("src/config.yml", "command: for the program")?;
     write("conda.yml", "dependencies: [python]")?;
     write("environment.yml", "{name: py, image: python, conda_file: conda.yml}")?;
     write("pool.yml", POOL)?;
@@ -26,6 +27,8 @@ fn a_folder_is_checked_first_and_can_be_applied_again() -> Result<()> {
     assert!(apply()?.ended_with(2)?.stderr.contains("wrong.yml:2:1"));
     write("wrong.yml", "{command: 'true', compute: other}")?;
     assert!(apply()?.ended_with(3)?.stderr.contains("wrong.yml: "));
+    write("wrong.yml", "{comand: 'true', compute: small}")?;
+    assert!(apply()?.ended_with(2)?.stderr.contains("no `command`"));
     write("wrong.yml", "rate: 0.1")?;
     let preview = cluster.json(["apply", &folder, "--dry-run"])?;
     assert_eq!(

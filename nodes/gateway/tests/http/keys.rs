@@ -2,7 +2,7 @@
 
 use crate::harness::{TOKEN, TestGateway, job};
 use serde_json::json;
-use std::fs;
+use std::{fs, path::PathBuf};
 
 #[test]
 fn a_change_with_the_same_key_is_made_once_and_gets_the_same_answer() {
@@ -56,8 +56,16 @@ fn invalid_keys_are_refused() {
 /// Methods and paths of the routes whose handlers take an idempotency key, from the source text.
 fn routes_with_a_key() -> Vec<(String, String)> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/routes")).unwrap() {
-        let path = entry.unwrap().path();
+    // The routes of assets are registered by kind.
+    for kind in tidegate_scheduler::asset::AssetKind::ALL {
+        found.push(("put".to_owned(), format!("/api/v1/{}/{{name}}", kind.plural)));
+        found.push(("delete".to_owned(), format!("/api/v1/{}/{{name}}/versions/{{version}}", kind.plural)));
+    }
+    let mut paths = vec![PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/src/routes"))];
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
+        }
         let text = if path.is_file() { fs::read_to_string(&path).unwrap() } else { String::new() };
         // Such as `post("/api/v1/runs")]`, and the handler.
         for route in text.split("\n#[").skip(1) {

@@ -31,7 +31,7 @@ fn damage(text: &[u8], random: &mut Random) -> Vec<u8> {
 
 #[test]
 fn damaged_traces_are_read_or_refused() {
-    let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/seeds/trace");
+    let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds/trace");
     let mut files: Vec<_> = seeds.read_dir().expect("the seeds").map(|file| file.unwrap().path()).collect();
     files.sort();
     assert!(files.len() >= 8, "{files:?}");

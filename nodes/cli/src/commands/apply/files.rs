@@ -10,12 +10,14 @@ use serde::Serialize;
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{FileKind, file_kind, unsupported_pool};
+use tidegate_spec::{FileKind, file_kind, read_keys, unsupported_pool};
 
 pub(super) struct PathToApply {
     pub(super) path: PathBuf,
     /// The user named the file itself, not its folder.
     is_named: bool,
+    /// It lies in a folder that another file names as its `code`, so it is for the job's program.
+    is_code: bool,
 }
 
 /// A YAML file in a folder that is there for another purpose.
@@ -35,13 +37,26 @@ pub(super) fn find<'a>(
         if path.is_dir() {
             add_folder(path, recursive, &mut found)?;
         } else {
-            found.push(PathToApply { path: path.clone(), is_named: true });
+            found.push(PathToApply { path: path.clone(), is_named: true, is_code: false });
         }
     }
     let mut seen = HashSet::new();
     // A missing file is reported when it is read.
     found.retain(|file| seen.insert(file.path.canonicalize().unwrap_or_else(|_| file.path.clone())));
+    let code: Vec<PathBuf> = found.iter().filter_map(|file| code_folder(&file.path)).collect();
+    for file in found.iter_mut().filter(|file| !file.is_named) {
+        file.is_code =
+            file.path.canonicalize().is_ok_and(|path| code.iter().any(|code| path.starts_with(code)));
+    }
     Ok(found)
+}
+
+/// The folder that a file names as its `code`, unless the file lies in it. What is wrong with a file is reported when it is read.
+fn code_folder(file: &Path) -> Option<PathBuf> {
+    let (file, keys) = (file.canonicalize().ok()?, read_keys(file).ok()?);
+    let code = keys.get("code")?.as_str()?;
+    let folder = file.parent()?.join(code.strip_prefix("file:").unwrap_or(code)).canonicalize().ok()?;
+    (!file.starts_with(&folder)).then_some(folder)
 }
 
 fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> anyhow::Result<()> {
@@ -51,7 +66,7 @@ fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> a
     for entry in entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
         let path = entry.path();
         if !path.is_dir() && path.extension().is_some_and(|ending| ending == "yml" || ending == "yaml") {
-            found.push(PathToApply { path, is_named: false });
+            found.push(PathToApply { path, is_named: false, is_code: false });
         } else if recursive && path.is_dir() && !path.is_symlink() {
             add_folder(&path, recursive, found)?;
         }
@@ -61,7 +76,7 @@ fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> a
 
 /// Reads a file without a server. Only a file that was found in a folder is ever skipped.
 pub(super) fn read(
-    PathToApply { path, is_named }: &PathToApply,
+    PathToApply { path, is_named, is_code }: &PathToApply,
 ) -> Result<Result<ApplyItem, Skipped>, CliError> {
     let file = path.display().to_string();
     let skip = |reason: &'static str, advice: &str| {
@@ -70,7 +85,22 @@ pub(super) fn read(
         }
         Ok(Err(Skipped { file: file.clone(), reason }))
     };
-    let kind = file_kind(path)?;
+    if *is_code {
+        return skip("it is in the `code` folder of a job", "");
+    }
+    let mut kind = file_kind(path)?;
+    // To skip such a file would leave out a job or an environment without an error.
+    if kind.is_none()
+        && let Ok(keys) = read_keys(path)
+    {
+        if keys.contains_key("compute") {
+            return Err(CliError::Usage(format!(
+                "{file}: it has `compute` but no `command`; correct that key, or add it"
+            )));
+        }
+        let is_built = keys.get("build").is_some_and(|build| build.get("path").is_some());
+        kind = is_built.then(|| FileKind::Other(AssetKind::ENVIRONMENT.name.to_owned()));
+    }
     let is_it = |asset: &&AssetKind| kind == Some(FileKind::Other(asset.name.to_owned()));
     let content = match (AssetKind::ALL.iter().find(is_it), &kind) {
         (_, None) => {
