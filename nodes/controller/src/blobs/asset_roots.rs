@@ -17,13 +17,7 @@ pub(crate) fn keep_asset_blobs(history: &RunHistory, core: &CoreHandle) {
         core.send(CoreMessage::Read(Box::new(read)));
         // No reply means that the controller is stopping.
         let assets = assets.recv().ok()?;
-        Some(
-            assets
-                .iter()
-                .flat_map(|(_, asset)| asset.versions())
-                .flat_map(|version| roots(version))
-                .collect(),
-        )
+        Some(assets.iter().flat_map(|(_, asset)| asset.versions()).flat_map(roots).collect())
     };
     history.add_blob_roots("the assets", Box::new(read_roots));
 }
