@@ -43,7 +43,7 @@ fn batch(runs: impl Iterator<Item = String>) -> Vec<u8> {
 
 fn request(cluster: &TestCluster, line: &str, body: &[u8]) -> Result<ApiResponse> {
     let bearer = format!("Bearer {}", fs::read_to_string(cluster.data().join("token"))?.trim());
-    cluster.request(line, &[("Host", &cluster.address().to_string()), ("Authorization", &bearer)], body)
+    cluster.long_request(line, &[("Host", &cluster.address().to_string()), ("Authorization", &bearer)], body)
 }
 
 /// Sends the bodies at once, and prints the statuses and the server's peak memory so far.

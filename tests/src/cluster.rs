@@ -143,6 +143,16 @@ impl TestCluster {
         http::request(self.address, line, headers, body, http::PATIENCE)
     }
 
+    /// Like [`TestCluster::request`], for a request that is minutes of work on a small machine.
+    pub fn long_request(
+        &self,
+        line: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> Result<http::ApiResponse> {
+        http::request(self.address, line, headers, body, 20 * http::PATIENCE)
+    }
+
     /// Kills the server with SIGKILL. Its nodes keep running.
     pub fn kill_controller(&mut self) -> Result<()> {
         let mut server = self.server.take().context("the server is not running")?;
