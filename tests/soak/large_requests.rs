@@ -1,9 +1,11 @@
-//! Twenty requests at once, each just below a size limit, to a server that may use 1 GiB: it answers or refuses, and goes on.
+//! Twenty requests at once, each just below a size limit, to a server: it answers or refuses, goes on, and stays below 1 GiB.
+//!
+//! The figure is resident memory, as a cgroup counts it. `RLIMIT_DATA` would count the gibibyte of addresses that the allocator
+//! reserves at its start.
 
 use std::{fs, process::Command, thread, time::Instant};
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::Value;
 use tidegate_store::Digest;
 use tidegate_tests::{ApiResponse, TestCluster};
@@ -65,6 +67,8 @@ fn send_all(
     let status = fs::read_to_string(format!("/proc/{}/status", cluster.server_pid().context("no server")?))?;
     let peak = status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or_default();
     println!("{what}: {statuses:?} in {:.1?}; {peak}", begun.elapsed());
+    let kib: usize = peak.split_whitespace().nth(1).context("no peak")?.parse()?;
+    ensure!(kib < MIB, "{what}: the server has used more than 1 GiB");
     ensure!(!statuses.contains(&500) && statuses.iter().any(|status| (200..500).contains(status)), "{what}");
     Ok(())
 }
@@ -73,8 +77,6 @@ fn send_all(
 fn twenty_requests_at_each_limit_fit_into_a_gibibyte() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply("{name: none, type: amlcompute, max_instances: 0}")?;
-    let pid = cluster.server_pid().and_then(Pid::from_raw).context("no server")?;
-    prlimit(Some(pid), Resource::Data, Rlimit { current: Some(1 << 30), maximum: Some(1 << 30) })?;
 
     send_all(&cluster, "JSON", "POST /api/v1/runs", |_| tiny_objects(MIB).into_bytes())?;
     let batches = "POST /api/v1/runs:batch";
