@@ -64,7 +64,8 @@ fn an_upload_belongs_to_its_user_until_a_run_names_it() {
     assert_eq!(ann.upload("data", ""), 201);
     assert!(ann_elsewhere.reads("data") && !abe.reads("data") && !bob.reads("data"));
     let (status, answer) = ann_elsewhere.submit("a", "inputs", input("data"));
-    assert_eq!(status, 201, "{answer}");
+    // If the leader changes meanwhile, the command is sent again and finds its run.
+    assert!(matches!(status, 200 | 201), "{answer}");
     assert!(abe.reads("data") && !bob.reads("data"));
     assert_eq!((ann.upload("shared", "?workspace=a"), ann.upload("shared", "?workspace=b")), (201, 403));
     assert!(abe.reads("shared") && !bob.reads("shared"));
