@@ -136,7 +136,7 @@ pub enum UserChange {
         /// As in [`UserChange::SetUnixUser`]; `None` changes nothing.
         #[serde(default)]
         unix_user: Option<String>,
-        /// As in [`UserChange::SetToken`].
+        /// How long the token is valid; for ever when absent.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lifetime: Option<Millis>,
     },
@@ -151,8 +151,8 @@ pub enum UserChange {
     SetToken {
         name: String,
         token: ContentId,
-        /// How long the token is valid; for ever when absent. Then it is not stored, so that all releases compute the same
-        /// digest of the command.
+        /// How long the token is valid, or [`Millis::NEVER`]. When absent, it expires when the one before would have. Then it
+        /// is not stored, so that all releases compute the same digest of the command.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         lifetime: Option<Millis>,
     },

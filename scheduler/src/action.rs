@@ -61,7 +61,14 @@ pub enum UserAction {
         pool: String,
     },
     DrainNode,
-    ResumeNode,
+    /// Without `node`, the user chooses one.
+    ResumeNode {
+        node: Option<String>,
+    },
+    SetPriority {
+        run: String,
+        priority: u8,
+    },
     RevokeNode,
     SetSecret {
         name: String,
@@ -74,6 +81,9 @@ pub enum UserAction {
     CreateOwner,
     RenewToken {
         user: String,
+        /// The user must also choose how long it is valid.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        has_expired: bool,
     },
     /// For the whole cluster if `workspace` is absent.
     GrantRole {
@@ -128,8 +138,13 @@ impl UserAction {
 
     /// The command for a user whose default workspace is another one.
     pub(crate) fn command_in(&self, workspace: &str) -> String {
-        let is_scoped =
-            matches!(self, Self::SetMaxInstances { .. } | Self::CancelRun { .. } | Self::SubmitLike { .. });
+        let is_scoped = matches!(
+            self,
+            Self::SetMaxInstances { .. }
+                | Self::CancelRun { .. }
+                | Self::SetPriority { .. }
+                | Self::SubmitLike { .. }
+        );
         let workspace = Some(workspace).filter(|workspace| is_scoped && *workspace != DEFAULT_WORKSPACE);
         format!("{self}{}", option("workspace", workspace))
     }
@@ -153,14 +168,17 @@ impl fmt::Display for UserAction {
             Self::ReleaseRun { run } => format!("run release {run}"),
             Self::ResumePool { pool } => format!("pool resume {pool}"),
             Self::DrainNode => "node drain".to_owned(),
-            Self::ResumeNode => "node resume NODE".to_owned(),
+            Self::ResumeNode { node } => format!("node resume {}", node.as_deref().unwrap_or("NODE")),
+            Self::SetPriority { run, priority } => format!("run set {run} priority={priority}"),
             Self::RevokeNode => "node revoke".to_owned(),
             Self::SetSecret { name } => format!("secret set {name}"),
             Self::CreateJoinToken { admits, pool } => {
                 format!("token create{}{}", option("for", admits.as_ref()), option("pool", pool.as_ref()))
             }
             Self::CreateOwner => "user create NAME --role owner".to_owned(),
-            Self::RenewToken { user } => format!("user token {user}"),
+            Self::RenewToken { user, has_expired } => {
+                format!("user token {user}{}", option("expires", has_expired.then_some("TIME")))
+            }
             Self::GrantRole { user, role, workspace } => {
                 format!("user grant {user} {role}{}", option("in", workspace.as_ref()))
             }

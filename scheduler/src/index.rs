@@ -75,12 +75,13 @@ impl Index {
             }
             IndexUpdate::Controllers => {}
             IndexUpdate::Quota => {
-                // Pools wait for quota to start queued runs, and to reach their minimum.
+                // Pools wait for quota to start queued runs, and to reach their minimum. Any pool may have nodes above it.
                 let serving = |id| self.nodes.pool(id).map_or(0, PoolNodes::serving);
                 let keeps = |pool: &Pool| pool.settings.policy.headroom > 0;
-                let below = state
-                    .pools()
-                    .filter(|(id, pool)| serving(*id) < pool.settings.min_instances || keeps(pool));
+                let is_exceeded = state.quota().is_exceeded();
+                let below = state.pools().filter(|(id, pool)| {
+                    is_exceeded || serving(*id) < pool.settings.min_instances || keeps(pool)
+                });
                 self.dirty.extend(below.map(|(id, _)| id));
                 self.dirty.extend(self.queues.keys());
             }

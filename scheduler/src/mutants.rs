@@ -170,11 +170,21 @@ pub enum Mutant {
     StartHeld,
     /// What an ended attempt has used is not counted for its user.
     LoseUse,
+    /// Nodes above a lowered quota stay, and take new runs.
+    KeepOverQuota,
+    /// A run goes to a node on which it has failed, although another is free.
+    RetryOnSameNode,
+    /// A node stays in use although work fails there that succeeds elsewhere.
+    KeepBadNode,
+    /// A node is set aside for work that fails everywhere.
+    BlameAnyNode,
+    /// The attempts of an element are numbered from 1 again after a client's retry.
+    NumberAnew,
 }
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 83] = [
+    pub const ALL: [Mutant; 88] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -258,6 +268,11 @@ impl Mutant {
         Mutant::LoseWork,
         Mutant::StartHeld,
         Mutant::LoseUse,
+        Mutant::KeepOverQuota,
+        Mutant::RetryOnSameNode,
+        Mutant::KeepBadNode,
+        Mutant::BlameAnyNode,
+        Mutant::NumberAnew,
     ];
 }
 
@@ -293,7 +308,7 @@ mod switch {
     }
 
     /// Calls `simulate` with this mutant switched on for this thread.
-    pub fn with<T>(mutant: Option<Mutant>, simulation: impl FnOnce() -> T) -> T {
+    pub fn with<T>(mutant: Option<Mutant>, simulate: impl FnOnce() -> T) -> T {
         struct Restore(Option<Mutant>);
         impl Drop for Restore {
             fn drop(&mut self) {

@@ -1,8 +1,8 @@
 //! What the leader decides: pure functions of state, index and time, bounded by steps and never by a clock.
 //!
-//! The stages, in order: place queued runs on ready nodes; move runs away from pools that can get no node; release
-//! nodes that are not needed; preempt less entitled runs; request nodes for the remaining runs, and reclaim lent quota
-//! for them; drop runs that ended long ago.
+//! The stages, in order: shed nodes above a quota; place queued runs on ready nodes; move runs away from pools that can
+//! get no node; release nodes that are not needed; preempt less entitled runs; request nodes for the remaining runs, and
+//! reclaim lent quota for them; drop runs that ended long ago.
 
 pub mod authority;
 mod band_promotion;
@@ -17,6 +17,7 @@ mod grant;
 pub mod membership;
 mod node_count;
 mod node_request;
+mod over_quota;
 mod pass;
 mod place;
 mod pool_growth;
@@ -74,6 +75,7 @@ pub(crate) fn plan_ahead(
     let mut requests = Vec::new();
     let mut limits = RunningLimits::default();
     let mut growth = Growth::of(situation);
+    over_quota::shed(situation, &mut plan);
     let first = situation.state.turn(situation.now);
     for id in dirty.range(first..).chain(dirty.range(..first)) {
         let Some(pool) = situation.state.pool(*id) else {

@@ -7,6 +7,7 @@ pub mod check;
 pub mod deadline;
 pub mod elements;
 pub mod environments;
+pub mod failures;
 pub mod idempotency_keys;
 pub mod machines;
 mod names;
@@ -82,6 +83,8 @@ pub struct State {
     pub(crate) authority: authority::Authority,
     #[serde(default)]
     pub(crate) assets: assets::Assets,
+    #[serde(default)]
+    pub(crate) failing: PageMap<NodeId, failures::FailingNode>,
 }
 
 impl State {

@@ -66,6 +66,8 @@ pub(crate) fn all() -> Vec<Box<dyn Checker>> {
         Box::new(placement::late_runs_move::LateRunsMove::default()),
         Box::new(runs::work_is_resumed::WorkIsResumed::default()),
         Box::new(runs::work_is_counted::WorkIsCounted::default()),
+        Box::new(runs::attempts_are_numbered::AttemptsAreNumbered::default()),
+        Box::new(pools::failing_nodes_are_set_aside::FailingNodesAreSetAside::default()),
         Box::new(pools::back_off_ends::BackOffEnds::default()),
         Box::new(pools::pools_do_not_flap::PoolsDoNotFlap::default()),
         Box::new(replication::state_is_consistent::StateIsConsistent),

@@ -96,6 +96,7 @@ marks! {
     GangRestarted = "a member of a gang that had completed started anew", true;
     RunHeld = "a client held a run", true;
     NodeDrained = "a client drained a node", true;
+    NodeSetAside = "a failing node was set aside", true;
     NeverFits = "a run that fits nowhere was refused", true;
     Forgotten = "an old run was forgotten", true;
     PlanRefused = "a planned command no longer fitted", false;

@@ -208,7 +208,7 @@ pub struct RunDetails {
     /// Deadline of the run. It uses low-priority nodes as long as it can still meet the deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub due_at: Option<Timestamp>,
-    /// Settings that were added after the first release.
+    /// Settings that were added after 0037fe1.
     #[serde(flatten)]
     pub settings: RunSettings,
     /// Resources that each element needs.
@@ -238,7 +238,7 @@ pub struct RunDetails {
     pub notes: Vec<String>,
 }
 
-/// Settings of a run that were added after the first release. New settings go here.
+/// Settings of a run that were added after 0037fe1. New settings go here.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct RunSettings {
     /// The run, its logs and its outputs are kept at least until this time.
@@ -398,8 +398,12 @@ pub struct Reason {
 }
 
 /// Result of a request that changes elements of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Touched {
     /// Number of elements that were changed. 0 if an earlier request had already done so.
     pub elements: u64,
+    /// After a retry: the first 1,000 runs that were cancelled because they waited for this one. They stay cancelled until
+    /// they are retried too, in this order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub canceled_behind: Vec<String>,
 }

@@ -119,9 +119,12 @@ pub struct UserCreate {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UserTokenCreate {
-    /// Seconds until the token expires; never when absent.
+    /// Seconds until the token expires. When absent, it expires when the one before would have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_s: Option<u64>,
+    /// The token never expires. Not together with `ttl_s`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub never_expires: bool,
 }
 
 /// A user's new token. Only the same request with the same `Idempotency-Key` returns it again.

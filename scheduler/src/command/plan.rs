@@ -43,7 +43,8 @@ pub enum PlanCommand {
         /// The pool that gets the quota.
         pool: PoolId,
     },
-    /// Ends a fair-share drain, because the quota is no longer needed or another node is drained instead.
+    /// Ends a fair-share drain, because the quota is no longer needed or another node is drained instead. Also ends the
+    /// time for which a failing node is set aside.
     Stay {
         node: NodeId,
     },
@@ -93,7 +94,7 @@ pub enum ReleaseReason {
     /// Idle for longer than the pool's `idle_time_before_scale_down`.
     Idle,
     Unusable,
-    /// The pool is being deleted, or `max_instances` was lowered.
+    /// The pool is being deleted, or `max_instances` or a quota was lowered.
     PoolShrunk,
     Evicted,
     /// Its quota went to another account.

@@ -7,8 +7,8 @@ use crate::command::{
     After, ClientCommand, PoolSettings, QuotaKey, RunLimits, RunSelector, Scheduling, Submit,
 };
 use crate::duration::span_in_words;
-use crate::ids::RunId;
-use crate::job::Job;
+use crate::ids::{NodeId, RunId};
+use crate::job::{Job, RunSetting};
 use crate::policy::{Gang, Topology};
 use crate::resources::{Need, Resources};
 use crate::state::State;
@@ -37,8 +37,12 @@ pub enum Change {
         workspace: String,
         max_running: u32,
     },
-    /// The run is cancelled, and submitted again with these differences.
+    /// The run is cancelled, and submitted again with these differences. A priority alone is changed in place.
     Instead(Resubmission),
+    /// Drained nodes take runs again.
+    Resume {
+        nodes: Vec<NodeId>,
+    },
     /// No change: the run starts by itself.
     Wait {
         /// After about this many milliseconds.
@@ -108,6 +112,14 @@ impl Change {
                 let limits = RunLimits { max_running: Some(*max_running), ..now.unwrap_or_default() };
                 vec![ClientCommand::SetWorkspace { workspace: workspace.clone(), limits }]
             }
+            Change::Resume { nodes } => {
+                nodes.iter().map(|node| ClientCommand::ResumeNode { node: *node }).collect()
+            }
+            Change::Instead(instead) if let Some(priority) = instead.priority_alone() => {
+                let (workspace, run) =
+                    (state.workspace_name(found.workspace).to_owned(), found.name.to_string());
+                vec![ClientCommand::SetRun { workspace, run, settings: vec![RunSetting::Priority(priority)] }]
+            }
             Change::Instead(instead) => {
                 let submit = instead.submit(state, found);
                 let cancel = RunSelector {
@@ -136,6 +148,12 @@ impl Change {
             Change::MaxRunning { workspace, max_running } => {
                 vec![UserAction::SetMaxRunning { workspace, max_running }]
             }
+            Change::Resume { nodes } => {
+                nodes.iter().map(|node| UserAction::ResumeNode { node: Some(node.to_string()) }).collect()
+            }
+            Change::Instead(instead) if submitted && let Some(priority) = instead.priority_alone() => {
+                vec![UserAction::SetPriority { run: run.name.to_string(), priority }]
+            }
             Change::Instead(instead) if submitted => {
                 let (like, name, set) =
                     (run.name.to_string(), free_name(state, run), instead.settings(state, run));
@@ -154,6 +172,10 @@ impl Change {
 }
 
 impl Resubmission {
+    fn priority_alone(&self) -> Option<u8> {
+        self.priority.filter(|_| *self == Resubmission { priority: self.priority, ..Resubmission::default() })
+    }
+
     /// The run as it would be submitted. Only the store knows its body, and finds it by its digest.
     fn submit(&self, state: &State, run: &Run) -> Submit {
         let pool = state.pool(run.pool).map(|pool| pool.settings.name.clone());
@@ -267,6 +289,7 @@ impl fmt::Display for Change {
                 write!(f, "let workspace {workspace} run {} at once", count((*max_running).into(), "element"))
             }
             Change::Instead(instead) => write!(f, "{instead}"),
+            Change::Resume { nodes } => write!(f, "resume {}", count(nodes.len() as u64, "drained node")),
             Change::Wait { ms } => {
                 write!(f, "wait: it should start by itself in about {}", span_in_words(*ms))
             }

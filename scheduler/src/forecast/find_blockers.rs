@@ -13,7 +13,7 @@ use crate::policy::Topology;
 use crate::resources::{Need, Resources, Tier};
 use crate::state::State;
 use crate::state::elements::{ElementState, Tries};
-use crate::state::nodes::{Draining, Node, NodePhase};
+use crate::state::nodes::{Draining, NodePhase};
 use crate::state::pools::Pool;
 use crate::state::quota::{Allowance, Exhausted, Now, Ratio, Why};
 use crate::state::runs::Run;
@@ -172,13 +172,10 @@ fn earlier_moves(state: &State, now: Millis, run: &Run, pool: &Pool, reasons: &m
     }
 }
 
-/// The runs with the most elements on a pool's ready nodes that this one could use, and how many others are there.
-fn runs_on_nodes(state: &State, pool: PoolId, waiting: RunId) -> (Vec<String>, u64) {
-    let is_usable = |(id, node): &(NodeId, &Node)| {
-        node.pool == pool && node.phase == NodePhase::Ready && state.fulfils(*id, waiting)
-    };
-    let nodes = state.nodes().filter(is_usable);
-    let attempts = nodes.flat_map(|(_, node)| &node.attempts).filter_map(|fence| state.attempt(*fence));
+/// The runs with the most elements on these nodes, and how many others are there.
+fn runs_on_nodes(state: &State, nodes: impl Iterator<Item = NodeId>) -> (Vec<String>, u64) {
+    let nodes = nodes.filter_map(|node| state.node(node));
+    let attempts = nodes.flat_map(|node| &node.attempts).filter_map(|fence| state.attempt(*fence));
     let mut elements: BTreeMap<RunId, u64> = BTreeMap::new();
     attempts.for_each(|attempt| *elements.entry(attempt.slot.run).or_default() += 1);
     let mut runs: Vec<(Reverse<u64>, RunId)> =
@@ -203,7 +200,8 @@ fn missing_nodes(
     let mut hosts = nodes.hosts(&demand.need);
     hosts.retain(|(node, _)| !present.fork.silent.contains(node) && state.fulfils(*node, id));
     let there: u64 = hosts.iter().map(|(_, times)| u64::from(*times)).sum();
-    let usable = || nodes.free().filter(|(_, node)| state.fulfils(*node, id));
+    let is_usable = |node: &NodeId| !present.fork.silent.contains(node) && state.fulfils(*node, id);
+    let usable = || nodes.free().filter(|(_, node)| is_usable(node));
     let (members, ready) = (demand.members, usable().count() as u64);
     if there < members.into() {
         let need = match &demand.need {
@@ -217,7 +215,7 @@ fn missing_nodes(
             Blocker::Gang { pool: name.clone(), members, need, room: there, idle, hour_micros }
         } else {
             let best = usable().map(|(free, _)| free).max_by_key(|free| (free.vcpu, free.memory_mib));
-            let (runs, others) = runs_on_nodes(state, run.pool, id);
+            let (runs, others) = runs_on_nodes(state, usable().map(|(_, node)| node));
             let best_free = best.as_ref().map(|free| free_for(free, &demand.need));
             let labels = required_labels(state, id);
             Blocker::Capacity { pool: name.clone(), need, ready, best_free, runs, others, labels }

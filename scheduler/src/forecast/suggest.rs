@@ -11,7 +11,7 @@ use super::simulation::Simulation;
 use crate::action::SUBMIT;
 use crate::command::Outcome;
 use crate::duration::span_in_words;
-use crate::ids::{PoolId, RunId};
+use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::PoolNodes;
 use crate::policy::Topology;
 use crate::resources::{Need, Resources, Tier};
@@ -27,6 +27,8 @@ const TRIES: u64 = 64;
 const STEPS: usize = 4096;
 /// A suggestion adds at most this many nodes to a pool.
 const NODES: u64 = 4096;
+/// A suggestion resumes at most this many nodes.
+const RESUMED: usize = 4;
 /// How many other pools are suggested.
 const POOLS: usize = 2;
 
@@ -75,10 +77,12 @@ impl<'a> SuggestionSearch<'a> {
             return Vec::new();
         }
         let mut found = Vec::new();
+        found.extend(self.resumed_nodes());
         found.extend(self.raised_limits());
         let counts = self.run.elements.counts();
         if self.submitted && counts.waiting < self.run.elements.count() {
             // To submit the run again would stop its running elements, and repeat those that have ended.
+            found.extend(self.higher_priority());
             return found;
         }
         found.extend(self.other_pools());
@@ -139,6 +143,16 @@ impl<'a> SuggestionSearch<'a> {
         let changes = vec![change];
         let starts_in = self.starts_with(&changes)?;
         Some(self.suggestion(changes, starts_in))
+    }
+
+    /// Resumes as few drained nodes as possible, idle ones first.
+    fn resumed_nodes(&mut self) -> Option<Suggestion> {
+        let state = self.present.state();
+        let drained = self.present.index.pool_nodes(self.run.pool)?.cordoned().map(|(_, node)| node);
+        let drained: Vec<NodeId> =
+            drained.filter(|node| state.fulfils(*node, self.id)).take(RESUMED).collect();
+        (1..=drained.len())
+            .find_map(|count| self.try_one(Change::Resume { nodes: drained[..count].to_vec() }))
     }
 
     /// Raises the limits that keep the pool from growing, by as few nodes as possible.

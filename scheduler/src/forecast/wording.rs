@@ -108,7 +108,7 @@ impl Blocker {
             Blocker::Held { run } => {
                 Hint::around("", UserAction::ReleaseRun { run: run.clone() }, " lets it start")
             }
-            Blocker::NodesDrained { .. } => resumes(UserAction::ResumeNode),
+            Blocker::NodesDrained { .. } => resumes(UserAction::ResumeNode { node: None }),
             Blocker::PoolDrained { pool, .. } => resumes(UserAction::ResumePool { pool: pool.clone() }),
             Blocker::Unfit { nodes: nodes @ 2.., .. } => {
                 Hint::around(&format!("{} more cannot either, see ", nodes - 1), UserAction::list("node"), "")

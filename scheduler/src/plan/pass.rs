@@ -57,9 +57,11 @@ pub struct Plan {
     pub waits: bool,
     /// Pools in which the step budget ran out.
     pub unfinished: BTreeSet<PoolId>,
-    /// Pools for which quota on its way is reserved. Every pass must include them, since only the plan
-    /// keeps the reservation.
+    /// Pools for which quota on its way is reserved, or that have nodes above a quota. Every pass must include them, since
+    /// only the plan knows of that.
     pub holds: BTreeSet<PoolId>,
+    /// Nodes above a quota. No run starts on them, and this pass releases the idle ones.
+    pub over_quota: BTreeSet<NodeId>,
     /// Nodes that are reserved for waiting runs: no run may start there that would delay them.
     pub kept: Vec<ReservedNodes>,
 }

@@ -15,6 +15,7 @@ use crate::command::PlanCommand;
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId, Slot};
 use crate::index::{Nodes, PoolNodes, Queue, Rank, Ranked, ShapeQueue, TakenCapacity};
+use crate::mutants::{self, Mutant};
 use crate::policy::{Backfill, Topology};
 use crate::resources::Need;
 use crate::state::State;
@@ -39,7 +40,7 @@ pub(super) struct PoolPlacement<'a> {
     /// How many more nodes the pool could request now.
     pub(super) growth: u32,
     reservations: Reservations,
-    /// Nodes on which nothing may be placed: silent ones, and those that the pool has too many.
+    /// Nodes on which nothing may be placed: silent ones, and those above the pool's maximum or a quota.
     excluded: BTreeSet<NodeId>,
     /// Nodes on which nothing with this requirement that takes this long may be placed.
     barred: ((Millis, u64), BTreeSet<NodeId>),
@@ -113,6 +114,12 @@ impl<'a> PoolPlacement<'a> {
         }
     }
 
+    /// The barred nodes and those on which the run has failed, if there are such. It goes to these only if it fits nowhere else.
+    fn avoided(&self, run: RunId) -> Option<BTreeSet<NodeId>> {
+        let failed_on = self.situation.state.run(run)?.failed_on()?;
+        (!mutants::is(Mutant::RetryOnSameNode)).then(|| failed_on | &self.barred.1)
+    }
+
     /// The excluded nodes, and those that lack a label which the run requires.
     fn without_labels(&self, run: RunId, demand: &Demand) -> BTreeSet<NodeId> {
         let mut without = self.excluded.clone();
@@ -126,6 +133,8 @@ impl<'a> PoolPlacement<'a> {
 
     /// Places what fits, and returns the rest.
     pub(super) fn place(mut self, plan: &mut Plan) -> Unplaced {
+        self.excluded.extend(&plan.over_quota);
+        self.barred.1.extend(&plan.over_quota);
         let queue = self.queue;
         let mut unplaced = Unplaced::default();
         let mut shares = TeamShares::of(self.situation, self.pool, queue);
@@ -320,9 +329,12 @@ impl<'a> PoolPlacement<'a> {
         }
         let budget = self.situation.limits.placements_per_pass.saturating_sub(plan.commands.len());
         let most = most.min(group.remaining).min(u32::try_from(budget).unwrap_or(u32::MAX));
+        let avoided = self.avoided(run);
         for placed in 0..most {
-            let nodes = self.nodes.pool_mut(self.id);
-            let Some((node, devices)) = nodes.and_then(|nodes| nodes.best_fit(&need, &self.barred.1)) else {
+            let best = self.nodes.pool_mut(self.id).and_then(|nodes| {
+                avoided.iter().chain([&self.barred.1]).find_map(|without| nodes.best_fit(&need, without))
+            });
+            let Some((node, devices)) = best else {
                 if self.reservations.is_empty() {
                     self.full.insert((need, members, require));
                 }
@@ -344,7 +356,9 @@ impl<'a> PoolPlacement<'a> {
     /// Places all members of a gang, or none.
     fn place_gang(&mut self, run: RunId, demand: Demand, plan: &mut Plan) -> bool {
         let Some(nodes) = self.nodes.pool(self.id) else { return false };
-        let chosen = gang::choose(self.situation.state, nodes, &demand, &self.barred.1);
+        let choose = |without: &BTreeSet<NodeId>| gang::choose(self.situation.state, nodes, &demand, without);
+        let chosen =
+            self.avoided(run).and_then(|avoided| choose(&avoided)).or_else(|| choose(&self.barred.1));
         let Some(chosen) = chosen else {
             if self.reservations.is_empty() && demand.topology == Topology::Any {
                 self.full.insert((demand.need, demand.members, demand.require));

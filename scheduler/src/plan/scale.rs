@@ -53,6 +53,7 @@ pub(super) fn scale(
         let idle = nodes.cordoned().filter(|(busy, _)| !busy).map(|(_, node)| node);
         plan.commands.extend(idle.map(|node| release(node, ReleaseReason::PoolShrunk)));
     }
+    restore_set_aside(situation, nodes, plan);
     // After an unfinished pass it is unknown which nodes will be idle.
     if plan.unfinished.contains(&id) {
         return Vec::new();
@@ -62,6 +63,17 @@ pub(super) fn scale(
         return Vec::new();
     }
     node_requests(situation, Some(nodes), (released, growth), (id, pool), unplaced, plan)
+}
+
+/// Lets runs start again on failing nodes whose time is over.
+fn restore_set_aside(situation: &Situation<'_>, nodes: &PoolNodes, plan: &mut Plan) {
+    for (_, node) in nodes.cordoned() {
+        match situation.state.set_aside_until(node) {
+            Some(until) if until <= situation.now => plan.commands.push(PlanCommand::Stay { node }),
+            Some(until) => plan.look_again_at(until),
+            None => {}
+        }
+    }
 }
 
 fn drained_for(state: &State, node: NodeId) -> ReleaseReason {
@@ -257,6 +269,10 @@ fn release_idle(
     let least = least(pool, Some(nodes));
     let mut serving = nodes.serving();
     let before = serving;
+    let over_quota = std::mem::take(&mut plan.over_quota);
+    if !over_quota.is_empty() {
+        serving -= nodes.idle().filter(|(_, node)| over_quota.contains(node)).count() as u32;
+    }
     let coming = nodes.coming().filter(|_| pool.deleting);
     // Nodes that are reserved for a waiting run are not idle, unless the pool has too many.
     let shrinks = |serving| pool.deleting || serving > settings.max_instances;
@@ -265,7 +281,7 @@ fn release_idle(
     let gang = unplaced.gangs.first().map(|gangs| gangs.first).or(unplaced.scattered.map(|gang| gang.run));
     let gang = gang.and_then(|run| Some((run, situation.state.run(run)?.queued)));
     let held_for = |since| gang.filter(|(_, queued)| *queued <= since).map(|(run, _)| run);
-    for (since, node) in nodes.idle().chain(coming) {
+    for (since, node) in nodes.idle().filter(|(_, node)| !over_quota.contains(node)).chain(coming) {
         if serving <= least {
             break;
         }
@@ -290,5 +306,6 @@ fn release_idle(
         plan.commands.push(PlanCommand::ReleaseNode { node, reason });
         serving -= 1;
     }
+    plan.over_quota = over_quota;
     before - serving
 }

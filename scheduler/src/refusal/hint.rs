@@ -83,7 +83,7 @@ impl Refusal {
                 around("an owner gives it with ", UserAction::grant(user, *role, workspace.as_deref()), other)
             }
             Self::UserExists(user) => {
-                around("", RenewToken { user: user.clone() }, " makes a new token for it")
+                around("", RenewToken { user: user.clone(), has_expired: false }, " makes a new token for it")
             }
             Self::UnknownUser(_) => around("", list("user"), " shows them"),
             Self::LastOwner(_) => around("make another one first, with ", CreateOwner, ""),

@@ -1,6 +1,7 @@
 //! Applies log entries: checks every command against the current state, changes the state, and returns what must
 //! follow. A command that no longer fits is refused alone; the others of its entry stand.
 
+mod attempt_numbers;
 mod audit;
 mod authority;
 mod client;
@@ -8,6 +9,7 @@ mod controllers;
 mod cordon;
 mod dependencies;
 mod evictions;
+mod failing_nodes;
 mod gangs;
 mod machine_health;
 mod machines;

@@ -21,13 +21,20 @@ pub struct Tries {
     pub evicted: u16,
     /// It was stopped for another run.
     pub preempted: u16,
+    /// Attempts that count against no limit: those before a client's retry, and postponed ones.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub earlier: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl Tries {
     /// The number of the next attempt, from 1.
     pub fn next_attempt(&self) -> u32 {
         let all = [self.user, self.system, self.evicted, self.preempted];
-        all.into_iter().map(u32::from).sum::<u32>() + 1
+        all.into_iter().map(u32::from).sum::<u32>().saturating_add(self.earlier).saturating_add(1)
     }
 }
 
@@ -314,8 +321,17 @@ impl Elements {
 
     /// Queues elements again that failed or were cancelled: one, or all. Returns how many.
     pub fn retry(&mut self, only: Option<u32>) -> u64 {
+        self.retry_with(only, &mut |_, _| Tries::default())
+    }
+
+    /// The same, with the tries that `tries` gives for an element and its end.
+    pub(crate) fn retry_with(
+        &mut self,
+        only: Option<u32>,
+        tries: &mut dyn FnMut(u32, Ending) -> Tries,
+    ) -> u64 {
         if let Some(element) = only {
-            return u64::from(self.retry_one(element));
+            return u64::from(self.retry_one(element, tries));
         }
         if self.failed + self.canceled == 0 {
             return 0;
@@ -324,7 +340,7 @@ impl Elements {
         let lifted = u64::from(self.lift_cut());
         let ended: Vec<u32> = self.ended.iter().collect();
         let single = if self.count == 1 { vec![0] } else { ended };
-        lifted + single.into_iter().map(|element| u64::from(self.retry_one(element))).sum::<u64>()
+        lifted + single.into_iter().map(|element| u64::from(self.retry_one(element, tries))).sum::<u64>()
     }
 
     fn lift_cut(&mut self) -> u32 {
@@ -348,7 +364,7 @@ impl Elements {
         }
     }
 
-    fn retry_one(&mut self, element: u32) -> bool {
+    fn retry_one(&mut self, element: u32, tries: &mut dyn FnMut(u32, Ending) -> Tries) -> bool {
         let Some(ElementState::Ended(ending)) = self.state(element) else {
             return false;
         };
@@ -366,7 +382,7 @@ impl Elements {
         }
         self.ended.set(element, None);
         if element < self.next {
-            self.returned.insert(element, Tries::default());
+            self.returned.insert(element, tries(element, ending));
         }
         true
     }

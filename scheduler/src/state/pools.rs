@@ -51,8 +51,8 @@ pub struct Pool {
     pub typical: Typical,
     /// Present and recent use by each team, in millionths of a node.
     pub teams: BTreeMap<Box<str>, DecayingUse>,
-    /// When its last run ended. Set from [`LAST_ENDS`](crate::version::LAST_ENDS) on, and omitted before: the first
-    /// release cannot read it.
+    /// When its last run ended. Set from [`LAST_ENDS`](crate::version::LAST_ENDS) on, and omitted before: 0037fe1
+    /// cannot read it.
     #[serde(default, skip_serializing_if = "is_unset")]
     pub last_end: Millis,
 }

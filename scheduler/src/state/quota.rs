@@ -1,7 +1,7 @@
 //! The quota ledger: vCPU by region, family and tier, in trees of workspaces and their teams.
 //!
 //! It counts nodes that exist or were requested, never `max_instances`. An allowance may be lower than the present
-//! use: nothing new is granted until use falls. Each node counts in the tree of its family and in the tree over all
+//! use: the planner then releases nodes as their runs end. Each node counts in the tree of its family and in the tree over all
 //! families, each for its tier.
 
 mod budget;
@@ -239,6 +239,17 @@ impl Quota {
         let scope = account.scope();
         let trees = account.trees().filter_map(|tree| self.trees.get(&tree));
         trees.map(|tree| tree.available(&scope, now)).min().unwrap_or(UNLIMITED)
+    }
+
+    /// Whether any account uses more vCPU than it may.
+    pub fn is_exceeded(&self) -> bool {
+        self.trees.values().any(|tree| tree.is_exceeded())
+    }
+
+    /// If the nodes of `account` add to an excess: on how many levels below the exceeded one it borrows nothing, at most two.
+    pub(crate) fn excess_rank(&self, account: &Account) -> Option<u8> {
+        let scope = account.scope();
+        account.trees().filter_map(|tree| self.trees.get(&tree)?.excess_rank(&scope)).min()
     }
 
     /// How many more nodes of `vcpu` each fit.

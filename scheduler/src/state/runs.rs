@@ -5,6 +5,7 @@
 pub use self::RunExtras as Terms;
 use crate::command::{DependsOn, OnDisconnect, QueueOrder};
 use crate::demand::{Demand, rounded};
+use crate::event::Ending;
 use crate::gpus::Devices;
 use crate::ids::{ContentId, Fence, NodeId, PoolId, RunId, Slot, WorkspaceId};
 use crate::limits::agreed;
@@ -15,9 +16,10 @@ pub use crate::policy::Band;
 use crate::policy::{Gang, Topology};
 use crate::resources::{Need, Resources};
 use crate::state::elements::{Elements, Tries};
+use crate::state::failures::PastAttempts;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A run, which may be an array.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -57,7 +59,7 @@ pub struct Run {
 }
 
 /// Rarely used settings of a run, and the state that belongs to them.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub struct RunExtras {
     pub team: Option<Box<str>>,
     /// Prerequisites, including those that have ended.
@@ -89,12 +91,10 @@ pub struct RunExtras {
     /// The newest checkpoint of each element that has one.
     pub checkpoints: BTreeMap<u32, Checkpoint>,
     /// See [`requirement_hash`](crate::machine::requirement_hash). 0 if the run requires no labels.
-    #[serde(default, skip_serializing_if = "is_zero")]
+    #[serde(default)]
     pub require: u64,
-}
-
-fn is_zero(number: &u64) -> bool {
-    *number == 0
+    #[serde(default)]
+    pub past: PastAttempts,
 }
 
 /// The newest checkpoint of an element.
@@ -127,6 +127,11 @@ impl Run {
     /// The gang settings; `None` if its elements start one by one.
     pub fn gang(&self) -> Option<Gang> {
         self.terms.as_ref().and_then(|terms| terms.gang)
+    }
+
+    /// The nodes on which it has failed and not succeeded since, if there are any.
+    pub fn failed_on(&self) -> Option<&BTreeSet<NodeId>> {
+        Some(&self.terms.as_ref()?.past.failed_on).filter(|nodes| !nodes.is_empty())
     }
 
     /// Whether it was cancelled because it was not needed.
@@ -298,6 +303,16 @@ impl Runs {
                 self.ended.insert((at, id), ());
             }
         }
+    }
+
+    /// The runs that were cancelled because this one did not complete, or one that waited for it; in the order of submission.
+    pub fn canceled_behind(&self, first: RunId) -> impl Iterator<Item = &Run> {
+        let mut chain = BTreeSet::from([first]);
+        self.by_id.range(first..).filter_map(move |(id, run)| {
+            let needs = |(run, on): &(RunId, DependsOn)| *on == DependsOn::Completed && chain.contains(run);
+            let is_behind = run.terms.as_ref()?.after.iter().any(needs);
+            (is_behind && run.elements.ending() == Some(Ending::Canceled) && chain.insert(id)).then_some(run)
+        })
     }
 
     /// All runs in the order of submission.

@@ -93,7 +93,8 @@ impl Users {
             UserChange::SetToken { name, token, lifetime } => {
                 self.check_token(token)?;
                 let user = self.user_mut(name)?;
-                (user.token, user.expires) = (*token, expiry(wall, *lifetime));
+                (user.token, user.expires) =
+                    (*token, lifetime.map_or(user.expires, |_| expiry(wall, *lifetime)));
                 Ok(())
             }
             UserChange::SetRate { name, requests_per_second } => {
@@ -182,6 +183,7 @@ impl Users {
 
 /// When a token expires that is made at `wall`.
 pub(crate) fn expiry(wall: WallMicros, lifetime: Option<Millis>) -> Option<WallMicros> {
+    let lifetime = lifetime.filter(|lifetime| *lifetime != Millis::NEVER);
     lifetime.map(|lifetime| WallMicros(wall.0.saturating_add(lifetime.0.saturating_mul(1000))))
 }
 

@@ -7,6 +7,8 @@
 use crate::message::Assignment;
 use crate::state::State;
 use crate::state::elements::Elements;
+use crate::state::failures::PastAttempts;
+use crate::state::runs::RunExtras;
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
 /// Implements `Serialize`. Fields are stored by position, so one is written if a later one is. Every field must be named.
@@ -41,6 +43,15 @@ layout!(State always {
     usage if !usage.is_empty(),
     authority if !authority.is_empty(),
     assets if !assets.is_empty(),
+    failing if !failing.is_empty(),
+});
+
+layout!(RunExtras always {
+    team, after, max_concurrent, gang, restart, expected_time, protected, dedicated_after, deadline, worked, cheaper,
+    incomplete, gang_at, moved_from, checkpoints
+} then {
+    require if *require != 0,
+    past if *past != PastAttempts::default(),
 });
 
 layout!(Elements always { count, next, cut, returned, placed, ended, completed, failed, canceled } then {

@@ -1,5 +1,6 @@
 //! Promises about the life cycle of runs and their attempts.
 
+pub(super) mod attempts_are_numbered;
 pub(super) mod cancels_are_final;
 pub(super) mod dependencies_are_kept;
 pub(super) mod gangs_are_whole;

@@ -1,6 +1,7 @@
 //! Free capacity of the nodes of a pool, recalculated from the attempts on them.
 
 use super::demand::NaiveDemand;
+use super::quota::over_quota;
 use super::reservations::NodeAvailability;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -203,7 +204,7 @@ impl<'a> NaivePoolCapacity<'a> {
     }
 }
 
-/// The nodes on which runs may start: neither silent nodes, nor those beyond the maximum size of the pool.
+/// The nodes on which runs may start: neither silent nodes, nor those beyond the pool's maximum or a quota.
 pub(crate) fn open<'a>(
     state: &'a State,
     id: PoolId,
@@ -214,6 +215,6 @@ pub(crate) fn open<'a>(
         state.nodes().filter(|(_, node)| node.pool == id && (node.is_ready() || node.is_coming())).count();
     let surplus = (serving as u32).saturating_sub(pool.settings.max_instances);
     let all = NaivePoolCapacity::of(state, id, &BTreeSet::new());
-    let out: BTreeSet<NodeId> = all.surplus(surplus as usize).union(silent).copied().collect();
+    let out = &(&all.surplus(surplus as usize) | silent) | &over_quota(state);
     NaivePoolCapacity::of(state, id, &out)
 }

@@ -66,7 +66,7 @@ pub(crate) struct NextStart {
     pub(crate) demand: NaiveDemand,
     /// The element; for a gang, the first one.
     pub(crate) element: u32,
-    /// Nodes on which the run would delay a reservation.
+    /// Nodes on which the run would delay a reservation, and those on which it has failed if it fits elsewhere.
     pub(crate) barred: BTreeSet<NodeId>,
     at: usize,
 }
@@ -191,6 +191,8 @@ impl<'a> NaivePass<'a> {
                 continue;
             }
             let barred = self.reservations.nodes_to_avoid(demand.time, self.now);
+            let elsewhere = self.waiting[at].run.failed_on().map(|failed_on| failed_on | &barred);
+            let barred = elsewhere.filter(|avoided| self.capacity.have(&demand, avoided)).unwrap_or(barred);
             if self.capacity.have(&demand, &barred)
                 && let Some(element) = elements.front().copied()
             {

@@ -3,7 +3,8 @@
 //! An account has its nominal quota, or the sum of its children's nominal quota if that is more. It keeps
 //! what exceeds its lending limit. What it uses beyond what it keeps is charged to its parent.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{PoolSettings, QuotaKey};
 use tidegate_scheduler::ids::NodeId;
@@ -99,6 +100,22 @@ impl NaiveQuotaAccount {
         }
     }
 
+    /// If the account at `names` adds to an excess: on how many levels below the exceeded one it borrows nothing.
+    fn excess_rank(&self, names: &[&str]) -> Option<usize> {
+        let path = self.path(names);
+        let rank =
+            |level: usize| path[level + 1..].iter().filter(|below| below.charged() <= below.usable()).count();
+        let is_exceeded = |level: &usize| {
+            let account = path[*level];
+            let more =
+                if *level == 0 { Some(0) } else { account.allowance.and_then(|it| it.borrowing_limit) };
+            more.is_some_and(|more| account.charged() > account.usable() + more as i64)
+                && path[level + 1..].iter().all(|below| below.charged() > below.keeps_back())
+        };
+        let in_all = || self.most().filter(|most| self.used() > *most).map(|_| 0);
+        (0..path.len()).rev().find(is_exceeded).or_else(in_all).map(rank)
+    }
+
     /// The most that the account and those below it may use, whatever is lent.
     fn most(&self) -> Option<i64> {
         let allowance = self.allowance?;
@@ -136,6 +153,27 @@ pub(crate) fn keys(pool: &PoolSettings) -> Vec<QuotaKey> {
         team: if depth > 1 { pool.team.clone() } else { None },
     };
     trees_of(pool).into_iter().flat_map(of_tree).map(key).collect()
+}
+
+/// The ready nodes above a quota: those of borrowers first, then those that should be free first.
+pub(crate) fn over_quota(state: &State) -> BTreeSet<NodeId> {
+    let mut over = BTreeSet::new();
+    if !state.quota().is_exceeded() {
+        return over;
+    }
+    let is_machine = |id| state.machines().node(id).is_some();
+    let stays = |id| is_machine(id) || state.node(id).is_some_and(|node| node.serves() || node.is_cordoned());
+    let mut ready: Vec<_> = state.nodes().filter(|(id, node)| node.is_ready() && !is_machine(*id)).collect();
+    ready.sort_by_key(|(id, node)| (node.clears, Reverse((node.free.vcpu, node.free.memory_mib)), *id));
+    let mut quota = NaiveQuota::of(state, stays);
+    for (rank, (id, node)) in (0..=2).flat_map(|rank| ready.iter().map(move |node| (rank, *node))) {
+        let Some(pool) = state.pool(node.pool).map(|pool| &pool.settings) else { continue };
+        let of_tree = |tree| quota.trees.get(&tree)?.excess_rank(&names_of(pool));
+        if trees_of(pool).into_iter().filter_map(of_tree).any(|own| own <= rank) && over.insert(id) {
+            quota = NaiveQuota::of(state, |id| stays(id) && !over.contains(&id));
+        }
+    }
+    over
 }
 
 impl NaiveQuota {

@@ -9,8 +9,12 @@ use crate::faults::FaultKind;
 use crate::vm::RunningVm;
 use std::collections::BTreeMap;
 use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::message::End;
 use tidegate_scheduler::{Input, ProviderEvent};
-use tidegate_sim_base::Micros;
+use tidegate_sim_base::{Micros, Random};
+
+/// Of a million VMs, this many fail every attempt.
+const BAD_VMS: u32 = 30_000;
 
 impl SimulatedWorld {
     /// Schedules the next event of the cloud.
@@ -118,6 +122,8 @@ impl SimulatedWorld {
                 script.prepare = script.prepare.min(Micros::millis(10));
                 script.run = script.run.min(Micros::millis(100));
                 script.finalize = script.finalize.min(Micros::millis(10));
+            } else if Random::stream(seed ^ id.rotate_left(32), "bad VM").chance(BAD_VMS) {
+                (script.run, script.end) = (script.run.min(Micros::millis(10)), End::Exited { code: 1 });
             }
             script
         };

@@ -52,8 +52,8 @@ impl ServerToken {
         let found = users.iter().find(|(_, user)| user.token == given);
         let (name, user) = found.ok_or_else(|| {
             unauthorized(
-                "the token is wrong or was replaced; use the one in the file `token` in this server's data folder, or ask an \
-                 owner of the cluster for another",
+                "the token is wrong or was replaced, or its user was deleted; ask an owner for a new one, and give it to \
+                 `tidegate login`",
             )
         })?;
         match user.expires.filter(|expires| *expires <= wall()).and_then(Timestamp::of) {
@@ -61,7 +61,7 @@ impl ServerToken {
             Some(Timestamp(expired)) => {
                 let hint = Hint::around(
                     "an owner makes a new one with ",
-                    UserAction::RenewToken { user: name.to_owned() },
+                    UserAction::RenewToken { user: name.to_owned(), has_expired: true },
                     "",
                 );
                 Err(unauthorized(&format!("the token of user {name} expired at {expired}")).hinted(hint))

@@ -1,6 +1,6 @@
 //! Applies the commands of clients.
 
-use super::{ApplyContext, IndexUpdate, State};
+use super::{ApplyContext, IndexUpdate, State, attempt_numbers};
 use crate::access::Act;
 use crate::command::{AssetCommand, ClientCommand, Outcome, PoolSettings, QuotaKey, RunLimits, RunSelector};
 use crate::event::{Ending, What};
@@ -209,6 +209,9 @@ impl State {
         // A gang can only be cancelled as a whole.
         let only = only.filter(|_| run.gang().is_none());
         let over = run.elements.is_over();
+        if self.version >= version::PAST_ATTEMPTS {
+            attempt_numbers::note_cancel(run, only);
+        }
         let ranges = run.elements.cancel_waiting(only);
         if only.is_none() && !over {
             run.cancel_requested = true;
@@ -252,13 +255,16 @@ impl State {
         }
         let run = self.runs.get_mut(id).ok_or_else(nothing)?;
         let was_over = run.elements.is_over();
-        let elements = match run.gang() {
+        let (is_gang, numbers_go_on) = (run.gang().is_some(), self.version >= version::PAST_ATTEMPTS);
+        let mut tries = |element, ending| {
+            let tries = attempt_numbers::after_retry(&mut run.terms, run.retries, element, ending);
+            if numbers_go_on { tries } else { Tries::default() }
+        };
+        let elements = match run.elements.ending() {
+            _ if !is_gang => run.elements.retry_with(which.element, &mut tries),
+            None | Some(Ending::Completed) => 0,
             // A gang starts again as a whole, including completed members.
-            Some(_) if was_over && run.elements.ending() != Some(Ending::Completed) => {
-                run.elements.reopen(Tries::default()).len() as u64
-            }
-            Some(_) => 0,
-            None => run.elements.retry(which.element),
+            Some(ending) => run.elements.reopen(tries(0, ending)).len() as u64,
         };
         if elements == 0 {
             return Err(nothing());

@@ -76,6 +76,7 @@ impl State {
                 if let Some(pool) = pool {
                     return Err(Refusal::PoolDrained { node: id, pool: pool.settings.name.clone() });
                 }
+                self.failing.remove(&id);
                 self.end_cordon(id, context);
             }
             NodePhase::Requested

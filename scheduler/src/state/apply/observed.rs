@@ -141,6 +141,7 @@ impl State {
         self.nodes.remove(&id);
         self.machines.remove_node(id);
         self.authority.forget(id);
+        self.failing.remove(&id);
         if let Some(pool) = self.pools.get_mut(&pool_id) {
             pool.nodes -= 1;
             let (account, vcpu) = (pool.account(), pool.capacity().vcpu);
@@ -190,6 +191,10 @@ impl State {
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
+        // Whatever else happens to a node that is set aside, such as a client's drain, is not ended with that time.
+        if let Some(failing) = self.failing.get_mut(&id) {
+            failing.until = None;
+        }
         let (before, served) = (node.stage(), node.serves());
         node.phase = phase;
         node.since = self.now;

@@ -1,6 +1,6 @@
 //! What the end of an attempt means for its element and its run.
 
-use super::{ApplyContext, IndexUpdate, State};
+use super::{ApplyContext, IndexUpdate, State, attempt_numbers};
 use crate::event::{Ending, What};
 use crate::ids::{Fence, RunId};
 use crate::limits::agreed;
@@ -18,10 +18,10 @@ pub(super) enum AttemptVerdict {
 
 /// Each kind of failure has its own limit. A failure of the program uses up one of the run's retries. Failures of the
 /// system and evictions have fixed limits. A preempted element is always queued again.
-fn verdict(run: &Run, attempt: &Attempt, end: &End) -> AttemptVerdict {
+fn verdict(run: &Run, attempt: &Attempt, end: &End, version: u32) -> AttemptVerdict {
     let canceled = (run.cancel_requested || attempt.stopping == Some(StopCause::Canceled))
         && !mutants::is(Mutant::RequeueCanceled);
-    let Tries { user, system, evicted, preempted } = attempt.tries;
+    let Tries { user, system, evicted, preempted, earlier } = attempt.tries;
     let tries = attempt.tries;
     match (end, attempt.stopping) {
         (End::Succeeded, _) => AttemptVerdict::Ended(Ending::Completed),
@@ -34,7 +34,10 @@ fn verdict(run: &Run, attempt: &Attempt, end: &End) -> AttemptVerdict {
         (_, Some(StopCause::Preempted)) => {
             AttemptVerdict::Requeued(Tries { preempted: preempted.saturating_add(1), ..tries })
         }
-        (_, Some(StopCause::Postponed)) => AttemptVerdict::Requeued(tries),
+        (_, Some(StopCause::Postponed)) => {
+            let earlier = earlier.saturating_add(u32::from(version >= version::PAST_ATTEMPTS));
+            AttemptVerdict::Requeued(Tries { earlier, ..tries })
+        }
         (End::Stopped | End::System { .. }, _) if system + 1 < agreed::SYSTEM_TRIES => {
             AttemptVerdict::Requeued(Tries { system: system + 1, ..tries })
         }
@@ -86,7 +89,7 @@ impl State {
         }
         let slot = attempt.slot;
         let Some(run) = self.runs.get(slot.run) else { return };
-        let verdict = verdict(run, &attempt, end);
+        let verdict = verdict(run, &attempt, end, self.version);
         let verdict =
             if run.gang().is_some() { self.settle_gang_member(slot, verdict, context) } else { verdict };
         match verdict {
@@ -95,6 +98,7 @@ impl State {
                 if matches!(source, EndSource::Lost(_)) && mutants::is(Mutant::LoseElement) => {}
             AttemptVerdict::Requeued(tries) => self.requeue_element(&attempt, fence, tries, source, context),
         }
+        self.weigh_end(&attempt, matches!(source, EndSource::Reported(_)).then_some(end), context);
         context.touch(IndexUpdate::Run(slot.run));
         self.close_if_over(slot.run, context);
     }
@@ -109,6 +113,9 @@ impl State {
         let slot = attempt.slot;
         let Some(run) = self.runs.get_mut(slot.run) else { return };
         run.elements.end(slot.element, ending);
+        if self.version >= version::PAST_ATTEMPTS {
+            attempt_numbers::note_end(run, slot.element, ending, attempt.tries.next_attempt());
+        }
         if let Some(terms) = run.terms.as_mut().filter(|_| ending == Ending::Completed) {
             // A completed element needs no checkpoint.
             terms.checkpoints.remove(&slot.element);

@@ -27,7 +27,10 @@ impl State {
             PlanCommand::GiveWay { node, pool } => {
                 self.start_fair_share_drain(*node, *pool, context).is_some()
             }
-            PlanCommand::Stay { node } => self.end_fair_share_drain(*node, context).is_some(),
+            PlanCommand::Stay { node } => self
+                .end_fair_share_drain(*node, context)
+                .or_else(|| self.end_set_aside(*node, context))
+                .is_some(),
             PlanCommand::Postpone { run } => self.postpone(*run, context).is_some(),
             PlanCommand::Move { run, pool } => self.move_run(*run, *pool, context).is_some(),
             PlanCommand::ReleaseNode { node, reason } => self.release_node(*node, *reason, context),

@@ -156,7 +156,8 @@ impl State {
     fn prolongs(&self, name: &str, token: &ContentId, lifetime: Option<Millis>) -> bool {
         // A request that is repeated has the present token.
         let present = self.users.get(name).filter(|user| user.token != *token).and_then(|user| user.expires);
-        present.is_some_and(|present| expiry(self.wall, lifetime).is_none_or(|new| new > present))
+        lifetime.is_some()
+            && present.is_some_and(|present| expiry(self.wall, lifetime).is_none_or(|new| new > present))
     }
 
     /// The right that a change needs; `None` if the change proves itself, as with a join token.

@@ -73,6 +73,12 @@ impl Branch {
     fn most(&self) -> Option<i64> {
         Some(self.subtree + self.borrowing_limit()?)
     }
+
+    /// Whether the account uses more than it may, as after its quota was lowered.
+    fn is_exceeded(&self, scope: &Scope) -> bool {
+        let most = if *scope == Scope::Region { Some(self.subtree) } else { self.most() };
+        most.is_some_and(|most| self.charged > most)
+    }
 }
 
 pub(super) fn signed(amount: u64) -> i64 {
@@ -211,6 +217,26 @@ impl QuotaTree {
             Some(room) => available.min(room),
             None => available,
         }
+    }
+
+    /// Whether any account uses more than it may.
+    pub(super) fn is_exceeded(&self) -> bool {
+        self.region_room().is_some_and(|room| room < 0)
+            || self.branches.iter().any(|(scope, branch)| branch.is_exceeded(scope))
+    }
+
+    /// If the account adds to an excess: on how many levels below the exceeded one it borrows nothing.
+    pub(super) fn excess_rank(&self, scope: &Scope) -> Option<u8> {
+        let (mut rank, mut is_passed_on) = (0, true);
+        for scope in scope.path().iter().rev() {
+            let Some(branch) = self.branches.get(scope) else { continue };
+            if is_passed_on && branch.is_exceeded(scope) {
+                return Some(rank);
+            }
+            is_passed_on &= branch.charged > branch.local;
+            rank += u8::from(*scope != Scope::Region && branch.borrowed() == 0);
+        }
+        self.region_room().is_some_and(|room| room < 0).then_some(rank)
     }
 
     /// How much more a region with a limit may have, counting all its use, lent or not.

@@ -3,6 +3,7 @@
 use super::cloud::ForecastCloud;
 use crate::manual_cluster::select;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey, RunLimits, Submit};
+use tidegate_scheduler::job::RunSetting;
 use tidegate_scheduler::policy::{Gang, Topology};
 use tidegate_scheduler::resources::{Need, Resources, Tier};
 use tidegate_scheduler::state::quota::{Allowance, Budget, Period};
@@ -22,6 +23,10 @@ pub(crate) fn type_command(cloud: &mut ForecastCloud, command: &str) -> Option<S
     match words[..3] {
         ["tidegate", "run", "cancel"] => cloud.ask(ClientCommand::Cancel(select(words[3], None))),
         ["tidegate", "submit", "--like"] => return Some(submit_like(cloud, &words)),
+        ["tidegate", "run", "set"] => {
+            let settings = vec![RunSetting::Priority(number(words[4].trim_start_matches("priority=")))];
+            cloud.ask(ClientCommand::SetRun { workspace: "default".into(), run: words[3].into(), settings });
+        }
         ["tidegate", "pool", "apply"] => {
             let name = after(&words, "--name").expect("a name");
             let most = after(&words, "--set").and_then(|set| set.strip_prefix("max_instances="));
@@ -54,7 +59,6 @@ fn submit_like(cloud: &mut ForecastCloud, words: &[&str]) -> String {
         match set.split_once('=').expect("a key and a value") {
             ("compute", pool) => submit.pool = Some(pool.into()),
             ("resources.instance_count", count) => submit.count = number(count),
-            ("tidegate.priority", priority) => submit.priority = number(priority),
             ("tidegate.topology", "any") => submit.scheduling.gang = Some(Gang { topology: Topology::Any }),
             ("resources.cpus", vcpu) => {
                 submit.need = Need::Part(Resources { vcpu: number(vcpu), ..need(&submit.need) });

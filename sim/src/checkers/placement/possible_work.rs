@@ -4,7 +4,7 @@
 
 use crate::naive::demand::PassContext;
 use crate::naive::pass::NaivePass;
-use crate::naive::quota::NaiveQuota;
+use crate::naive::quota::{NaiveQuota, over_quota};
 use crate::naive::running::NaiveRunningLimit;
 use crate::naive::runs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,9 +33,11 @@ enum Admissible {
     Grow(RunId),
     /// A gang lacks nodes, and all of them could be requested.
     Complete(RunId),
+    /// The time is over for which a failing node is set aside.
+    Restore(NodeId),
     /// The pool has fewer nodes than its minimum.
     Refill,
-    /// A node has been idle for too long, or is draining and has no attempts left.
+    /// A node has been idle for too long, or has no attempts left and is draining or above a quota.
     GiveBack(NodeId),
 }
 
@@ -158,7 +160,9 @@ fn completable_gang(
 /// L7: a node that should have been released by now.
 fn surplus_node(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Option<NodeId> {
     let emptied = |node: &Node| matches!(node.phase, NodePhase::Draining { .. }) && node.attempts.is_empty();
-    if let Some((node, _)) = nodes(state, id).find(|(_, node)| emptied(node)) {
+    let over = over_quota(state);
+    let is_shed = |id: &NodeId, node: &Node| node.is_idle() && over.contains(id);
+    if let Some((node, _)) = nodes(state, id).find(|(id, node)| emptied(node) || is_shed(id, node)) {
         return Some(node);
     }
     let serving = nodes(state, id).filter(|(_, node)| node.is_ready() || node.is_coming()).count() as u32;
@@ -177,6 +181,10 @@ fn surplus_node(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_
 fn scan(state: &State, id: PoolId, pool: &Pool, context: &ScanContext<'_>) -> Option<Admissible> {
     if let Some(node) = surplus_node(state, id, pool, context) {
         return Some(Admissible::GiveBack(node));
+    }
+    let is_due = |node: &NodeId| state.set_aside_until(*node).is_some_and(|until| until <= context.now);
+    if let Some(node) = nodes(state, id).map(|(node, _)| node).find(is_due) {
+        return Some(Admissible::Restore(node));
     }
     let silent: BTreeSet<NodeId> =
         nodes(state, id).map(|(node, _)| node).filter(|node| (context.silent)(*node)).collect();

@@ -101,7 +101,9 @@ fn judge(
         |(other, run): (RunId, &Run)| other != id && run.pool == waits.pool && runs::startable(run) > 0;
     let on: BTreeSet<NodeId> =
         victims.iter().filter_map(|victim| Some(state.attempt(*victim)?.node)).collect();
-    let elsewhere = pool.nodes <= pool.settings.max_instances && !state.runs().iter().any(others);
+    let elsewhere = pool.nodes <= pool.settings.max_instances
+        && !state.quota().is_exceeded()
+        && !state.runs().iter().any(others);
     let barred =
         state.nodes().map(|(node, _)| node).filter(|node| !elsewhere && !on.contains(node)).collect();
     // Victims of the same gang stop together, so none of them is useless on its own.

@@ -4,6 +4,7 @@
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
 use crate::naive::demand::PassContext;
+use crate::naive::quota::over_quota;
 use crate::naive::running::NaiveRunningLimit;
 use crate::naive::runs;
 use std::collections::{BTreeMap, BTreeSet};
@@ -163,7 +164,9 @@ fn judge(commands: &[Command], state: &State, context: &PassContext<'_>) -> Vec<
         let mut situation = PoolSituation { pool, serving, least, left: if holds { 0 } else { left }, now };
         for (node, reason) in releases {
             let Some(entry) = state.node(node) else { continue };
-            if let Some(why) = release(entry, reason, &situation) {
+            let is_shed =
+                reason == ReleaseReason::PoolShrunk && entry.is_idle() && over_quota(state).contains(&node);
+            if let Some(why) = release(entry, reason, &situation).filter(|_| !is_shed) {
                 broken.push(format!("{node} of {id} is released as {reason:?}, but {why}"));
             }
             situation.serving -= u32::from(serves(entry));

@@ -199,15 +199,16 @@ fn canceled(slot: Slot, before: &State, after: &State) -> Result<bool, String> {
 }
 
 fn queued_again(slot: Slot, before: &State, after: &State) -> Result<bool, String> {
+    let is_fresh = |tries: Tries| Tries { earlier: 0, ..tries } == Tries::default();
     let (was, is) = (before.element(slot), after.element(slot));
     match (was, is) {
         (
             Some(ElementState::Ended(Ending::Failed | Ending::Canceled)),
             Some(ElementState::Waiting(tries)),
-        ) if tries == Tries::default() => Ok(true),
+        ) if is_fresh(tries) => Ok(true),
         // All members of a gang restart.
         (Some(ElementState::Ended(Ending::Completed)), Some(ElementState::Waiting(tries)))
-            if tries == Tries::default() && before.run(slot.run).is_some_and(is_gang) =>
+            if is_fresh(tries) && before.run(slot.run).is_some_and(is_gang) =>
         {
             Ok(true)
         }

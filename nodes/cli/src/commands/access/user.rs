@@ -130,9 +130,14 @@ pub(crate) struct UserRevokeArgs {
 pub(crate) struct UserTokenArgs {
     /// Name of the user
     name: String,
-    /// How long the token is valid, such as 12h or 90d [default: for ever]
-    #[arg(long, value_name = "TIME", value_parser = duration)]
-    expires: Option<Duration>,
+    /// How long the token is valid, such as 12h or 90d, or `never` [default: until the one before would expire]
+    #[arg(long, value_name = "TIME", value_parser = lifetime)]
+    expires: Option<UserTokenCreate>,
+}
+
+fn lifetime(text: &str) -> Result<UserTokenCreate, &'static str> {
+    let ttl_s = (text != "never").then(|| duration(text)).transpose()?.map(|time| time.as_secs());
+    Ok(UserTokenCreate { ttl_s, never_expires: ttl_s.is_none() })
 }
 
 #[derive(Debug, Args)]
@@ -223,7 +228,7 @@ impl UserCreateArgs {
 
 impl UserTokenArgs {
     fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let wanted = UserTokenCreate { ttl_s: self.expires.map(|time| time.as_secs()) };
+        let wanted = self.expires.unwrap_or_default();
         let made = client.create_user_token(&self.name, &wanted)?;
         if wanted.ttl_s.is_some() && made.expires_at.is_none() {
             note(

@@ -3,12 +3,14 @@
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
+use tidegate_api::Touched;
 use tidegate_client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct RunRetryArgs {
-    /// Name of the run
-    name: String,
+    /// Names of the runs; one that waits for another comes after it
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
     /// Index of one element of an array [default: all elements]
     #[arg(long, value_name = "N")]
     element: Option<u32>,
@@ -16,11 +18,24 @@ pub(crate) struct RunRetryArgs {
 
 impl RunRetryArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let touched = client.retry_run(&self.name, self.element)?;
-        match touched.elements {
-            1 => note(format_args!("run {} is queued again", self.name)),
-            many => note(format_args!("{many} elements of run {} are queued again", self.name)),
+        let mut all = Touched::default();
+        for name in &self.names {
+            let touched = client.retry_run(name, self.element)?;
+            match touched.elements {
+                1 => note(format_args!("run {name} is queued again")),
+                many => note(format_args!("{many} elements of run {name} are queued again")),
+            }
+            all.elements += touched.elements;
+            all.canceled_behind.retain(|run| run != name && !touched.canceled_behind.contains(run));
+            all.canceled_behind.extend(touched.canceled_behind);
         }
-        format.print(&touched, |_| String::new())
+        if !all.canceled_behind.is_empty() {
+            note(format_args!(
+                "runs that waited for it were cancelled, and stay so; queue them again with `tidegate run retry {}{}`",
+                all.canceled_behind.join(" "),
+                client.workspace_option()
+            ));
+        }
+        format.print(&all, |_| String::new())
     }
 }

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use tidegate_api::{
     Page, RequestLimit, RolePut, Timestamp, UnixUserPut, UserCreate, UserToken, UserTokenCreate, UserView,
 };
+use tidegate_controller::wall;
 use tidegate_scheduler::access::{AccessRole, Roles, SERVER_USER, UserChange};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::ContentId;
@@ -172,15 +173,33 @@ pub(crate) async fn make_token(
             serde_json::from_slice(body).map_err(|error| bad_request(format!("invalid body: {error}")))?
         }
     };
-    let lifetime = lifetime(&app, wanted.and_then(|wanted| wanted.ttl_s)).await?;
+    let UserTokenCreate { ttl_s, never_expires } = wanted.map(|wanted| wanted.0).unwrap_or_default();
+    let present = app.controller.users().get(&name).and_then(|user| user.expires);
+    let lifetime = match (lifetime(&app, ttl_s).await?, never_expires) {
+        (Some(_), true) => return Err(bad_request("give either `ttl_s` or `never_expires`").at("ttl_s")),
+        // Without an expiry to remove, controllers of any release can apply the command.
+        (None, true) => present.map(|_| Millis::NEVER),
+        (None, false) if present.is_some_and(|expires| expires <= wall()) => {
+            // Only a user who may renew the token learns that.
+            let renewal =
+                UserChange::SetToken { name: name.clone(), token: ContentId([0; 32]), lifetime: None };
+            app.try_out(&caller, ClientCommand::ChangeUser(renewal)).await?;
+            let detail = format!(
+                "the token of {name} has expired; say how long the new one is valid with `--expires TIME` or `--expires never` \
+                 (`ttl_s`, `never_expires`)"
+            );
+            return Err(bad_request(detail).at("ttl_s"));
+        }
+        (lifetime, false) => lifetime,
+    };
     let set = |token| UserChange::SetToken { name: name.clone(), token, lifetime };
     let made = new_token(&app, &caller, key, &name, set).await;
     let own_expiry = view(&app.controller.users(), caller.user()).and_then(|user| user.expires_at);
     match (made, own_expiry) {
         (Err(refused), Some(Timestamp(expires))) if refused.status == 403 && *name == caller.user() => {
             let detail = format!(
-                "your token expires at {expires}, and only an `owner` makes one that lasts longer; ask one, or give a shorter \
-                 time with `--expires` (`ttl_s`)"
+                "your token expires at {expires}, and only an `owner` makes one that lasts longer; ask one, or leave \
+                 `--expires` (`ttl_s`) out to keep that time"
             );
             Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail))
         }

@@ -1,6 +1,6 @@
 //! Cancels runs and retries them.
 
-use crate::app::App;
+use crate::app::{App, blocking};
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::ApiResult;
@@ -11,6 +11,9 @@ use tidegate_api::Touched;
 use tidegate_scheduler::Outcome;
 use tidegate_scheduler::command::{ClientCommand, RunSelector};
 use utoipa::IntoParams;
+
+/// How many of the runs that were cancelled behind a retried one are named.
+const NAMED: usize = 1000;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -35,7 +38,8 @@ pub(crate) async fn cancel(
     query: web::Query<ChangeQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    touch(&app, &caller, key, ClientCommand::Cancel(selector(name, &query, &scope))).await
+    let elements = touch(&app, &caller, key, ClientCommand::Cancel(selector(name, &query, &scope))).await?;
+    Ok(HttpResponse::Ok().json(Touched { elements, ..Touched::default() }))
 }
 
 /// Queues failed and cancelled elements again: all of a run, or one.
@@ -54,22 +58,22 @@ pub(crate) async fn retry(
     query: web::Query<ChangeQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    touch(&app, &caller, key, ClientCommand::Retry(selector(name, &query, &scope))).await
+    let which = selector(name, &query, &scope);
+    let elements = touch(&app, &caller, key, ClientCommand::Retry(which.clone())).await?;
+    // The search reads all later runs, so it does not hold up the core.
+    let state = app.read(|core| core.state().fork()).await?;
+    let canceled_behind = blocking(move || {
+        let run = state.find_run(&which.workspace, &which.run);
+        let behind = run.into_iter().flat_map(|(id, _)| state.runs().canceled_behind(id));
+        ApiResult::Ok(behind.take(NAMED).map(|run| run.name.to_string()).collect())
+    });
+    Ok(HttpResponse::Ok().json(Touched { elements, canceled_behind: canceled_behind.await? }))
 }
 
 fn selector(name: web::Path<String>, query: &ChangeQuery, scope: &WorkspaceQuery) -> RunSelector {
     RunSelector { workspace: scope.name(), run: name.into_inner(), element: query.element }
 }
 
-async fn touch(app: &App, caller: &Caller, key: IdempotencyKey, command: ClientCommand) -> ApiResult {
-    let elements = match app.ask(caller, key, command).await? {
-        Outcome::Touched { elements } => elements,
-        Outcome::Submitted { .. }
-        | Outcome::Controller { .. }
-        | Outcome::Machine { .. }
-        | Outcome::Asset { .. }
-        | Outcome::Environment { .. }
-        | Outcome::Done => 0,
-    };
-    Ok(HttpResponse::Ok().json(Touched { elements }))
+async fn touch(app: &App, caller: &Caller, key: IdempotencyKey, command: ClientCommand) -> ApiResult<u64> {
+    Ok(if let Outcome::Touched { elements } = app.ask(caller, key, command).await? { elements } else { 0 })
 }

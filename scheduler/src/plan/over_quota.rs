@@ -1,0 +1,60 @@
+//! Sheds the nodes above a quota that was lowered: no run starts on them, and each is released once it is idle.
+//!
+//! Nothing is stored. Each pass chooses the nodes anew, so whichever node is idle first goes, and a quota that is raised
+//! again holds at once.
+
+use super::pass::{DrainMode, Plan, Situation};
+use crate::command::{PlanCommand, ReleaseReason};
+use crate::ids::{NodeId, PoolId};
+use crate::mutants::{self, Mutant};
+use crate::state::nodes::Node;
+use crate::state::quota::{Account, Quota};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Chooses the nodes, and releases the idle ones. Nodes of accounts that borrow come first, then those that should be free
+/// first. Machines that joined are never released.
+pub(super) fn shed(situation: &Situation<'_>, plan: &mut Plan) {
+    let state = situation.state;
+    if situation.drain != DrainMode::No || !state.quota().is_exceeded() || mutants::is(Mutant::KeepOverQuota)
+    {
+        return;
+    }
+    let accounts: BTreeMap<PoolId, (Account, u64)> =
+        state.pools().map(|(id, pool)| (id, (pool.account(), pool.capacity().vcpu.into()))).collect();
+    let refund = |quota: &mut Quota, node: &Node| {
+        if let Some((account, vcpu)) = accounts.get(&node.pool) {
+            quota.refund(account, node.stage(), *vcpu, situation.moment());
+        }
+    };
+    let mut quota = state.quota().clone();
+    let mut ready: Vec<(NodeId, &Node)> = Vec::new();
+    for (id, node) in state.nodes().filter(|(id, _)| state.machines().node(*id).is_none()) {
+        if node.is_ready() {
+            ready.push((id, node));
+        } else if !node.is_coming() && !node.is_cordoned() {
+            refund(&mut quota, node);
+        }
+    }
+    ready.sort_by_key(|(id, node)| (node.clears, Reverse((node.free.vcpu, node.free.memory_mib)), *id));
+    for rank in 0..=2 {
+        let mut spared = BTreeSet::new();
+        for (id, node) in &ready {
+            if spared.contains(&node.pool) || plan.over_quota.contains(id) {
+                continue;
+            }
+            let own = accounts.get(&node.pool).and_then(|(account, _)| quota.excess_rank(account));
+            if own.is_none_or(|own| own > rank) {
+                spared.insert(node.pool);
+                continue;
+            }
+            refund(&mut quota, node);
+            plan.over_quota.insert(*id);
+            // A change in another pool can spare this node.
+            plan.holds.insert(node.pool);
+            if node.is_idle() {
+                plan.commands.push(PlanCommand::ReleaseNode { node: *id, reason: ReleaseReason::PoolShrunk });
+            }
+        }
+    }
+}

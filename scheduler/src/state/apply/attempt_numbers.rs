@@ -1,0 +1,38 @@
+//! Lets the numbers of an element's attempts go on after a client has retried it.
+
+use crate::event::Ending;
+use crate::mutants::{self, Mutant};
+use crate::state::elements::Tries;
+use crate::state::runs::{Run, RunExtras};
+
+/// How many attempts most elements had that ended so. Only other counts are stored, since arrays are large.
+fn usual(retries: u16, ending: Ending) -> u32 {
+    if ending == Ending::Failed { u32::from(retries) + 1 } else { 0 }
+}
+
+/// Notes how many attempts an element had that ends.
+pub(super) fn note_end(run: &mut Run, element: u32, ending: Ending, attempts: u32) {
+    let is_gang = run.gang().is_some();
+    if is_gang || (ending != Ending::Completed && attempts != usual(run.retries, ending)) {
+        run.terms.get_or_insert_default().past.counts.insert(if is_gang { 0 } else { element }, attempts);
+    }
+}
+
+/// Notes the attempts of the waiting elements that are about to be cancelled.
+pub(super) fn note_cancel(run: &mut Run, only: Option<u32>) {
+    let returned = run.elements.returned.range(only.map_or(0..=u32::MAX, |only| only..=only));
+    let attempts: Vec<_> = returned.map(|(element, tries)| (*element, tries.next_attempt() - 1)).collect();
+    attempts.into_iter().for_each(|(element, attempts)| note_end(run, element, Ending::Canceled, attempts));
+}
+
+/// The tries with which an ended element is queued again: all its retries, and the next number.
+pub(super) fn after_retry(
+    terms: &mut Option<Box<RunExtras>>,
+    retries: u16,
+    element: u32,
+    ending: Ending,
+) -> Tries {
+    let counted = terms.as_mut().and_then(|terms| terms.past.counts.remove(&element));
+    let earlier = counted.unwrap_or(usual(retries, ending));
+    Tries { earlier: if mutants::is(Mutant::NumberAnew) { 0 } else { earlier }, ..Tries::default() }
+}

@@ -1,0 +1,158 @@
+//! Sets a node aside on which work fails that succeeds elsewhere.
+//!
+//! A wrong program fails on every node, and a flaky one also where it has just succeeded: neither counts against a node.
+//! The evidence is weighed again whenever an attempt of such a run ends. Users' programs can cause it, so a node is set aside
+//! only for a time, and most of a pool never is.
+
+use super::{ApplyContext, State};
+use crate::ids::{NodeId, RunId, Slot};
+use crate::message::End;
+use crate::mutants::{self, Mutant};
+use crate::state::failures::FailingNode;
+use crate::state::runs::Attempt;
+use crate::time::Millis;
+use crate::version;
+
+/// This many elements must fail on a node, with no success between them.
+const FAILURES: usize = 3;
+/// How many failures of a node, and how many nodes of a run, are remembered.
+const REMEMBERED: usize = 32;
+/// How long a node is set aside at first. The time doubles while the node has no success, up to about a day.
+const FIRST_PAUSE: Millis = Millis::seconds(300);
+const DOUBLINGS: u32 = 8;
+
+impl State {
+    /// Until when a node is set aside for its failures; `None` if it is not.
+    pub fn set_aside_until(&self, node: NodeId) -> Option<Millis> {
+        self.failing.get(&node)?.until
+    }
+
+    /// Notes the end of an attempt. A loss has no `reported` end.
+    pub(super) fn weigh_end(
+        &mut self,
+        attempt: &Attempt,
+        reported: Option<&End>,
+        context: &mut ApplyContext<'_>,
+    ) {
+        if self.version < version::PAST_ATTEMPTS {
+            return;
+        }
+        match reported {
+            Some(End::Succeeded) => self.note_success(attempt, context),
+            Some(end) if *end != End::Stopped && attempt.stopping.is_none() => self.note_failure(attempt),
+            Some(_) | None => {}
+        }
+        let failed_on = self.runs.get(attempt.slot.run).and_then(|run| run.failed_on().cloned());
+        failed_on.into_iter().flatten().for_each(|node| self.review(node, context));
+    }
+
+    fn note_success(&mut self, attempt: &Attempt, context: &mut ApplyContext<'_>) {
+        if let Some(terms) = self.runs.get_mut(attempt.slot.run).and_then(|run| run.terms.as_mut()) {
+            let past = &mut terms.past;
+            let had_failed = past.failed_on.remove(&attempt.node);
+            past.own_failures += u32::from(had_failed);
+            past.works_elsewhere = !past.failed_on.is_empty() && (past.works_elsewhere || !had_failed);
+        }
+        if self.failing.remove(&attempt.node).is_some_and(|failing| failing.until.is_some()) {
+            self.restore(attempt.node, context);
+        }
+    }
+
+    fn note_failure(&mut self, attempt: &Attempt) {
+        let Some(run) = self.runs.get_mut(attempt.slot.run) else { return };
+        let failed_on = &mut run.terms.get_or_insert_default().past.failed_on;
+        failed_on.retain(|node| self.nodes.contains(node));
+        if failed_on.len() < REMEMBERED {
+            failed_on.insert(attempt.node);
+        }
+        // Members of a gang fail together, whichever node is the cause.
+        if run.gang().is_some() {
+            return;
+        }
+        let mut failing = self.failing.remove(&attempt.node).unwrap_or_default();
+        failing.failures.retain(|(slot, _)| *slot != attempt.slot);
+        if failing.failures.len() >= REMEMBERED {
+            // The oldest stay too: their runs are the first to succeed elsewhere.
+            failing.failures.remove(REMEMBERED / 2);
+        }
+        failing.failures.push((attempt.slot, self.now.since(attempt.placed)));
+        self.failing.insert(attempt.node, failing);
+    }
+
+    /// Sets a node aside or restores it, as the evidence is now.
+    fn review(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
+        let Some((node, failing)) = self.nodes.get(&id).zip(self.failing.get(&id)) else { return };
+        let in_pool = self.pools.get(&node.pool).map_or(0, |pool| pool.nodes as usize);
+        let most = (in_pool / 3).clamp(1, REMEMBERED - 1);
+        let counts = |(slot, lasted): &&(Slot, Millis)| {
+            self.works_elsewhere(slot.run, *lasted, most) || mutants::is(Mutant::BlameAnyNode)
+        };
+        let evidence: Vec<Slot> =
+            failing.failures.iter().filter(counts).map(|(slot, _)| *slot).take(FAILURES).collect();
+        if evidence.len() < FAILURES {
+            if failing.until.is_some() {
+                self.restore(id, context);
+            }
+            return;
+        }
+        let is_of_pool = |other: NodeId| self.nodes.get(&other).is_some_and(|other| other.pool == node.pool);
+        let is_aside =
+            |(other, failing): &(NodeId, &FailingNode)| failing.until.is_some() && is_of_pool(*other);
+        if node.is_ready()
+            && self.failing.iter().filter(is_aside).count() < most
+            && self.nodes.iter().any(|(other, it)| other != id && it.pool == node.pool && it.is_ready())
+            && !mutants::is(Mutant::KeepBadNode)
+        {
+            self.set_aside(id, &evidence, context);
+        }
+    }
+
+    /// Whether a run fails on at most `most` nodes, and has succeeded on another or lasts there twice as long.
+    fn works_elsewhere(&self, run: RunId, lasted: Millis, most: usize) -> bool {
+        let Some(run) = self.runs.get(run) else { return false };
+        let Some(past) = run.terms.as_ref().map(|terms| &terms.past) else { return false };
+        let is_flaky = u64::from(past.own_failures) * 100 > run.elements.counts().completed.into();
+        let outlasts = |other: &Attempt| {
+            !past.failed_on.contains(&other.node) && self.now.since(other.placed) > lasted.after(lasted)
+        };
+        // One element alone is no evidence before it has succeeded: its next attempt may only be slower to start.
+        let mut running = run.elements.placed().filter_map(|(_, fence)| self.attempts.get(&fence));
+        !is_flaky
+            && past.failed_on.len() <= most
+            && (past.works_elsewhere || (run.elements.count() > 1 && running.any(outlasts)))
+    }
+
+    fn set_aside(&mut self, id: NodeId, evidence: &[Slot], context: &mut ApplyContext<'_>) {
+        let name = |slot: &Slot| {
+            let run = self.runs.get(slot.run)?;
+            let index = if run.elements.count() > 1 { format!("[{}]", slot.element) } else { String::new() };
+            Some(format!("{}{index}", run.name))
+        };
+        let names: Vec<String> = evidence.iter().filter_map(name).collect();
+        let times = self.failing.get(&id).map_or(0, |failing| failing.times);
+        let pause = Millis(FIRST_PAUSE.0 << times.min(DOUBLINGS));
+        let reason = format!(
+            "set aside for {} minutes: {} failed here, and the same work does not fail on other nodes",
+            pause.0 / 60_000,
+            names.join(", ")
+        );
+        self.cordon(id, false, &reason, context);
+        if let Some(failing) = self.failing.get_mut(&id) {
+            (failing.times, failing.until) = (times.saturating_add(1), Some(self.now.after(pause)));
+        }
+    }
+
+    /// Lets a node prove itself whose time is over. One more failure sets it aside again.
+    pub(super) fn end_set_aside(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> Option<()> {
+        self.set_aside_until(id).filter(|until| *until <= self.now)?;
+        let FailingNode { failures, .. } = self.failing.get_mut(&id)?;
+        failures.drain(..failures.len().saturating_sub(FAILURES - 1));
+        self.restore(id, context);
+        Some(())
+    }
+
+    fn restore(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
+        self.end_cordon(id, context);
+        self.cordon_with_pool(id, context);
+    }
+}

@@ -1,0 +1,65 @@
+//! Nodes above a quota that was lowered.
+
+use crate::manual_cluster::{ManualCluster, limit, pool, quota, run, vcpu};
+use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey, Submit};
+use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::message::End;
+use tidegate_scheduler::resources::Need;
+
+/// Ends all attempts that are on a node now.
+fn finish(cluster: &mut ManualCluster, node: u64) {
+    for (on, fence) in cluster.running().into_iter().filter(|(on, _)| *on == NodeId(node)) {
+        cluster.end(on, fence, End::Succeeded);
+    }
+    cluster.check();
+}
+
+#[test]
+fn they_take_nothing_new_and_go_when_their_runs_have_ended() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 4, 3, 3));
+    cluster.submit(run("a", 20, vcpu(2)));
+    cluster.execute(limit(Some(4))).unwrap();
+    assert_eq!(cluster.running().len(), 6, "no run is stopped");
+    finish(&mut cluster, 2);
+    finish(&mut cluster, 1);
+    finish(&mut cluster, 3);
+    insta::assert_snapshot!(cluster.layout(), @r"
+    n3 Ready free 0: a/6 a/7
+    waits: a x12
+    ");
+    cluster.execute(limit(Some(0))).unwrap();
+    finish(&mut cluster, 3);
+    insta::assert_snapshot!(cluster.layout(), @"waits: a x12");
+}
+
+#[test]
+fn a_quota_that_is_raised_again_keeps_them() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 4, 0, 1));
+    cluster.submit(run("a", 2, Need::WholeNode));
+    cluster.execute(limit(Some(0))).unwrap();
+    cluster.execute(limit(Some(4))).unwrap();
+    finish(&mut cluster, 1);
+    insta::assert_snapshot!(cluster.layout(), @"n1 Ready free 0: a/1");
+}
+
+#[test]
+fn those_of_a_borrower_go_before_those_of_the_owner() {
+    let mut cluster = ManualCluster::new();
+    let key = QuotaKey { team: Some("owner".into()), ..quota(Some("default")) };
+    let allowance = Some(Allowance { nominal: 4, ..Allowance::default() });
+    cluster.execute(ClientCommand::SetQuota { key, allowance }).unwrap();
+    for team in ["owner", "borrower"] {
+        cluster.apply_pool(PoolSettings { team: Some(team.into()), ..pool(team, 4, 0, 1) });
+        cluster.submit(Submit { pool: Some(team.into()), ..run(team, 2, Need::WholeNode) });
+    }
+    cluster.execute(limit(Some(4))).unwrap();
+    finish(&mut cluster, 1);
+    finish(&mut cluster, 2);
+    insta::assert_snapshot!(cluster.layout(), @r"
+    n1 Ready free 0: owner/1
+    waits: borrower x1
+    ");
+}

@@ -1,0 +1,33 @@
+//! The attempts of an element have the numbers 1, 2, 3 and so on, also after a client has retried it.
+
+use crate::checkers::{AppliedEntry, Checker};
+use crate::coverage::Coverage;
+use std::collections::BTreeMap;
+use tidegate_scheduler::event::What;
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::version::PAST_ATTEMPTS;
+
+#[derive(Default)]
+pub(crate) struct AttemptsAreNumbered {
+    /// The last number of each element, for runs that were submitted under this rule.
+    runs: BTreeMap<RunId, BTreeMap<u32, u32>>,
+}
+
+impl Checker for AttemptsAreNumbered {
+    fn check_entry(&mut self, at: &AppliedEntry<'_>, _: &mut Coverage, problems: &mut Vec<String>) {
+        for event in at.changes.events.iter().filter(|_| at.before.version() >= PAST_ATTEMPTS) {
+            if let What::Submitted { run, .. } = &event.what {
+                self.runs.insert(*run, BTreeMap::new());
+            } else if let What::Started { slot, attempt, .. } = &event.what
+                && let Some(run) = self.runs.get_mut(&slot.run)
+                && let last = run.insert(slot.element, *attempt).unwrap_or(0)
+                && *attempt != last + 1
+            {
+                problems.push(format!(
+                    "numbers: entry {}: {slot:?} has attempt {attempt} after {last}",
+                    at.index
+                ));
+            }
+        }
+    }
+}
