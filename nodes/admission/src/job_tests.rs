@@ -84,7 +84,7 @@ fn only_a_job_that_says_continue_survives_silence() {
     let read = |settings| read_one(request(job(json!({"tidegate": settings})))).unwrap();
     let (silent, explicit) = (read(json!({})), read(json!({"on_disconnect": "continue"})));
     assert!(!silent.settings.survives_silence && explicit.settings.survives_silence);
-    assert_eq!(silent.submit.digest, explicit.submit.digest, "the first release did not tell them apart");
+    assert_eq!(silent.submit.digest, explicit.submit.digest, "0037fe1 did not tell them apart");
     let stops = read(json!({"on_disconnect": "stop"}));
     assert_eq!((stops.settings.survives_silence, stops.submit.on_disconnect), (false, OnDisconnect::Stop));
 }

@@ -39,6 +39,11 @@ pub(crate) const IGNORED_BY: [&str; 12] = [
 /// The maximum length in characters.
 pub(crate) const MAX_LENGTH: usize = 255;
 
+/// What the key means for the requests of a path. A dry run of a `PUT` changes nothing.
+pub(crate) fn description(path: &str) -> &'static str {
+    if IGNORED_BY.contains(&path) || path.ends_with("{name}/dry-run") { IGNORED } else { DESCRIPTION }
+}
+
 /// The idempotency key of the current request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IdempotencyKey(RequestKey);

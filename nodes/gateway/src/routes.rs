@@ -56,10 +56,10 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
-        control::delete, exec::exec, secrets::put, secrets::delete,
+        control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run,
     ],
     InWorkspace(Operator) => [
-        pools::put, pools::dry_run, pools::delete, pools::drain, pools::resume, tokens::create,
+        pools::put, pools::delete, pools::drain, pools::resume, tokens::create,
     ],
     InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list],
     InWorkspaces(Operator) => [audit::list, tokens::list],
@@ -95,9 +95,7 @@ pub(crate) fn describe() -> OpenApi {
             .build(),
     );
     for (path, item) in &mut api.paths.paths {
-        let is_ignored =
-            idempotency_key::IGNORED_BY.contains(&path.as_str()) || path.ends_with("{name}/dry-run");
-        describe_key(item, if is_ignored { idempotency_key::IGNORED } else { idempotency_key::DESCRIPTION });
+        describe_key(item, idempotency_key::description(path));
         describe_problem(item, "503", UNAVAILABLE);
         if !NEVER_REFUSED.contains(&path.as_str()) {
             describe_problem(item, "4XX", "The request was refused; `detail` says why");

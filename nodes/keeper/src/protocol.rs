@@ -47,7 +47,7 @@ pub enum ToKeeper {
     List,
     /// Stop every attempt (each with its own grace period), remove the cgroups and exit.
     Shutdown,
-    /// The lease of this machine, in place of the last one. Keepers of the first release do not know this order: it is sent
+    /// The lease of this machine, in place of the last one. Keepers of 0037fe1 do not know this order: it is sent
     /// only on machines that joined.
     Lease(Lease),
 }
@@ -128,7 +128,7 @@ pub struct StartRequest {
     /// Most bytes kept of `stdout` and of `stderr` each, half from the start and half from the end. 0: no limit.
     pub log_limit_bytes: u64,
     /// The attempt ends with the lease of its machine, also without an agent. A field that is false is not sent, because
-    /// keepers of the first release refuse it.
+    /// keepers of 0037fe1 refuse it.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_leased: bool,
 }

@@ -102,7 +102,7 @@ const TYPES: [(&str, &str); 41] = [
 ];
 
 /// Kinds by a key, for documents with neither `$schema` nor `type`. The first key that the document has decides.
-const KEYS: [(&str, &str); 10] = [
+const KEYS: [(&str, &str); 11] = [
     ("command", COMMAND_JOB),
     ("jobs", "job.pipeline"),
     ("create_job", "schedule"),
@@ -114,6 +114,7 @@ const KEYS: [(&str, &str); 10] = [
     // A job without its command: the error about the missing key helps more than an unknown kind.
     ("environment", COMMAND_JOB),
     ("code", COMMAND_JOB),
+    ("compute", COMMAND_JOB),
 ];
 
 /// Keys that components have and jobs do not.
@@ -176,7 +177,9 @@ fn unknown_type(word: &str, field: &Field<'_>) -> SpecError {
 
 fn kind_by_keys(root: &Field<'_>, has: impl Fn(&str) -> bool) -> Result<&'static str, SpecError> {
     let known = KEYS.iter().find(|(key, _)| has(key)).map(|(_, kind)| *kind);
-    known.ok_or_else(|| {
+    // Files of many other programs have the key `build`.
+    let is_built = || root.node.to_json().pointer("/build/path").is_some();
+    known.or_else(|| is_built().then_some("environment")).ok_or_else(|| {
         let what = "unknown kind of document: it has no `type`, no known `$schema` and no `command`; add `type: command` for a job or `type: amlcompute` for a pool";
         root.error(SpecProblem::UnknownKind { what: what.to_owned() })
     })

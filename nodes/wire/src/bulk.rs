@@ -32,7 +32,7 @@ pub const MAX_DIGESTS: usize = 4096;
 pub const MAX_SECRETS: usize = 256;
 
 /// A name in `GetSecrets` for the key that the members of the attempt's gang share. No secret of a workspace can have it, so
-/// controllers of the first release answer that there is no such secret.
+/// controllers of 0037fe1 answer that there is no such secret.
 pub const GANG_KEY: &str = "/gang";
 
 /// One of the two outputs of a run.

@@ -57,8 +57,8 @@ pub struct NodeHello {
     pub node: u64,
 }
 
-/// The payload of the handshake of a machine that joined. Controllers read both payloads as this type; those of the first
-/// release refuse a payload with more than the number, but no machine joins them.
+/// The payload of the handshake of a machine that joined. Controllers read both payloads as this type; those of 0037fe1
+/// refuse a payload with more than the number, but no machine joins them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineHello {
     /// The node's number. It must match the node's certificate.
@@ -83,6 +83,6 @@ mod tests {
         let machine = MachineHello { node: 7, boot: "b".into(), host: "gpu1".into() };
         let payload = rmp_serde::to_vec(&machine).unwrap();
         assert_eq!(read(&payload).unwrap(), machine);
-        assert!(rmp_serde::from_slice::<NodeHello>(&payload).is_err(), "the first release reads this type");
+        assert!(rmp_serde::from_slice::<NodeHello>(&payload).is_err(), "0037fe1 reads this type");
     }
 }

@@ -28,7 +28,7 @@ fn a_folder_is_checked_first_and_can_be_applied_again() -> Result<()> {
     write("wrong.yml", "{command: 'true', compute: other}")?;
     assert!(apply()?.ended_with(3)?.stderr.contains("wrong.yml: "));
     write("wrong.yml", "{comand: 'true', compute: small}")?;
-    assert!(apply()?.ended_with(2)?.stderr.contains("no `command`"));
+    assert!(apply()?.ended_with(2)?.stderr.contains("did you mean `command`"));
     write("wrong.yml", "rate: 0.1")?;
     let preview = cluster.json(["apply", &folder, "--dry-run"])?;
     assert_eq!(
@@ -53,5 +53,29 @@ fn a_folder_is_checked_first_and_can_be_applied_again() -> Result<()> {
     write("src/data", "2")?;
     assert!(apply()?.ended_with(3)?.stderr.contains("b.yml: run train exists with another job"));
     assert_eq!(cluster.json(["pool", "show", "small"])?["max_instances"], 1, "nothing was changed");
+    Ok(())
+}
+
+#[test]
+fn versions_are_added_in_their_order_and_a_job_that_follows_the_latest_is_not_called_unchanged() -> Result<()>
+{
+    let cluster = TestCluster::up()?;
+    let write = |name: &str, text: &str| cluster.home().write(&format!("lab/{name}"), text).map(drop);
+    let folder = cluster.home().path().join("lab").display().to_string();
+    let environment = |version: &str| format!("{{name: py, version: {version}, image: python}}");
+    write("a.yml", &environment("1.10"))?;
+    write("b.yml", &environment("1.9"))?;
+    write("pool.yml", POOL)?;
+    write("job.yml", "{name: train, command: 'true', compute: small, environment: 'azureml:py@latest'}")?;
+    let preview = cluster.tidegate(["apply", &folder, "--dry-run"])?.succeeded()?;
+    assert!(preview.stderr.contains("job.yml is checked only in part"), "{preview}");
+    let applied = cluster.tidegate(["apply", &folder])?.succeeded()?;
+    assert_eq!(
+        applied.stdout,
+        "pool small created\nenvironment py:1.9 created\nenvironment py:1.10 created\nrun train submitted\n"
+    );
+    write("c.yml", &environment("2"))?;
+    let refused = cluster.tidegate(["apply", &folder])?.ended_with(3)?;
+    assert!(refused.stderr.contains("an earlier version of its environment"), "{refused}");
     Ok(())
 }

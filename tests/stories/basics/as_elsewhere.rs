@@ -103,7 +103,7 @@ fn files_keep_their_names(cluster: &TestCluster) -> Result<()> {
     let seen = cluster.tidegate(["submit", &file, "--name", "tables", "--stream"])?.succeeded()?;
     assert_eq!(seen.stdout, "prices.csv.gz\nmy_table__1_.csv\n12");
 
-    // As the first release sent it, without the file names. Submitting the file again returns the same run.
+    // As 0037fe1 sent it, without the file names. Submitting the file again returns the same run.
     let mut earlier = cluster.run("tables")?["job"].take();
     earlier["inputs"]["a"] = json!({"type": "uri_file", "path": format!("blob:{}", Digest::of(b"1"))});
     earlier["inputs"]["b"] = json!({"path": format!("blob:{}", Digest::of(b"2"))});

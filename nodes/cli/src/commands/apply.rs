@@ -69,7 +69,7 @@ impl ApplyArgs {
         }
         let items = order::by_dependencies(items)?;
         let client = global.client()?;
-        let previews = check(&items, &client, global)?;
+        let previews = check(&items, self.dry_run, &client, global)?;
         let mut applied = Applied { dry_run: self.dry_run, items: Vec::new(), skipped };
         let done = items.iter().zip(previews).try_for_each(|(item, preview)| {
             let is_needed = !self.dry_run && preview.result != ItemResult::Unchanged;
@@ -89,10 +89,15 @@ impl ApplyArgs {
 }
 
 /// Asks the server what each item would do.
-fn check(items: &[ApplyItem], client: &Client, global: &GlobalOptions) -> Result<Vec<ItemReport>, CliError> {
+fn check(
+    items: &[ApplyItem],
+    is_dry_run: bool,
+    client: &Client,
+    global: &GlobalOptions,
+) -> Result<Vec<ItemReport>, CliError> {
     let (mut previews, mut errors) = (Vec::new(), Vec::new());
     for item in items {
-        match item.dry_run(&previews, client) {
+        match item.dry_run(&previews, is_dry_run, client) {
             Ok(preview) => previews.push(preview),
             Err(error @ (CliError::Refused(_) | CliError::Spec(_))) => {
                 errors.push(item::in_file(error, &item.path))

@@ -3,6 +3,7 @@
 use super::rights::{self, RouteNeed};
 use crate::app::App;
 use crate::problem::ApiError;
+use crate::sse;
 use actix_http::error::PayloadError;
 use actix_web::body::{BodySize, BodyStream, MessageBody};
 use actix_web::dev::Payload;
@@ -65,39 +66,47 @@ impl Permit {
     pub(crate) fn watch_body(self, body: Payload) -> Payload {
         match body {
             Payload::None => body,
-            body => Payload::Stream { payload: Box::pin(self.watch(body, PayloadError::Io)) },
+            body => Payload::Stream {
+                payload: Box::pin(self.watch(body, |lost| Err(PayloadError::Io(denied(lost))))),
+            },
         }
     }
 
-    /// The same response, which breaks off when the right is lost. A client that asks again is told why.
+    /// The same response, which breaks off when the right is lost. Events end with the reason; any other client is told when
+    /// it asks again.
     pub(crate) fn watch_response(self, response: HttpResponse) -> HttpResponse {
         // A WebSocket watches its right itself, and says why it ends.
         if response.body().size() != BodySize::Stream || response.status() == StatusCode::SWITCHING_PROTOCOLS
         {
             return response;
         }
+        let has_events = response.headers().get(header::CONTENT_TYPE).is_some_and(sse::is_type);
+        let last = move |lost: ApiError| {
+            if has_events { Ok(sse::event("problem", &lost.0)) } else { Err(denied(lost).into()) }
+        };
         response.map_body(|_, mut body| {
             let pieces = stream::poll_fn(move |context| Pin::new(&mut body).poll_next(context));
-            BodyStream::new(self.watch(pieces, Into::into)).boxed()
+            BodyStream::new(self.watch(pieces, last)).boxed()
         })
     }
 
     fn watch<T, E>(
         self,
         mut pieces: impl Stream<Item = Result<T, E>> + Unpin,
-        error: fn(io::Error) -> E,
+        last: impl Fn(ApiError) -> Result<T, E>,
     ) -> impl Stream<Item = Result<T, E>> {
         let mut lost = Some(Box::pin(self.lost()));
         stream::poll_fn(move |context| match lost.as_mut().map(|lost| lost.as_mut().poll(context)) {
             Some(Poll::Pending) => Pin::new(&mut pieces).poll_next(context),
             Some(Poll::Ready(problem)) => {
                 lost = None;
-                Poll::Ready(Some(Err(error(io::Error::new(
-                    io::ErrorKind::PermissionDenied,
-                    problem.0.detail,
-                )))))
+                Poll::Ready(Some(last(problem)))
             }
             None => Poll::Ready(None),
         })
     }
+}
+
+fn denied(lost: ApiError) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, lost.0.detail)
 }

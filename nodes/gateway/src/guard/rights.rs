@@ -5,6 +5,7 @@ use crate::problem::ApiError;
 use std::fmt;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::access::AccessRole;
+use tidegate_scheduler::action::Hint;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::state::users::Users;
 
@@ -64,6 +65,17 @@ pub(crate) fn check(
         return Ok(());
     }
     let refusal = Refusal::NotAllowed { user: user.to_owned(), role, workspace: scope.map(str::to_owned) };
+    let own = users.get(user).into_iter().flat_map(|user| &user.roles.workspaces);
+    let own: Vec<String> =
+        own.filter(|(_, has)| **has >= role).map(|(name, _)| format!("`--workspace {name}`")).collect();
+    if scope == Some(DEFAULT_WORKSPACE) && users.role(user, scope).is_none() && !own.is_empty() {
+        let detail = format!("user {user} has no role in the workspace {DEFAULT_WORKSPACE}");
+        let hint = Hint::plain(format!(
+            "name a workspace of yours with {}, or in TIDEGATE_WORKSPACE",
+            own.join(" or ")
+        ));
+        return Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail).hinted(hint));
+    }
     Err(refusal.into())
 }
 

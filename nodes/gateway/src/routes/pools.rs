@@ -18,6 +18,7 @@ use serde_json::{Map, Value, json};
 use sizes::catalogue_size;
 use tidegate_api::{DrainReason, Page, PoolDelete, PoolView, PutEffect, PutPreview, read_region};
 use tidegate_controller::{InvalidSettings, LocalSettings, ProviderSettings};
+use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::state::pools::Pool;
@@ -81,6 +82,8 @@ pub(crate) async fn put(
 }
 
 /// Tells whether the same body in a `PUT` would create the pool, change it or leave it as it is, and changes nothing.
+///
+/// Unless it would leave the pool as it is, it needs the role `operator`, as the `PUT` does.
 #[utoipa::path(operation_id = "dry_run_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
     request_body(content = Value, description = "An `amlcompute` specification as JSON"), responses(
     (status = 200, description = "The pool would be accepted", body = PutPreview),
@@ -94,7 +97,8 @@ pub(crate) async fn dry_run(
     body: JsonBody<Value>,
 ) -> ApiResult {
     let spec = read_spec(name.into_inner(), body.into_inner().0)?;
-    let trial = app.try_out(&caller, command(&app, &caller, scope.name(), &spec).await?).await?;
+    let any_role = Caller(Requester { user: SERVER_USER.to_owned(), ..caller.0.clone() });
+    let trial = app.try_out(&any_role, command(&app, &caller, scope.name(), &spec).await?).await?;
     let settings = |state: &State| {
         Some(state.find_pool(state.workspace(&scope.name())?, &spec.name)?.1.settings.clone())
     };
@@ -103,6 +107,9 @@ pub(crate) async fn dry_run(
         before if before == settings(&trial.after) => PutEffect::Unchanged,
         Some(_) => PutEffect::Changed,
     };
+    if effect != PutEffect::Unchanged {
+        app.require(&caller, AccessRole::Operator, &scope.name())?;
+    }
     Ok(HttpResponse::Ok().json(PutPreview { effect, version: None }))
 }
 

@@ -3,6 +3,7 @@
 use crate::cluster::{GatewayCluster, wait_for};
 use crate::harness::{TOKEN, TestGateway, job};
 use serde_json::{Value, json};
+use std::io::{BufRead, BufReader, Read};
 
 /// Sends requests with a user's token.
 struct UserClient<'a> {
@@ -124,14 +125,21 @@ fn a_token_expires_and_its_user_cannot_prolong_it() {
     assert!(made["expires_at"].is_string(), "{made}");
     assert_eq!(ann.get("/whoami").1["expires_at"], made["expires_at"]);
     assert_eq!(server.get("/users").json()["items"][1]["expires_at"], made["expires_at"]);
-    for longer in [json!({}), json!({"ttl_s": 7200})] {
+    let renewed = ann.send("POST /users/ann/token", &json!({})).1;
+    assert_eq!(renewed["expires_at"], made["expires_at"]);
+    let renewed = server.post("/users/ann/token", &json!({})).json();
+    assert_eq!(renewed["expires_at"], made["expires_at"]);
+    let ann = UserClient::of(&server, &renewed);
+    for longer in [json!({"never_expires": true}), json!({"ttl_s": 7200})] {
         let (status, refused) = ann.send("POST /users/ann/token", &longer);
         assert!(status == 403 && refused.to_string().contains("--expires"), "{refused}");
     }
     let ann = UserClient::of(&server, &ann.send("POST /users/ann/token", &json!({"ttl_s": 1})).1);
     let (_, refused) = wait_for("the token expires", || Some(ann.get("/whoami")).filter(|got| got.0 == 401));
     assert!(refused.to_string().contains("expired at"), "{refused}");
-    let ann = UserClient::of(&server, &server.post("/users/ann/token", &json!({})).json());
+    assert_eq!(server.post("/users/ann/token", &json!({})).status, 400);
+    let ann =
+        UserClient::of(&server, &server.post("/users/ann/token", &json!({"never_expires": true})).json());
     let (status, shown) = ann.get("/whoami");
     assert_eq!((status, &shown["expires_at"]), (200, &Value::Null));
 }
@@ -168,4 +176,44 @@ fn what_executes_as_the_agent_needs_a_role_for_the_cluster() {
     let (status, changed) = apply(&ann, json!({"setup": "make", "containers": true, "preemption": "bands"}));
     assert_eq!((status, &changed["tidegate"]["setup"]), (200, &json!("make")));
     assert_eq!(apply(&ann, json!({"setup": "make install"})).0, 403);
+}
+
+#[test]
+fn a_user_of_one_workspace_sees_no_other_and_is_led_to_its_own() {
+    let server = TestGateway::with_pool();
+    assert_eq!(server.put("/workspaces/lab", &json!({"max_open": 5})).status, 200);
+    let ann = UserClient::new(&server, "ann", "contributor", "lab");
+    assert_eq!(
+        ann.get("/workspaces").1["items"],
+        json!([{"name": "lab", "running": 0, "open": 0, "max_open": 5}])
+    );
+    let (status, refused) = ann.get("/runs/any");
+    assert!(status == 403 && refused["hint"].as_str().unwrap().contains("`--workspace lab`"), "{refused}");
+}
+
+#[test]
+fn a_contributor_learns_that_a_pool_is_unchanged() {
+    let server = TestGateway::start();
+    let pool = |most: u32| json!({"type": "amlcompute", "max_instances": most});
+    assert_eq!(server.put("/pools/lab", &pool(1)).status, 200);
+    let ann = UserClient::new(&server, "ann", "contributor", "default");
+    assert_eq!(ann.send("POST /pools/lab/dry-run", &pool(1)).1["effect"], "unchanged");
+    assert_eq!(ann.send("POST /pools/lab/dry-run", &pool(2)).0, 403);
+}
+
+#[test]
+fn events_end_with_the_reason_when_their_token_is_replaced() {
+    let server = TestGateway::with_pool();
+    assert_eq!(server.post("/runs", &json!({"name": "waits", "job": job()})).status, 201);
+    let ann = UserClient::new(&server, "ann", "reader", "default");
+    let mut events = BufReader::new(server.begin(&format!(
+        "GET /api/v1/runs/waits/logs?follow=true HTTP/1.1\nHost: {}\nAuthorization: Bearer {}\nAccept: text/event-stream",
+        server.address, ann.token
+    )));
+    let mut text = String::new();
+    events.read_line(&mut text).unwrap();
+    assert!(text.contains("200"), "{text}");
+    assert_eq!(server.post("/users/ann/token", &json!({})).status, 201);
+    events.read_to_string(&mut text).unwrap();
+    assert!(text.contains("event: problem") && text.contains("was replaced"), "{text}");
 }

@@ -36,7 +36,7 @@ pub(super) async fn connect(plan: RanksPlan, key: Arc<SealingKey>, mut end: Inst
         Some(dial(&plan, key, &host).await)
     };
     match connected {
-        // The first instance has an agent of the first release.
+        // The first instance has an agent of 0037fe1.
         None => server::serve_alone(end, host).await,
         Some(Err(why)) => {
             // If this instance has ended, it needs no reason.

@@ -24,7 +24,7 @@ pub struct RanksPlan {
     pub port: u16,
     /// The key that all instances share, as text. A run with one instance needs none.
     pub key: Option<String>,
-    /// Agents of the first release start their instances without meeting the others. Where such agents can be, an instance
+    /// Agents of 0037fe1 start their instances without meeting the others. Where such agents can be, an instance
     /// does the same if the others do not come soon.
     pub may_start_alone: bool,
     /// Milliseconds between SIGTERM and SIGKILL for ranks that the launcher stops.

@@ -41,9 +41,12 @@ impl RunHistory {
     }
 
     /// From now on the outputs of the runs that `select` returns count as no longer referred to, although the runs and their
-    /// logs are kept. Only the first call has an effect.
+    /// logs are kept.
+    ///
+    /// # Panics
+    /// On a second call: one rule decides what expires.
     pub fn expire_outputs(&self, select: SelectExpired) {
-        drop(self.inner.expired.set(select));
+        assert!(self.inner.expired.set(select).is_ok(), "history has a rule for expired outputs already");
     }
 
     /// Removes the blobs that no run of this history and no [root](Self::add_blob_roots) refers to. A run refers to its

@@ -57,7 +57,7 @@ impl SecretValues {
     }
 }
 
-/// The key that the members of an attempt's gang share. `None` if it is in no gang, or if the leader is of the first release.
+/// The key that the members of an attempt's gang share. `None` if it is in no gang, or if the leader is of 0037fe1.
 pub(super) async fn gang_key(
     remote: &LeaderClient,
     assignment: &Assignment,

@@ -88,19 +88,7 @@ pub(super) fn read(
     if *is_code {
         return skip("it is in the `code` folder of a job", "");
     }
-    let mut kind = file_kind(path)?;
-    // To skip such a file would leave out a job or an environment without an error.
-    if kind.is_none()
-        && let Ok(keys) = read_keys(path)
-    {
-        if keys.contains_key("compute") {
-            return Err(CliError::Usage(format!(
-                "{file}: it has `compute` but no `command`; correct that key, or add it"
-            )));
-        }
-        let is_built = keys.get("build").is_some_and(|build| build.get("path").is_some());
-        kind = is_built.then(|| FileKind::Other(AssetKind::ENVIRONMENT.name.to_owned()));
-    }
+    let kind = file_kind(path)?;
     let is_it = |asset: &&AssetKind| kind == Some(FileKind::Other(asset.name.to_owned()));
     let content = match (AssetKind::ALL.iter().find(is_it), &kind) {
         (_, None) => {

@@ -9,10 +9,10 @@ use serde::Serialize;
 use serde_json::Value;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use tidegate_api::{PutEffect, PutPreview};
+use tidegate_api::{Problem, PutEffect, PutPreview};
 use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::CommandJob;
+use tidegate_spec::{CommandJob, EnvironmentRef};
 
 const POOL: &str = "pool";
 const RUN: &str = "run";
@@ -75,7 +75,12 @@ impl ApplyItem {
     }
 
     /// Asks the server what the item would do. `earlier` are the items that will be applied before it.
-    pub(super) fn dry_run(&self, earlier: &[ItemReport], client: &Client) -> Result<ItemReport, CliError> {
+    pub(super) fn dry_run(
+        &self,
+        earlier: &[ItemReport],
+        is_dry_run: bool,
+        client: &Client,
+    ) -> Result<ItemReport, CliError> {
         let of_put = |PutPreview { effect, version }| match effect {
             PutEffect::Created => (ItemResult::Created, version),
             PutEffect::Changed => (ItemResult::Changed, version),
@@ -84,7 +89,7 @@ impl ApplyItem {
         let (result, version) = match &self.content {
             Content::Pool(name, body) => of_put(client.dry_run_pool(name, body)?),
             Content::Asset(name, asset) => of_put(client.dry_run_asset(asset.kind, name, &asset.put)?),
-            Content::Job(file) => (self.dry_run_job(file, earlier, client)?, None),
+            Content::Job(file) => (self.dry_run_job(file, earlier, is_dry_run, client)?, None),
         };
         let (kind, name, _) = self.identity();
         Ok(ItemReport {
@@ -100,25 +105,40 @@ impl ApplyItem {
         &self,
         file: &JobFile,
         earlier: &[ItemReport],
+        is_dry_run: bool,
         client: &Client,
     ) -> Result<ItemResult, CliError> {
         if file.job.name.is_none() {
             note(format_args!("{} has no `name`, so each `apply` submits a new run", self.path.display()));
         }
+        let conflict = |why: &str| {
+            let name = file.job.name.as_deref().unwrap_or_default();
+            format!(
+                "run {name} exists with {why}, and a run never changes; give the job another `name`, or delete the run"
+            )
+        };
+        let provider = |problem: &str| earlier.iter().find(|item| item.provides(problem, &file.job));
+        let follows_latest =
+            file.job.environment.in_workspace().is_some_and(|(_, at)| at == EnvironmentRef::LATEST);
         match file.dry_run(client) {
+            Ok(true) if follows_latest && provider("unknown-environment").is_some() => {
+                let detail = conflict("an earlier version of its environment");
+                Err(Problem::new(409, "name-conflict", "The name is taken", detail).into())
+            }
             Ok(true) => Ok(ItemResult::Unchanged),
             // The server lacks only what an earlier item will bring.
-            Err(CliError::Refused(problem))
-                if earlier.iter().any(|item| item.provides(problem.word(), &file.job)) =>
-            {
+            Err(CliError::Refused(problem)) if let Some(needed) = provider(problem.word()) => {
+                if is_dry_run {
+                    let (file, name) = (self.path.display(), needed.name.as_deref().unwrap_or_default());
+                    note(format_args!(
+                        "{file} is checked only in part, until {} {name} is applied",
+                        needed.kind
+                    ));
+                }
                 Ok(ItemResult::Submitted)
             }
             Err(CliError::Refused(mut problem)) if problem.word() == "name-conflict" => {
-                (problem.hint, problem.action) = (None, None);
-                problem.detail = format!(
-                    "run {} exists with another job, and a run never changes; give the job another `name`, or delete the run",
-                    file.job.name.as_deref().unwrap_or_default()
-                );
+                (problem.hint, problem.action, problem.detail) = (None, None, conflict("another job"));
                 Err(CliError::Refused(problem))
             }
             checked => checked.map(|_| ItemResult::Submitted),

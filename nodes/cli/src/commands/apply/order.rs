@@ -8,12 +8,15 @@ use tidegate_scheduler::asset::AssetKind;
 pub(super) fn by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem>, CliError> {
     refuse_duplicates(&items)?;
     items.sort_by_key(|item| match &item.content {
-        Content::Pool(..) => (0, None, false),
-        // A file without a version is compared with the latest one. If it came first, the next `apply` would add it again.
+        Content::Pool(..) => (0, None, false, None),
+        // The version that is added last is the latest. A file without one is compared with the latest: if it came first,
+        // the next `apply` would add it again.
         Content::Asset(_, asset) => {
-            (1, AssetKind::ALL.iter().position(|kind| *kind == asset.kind), asset.put.version.is_none())
+            let (kind, version) =
+                (AssetKind::ALL.iter().position(|kind| *kind == asset.kind), &asset.put.version);
+            (1, kind, version.is_none(), version.as_deref().map(numbers))
         }
-        Content::Job(_) => (2, None, false),
+        Content::Job(_) => (2, None, false, None),
     });
     let mut ordered = Vec::new();
     while !items.is_empty() {
@@ -28,6 +31,11 @@ pub(super) fn by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem
         ordered.push(items.remove(ready));
     }
     Ok(ordered)
+}
+
+/// The numbers in a version, so that 1.10 comes after 1.9.
+fn numbers(version: &str) -> Vec<u64> {
+    version.split(|letter: char| !letter.is_ascii_digit()).filter_map(|digits| digits.parse().ok()).collect()
 }
 
 fn waits_for(item: &ApplyItem, other: &ApplyItem) -> bool {

@@ -10,13 +10,15 @@ use tidegate_api::{Page, WorkspaceLimits, WorkspaceView};
 use tidegate_scheduler::command::{ClientCommand, RunLimits};
 use tidegate_scheduler::state::workspaces::Workspace;
 
-/// Lists all workspaces with their limits and usage.
+/// Lists the workspaces in which the user has a role, with their limits and usage.
 #[utoipa::path(operation_id = "list_workspaces", tag = "workspaces", responses(
-    (status = 200, description = "All workspaces", body = Page<WorkspaceView>),
+    (status = 200, description = "The workspaces", body = Page<WorkspaceView>),
 ))]
 #[get("/api/v1/workspaces")]
-pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
-    let views = app.read(|core| core.state().workspaces().map(view).collect::<Vec<_>>()).await?;
+pub(crate) async fn list(app: web::Data<App>, caller: Caller) -> ApiResult {
+    let mut views = app.read(|core| core.state().workspaces().map(view).collect::<Vec<_>>()).await?;
+    let users = app.controller.users();
+    views.retain(|view| users.role(caller.user(), Some(&view.name)).is_some());
     Ok(HttpResponse::Ok().json(Page::whole(views)))
 }
 

@@ -67,7 +67,7 @@ impl InlineEnvironment {
         };
         let environment = InlineEnvironment {
             name: fields.text("name")?,
-            version: fields.read("version", read_version)?,
+            version: fields.read("version", version_as_written)?,
             description: fields.text("description")?,
             tags: fields.read("tags", labels)?.unwrap_or_default(),
             image: fields.text("image")?,
@@ -96,6 +96,11 @@ impl InlineEnvironment {
             _ => Ok(()),
         }
     }
+}
+
+/// YAML reads `1.10` as the number 1.1, which is another version.
+fn version_as_written(field: &Field<'_>) -> Result<String, SpecError> {
+    if matches!(field.node.value, Value::Float(_)) { field.text() } else { read_version(field) }
 }
 
 fn routes(field: &Field<'_>) -> Result<serde_json::Value, SpecError> {
