@@ -88,12 +88,18 @@ const OURS: &[(&str, &str, &[&str])] = &[
         &["api", "controller", "gateway", "os", "provider", "scheduler", "spec", "transport", "worker"],
     ),
     (
+        "tidegate-machine",
+        "nodes/machine",
+        &["api", "client", "scheduler", "server", "store", "transport", "worker"],
+    ),
+    (
         "tidegate",
         "nodes/cli",
         &[
             "keeper",
             "launch",
             "server",
+            "machine",
             "client",
             "controller",
             "worker",
@@ -203,7 +209,7 @@ fn the_keeper_has_no_async_runtime() {
 #[test]
 fn each_library_is_used_only_by_its_crates() {
     let owners: [(&str, &[&str]); 7] = [
-        ("anyhow", &["tidegate", "tidegate-tests", "tidegate-bench"]),
+        ("anyhow", &["tidegate", "tidegate-machine", "tidegate-tests", "tidegate-bench"]),
         ("actix", &["tidegate-controller", "tidegate-worker", "tidegate-gateway"]),
         ("dashmap", &["tidegate-controller", "tidegate-worker", "tidegate-gateway"]),
         ("quinn", &["tidegate-transport"]),

@@ -75,7 +75,14 @@ fn each_library_is_named_only_in_its_folders() {
         (&["quinn::", "quinn_proto::", "rustls::"], &["transport/"]),
         (
             &["actix::", "actix_rt::", "dashmap::"],
-            &["nodes/controller/", "nodes/worker/", "nodes/gateway/", "nodes/server/", "nodes/cli/"],
+            &[
+                "nodes/controller/",
+                "nodes/worker/",
+                "nodes/gateway/",
+                "nodes/server/",
+                "nodes/machine/",
+                "nodes/cli/",
+            ],
         ),
         (&["rusqlite::"], &["nodes/store/"]),
     ];

@@ -8,6 +8,7 @@ use std::io::IsTerminal;
 use std::io::Write;
 use tidegate_api::Problem;
 use tidegate_client::{ClientError, ContextError};
+use tidegate_machine::MemberError;
 use tidegate_os::env_vars;
 use tidegate_scheduler::forecast::in_workspace;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
@@ -190,6 +191,18 @@ impl From<ServerError> for CliError {
         match error {
             ServerError::Damaged { .. } => CliError::Damaged(error.to_string()),
             other => CliError::Local(other.into()),
+        }
+    }
+}
+
+impl From<MemberError> for CliError {
+    fn from(error: MemberError) -> CliError {
+        match error {
+            MemberError::Refused(text) => CliError::Usage(text),
+            MemberError::Unreachable(text) => CliError::Unreachable(text),
+            MemberError::Left(text) => CliError::LeftCluster(text),
+            MemberError::Client(error) => error.into(),
+            MemberError::Local(error) => error.into(),
         }
     }
 }

@@ -16,7 +16,6 @@ mod interrupt;
 mod invalid_argument;
 mod join_token;
 mod log;
-mod machine;
 mod other_servers;
 mod output;
 mod printable;

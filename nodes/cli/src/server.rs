@@ -2,12 +2,11 @@
 
 mod announce;
 mod clustered;
-mod signals;
 mod standalone;
 mod stopping;
 
 pub(crate) use announce::{Retention, login as announce_login, up as announce_up};
 pub(crate) use clustered::run_controller;
-pub(crate) use signals::{Signals, StopSignal};
 pub(crate) use standalone::run_standalone;
 pub(crate) use stopping::{OnSigterm, StopOptions, stop_runs};
+pub(crate) use tidegate_server::{Signals, StopSignal};

@@ -13,6 +13,9 @@ use tidegate_worker::WorkerError;
 /// Why a server does not start, or ends.
 #[derive(Debug, Error)]
 pub enum ServerError {
+    /// The system has refused a handler for SIGINT or SIGTERM.
+    #[error("cannot listen for signals: {0}")]
+    Signals(io::Error),
     #[error("cannot {verb} {path}: {cause}")]
     Io { verb: &'static str, path: PathBuf, cause: io::Error },
     #[error("{path} is too large: it has {length} bytes, and a configuration at most {most}")]

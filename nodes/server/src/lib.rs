@@ -18,6 +18,7 @@ mod node_setup;
 mod preparation;
 mod running;
 mod server;
+mod signals;
 pub mod token;
 mod worker_program;
 
@@ -30,3 +31,4 @@ pub use machine_settings::{MachinePreparation, NodeSettings};
 
 pub use running::{CLUSTER, MemberOptions, RunningServer, StandaloneOptions};
 pub use server::Server;
+pub use signals::{Signals, StopSignal};

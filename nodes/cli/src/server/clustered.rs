@@ -1,7 +1,7 @@
 //! Runs one controller of a cluster in the foreground.
 
+use super::Signals;
 use super::announce::login;
-use super::signals::Signals;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat, note};
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! Runs a server with one controller.
 
+use super::Signals;
 use super::announce;
-use super::signals::Signals;
 use super::stopping::{StopOptions, stop_runs};
 use crate::error::CliError;
 use crate::other_servers;

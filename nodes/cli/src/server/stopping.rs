@@ -1,6 +1,6 @@
 //! Stops a server on Ctrl-C or SIGTERM: drains it, stops all runs, or leaves them running.
 
-use super::signals::{Signals, StopSignal};
+use super::{Signals, StopSignal};
 use crate::error::CliError;
 use crate::output::note;
 use clap::ValueEnum;

@@ -4,12 +4,12 @@ mod join;
 mod status;
 
 use crate::error::CliError;
-use crate::machine::{self, MachineFolder};
 use crate::output::{self, OutputFormat, note};
 use crate::tracing_setup::log_to_stderr;
 use clap::{Args, Subcommand};
 use join::WorkerJoinArgs;
 use std::path::PathBuf;
+use tidegate_machine::{self as machine, MachineFolder};
 use tidegate_os::env_vars;
 use tidegate_worker::WorkerConfig;
 
@@ -75,7 +75,7 @@ pub(crate) struct WorkerRunArgs {
 impl WorkerRunArgs {
     fn run(&self) -> Result<(), CliError> {
         log_to_stderr();
-        let Some(config) = &self.config else { return machine::run(self.data.folder()?) };
+        let Some(config) = &self.config else { return Ok(machine::run(self.data.folder()?)?) };
         let config = WorkerConfig::load(config).map_err(anyhow::Error::from)?;
         let reason = tidegate_worker::run(config).map_err(anyhow::Error::from)?;
         tracing::info!(?reason, "the agent ends");
@@ -84,7 +84,7 @@ impl WorkerRunArgs {
 }
 
 fn leave(folder: &MachineFolder) -> Result<(), CliError> {
-    let member = machine::leave(folder)?;
+    let member = machine::leave(folder, note)?;
     note(format_args!("this machine has left cluster {}", member.cluster));
     Ok(())
 }

@@ -2,7 +2,6 @@
 
 use crate::error::CliError;
 use crate::join_token;
-use crate::machine::ask_to_join;
 use crate::output::{OutputFormat, note};
 use anyhow::{Context as _, anyhow};
 use clap::Args;
@@ -10,6 +9,7 @@ use serde::Serialize;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use tidegate_controller::{JoinBundle, membership};
+use tidegate_machine::ask_to_join;
 use tidegate_server::{ControllerFile, DEFAULT_HTTP, ServerConfig};
 use tidegate_worker::own_address;
 
@@ -64,7 +64,7 @@ impl ControllerJoinArgs {
             )));
         }
         let token = join_token::read(&self.join_token)?;
-        let joined = ask_to_join(&token, None)?.controller;
+        let joined = ask_to_join(&token, None, note)?.controller;
         let joined = joined.ok_or_else(|| anyhow!("the controllers have sent no join bundle"))?;
         let bundle: JoinBundle =
             serde_json::from_value(joined.bundle).context("the join bundle is not valid")?;

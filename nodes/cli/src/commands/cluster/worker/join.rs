@@ -3,11 +3,11 @@
 use super::MachineDataArgs;
 use crate::error::CliError;
 use crate::join_token;
-use crate::machine::{self, JoinOptions};
 use crate::output::{OutputFormat, note};
 use crate::table::count;
 use clap::Args;
 use std::collections::BTreeMap;
+use tidegate_machine::{self as machine, JoinOptions};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -49,6 +49,7 @@ impl WorkerJoinArgs {
             &folder,
             &token,
             JoinOptions { name: self.name, labels, address: self.address, is_new: self.new },
+            note,
         )?;
         let nodes: Vec<String> = member.nodes.iter().map(|node| format!("n{node}")).collect();
         note(format_args!(

@@ -1,12 +1,12 @@
 //! `tidegate worker status` shows the membership of this machine.
 
 use crate::error::CliError;
-use crate::machine::MachineFolder;
 use crate::output::OutputFormat;
 use crate::table::{pairs, span};
 use serde::Serialize;
 use std::path::Path;
 use std::time::SystemTime;
+use tidegate_machine::MachineFolder;
 
 #[derive(Debug, Serialize)]
 struct MachineStatus<'a> {

@@ -1,6 +1,6 @@
 //! Says how the agents of this machine are started, now and at each boot.
 
-use super::folder::MachineFolder;
+use crate::folder::MachineFolder;
 use std::fs;
 use std::path::Path;
 
@@ -18,13 +18,13 @@ const UNIT_FOLDERS: [&str; 4] = [
 ];
 
 /// The systemd unit with the path of this program.
-pub(crate) fn unit() -> anyhow::Result<String> {
+pub fn unit() -> anyhow::Result<String> {
     let program = tidegate_os::program::program()?;
     Ok(UNIT.replace(USUAL_PROGRAM, &program.to_string_lossy()))
 }
 
 /// The commands that start the agents, one per line.
-pub(crate) fn how_to_start(folder: &MachineFolder) -> String {
+pub fn how_to_start(folder: &MachineFolder) -> String {
     if !folder.is_of_system() || !Path::new("/run/systemd/system").exists() {
         let is_usual = MachineFolder::choose(None).is_ok_and(|usual| usual.path() == folder.path());
         let data = if is_usual { String::new() } else { format!(" --data {}", folder.path().display()) };

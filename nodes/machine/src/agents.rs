@@ -3,11 +3,10 @@
 //! The runs belong to other processes, the keepers. So this process can end at any moment, and the next one takes over. An
 //! agent that fails is started again.
 
-use super::folder::MachineFolder;
-use super::leaving::remove_nodes;
-use super::standing::{MachineStanding, refresh};
-use crate::error::CliError;
-use crate::server::Signals;
+use crate::error::MemberError;
+use crate::folder::MachineFolder;
+use crate::leaving::remove_nodes;
+use crate::standing::{MachineStanding, refresh};
 use anyhow::{Context as _, anyhow};
 use rand::Rng;
 use rustix::process::{Signal, getpid, kill_process};
@@ -17,6 +16,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 use tidegate_os::restarts::{RestartPolicy, Restarts};
+use tidegate_server::Signals;
 use tidegate_worker::ExitReason;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
@@ -37,10 +37,10 @@ const RESTARTS: RestartPolicy = RestartPolicy {
 };
 
 /// Runs the agents until a signal ends them, or the machine is no member any more.
-pub(crate) fn run(folder: MachineFolder) -> Result<(), CliError> {
+pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
     let member = folder.joined()?;
     let Some(_lock) = folder.lock()? else {
-        return Err(CliError::Usage(format!(
+        return Err(MemberError::Refused(format!(
             "the agents of this machine are running already: another `tidegate worker run` uses {}",
             folder.path().display()
         )));
@@ -58,7 +58,7 @@ pub(crate) fn run(folder: MachineFolder) -> Result<(), CliError> {
         AgentsEnd::BySignal => Ok(()),
         AgentsEnd::Left(why) => {
             remove_nodes(&folder)?;
-            Err(CliError::LeftCluster(format!("this machine has left cluster {}: {why}", member.cluster)))
+            Err(MemberError::Left(format!("this machine has left cluster {}: {why}", member.cluster)))
         }
     }
 }
@@ -77,7 +77,7 @@ enum MachineEvent {
         how: anyhow::Result<ExitReason>,
     },
     StartAgain(u64),
-    Standing(Result<MachineStanding, CliError>),
+    Standing(Result<MachineStanding, MemberError>),
     AskControllers,
     /// The leader asks for new certificates. Each agent reports that.
     CaRenewed,
@@ -232,7 +232,7 @@ impl Agents {
     }
 
     /// Returns the reason if the machine is no member any more.
-    fn learn(&mut self, standing: Result<MachineStanding, CliError>) -> Option<String> {
+    fn learn(&mut self, standing: Result<MachineStanding, MemberError>) -> Option<String> {
         let again = std::mem::replace(&mut self.asking, Asking::No) == Asking::Again;
         let pause = match standing {
             Ok(MachineStanding::Member) if again => Duration::ZERO,
@@ -240,9 +240,7 @@ impl Agents {
             Ok(MachineStanding::Member) => ASK_EVERY.mul_f64(rand::rng().random_range(0.5..1.5)),
             Ok(MachineStanding::Removed(why)) => return Some(why),
             Err(error) => {
-                let why = error.to_string();
-                let why = why.strip_prefix("error: ").unwrap_or(&why);
-                tracing::warn!("cannot ask the controllers for new certificates yet: {why}");
+                tracing::warn!("cannot ask the controllers for new certificates yet: {error}");
                 ASK_AGAIN
             }
         };

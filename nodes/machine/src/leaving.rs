@@ -1,10 +1,10 @@
 //! Gives the membership of this machine back.
 
-use super::controller_client::controller_client;
-use super::folder::{MachineFile, MachineFolder};
-use super::standing::UNKNOWN;
-use crate::error::CliError;
-use crate::output::note;
+use crate::Notify;
+use crate::controller_client::controller_client;
+use crate::error::MemberError;
+use crate::folder::{MachineFile, MachineFolder};
+use crate::standing::UNKNOWN;
 use anyhow::{Context as _, anyhow};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,9 +17,9 @@ const AGENTS_END: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(200);
 
 /// Leaves the cluster, stops all runs, and deletes the machine's files.
-pub(crate) fn leave(folder: &MachineFolder) -> Result<MachineFile, CliError> {
+pub fn leave(folder: &MachineFolder, note: Notify) -> Result<MachineFile, MemberError> {
     let member = folder.joined()?;
-    tell_controllers(folder, &member)?;
+    tell_controllers(folder, &member, note)?;
     folder.forget_member()?;
     let deadline = Instant::now() + AGENTS_END;
     let mut told = false;
@@ -28,7 +28,7 @@ pub(crate) fn leave(folder: &MachineFolder) -> Result<MachineFile, CliError> {
             break lock;
         }
         if !std::mem::replace(&mut told, true) {
-            note("waiting for the agents of this machine to stop their runs");
+            note("waiting for the agents of this machine to stop their runs".to_owned());
         }
         if Instant::now() >= deadline {
             return Err(
@@ -41,8 +41,9 @@ pub(crate) fn leave(folder: &MachineFolder) -> Result<MachineFile, CliError> {
     Ok(member)
 }
 
-fn tell_controllers(folder: &MachineFolder, member: &MachineFile) -> Result<(), CliError> {
-    let client = controller_client(folder.controller_urls(member), folder.authority()?.fingerprint().0)?;
+fn tell_controllers(folder: &MachineFolder, member: &MachineFile, note: Notify) -> Result<(), MemberError> {
+    let client =
+        controller_client(folder.controller_urls(member), folder.authority()?.fingerprint().0, note)?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
     match client.leave(boot(), &RenewRequest { request }) {
         // It was revoked before.
@@ -52,7 +53,7 @@ fn tell_controllers(folder: &MachineFolder, member: &MachineFile) -> Result<(), 
 }
 
 /// Stops what still runs on the machine's nodes, and deletes all files. No agent may run.
-pub(super) fn remove_nodes(folder: &MachineFolder) -> anyhow::Result<()> {
+pub(crate) fn remove_nodes(folder: &MachineFolder) -> anyhow::Result<()> {
     for node in folder.nodes()? {
         // An agent that was told to leave has deleted its files.
         if folder.worker_file(node).exists() && folder.node(node).join("runs").exists() {

@@ -1,10 +1,11 @@
 //! Waits for the signals that stop a server.
 
-use anyhow::Context as _;
+use crate::ServerError;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+/// A signal that stops a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum StopSignal {
+pub enum StopSignal {
     /// SIGINT, which Ctrl-C sends.
     Interrupt,
     /// SIGTERM, as service managers send it.
@@ -12,21 +13,26 @@ pub(crate) enum StopSignal {
 }
 
 /// The signals that stop a server.
-pub(crate) struct Signals {
+pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Signals {
-    pub(crate) fn new() -> anyhow::Result<Signals> {
-        let listen = |kind| signal(kind).context("cannot listen for signals");
+    /// Listens from now on.
+    ///
+    /// # Errors
+    /// When the system refuses a handler.
+    pub fn new() -> Result<Signals, ServerError> {
+        let listen = |kind| signal(kind).map_err(ServerError::Signals);
         Ok(Signals {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
         })
     }
 
-    pub(crate) async fn next(&mut self) -> StopSignal {
+    /// Waits for the next signal.
+    pub async fn next(&mut self) -> StopSignal {
         tokio::select! {
             _ = self.interrupt.recv() => StopSignal::Interrupt,
             _ = self.terminate.recv() => StopSignal::Terminate,

@@ -1,27 +1,29 @@
 //! Asks the controllers whether this machine is still a member, and renews its certificates.
 
-use super::controller_client::controller_client;
-use super::folder::MachineFolder;
-use crate::error::CliError;
+use crate::controller_client::controller_client;
+use crate::error::MemberError;
+use crate::folder::MachineFolder;
 use tidegate_api::RenewRequest;
 use tidegate_client::{ClientError, ConnectAdvice};
 
 /// The word of the problem that controllers send to a machine that is no member.
-pub(super) const UNKNOWN: &str = "unknown-machine";
+pub(crate) const UNKNOWN: &str = "unknown-machine";
 
 /// What the controllers say about this machine.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum MachineStanding {
+pub(crate) enum MachineStanding {
     Member,
     /// It was revoked, or its pool was deleted. The text says what to do.
     Removed(String),
 }
 
 /// Asks once, and stores what has changed: addresses, settings, and certificates that are due. Blocks.
-pub(super) fn refresh(folder: &MachineFolder) -> Result<MachineStanding, CliError> {
+pub(crate) fn refresh(folder: &MachineFolder) -> Result<MachineStanding, MemberError> {
     let member = folder.joined()?;
     let servers = folder.controller_urls(&member);
-    let client = controller_client(servers.clone(), folder.authority()?.fingerprint().0)?;
+    let client = controller_client(servers.clone(), folder.authority()?.fingerprint().0, |notice| {
+        tracing::info!("{notice}")
+    })?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
     match client.renew_certificates(&RenewRequest { request }) {
         // `tidegate worker leave` has ended the membership meanwhile.

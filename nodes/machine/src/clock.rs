@@ -1,10 +1,10 @@
 //! Compares this machine's clock with that of the controllers. Certificates have a start and an end.
 
-use crate::error::CliError;
-use crate::output::note;
-use crate::table::span;
+use crate::Notify;
+use crate::error::MemberError;
 use std::time::{Duration, SystemTime};
 use tidegate_client::Client;
+use tidegate_scheduler::duration::span;
 
 /// Smaller differences are not worth a message: the header has whole seconds.
 const NOTED: Duration = Duration::from_secs(5);
@@ -12,11 +12,11 @@ const NOTED: Duration = Duration::from_secs(5);
 const REFUSED: Duration = Duration::from_secs(3600);
 
 /// Tells a difference, or refuses it if it is large. Without an answer nothing is known.
-pub(super) fn check(client: &Client) -> Result<(), CliError> {
-    client.server_time().map_or(Ok(()), |server| compare(SystemTime::now(), server))
+pub(crate) fn check(client: &Client, note: Notify) -> Result<(), MemberError> {
+    client.server_time().map_or(Ok(()), |server| compare(SystemTime::now(), server, note))
 }
 
-fn compare(here: SystemTime, server: SystemTime) -> Result<(), CliError> {
+fn compare(here: SystemTime, server: SystemTime, note: Notify) -> Result<(), MemberError> {
     let (direction, by) = match here.duration_since(server) {
         Ok(ahead) => ("ahead of", ahead),
         Err(behind) => ("behind", behind.duration()),
@@ -26,9 +26,9 @@ fn compare(here: SystemTime, server: SystemTime) -> Result<(), CliError> {
         span(by.as_secs_f64())
     );
     match by {
-        by if by > REFUSED => Err(CliError::Usage(format!("{text}, and join again"))),
+        by if by > REFUSED => Err(MemberError::Refused(format!("{text}, and join again"))),
         by if by > NOTED => {
-            note(format_args!("warning: {text}"));
+            note(format!("warning: {text}"));
             Ok(())
         }
         _ => Ok(()),
@@ -43,11 +43,11 @@ mod tests {
     fn a_large_difference_is_refused_and_told() {
         let now = SystemTime::now();
         for small in [now, now + Duration::from_secs(600), now - Duration::from_secs(600)] {
-            assert!(compare(now, small).is_ok());
+            assert!(compare(now, small, drop).is_ok());
         }
-        let behind = compare(now, now + Duration::from_secs(3 * 3600)).unwrap_err().to_string();
+        let behind = compare(now, now + Duration::from_secs(3 * 3600), drop).unwrap_err().to_string();
         assert!(behind.contains("3h00m behind"), "{behind}");
-        let ahead = compare(now, now - Duration::from_secs(2 * 86_400)).unwrap_err().to_string();
+        let ahead = compare(now, now - Duration::from_secs(2 * 86_400), drop).unwrap_err().to_string();
         assert!(ahead.contains("2d00h ahead of"), "{ahead}");
     }
 }

@@ -9,8 +9,7 @@
 //! environments/, gpus-in-use     what all nodes of the machine share
 //! ```
 
-use crate::error::CliError;
-use crate::private_file::write_private;
+use crate::error::MemberError;
 use anyhow::{Context as _, anyhow};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder};
@@ -20,6 +19,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use tidegate_client::user_folder;
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_os::env_vars;
 use tidegate_store::{FolderLock, StoreError};
 use tidegate_transport::tls::{CaCert, MachineKey};
@@ -30,27 +30,27 @@ const SYSTEM_FOLDER: &str = "/var/lib/tidegate-worker";
 const MEMBER_MAX_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Debug)]
-pub(crate) struct MachineFolder(PathBuf);
+pub struct MachineFolder(PathBuf);
 
 /// The content of `machine.toml`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct MachineFile {
+pub struct MachineFile {
     /// The machine's name in its cluster.
-    pub(crate) name: String,
-    pub(crate) cluster: String,
-    pub(crate) workspace: String,
-    pub(crate) pool: String,
+    pub name: String,
+    pub cluster: String,
+    pub workspace: String,
+    pub pool: String,
     /// Numbers of the machine's nodes.
-    pub(crate) nodes: Vec<u64>,
+    pub nodes: Vec<u64>,
     /// URLs of the controllers.
-    pub(crate) servers: Vec<String>,
+    pub servers: Vec<String>,
     /// Runs of a machine that is silent for this many seconds are queued again.
-    pub(crate) lost_after_s: f64,
+    pub lost_after_s: f64,
 }
 
 impl MachineFolder {
     /// The named folder, or the usual one of this user.
-    pub(crate) fn choose(named: Option<&Path>) -> anyhow::Result<MachineFolder> {
+    pub fn choose(named: Option<&Path>) -> anyhow::Result<MachineFolder> {
         let folder = match named {
             Some(named) => {
                 std::path::absolute(named).with_context(|| format!("cannot use {}", named.display()))?
@@ -61,23 +61,23 @@ impl MachineFolder {
         Ok(MachineFolder(folder))
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.0
     }
 
     /// Whether the systemd unit uses this folder.
-    pub(super) fn is_of_system(&self) -> bool {
+    pub(crate) fn is_of_system(&self) -> bool {
         self.0 == Path::new(SYSTEM_FOLDER)
     }
 
     /// Creates the folder, which only its owner can open.
-    pub(super) fn create(&self) -> anyhow::Result<()> {
+    pub(crate) fn create(&self) -> anyhow::Result<()> {
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
         made.with_context(|| format!("cannot create {}", self.0.display()))
     }
 
     /// Keeps other agents out; `None` if agents are running.
-    pub(super) fn lock(&self) -> anyhow::Result<Option<FolderLock>> {
+    pub(crate) fn lock(&self) -> anyhow::Result<Option<FolderLock>> {
         match FolderLock::take(&self.0) {
             Ok(lock) => Ok(Some(lock)),
             Err(StoreError::InUse { .. }) => Ok(None),
@@ -86,12 +86,12 @@ impl MachineFolder {
     }
 
     /// Whether `tidegate worker run` uses the folder now.
-    pub(crate) fn is_running(&self) -> anyhow::Result<bool> {
+    pub fn is_running(&self) -> anyhow::Result<bool> {
         Ok(self.lock()?.is_none())
     }
 
     /// The membership; `None` if the machine is no member.
-    pub(crate) fn member(&self) -> anyhow::Result<Option<MachineFile>> {
+    pub fn member(&self) -> anyhow::Result<Option<MachineFile>> {
         let path = self.member_file();
         let doing = || format!("cannot read {}", path.display());
         let length = match fs::metadata(&path) {
@@ -107,14 +107,14 @@ impl MachineFolder {
     }
 
     /// The membership, or an error that says how to join.
-    pub(crate) fn joined(&self) -> Result<MachineFile, CliError> {
+    pub fn joined(&self) -> Result<MachineFile, MemberError> {
         self.member()?.ok_or_else(|| {
             let as_root = if !self.is_of_system() && Path::new(SYSTEM_FOLDER).exists() {
 format!("; for the machine that root has joined, use `sudo` or `--data {SYSTEM_FOLDER}`")
 } else {
 String::new()
 };
-            CliError::Usage(format!(
+            MemberError::Refused(format!(
                 "this machine has joined no cluster: {} has no membership. Get a token with `tidegate token create --for \
                  worker --pool NAME` on a controller, and run `tidegate worker join TOKEN` here{as_root}",
                 self.0.display()
@@ -122,18 +122,18 @@ String::new()
         })
     }
 
-    pub(super) fn set_member(&self, member: &MachineFile) -> anyhow::Result<()> {
+    pub(crate) fn set_member(&self, member: &MachineFile) -> anyhow::Result<()> {
         let text = toml::to_string(member).context("cannot write the membership")?;
         write_private(&self.member_file(), text.as_bytes())
     }
 
     /// Ends the membership on this machine. Agents that are running notice it, and end with their runs.
-    pub(super) fn forget_member(&self) -> anyhow::Result<()> {
+    pub(crate) fn forget_member(&self) -> anyhow::Result<()> {
         remove_file(&self.member_file())
     }
 
     /// Deletes what is left when all nodes are gone, the key included: if it was stolen, it is worth nothing any more.
-    pub(super) fn clear(&self) -> anyhow::Result<()> {
+    pub(crate) fn clear(&self) -> anyhow::Result<()> {
         self.forget_member()?;
         remove_file(&self.key_file())?;
         remove_file(&self.authority_file())?;
@@ -146,7 +146,7 @@ String::new()
     }
 
     /// The machine's key. It is made when the machine first joins.
-    pub(super) fn key_or_new(&self) -> anyhow::Result<MachineKey> {
+    pub(crate) fn key_or_new(&self) -> anyhow::Result<MachineKey> {
         let path = self.key_file();
         if path.exists() {
             return self.key();
@@ -156,45 +156,45 @@ String::new()
         Ok(key)
     }
 
-    pub(super) fn key(&self) -> anyhow::Result<MachineKey> {
+    pub(crate) fn key(&self) -> anyhow::Result<MachineKey> {
         MachineKey::load(&self.key_file()).context("cannot use the machine's key")
     }
 
-    pub(crate) fn authority(&self) -> anyhow::Result<CaCert> {
+    pub fn authority(&self) -> anyhow::Result<CaCert> {
         CaCert::load(&self.authority_file()).context("cannot use the certificate of the cluster's authority")
     }
 
     /// Numbers of all nodes that have a folder here, also of an earlier membership.
-    pub(super) fn nodes(&self) -> anyhow::Result<Vec<u64>> {
+    pub(crate) fn nodes(&self) -> anyhow::Result<Vec<u64>> {
         let entries = fs::read_dir(&self.0).with_context(|| format!("cannot read {}", self.0.display()))?;
         let number = |entry: fs::DirEntry| entry.file_name().to_str()?.strip_prefix('n')?.parse().ok();
         Ok(entries.filter_map(|entry| entry.ok().and_then(number)).collect())
     }
 
-    pub(crate) fn node(&self, number: u64) -> PathBuf {
+    pub fn node(&self, number: u64) -> PathBuf {
         self.0.join(format!("n{number}"))
     }
 
     /// The configuration of a node's agent.
-    pub(crate) fn worker(&self, number: u64) -> anyhow::Result<WorkerConfig> {
+    pub fn worker(&self, number: u64) -> anyhow::Result<WorkerConfig> {
         Ok(WorkerConfig::load(&self.worker_file(number))?)
     }
 
-    pub(super) fn worker_file(&self, number: u64) -> PathBuf {
+    pub(crate) fn worker_file(&self, number: u64) -> PathBuf {
         self.node(number).join("worker.toml")
     }
 
-    pub(super) fn authority_file(&self) -> PathBuf {
+    pub(crate) fn authority_file(&self) -> PathBuf {
         self.0.join("authority.pem")
     }
 
     /// Environments are built here, once for all nodes of the machine.
-    pub(super) fn environments(&self) -> PathBuf {
+    pub(crate) fn environments(&self) -> PathBuf {
         self.0.join("environments")
     }
 
     /// Where the nodes of the machine note which GPUs runs have.
-    pub(super) fn gpu_register(&self) -> PathBuf {
+    pub(crate) fn gpu_register(&self) -> PathBuf {
         self.0.join("gpus-in-use")
     }
 
@@ -208,7 +208,7 @@ String::new()
 
     /// If root runs this command and the folder belongs to another user, runs the command again as that user: the agents have
     /// that user's rights, and must be able to read all files.
-    pub(crate) fn continue_as_owner(&self) -> anyhow::Result<()> {
+    pub fn continue_as_owner(&self) -> anyhow::Result<()> {
         let Ok(owner) = fs::metadata(&self.0) else { return Ok(()) };
         if owner.uid() == 0 || !rustix::process::geteuid().is_root() {
             return Ok(());
@@ -218,6 +218,11 @@ String::new()
         let error = command.uid(owner.uid()).gid(owner.gid()).exec();
         Err(error).with_context(|| format!("cannot become the user who owns {}", self.0.display()))
     }
+}
+
+pub(crate) fn write_private(path: &Path, content: &[u8]) -> anyhow::Result<()> {
+    let written = atomic_file::write(path, content, PRIVATE, Durability::Synced);
+    written.with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn remove_file(path: &Path) -> anyhow::Result<()> {

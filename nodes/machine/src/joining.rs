@@ -1,12 +1,12 @@
 //! Joins a cluster: exchanges a token for certificates, and checks that the controllers can be reached.
 
-use super::clock;
-use super::controller_client::controller_client;
-use super::folder::{MachineFile, MachineFolder};
-use super::leaving::remove_nodes;
-use super::node_files::OwnSettings;
-use crate::error::CliError;
-use crate::output::note;
+use crate::Notify;
+use crate::clock;
+use crate::controller_client::controller_client;
+use crate::error::MemberError;
+use crate::folder::{MachineFile, MachineFolder};
+use crate::leaving::remove_nodes;
+use crate::node_files::OwnSettings;
 use anyhow::{Context as _, anyhow};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -24,26 +24,27 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(9);
 
 /// What a machine says about itself, besides what is found out.
 #[derive(Debug, Default)]
-pub(crate) struct JoinOptions {
+pub struct JoinOptions {
     /// Default: the host name.
-    pub(crate) name: Option<String>,
-    pub(crate) labels: Labels,
-    pub(crate) address: Option<String>,
+    pub name: Option<String>,
+    pub labels: Labels,
+    pub address: Option<String>,
     /// This machine is a copy of another one, and needs a key of its own.
-    pub(crate) is_new: bool,
+    pub is_new: bool,
 }
 
 /// Makes this machine a member of the token's cluster. A machine that is one already gets new certificates.
-pub(crate) fn join(
+pub fn join(
     folder: &MachineFolder,
     token: &JoinTokenText,
     options: JoinOptions,
-) -> Result<MachineFile, CliError> {
+    note: Notify,
+) -> Result<MachineFile, MemberError> {
     folder.create()?;
     if options.is_new {
         forget_original(folder)?;
     }
-    check_cluster(folder, token)?;
+    check_cluster(folder, token, note)?;
     let (machine, gpu_model) = Machine::find_with_gpu_model();
     let gpus = machine.gpus.min(Gpus::COUNT as u32);
     let mut labels = options.labels;
@@ -57,7 +58,7 @@ pub(crate) fn join(
         has: NodeOffer { vcpu: machine.cores, memory_mib: machine.memory_mib, gpus: f64::from(gpus) },
         labels,
     };
-    let member = ask_to_join(token, Some(request))?.machine;
+    let member = ask_to_join(token, Some(request), note)?.machine;
     let member = member.ok_or_else(|| anyhow!("the controllers have given this machine no certificates"))?;
     let has_same_nodes =
         |known: &MachineFile| member.nodes.iter().map(|node| node.node).eq(known.nodes.iter().copied());
@@ -66,7 +67,7 @@ pub(crate) fn join(
         Some(known) => {
             note(
                 "this machine was a member already, so it has new certificates, but keeps its pool, name and labels; to change \
-                 these, run `tidegate worker leave` and join again",
+                 these, run `tidegate worker leave` and join again".to_owned(),
             );
             known.name
         }
@@ -76,22 +77,23 @@ pub(crate) fn join(
     let joined = folder.joined()?;
     // Agents that are running have shown that the controllers can be reached.
     if !folder.is_running()? {
-        check_port(folder, &joined)?;
+        check_port(folder, &joined, note)?;
     }
     Ok(joined)
 }
 
 /// Sends the secret of a token to the controllers, with a machine or, for a controller, without.
-pub(crate) fn ask_to_join(
+pub fn ask_to_join(
     token: &JoinTokenText,
     machine: Option<MachineRequest>,
-) -> Result<JoinAnswer, CliError> {
-    let client = controller_client(token.servers.clone(), token.authority)?;
+    note: Notify,
+) -> Result<JoinAnswer, MemberError> {
+    let client = controller_client(token.servers.clone(), token.authority, note)?;
     let request = JoinRequest { secret: write_secret(&token.secret), machine };
     let (answered, answer) = mpsc::channel();
     // The client itself would wait longer, for example for an election.
     thread::spawn(move || {
-        let joined = clock::check(&client).map(|()| client.join(&request));
+        let joined = clock::check(&client, note).map(|()| client.join(&request));
         // The command may have ended.
         drop(answered.send(joined));
     });
@@ -107,7 +109,7 @@ pub(crate) fn ask_to_join(
             Err(error.with_advice(ConnectAdvice::Custom(advice)).into())
         }
         Ok(answer) => Ok(answer??),
-        Err(_) => Err(CliError::Unreachable(format!(
+        Err(_) => Err(MemberError::Unreachable(format!(
             "no controller at {servers} has answered within {} s; check that this machine may connect there, and try again",
             ANSWER_TIMEOUT.as_secs()
         ))),
@@ -115,25 +117,25 @@ pub(crate) fn ask_to_join(
 }
 
 /// Deletes what a copy has from its original: key, certificates and runs.
-fn forget_original(folder: &MachineFolder) -> Result<(), CliError> {
+fn forget_original(folder: &MachineFolder) -> Result<(), MemberError> {
     let Some(_lock) = folder.lock()? else {
         let how = "end `tidegate worker run` first, for example with `systemctl stop tidegate-worker`";
-        return Err(CliError::Usage(format!("--new: the agents of this machine are running; {how}")));
+        return Err(MemberError::Refused(format!("--new: the agents of this machine are running; {how}")));
     };
     Ok(remove_nodes(folder)?)
 }
 
 /// Refuses a second cluster: the folder has one key and one CA.
-fn check_cluster(folder: &MachineFolder, token: &JoinTokenText) -> Result<(), CliError> {
+fn check_cluster(folder: &MachineFolder, token: &JoinTokenText, note: Notify) -> Result<(), MemberError> {
     let Some(known) = folder.member()? else { return Ok(()) };
     let authority = folder.authority()?.fingerprint().0;
     // While the cluster's CA is renewed, its controllers prove that they belong to both.
     if authority == token.authority
-        || controller_client(token.servers.clone(), authority)?.without_retries().is_any_ready()
+        || controller_client(token.servers.clone(), authority, note)?.without_retries().is_any_ready()
     {
         return Ok(());
     }
-    Err(CliError::Usage(format!(
+    Err(MemberError::Refused(format!(
         "this machine belongs to cluster {}, and the token is for another one; leave the first with `tidegate worker leave`, \
          or use another folder with `--data FOLDER`; if the authority of {} was renewed while this machine was away, add `--new`",
         known.cluster, known.cluster
@@ -158,15 +160,12 @@ fn remove_former_nodes(folder: &MachineFolder, member: &MachineMember) -> anyhow
 }
 
 /// Agents connect by UDP, which a firewall may drop although HTTPS works.
-fn check_port(folder: &MachineFolder, member: &MachineFile) -> Result<(), CliError> {
+fn check_port(folder: &MachineFolder, member: &MachineFile, note: Notify) -> Result<(), MemberError> {
     let Some(node) = member.nodes.first() else { return Ok(()) };
     let errors = unreachable_controllers(&folder.worker(*node)?).map_err(anyhow::Error::from)?;
     let Some(first) = errors.first() else { return Ok(()) };
-    note(format_args!(
-        "this machine is a member of cluster {}, but its agent cannot connect",
-        member.cluster
-    ));
-    Err(CliError::Unreachable(format!(
+    note(format!("this machine is a member of cluster {}, but its agent cannot connect", member.cluster));
+    Err(MemberError::Unreachable(format!(
         "{first}; let this machine send UDP to that port. Then start the agent with `tidegate worker run`: a new token is not \
          needed"
     )))

@@ -1,7 +1,6 @@
 //! Writes the files of a machine's nodes: certificates, addresses of the controllers, and the configuration of each agent.
 
-use super::folder::{MachineFile, MachineFolder};
-use crate::private_file::write_private;
+use crate::folder::{MachineFile, MachineFolder, write_private};
 use anyhow::Context as _;
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -18,17 +17,17 @@ const RENEWED_BEFORE_END: Duration = Duration::from_secs(10 * 24 * 3600);
 const NEVER: u64 = 100 * 365 * 24 * 3600;
 
 /// What only the machine itself knows.
-pub(super) struct OwnSettings {
+pub(crate) struct OwnSettings {
     /// How many GPUs the machine has.
-    pub(super) gpus: u32,
+    pub(crate) gpus: u32,
     /// The address at which other nodes reach it, if it differs from the one that controllers see.
-    pub(super) address: Option<String>,
+    pub(crate) address: Option<String>,
 }
 
 impl MachineFolder {
     /// Writes all that a member needs, the membership last. The machine has reached the controllers at `known` URLs. `own` is
     /// given when the machine joins; later those settings stay.
-    pub(super) fn install(
+    pub(crate) fn install(
         &self,
         name: &str,
         known: &[String],
@@ -108,7 +107,7 @@ impl MachineFolder {
 
     /// The URLs at which the controllers are asked: first those that the agents have learnt, since all controllers may have been
     /// replaced after the last answer.
-    pub(super) fn controller_urls(&self, member: &MachineFile) -> Vec<String> {
+    pub(crate) fn controller_urls(&self, member: &MachineFile) -> Vec<String> {
         let workers = member.nodes.iter().filter_map(|node| self.worker(*node).ok());
         workers.fold(member.servers.clone(), |known, worker| {
             servers(&controller_urls(&worker.controller_file), &known)
@@ -116,7 +115,7 @@ impl MachineFolder {
     }
 
     /// When the first certificate of the machine ends; `None` if one of them cannot be read.
-    pub(crate) fn certificates_end(&self, member: &MachineFile) -> Option<SystemTime> {
+    pub fn certificates_end(&self, member: &MachineFile) -> Option<SystemTime> {
         let ends = member.nodes.iter().map(|node| {
             let identity = Identity::load(&self.worker(*node).ok()?.identity).ok()?;
             Some(identity.not_after())

@@ -1,11 +1,15 @@
 //! Clients for the controllers that a join token names.
 
-use crate::error::CliError;
-use crate::output::note;
+use crate::Notify;
+use crate::error::MemberError;
 use tidegate_client::{Client, ServerTrust, Servers};
 
 /// A client that has no token yet, and accepts only the servers of the cluster whose CA has this fingerprint.
-pub(crate) fn controller_client(servers: Vec<String>, authority: [u8; 32]) -> Result<Client, CliError> {
+pub(crate) fn controller_client(
+    servers: Vec<String>,
+    authority: [u8; 32],
+    note: Notify,
+) -> Result<Client, MemberError> {
     Ok(Client::of(Servers::new(servers)?, None)
         .notifying(note)
         .trusting(ServerTrust::Fingerprint(authority))?)
