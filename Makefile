@@ -39,7 +39,7 @@ help: ## List the targets
 
 # A debug build: compiles in half the time of a release build and is fast enough for the demo.
 demo: ## Show the main features with real runs on a local cluster (two minutes after the build)
-	.ci/needs
+	.ci/needs python
 	cargo build --locked -p tidegate
 	demo/run.sh $(TARGET)/debug/tidegate
 
@@ -139,7 +139,7 @@ RELEASED_SOURCE := $(TARGET)/released/source
 RELEASED_PROGRAM = $(TARGET)/released/tidegate-$(RELEASED)
 
 upgrade-test: $(TOOLS)/nextest ## Upgrade three controllers from the last release to this build, one by one, under load
-	.ci/needs
+	.ci/needs python
 	if [ ! -x $(RELEASED_PROGRAM) ]; then \
 		rm -rf $(RELEASED_SOURCE); \
 		git clone --quiet . $(RELEASED_SOURCE); \

@@ -35,7 +35,7 @@ impl From<Submit> for Job {
 }
 
 /// The optional settings of a run. The state keeps them only for runs that have some.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct JobSettings {
     /// Who submitted the run. The server takes it from the request's token, never from the request itself.
@@ -51,6 +51,9 @@ pub struct JobSettings {
     /// only on nodes that a provider made.
     #[serde(default)]
     pub survives_silence: bool,
+    /// The run is held from its submission on, so it cannot start before a client releases it.
+    #[serde(default)]
+    pub starts_held: bool,
 }
 
 /// A change of one setting of a run that has not ended.

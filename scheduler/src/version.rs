@@ -17,6 +17,9 @@ pub const JOB_SETTINGS: u32 = 2;
 /// From this version on clients hold, change and delete runs, and drain nodes and pools.
 pub const HOLD_AND_DRAIN: u32 = 2;
 
+/// From this version on a run can be held by its submission.
+pub const SUBMIT_HELD: u32 = 3;
+
 /// From this version on the state holds encrypted secrets.
 pub const SECRETS: u32 = 2;
 

@@ -71,11 +71,18 @@ fn run(page: &str) -> Result<()> {
         return check_output(&text, &said)
             .with_context(|| format!("{page} shows what its commands do not print"));
     }
-    let cluster = TestCluster::up()?;
-    let script = cluster.home().write("reader/page.sh", script(&text))?;
+    follow(&TestCluster::up()?, page, &text)
+}
+
+/// Types the commands of a page in the folder `reader`.
+fn follow(cluster: &TestCluster, page: &str, text: &str) -> Result<()> {
+    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples").canonicalize()?;
+    let script = cluster.home().write("reader/page.sh", script(text))?;
     cluster.home().write("reader/prelude.sh", PRELUDE)?;
     let folder = script.parent().context("a file is in a folder")?;
-    symlink(root.join("examples"), folder.join("examples"))?;
+    if !folder.join("examples").exists() {
+        symlink(examples, folder.join("examples"))?;
+    }
 
     let program = tidegate_binary()?;
     let programs = program.parent().context("a program is in a folder")?;
@@ -90,7 +97,23 @@ fn run(page: &str) -> Result<()> {
         let last = said.rfind("\n+ ").unwrap_or_default();
         bail!("a command of {page} fails:\n{}", said[last..].trim());
     }
-    check_output(&text, &said).with_context(|| format!("{page} shows what its commands do not print"))
+    check_output(text, &said).with_context(|| format!("{page} shows what its commands do not print"))
+}
+
+#[test]
+fn readme() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let text = &fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md"))?;
+    follow(&cluster, "README.md", text)?;
+    let folder = cluster.home().path().join("reader/line");
+    let mut at_home = cluster.home().command("python3".as_ref());
+    let at_home = at_home.current_dir(&folder).args(["train.py", "0.1"]).output()?;
+    assert_eq!(at_home.stdout, b"loss 0.2005 at rate 0.1\n", "{at_home:?}");
+    assert_eq!(
+        fs::read(folder.join("outputs/model.txt"))?,
+        fs::read(folder.join("first/outputs/model.txt"))?
+    );
+    follow(&cluster, "README.md", text).context("the second time in the same folder")
 }
 
 /// Compares the blocks of `output` with what the commands have said.
@@ -128,7 +151,6 @@ macro_rules! pages {
 }
 
 pages! {
-    readme: "README.md",
     benchmarks: "docs/benchmarks.md",
     capacity_planner: "docs/capacity-planner.md",
     checkpoints: "docs/checkpoints.md",

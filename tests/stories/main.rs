@@ -11,6 +11,7 @@ mod environments;
 mod everyday;
 mod examples;
 mod faults;
+mod first_minutes;
 mod into;
 mod kill;
 mod machines;

@@ -18,6 +18,8 @@ pub struct AdmissionConfig {
     pub conda: bool,
     /// Whether nodes run commands in the container images that jobs name.
     pub containers: bool,
+    /// The model of the GPUs in the pool `this-machine`, if it is known.
+    pub gpu_model: Option<String>,
     /// The addresses for which this server has local content.
     pub outside: OutsideAccess,
     /// The largest local file that is stored for an input, in bytes.

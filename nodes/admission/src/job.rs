@@ -5,6 +5,7 @@ use crate::passwords::check_passwords;
 use crate::reference::{ContentReference, references};
 use std::collections::BTreeSet;
 use tidegate_api::SubmitRequest;
+use tidegate_os::env_vars::{TIDEGATE_ARRAY_COUNT, TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_VALUE};
 use tidegate_scheduler::command::{After, DependsOn, OnDisconnect, Scheduling, Submit};
 use tidegate_scheduler::ids::ContentId;
 use tidegate_scheduler::job::JobSettings;
@@ -13,7 +14,7 @@ use tidegate_scheduler::policy::{Gang, Serverless};
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::time::Millis;
-use tidegate_spec::{CommandJob, DataPath, Tier, unsupported};
+use tidegate_spec::{CommandJob, DataPath, Literal, Tier, unsupported};
 use tidegate_store::Digest;
 
 /// Time between SIGTERM and SIGKILL if the job does not set `grace_period`.
@@ -56,6 +57,10 @@ pub(crate) fn read(
     let settings = job.tidegate.for_core();
     // The body never contained `continue`, and a repeated submission must have the same digest as the first.
     job.tidegate.on_disconnect.take_if(|choice| *choice == tidegate_spec::OnDisconnect::Continue);
+    // A hold is a state of the run, so it is no part of what identifies the job.
+    job.tidegate.hold = None;
+    let elements = job.element_count(request.count).map_err(|error| wrong(vec![error]))?;
+    mark_array_of_one(&mut job, elements);
     job.experiment_name = request.experiment.or(job.experiment_name);
     let experiment = job.experiment_name.clone().unwrap_or_else(|| DEFAULT_EXPERIMENT.to_owned());
     let body = serde_json::to_vec(&job).map_err(AdmissionError::internal)?;
@@ -69,7 +74,7 @@ pub(crate) fn read(
         workspace: request.workspace.unwrap_or_else(|| DEFAULT_WORKSPACE.to_owned()),
         experiment,
         pool: job.pool().map(str::to_owned),
-        count: count(request.count, job.instance_count())?,
+        count: count(elements, job.instance_count())?,
         need,
         priority: job.priority(),
         scheduling: scheduling(&job, serverless),
@@ -85,6 +90,20 @@ pub(crate) fn read(
     let mut secrets = job.secrets();
     secrets.extend(job.environment.secrets());
     Ok(ParsedSubmission { submit, settings, references, secrets })
+}
+
+/// Agents know an array by its number of elements, so the job itself gives an array of one its variables. That also works with
+/// agents of earlier releases. The same job loses them when it is submitted again with more elements.
+fn mark_array_of_one(job: &mut CommandJob, elements: Option<u32>) {
+    let variables = [(TIDEGATE_ARRAY_INDEX, 0), (TIDEGATE_ARRAY_VALUE, 0), (TIDEGATE_ARRAY_COUNT, 1)];
+    let is_one = elements == Some(1) && job.tidegate.array.is_none() && job.instance_count() == 1;
+    for (name, value) in variables.map(|(name, value)| (name, Literal::Int(value))) {
+        if is_one {
+            job.environment_variables.entry(name.to_owned()).or_insert(value);
+        } else if elements.is_some() && job.environment_variables.get(name) == Some(&value) {
+            job.environment_variables.shift_remove(name);
+        }
+    }
 }
 
 /// The number of elements or instances. A run cannot have both.

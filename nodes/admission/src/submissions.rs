@@ -3,6 +3,7 @@
 use crate::admission::Admission;
 use crate::environment::complete_environment;
 use crate::error::{AdmissionError, AdmissionFault, PathError};
+use crate::gpu_model::meet_gpu_model;
 use crate::image_digest::ImageDigests;
 use crate::job::{self, ParsedSubmission};
 use crate::passwords::password_warning;
@@ -76,6 +77,9 @@ impl<'a> Submissions<'a> {
         let references = references.collect::<Result<Vec<_>, _>>()?;
         self.check_secrets(&submit.workspace, secrets).await?;
         choose_this_machine(controller, &mut submit).await?;
+        if !settings.require.is_empty() {
+            Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;
+        }
         for reference in &references {
             warnings.extend(self.check_content(reference).await?);
         }

@@ -346,6 +346,12 @@ struct JobSettings {
     /// Runs that must end before this one starts.
     #[schema(required = false)]
     after: Vec<JobAfter>,
+    /// `true`: the run is held from its submission on, and does not start until it is released.
+    #[schema(required = false)]
+    hold: bool,
+    /// Makes the run an array with these elements, in place of the request's `count`.
+    #[schema(required = false)]
+    array: JobArray,
     /// The most elements of an array run that run at once.
     #[schema(required = false, minimum = 1)]
     max_concurrent: u32,
@@ -373,6 +379,14 @@ struct JobSettings {
     /// A shell script that runs on each node before the command. The run fails at its first command that fails.
     #[schema(required = false)]
     prepare: String,
+}
+
+/// The elements of an array: indices such as `1-100` or `1,5,10-50:10`, or a list of values.
+#[derive(Deserialize, ToSchema)]
+#[serde(untagged)]
+enum JobArray {
+    Indices(String),
+    Values(Vec<String>),
 }
 
 /// A duration: a number of seconds, or text such as `90s`, `45m` or `1h30m`.

@@ -140,6 +140,16 @@ pub struct RunSummary {
     /// How the run ended, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<String>,
+    /// Number of GPUs of each element, also if it has a whole node. Absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpus: Option<f64>,
+    /// The first 200 characters of the job's command. Only in lists with `details`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// Why elements wait, by the kinds of reasons that the run's explanation has, such as `dependency` or `quota`. Only in
+    /// lists with `details`, for the first 100 waiting runs of a page.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits_for: Vec<String>,
 }
 
 /// Progress that a command reports.

@@ -124,4 +124,8 @@ pub struct MachineView {
     pub vcpu: u32,
     pub memory_mib: u64,
     pub gpus: f64,
+    /// The vCPU that runs in the pools `default` and `this-machine` have, or will get as soon as their nodes are up. Above
+    /// `vcpu` the machine is overbooked.
+    #[serde(default)]
+    pub booked_vcpu: u64,
 }

@@ -2,7 +2,7 @@
 
 use crate::commands::access::{audit, context, login, secret, token, usage, user, workspace};
 use crate::commands::capacity::{node, pool, quota, size};
-use crate::commands::cluster::{controller, drill, server_drain, status, up, worker};
+use crate::commands::cluster::{controller, down, drill, server_drain, status, up, worker};
 use crate::commands::internal::{contained, inside, keeper, ranks};
 use crate::commands::{apply, assets, completions, man, plan, progress, run, sim, spec, ssh, submit};
 use crate::error::CliError;
@@ -13,6 +13,8 @@ use clap::{CommandFactory, Parser, Subcommand};
 const EXAMPLES: &str = "\
 Examples:
   tidegate up                            start a server with a pool on this machine
+  tidegate submit -- python3 train.py    run a program of the current folder
+  tidegate logs -f last                  follow the output of your newest run
   tidegate submit job.yml --stream       submit an Azure ML job file and print the output
   tidegate submit job.yml --count 100    submit an array of 100 elements
   tidegate run explain NAME              show why a run waits
@@ -38,15 +40,19 @@ pub(crate) struct Cli {
 pub(crate) enum CliCommand {
     /// Start a server with a pool of local nodes on this machine
     Up(up::UpArgs),
+    /// Stop the server that `tidegate up` has started, once its active runs have ended
+    Down(down::DownArgs),
     /// Convert a job or pool file to the request body of Azure ML's REST API
     Spec(spec::SpecArgs),
     /// Submit a run
-    Submit(submit::SubmitArgs),
+    Submit(Box<submit::SubmitArgs>),
     /// Apply files of pools, environments and jobs, or folders of them
     Apply(apply::ApplyArgs),
     /// List, show, follow, hold, change, cancel and retry runs
     #[command(subcommand)]
     Run(run::RunCommand),
+    #[command(flatten)]
+    ShortRun(run::ShortRunCommand),
     /// Let ssh, scp, rsync and editors into runs
     SshConfig(ssh::SshConfigArgs),
     /// Create, change, list, drain and delete pools
@@ -134,10 +140,12 @@ impl Cli {
         let client = || global.client();
         let done = match command {
             CliCommand::Up(up) => return up.run(format),
+            CliCommand::Down(down) => return down.run(format, &client()?),
             CliCommand::Spec(spec) => spec.run(format),
             CliCommand::Submit(submit) => submit.run(format, &global),
             CliCommand::Apply(apply) => apply.run(format, &global),
             CliCommand::Run(run) => run.run(format, &client()?),
+            CliCommand::ShortRun(short) => run::RunCommand::from(short).run(format, &client()?),
             CliCommand::Pool(pool) => pool.run(format, &client()?),
             CliCommand::Node(node) => node.run(format, &client()?),
             CliCommand::Size(size) => size.run(format, &client()?),

@@ -10,6 +10,9 @@ use tidegate_client::Client;
 /// Pending results are not reported for a run that ends within this time.
 const QUIET_PERIOD: Duration = Duration::from_secs(4);
 
+/// How often a download checks that its server answers.
+const SERVER_CHECK: Duration = Duration::from_secs(2);
+
 /// Only the most common causes of failed elements are reported.
 const MAX_CAUSES: usize = 5;
 
@@ -25,6 +28,25 @@ pub(crate) fn report_pending_results(client: &Client, name: &str) {
         std::thread::sleep(QUIET_PERIOD);
         // The thread that prints the log reports how the run ended and whether the server answers.
         drop(wait(&client, &name));
+    });
+}
+
+/// From now on, says so when no server answers. A request to a machine that has lost its power never fails by itself.
+pub(crate) fn report_silent_server(client: &Client) {
+    let client = client.clone();
+    std::thread::spawn(move || {
+        let mut was_ready = true;
+        loop {
+            std::thread::sleep(SERVER_CHECK);
+            let is_ready = client.is_any_ready();
+            if was_ready && !is_ready {
+                note(format_args!(
+                    "{} does not answer; waiting for it. After Ctrl-C, the same command continues the download",
+                    client.server()
+                ));
+            }
+            was_ready = is_ready;
+        }
     });
 }
 

@@ -3,14 +3,11 @@
 use crate::error::CliError;
 use crate::failures::{part_name, processes_per_instance};
 use crate::output;
-use std::io::{self, Write};
-use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
+use tidegate_client::{Client, LogAttempts, RunOutputStream};
 
+mod printer;
 mod rank_filter;
-use rank_filter::RankFilter;
-
-/// How many bytes are read before those ahead of the last lines are dropped.
-const TAIL_BUFFER: usize = 16 << 20;
+use printer::LogPrinter;
 
 /// The run, element and attempts whose log is printed.
 #[derive(Debug, Clone, Copy)]
@@ -23,6 +20,8 @@ pub(crate) struct LogTarget<'a> {
     pub(crate) attempts: LogAttempts,
     /// Only the last lines of what is there at first.
     pub(crate) tail: Option<usize>,
+    /// Each line begins with the number of the element.
+    pub(crate) is_labelled: bool,
 }
 
 /// The log that has the output of a rank.
@@ -59,54 +58,21 @@ pub(crate) fn print_log(
     stream: RunOutputStream,
     follow: bool,
 ) -> Result<(), CliError> {
-    let mut log = RunLogReader::new(client, (target.name, target.element), target.attempts, stream);
-    let mut to: Box<dyn Write> = match stream {
-        RunOutputStream::Stdout => Box::new(io::stdout()),
-        RunOutputStream::Stderr => Box::new(io::stderr()),
-    };
-    let mut only = None;
-    let mut wanted = |offset: u64, piece: Vec<u8>| {
-        if offset == 0 {
-            only = target.rank.map(RankFilter::new);
-        }
-        match &mut only {
-            Some(only) => only.pass(&piece),
-            None => piece,
-        }
-    };
-    // The server does not know which of the last lines are those of a rank. And only the length of the whole log tells where
-    // to follow it.
-    if let Some(lines) = target.tail.filter(|_| follow || target.rank.is_some()) {
-        let (mut last, mut most) = (Vec::new(), TAIL_BUFFER);
-        if follow {
-            log.pin_attempt()?;
-        }
-        log.read_present::<CliError>(None, |offset, piece| {
-            last.extend(wanted(offset, piece));
-            // Cut now and then, so that a long log needs little memory and time.
-            if last.len() > most {
-                last.drain(..tail_start(&last, lines));
-                most = TAIL_BUFFER.max(2 * last.len());
-            }
-            Ok(())
-        })?;
-        output::bytes(&last[tail_start(&last, lines)..], &mut to)?;
-        if !follow {
-            return Ok(());
-        }
-    }
-    let print = |offset, piece| output::bytes(&wanted(offset, piece), &mut to);
-    if follow { log.follow(print) } else { log.read_present(target.tail, print) }
+    LogPrinter::new(client, target, stream).print(follow)
 }
 
+/// Prints both streams. At a terminal, what is there already comes in the order of printing.
 pub(crate) fn print_both(client: &Client, target: LogTarget<'_>, follow: bool) -> Result<(), CliError> {
+    let [mut stdout, mut stderr] = [RunOutputStream::Stdout, RunOutputStream::Stderr]
+        .map(|stream| LogPrinter::new(client, target, stream));
+    printer::print_in_order([&mut stdout, &mut stderr], follow)?;
     if !follow {
-        print_log(client, target, RunOutputStream::Stdout, false)?;
-        return print_log(client, target, RunOutputStream::Stderr, false);
+        stdout.print(false)?;
+        return stderr.print(false);
     }
     std::thread::scope(|scope| {
-        let stderr = scope.spawn(|| print_log(client, target, RunOutputStream::Stderr, true));
-        let stdout = print_log(client, target, RunOutputStream::Stdout, true);
+        let stderr = scope.spawn(|| stderr.print(true));
+        let stdout = stdout.print(true);
         let stderr = stderr.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         stdout.and(stderr)
     })
@@ -124,7 +90,9 @@ pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<
     if target.element.is_none() && count > 1 {
         let option = part_name(&run);
         let one = if run.gang.is_some() { "instance" } else { "element" };
-        output::note(format_args!("this is {one} 0 of {count}; use `{logs} --{option} N` for another one"));
+        output::note(format_args!(
+            "this is {one} 0 of {count}; use `{logs} --{option} N` for another one, or --all"
+        ));
     }
     if let [_, .., last] = run.attempts.as_slice()
         && target.attempts == LogAttempts::Latest

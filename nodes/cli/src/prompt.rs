@@ -7,7 +7,7 @@ use std::io::{self, IsTerminal, Read, Write};
 /// More than the server accepts, so that the server's message tells the limit.
 const MAX_READ_BYTES: u64 = 1 << 20;
 
-/// Asks for a secret, which the terminal does not show, or reads standard input. A line break at the end is removed.
+/// Asks for a secret, which the terminal does not show, or reads standard input. See [`read_secret`].
 pub(crate) fn secret(name: &str) -> Result<String, CliError> {
     if io::stdin().is_terminal() {
         let asked = rpassword::prompt_password(format!("{name}: "));
@@ -16,11 +16,14 @@ pub(crate) fn secret(name: &str) -> Result<String, CliError> {
     Ok(read_secret(io::stdin().lock()).context("cannot read it from standard input")?)
 }
 
-/// Reads a secret without the line break at its end.
+/// Reads a secret. One line loses the line break at its end; several lines, such as a key file, stay as they are.
 pub(crate) fn read_secret(source: impl Read) -> io::Result<String> {
     let mut value = String::new();
     source.take(MAX_READ_BYTES).read_to_string(&mut value)?;
     let line = value.strip_suffix('\n').unwrap_or(&value);
+    if line.contains('\n') {
+        return Ok(value);
+    }
     Ok(line.strip_suffix('\r').unwrap_or(line).to_owned())
 }
 

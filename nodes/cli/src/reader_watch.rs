@@ -20,6 +20,12 @@ pub(crate) fn exit_with_reader(stream: RunOutputStream) {
     });
 }
 
+/// The same for a command that prints its progress on one stream, and its result on the other.
+pub(crate) fn exit_with_either_reader() {
+    exit_with_reader(RunOutputStream::Stdout);
+    exit_with_reader(RunOutputStream::Stderr);
+}
+
 /// Returns `true` once the reader has closed the stream, and `false` if that cannot be known.
 fn wait_until_closed(stream: &impl std::os::fd::AsFd) -> bool {
     loop {

@@ -3,14 +3,14 @@
 use crate::error::CliError;
 use crate::output::note;
 use crate::printable::one_line;
-use crate::table::size;
+use crate::table::{count, size};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::cell::OnceCell;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 use tidegate_client::{Client, Upload, UploadEvent};
 use tidegate_spec::{CommandJob, LocalPathRole};
-use tidegate_store::{IgnoredPath, ignored_code_paths};
+use tidegate_store::{CodeRules, IgnoredPath, preview_code};
 
 /// Files ignored by default are named up to this number.
 const MAX_NAMED: usize = 5;
@@ -22,7 +22,16 @@ pub(crate) fn gather_files(
     job: &mut CommandJob,
     folder: &Path,
 ) -> Result<(Upload, Option<CommandJob>), CliError> {
-    Ok(tidegate_client::gather_files(job, folder, &|event| report(event, &OnceCell::new()))?)
+    gather_files_as(job, folder, false)
+}
+
+/// The same. With `as_git`, all that git ignores is left out of the code.
+pub(crate) fn gather_files_as(
+    job: &mut CommandJob,
+    folder: &Path,
+    as_git: bool,
+) -> Result<(Upload, Option<CommandJob>), CliError> {
+    Ok(tidegate_client::gather_files_as(job, folder, as_git, &|event| report(event, &OnceCell::new()))?)
 }
 
 /// [`Upload::send`] with a progress bar.
@@ -46,10 +55,15 @@ fn report(event: UploadEvent<'_>, bar: &OnceCell<ProgressBar>) {
         UploadEvent::NoCondaFile(missing) => {
             note(format_args!("warning: {missing}; no environment can be made from it"))
         }
+        UploadEvent::Code { files, bytes } => note_code_size(files, bytes),
         UploadEvent::Ignored(ignored) => note_default_ignores(ignored),
         UploadEvent::Begun(total) => drop(bar.set(progress("uploading", total))),
         UploadEvent::Sent(bytes) => bar.get().into_iter().for_each(|bar| bar.set_position(bytes)),
     }
+}
+
+fn note_code_size(files: usize, bytes: u64) {
+    note(format_args!("code: {}, {}", count(files, "file"), size(bytes)));
 }
 
 /// Lists code files that were ignored by default rules, not by rules of the user.
@@ -65,16 +79,17 @@ fn note_default_ignores(ignored: &[IgnoredPath]) {
     ));
 }
 
-/// Lists the code files that would not be uploaded, with the rules that exclude them.
-pub(crate) fn note_ignored_files(job: &CommandJob, folder: &Path) {
+/// Counts the code files that would be uploaded, and lists the others with the rules that exclude them.
+pub(crate) fn note_code(job: &CommandJob, folder: &Path, as_git: bool) {
     for code in job.local_paths(folder).into_iter().filter(|local| local.role == LocalPathRole::Code) {
         if !code.path.is_dir() {
             continue;
         }
-        let ignored = match ignored_code_paths(&code.path) {
-            Ok(ignored) => ignored,
+        let (ignored, sizes) = match preview_code(&code.path, CodeRules { as_git, command: &job.command }) {
+            Ok(found) => found,
             Err(error) => return note(format_args!("cannot upload the code: {error}")),
         };
+        note_code_size(sizes.len(), sizes.iter().sum());
         for out in ignored.iter().take(MAX_LISTED) {
             note(format_args!("not uploaded: {} ({})", one_line(&out.path), out.rule));
         }

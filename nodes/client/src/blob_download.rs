@@ -97,7 +97,9 @@ impl<'a> BlobDownload<'a> {
                     return Ok(piece);
                 }
                 Ok(Err(error)) => error,
-                Err(RecvTimeoutError::Timeout) if !self.client.should_leave(server) => {
+                Err(RecvTimeoutError::Timeout)
+                    if self.last_received.elapsed() < RETRY_TIMEOUT && !self.client.should_leave(server) =>
+                {
                     continue;
                 }
                 Err(_) => io::Error::other("the server has stopped answering"),

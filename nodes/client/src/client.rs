@@ -84,6 +84,11 @@ impl Client {
         self.sender.servers.list()
     }
 
+    /// The data folder of the servers, if `tidegate up` of this user has started them.
+    pub fn data_folder(&self) -> Option<&std::path::Path> {
+        self.sender.data.as_deref()
+    }
+
     pub fn servers(&self) -> &[String] {
         self.sender.servers.all()
     }

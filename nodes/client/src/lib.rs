@@ -39,5 +39,5 @@ pub use request::new_key;
 pub use servers::Servers;
 pub use tidegate_api as api;
 pub use trust::{ServerTrust, untrusted_ca};
-pub use upload::{Upload, UploadEvent, gather_files, preview_files};
+pub use upload::{Upload, UploadEvent, gather_files, gather_files_as, preview_files};
 pub use websocket::{ClientSocketReader, ServerMessage, SocketWriter};

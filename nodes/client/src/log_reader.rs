@@ -11,6 +11,7 @@ use std::time::Instant;
 
 /// A log is given up after this many connections without data.
 const MAX_EMPTY_CONNECTIONS: u32 = 10;
+const MAX_ORDER_BYTES: u64 = 16 << 20;
 
 /// One of the two output streams of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -94,6 +95,26 @@ impl<'a> RunLogReader<'a> {
                 ended => return ended?,
             }
         }
+    }
+
+    /// The lengths of stdout and stderr at each moment at which stdout went on after stderr. Servers and agents of earlier
+    /// releases do not know them: then the request fails.
+    pub fn order(&self) -> Result<Vec<[u64; 2]>, ClientError> {
+        let attempt = if let LogAttempts::Only(attempt) = self.wanted { Some(attempt) } else { None };
+        let query = present([
+            ("stream", Some("order".to_owned())),
+            ("element", self.element.map(|element| element.to_string())),
+            ("attempt", attempt.map(|attempt| attempt.to_string())),
+        ]);
+        let once = self.client.clone().without_retries();
+        let (lines, _) = once.get_stream(&format!("/runs/{}/logs", segment(self.run)), &query)?;
+        let lines = io::read_to_string(io::Read::take(lines, MAX_ORDER_BYTES))
+            .map_err(|cause| ConnectFailure::LogLost { run: self.run.to_owned(), cause })?;
+        let lengths = |line: &str| {
+            let (stdout, stderr) = line.strip_suffix('\n')?.split_once(' ')?;
+            Some([stdout.parse().ok()?, stderr.parse().ok()?])
+        };
+        Ok(lines.split_inclusive('\n').map_while(lengths).collect())
     }
 
     /// Reads from one connection. The inner error is that of the sink.

@@ -16,7 +16,8 @@ use tidegate_spec::{
     SpecError,
 };
 use tidegate_store::{
-    Digest, DigestWriter, FolderTree, IgnoredPath, ScanOptions, TreeEntry, TreeKind, scan_folder,
+    CodeRules, Digest, DigestWriter, FolderTree, IgnoredPath, ScanOptions, TreeEntry, TreeKind,
+    scan_folder_by,
 };
 
 /// Size limit for one input folder, in case a path such as `/` was given by mistake.
@@ -34,6 +35,8 @@ pub enum UploadEvent<'a> {
     NoCondaFile(SpecError),
     /// These files of a folder are left out.
     Ignored(&'a [IgnoredPath]),
+    /// The job's code is a folder with this many files and bytes.
+    Code { files: usize, bytes: u64 },
     /// The server lacks this many bytes.
     Begun(u64),
     /// This many of them have been sent. A retry lowers the number.
@@ -64,6 +67,16 @@ pub fn gather_files(
     folder: &Path,
     report: UploadReporter<'_>,
 ) -> Result<(Upload, Option<CommandJob>), ClientError> {
+    gather_files_as(job, folder, false, report)
+}
+
+/// The same. With `as_git`, all that git ignores is left out of the code, as for a typed command.
+pub fn gather_files_as(
+    job: &mut CommandJob,
+    folder: &Path,
+    as_git: bool,
+    report: UploadReporter<'_>,
+) -> Result<(Upload, Option<CommandJob>), ClientError> {
     let mut earlier = job.clone();
     include_files(job, folder, report)?;
     let mut upload = Upload::default();
@@ -80,7 +93,9 @@ pub fn gather_files(
             found => found?,
         };
         let is_data = data_of(job, &local.role).is_some_and(|data| is_data_file(data.kind));
-        let gathered = upload.gather(&local, found, is_data, report)?;
+        let is_code = local.role == LocalPathRole::Code;
+        let rules = CodeRules { as_git: as_git && is_code, command: &job.command };
+        let gathered = upload.gather(&local, found, is_data, rules, report)?;
         addresses.push((local.role, gathered));
     }
     for (role, Address { address, content_only }) in addresses {
@@ -171,15 +186,16 @@ impl Upload {
         local: &LocalPath,
         found: LocalPathKind,
         is_data: bool,
+        rules: CodeRules<'_>,
         report: UploadReporter<'_>,
     ) -> Result<Address, UploadError> {
         let path = &local.path;
         Ok(match (&local.role, found) {
             (LocalPathRole::Code | LocalPathRole::Build, LocalPathKind::Folder) => {
-                self.folder(path, &ScanOptions::CODE, report)?.into()
+                self.folder(local, &ScanOptions::CODE, rules, report)?.into()
             }
             (LocalPathRole::Input(_), LocalPathKind::Folder) => {
-                self.folder(path, &ScanOptions::input(INPUT_MAX_BYTES), report)?.into()
+                self.folder(local, &ScanOptions::input(INPUT_MAX_BYTES), rules, report)?.into()
             }
             // A single code file is uploaded as a folder with that file.
             (LocalPathRole::Code | LocalPathRole::Build, LocalPathKind::File) => {
@@ -197,11 +213,18 @@ impl Upload {
 
     fn folder(
         &mut self,
-        path: &Path,
+        LocalPath { path, role, .. }: &LocalPath,
         options: &ScanOptions,
+        rules: CodeRules<'_>,
         report: UploadReporter<'_>,
     ) -> Result<String, UploadError> {
-        let scanned = scan_folder(path, options)?;
+        let scanned = scan_folder_by(path, options, rules)?;
+        if *role == LocalPathRole::Code {
+            report(UploadEvent::Code {
+                files: scanned.tree.files().count(),
+                bytes: scanned.tree.total_bytes(),
+            });
+        }
         report(UploadEvent::Ignored(&scanned.ignored));
         for (name, digest, length) in scanned.tree.files() {
             self.contents.entry(digest).or_insert_with(|| (length, UploadSource::File(path.join(name))));

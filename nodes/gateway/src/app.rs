@@ -46,6 +46,7 @@ impl App {
             environments: config.environments.clone(),
             conda: config.conda,
             containers: config.containers,
+            gpu_model: config.gpu_model.clone(),
             outside: config.outside.clone(),
             file_limit: config.limits.blob,
             folder_limit: config.limits.folder,

@@ -20,6 +20,8 @@ pub struct GatewayConfig {
     pub conda: bool,
     /// Whether nodes run commands in the container images that jobs name.
     pub containers: bool,
+    /// The model of the GPUs in the pool `this-machine`, if it is known.
+    pub gpu_model: Option<String>,
     /// The addresses for which this server has local content.
     pub outside: OutsideAccess,
     /// The program that machines without one download.
@@ -48,6 +50,7 @@ impl GatewayConfig {
             environments: Vec::new(),
             conda: false,
             containers: false,
+            gpu_model: None,
             outside: OutsideAccess::default(),
             // This program as it runs, even if its file was replaced.
             program: PathBuf::from("/proc/self/exe"),

@@ -254,6 +254,7 @@ impl HistoryAttempt {
         match stream {
             LogStream::Stdout => artifacts.stdout.clone(),
             LogStream::Stderr => artifacts.stderr.clone(),
+            LogStream::Order => artifacts.order.clone(),
         }
     }
 

@@ -31,6 +31,8 @@ pub(crate) struct LiveRun {
     pub(crate) need: Need,
     /// Memory that each element may use. 0: there is no limit.
     pub(crate) memory_mib: u64,
+    /// Thousandths of a GPU that each element has.
+    pub(crate) gpu_milli: u32,
     pub(crate) priority: u8,
     pub(crate) band: BandName,
     pub(crate) team: Option<String>,
@@ -71,6 +73,7 @@ impl LiveRun {
             elements: vocabulary::counts(run.elements.counts()),
             need: run.need,
             memory_mib: state.pool(run.pool).map_or(0, |pool| run.need.on(pool.capacity()).memory_mib),
+            gpu_milli: state.pool(run.pool).map_or(0, |pool| run.need.on(pool.capacity()).gpu_milli),
             priority: run.priority,
             band: vocabulary::band(run.band),
             team: Some(run.team()).filter(|team| !team.is_empty()).map(str::to_owned),

@@ -18,7 +18,7 @@ pub(crate) struct OutputPosition {
 
 impl OutputPosition {
     pub(crate) fn of(&self, stream: LogStream) -> Option<AttemptOffset> {
-        self.outputs[stream as usize]
+        self.outputs.get(stream as usize).copied().flatten()
     }
 
     pub(crate) fn set(&mut self, stream: LogStream, at: AttemptOffset) {

@@ -41,6 +41,7 @@ mod main_loop;
 mod orders;
 mod orphans;
 mod output;
+mod output_order;
 pub mod procfs;
 mod program;
 pub mod protocol;
@@ -58,6 +59,7 @@ mod tests;
 
 pub use cgroup::join_command;
 pub use main_loop::run;
+pub use output_order::order_file;
 pub use protocol::Confinement;
 
 /// Settings of a node's keeper.

@@ -27,7 +27,7 @@ use rustix::{
 };
 use tidegate_os::{is_disk_full, unix_user::RunUser};
 
-use super::{protocol::StartRequest, start_error::CommandStartError};
+use super::{output_order::OutputOrder, protocol::StartRequest, start_error::CommandStartError};
 
 /// Most bytes copied at once. They lie on the stack of a thread that has a small one.
 const PIECE_BYTES: usize = 16 << 10;
@@ -65,6 +65,7 @@ pub(super) struct CommandOutput {
     streams: Vec<OutputStream>,
     /// While the command's own ends are open here too, its end wakes the thread once, and not once more for each pipe.
     ends: Option<PipeEnds>,
+    order: Option<OutputOrder>,
 }
 
 #[derive(Debug)]
@@ -102,7 +103,10 @@ impl CommandOutput {
             streams.push(OutputStream::new(from, log));
             ends.stderr = Some(end);
         }
-        Ok((CommandOutput { streams, ends: None }, Some(ends)))
+        Ok((
+            CommandOutput { streams, ends: None, order: Some(OutputOrder::new(&request.stdout)) },
+            Some(ends),
+        ))
     }
 
     /// Keeps the ends of a command that has started, for as long as it counts as short.
@@ -143,7 +147,16 @@ impl CommandOutput {
 
     /// Copies one piece from each pipe. Returns whether any of them had one.
     pub(super) fn copy_some(&mut self) -> bool {
-        self.streams.iter_mut().fold(false, |any, stream| stream.copy_some() | any)
+        let ([stdout, stderr], Some(order)) = (&mut self.streams[..], &mut self.order) else {
+            return self.streams.iter_mut().any(|stream| stream.copy_some() > 0);
+        };
+        let printed = stdout.copy_some();
+        if printed > 0 {
+            order.note_stdout(printed, &stdout.log, &stderr.log);
+        }
+        let has_errors = stderr.copy_some() > 0;
+        order.is_at_stderr |= has_errors;
+        printed > 0 || has_errors
     }
 
     /// Copies what is left in the pipes. No process of the run writes any more.
@@ -181,17 +194,18 @@ impl OutputStream {
         OutputStream { from: Some(from), log, blocked: None }
     }
 
-    fn copy_some(&mut self) -> bool {
+    /// Returns how many bytes the pipe had.
+    fn copy_some(&mut self) -> usize {
         if let Some((piece, since)) = self.blocked.take() {
             self.write(&piece, since);
         }
-        let Some(from) = self.from.as_ref().filter(|_| self.blocked.is_none()) else { return false };
+        let Some(from) = self.from.as_ref().filter(|_| self.blocked.is_none()) else { return 0 };
         let mut piece = [MaybeUninit::uninit(); PIECE_BYTES];
         match rustix::io::read(from, &mut piece) {
             Ok(([], _)) => self.from = None,
             Ok((read, _)) => {
                 self.write(read, Instant::now());
-                return true;
+                return read.len();
             }
             Err(Errno::AGAIN | Errno::INTR) => {}
             Err(error) => {
@@ -199,7 +213,7 @@ impl OutputStream {
                 self.from = None;
             }
         }
-        false
+        0
     }
 
     /// Writes a piece to the log. If the disk is full, the piece waits, and the command with it. After [`PATIENCE`] the

@@ -7,6 +7,8 @@
 macro_rules! names {
     ($(#[doc = $doc:literal] $($name:ident),+;)*) => {
         $($(#[doc = $doc] pub const $name: &str = stringify!($name);)+)*
+        /// The names of all variables in this module.
+        pub const ALL: &[&str] = &[$($($name,)+)*];
     };
 }
 
@@ -33,8 +35,8 @@ names! {
     TIDEGATE_RUN, TIDEGATE_RUN_ID, TIDEGATE_NODE;
     /// Set for a run: the number of the attempt from 1, and its fencing token.
     TIDEGATE_ATTEMPT, TIDEGATE_FENCE;
-    /// Set for an element of an array: its index from 0, and the number of elements.
-    TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_COUNT;
+    /// Set for an element of an array: its index, its value, and the number of elements.
+    TIDEGATE_ARRAY_INDEX, TIDEGATE_ARRAY_VALUE, TIDEGATE_ARRAY_COUNT;
     /// Set for a run: a folder for checkpoints, from which the next attempt continues.
     TIDEGATE_CHECKPOINT_DIR;
     /// Set for a run: a file that appears when the command must stop.

@@ -82,7 +82,8 @@ impl RunningServer {
         let StandaloneOptions { data, http, program, mut config } = options;
         let data = std::path::absolute(&data).map_err(ServerError::io("use", &data))?;
         config.check()?;
-        config.add_this_machine(&Machine::find());
+        let (machine, gpu_model) = Machine::find_with_gpu_model();
+        config.add_this_machine(&machine);
         let program = find_program(&program)?;
         // Bind the port first, so that a port in use stops the start before anything is changed.
         let mut socket = GatewaySocket::bind(http)?.with_https(config.http.https(&data)?);
@@ -96,7 +97,8 @@ impl RunningServer {
         };
         match prepared.await {
             Ok((token, pools)) => {
-                Ok((serve(running, socket, gateway_config(config, token, program), url).await?, pools))
+                let gateway = GatewayConfig { gpu_model, ..gateway_config(config, token, program) };
+                Ok((serve(running, socket, gateway, url).await?, pools))
             }
             Err(error) => {
                 running.stop().await;

@@ -23,7 +23,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 pub use container_options::{ContainerOptions, UnknownContainerOption};
 pub use distribution::{Distribution, DistributionKind};
 pub use environment::{Build, CondaFile, EnvironmentRef, InlineEnvironment, PythonProject, read_environment};
-pub use extension::{After, DependsOn, OnDisconnect, TidegateSettings};
+pub use extension::{After, ArrayElements, DependsOn, OnDisconnect, TidegateSettings};
 pub use identity::{JobIdentity, JobIdentityKind};
 pub use input::{DataInput, DataKind, InputMode, JobInput};
 use labels::labels;
@@ -234,6 +234,20 @@ impl CommandJob {
     /// The number of instances of the run.
     pub fn instance_count(&self) -> u32 {
         self.resources.as_ref().and_then(|resources| resources.instance_count).unwrap_or(1)
+    }
+
+    /// The number of elements of an array, by the request's `count` or by `tidegate.array`.
+    ///
+    /// # Errors
+    /// When both are given, and differ.
+    pub fn element_count(&self, requested: Option<u32>) -> Result<Option<u32>, SpecError> {
+        match (requested, self.tidegate.array.as_ref().map(ArrayElements::count)) {
+            (Some(requested), Some(own)) if requested != own => {
+                let what = format!("has {own} elements, but `count` is {requested}; leave one of them out");
+                Err(self.source_map.error("tidegate.array", SpecProblem::Contradiction { what }))
+            }
+            (requested, own) => Ok(requested.or(own)),
+        }
     }
 
     /// The tier of a serverless run: one that names no pool, but has `compute: serverless`, a VM size or a job tier. None for

@@ -55,11 +55,11 @@ pub use fuzz::fuzz_read;
 pub use ignored::ignored;
 pub use image_name::ImageName;
 pub use job::{
-    After, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind, DependsOn, Distribution,
-    DistributionKind, DockerArgs, EnvironmentRef, GpuAmount, InlineEnvironment, InputMode, JobIdentity,
-    JobIdentityKind, JobInput, JobLimits, JobOutput, JobResources, JobTier, OnDisconnect, OutputMode,
-    Priority, PythonProject, QueueSettings, Service, ServiceKind, TidegateSettings, UnknownContainerOption,
-    compute_name, read_environment,
+    After, ArrayElements, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind, DependsOn,
+    Distribution, DistributionKind, DockerArgs, EnvironmentRef, GpuAmount, InlineEnvironment, InputMode,
+    JobIdentity, JobIdentityKind, JobInput, JobLimits, JobOutput, JobResources, JobTier, OnDisconnect,
+    OutputMode, Priority, PythonProject, QueueSettings, Service, ServiceKind, TidegateSettings,
+    UnknownContainerOption, compute_name, read_environment,
 };
 pub use literal::Literal;
 pub use load::FILE_LIMIT;

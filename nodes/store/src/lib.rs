@@ -32,8 +32,8 @@ pub use history::{
 pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
 pub use scan::{
-    IgnoreRules, IgnoredPath, LargestFiles, ScanError, ScanOptions, ScannedFolder, UnsupportedFiles,
-    ignored_code_paths, scan_folder,
+    CodeRules, DOWNLOAD_MARK, IgnoreRules, IgnoredPath, LargestFiles, ScanError, ScanOptions, ScannedFolder,
+    UnsupportedFiles, preview_code, scan_folder, scan_folder_by,
 };
 pub use tidegate_wire::{Digest, DigestWriter, NotADigest};
 pub use tree::{FolderTree, MAX_TREE_BYTES, TreeEntry, TreeError, TreeKind};

@@ -46,6 +46,7 @@ fn name(stream: LogStream) -> &'static str {
     match stream {
         LogStream::Stdout => "stdout",
         LogStream::Stderr => "stderr",
+        LogStream::Order => "order",
     }
 }
 

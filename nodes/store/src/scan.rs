@@ -4,6 +4,7 @@ mod content;
 mod default_ignores;
 mod error;
 mod follow;
+mod git_ignores;
 mod ignore_file;
 mod walk;
 
@@ -16,6 +17,7 @@ use std::io::Read;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+pub use default_ignores::DOWNLOAD_MARK;
 pub use error::{LargestFiles, ScanError};
 pub use ignore_file::IgnoredPath;
 
@@ -32,6 +34,15 @@ pub enum IgnoreRules {
     Code,
     /// Leaves nothing out.
     Nothing,
+}
+
+/// What decides about the files of a code folder, besides the folder's own ignore file.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CodeRules<'a> {
+    /// Without an `.amlignore`, all that git ignores is left out, wherever the rule stands.
+    pub as_git: bool,
+    /// The command of the run. Downloads of runs are left out unless it names them.
+    pub command: &'a str,
 }
 
 /// What to do about files that a tree cannot contain: links that leave the folder, sockets, pipes, devices, and files whose
@@ -93,9 +104,21 @@ pub struct ScannedFolder {
 /// # Errors
 /// [`ScanError`] with the file, link or limit that is the reason.
 pub fn scan_folder(folder: &Path, options: &ScanOptions) -> Result<ScannedFolder, ScanError> {
+    scan_folder_by(folder, options, CodeRules::default())
+}
+
+/// Like [`scan_folder`], with more rules for a code folder.
+///
+/// # Errors
+/// As [`scan_folder`].
+pub fn scan_folder_by(
+    folder: &Path,
+    options: &ScanOptions,
+    code: CodeRules<'_>,
+) -> Result<ScannedFolder, ScanError> {
     let root = beneath::open_root(folder).map_err(|e| ScanError::io("open the folder", folder, "", e))?;
     let ignored = match options.ignore {
-        IgnoreRules::Code => IgnoreFile::read(folder)?,
+        IgnoreRules::Code => IgnoreFile::read(folder, code)?,
         IgnoreRules::Nothing => IgnoreFile::nothing(),
     };
     let found = match options.unsupported {
@@ -119,12 +142,13 @@ pub fn scan_folder(folder: &Path, options: &ScanOptions) -> Result<ScannedFolder
     Ok(ScannedFolder { tree, left_out, ignored: found.ignored, followed, folder: folder.to_owned(), root })
 }
 
-/// Lists what the ignore rules of a code folder leave out, without reading files.
+/// Lists what the ignore rules of a code folder leave out, and the sizes of the other files, without reading them.
 ///
 /// # Errors
 /// As [`scan_folder`], except for errors in reading files.
-pub fn ignored_code_paths(folder: &Path) -> Result<Vec<IgnoredPath>, ScanError> {
-    follow::gather(folder, &IgnoreFile::read(folder)?).map(|found| found.ignored)
+pub fn preview_code(folder: &Path, code: CodeRules<'_>) -> Result<(Vec<IgnoredPath>, Vec<u64>), ScanError> {
+    let found = follow::gather(folder, &IgnoreFile::read(folder, code)?)?;
+    Ok((found.ignored, found.files.iter().map(|file| file.size).collect()))
 }
 
 /// Removes links that leave the folder, unless they are to be refused.

@@ -18,6 +18,10 @@ pub struct Artifacts {
     pub environment: String,
     /// The enforced limits, as text for people.
     pub confinement: String,
+    /// The log [`Order`](crate::bulk::LogStream::Order), if the attempt has one. It is encoded after the end of the other
+    /// fields: earlier releases refuse more fields, but do not read beyond the last.
+    #[serde(skip)]
+    pub order: Option<StoredLog>,
 }
 
 /// A stored log.
@@ -33,17 +37,40 @@ pub struct StoredLog {
 impl Artifacts {
     /// Encodes the value for `Report::artifacts`.
     pub fn encode(&self) -> Vec<u8> {
-        rmp_serde::to_vec(self).expect("every type of Artifacts can be encoded")
+        let mut bytes = rmp_serde::to_vec(self).expect("every type of Artifacts can be encoded");
+        if let Some(order) = &self.order {
+            rmp_serde::encode::write(&mut bytes, order).expect("a stored log can be encoded");
+        }
+        bytes
     }
 
     /// Decodes `Report::artifacts`. Empty bytes mean that the attempt stored nothing.
-    pub fn decode(bytes: &[u8]) -> Result<Artifacts, rmp_serde::decode::Error> {
-        if bytes.is_empty() { Ok(Artifacts::default()) } else { rmp_serde::from_slice(bytes) }
+    pub fn decode(mut bytes: &[u8]) -> Result<Artifacts, rmp_serde::decode::Error> {
+        if bytes.is_empty() {
+            return Ok(Artifacts::default());
+        }
+        let artifacts: Artifacts = rmp_serde::from_read(&mut bytes)?;
+        let order = (!bytes.is_empty()).then(|| rmp_serde::from_slice(bytes)).transpose()?;
+        Ok(Artifacts { order, ..artifacts })
     }
 
     /// The digests of all logs and folders.
     pub fn digests(&self) -> impl Iterator<Item = Digest> + '_ {
-        let logs = [&self.stdout, &self.stderr].into_iter().flatten().map(|log| log.digest);
+        let logs = [&self.stdout, &self.stderr, &self.order].into_iter().flatten().map(|log| log.digest);
         logs.chain(self.default).chain(self.named.iter().map(|(_, digest)| *digest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_releases_read_artifacts_that_have_an_order() {
+        let log = Some(StoredLog { digest: Digest::of(b"4 4\n"), kept: 4, written: 4 });
+        let earlier = Artifacts { stdout: log.clone(), ..Artifacts::default() };
+        let now = Artifacts { order: log, ..earlier.clone() };
+        assert_eq!(Artifacts::decode(&now.encode()).unwrap(), now);
+        assert_eq!(rmp_serde::from_slice::<Artifacts>(&now.encode()).unwrap(), earlier);
     }
 }

@@ -35,12 +35,15 @@ pub const MAX_SECRETS: usize = 256;
 /// controllers of the first release answer that there is no such secret.
 pub const GANG_KEY: &str = "/gang";
 
-/// One of the two outputs of a run.
+/// One of the logs of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogStream {
     Stdout,
     Stderr,
+    /// No output, but the order in which the two were printed: a line with the lengths of both logs for each time that
+    /// stdout went on after stderr. Agents of the releases do not know it.
+    Order,
 }
 
 /// A request. It is the first message of its stream.

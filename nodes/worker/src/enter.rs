@@ -243,7 +243,7 @@ async fn report(
             let piece = BlobData(piece);
             let message = match stream {
                 LogStream::Stdout => FromCommand::Stdout(piece),
-                LogStream::Stderr => FromCommand::Stderr(piece),
+                LogStream::Stderr | LogStream::Order => FromCommand::Stderr(piece),
             };
             tell.send(message).await.is_ok()
         })

@@ -18,6 +18,7 @@ impl ClientCommand {
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. } => version::FIRST,
+            ClientCommand::SubmitJob(job) if job.settings.starts_held => version::SUBMIT_HELD,
             ClientCommand::SubmitJob(_) | ClientCommand::Keep { .. } => version::JOB_SETTINGS,
             ClientCommand::Hold { .. }
             | ClientCommand::SetRun { .. }

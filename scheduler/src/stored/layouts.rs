@@ -4,6 +4,7 @@
 //! the cluster. So a value is written only up to its last field that says something. A type with a single later field
 //! needs no line here: `skip_serializing_if` does the same.
 
+use crate::job::JobSettings;
 use crate::message::Assignment;
 use crate::state::State;
 use crate::state::elements::Elements;
@@ -48,6 +49,10 @@ layout!(Elements always { count, next, cut, returned, placed, ended, completed, 
     held if *held,
 });
 
+layout!(JobSettings always { owner, keep_until, require, survives_silence } then {
+    starts_held if *starts_held,
+});
+
 layout!(Assignment always {
     fence, slot, count, run, workspace, attempt, resources, devices, checkpoint, gang, body, on_disconnect, grace
 } then {
@@ -62,7 +67,7 @@ mod tests {
     use crate::command::AssetCommand;
     use crate::gpus::Devices;
     use crate::ids::{ContentId, Fence, NodeId, PoolId, RunId, Slot};
-    use crate::job::{JobSettings, OnDisconnect};
+    use crate::job::OnDisconnect;
     use crate::resources::Resources;
     use crate::stored;
     use crate::time::{Millis, WallMicros};

@@ -9,6 +9,7 @@ pub(super) mod explain;
 mod keep;
 pub(super) mod list;
 mod logs;
+pub(super) mod names;
 mod retry;
 mod show;
 mod wait;
@@ -22,6 +23,7 @@ use self::explain::RunExplainArgs;
 use self::keep::RunKeepArgs;
 use self::list::RunListArgs;
 use self::logs::RunLogsArgs;
+use self::names::{NameUse, resolve_name};
 use self::retry::RunRetryArgs;
 use self::show::RunShowArgs;
 use self::wait::RunWaitArgs;
@@ -30,7 +32,12 @@ use crate::output::OutputFormat;
 use clap::Subcommand;
 use tidegate_client::Client;
 
+const NAMES: &str = "\
+In place of a run's name, give its unique beginning, or `last` for your newest run. Commands that
+change a run take these only at a terminal, and ask first.";
+
 #[derive(Debug, Subcommand)]
+#[command(after_help = NAMES)]
 pub(crate) enum RunCommand {
     /// List runs, newest first
     List(RunListArgs),
@@ -64,8 +71,60 @@ pub(crate) enum RunCommand {
     Delete(RunNamesArgs),
 }
 
+/// The commands of `tidegate run` that also work without that word.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ShortRunCommand {
+    /// List runs; short for `run list`
+    List(RunListArgs),
+    /// Show the details of a run; short for `run show`
+    Show(RunShowArgs),
+    /// Print the output of a run; short for `run logs`
+    Logs(RunLogsArgs),
+    /// Download the outputs of a run; short for `run download`
+    Download(RunDownloadArgs),
+    /// Cancel runs; short for `run cancel`
+    Cancel(RunCancelArgs),
+}
+
+impl From<ShortRunCommand> for RunCommand {
+    fn from(short: ShortRunCommand) -> RunCommand {
+        match short {
+            ShortRunCommand::List(list) => RunCommand::List(list),
+            ShortRunCommand::Show(show) => RunCommand::Show(show),
+            ShortRunCommand::Logs(logs) => RunCommand::Logs(logs),
+            ShortRunCommand::Download(download) => RunCommand::Download(download),
+            ShortRunCommand::Cancel(cancel) => RunCommand::Cancel(cancel),
+        }
+    }
+}
+
 impl RunCommand {
-    pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    /// The names of runs among the arguments, and what the command does with them.
+    fn names(&mut self) -> (&mut [String], NameUse) {
+        match self {
+            RunCommand::List(_) | RunCommand::Cp(_) => (&mut [], NameUse::Read),
+            RunCommand::Show(RunShowArgs { name, .. })
+            | RunCommand::Logs(RunLogsArgs { name, .. })
+            | RunCommand::Explain(RunExplainArgs { name, .. })
+            | RunCommand::Download(RunDownloadArgs { name, .. })
+            | RunCommand::Wait(RunWaitArgs { name, .. }) => (std::slice::from_mut(name), NameUse::Read),
+            RunCommand::Exec(RunExecArgs { name, .. })
+            | RunCommand::Retry(RunRetryArgs { name, .. })
+            | RunCommand::Set(RunSetArgs { name, .. })
+            | RunCommand::Keep(RunKeepArgs { name, .. }) => (std::slice::from_mut(name), NameUse::Change),
+            RunCommand::Cancel(RunCancelArgs { names, .. })
+            | RunCommand::Hold(RunNamesArgs { names })
+            | RunCommand::Release(RunNamesArgs { names })
+            | RunCommand::Delete(RunNamesArgs { names }) => (names, NameUse::Change),
+        }
+    }
+
+    pub(crate) fn run(mut self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        if matches!(self, RunCommand::Download(_)) {
+            crate::follow::report_silent_server(client);
+        }
+        let (names, purpose) = self.names();
+        names.iter_mut().try_for_each(|name| resolve_name(client, name, purpose))?;
         match self {
             RunCommand::List(list) => list.run(format, client),
             RunCommand::Show(show) => show.run(format, client),

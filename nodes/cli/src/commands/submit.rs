@@ -4,35 +4,39 @@ mod after;
 mod build;
 mod change;
 mod command_line;
+mod command_warnings;
 mod dry_run;
 mod environment;
+mod git_commit;
 mod job_file;
+mod options;
 mod outside_inputs;
 mod run_warnings;
 mod source;
+mod taken_name;
 
 use after::AfterArg;
 pub(super) use build::EnvironmentBuildArgs;
-use change::set;
 pub(super) use change::{scalar, set_all};
 use change::{with_changes, with_labels, with_variables};
+pub(super) use git_commit::commit_of;
 pub(super) use job_file::JobFile;
 use source::JobSource;
-use tidegate_client::{Client, ClientError, LogAttempts, RunOutputStream};
+use tidegate_client::{Client, LogAttempts, RunOutputStream};
 
+use crate::commands::run::names::{NameUse, resolve_name};
 use crate::commands::warnings::ClusterNames;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::log::{self, LogTarget};
 use crate::output::{self, OutputFormat, note};
 use crate::reader_watch::exit_with_reader;
-use crate::upload::{gather_files, note_ignored_files, preview_files, send_files};
+use crate::upload::{gather_files_as, note_code, preview_files, send_files};
 use crate::{follow, interrupt, wait_reason};
 use clap::Args;
-use serde_json::Value;
 use std::path::{Path, PathBuf};
 use tidegate_api::{SubmitAnswer, SubmitRequest, friendly_name};
-use tidegate_spec::{CommandJob, MemorySize, SpecError, ignored, inputs_from_addresses, unsupported};
+use tidegate_spec::{CommandJob, SpecError, ignored, inputs_from_addresses, unsupported};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -40,7 +44,7 @@ Examples:
   tidegate submit job.yml --stream               print its output, and exit with its result
   tidegate submit job.yml --count 1000           submit an array; each element knows its index
   tidegate submit job.yml --name n1 --wait       if repeated, no second run is created
-  tidegate submit job.yml --set inputs.rate=0.1 --set compute=big
+  tidegate submit job.yml --set inputs.rate=0.1 --pool big
   tidegate submit job.yml --dry-run              show where and when it would start, and its price
   tidegate submit test.yml --after train         start when the run `train` has completed
   tidegate submit tell.yml --after train:failed  start when it has failed or was cancelled
@@ -52,13 +56,15 @@ Without a job file, the words after `--` are the command, and the current folder
   tidegate submit -- python3 train.py --lr 0.1
   tidegate submit --gpus 1 --memory 16Gi --stream -- python3 train.py
   tidegate submit --environment requirements.txt -- python3 train.py
-  tidegate submit --count 40 -- python3 train.py --seed '$TIDEGATE_ARRAY_INDEX'
+  tidegate submit --pool lab --gpus A100:2 --time 12h -- 'make data && python3 train.py'
+  tidegate submit --array 1-40 -- python3 train.py --seed '$TIDEGATE_ARRAY_INDEX'
+  tidegate submit --each 0.1,0.01,0.001 -- python3 train.py --lr '$TIDEGATE_ARRAY_VALUE'
 
 Without `compute`, a run goes to a pool that `tidegate up` made, unless it sets a VM size or tier:
   tidegate submit job.yml --set resources.instance_type=Standard_D4s_v5
-  tidegate submit job.yml --set queue_settings.job_tier=spot
+  tidegate submit job.yml --spot
 The instances of a distributed run start together, and know each other's addresses:
-  tidegate submit job.yml --set resources.instance_count=4 --stream --rank 2
+  tidegate submit job.yml --nodes 4 --stream --rank 2
 
 The file is an Azure ML command job. Its `code` and local inputs are uploaded, except for content
 that the server already has. With --wait or --stream, Ctrl-C does not stop the run.";
@@ -81,23 +87,17 @@ pub(crate) struct SubmitArgs {
     /// Make the run an array with this number of elements
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     count: Option<u32>,
-    /// vCPU of each node that the run gets; overrides the number in the file
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    cpus: Option<u32>,
-    /// Memory on each node, such as `16Gi`; overrides the amount in the file
-    #[arg(long, value_name = "AMOUNT")]
-    memory: Option<MemorySize>,
-    /// GPUs of each node, or a part of one, such as 0.5; overrides the number in the file
-    #[arg(long, value_name = "N")]
-    gpus: Option<String>,
+    #[command(flatten)]
+    keys: options::JobKeyOptions,
     /// Label that the run's machine must have, such as `gpu=A100`; can be repeated
     #[arg(long, value_name = "LABEL=VALUE")]
     require: Vec<String>,
     /// Set a key of the job, such as `inputs.rate=0.1`; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Environment variable of the command, such as `SEED=1`, or `'KEY=${{secrets.NAME}}'` for a secret; can be repeated
-    #[arg(long, value_name = "NAME=VALUE")]
+    /// Environment variable of the command, such as `SEED=1`, or `'KEY=${{secrets.NAME}}'` for a secret; a NAME
+    /// alone takes the value of this shell; can be repeated
+    #[arg(long, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
     /// Environment of the command: a registered one such as `torch:2`, an image such as `library/python:3.12`, or a file such as
     /// `requirements.txt`, `pyproject.toml`, a conda file or a Dockerfile; overrides the one in the file
@@ -167,12 +167,21 @@ impl SubmitArgs {
         outside_inputs::check(&client, &job)?;
         run_warnings::warn_about_keys(&client, &job, without_effect);
         let folder = source.map_or(Path::new("."), JobSource::folder);
+        let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
+        let words = source.map_or(&[][..], JobSource::words);
+        let is_array = count.is_some() || job.tidegate.array.is_some();
+        let warnings = command_warnings::command_warnings(&job, folder, words, is_array);
+        warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+        for after in job.tidegate.after.iter_mut().rev().take(self.after.len()) {
+            resolve_name(&client, &mut after.run, NameUse::Change)?;
+        }
         let earlier_job = if self.dry_run {
-            note_ignored_files(&job, folder);
+            note_code(&job, folder, !words.is_empty());
             preview_files(&mut job, folder)?;
             None
         } else {
-            let (upload, earlier_job) = gather_files(&mut job, folder)?;
+            git_commit::record_commit(&mut job, folder);
+            let (upload, earlier_job) = gather_files_as(&mut job, folder, !words.is_empty())?;
             send_files(&upload, &client)?;
             earlier_job
         };
@@ -181,7 +190,7 @@ impl SubmitArgs {
         let request = SubmitRequest {
             name: Some(name.clone()),
             job: serde_json::to_value(&job).map_err(anyhow::Error::from)?,
-            count: self.count.or(count),
+            count,
             experiment: self.experiment.clone(),
             workspace: client.workspace(),
         };
@@ -204,9 +213,10 @@ impl SubmitArgs {
             job.environment = environment::named(named)?;
         }
         let without_effect = ignored(&job);
-        let job = with_labels(with_variables(self.with_resources(job)?, &self.env)?, &self.require)?;
+        let job = with_labels(with_variables(self.keys.apply(job)?, &self.env)?, &self.require)?;
         let mut job = if self.set.is_empty() { job } else { with_changes(&job, &self.set)? };
         job.tidegate.after.extend(self.after.iter().map(|after| after.0.clone()));
+        job.tidegate.array.take_if(|_| self.count.is_some());
         job.tidegate.team = self.team.clone().or(job.tidegate.team);
         job.tidegate.max_concurrent = self.max_concurrent.or(job.tidegate.max_concurrent);
         let wrong = unsupported(&job);
@@ -216,30 +226,21 @@ impl SubmitArgs {
         Ok(CheckedJob { without_effect: run_warnings::keys_without_effect(&without_effect, &job), job })
     }
 
-    fn with_resources(&self, job: CommandJob) -> Result<CommandJob, CliError> {
-        let changes = [
-            ("cpus", self.cpus.map(Value::from)),
-            ("memory", self.memory.map(|memory| Value::from(memory.to_string()))),
-            (
-                "gpus",
-                self.gpus.as_ref().map(|gpus| serde_json::from_str(gpus).unwrap_or(Value::from(&**gpus))),
-            ),
-        ];
-        if changes.iter().all(|(_, new)| new.is_none()) {
-            return Ok(job);
-        }
-        let mut value = serde_json::to_value(&job).map_err(anyhow::Error::from)?;
-        for (key, new) in changes {
-            let Some(new) = new else { continue };
-            set(&mut value, &format!("resources.{key}"), new).map_err(anyhow::Error::from)?;
-        }
-        CommandJob::from_json(&value).map_err(|error| CliError::Spec(vec![error]))
-    }
-
-    fn warn(&self, client: &Client, job: &CommandJob) {
+    fn warn(&self, client: &Client, answer: &SubmitAnswer, job: &CommandJob) {
         run_warnings::warn(client, job);
-        if let Some(team) = &self.team {
-            ClusterNames::warn(client, |known| known.about_team(team).into_iter().collect());
+        if job.tidegate.hold == Some(true) && !answer.known {
+            let (name, workspace) = (&answer.name, client.workspace_option());
+            note(format_args!("the run is held until `tidegate run release {name}{workspace}`"));
+        }
+        if let Some(team) = &job.tidegate.team {
+            let run = client.run(&answer.name, None).ok();
+            ClusterNames::warn(client, |known| {
+                let unknown = self.team.as_ref().and_then(|team| known.about_team(team));
+                unknown
+                    .into_iter()
+                    .chain(run.and_then(|run| known.about_team_quota(team, &run.summary)))
+                    .collect()
+            });
         }
     }
 
@@ -253,13 +254,13 @@ impl SubmitArgs {
         let name = &answer.name;
         if !self.wait && !self.stream {
             format.print(answer, |answer| answer.name.clone())?;
-            self.warn(client, job);
+            self.warn(client, answer, job);
             return Ok(());
         }
         if !self.stream && format == OutputFormat::Table {
             output::line(name)?;
         }
-        self.warn(client, job);
+        self.warn(client, answer, job);
         let workspace_option = client.workspace_option();
         interrupt::detach_with(format!(
             "the run continues; follow it with `tidegate run logs -f {name}{workspace_option}`, or cancel it with \
@@ -269,10 +270,16 @@ impl SubmitArgs {
         wait_reason::explain_wait(client, name);
         if self.stream {
             note(format_args!("run {name}"));
-            let target =
-                LogTarget { name, element: None, rank: None, attempts: LogAttempts::All, tail: None };
+            let target = LogTarget {
+                name,
+                element: None,
+                rank: None,
+                attempts: LogAttempts::All,
+                tail: None,
+                is_labelled: false,
+            };
             let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
-            if self.count.is_some_and(|count| count > 1) {
+            if self.count.is_some_and(|count| count > 1) || job.tidegate.array.is_some() {
                 log::note_other_logs(client, target)?;
             }
             follow::report_pending_results(client, name);
@@ -294,28 +301,26 @@ struct CheckedJob {
     without_effect: Vec<SpecError>,
 }
 
-/// Submits a job. If the name is taken, an older release may have submitted the same job without the names of input
-/// files: then it is the same run.
 fn send(
     client: &Client,
     request: SubmitRequest,
     earlier_job: Option<CommandJob>,
 ) -> Result<SubmitAnswer, CliError> {
-    match (client.submit(&request), earlier_job) {
-        (Err(ClientError::Refused(problem)), _) if environment::is_unknown_form(&problem) => {
+    match taken_name::send_or_compare(client, &request, earlier_job.as_ref(), |request| {
+        client.submit(request)
+    }) {
+        Err(CliError::Refused(problem)) if environment::is_unknown_form(&problem) => {
             Err(environment::older_server(problem))
         }
-        (Err(ClientError::Refused(problem)), Some(job)) if problem.word() == "name-conflict" => {
-            let job = serde_json::to_value(&job).map_err(anyhow::Error::from)?;
-            client.submit(&SubmitRequest { job, ..request }).map_err(|_same| CliError::Refused(problem))
-        }
-        (answer, _) => Ok(answer?),
+        answer => answer,
     }
 }
 
 /// The job of a run, and the number of its elements if it is an array.
 fn job_from_run(name: &str, client: &Client) -> Result<(CommandJob, Option<u32>), CliError> {
-    let run = client.run(name, None)?;
+    let mut name = name.to_owned();
+    resolve_name(client, &mut name, NameUse::Read)?;
+    let run = client.run(&name, None)?;
     let job = CommandJob::from_json(&run.job).map_err(|error| CliError::Spec(vec![error]))?;
     let count = Some(run.summary.count).filter(|count| *count > 1 && run.gang.is_none());
     Ok((job, count))

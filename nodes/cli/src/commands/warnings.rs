@@ -3,7 +3,7 @@
 use crate::error::CliError;
 use crate::output::note;
 use std::collections::BTreeSet;
-use tidegate_api::{PoolView, QuotaPut, QuotaView, WorkspaceView};
+use tidegate_api::{PoolView, QuotaPut, QuotaView, RunSummary, WorkspaceView};
 use tidegate_client::Client;
 
 /// The workspaces, pools and quotas that exist.
@@ -109,6 +109,25 @@ impl ClusterNames {
             ));
         }
         warnings
+    }
+
+    /// Warns if a run's team has quota that does not count the run, because the run's pool is not the team's.
+    pub(crate) fn about_team_quota(&self, team: &str, run: &RunSummary) -> Option<String> {
+        let is_teams = |workspace: Option<&str>, of: &Option<String>| {
+            workspace == Some(&*run.workspace) && of.as_deref() == Some(team)
+        };
+        self.quotas.iter().find(|quota| is_teams(quota.workspace.as_deref(), &quota.team))?;
+        let pools = self.pools.iter().filter(|pool| is_teams(Some(&pool.workspace), &pool.team));
+        let pools: Vec<&str> = pools.map(|pool| pool.name.as_str()).collect();
+        let advice = match pools.first() {
+            _ if pools.contains(&&*run.pool) => return None,
+            Some(pool) => format!("submit with `--pool {pool}`"),
+            None => format!("give the team a pool, with `tidegate: {{team: {team}}}` in the pool's file"),
+        };
+        Some(format!(
+            "warning: the quota of team {team} does not count this run, because pool {} is not the team's; {advice}",
+            run.pool
+        ))
     }
 
     /// Warns about an unknown team in a submitted run, if there are teams at all.

@@ -28,9 +28,9 @@ pub(crate) fn up(
 ) -> Result<(), CliError> {
     let pool = pool.replace('\n', "\n        ");
     note(format_args!(
-        "tidegate {} is up at {}\n  data  {}\n  pool  {pool}\n  kept  {}\n  next  tidegate submit job.yml --stream\n\
+        "tidegate {} is up at {}\n  data  {}\n  pool  {pool}\n  kept  {}\n  next  in the folder of your program: tidegate submit --stream -- COMMAND\n\
          Press Ctrl-C to stop: no more runs start, and the server waits for active ones.",
-        env!("CARGO_PKG_VERSION"),
+        env!("BUILD_VERSION"),
         servers.join(", "),
         data.display(),
         kept(retention)

@@ -24,6 +24,8 @@ pub struct RunSelection {
     pub tag: Option<String>,
     pub owner: Option<String>,
     pub mine: bool,
+    /// Also asks for the commands of the runs, and why they wait.
+    pub details: bool,
 }
 
 fn of_element(element: Option<u32>) -> Vec<(&'static str, String)> {
@@ -78,7 +80,7 @@ impl Client {
         limit: usize,
         cursor: Option<String>,
     ) -> Result<Page<RunSummary>, ClientError> {
-        let RunSelection { states, since, experiment, pool, text, tag, owner, mine } = which.clone();
+        let RunSelection { states, since, experiment, pool, text, tag, owner, mine, details } = which.clone();
         let query = present([
             ("limit", Some(limit.to_string())),
             ("state", (!states.is_empty()).then(|| states.join(","))),
@@ -88,6 +90,7 @@ impl Client {
             ("text", text),
             ("tag", tag),
             ("owner", owner),
+            ("details", details.then(|| "true".to_owned())),
             ("mine", mine.then(|| "true".to_owned())),
             ("cursor", cursor),
         ]);

@@ -31,12 +31,15 @@ const fn of_machine_version(machine_version: u32) -> u32 {
 pub(crate) struct Format {
     folder: PathBuf,
     number: u32,
+    /// This process has made the folder, so no older release has used it.
+    is_new: bool,
 }
 
 impl Format {
     /// Reads the format. A new folder gets the oldest one, because other controllers may run an older release.
     pub(super) fn open(folder: &Path) -> Result<Format, FolderError> {
         let file = folder.join(FILE);
+        let is_new = !file.exists();
         let number = match fs::read_to_string(&file) {
             Ok(text) => {
                 let found = text.trim().strip_prefix("tidegate ").and_then(|number| number.parse().ok());
@@ -58,7 +61,7 @@ impl Format {
             found if found < OLDEST => {
                 Err(FolderError::OlderFormat { path: folder.into(), found, oldest: OLDEST })
             }
-            number => Ok(Format { folder: folder.into(), number }),
+            number => Ok(Format { folder: folder.into(), number, is_new }),
         }
     }
 
@@ -69,10 +72,12 @@ impl Format {
             return Ok(());
         }
         write(&self.folder, number).map_err(|source| io_error("write", &self.folder.join(FILE), source))?;
-        tracing::info!(
-            folder = %self.folder.display(), from = self.number, to = number,
-            "the data folder has a new format: older releases can no longer open it"
-        );
+        if !self.is_new {
+            tracing::info!(
+                folder = %self.folder.display(), from = self.number, to = number,
+                "the data folder has a new format: older releases can no longer open it"
+            );
+        }
         self.number = number;
         Ok(())
     }

@@ -1,8 +1,10 @@
 //! Tidegate's additions to Azure ML's job schema: the map under the key `tidegate`.
 
 mod after;
+mod array;
 
 pub use after::{After, DependsOn};
+pub use array::ArrayElements;
 
 use serde::Serialize;
 use tidegate_scheduler::job::JobSettings;
@@ -35,6 +37,12 @@ pub struct TidegateSettings {
     /// Runs of the same workspace that must end before this run starts.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<After>,
+    /// Whether the run is held from its submission on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hold: Option<bool>,
+    /// Makes the run an array with these elements.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub array: Option<ArrayElements>,
     /// The most elements of an array run that run at the same time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_concurrent: Option<u32>,
@@ -85,6 +93,8 @@ pub(crate) const SCHEMA: MapSchema = MapSchema {
         "priority",
         "team",
         "after",
+        "hold",
+        "array",
         "max_concurrent",
         "expected_time",
         "topology",
@@ -113,6 +123,8 @@ impl TidegateSettings {
             priority: number("priority", 100)?.and_then(|n| u8::try_from(n).ok()),
             team: fields.read("team", |field| field.name("the name of a team"))?,
             after: fields.read("after", after::read_all)?.unwrap_or_default(),
+            hold: fields.read("hold", Field::boolean)?,
+            array: fields.read("array", ArrayElements::read)?,
             max_concurrent: fields.read("max_concurrent", |field| field.count(1))?,
             expected_time: fields.read("expected_time", |field| field.duration(1))?,
             topology: fields.read("topology", |field| field.choice(&TOPOLOGIES, str::to_lowercase))?,
@@ -132,6 +144,7 @@ impl TidegateSettings {
         let mut settings = JobSettings::default();
         settings.keep_until = self.keep_until.as_deref().and_then(moment::parse_moment).map(WallMicros);
         settings.survives_silence = self.on_disconnect == Some(OnDisconnect::Continue);
+        settings.starts_held = self.hold == Some(true);
         settings.require = self.require.clone();
         settings
     }

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use crate::error::SpecError;
 use crate::fields::{Field, MAX_SECONDS, MapSchema};
+use crate::tree::Value;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct JobLimits {
@@ -17,7 +18,10 @@ pub(crate) const SCHEMA: MapSchema = MapSchema { known: &["timeout"], read_only:
 impl JobLimits {
     pub(crate) fn read(field: &Field<'_>) -> Result<JobLimits, SpecError> {
         let fields = field.read_map(&SCHEMA)?;
-        let timeout = fields.read("timeout", |field| field.integer(0, MAX_SECONDS as i64))?;
-        Ok(JobLimits { timeout: timeout.map(i64::unsigned_abs) })
+        let seconds = |field: &Field<'_>| match &field.node.value {
+            Value::Text(text) if text.starts_with(|first: char| first.is_ascii_digit()) => field.duration(0),
+            _ => field.integer(0, MAX_SECONDS as i64).map(i64::unsigned_abs),
+        };
+        Ok(JobLimits { timeout: fields.read("timeout", seconds)? })
     }
 }

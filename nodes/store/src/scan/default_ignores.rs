@@ -10,6 +10,11 @@ use crate::beneath::split;
 const CACHES: [&str; 6] =
     ["__pycache__", ".ipynb_checkpoints", ".mypy_cache", ".pytest_cache", ".ruff_cache", ".hypothesis"];
 
+/// An empty folder of this name marks a folder that `tidegate run download` has made. Git and most other tools take no notice
+/// of it.
+pub const DOWNLOAD_MARK: &str = ".tidegate-download";
+pub(super) const DOWNLOAD: &str = "the download of a run";
+
 /// Why the entry at `path` in the folder `root` is left out by default; none for other entries.
 pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Option<&'static str> {
     let name = split(path).1;
@@ -24,6 +29,9 @@ pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Opt
         return Some("a cache");
     }
     let has = |inner: &str| statat(root, format!("{path}/{inner}"), AtFlags::SYMLINK_NOFOLLOW).is_ok();
+    if has(DOWNLOAD_MARK) {
+        return Some(DOWNLOAD);
+    }
     let is_named_venv = matches!(name, "venv" | "env" | ".env") && has("bin/python");
     (name == ".venv" || is_named_venv || has("pyvenv.cfg") || has("conda-meta"))
         .then_some("a virtual environment")

@@ -3,11 +3,13 @@
 use std::collections::HashMap;
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
-use super::ScanError;
+use super::default_ignores::DOWNLOAD;
+use super::git_ignores::GitIgnores;
+use super::{CodeRules, ScanError};
 use crate::beneath::split;
 
 /// Ignore files by precedence. Only the first one that exists is used.
@@ -19,6 +21,9 @@ const AZURE: &str = ".amlignore";
 /// The largest ignore file in bytes. Larger files are refused.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
+/// In place of a line's number, if git ignores a path for a reason outside the folder's own file.
+const BY_GIT: usize = usize::MAX;
+
 /// The ignore rules of a scan; none if the scan does not use ignore files.
 pub(super) struct IgnoreFile(Option<Rules>);
 
@@ -29,6 +34,10 @@ struct Rules {
     lines: HashMap<String, usize>,
     /// A line may include files in ignored folders again, so these must be searched.
     looks_inside: bool,
+    /// Decides in place of `patterns`, except about what is left out by default.
+    git: Option<GitIgnores>,
+    /// The paths that the run's command may name.
+    named: Vec<PathBuf>,
 }
 
 /// The result of the ignore rules for a path.
@@ -58,8 +67,28 @@ impl IgnoreFile {
         Self(None)
     }
 
-    /// Reads the ignore file of a folder.
-    pub(super) fn read(folder: &Path) -> Result<Self, ScanError> {
+    /// Reads the rules of a code folder.
+    pub(super) fn read(folder: &Path, code: CodeRules<'_>) -> Result<Self, ScanError> {
+        let mut read = Self::read_file(folder)?;
+        if let Some(rules) = &mut read.0 {
+            let words =
+                code.command.split(|letter: char| letter.is_whitespace() || "'\"=,;<>|&()".contains(letter));
+            rules.named = words.map(|word| word.trim_start_matches("./").into()).collect();
+            if code.as_git && !folder.join(AZURE).is_file() {
+                let real = folder.canonicalize().map_err(|e| ScanError::io("resolve", folder, "", e))?;
+                (rules.file, rules.git) = (FILES[1], Some(GitIgnores::new(real)));
+            }
+        }
+        Ok(read)
+    }
+
+    /// Whether a path stays although it is left out by default for this reason: a download that the command names.
+    pub(super) fn is_needed(&self, path: &str, reason: &str) -> bool {
+        reason == DOWNLOAD
+            && self.0.iter().flat_map(|rules| &rules.named).any(|named| named.starts_with(path))
+    }
+
+    fn read_file(folder: &Path) -> Result<Self, ScanError> {
         for file in FILES {
             match fs::metadata(folder.join(file)) {
                 Ok(found) if found.is_file() => return Self::parse(folder, file, found.len()),
@@ -69,7 +98,14 @@ impl IgnoreFile {
             }
         }
         let (patterns, lines) = (Gitignore::empty(), HashMap::new());
-        Ok(Self(Some(Rules { patterns, file: AZURE, lines, looks_inside: false })))
+        Ok(Self(Some(Rules {
+            patterns,
+            file: AZURE,
+            lines,
+            looks_inside: false,
+            git: None,
+            named: Vec::new(),
+        })))
     }
 
     fn parse(folder: &Path, file: &'static str, length: u64) -> Result<Self, ScanError> {
@@ -94,7 +130,7 @@ impl IgnoreFile {
         }
         let patterns = patterns.build().map_err(|e| pattern(1, e.to_string()))?;
         let looks_inside = file == AZURE && patterns.num_whitelists() > 0;
-        Ok(Self(Some(Rules { patterns, file, lines, looks_inside })))
+        Ok(Self(Some(Rules { patterns, file, lines, looks_inside, git: None, named: Vec::new() })))
     }
 
     /// The name of the ignore file, for messages; none if the scan does not use ignore files.
@@ -119,6 +155,13 @@ impl IgnoreFile {
             let text = glob.original().trim_end();
             (rules.lines.get(text).copied().unwrap_or(usize::MAX), matched.is_ignore())
         });
+        if let Some(git) = rules.git.as_ref().filter(|_| !usual || own.is_none()) {
+            let left_out = git.has(path, is_folder);
+            if left_out || !usual {
+                let line = own.filter(|(_, is_ignored)| *is_ignored).map_or(BY_GIT, |(line, _)| line);
+                return IgnoreVerdict { left_out, wholly: left_out, line };
+            }
+        }
         // A general line such as `!*/`, which many ignore files have, does not include caches again.
         let is_named = || matched.inner().is_some_and(|glob| glob.original().contains(split(path).1));
         let wholly = |left_out| left_out && !rules.looks_inside;
@@ -146,6 +189,9 @@ impl IgnoreFile {
         let Some(rules) = rules else {
             return IgnoredPath { path, rule: usual.unwrap_or_default().to_owned(), usual: true };
         };
+        if verdict.line == BY_GIT {
+            return IgnoredPath { path, rule: "git ignores it".to_owned(), usual: false };
+        }
         let text = rules.lines.iter().find(|(_, line)| **line == verdict.line).map_or("", |(text, _)| text);
         IgnoredPath { path, rule: format!("{} line {}: {text}", rules.file, verdict.line), usual: false }
     }

@@ -242,8 +242,9 @@ fn ignored_paths_are_listed_with_the_reason() {
         write(&folder, path, path);
     }
     write(&folder, ".amlignore", "# large\ndata/\nlog\n!data/keep\n");
-    let mut describe: Vec<String> = ignored_code_paths(folder.path())
+    let mut describe: Vec<String> = preview_code(folder.path(), CodeRules::default())
         .unwrap()
+        .0
         .into_iter()
         .map(|out| format!("{} {} {}", out.path, out.usual, out.rule))
         .collect();

@@ -123,7 +123,8 @@ impl Walk<'_> {
             return IgnoreVerdict::default();
         }
         let mut whole = if self.at.is_empty() { path.to_owned() } else { format!("{}/{path}", self.at) };
-        let usual = default_ignore(parent, name, is_folder);
+        let usual =
+            default_ignore(parent, name, is_folder).filter(|why| !self.ignored.is_needed(&whole, why));
         let verdict = self.ignored.judge(&whole, is_folder, usual.is_some(), above);
         if verdict.left_out {
             whole.push_str(if is_folder { "/" } else { "" });

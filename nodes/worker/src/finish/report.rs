@@ -144,6 +144,10 @@ impl CollectedResults {
         };
         self.artifacts.stdout = log(folder.stdout(), "standard output");
         self.artifacts.stderr = log(folder.stderr(), "standard error");
+        if self.artifacts.stdout.is_some() && self.artifacts.stderr.is_some() {
+            self.artifacts.order =
+                log(tidegate_keeper::order_file(&folder.stdout()), "the order of the logs");
+        }
     }
 
     /// Adds a note if the disk was full at the end of the run: often the run itself has filled it, and no check came in

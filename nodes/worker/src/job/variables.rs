@@ -95,6 +95,12 @@ pub(crate) fn variables(
         all.set(name, place.display().to_string());
     }
     identity(&mut all, assignment);
+    let element = job.spec.tidegate.array.as_ref().and_then(|array| array.get(assignment.slot.element));
+    if let Some((index, value)) = element {
+        all.set(env_vars::TIDEGATE_ARRAY_INDEX, index.to_string());
+        all.set(env_vars::TIDEGATE_ARRAY_VALUE, value);
+        all.set(env_vars::TIDEGATE_ARRAY_COUNT, assignment.count.to_string());
+    }
     let names_gpus = job.spec.resources.as_ref().is_some_and(|resources| resources.gpus.is_some());
     devices(&mut all, base.gpus.visible(assignment.devices, names_gpus, folder.root()));
     let distribution = job.spec.distribution.as_ref();
@@ -116,7 +122,7 @@ pub(crate) fn variables(
         all.set(&format!("AZURE_ML_OUTPUT_{}", output.name), output.path(folder).display().to_string());
     }
     for (name, value) in &job.spec.environment_variables {
-        all.set(name, value.to_text());
+        all.set_with_former(name, &value.to_text());
     }
     let processes = distribution.map_or(1, Distribution::processes_per_instance);
     for (name, value) in defaults::variables(assignment.resources.vcpu, base.cores, processes) {
@@ -141,6 +147,7 @@ fn identity(all: &mut Variables, assignment: &Assignment) {
     all.set(env_vars::TIDEGATE_FENCE, assignment.fence.0.to_string());
     if array {
         all.set(env_vars::TIDEGATE_ARRAY_INDEX, slot.element.to_string());
+        all.set(env_vars::TIDEGATE_ARRAY_VALUE, slot.element.to_string());
         all.set(env_vars::TIDEGATE_ARRAY_COUNT, count.to_string());
     }
 }
@@ -175,6 +182,16 @@ impl Variables {
 
     fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Sets a list such as `/opt/bin:$PATH`, in which the variable's own name stands for the value that it had.
+    fn set_with_former(&mut self, name: &str, value: &str) {
+        let own = [format!("${name}"), format!("${{{name}}}")];
+        let former = self.get(name).filter(|former| !former.is_empty());
+        let parts = value
+            .split(':')
+            .filter_map(|part| if own.iter().any(|own| own == part) { former } else { Some(part) });
+        self.set(name, parts.collect::<Vec<_>>().join(":"));
     }
 
     fn set_unless_known(&mut self, name: &str, value: String) {

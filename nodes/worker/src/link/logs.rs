@@ -40,6 +40,7 @@ pub(crate) async fn serve<F: Future<Output = Option<bool>>>(
     let path = match request.stream {
         LogStream::Stdout => folder.stdout(),
         LogStream::Stderr => folder.stderr(),
+        LogStream::Order => tidegate_keeper::order_file(&folder.stdout()),
     };
     let mut log: Option<AttemptLog> = None;
     let mut offset = request.offset;

@@ -86,6 +86,9 @@ impl State {
         context.touch(IndexUpdate::Run(run));
         let pool = self.pools.get(&pool_id).map(|pool| pool.settings.name.clone()).unwrap_or_default();
         context.event(What::Submitted { run, pool, submit: Box::new(submit.clone()) });
+        if settings.starts_held {
+            self.hold(&submit.workspace, &submit.name, true, context)?;
+        }
         Ok(Outcome::Submitted { run, known: false })
     }
 

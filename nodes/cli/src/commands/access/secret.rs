@@ -16,8 +16,9 @@ Examples:
   tidegate secret set wandb < key.txt              read it from standard input
   tidegate submit --env 'WANDB_API_KEY=${{secrets.wandb}}' -- python3 train.py
 
-The value is no argument, because other users can see the arguments of a command. A line break at its
-end is removed. In a job file, write the variable under `environment_variables`.";
+The value is no argument, because other users can see the arguments of a command. One line loses the
+line break at its end; several lines stay as they are. In a job file, write the variable under
+`environment_variables`.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SecretCommand {

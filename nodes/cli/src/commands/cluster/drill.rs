@@ -8,6 +8,7 @@ use self::report::{DrillReport, EvictedNode};
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
+use crate::reader_watch::exit_with_either_reader;
 use crate::table::span;
 use clap::{Args, Subcommand};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -85,6 +86,7 @@ impl DrillEvictArgs {
             span(self.notice.as_secs_f64()),
         ));
         let stopped = on_interrupt()?;
+        exit_with_either_reader();
         let begun = Instant::now();
         let mut evicted = Vec::new();
         loop {

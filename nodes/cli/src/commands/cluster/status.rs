@@ -38,6 +38,7 @@ fn table(server: &str, status: &StatusView) -> String {
             status.authority.as_ref().and_then(|authority| authority.renewal.as_ref()).map(describe_renewal),
         ),
         ("offers", offers(status)),
+        ("overbooked", overbooked(status)),
         ("makes", makes(status)),
         ("pools", Some(status.pools.to_string())),
         ("nodes", Some(nodes(&status.nodes))),
@@ -54,6 +55,15 @@ fn offers(status: &StatusView) -> Option<String> {
     let machine = status.this_machine.as_ref()?;
     let amounts = amounts(machine.vcpu, machine.memory_mib, machine.gpus);
     Some(format!("{amounts}, for runs that name `cpus`, `memory` or `gpus`"))
+}
+
+/// Says so if runs have more cores of the machine of `tidegate up` than there are.
+pub(crate) fn overbooked(status: &StatusView) -> Option<String> {
+    let machine = status.this_machine.as_ref().filter(|machine| machine.booked_vcpu > machine.vcpu.into())?;
+    Some(format!(
+        "runs count on {} vCPU, and it has {}; runs that all name `--cpus N` wait for free cores",
+        machine.booked_vcpu, machine.vcpu
+    ))
 }
 
 /// The environments that nodes make for runs.

@@ -39,6 +39,7 @@ data is replaced, and its damaged folder is renamed. To run controllers on sever
 
 Ways to stop the server:
   Ctrl-C            start no more runs, and wait for active ones (drain)
+  tidegate down     the same from another terminal
   Ctrl-C twice      stop all runs; they are queued again at the next start
   Ctrl-C 3 times    end without waiting until all runs have stopped
   SIGTERM           as --on-sigterm says; a drain then ends after a minute by default

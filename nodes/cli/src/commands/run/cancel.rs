@@ -32,7 +32,7 @@ pub(crate) struct RunCancelArgs {
         required_unless_present_any = ["state", "pool", "experiment", "tag", "all"],
         conflicts_with_all = ["state", "pool", "experiment", "tag", "all"]
     )]
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
     /// Index of one element of an array [default: all elements]
     #[arg(long, value_name = "N", conflicts_with_all = ["state", "pool", "experiment", "tag", "all"])]
     element: Option<u32>,

@@ -23,7 +23,7 @@ Other settings are part of the submission. To change them, cancel the run and su
 pub(crate) struct RunNamesArgs {
     /// Names of the runs
     #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
 }
 
 impl RunNamesArgs {
@@ -111,7 +111,7 @@ fn for_each_with(
 #[command(after_help = SET_EXAMPLES)]
 pub(crate) struct RunSetArgs {
     /// Name of the run
-    name: String,
+    pub(super) name: String,
     /// New values of `priority`, `team`, `expected_time` or `max_concurrent`
     #[arg(required = true, value_name = "KEY=VALUE")]
     settings: Vec<String>,

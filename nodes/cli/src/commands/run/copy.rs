@@ -1,5 +1,6 @@
 //! `tidegate run cp` copies files and folders into a run, or out of it.
 
+use super::names::{NameUse, resolve_name};
 use crate::copy::{pack, unpack};
 use crate::error::CliError;
 use crate::exec::{CommandStreams, EnteredRun, LocalSignals, PartOptions, exec};
@@ -39,10 +40,19 @@ pub(crate) struct RunCopyArgs {
 impl RunCopyArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         format.require_text("nothing is printed; leave this option out")?;
-        let run = |name| self.part.of(client, name);
+        let whole = |name: &str, purpose| {
+            let mut name = name.to_owned();
+            resolve_name(client, &mut name, purpose).map(|()| name)
+        };
         match (in_run(&self.source), in_run(&self.target)) {
-            (Some((name, path)), None) => download(client, &run(name)?, path, self.target.as_ref()),
-            (None, Some((name, path))) => upload(client, &run(name)?, self.source.as_ref(), path),
+            (Some((name, path)), None) => {
+                let name = whole(name, NameUse::Read)?;
+                download(client, &self.part.of(client, &name)?, path, self.target.as_ref())
+            }
+            (None, Some((name, path))) => {
+                let name = whole(name, NameUse::Change)?;
+                upload(client, &self.part.of(client, &name)?, self.source.as_ref(), path)
+            }
             _ => Err(CliError::Usage(
                 "one of the two paths must be in a run: write it as NAME:PATH, and a local path with a colon as ./PATH"
                     .to_owned(),

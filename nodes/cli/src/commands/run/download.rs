@@ -7,12 +7,13 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::size;
 use crate::upload::progress;
+use anyhow::Context as _;
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_api::RunDetails;
 use tidegate_client::{Client, ServerBlobs};
-use tidegate_store::MissingEntries;
+use tidegate_store::{DOWNLOAD_MARK, MissingEntries};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -27,7 +28,7 @@ download, repeat the command. Existing files with different content are never re
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RunDownloadArgs {
     /// Name of the run
-    name: String,
+    pub(super) name: String,
     /// Only download this named output of the job
     #[arg(long, value_name = "OUTPUT", conflicts_with = "all")]
     output_name: Option<String>,
@@ -52,6 +53,9 @@ impl RunDownloadArgs {
         // Check all outputs before any file is written.
         let missing = found.iter().zip(&trees).map(|(found, tree)| MissingEntries::of(tree, &found.place));
         let missing = missing.collect::<Result<Vec<_>, _>>().map_err(anyhow::Error::from)?;
+        if !found.is_empty() {
+            mark_new_folder(&folder)?;
+        }
         let bar = progress("downloading", missing.iter().map(MissingEntries::bytes).sum());
         let blobs = ServerBlobs { client, received: &|bytes| bar.inc(bytes) };
         missing.iter().try_for_each(|missing| missing.write(&blobs)).map_err(anyhow::Error::from)?;
@@ -131,4 +135,14 @@ impl RunDownloadArgs {
             ));
         }
     }
+}
+
+/// Marks a new folder below the current one, so that it is not uploaded as code of the next run.
+fn mark_new_folder(folder: &Path) -> anyhow::Result<()> {
+    let is_below = folder.is_relative() || std::env::current_dir().is_ok_and(|here| folder.starts_with(here));
+    if is_below && !folder.exists() {
+        let made = std::fs::create_dir_all(folder.join(DOWNLOAD_MARK));
+        made.with_context(|| format!("cannot create the folder {}", folder.display()))?;
+    }
+    Ok(())
 }

@@ -26,7 +26,7 @@ how far it got is not known. If the command was never started, the codes of othe
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RunExecArgs {
     /// Name of the run
-    name: String,
+    pub(super) name: String,
     #[command(flatten)]
     part: PartOptions,
     /// Give the command a terminal, as a shell gets it

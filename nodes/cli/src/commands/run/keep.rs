@@ -9,7 +9,7 @@ use tidegate_client::Client;
 #[derive(Debug, Args)]
 pub(crate) struct RunKeepArgs {
     /// Name of the run
-    name: String,
+    pub(super) name: String,
     /// Date such as 2027-03-31, or time such as 2027-03-31T18:00:00Z [default: forever]
     #[arg(long, value_name = "DATE")]
     until: Option<String>,

@@ -2,8 +2,7 @@
 
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
-use crate::printable::one_line;
-use crate::table::{between, elements, table};
+use crate::table::{between, elements, table_without_empty};
 use clap::Args;
 use tidegate_api::RunSummary;
 use tidegate_client::{Client, RunSelection};
@@ -50,6 +49,9 @@ pub(crate) struct RunListArgs {
     /// Maximum number of runs to list
     #[arg(long, default_value_t = 50)]
     limit: usize,
+    /// Print only the names
+    #[arg(short, long)]
+    quiet: bool,
     /// Continue a list after this position, the `next_cursor` of the previous page
     #[arg(long)]
     cursor: Option<String>,
@@ -66,9 +68,13 @@ impl RunListArgs {
             tag: self.tag.clone(),
             owner: self.owner.clone(),
             mine: self.mine,
+            details: !self.quiet,
         };
         let page = client.runs(&filters, self.limit, self.cursor.clone())?;
         format.print(&page, |page| {
+            if self.quiet {
+                return page.items.iter().map(|run| run.name.as_str()).collect::<Vec<_>>().join("\n");
+            }
             let headings = [
                 "NAME",
                 "STATE",
@@ -78,9 +84,12 @@ impl RunListArgs {
                 "DURATION",
                 "ELEMENTS",
                 "OWNER",
+                "GPUS",
+                "WAITS FOR",
+                "COMMAND",
                 "DISPLAY NAME",
             ];
-            table(headings, page.items.iter().map(row))
+            table_without_empty(headings, page.items.iter().map(row).collect(), &headings[8..])
         })?;
         if format != OutputFormat::Table {
             return Ok(());
@@ -91,7 +100,7 @@ impl RunListArgs {
         }
         if let Some(next) = page.next_cursor {
             let shown = page.items.len();
-            note(match count_after(client, &filters, next)? {
+            note(match count_after(client, &RunSelection { details: false, ..filters }, next)? {
                 Some(more) => format!("{shown} of {} shown; --limit shows more", shown + more),
                 None => format!("{shown} of more than {COUNTED} shown; --limit shows more"),
             });
@@ -130,7 +139,8 @@ fn state(run: &RunSummary) -> String {
     }
 }
 
-fn row(run: &RunSummary) -> [String; 9] {
+fn row(run: &RunSummary) -> [String; 12] {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let duration = match run.started_at {
         Some(_) => between(run.started_at.as_ref(), run.ended_at.as_ref()),
         None => "-".to_owned(),
@@ -144,6 +154,9 @@ fn row(run: &RunSummary) -> [String; 9] {
         duration,
         elements(run.count, &run.elements),
         run.owner.clone(),
-        run.display_name.as_deref().map(|name| one_line(name).into_owned()).unwrap_or_default(),
+        or_dash(run.gpus.map(|gpus| gpus.to_string())),
+        or_dash((!run.waits_for.is_empty()).then(|| run.waits_for.join(","))),
+        or_dash(run.command.clone()),
+        or_dash(run.display_name.clone()),
     ]
 }

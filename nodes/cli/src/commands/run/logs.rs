@@ -14,23 +14,31 @@ Examples:
   tidegate run logs -f NAME              keep printing until the run ends
   tidegate run logs NAME --tail 100      print the last 100 lines; with -f, new ones too
   tidegate run logs NAME --element 7     an element of an array
+  tidegate run logs NAME --all --prefix  all elements, each line with the number of its element
   tidegate run logs NAME --rank 2        a process of a distributed run
   tidegate run logs NAME --attempt 1     an earlier attempt
   tidegate run logs NAME --only stderr
 
-The standard error of the run is printed on standard error.";
+The standard error of the run is printed on standard error. A terminal gets both streams in the
+order of printing, and only the last state of a progress bar.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RunLogsArgs {
     /// Name of the run
-    name: String,
+    pub(super) name: String,
     /// Keep printing new output until the run ends
     #[arg(short, long)]
     follow: bool,
     /// Index of an element of an array, or number of an instance [default: 0]
     #[arg(long, value_name = "N", visible_alias = "instance")]
     element: Option<u32>,
+    /// Print the logs of all elements or instances, one after the other
+    #[arg(short, long, visible_alias = "all-elements", conflicts_with_all = ["element", "rank", "attempt"])]
+    all: bool,
+    /// Begin each line with the number of its element
+    #[arg(long, requires = "all")]
+    prefix: bool,
     /// Only print the output of the process with this rank
     #[arg(long, value_name = "N", conflicts_with = "element")]
     rank: Option<u32>,
@@ -72,10 +80,25 @@ impl RunLogsArgs {
             ))?;
         }
         let attempts = self.attempt.map_or(LogAttempts::Latest, LogAttempts::Only);
-        let target =
-            LogTarget { name: &self.name, element: self.element, rank: None, attempts, tail: self.tail };
+        let target = LogTarget {
+            name: &self.name,
+            element: self.element,
+            rank: None,
+            attempts,
+            tail: self.tail,
+            is_labelled: self.prefix,
+        };
+        if self.all {
+            let mut elements = 0..client.run_status(&self.name)?.count;
+            return elements
+                .try_for_each(|element| self.print(client, LogTarget { element: Some(element), ..target }));
+        }
         let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
         log::note_other_logs(client, target)?;
+        self.print(client, target)
+    }
+
+    fn print(&self, client: &Client, target: LogTarget<'_>) -> Result<(), CliError> {
         match self.only {
             None => log::print_both(client, target, self.follow),
             Some(StreamArg::Stdout) => log::print_log(client, target, RunOutputStream::Stdout, self.follow),

@@ -8,7 +8,7 @@ use tidegate_client::Client;
 #[derive(Debug, Args)]
 pub(crate) struct RunRetryArgs {
     /// Name of the run
-    name: String,
+    pub(super) name: String,
     /// Index of one element of an array [default: all elements]
     #[arg(long, value_name = "N")]
     element: Option<u32>,

@@ -1,5 +1,6 @@
 //! `tidegate run show` shows the details of a run.
 
+use crate::commands::submit::commit_of;
 use crate::error::CliError;
 use crate::failures::{FailureGroup, failure_table, failures_of, part_name};
 use crate::output::OutputFormat;
@@ -14,12 +15,12 @@ use tidegate_api::{
 };
 use tidegate_client::Client;
 use tidegate_scheduler::forecast::in_workspace;
-use tidegate_spec::{CommandReference, Literal, Template};
+use tidegate_spec::{CommandJob, CommandReference, Literal, Template};
 
 #[derive(Debug, Args)]
 pub(crate) struct RunShowArgs {
     /// Name of the run
-    name: String,
+    pub(super) name: String,
     /// Show attempts and outputs of this element of an array, or instance of this rank [default: 0]
     #[arg(long, value_name = "N", visible_aliases = ["rank", "instance"])]
     element: Option<u32>,
@@ -28,6 +29,11 @@ pub(crate) struct RunShowArgs {
 impl RunShowArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let details = client.run(&self.name, self.element)?;
+        let waits = match format {
+            OutputFormat::Table if details.summary.elements.queued > 0 => why_it_waits(client, &self.name)?,
+            _ => String::new(),
+        };
+        let page = |details: &RunDetails| page(details) + &waits;
         let has_failures = details.summary.count > 1 && details.summary.elements.failed > 0;
         if !has_failures || self.element.is_some() {
             return format.print(&details, page);
@@ -47,6 +53,19 @@ impl RunShowArgs {
     }
 }
 
+/// The reasons why a run waits, as a paragraph.
+fn why_it_waits(client: &Client, name: &str) -> Result<String, CliError> {
+    let reasons = client.explain_run(name)?.advice.reasons;
+    let lines: String = reasons.iter().map(|reason| format!("\n  - {}", reason.text)).collect();
+    Ok(if lines.is_empty() { lines } else { format!("\n\nit waits:{lines}") })
+}
+
+/// The value of the element that is shown, if its array has a list or a range.
+fn array_value(details: &RunDetails) -> Option<String> {
+    let (_, value) = CommandJob::from_json(&details.job).ok()?.tidegate.array?.get(details.element)?;
+    Some(format!("{} (element {})", one_line(&value), details.element))
+}
+
 /// An array or distributed run, with the causes of its failures.
 #[derive(Serialize)]
 struct RunWithFailures {
@@ -57,12 +76,6 @@ struct RunWithFailures {
 
 fn page(details: &RunDetails) -> String {
     let run = &details.summary;
-    let tags: Vec<String> = details
-        .tags
-        .iter()
-        .map(|(key, value)| value.as_ref().map_or_else(|| key.clone(), |value| format!("{key}={value}")))
-        .map(|tag| one_line(&tag).into_owned())
-        .collect();
     let moment = |moment: &Option<Timestamp>| moment.as_ref().map(|moment| moment.0.clone());
     let took = run.started_at.as_ref().map(|from| between(Some(from), run.ended_at.as_ref()));
     let command = details.job.get("command").and_then(Value::as_str);
@@ -82,6 +95,8 @@ fn page(details: &RunDetails) -> String {
         ("experiment", Some(one_line(&run.experiment).into_owned())),
         ("pool", Some(run.pool.clone())),
         ("command", command),
+        ("array value", array_value(details)),
+        ("git commit", commit_of(details)),
         ("resources", Some(need(&details.need))),
         ("requires", Some(labels(&details.settings.require))),
         ("concurrency", details.max_concurrent.map(|most| format!("at most {most} elements"))),
@@ -93,7 +108,7 @@ fn page(details: &RunDetails) -> String {
         ("team", details.team.clone()),
         ("after", Some(details.after.iter().map(after).collect::<Vec<_>>().join("\n"))),
         ("description", details.description.clone()),
-        ("tags", Some(tags.join(", "))),
+        ("tags", Some(tags(details))),
         ("submitted", moment(&run.submitted_at)),
         ("started", moment(&run.started_at)),
         ("ended", moment(&run.ended_at)),
@@ -123,6 +138,16 @@ fn page(details: &RunDetails) -> String {
         "attempts".to_owned()
     };
     format!("{head}\n\n{of}\n{}", attempts(&details.attempts))
+}
+
+fn tags(details: &RunDetails) -> String {
+    let tags: Vec<String> = details
+        .tags
+        .iter()
+        .map(|(key, value)| value.as_ref().map_or_else(|| key.clone(), |value| format!("{key}={value}")))
+        .map(|tag| one_line(&tag).into_owned())
+        .collect();
+    tags.join(", ")
 }
 
 /// The time limit of each attempt in seconds.

@@ -9,7 +9,7 @@ use tidegate_client::Client;
 #[derive(Debug, Args)]
 pub(crate) struct RunWaitArgs {
     /// Name of the run
-    name: String,
+    pub(super) name: String,
 }
 
 impl RunWaitArgs {

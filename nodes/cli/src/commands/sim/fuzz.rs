@@ -4,6 +4,7 @@ use super::exit_code::exit_with;
 use super::simulation_options::SimulationArgs;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
+use crate::reader_watch::exit_with_either_reader;
 use crate::table::span;
 use clap::Args;
 use serde::Serialize;
@@ -91,6 +92,7 @@ impl SimFuzzArgs {
         let threads = self.threads.map_or_else(cores, usize::from);
         let sweep = Arc::new(Sweep::new(self.first, self.seeds.unwrap_or(u64::MAX), options));
         let interrupted = stop_on_interrupt(&sweep)?;
+        exit_with_either_reader();
         let begun = Instant::now();
         let (results, simulated) = channel();
         let tally = std::thread::scope(|scope| {

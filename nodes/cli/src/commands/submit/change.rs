@@ -13,16 +13,20 @@ pub(super) fn with_changes(job: &CommandJob, changes: &[String]) -> Result<Comma
     })
 }
 
-/// Adds environment variables. Unlike `--set`, names may contain dots, and values are always text.
+/// Adds environment variables. Unlike `--set`, names may contain dots, and values are always text. A name alone
+/// gets the value that it has in this process.
 pub(super) fn with_variables(mut job: CommandJob, variables: &[String]) -> Result<CommandJob, CliError> {
     if variables.is_empty() {
         return Ok(job);
     }
     for variable in variables {
-        let (name, value) = variable.split_once('=').ok_or_else(|| {
-            CliError::Usage(format!("--env {variable}: give NAME=VALUE, such as `--env {variable}=1`"))
-        })?;
-        job.environment_variables.insert(name.to_owned(), Literal::Text(value.to_owned()));
+        let (name, value) = match variable.split_once('=') {
+            Some((name, value)) => (name, value.to_owned()),
+            None => std::env::var(variable).map(|value| (variable.as_str(), value)).map_err(|error| {
+                CliError::Usage(format!("--env {variable}: {error}; export it, or give NAME=VALUE"))
+            })?,
+        };
+        job.environment_variables.insert(name.to_owned(), Literal::Text(value));
     }
     // Reading the job again checks the names and the references to secrets.
     let value = serde_json::to_value(&job).map_err(anyhow::Error::from)?;

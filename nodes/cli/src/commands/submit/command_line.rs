@@ -1,10 +1,84 @@
 //! Writes the words of a typed command as a line for a shell, so that the program gets the same words.
 
+use std::io::Read;
+use std::path::Path;
 use tidegate_os::env_vars;
+use tidegate_os::search_path::{find_program, is_executable};
 
-/// The line that gives a program these words.
+/// How much of a script is searched for its interpreter, and for lines of other schedulers.
+const HEAD_BYTES: u64 = 16 << 10;
+
+/// The line that gives a program these words. A first word that is a line for a shell stays as it is.
 pub(super) fn command_line(words: &[String]) -> String {
-    words.iter().map(|word| shell_word(word)).collect::<Vec<_>>().join(" ")
+    let Some((first, rest)) = words.split_first() else { return String::new() };
+    let program =
+        if is_shell_line(words) { first.clone() } else { script(first).unwrap_or_else(|| shell_word(first)) };
+    rest.iter().fold(program, |line, word| line + " " + &shell_word(word))
+}
+
+/// Whether the first word is no program, but a line such as `make && ./test`.
+pub(super) fn is_shell_line(words: &[String]) -> bool {
+    words.first().is_some_and(|first| {
+        // A path with blanks may exist only on the nodes.
+        let is_path = Path::new(first).exists() || (first.starts_with('/') && words.len() > 1);
+        !is_path && first.contains(|letter: char| letter.is_whitespace() || ";|&<>".contains(letter))
+    })
+}
+
+/// How a shell starts a script of the current folder that lacks `./`, or the permission to be executed.
+fn script(word: &str) -> Option<String> {
+    let (path, is_bare) = (Path::new(word), !word.contains('/'));
+    if path.is_absolute() || (is_bare && find_program(&[word]).is_some()) {
+        return None;
+    }
+    let head = file_head(path)?;
+    let named = head.lines().next().and_then(|line| line.strip_prefix("#!"));
+    let usual = match path.extension().and_then(|extension| extension.to_str()) {
+        Some("sh" | "bash") => Some("bash"),
+        Some("py") => Some("python3"),
+        _ => None,
+    };
+    let file = shell_word(&if is_bare { format!("./{word}") } else { word.to_owned() });
+    if is_executable(path) && (named.is_some() || usual != Some("python3")) {
+        return Some(file);
+    }
+    let interpreter = named.or(usual)?.split_whitespace().map(shell_word);
+    Some(interpreter.chain([file]).collect::<Vec<_>>().join(" "))
+}
+
+/// The beginning of a regular file; `None` if there is none, or it cannot be read.
+pub(super) fn file_head(path: &Path) -> Option<String> {
+    let mut head = Vec::new();
+    std::fs::File::open(path.is_file().then_some(path)?)
+        .ok()?
+        .take(HEAD_BYTES)
+        .read_to_end(&mut head)
+        .ok()?;
+    Some(String::from_utf8_lossy(&head).into_owned())
+}
+
+/// The first variable in a word that the program will get as text.
+pub(super) fn variable_as_text(word: &str) -> Option<&str> {
+    match next_variable(word) {
+        Some((before, _, after)) => first_variable(before).or_else(|| variable_as_text(after)),
+        None => first_variable(word),
+    }
+}
+
+/// The first `$NAME`, `${NAME` or `$((NAME` with a name in capitals.
+pub(super) fn first_variable(text: &str) -> Option<&str> {
+    text.match_indices('$').find_map(|(at, _)| {
+        let after = &text[at + 1..];
+        let name = after.strip_prefix("((").or(after.strip_prefix('{')).unwrap_or(after);
+        let rest = name.trim_start_matches(is_in_name);
+        let is_name =
+            name.len() - rest.len() > 1 && name.starts_with(|first: char| first.is_ascii_uppercase());
+        is_name.then(|| &text[at..text.len() - rest.len()])
+    })
+}
+
+fn is_in_name(letter: char) -> bool {
+    letter.is_ascii_uppercase() || letter.is_ascii_digit() || letter == '_'
 }
 
 fn shell_word(word: &str) -> String {
@@ -37,18 +111,33 @@ fn literal(text: &str) -> String {
     format!("'{text}'")
 }
 
-/// The first `$TIDEGATE_NAME` or `${TIDEGATE_NAME}`: the text before it, its name, and the text after it.
+/// The first `$TIDEGATE_NAME` or `${TIDEGATE_NAME}`: the text before it, what follows the `$`, and the text after
+/// it. Arithmetic with these variables counts too.
 fn next_variable(text: &str) -> Option<(&str, &str, &str)> {
     text.match_indices('$').find_map(|(at, _)| {
         let after = &text[at + 1..];
+        if let Some(length) = arithmetic(after) {
+            return Some((&text[..at], &after[..length], &after[length..]));
+        }
         let (body, is_braced) = after.strip_prefix('{').map_or((after, false), |body| (body, true));
-        let is_in_name =
-            |letter: char| letter.is_ascii_uppercase() || letter.is_ascii_digit() || letter == '_';
         let end = body.find(|letter| !is_in_name(letter)).unwrap_or(body.len());
         let (name, rest) = body.split_at(end);
         let rest = if is_braced { rest.strip_prefix('}')? } else { rest };
         name.starts_with(env_vars::PREFIX).then_some((&text[..at], name, rest))
     })
+}
+
+/// The length of `((...))` at the start of a text, if it has Tidegate's variables and no others: those belong to an inner shell.
+fn arithmetic(text: &str) -> Option<usize> {
+    let mut depth = 2;
+    let length = 3 + text.strip_prefix("((")?.find(|letter| {
+        depth += i32::from(letter == '(') - i32::from(letter == ')');
+        depth == 0
+    })?;
+    let words = text[..length].split(|letter| " ()+-*/%<>=!?:${}".contains(letter));
+    let mut names = words.filter(|word| !word.bytes().all(|byte| byte.is_ascii_digit())).peekable();
+    let is_own = |name: &str| name.starts_with(env_vars::PREFIX) && name.chars().all(is_in_name);
+    (names.peek().is_some() && names.all(is_own)).then_some(length)
 }
 
 #[cfg(test)]
@@ -87,7 +176,7 @@ mod tests {
             "f'{inputs.shape}'",
             "a$",
         ];
-        let script = format!("printf '<%s>\\n' {}", line(&words));
+        let script = line(&[&["printf", "<%s>\\n"][..], &words].concat());
         let output = Command::new("sh").args(["-c", &script]).output().unwrap();
         let expected: String = words.iter().map(|word| format!("<{word}>\n")).collect();
         assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);

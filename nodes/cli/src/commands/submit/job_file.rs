@@ -1,5 +1,7 @@
 //! The steps of `tidegate submit FILE` one by one, so that `tidegate apply` can check all files before it submits any.
 
+use super::git_commit::record_commit;
+use super::taken_name::send_or_compare;
 use super::{CheckedJob, JobSource, SubmitArgs, outside_inputs, run_warnings, send};
 use crate::error::CliError;
 use crate::output::note;
@@ -22,6 +24,7 @@ impl JobFile {
     pub(crate) fn read(file: &Path) -> Result<JobFile, CliError> {
         let source = JobSource::File(file);
         let CheckedJob { mut job, without_effect } = SubmitArgs::default().with_options(source.read()?)?;
+        record_commit(&mut job, source.folder());
         let (upload, earlier_job) = gather_files(&mut job, source.folder())?;
         Ok(JobFile { job, without_effect, upload, earlier_job })
     }
@@ -30,7 +33,7 @@ impl JobFile {
     pub(crate) fn dry_run(&self, client: &Client) -> Result<bool, CliError> {
         outside_inputs::check(client, &self.job)?;
         run_warnings::warn_about_keys(client, &self.job, self.without_effect.clone());
-        Ok(client.dry_run(&self.request(client)?)?.known)
+        Ok(send_or_compare(client, &self.request(client)?, None, |request| client.dry_run(request))?.known)
     }
 
     pub(crate) fn submit(&self, client: &Client) -> Result<SubmitAnswer, CliError> {

@@ -1,15 +1,24 @@
 //! Warns about a run that will not run as its user may expect.
 
 use super::environment;
+use crate::commands::cluster::status::overbooked;
 use crate::output::note;
 use tidegate_api::{PreparationView, StatusView};
 use tidegate_client::Client;
+use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_server::default_pool::NAME as DEFAULT_POOL;
 use tidegate_spec::{CommandJob, EnvironmentRef, SpecError, azure_environment, ignored};
 
 /// Prints warnings about the run of a job.
 pub(super) fn warn(client: &Client, job: &CommandJob) {
     if let Some(status) = status_for(client, job) {
         warnings(&status, &environment::defined(client, &job.environment)).into_iter().for_each(note);
+        let is_here = job
+            .pool()
+            .map_or(job.serverless().is_none(), |pool| [DEFAULT_POOL, THIS_MACHINE].contains(&pool));
+        if let Some(text) = overbooked(&status).filter(|_| is_here) {
+            note(format_args!("warning: the machine is overbooked: {text}"));
+        }
     }
 }
 

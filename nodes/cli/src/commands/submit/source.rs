@@ -1,7 +1,9 @@
 //! Reads the job to submit: from a file, from standard input, or from the words of a typed command.
 
 use super::command_line::command_line;
+use super::command_warnings::directives;
 use crate::error::CliError;
+use crate::output::note;
 use serde_json::json;
 use std::io::Read;
 use std::path::Path;
@@ -31,6 +33,11 @@ impl<'a> JobSource<'a> {
         }
     }
 
+    /// The words of a typed command; none for other jobs.
+    pub(super) fn words(self) -> &'a [String] {
+        if let JobSource::Words(words) = self { words } else { &[] }
+    }
+
     /// Relative paths in the job start at this folder.
     pub(super) fn folder(self) -> &'a Path {
         let JobSource::File(file) = self else { return Path::new(".") };
@@ -39,7 +46,11 @@ impl<'a> JobSource<'a> {
 
     pub(super) fn read(self) -> Result<CommandJob, CliError> {
         let (document, name) = match self {
-            JobSource::File(file) => (read_file(file)?, file.display().to_string()),
+            JobSource::File(file) => {
+                let name = file.display().to_string();
+                let warn = |_: &_| directives(file, &name).into_iter().for_each(note);
+                (read_file(file).inspect_err(warn)?, name)
+            }
             JobSource::StandardInput => {
                 let name = "standard input";
                 (read_str(&standard_input()?, name, ".")?, name.to_owned())

@@ -6,7 +6,12 @@ use crate::problem::ApiResult;
 use crate::vocabulary;
 use actix_web::{HttpResponse, get, web};
 use tidegate_api::{MachineView, PreparationView, StatusView};
-use tidegate_scheduler::state::pools::Pool;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::state::pools::{Pool, THIS_MACHINE};
+use tidegate_scheduler::state::runs::Run;
+
+/// More waiting runs than this do not start at once on one machine.
+const QUEUE_HEAD: usize = 1000;
 
 /// Returns the status of the cluster, with numbers of nodes and runs.
 #[utoipa::path(tag = "server", responses(
@@ -48,7 +53,7 @@ pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
                 ended_runs: state.runs().count_ended() as u64,
                 queued_elements: queues.map(|queue| queue.waiting()).sum(),
                 running_elements: state.attempts().count() as u64,
-                this_machine: state.pools().map(|(_, pool)| pool).find_map(this_machine),
+                this_machine: state.pools().map(|(_, pool)| pool).find_map(|pool| this_machine(core, pool)),
                 authority: Some(authority),
             }
         })
@@ -56,11 +61,32 @@ pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
     Ok(HttpResponse::Ok().json(view))
 }
 
-fn this_machine(pool: &Pool) -> Option<MachineView> {
+fn this_machine(core: &Core, pool: &Pool) -> Option<MachineView> {
     let capacity = pool.capacity();
     (pool.is_this_machine() && !pool.deleting).then(|| MachineView {
         vcpu: capacity.vcpu,
         memory_mib: capacity.memory_mib,
         gpus: vocabulary::gpus(capacity.gpu_milli),
+        booked_vcpu: booked_vcpu(core, pool),
     })
+}
+
+/// The vCPU that runs have or are about to get in the two pools of `tidegate up`, which use the same cores.
+fn booked_vcpu(core: &Core, machine: &Pool) -> u64 {
+    let state = core.state();
+    let of_pool = |name| {
+        let (id, pool) = state.find_pool(machine.workspace, name)?;
+        // A node may be larger than the machine, but one run cannot use more than there is.
+        let vcpu = |run: &Run| u64::from(run.need.on(pool.capacity()).vcpu.min(machine.capacity().vcpu));
+        let placed = state.attempts().filter_map(|(_, attempt)| state.run(attempt.slot.run));
+        let placed: u64 = placed.filter(|run| run.pool == id).map(vcpu).sum();
+        let most = u64::from(pool.settings.max_instances) * u64::from(pool.capacity().vcpu);
+        let queue = core.index().queue(id).into_iter().flat_map(|queue| queue.shapes());
+        let queue =
+            queue.flat_map(|(_, _, shape)| shape.runs()).filter_map(|(rank, _)| state.run(rank.run()));
+        let waiting: u64 = queue.take(QUEUE_HEAD).map(|run| vcpu(run) * u64::from(run.startable())).sum();
+        let is_open = state.pool_drain(id).is_none() && !core.leader_status().is_draining;
+        Some(if is_open { (placed + waiting).min(most).max(placed) } else { placed })
+    };
+    ["default", THIS_MACHINE].into_iter().filter_map(of_pool).sum()
 }

@@ -1,5 +1,6 @@
 //! Lists runs, with filters.
 
+mod details;
 mod run_search;
 
 use super::show::summary;
@@ -42,6 +43,9 @@ pub(crate) struct RunListQuery {
     text: Option<String>,
     /// Only runs with this tag, as `KEY` or `KEY=VALUE`.
     tag: Option<String>,
+    /// Adds `command` and `waits_for` to the runs, which takes longer.
+    #[serde(default)]
+    details: bool,
     /// Largest number of runs per page: 1 to 1000, 100 if absent.
     limit: Option<usize>,
     /// `next_cursor` of the previous page. Every page but the last one is full.
@@ -123,6 +127,9 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller, query: web::Query<
     let more = found.len() > limit;
     found.truncate(limit);
     let next_cursor = found.last().filter(|_| more).map(|(run, _)| HistoryCursor::after(*run).to_string());
+    if query.details {
+        details::add(&app, &mut found).await?;
+    }
     let items = found.into_iter().map(|(_, run)| run).collect();
     Ok(HttpResponse::Ok().json(Page { items, next_cursor }))
 }

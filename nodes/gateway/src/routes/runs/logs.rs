@@ -30,7 +30,8 @@ const WAITING: usize = 16;
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(crate) struct LogQuery {
-    /// `stdout`, `stderr` or `both` (default).
+    /// `stdout`, `stderr` or `both` (default). `order` gives the order in which the two were printed, always as plain text: a
+    /// line with the lengths of both for each time that stdout went on after stderr.
     stream: Option<String>,
     /// Index of the element; 0 if absent.
     element: Option<u32>,
@@ -59,7 +60,8 @@ impl LogQuery {
             None | Some("both") => Ok(&[LogStream::Stdout, LogStream::Stderr]),
             Some("stdout") => Ok(&[LogStream::Stdout]),
             Some("stderr") => Ok(&[LogStream::Stderr]),
-            Some(_) => Err(problem::bad_request("`stream` must be `stdout`, `stderr` or `both`")),
+            Some("order") => Ok(&[LogStream::Order]),
+            Some(_) => Err(problem::bad_request("`stream` must be `stdout`, `stderr`, `both` or `order`")),
         }
     }
 
@@ -151,7 +153,7 @@ pub(crate) async fn logs(
     }
     let mut response = HttpResponse::Ok();
     response.insert_header((header::CACHE_CONTROL, "no-store"));
-    Ok(if sse::are_wanted(&request) {
+    Ok(if sse::are_wanted(&request) && streams != [LogStream::Order] {
         response.content_type("text/event-stream").streaming(events(arriving, position))
     } else {
         let text = body_of(arriving).filter_map(|output| std::future::ready(as_text(output)));
@@ -253,6 +255,7 @@ fn name(stream: LogStream) -> &'static str {
     match stream {
         LogStream::Stdout => "stdout",
         LogStream::Stderr => "stderr",
+        LogStream::Order => "order",
     }
 }
 

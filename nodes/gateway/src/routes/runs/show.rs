@@ -132,6 +132,9 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
         ended_at: row.ended.filter(|_| run.state.is_over()).and_then(Timestamp::of),
         exit_code: end.and_then(history_view::exit_code),
         result: reason.or_else(|| end.map(|end| run.result(end))),
+        gpus: (run.gpu_milli > 0).then(|| vocabulary::gpus(run.gpu_milli)),
+        command: None,
+        waits_for: Vec::new(),
     }
 }
 

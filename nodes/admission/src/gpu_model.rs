@@ -1,0 +1,54 @@
+//! Meets a required GPU model where nodes have no labels: the model follows from the VM size, or is that of this machine.
+
+use crate::admission::Admission;
+use tidegate_controller::Stopping;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::command::Submit;
+use tidegate_scheduler::job::JobSettings;
+use tidegate_scheduler::machine::{GPU_LABEL, Labels, fulfils};
+use tidegate_scheduler::state::pools::THIS_MACHINE;
+
+/// Removes the requirement if every node that the run can get has such GPUs. Otherwise the core decides, by the labels of
+/// machines.
+pub(crate) async fn meet_gpu_model(
+    admission: &Admission,
+    submit: &mut Submit,
+    settings: &mut JobSettings,
+) -> Result<(), Stopping> {
+    // These runs may move to another pool, of any size.
+    let may_move = submit.scheduling.dedicated_after.is_some() || submit.scheduling.deadline.is_some();
+    if !settings.require.contains_key(GPU_LABEL) || may_move {
+        return Ok(());
+    }
+    let has_model = |size: &str| {
+        let model = match size {
+            THIS_MACHINE => admission.config.gpu_model.as_deref(),
+            size => admission.controller.catalogue().gpu_model(size),
+        };
+        model.is_some_and(|model| {
+            fulfils(&Labels::from([(GPU_LABEL.into(), model.into())]), &settings.require)
+        })
+    };
+    let is_met = match &mut submit.scheduling.serverless {
+        Some(serverless) if serverless.sizes.iter().any(|size| has_model(&size.name)) => {
+            serverless.sizes.retain(|size| has_model(&size.name));
+            true
+        }
+        Some(_) => false,
+        None => {
+            let (workspace, name) = (submit.workspace.clone(), submit.pool.clone());
+            let size = admission.controller.read(move |core: &Core| {
+                let (state, workspace) = (core.state(), core.state().workspace(&workspace)?);
+                let (id, pool) =
+                    name.map_or(state.default_pool(workspace), |name| state.find_pool(workspace, &name))?;
+                let is_uniform = !state.machines().has_pool(id) && pool.settings.policy.fallbacks.is_empty();
+                is_uniform.then(|| pool.settings.size.name.clone())
+            });
+            size.await?.is_some_and(|size| has_model(&size))
+        }
+    };
+    if is_met {
+        settings.require.clear();
+    }
+    Ok(())
+}

@@ -1,0 +1,68 @@
+//! `tidegate down` stops the server that `tidegate up` has started on this machine.
+
+use crate::error::CliError;
+use crate::interrupt;
+use crate::output::{OutputFormat, note};
+use crate::table::count;
+use anyhow::Context as _;
+use clap::Args;
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+use tidegate_api::Drain;
+use tidegate_client::Client;
+
+const POLL_PAUSE: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Args)]
+pub(crate) struct DownArgs {
+    /// Stop active runs now; they are queued again at the next start
+    #[arg(long)]
+    force: bool,
+}
+
+impl DownArgs {
+    pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        format.require_text("nothing is printed; leave this option out")?;
+        let server = client.server();
+        let lock = client.data_folder().map(|data| data.join("lock")).ok_or_else(|| {
+            CliError::Usage(format!(
+                "{server} is no server that you have started with `tidegate up`; stop it on its machine, for example with systemctl"
+            ))
+        })?;
+        let Some(process) = holder(&lock) else {
+            note(format_args!("the server at {server} does not run"));
+            return Ok(());
+        };
+        // The signal comes last: during a drain, the server would take that of a second `down` as the order to stop the runs.
+        client.drain(&Drain { force: self.force })?;
+        interrupt::detach_with("the server goes on, and starts no runs until `tidegate resume`".to_owned())?;
+        let mut told = self.force;
+        while holder(&lock) == Some(process) {
+            let active = client.status()?.running_elements;
+            if active == 0 {
+                kill_process(process, Signal::INT).context("cannot send the server a signal")?;
+                break;
+            }
+            if !std::mem::replace(&mut told, true) {
+                let runs = count(active as usize, "run");
+                note(format_args!("waiting for {runs} to end; `tidegate down --force` stops runs"));
+            }
+            std::thread::sleep(POLL_PAUSE);
+        }
+        while holder(&lock) == Some(process) {
+            std::thread::sleep(POLL_PAUSE);
+        }
+        note(format_args!("the server at {server} has stopped"));
+        Ok(())
+    }
+}
+
+/// The process that a lock file names, if it has the file open: its number may belong to another program by now.
+fn holder(lock: &Path) -> Option<Pid> {
+    let (number, lock) = (fs::read_to_string(lock).ok()?.trim().parse().ok()?, lock.canonicalize().ok()?);
+    let mut open = fs::read_dir(format!("/proc/{number}/fd")).ok()?.flatten();
+    open.any(|file| fs::read_link(file.path()).is_ok_and(|file| file == lock))
+        .then(|| Pid::from_raw(number))?
+}

@@ -1,0 +1,104 @@
+//! Warns about commands that will not do what they seem to say: variables without a value, and scripts for other schedulers.
+
+use super::command_line::{file_head, first_variable, is_shell_line, variable_as_text};
+use std::collections::BTreeSet;
+use std::path::Path;
+use tidegate_os::env_vars::{self, PATH, PREFIX, TIDEGATE_ARRAY_INDEX};
+use tidegate_spec::{CommandJob, LocalPathRole, nearest};
+
+/// The beginnings of the lines with which scripts ask other schedulers for resources.
+const DIRECTIVES: [&str; 4] = ["#SBATCH", "#PBS", "#BSUB", "#$ -"];
+/// Only the first words of a command are taken for scripts.
+const MAX_SCRIPTS: usize = 20;
+
+/// Warnings about a job whose paths start at `folder`. `words` are those of a typed command.
+pub(super) fn command_warnings(
+    job: &CommandJob,
+    folder: &Path,
+    words: &[String],
+    is_array: bool,
+) -> Vec<String> {
+    let mut warnings = unset_variables(job, is_array);
+    warnings.extend(words_as_text(words));
+    let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code);
+    if let Some(code) = code {
+        let words = job.command.split(|letter: char| letter.is_whitespace() || "'\";".contains(letter));
+        warnings.extend(words.take(MAX_SCRIPTS).filter_map(|word| directives(&code.path.join(word), word)));
+    }
+    for (name, value) in job.environment_variables.iter().map(|(name, value)| (name, value.to_text())) {
+        let is_former = |part: &&str| *part == format!("${name}") || *part == format!("${{{name}}}");
+        let value_without_own =
+            value.split(':').filter(|part| !is_former(part)).collect::<Vec<_>>().join(":");
+        if let Some(other) = first_variable(&value_without_own) {
+            warnings.push(format!(
+                "`{other}` in the variable {name} stays text; set {name} in the command itself"
+            ));
+        } else if name == PATH && value_without_own == value && !job.environment.is_host() {
+            warnings.push(format!(
+                "{PATH} replaces that of the run's environment; to add to it, write `--env '{PATH}=FOLDER:${PATH}'`, \
+                 in single quotes"
+            ));
+        }
+    }
+    warnings
+}
+
+/// Variables of Tidegate or Slurm that the command reads, and that nothing sets.
+fn unset_variables(job: &CommandJob, is_array: bool) -> Vec<String> {
+    let command = &job.command;
+    let names: BTreeSet<&str> =
+        command.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').collect();
+    let is_set_or_optional = |name: &str| {
+        job.environment_variables.contains_key(name)
+            || ["=", ":-", "-}"].iter().any(|after| command.contains(&format!("{name}{after}")))
+    };
+    let warning = |name: &str| {
+        let advice = match name {
+            "SLURM_ARRAY_TASK_ID" => format!("use {TIDEGATE_ARRAY_INDEX}"),
+            _ if name.starts_with(PREFIX) && !env_vars::ALL.contains(&name) => {
+                let own = env_vars::ALL.iter().filter_map(|known| known.strip_prefix(PREFIX));
+                let similar = nearest(&name[PREFIX.len()..], own);
+                similar.map_or("check its name".to_owned(), |known| format!("did you mean {PREFIX}{known}?"))
+            }
+            _ if name.starts_with(TIDEGATE_ARRAY_INDEX.trim_end_matches("INDEX")) && !is_array => {
+                "make the run an array with --count, --array or --each".to_owned()
+            }
+            _ => return None,
+        };
+        Some(format!("the run has no variable {name}, so it is empty; {advice}"))
+    };
+    names.into_iter().filter(|name| !is_set_or_optional(name)).filter_map(warning).collect()
+}
+
+/// A word of a typed command that only a shell would understand, if none gets it.
+fn words_as_text(words: &[String]) -> Option<String> {
+    let is_shell = |word: &String| {
+        word.rsplit('/').next().is_some_and(|name| ["sh", "bash", "dash", "zsh"].contains(&name))
+    };
+    let is_line_option =
+        |word: &String| word.starts_with('-') && !word.starts_with("--") && word.ends_with('c');
+    if words.iter().skip_while(|word| !is_shell(word)).any(is_line_option) {
+        return None;
+    }
+    let text = words.iter().skip(usize::from(is_shell_line(words))).find_map(|word| {
+        if ["&&", "||", "|", ">", ">>"].contains(&word.as_str()) {
+            Some(word.as_str())
+        } else {
+            variable_as_text(word)
+        }
+    })?;
+    Some(format!(
+        "the program gets `{text}` as text; to have a shell read it, put the whole command into one pair of quotes"
+    ))
+}
+
+/// The warning for a script that has lines for another scheduler.
+pub(super) fn directives(script: &Path, name: &str) -> Option<String> {
+    let head = file_head(script)?;
+    let found = head.lines().find_map(|line| DIRECTIVES.iter().find(|begin| line.starts_with(**begin)))?;
+    Some(format!(
+        "the `{}` lines of {name} have no effect. Give them as options of `tidegate submit`: --pool, --time, --array, --nodes, \
+         --cpus, --memory, --gpus. An element of an array finds its index in {TIDEGATE_ARRAY_INDEX}",
+        found.trim_end_matches([' ', '-'])
+    ))
+}

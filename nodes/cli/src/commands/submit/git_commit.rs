@@ -1,0 +1,47 @@
+//! Records the git commit of a job's code in its properties, under the names that Azure ML uses.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use tidegate_api::RunDetails;
+use tidegate_os::command::ask;
+use tidegate_spec::{CommandJob, LocalPathRole};
+
+const BRANCH: &str = "azureml.git.branch";
+const COMMIT: &str = "azureml.git.commit";
+const DIRTY: &str = "azureml.git.dirty";
+/// In the order in which a job has them.
+pub(super) const GIT_PROPERTIES: [&str; 3] = [BRANCH, COMMIT, DIRTY];
+
+const GIT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Records nothing for code outside a repository, without git, and if the job names a commit itself.
+pub(super) fn record_commit(job: &mut CommandJob, folder: &Path) {
+    let code = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Code);
+    let Some(code) = code.filter(|_| !job.properties.contains_key(COMMIT)) else { return };
+    let (folder, path) = match code.path.parent().zip(code.path.file_name()) {
+        Some(file) if code.path.is_file() => file,
+        _ => (code.path.as_path(), ".".as_ref()),
+    };
+    let mut git = Command::new("git");
+    git.arg("-C").arg(folder).args(["--no-optional-locks", "status", "--porcelain=v2", "--branch", "--"]);
+    // A long list of changes is cut, and git then fails. Its first lines say all that is needed.
+    let Some(status) = ask(git.arg(path), GIT_TIMEOUT).ok().and_then(|answer| answer.text) else { return };
+    // Git writes `(initial)` before the first commit, and `(detached)` without a branch.
+    let header =
+        |name| status.lines().find_map(|line| line.strip_prefix(name)).filter(|text| !text.starts_with('('));
+    let Some(commit) = header("# branch.oid ") else { return };
+    let dirty = if status.lines().any(|line| !line.starts_with('#')) { "True" } else { "False" };
+    for (name, value) in GIT_PROPERTIES.into_iter().zip([header("# branch.head "), Some(commit), Some(dirty)])
+    {
+        job.properties.extend(value.map(|value| (name.to_owned(), Some(value.to_owned()))));
+    }
+}
+
+/// The commit of a run's code, for people.
+pub(crate) fn commit_of(run: &RunDetails) -> Option<String> {
+    let property = |name| run.properties.get(name)?.as_deref();
+    let branch = property(BRANCH).map(|branch| format!(" on {branch}")).unwrap_or_default();
+    let changes = if property(DIRTY) == Some("True") { ", with uncommitted changes" } else { "" };
+    Some(crate::printable::one_line(&format!("{}{branch}{changes}", property(COMMIT)?)).into_owned())
+}

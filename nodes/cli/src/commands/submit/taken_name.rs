@@ -1,0 +1,105 @@
+//! Handles a submission whose name a run has already: finds out whether it is the same job, and says what differs if not.
+
+use super::git_commit::GIT_PROPERTIES;
+use crate::error::CliError;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::io::Read;
+use tidegate_api::{RunDetails, SubmitRequest};
+use tidegate_client::{BlobDownload, Client, ClientError};
+use tidegate_spec::CommandJob;
+use tidegate_store::{FolderTree, MAX_TREE_BYTES};
+
+const MAX_NAMED_FILES: usize = 5;
+
+/// Sends a request by `call`. A run of its name is the same run if only the git commit differs, or if it is `earlier_job`:
+/// the job as an older release has submitted it.
+pub(super) fn send_or_compare<T>(
+    client: &Client,
+    request: &SubmitRequest,
+    earlier_job: Option<&CommandJob>,
+    call: impl Fn(&SubmitRequest) -> Result<T, ClientError>,
+) -> Result<T, CliError> {
+    let mut problem = match call(request) {
+        Err(ClientError::Refused(problem)) if problem.word() == "name-conflict" => problem,
+        answer => return Ok(answer?),
+    };
+    let Some(known) = request.name.as_ref().and_then(|name| client.run(name, None).ok()) else {
+        return Err(CliError::Refused(problem));
+    };
+    let job = with_commit_of(&known, request.job.clone());
+    let earlier = earlier_job.map(|job| with_commit_of(&known, json!(job)));
+    for job in [job.clone()].into_iter().chain(earlier).filter(|job| *job != request.job) {
+        if let Ok(answer) = call(&SubmitRequest { job, ..request.clone() }) {
+            return Ok(answer);
+        }
+    }
+    let differences = differences(client, &known, request, job);
+    if !differences.is_empty() {
+        problem.detail = format!("{}. What differs: {}", problem.detail, differences.join(", "));
+    }
+    Err(CliError::Refused(problem))
+}
+
+fn with_commit_of(known: &RunDetails, mut job: Value) -> Value {
+    let mut properties = job["properties"].as_object().cloned().unwrap_or_default();
+    properties.retain(|name, _| !GIT_PROPERTIES.contains(&name.as_str()));
+    let recorded = GIT_PROPERTIES.map(|name| Some((name.to_owned(), json!(known.properties.get(name)?))));
+    properties.extend(recorded.into_iter().flatten());
+    if job.get("properties").is_some() || !properties.is_empty() {
+        job["properties"] = properties.into();
+    }
+    job
+}
+
+fn differences(client: &Client, known: &RunDetails, request: &SubmitRequest, mut job: Value) -> Vec<String> {
+    if let Some(experiment) = &request.experiment {
+        job["experiment_name"] = json!(experiment);
+    }
+    let mut keys = Vec::new();
+    different_keys(&known.job, &job, "", &mut keys);
+    // The server stores neither of these.
+    keys.retain(|key| key != "name" && key != "tidegate.hold");
+    if known.gang.is_none()
+        && job["tidegate"]["array"].is_null()
+        && known.summary.count != request.count.unwrap_or(1)
+    {
+        keys.push("the number of elements".to_owned());
+    }
+    // The server completes the environment, so its keys may differ although the same one is meant.
+    let is_environment = |key: &String| key.split('.').next() == Some("environment");
+    if !keys.iter().all(is_environment) {
+        keys.retain(|key| !is_environment(key));
+    }
+    if let Some(code) = keys.iter_mut().find(|key| *key == "code")
+        && let Some((before, now)) = tree(client, &known.job["code"]).zip(tree(client, &job["code"]))
+    {
+        let paths = before.entries().iter().chain(now.entries()).map(|entry| entry.path.as_str());
+        let changed: BTreeSet<&str> = paths.filter(|path| before.get(path) != now.get(path)).collect();
+        let more = if changed.len() > MAX_NAMED_FILES { ", and more" } else { "" };
+        *code = format!(
+            "code ({}{more})",
+            changed.into_iter().take(MAX_NAMED_FILES).collect::<Vec<_>>().join(", ")
+        );
+    }
+    keys
+}
+
+fn different_keys(one: &Value, other: &Value, at: &str, found: &mut Vec<String>) {
+    if [one, other].iter().all(|value| value.is_object() || value.is_null()) {
+        let maps = [one, other].into_iter().filter_map(Value::as_object);
+        for key in maps.flat_map(|map| map.keys()).collect::<BTreeSet<_>>() {
+            different_keys(&one[key], &other[key], &format!("{at}{key}."), found);
+        }
+    } else if one != other {
+        found.push(at.trim_end_matches('.').to_owned());
+    }
+}
+
+/// The files of uploaded code; `None` if they cannot be read, and so cannot be named.
+fn tree(client: &Client, address: &Value) -> Option<FolderTree> {
+    let digest = address.as_str()?.strip_prefix("tree:")?.parse().ok()?;
+    let mut bytes = Vec::new();
+    BlobDownload::open(client, &digest, 0).ok()?.take(MAX_TREE_BYTES as u64).read_to_end(&mut bytes).ok()?;
+    FolderTree::decode(&bytes).ok()
+}

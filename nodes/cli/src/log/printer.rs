@@ -1,0 +1,165 @@
+//! Prints one output stream of a run. A pipe gets its bytes as they are; a terminal gets earlier lines as it would show them.
+
+use super::rank_filter::RankFilter;
+use super::{LogTarget, tail_start};
+use crate::error::CliError;
+use crate::output;
+use std::io::{self, IsTerminal};
+use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
+
+/// How many bytes are read before those ahead of the last lines are dropped.
+const TAIL_BUFFER: usize = 16 << 20;
+
+pub(super) struct LogPrinter<'a> {
+    log: RunLogReader<'a>,
+    lines: PrintedLines<'a>,
+    /// Whether what is there at first is printed for a terminal. A run that was just submitted has nothing yet.
+    is_at_terminal: bool,
+    has_printed_present: bool,
+}
+
+/// Selects, labels and writes the lines of a stream.
+struct PrintedLines<'a> {
+    target: LogTarget<'a>,
+    stream: RunOutputStream,
+    only: Option<RankFilter>,
+    is_within_line: bool,
+}
+
+/// The end of a log, and the offset of its first byte.
+struct LogEnd {
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
+impl<'a> LogPrinter<'a> {
+    pub(super) fn new(client: &'a Client, target: LogTarget<'a>, stream: RunOutputStream) -> LogPrinter<'a> {
+        let is_terminal = match stream {
+            RunOutputStream::Stdout => io::stdout().is_terminal(),
+            RunOutputStream::Stderr => io::stderr().is_terminal(),
+        };
+        LogPrinter {
+            log: RunLogReader::new(client, (target.name, target.element), target.attempts, stream),
+            lines: PrintedLines { target, stream, only: None, is_within_line: false },
+            is_at_terminal: is_terminal && target.attempts != LogAttempts::All,
+            has_printed_present: false,
+        }
+    }
+
+    /// Prints what is there and was not printed yet; with `follow` also what comes later.
+    pub(super) fn print(mut self, follow: bool) -> Result<(), CliError> {
+        let LogTarget { tail, rank, is_labelled, .. } = self.lines.target;
+        // The server does not know which of the last lines are those of a rank. And only the length of the whole log tells where
+        // to follow it.
+        let is_read_whole = follow || rank.is_some();
+        if !self.has_printed_present && (self.is_at_terminal || (tail.is_some() && is_read_whole)) {
+            let present = self.read_present(follow, tail.filter(|_| !is_read_whole))?;
+            self.print_present(&present.bytes)?;
+        }
+        let lines = &mut self.lines;
+        let print = |offset, piece| {
+            let piece = lines.select(offset, piece);
+            lines.write(&piece)
+        };
+        if follow {
+            self.log.follow(print)?;
+        } else if !self.has_printed_present {
+            self.log.read_present(tail, print)?;
+        }
+        if is_labelled && lines.is_within_line { lines.write(b"\n") } else { Ok(()) }
+    }
+
+    /// Reads what is there, and keeps the lines that are wanted. With `asked`, the server sends only that many.
+    fn read_present(&mut self, follow: bool, asked: Option<usize>) -> Result<LogEnd, CliError> {
+        let (mut end, mut most) = (LogEnd { offset: 0, bytes: Vec::new() }, TAIL_BUFFER);
+        let tail = self.lines.target.tail;
+        let cut = |end: &mut LogEnd| {
+            let start = tail.map_or(0, |lines| tail_start(&end.bytes, lines));
+            end.bytes.drain(..start);
+            end.offset += start as u64;
+        };
+        if follow {
+            self.log.pin_attempt()?;
+        }
+        self.log.read_present::<CliError>(asked, |offset, piece| {
+            end.bytes.extend(self.lines.select(offset, piece));
+            // Cut now and then, so that a long log needs little memory and time.
+            if end.bytes.len() > most {
+                cut(&mut end);
+                most = TAIL_BUFFER.max(2 * end.bytes.len());
+            }
+            Ok(())
+        })?;
+        cut(&mut end);
+        Ok(end)
+    }
+
+    fn print_present(&mut self, bytes: &[u8]) -> Result<(), CliError> {
+        self.has_printed_present = true;
+        if self.is_at_terminal { self.lines.write(&as_shown(bytes)) } else { self.lines.write(bytes) }
+    }
+}
+
+impl PrintedLines<'_> {
+    fn select(&mut self, offset: u64, piece: Vec<u8>) -> Vec<u8> {
+        if offset == 0 {
+            self.only = self.target.rank.map(RankFilter::new);
+        }
+        match &mut self.only {
+            Some(only) => only.pass(&piece),
+            None => piece,
+        }
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<(), CliError> {
+        let mut labelled = Vec::new();
+        for line in bytes.split_inclusive(|byte| *byte == b'\n').take_while(|_| self.target.is_labelled) {
+            if !std::mem::replace(&mut self.is_within_line, !line.ends_with(b"\n")) {
+                labelled.extend(format!("{}: ", self.target.element.unwrap_or(0)).bytes());
+            }
+            labelled.extend(line);
+        }
+        let bytes = if self.target.is_labelled { &labelled } else { bytes };
+        match self.stream {
+            RunOutputStream::Stdout => output::bytes(bytes, &mut io::stdout()),
+            RunOutputStream::Stderr => output::bytes(bytes, &mut io::stderr()),
+        }
+    }
+}
+
+/// Prints what stdout and stderr have so far in the order of printing, if both go to a terminal and the order is known.
+pub(super) fn print_in_order(mut both: [&mut LogPrinter<'_>; 2], follow: bool) -> Result<(), CliError> {
+    // The order counts the bytes of all ranks.
+    if !both.iter().all(|one| one.is_at_terminal && one.lines.target.rank.is_none()) {
+        return Ok(());
+    }
+    // Earlier releases record no order. What else can fail here fails again when the logs are read.
+    let order = both[0].log.order().unwrap_or_default();
+    if order.is_empty() && !follow {
+        return Ok(());
+    }
+    let ends = [both[0].read_present(follow, None)?, both[1].read_present(follow, None)?];
+    let mut printed = [0, 0];
+    for lengths in order.into_iter().chain([[u64::MAX; 2]]) {
+        for (at, (printer, end)) in both.iter_mut().zip(&ends).enumerate() {
+            let until =
+                lengths[at].saturating_sub(end.offset).clamp(printed[at] as u64, end.bytes.len() as u64);
+            printer.print_present(&end.bytes[printed[at]..until as usize])?;
+            printed[at] = until as usize;
+        }
+    }
+    Ok(())
+}
+
+/// Leaves out what a carriage return has overwritten, such as the earlier states of a progress bar.
+fn as_shown(bytes: &[u8]) -> Vec<u8> {
+    let is_return = |byte: &u8| matches!(byte, b'\r' | b'\n');
+    let mut shown = Vec::new();
+    for (at, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
+        let text = &line[..line.iter().rposition(|byte| !is_return(byte)).unwrap_or(0)];
+        // The first line may have begun earlier, so it keeps the return that overwrites that part.
+        let start = text.iter().rposition(is_return).map_or(0, |last| last + usize::from(at > 0));
+        shown.extend(&line[start..]);
+    }
+    shown
+}

@@ -1,0 +1,48 @@
+//! Adds to listed runs what takes longer to find: their commands, and why they wait.
+
+use crate::app::{App, blocking};
+use crate::history_view;
+use crate::problem::ApiError;
+use crate::routes::runs::explain::forecast_fork;
+use serde_json::{Value, json};
+use tidegate_api::RunSummary;
+use tidegate_scheduler::forecast::{self, Blocker, IndexedFork};
+use tidegate_scheduler::ids::RunId;
+
+const COMMAND_CHARACTERS: usize = 200;
+/// The reasons of this many runs are looked for in one request.
+const MAX_EXPLAINED: usize = 100;
+
+pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(), ApiError> {
+    let ids: Vec<RunId> = runs.iter().map(|(id, _)| *id).collect();
+    let commands = history_view::query(app, move |history| {
+        let of_run = |id| Ok(history.body(id)?.and_then(|body| command(&body)));
+        ids.into_iter().map(of_run).collect::<Result<Vec<_>, ApiError>>()
+    });
+    for ((_, run), command) in runs.iter_mut().zip(commands.await?) {
+        run.command = command;
+    }
+    let waiting = runs.iter_mut().filter(|(_, run)| run.elements.queued > 0).take(MAX_EXPLAINED);
+    let (ids, waiting): (Vec<RunId>, Vec<&mut RunSummary>) = waiting.map(|(id, run)| (*id, run)).unzip();
+    let Some(&first) = ids.first() else { return Ok(()) };
+    let fork = app.read(forecast_fork).await?;
+    let reasons = blocking(move || {
+        let mut present = IndexedFork::around(fork, first);
+        let of_run = |id| forecast::reasons(&mut present, id).iter().filter_map(kind).collect();
+        Ok::<Vec<Vec<String>>, ApiError>(ids.into_iter().map(of_run).collect())
+    });
+    for (run, reasons) in waiting.into_iter().zip(reasons.await?) {
+        run.waits_for = reasons;
+    }
+    Ok(())
+}
+
+fn command(body: &[u8]) -> Option<String> {
+    let job: Value = serde_json::from_slice(body).ok()?;
+    let command = tidegate_spec::hide_passwords(job["command"].as_str()?.trim());
+    Some(command.chars().take(COMMAND_CHARACTERS).collect())
+}
+
+fn kind(reason: &Blocker) -> Option<String> {
+    json!(reason)["reason"].as_str().map(str::to_owned)
+}

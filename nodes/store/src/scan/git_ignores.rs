@@ -1,0 +1,86 @@
+//! Finds the files that git leaves out of a folder.
+//!
+//! In a repository git itself is asked, so tracked files, `info/exclude` and the user's own excludes count. Where git cannot
+//! answer, the `.gitignore` files of subfolders and of the repository above are applied.
+
+use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use ignore::gitignore::Gitignore;
+
+pub(super) struct GitIgnores {
+    /// The scanned folder, without links in its path.
+    folder: PathBuf,
+    known: RefCell<HashMap<PathBuf, FolderIgnores>>,
+}
+
+/// What one folder says about the paths below it.
+struct FolderIgnores {
+    is_repository: bool,
+    is_link: bool,
+    /// All that git ignores in the repository; `None` if git cannot tell.
+    listed: Option<HashSet<PathBuf>>,
+    patterns: Gitignore,
+}
+
+impl GitIgnores {
+    pub(super) fn new(folder: PathBuf) -> GitIgnores {
+        GitIgnores { folder, known: RefCell::default() }
+    }
+
+    /// Whether git ignores `path`, whose folder it does not ignore.
+    pub(super) fn has(&self, path: &str, is_folder: bool) -> bool {
+        let path = self.folder.join(path);
+        let mut known = self.known.borrow_mut();
+        // Git does not follow links, so it knows nothing of what lies behind one.
+        let mut is_followed = is_folder && path.is_symlink();
+        let (mut inside, mut anywhere) = (None, None);
+        for folder in path.ancestors().skip(1) {
+            let rules = known.entry(folder.to_owned()).or_insert_with(|| self.read(folder));
+            is_followed |= rules.is_link;
+            if let Some(listed) = rules.listed.as_ref().filter(|_| !is_followed) {
+                return listed.contains(&path);
+            }
+            let matched = rules.patterns.matched(&path, is_folder);
+            anywhere = anywhere.or((!matched.is_none()).then(|| matched.is_ignore()));
+            if rules.is_repository {
+                return anywhere == Some(true);
+            }
+            if folder == self.folder {
+                inside = anywhere;
+            }
+        }
+        // Without a repository, the folders above have no say.
+        inside == Some(true)
+    }
+
+    fn read(&self, folder: &Path) -> FolderIgnores {
+        let is_repository = folder.join(".git").exists();
+        // As in git, a line that is no pattern matches nothing.
+        let (patterns, _invalid) = Gitignore::new(folder.join(".gitignore"));
+        // A repository that ignores everything, as one in a home folder does, is not that of the scanned folder.
+        let is_foreign = !folder.starts_with(&self.folder) && patterns.matched("\u{1}", false).is_ignore();
+        FolderIgnores {
+            is_repository,
+            is_link: folder.is_symlink(),
+            listed: is_repository.then(|| self.ask_git(folder)).flatten(),
+            patterns: if is_foreign { Gitignore::empty() } else { patterns },
+        }
+    }
+
+    fn ask_git(&self, repository: &Path) -> Option<HashSet<PathBuf>> {
+        let start = if repository.starts_with(&self.folder) { repository } else { &self.folder };
+        let mut git = Command::new("git");
+        git.current_dir(start).args(["--no-optional-locks", "status", "--porcelain", "-z", "--no-renames"]);
+        git.args(["--ignored=matching", "--untracked-files=all", "--ignore-submodules=all", "."]);
+        let answer = git.output().ok().filter(|answer| answer.status.success())?.stdout;
+        let ignored = answer.split(|byte| *byte == 0).filter_map(|line| line.strip_prefix(b"!! "));
+        let listed: HashSet<PathBuf> = ignored.map(|path| repository.join(OsStr::from_bytes(path))).collect();
+        // If the scanned folder is ignored as a whole, git names nothing in it.
+        (!start.ancestors().any(|folder| listed.contains(folder))).then_some(listed)
+    }
+}

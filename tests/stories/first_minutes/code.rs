@@ -1,0 +1,67 @@
+//! Which files a typed command takes along, and what the run records of them.
+
+use anyhow::Result;
+use tidegate_tests::TestCluster;
+
+use super::{printed, says, sh};
+
+const REPOSITORY: &str = r#"
+git init -q -b main . && git config user.name ann && git config user.email ann@example.org
+mkdir -p app/{data/raw,build,lib,deep/er} "$XDG_CONFIG_HOME/git"
+printf '.env\n*.log\nbuild/\n/app/lib/*.so\n' > .gitignore
+printf '*.csv\n!small.csv\nraw/\n' > app/data/.gitignore
+printf '!kept.log\n{a,b}\n' > app/deep/.gitignore
+echo '*.swp' > "$XDG_CONFIG_HOME/git/ignore"
+echo notes > .git/info/exclude
+cd app
+touch .env train.py x.swp notes 'two words' data/{big,small,tracked}.csv data/raw/a build/{a,tracked} lib/{a.so,a.py}
+touch deep/er/{a,kept.log,other.log}
+git add train.py && git add -f data/tracked.csv build/tracked && git commit -qm first
+"#;
+
+/// Prints the files that a run gets.
+const FILES: &str = r"tidegate submit --stream -- find . -type f -printf '%P\n' | sort";
+
+#[test]
+fn a_typed_command_takes_the_files_that_git_lists() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    if !sh(&cluster, "git --version")?.stdout.starts_with("git") {
+        tidegate_skip::skipped("a_typed_command_takes_the_files_that_git_lists", "there is no git");
+        return Ok(());
+    }
+    let of_git = printed(&cluster, &format!("{REPOSITORY} git ls-files -co --exclude-standard | sort"))?;
+    let taken = sh(&cluster, &format!("cd app; {FILES}"))?.succeeded()?;
+    assert_eq!(taken.stdout, of_git);
+    assert!(of_git.contains("tracked.csv") && !of_git.contains(".env"), "{of_git}");
+    says(&taken.stderr, &[&format!("code: {} files, 38 B", of_git.lines().count())]);
+    let commit = printed(&cluster, "git rev-parse HEAD")?;
+    says(
+        &printed(&cluster, "tidegate show last")?,
+        &[&format!("{} on main, with uncommitted", commit.trim())],
+    );
+
+    let named = "cd app; tidegate submit --name same -- true";
+    let again =
+        sh(&cluster, &format!("({named}); git add .; git commit -qm second; {named}"))?.succeeded()?;
+    says(&again.stderr, &["accepted before"]);
+    let other = sh(&cluster, &format!("echo 1 > app/train.py; {named} x"))?.ended_with(3)?;
+    says(&other.stderr, &["What differs: code (train.py), command"]);
+
+    // Without a repository, the files within the folder still count.
+    let plain = printed(&cluster, &format!("rm -rf .git; cd app; {FILES}"))?;
+    assert!(
+        plain.contains("data/small.csv") && !plain.contains("big.csv") && plain.contains(".env"),
+        "{plain}"
+    );
+    Ok(())
+}
+
+#[test]
+fn a_download_is_uploaded_only_for_a_command_that_names_it() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let submit = "tidegate submit --name first --wait -- 'echo 7 > outputs/model'";
+    let again = sh(&cluster, &format!("{submit}; tidegate download first; {submit}"))?.succeeded()?;
+    says(&again.stderr, &["not uploaded: first/", "accepted before"]);
+    assert_eq!(printed(&cluster, "tidegate submit --stream -- cat first/outputs/model")?, "7\n");
+    Ok(())
+}

@@ -1,0 +1,78 @@
+//! Looking at runs: short names, logs at a terminal, and commands whose reader or server has gone.
+
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
+use anyhow::{Context, Result};
+use rustix::process::Signal;
+use tidegate_tests::{TestCluster, wait};
+
+use super::{at_terminal, printed, says, sh};
+
+#[test]
+fn a_short_name_changes_a_run_only_after_a_question() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    printed(&cluster, "for name in train train-long test; do tidegate submit --hold -n $name -- true; done")?;
+    for (short, whole) in [("train", "train"), ("train-", "train-long"), ("last", "test")] {
+        assert_eq!(cluster.run(short)?["name"], whole);
+    }
+    says(&sh(&cluster, "tidegate show t")?.ended_with(3)?.stderr, &["test, train-long, train"]);
+    says(&sh(&cluster, "tidegate cancel te")?.ended_with(3)?.stderr, &["needs the whole name: test"]);
+    says(&at_terminal(&cluster, "tidegate cancel te", "n\n")?, &["is run test. Go on?"]);
+    assert_eq!(cluster.state("test")?, "Queued");
+    at_terminal(&cluster, "tidegate cancel te", "y\n")?;
+    assert_eq!(cluster.state("test")?, "Canceled");
+
+    let complete = "source <(tidegate completions bash); COMP_WORDS=(tidegate run logs tr); COMP_CWORD=3
+                    _tidegate_with_runs tidegate tr logs || true; echo ${COMPREPLY[*]}";
+    assert_eq!(printed(&cluster, complete)?, "train-long train\n");
+    Ok(())
+}
+
+#[test]
+fn a_terminal_gets_logs_in_the_order_of_printing() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let gate = cluster.home().path().join("gate");
+    // The command goes on when its last piece is in the log, which lies beside its folder.
+    let script = format!(
+        r#"logged() {{ until grep -q "$1" ../$2; do sleep 0.01; done; }}
+        echo one; logged one stdout; echo two >&2; logged two stderr; echo three; logged three stdout
+        printf '\r%s%%' 1 50 100 >&2; echo >&2; logged 100 stderr; echo four
+        until [ -e {} ]; do sleep 0.05; done"#,
+        gate.display()
+    );
+    cluster.home().write("project/talk.sh", script)?;
+    printed(&cluster, "tidegate submit -n talk -- talk.sh")?;
+    wait::until_value(
+        "the last line",
+        || printed(&cluster, "tidegate logs talk"),
+        |log| log.contains("four"),
+    )?;
+    let shown = |options| at_terminal(&cluster, &format!("tidegate logs talk {options}"), "");
+    let all = "one\ntwo\nthree\n\r100%\nfour\n";
+    assert_eq!(shown("")?, all, "from the node");
+    std::fs::write(gate, "")?;
+    cluster.wait_for_end_of("talk")?;
+    assert_eq!([shown("")?, shown("-f")?], [all, all], "from the store");
+    assert_eq!([shown("--tail 1")?, shown("--tail 1 --only stderr")?], ["\r100%\nfour\n", "\r100%\n"]);
+    let piped = sh(&cluster, "tidegate logs talk")?;
+    assert_eq!([piped.stdout, piped.stderr], ["one\nthree\nfour\n", "two\n\r1%\r50%\r100%\n"]);
+    Ok(())
+}
+
+#[test]
+fn long_commands_notice_that_reader_or_server_has_gone() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    for line in ["drill evict --pool default --rate 1%/h", "sim fuzz --minutes 60 --threads 1"] {
+        assert_eq!(printed(&cluster, &format!("tidegate {line} | true; echo ${{PIPESTATUS[0]}}"))?, "141\n");
+    }
+    printed(&cluster, "tidegate submit -n one --wait -- 'echo 1 > outputs/a'")?;
+    cluster.signal(Signal::STOP)?;
+    let mut download = cluster.command().args(["download", "one"]).stderr(Stdio::piped()).spawn()?;
+    let mut said = BufReader::new(download.stderr.take().context("standard error is piped")?).lines();
+    let first = said.next();
+    cluster.signal(Signal::CONT)?;
+    says(&first.context("a line")??, &["does not answer"]);
+    assert!(download.wait()?.success());
+    Ok(())
+}
