@@ -10,7 +10,7 @@ use tidegate_client::Client;
 pub(crate) struct RunRetryArgs {
     /// Names of the runs; one that waits for another comes after it
     #[arg(required = true, value_name = "NAME")]
-    names: Vec<String>,
+    pub(super) names: Vec<String>,
     /// Index of one element of an array [default: all elements]
     #[arg(long, value_name = "N")]
     element: Option<u32>,
