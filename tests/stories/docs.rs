@@ -144,5 +144,6 @@ pages! {
     rest: "docs/rest.md",
     simulator: "docs/simulator.md",
     this_machine: "docs/this-machine.md",
+    usage: "docs/usage.md",
     users: "docs/users.md",
 }

@@ -22,3 +22,4 @@ mod rig;
 mod secrets;
 mod support;
 mod unix_users;
+mod usage;

@@ -17,6 +17,7 @@ mod page;
 mod pool;
 mod problem;
 mod quota;
+mod resource_use;
 mod run;
 mod run_change;
 mod run_name;
@@ -45,6 +46,7 @@ pub use page::Page;
 pub use pool::{NodeCounts, PoolDelete, PoolView, SizeView};
 pub use problem::{Finding, Problem};
 pub use quota::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView};
+pub use resource_use::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, TopItem};
 pub use run::{
     AfterView, AttemptView, BandName, DependsOnName, ElementCounts, ElementView, NeedView, ProgressView,
     Reason, RunDetails, RunSettings, RunState, RunStatus, RunSummary, Touched,

@@ -1,5 +1,6 @@
 //! Types of the node routes.
 
+use crate::resource_use::NodeUseView;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,6 +44,15 @@ pub struct NodeView {
     pub free_memory_mib: u64,
     /// Number of free GPUs; fractions are possible.
     pub free_gpus: f64,
+    /// Number of GPUs that the node offers.
+    #[serde(default)]
+    pub gpus: f64,
+    /// What is in use now. Only while the node's agent is connected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage: Option<NodeUseView>,
+    /// Version of the node's agent. Only while it is connected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
 }
 
 /// How to evict a node in a drill.

@@ -1,5 +1,6 @@
 //! Types for runs, their elements and their attempts.
 
+use crate::resource_use::AttemptUseView;
 use crate::spelling::UnknownWord;
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -332,6 +333,9 @@ pub struct AttemptView {
     /// Peak resident memory of the command in MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_rss_mib: Option<f64>,
+    /// CPU, memory and GPUs: now, mean and peak. Absent for a command that ran for less than about two seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub usage: Option<AttemptUseView>,
     /// The environment in which the command ran.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<String>,

@@ -4,6 +4,7 @@ use crate::commands::access::{audit, context, login, secret, token, usage, user,
 use crate::commands::capacity::{node, pool, quota, size};
 use crate::commands::cluster::{controller, drill, server_drain, status, up, worker};
 use crate::commands::internal::{contained, inside, keeper, ranks};
+use crate::commands::top::TopArgs;
 use crate::commands::{apply, assets, completions, man, plan, progress, run, sim, spec, ssh, submit};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -55,6 +56,8 @@ pub(crate) enum CliCommand {
     /// List, show and drain nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// Show the CPU, memory and GPUs that runs and nodes use, live
+    Top(TopArgs),
     /// List the VM sizes that pools and runs can name
     #[command(subcommand)]
     Size(size::SizeCommand),
@@ -140,6 +143,7 @@ impl Cli {
             CliCommand::Run(run) => run.run(format, &client()?),
             CliCommand::Pool(pool) => pool.run(format, &client()?),
             CliCommand::Node(node) => node.run(format, &client()?),
+            CliCommand::Top(top) => top.run(format, &client()?),
             CliCommand::Size(size) => size.run(format, &client()?),
             CliCommand::Quota(quota) => quota.run(format, &client()?),
             CliCommand::Workspace(workspace) => workspace.run(format, &client()?),

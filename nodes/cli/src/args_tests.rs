@@ -146,6 +146,7 @@ const VALID: &[&str] = &[
     "tidegate pool delete p --force",
     "tidegate node list --pool p",
     "tidegate node show n7",
+    "tidegate top n --pool p --interval 5s",
     "tidegate run logs n --rank 2",
     "tidegate run exec n",
     "tidegate run exec n --element 3 -it -- python -c x -o y",

@@ -15,4 +15,5 @@ pub(crate) mod sim;
 pub(crate) mod spec;
 pub(crate) mod ssh;
 pub(crate) mod submit;
+pub(crate) mod top;
 mod warnings;

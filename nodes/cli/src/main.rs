@@ -27,6 +27,7 @@ mod server;
 mod table;
 mod tracing_setup;
 mod upload;
+mod use_text;
 mod wait_reason;
 
 use clap::Parser;
@@ -40,6 +41,7 @@ fn main() -> ExitCode {
     if let Some(commit) = option_env!("BUILD_COMMIT") {
         tidegate_controller::set_commit(commit);
     }
+    tidegate_worker::set_version(env!("BUILD_VERSION"));
     let cli = args::Cli::parse_from(commands::plan::mark_questions(std::env::args_os()));
     let workspace = cli.global.workspace.clone();
     match cli.run() {

@@ -25,6 +25,21 @@ pub(crate) fn table<const N: usize>(
     table_within(headings, rows, terminal)
 }
 
+/// As [`table`], without those of the `optional` columns that have nothing but `-`.
+pub(crate) fn table_without_empty<const N: usize>(
+    headings: [&str; N],
+    rows: Vec<[String; N]>,
+    optional: &[&str],
+) -> String {
+    let is_shown = |at: &usize| !optional.contains(&headings[*at]) || rows.iter().any(|row| row[*at] != "-");
+    let shown: Vec<usize> = (0..N).filter(is_shown).collect();
+    // The other columns move to the end, where they are blank.
+    let rows = rows
+        .iter()
+        .map(|row| std::array::from_fn(|at| shown.get(at).map(|at| row[*at].clone()).unwrap_or_default()));
+    table::<N>(std::array::from_fn(|at| shown.get(at).map_or("", |at| headings[*at])), rows)
+}
+
 fn table_within<const N: usize>(
     headings: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,

@@ -8,3 +8,4 @@ pub(crate) mod network;
 pub(crate) mod nodes;
 pub(crate) mod peers;
 pub(crate) mod refusal_log;
+pub(crate) mod samples;

@@ -13,6 +13,7 @@ use tidegate_scheduler::message::ToWorker;
 use tidegate_scheduler::{Core, Input, Outcome, Refusal};
 use tidegate_transport::link::Link;
 use tidegate_wire::node::MachineHello;
+use tidegate_wire::usage::NodeSample;
 use tokio::sync::oneshot;
 
 /// The reply to a client's command.
@@ -58,6 +59,8 @@ pub(crate) struct NodeLink {
     pub(crate) actor: Recipient<SendToNode>,
     /// Only for a machine that joined.
     pub(crate) machine: Option<MachineHello>,
+    /// What the node has sent last on this link.
+    pub(crate) sample: Option<Arc<NodeSample>>,
 }
 
 /// To a node link's actor: sends a message of the core to the node.

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use tidegate_scheduler::time::Millis;
 use tidegate_spec::OutsideAccess;
 use tidegate_transport::tls::ClusterCa;
 
@@ -26,6 +27,8 @@ pub struct GatewayConfig {
     pub program: PathBuf,
     /// Settings for the agents of machines that join, which the gateway passes on.
     pub machine_settings: serde_json::Value,
+    /// Only a run whose command ran for so long is told that it reserved too much.
+    pub usage_notes_after: Millis,
 }
 
 impl fmt::Debug for GatewayConfig {
@@ -52,6 +55,7 @@ impl GatewayConfig {
             // This program as it runs, even if its file was replaced.
             program: PathBuf::from("/proc/self/exe"),
             machine_settings: serde_json::Value::Null,
+            usage_notes_after: Millis::seconds(60),
         }
     }
 }

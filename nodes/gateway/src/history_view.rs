@@ -198,7 +198,7 @@ pub(crate) struct HistoryAttempt {
 }
 
 impl HistoryAttempt {
-    fn read(row: AttemptRow) -> Result<HistoryAttempt, ApiError> {
+    pub(crate) fn read(row: AttemptRow) -> Result<HistoryAttempt, ApiError> {
         let accepted = row.accepted();
         let report = row.report;
         // Of a lost attempt only the logs and the start time are known.

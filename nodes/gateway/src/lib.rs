@@ -40,6 +40,8 @@ mod run_watch;
 mod server;
 mod sse;
 mod startup_responder;
+mod unused;
+mod use_view;
 mod vocabulary;
 mod websocket;
 

@@ -3,6 +3,7 @@
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
 use crate::problem::ApiError;
+use crate::unused;
 use crate::vocabulary::{self, gpus};
 use tidegate_api::{AfterView, BandName, ElementCounts, NeedView, RunState, RunStatus};
 use tidegate_scheduler::command::DependsOn;
@@ -128,7 +129,7 @@ fn started(core: &Core, run: &Run) -> Option<WallMicros> {
     run.elements.placed().take(100).filter_map(|(_, fence)| running_since(core, fence)).min()
 }
 
-fn running_since(core: &Core, fence: Fence) -> Option<WallMicros> {
+pub(crate) fn running_since(core: &Core, fence: Fence) -> Option<WallMicros> {
     core.watch().seen(fence).filter(|seen| seen.phase == Phase::Running).map(|seen| seen.at)
 }
 
@@ -231,6 +232,7 @@ pub(crate) async fn status(
     };
     if run.state.is_over() {
         status.notes = history_view::missing_result_notes(app, run.id, run.count).await?;
+        status.notes.extend(unused::notes(app, &run).await?);
     } else {
         status.notes.extend(storage_note(app, run.state))
     }

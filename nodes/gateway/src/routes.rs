@@ -19,7 +19,8 @@ use cluster::{ca, controllers, drain, health, join, program, status, tokens};
 use content::{blobs, folders};
 use pools::{nodes, quotas, sizes};
 use runs::{
-    batch, change, control, dry_run, elements, exec, explain, keep, list, logs, outputs, show, submit, wait,
+    batch, change, control, dry_run, elements, exec, explain, keep, list, logs, outputs, show, submit, top,
+    wait,
 };
 use std::sync::LazyLock;
 use table::Route;
@@ -61,7 +62,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     InWorkspace(Operator) => [
         pools::put, pools::dry_run, pools::delete, pools::drain, pools::resume, tokens::create,
     ],
-    InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list],
+    InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::top],
     InWorkspaces(Operator) => [audit::list, tokens::list],
     InCluster(Reader) => [users::list],
     InCluster(Operator) => [quotas::put, workspaces::put, drain::drain, drain::resume],

@@ -77,10 +77,15 @@ pub(super) fn detect(name: &str, wanted: bool) -> (CgroupRoot, Confinement) {
 /// Moves this process, which has one thread, into the cgroups of a run's command. If the run has none of its own, the command
 /// is in those of the keeper, and nothing changes.
 pub fn join_command(command: i32, keeper: i32) -> io::Result<()> {
+    own_folders(command, keeper)?.iter().try_for_each(|folder| set(&folder.join("cgroup.procs"), 0))
+}
+
+/// The cgroups of a run's command that are not the keeper's.
+pub(super) fn own_folders(command: i32, keeper: i32) -> io::Result<Vec<PathBuf>> {
     let (theirs, keepers) =
         (mounts::Mounts::of(&command.to_string())?, mounts::Mounts::of(&keeper.to_string())?);
     let own = |folder: &&Path| !keepers.folders().any(|known| known == *folder);
-    theirs.folders().filter(own).try_for_each(|folder| set(&folder.join("cgroup.procs"), 0))
+    Ok(theirs.folders().filter(own).map(Path::to_owned).collect())
 }
 
 impl CgroupRoot {

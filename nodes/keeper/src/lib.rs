@@ -29,6 +29,7 @@ mod accept;
 mod cgroup;
 mod child;
 mod clone;
+pub mod counters;
 mod deadlines;
 mod descriptors;
 pub mod folder;

@@ -96,6 +96,8 @@ pub struct WorkerSettings {
     pub leave_after: Option<u64>,
     /// The runs of a node are queued again after this many seconds of silence.
     pub lost_after: Option<u64>,
+    /// A run is told that it reserved too much only if its command ran for this many seconds.
+    pub usage_notes_after: Option<u64>,
     /// Server variables that are passed to runs, in addition to `PATH`, `HOME` and similar ones.
     pub pass_environment: Vec<String>,
     /// Path of the program `uv`, which builds environments.

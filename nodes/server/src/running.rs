@@ -16,6 +16,7 @@ use tidegate_controller::disk::LogError;
 use tidegate_controller::{ControllerConfig, Membership, RunningController, StartError};
 use tidegate_gateway::{Gateway, GatewayConfig, GatewaySocket};
 use tidegate_os::program;
+use tidegate_scheduler::time::Millis;
 use tidegate_worker::{Machine, PreparationSettings};
 use tokio::task::JoinHandle;
 
@@ -186,6 +187,7 @@ fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> Gate
         containers,
         outside,
         machine_settings: config.for_machines(),
+        usage_notes_after: config.workers.usage_notes_after.map_or(usual.usage_notes_after, Millis::seconds),
         names: config.http.names,
         environments: config.environments.into_keys().collect(),
         // The gateway hands this file to anyone. By default it is the running program, which may be one that embeds the server.

@@ -1,7 +1,10 @@
 //! The logs and outputs that an attempt has stored. They are encoded in `Report::artifacts`.
 
 use crate::Digest;
+use crate::usage::AttemptUsage;
+use rmp_serde::decode::Error;
 use serde::{Deserialize, Serialize};
+use tidegate_scheduler::stored;
 
 /// The stored logs and outputs of one attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +21,10 @@ pub struct Artifacts {
     pub environment: String,
     /// The enforced limits, as text for people.
     pub confinement: String,
+    /// Peak and mean, if the command ran long enough to be measured. It is encoded as a second value: earlier releases refuse
+    /// another field, but do not read on after the first value.
+    #[serde(skip)]
+    pub usage: Option<AttemptUsage>,
 }
 
 /// A stored log.
@@ -33,12 +40,22 @@ pub struct StoredLog {
 impl Artifacts {
     /// Encodes the value for `Report::artifacts`.
     pub fn encode(&self) -> Vec<u8> {
-        rmp_serde::to_vec(self).expect("every type of Artifacts can be encoded")
+        let mut bytes = rmp_serde::to_vec(self).expect("every type of Artifacts can be encoded");
+        if let Some(usage) = &self.usage {
+            stored::append(usage, &mut bytes);
+        }
+        bytes
     }
 
     /// Decodes `Report::artifacts`. Empty bytes mean that the attempt stored nothing.
-    pub fn decode(bytes: &[u8]) -> Result<Artifacts, rmp_serde::decode::Error> {
-        if bytes.is_empty() { Ok(Artifacts::default()) } else { rmp_serde::from_slice(bytes) }
+    pub fn decode(mut bytes: &[u8]) -> Result<Artifacts, Error> {
+        let mut artifacts =
+            if bytes.is_empty() { Artifacts::default() } else { rmp_serde::from_read(&mut bytes)? };
+        if !bytes.is_empty() {
+            artifacts.usage =
+                Some(stored::read_first(bytes).map_err(|error| Error::Syntax(error.to_string()))?.0);
+        }
+        Ok(artifacts)
     }
 
     /// The digests of all logs and folders.

@@ -13,6 +13,7 @@
 //! | `GetSecrets` | | `Secrets` or `Refused` |
 //! | `Enter` | as [`enter`](crate::enter) says | as there |
 //! | `CopyLogs` | as [`log_copy`](crate::log_copy) says | as there |
+//! | `Samples` | | as [`usage`](crate::usage) says |
 //!
 //! A failure after `Found` is a `Refused` in place of the next `Data`.
 
@@ -91,6 +92,8 @@ pub enum BulkRequest {
     },
     /// Asks a node for the logs of all its attempts, as they grow.
     CopyLogs,
+    /// Asks a node for what it and its attempts use, again and again.
+    Samples,
 }
 
 /// A reply to a [`BulkRequest`].
@@ -183,7 +186,11 @@ impl BulkRequest {
             }
             Self::GetSecrets { names, .. } => OverLimit::check("secrets", names.len(), MAX_SECRETS),
             Self::Enter { order, .. } => order.check(),
-            Self::GetBlob { .. } | Self::PutBlob { .. } | Self::ReadLog { .. } | Self::CopyLogs => Ok(()),
+            Self::GetBlob { .. }
+            | Self::PutBlob { .. }
+            | Self::ReadLog { .. }
+            | Self::CopyLogs
+            | Self::Samples => Ok(()),
         }
     }
 

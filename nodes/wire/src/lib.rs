@@ -6,6 +6,7 @@
 //! - [`peer`]: requests of one controller to another.
 //! - [`history`]: the position up to which run history was copied.
 //! - [`artifacts`]: the logs and outputs that an attempt stored.
+//! - [`usage`]: what a node and its attempts use.
 //!
 //! These are plain values. The transport encodes them as MessagePack, so field order and variant names are part
 //! of the protocol.
@@ -19,5 +20,6 @@ pub mod log_copy;
 pub mod node;
 mod payload;
 pub mod peer;
+pub mod usage;
 
 pub use digest::{Digest, DigestWriter, NotADigest};

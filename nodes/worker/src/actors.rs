@@ -9,6 +9,7 @@ mod keeper;
 mod leader_sender;
 mod leave;
 mod link;
+mod sampler;
 mod watch;
 mod work;
 

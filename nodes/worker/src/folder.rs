@@ -5,6 +5,7 @@
 //! incarnation   a random number that identifies the folder
 //! setup.*       what the setup command of the pool printed, and whether it has succeeded
 //! keeper.*      files of the keeper
+//! usage         peak and mean of the attempts that run, for a later agent
 //! cache/        contents fetched from the controllers
 //! envs/         environments that were built
 //! bin/          programs that every command finds in its PATH
@@ -81,6 +82,10 @@ impl WorkerFolder {
 
     fn spare(&self) -> PathBuf {
         self.root.join("spare")
+    }
+
+    pub(crate) fn usage(&self) -> PathBuf {
+        self.root.join("usage")
     }
 
     pub(crate) fn cache(&self) -> PathBuf {

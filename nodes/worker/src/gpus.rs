@@ -95,7 +95,7 @@ impl NodeGpus {
     }
 
     /// The machine's number for one of the node's GPUs.
-    fn on_machine(&self, number: usize) -> usize {
+    pub(crate) fn on_machine(&self, number: usize) -> usize {
         self.numbers.get(number).copied().unwrap_or(number)
     }
 

@@ -8,6 +8,7 @@
 //!                           │ prepare    makes an attempt's folder: environment, code, inputs
 //!                           │ containers fetches, builds and unpacks images
 //!                           │ finish     stores logs and outputs, and makes the report
+//!                           │ usage      measures CPU, memory and GPUs
 //!                           │ enter      starts commands of people inside attempts
 //!                           ▼ link       transfers blobs and live logs
 //!                         folder
@@ -41,6 +42,7 @@ mod remove;
 mod run;
 mod setup;
 mod threads;
+mod usage;
 
 pub use actors::{ExitReason, RenewCertificates};
 pub use config::{Capacity, MachineGpus, MappedEnvironment, PreparationSettings, WorkerConfig};
@@ -52,4 +54,4 @@ pub use link::{controller_urls, own_address};
 pub use machine::Machine;
 pub use reach::unreachable_controllers;
 pub use remove::remove_node;
-pub use run::{run, run_joined};
+pub use run::{run, run_joined, set_version};

@@ -4,7 +4,7 @@ use std::{
     net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
     rc::Rc,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, OnceLock},
     time::Duration,
 };
 
@@ -52,6 +52,13 @@ const PREPARING_MAX: usize = 8;
 const LEASE: Duration = Duration::from_secs(3);
 /// Disk space that the cache leaves free, beyond what a run needs to start.
 const CACHE_LEAVES_BYTES: u64 = 32 << 20;
+
+static VERSION: OnceLock<&str> = OnceLock::new();
+
+/// Sets the version that the agents of this process tell controllers, in place of the crate's. Later calls have no effect.
+pub fn set_version(version: &'static str) {
+    VERSION.get_or_init(|| version);
+}
 
 /// Runs a worker's agent until its node leaves the cluster, or a signal ends it. Blocks; never call it inside an
 /// asynchronous runtime. A later call on the same folder takes over what the earlier one left.
@@ -209,7 +216,7 @@ pub(crate) fn endpoint(config: &WorkerConfig, is_check: bool) -> Result<Endpoint
         payload.map_err(|error| WorkerError::Config { path: config.ca.clone(), what: error.to_string() })?;
     let transport = Config {
         accept: Vec::new(),
-        build: env!("CARGO_PKG_VERSION").to_owned(),
+        build: VERSION.get().copied().unwrap_or(env!("CARGO_PKG_VERSION")).to_owned(),
         payload: if is_check { Vec::new() } else { payload },
         idle_timeout: LEASE,
         ..Config::default()

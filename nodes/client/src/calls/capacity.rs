@@ -5,7 +5,7 @@ use crate::error::ClientError;
 use crate::request::{present, segment};
 use serde_json::{Value, json};
 use tidegate_api::{
-    DrainReason, Eviction, NodeView, Page, PoolView, PutPreview, QuotaPut, QuotaView, SizeView,
+    DrainReason, Eviction, NodeView, Page, PoolView, PutPreview, QuotaPut, QuotaView, SizeView, TopItem,
 };
 
 /// Which nodes are listed. The fields are the query parameters of `GET /nodes`.
@@ -84,6 +84,18 @@ impl Client {
             "/nodes",
             &present([("limit", limit), ("pool", pool), ("machine", machine), ("cursor", cursor)]),
         )
+    }
+
+    /// The elements of runs that are on nodes, with what they use.
+    pub fn top(
+        &self,
+        run: Option<String>,
+        pool: Option<String>,
+        limit: usize,
+        cursor: Option<String>,
+    ) -> Result<Page<TopItem>, ClientError> {
+        let limit = Some(limit.to_string());
+        self.get("/top", &present([("run", run), ("pool", pool), ("limit", limit), ("cursor", cursor)]))
     }
 
     pub fn sizes(&self, family: Option<String>) -> Result<Page<SizeView>, ClientError> {

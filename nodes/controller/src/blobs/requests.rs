@@ -3,7 +3,7 @@
 use crate::blobs::piece_reader::PieceReader;
 use crate::handles::Handles;
 use crate::transfer_error::{TransferError, blocking};
-use crate::{blobs::log_copies, trust::secrets};
+use crate::{blobs::log_copies, links::samples, trust::secrets};
 use std::io::{Read, Seek, SeekFrom};
 use std::sync::Arc;
 use tidegate_scheduler::ids::{Fence, NodeId};
@@ -23,6 +23,7 @@ const MAX_BLOB_BYTES: u64 = 1 << 40;
 pub(crate) async fn serve_node(node: NodeId, link: Link, may_transfer: bool, handles: Arc<Handles>) {
     if may_transfer {
         actix_rt::spawn(log_copies::receive(node, link.clone(), handles.clone()));
+        actix_rt::spawn(samples::receive(node, link.clone(), handles.node_links.clone()));
     }
     loop {
         match link.accept_bulk::<BulkRequest>().await {
@@ -93,6 +94,7 @@ async fn answer_node(
         BulkRequest::HasBlobs { .. }
         | BulkRequest::ReadLog { .. }
         | BulkRequest::Enter { .. }
+        | BulkRequest::Samples
         | BulkRequest::CopyLogs => {}
     }
     answer_locally(request, stream, blobs.local().clone()).await
@@ -123,7 +125,9 @@ pub(crate) async fn answer_locally(
             refused(TransferError::Protocol("a controller has no logs of attempts"))
         }
         BulkRequest::GetSecrets { .. } => refused(TransferError::Protocol("only nodes get secrets")),
-        BulkRequest::Enter { .. } => refused(TransferError::Protocol("a controller has no attempts")),
+        BulkRequest::Enter { .. } | BulkRequest::Samples => {
+            refused(TransferError::Protocol("a controller has no attempts"))
+        }
     };
     send.message(&reply).await?;
     send.delivered().await

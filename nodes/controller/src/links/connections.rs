@@ -54,7 +54,7 @@ fn accept_node(link: Link, number: u64, handles: &Arc<Handles>) {
     let machine = Some(hello).filter(|hello| !hello.boot.is_empty());
     let (admit, admitted) = oneshot::channel();
     let actor = NodeLinkActor::new(node, number, link.clone(), handles.clone(), admitted).start().recipient();
-    let link = NodeLink { number, link, actor, machine };
+    let link = NodeLink { number, link, actor, machine, sample: None };
     handles.core.send(CoreMessage::NodeConnected { node, link, admit });
 }
 

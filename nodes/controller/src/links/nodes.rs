@@ -9,6 +9,7 @@ use tidegate_scheduler::State;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_transport::close::CloseCode;
 use tidegate_transport::link::Link;
+use tidegate_wire::usage::NodeSample;
 
 /// The link of each connected node. Clones share the table.
 #[derive(Clone, Default)]
@@ -48,6 +49,12 @@ impl NodeLinks {
     /// Removes a link. Returns `false` if a later link has replaced it.
     pub(crate) fn remove(&self, node: NodeId, number: u64) -> bool {
         self.0.remove_if(&node, |_, link| link.number == number).is_some()
+    }
+
+    pub(crate) fn set_sample(&self, node: NodeId, sample: NodeSample) {
+        if let Some(mut link) = self.0.get_mut(&node) {
+            link.sample = Some(Arc::new(sample));
+        }
     }
 
     pub(crate) fn get(&self, node: NodeId) -> Option<NodeLink> {

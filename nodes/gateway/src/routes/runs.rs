@@ -13,4 +13,5 @@ pub(crate) mod logs;
 pub(crate) mod outputs;
 pub(crate) mod show;
 pub(crate) mod submit;
+pub(crate) mod top;
 pub(crate) mod wait;

@@ -17,6 +17,7 @@ use super::{
     keeper::{KeeperLocation, KeeperOrders},
     leave,
     link::{ControllerLinksActor, Follow, ReportAddress, SendToLeader, StartDialing, UseControllers},
+    sampler::LatestSample,
 };
 use crate::{
     WorkerError,
@@ -76,6 +77,8 @@ pub(crate) struct AgentActor {
     pub(super) preparing: HashMap<Fence, oneshot::Sender<()>>,
     /// Attempts that are watched while they run. To drop a sender ends the watching.
     pub(super) watched: HashMap<Fence, oneshot::Sender<()>>,
+    /// What the node and its attempts use. Set when the agent starts.
+    pub(super) sample: Option<LatestSample>,
     to_remove: Vec<Fence>,
     report_scheduled: bool,
 }
@@ -86,6 +89,7 @@ impl Actor for AgentActor {
     fn started(&mut self, ctx: &mut Context<AgentActor>) {
         ctx.set_mailbox_capacity(usize::MAX >> 3);
         super::keeper::keep(self.keeper.clone(), ctx.address());
+        self.start_sampling(ctx.address());
         if let Some(checks) = self.checks.take() {
             health::watch(checks, ctx.address());
         }
@@ -123,6 +127,7 @@ impl AgentActor {
             confinement: String::new(),
             preparing: HashMap::new(),
             watched: HashMap::new(),
+            sample: None,
             to_remove: Vec::new(),
             report_scheduled: false,
         }

@@ -26,6 +26,7 @@ use super::{
     agent::{AgentActor, AgentEvent, FindCommand, IsOver, ListPrinting},
     copy_refusals::CopyRefusals,
     link::{ControllerLinksActor, LinkClosed, LinkOpened},
+    sampler::send_samples,
 };
 use crate::{
     attempts::LinkId,
@@ -140,6 +141,14 @@ async fn serve_bulk(link: Link, node: WorkerFolder, agent: Addr<AgentActor>) {
                     };
                     if let Err(error) = copy_logs(stream, &node, printing).await {
                         tracing::debug!(%error, "logs are no longer copied on this link");
+                    }
+                });
+            }
+            Ok((BulkRequest::Samples, stream)) => {
+                let sending = send_samples(stream, link.clone(), agent.clone());
+                actix::spawn(async move {
+                    if let Err(error) = sending.await {
+                        tracing::debug!(%error, "samples are no longer sent on this link");
                     }
                 });
             }

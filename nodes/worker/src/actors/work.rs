@@ -12,6 +12,7 @@ use tidegate_scheduler::{
     ids::Fence,
     message::{Assignment, End},
 };
+use tidegate_wire::usage::AttemptUsage;
 use tokio::sync::{Semaphore, oneshot};
 use tracing::Instrument;
 
@@ -96,6 +97,7 @@ impl AgentActor {
         let finisher = AttemptFinisher {
             preparer: self.preparer.clone(),
             confinement: self.confinement.clone(),
+            usage: self.final_usage(&finish),
             threads: self.threads.clone(),
             agent,
         };
@@ -182,6 +184,7 @@ fn system(reason: String) -> PreparationFailure {
 struct AttemptFinisher {
     preparer: Arc<Preparer>,
     confinement: String,
+    usage: Option<AttemptUsage>,
     threads: FileThreads,
     agent: Addr<AgentActor>,
 }
@@ -219,7 +222,8 @@ impl AttemptFinisher {
         threads.run(move || finisher.make_report(found));
     }
 
-    fn make_report(&self, found: CollectedResults) {
+    fn make_report(&self, mut found: CollectedResults) {
+        found.artifacts.usage.clone_from(&self.usage);
         let FinishedReport { parcel, on_disk } = finish::make_report(&self.preparer.node, found);
         self.agent.do_send(AgentEvent::Finished { parcel, on_disk });
     }

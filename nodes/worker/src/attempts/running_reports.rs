@@ -1,6 +1,10 @@
 //! What running attempts report: progress and checkpoints. The leader is told at once, and each new leader again.
 
-use tidegate_scheduler::{ids::ContentId, message::Progress};
+use tidegate_scheduler::{
+    ids::ContentId,
+    message::{Assignment, Progress},
+    time::WallMicros,
+};
 
 use super::{Action, AttemptStage, Attempts, Fence, FromWorker, Moment, stage::AgentAttempt};
 
@@ -9,6 +13,12 @@ impl Attempts {
     pub(crate) fn running(&self) -> impl Iterator<Item = Fence> + '_ {
         let running = self.known.iter().filter(|(_, attempt)| matches!(attempt.stage, AttemptStage::Running));
         running.map(|(fence, _)| *fence)
+    }
+
+    /// The commands that run, each with its process id and its start.
+    pub(crate) fn commands(&self) -> impl Iterator<Item = (&Assignment, u32, WallMicros)> {
+        let running = self.known.values().filter(|attempt| matches!(attempt.stage, AttemptStage::Running));
+        running.filter_map(|attempt| Some((&*attempt.assignment, attempt.pid?, attempt.since)))
     }
 
     /// A command has reported its progress.

@@ -25,7 +25,7 @@ const FILLED_BYTES: u64 = 32 << 20;
 #[derive(Debug)]
 pub(crate) struct CollectedResults {
     pub(super) finish: Box<Finish>,
-    pub(super) artifacts: Artifacts,
+    pub(crate) artifacts: Artifacts,
     pub(crate) contents: UploadContents,
     /// The last checkpoint, from which the next attempt continues. It is stored first: the node may have little time left.
     pub(crate) checkpoint: Option<LastCheckpoint>,

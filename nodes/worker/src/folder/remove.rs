@@ -64,7 +64,7 @@ pub(super) fn clear(node: &WorkerFolder, keep_runs: bool) -> io::Result<()> {
         attempt(&AttemptFolder::new(path, node.spares.clone()))?;
     }
     ignore_absent(fs::remove_dir(node.runs()))?;
-    for file in ["setup.log", "setup.done", "setup.outcome", "apt.conf", "incarnation", "lock"] {
+    for file in ["setup.log", "setup.done", "setup.outcome", "apt.conf", "usage", "incarnation", "lock"] {
         ignore_absent(fs::remove_file(root.join(file)))?;
     }
     // The folder may contain other files, which are not ours.

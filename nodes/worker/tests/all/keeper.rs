@@ -2,6 +2,7 @@
 
 mod agents;
 mod commands;
+mod counters;
 mod deaths;
 mod leases;
 mod limits;

@@ -2,7 +2,8 @@
 
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
-use crate::table::{labels, mib, pairs, span, table};
+use crate::table::{labels, mib, pairs, span, table_without_empty};
+use crate::use_text::{UNKNOWN, node_cells, node_lines};
 use clap::{Args, Subcommand};
 use tidegate_api::{DrainReason, NodeState, NodeView};
 use tidegate_client::{Client, NodeSelection};
@@ -138,6 +139,8 @@ fn page(node: &NodeView) -> String {
         ("domain", node.domain.clone()),
         ("address", node.address.clone()),
         ("free", Some(format!("{} vCPU, {}{gpus}", node.free_vcpu, mib(node.free_memory_mib)))),
+        ("in use", node.usage.as_ref().map(node_lines)),
+        ("version", node.version.clone()),
         ("runs", Some(node.runs.join("\n"))),
     ])
 }
@@ -150,22 +153,32 @@ fn state(node: &NodeView) -> String {
     }
 }
 
-/// The nodes as a table. Names and labels of machines are there if any node has them.
+/// The nodes as a table. Columns about machines and GPUs are there if any node has them.
 fn list(nodes: &[NodeView]) -> String {
-    if nodes.iter().all(|node| node.machine.is_none()) {
-        let headings = ["NAME", "POOL", "STATE", "FOR", "FREE VCPU", "FREE MEMORY", "RUNS"];
-        return table(headings, nodes.iter().map(row));
-    }
-    let headings = ["NAME", "MACHINE", "POOL", "STATE", "FOR", "FREE VCPU", "FREE MEMORY", "RUNS", "LABELS"];
-    let with_machine = |node: &NodeView| {
-        let [name, pool, state, since, vcpu, memory, runs] = row(node);
-        let machine = node.machine.clone().unwrap_or_else(|| "-".to_owned());
-        [name, machine, pool, state, since, vcpu, memory, runs, labels(&node.labels)]
-    };
-    table(headings, nodes.iter().map(with_machine))
+    let headings = [
+        "NAME",
+        "MACHINE",
+        "POOL",
+        "STATE",
+        "FOR",
+        "FREE VCPU",
+        "FREE MEMORY",
+        "FREE GPUS",
+        "CPU",
+        "MEMORY",
+        "GPU LOAD",
+        "GPU MEMORY",
+        "VERSION",
+        "RUNS",
+        "LABELS",
+    ];
+    let optional = ["MACHINE", "FREE GPUS", "GPU LOAD", "GPU MEMORY", "LABELS"];
+    table_without_empty(headings, nodes.iter().map(row).collect(), &optional)
 }
 
-fn row(node: &NodeView) -> [String; 7] {
+fn row(node: &NodeView) -> [String; 15] {
+    let or_unknown = |text: Option<String>| text.unwrap_or_else(|| UNKNOWN.to_owned());
+    let [cpu, memory, gpu_load, gpu_memory] = node_cells(node.usage.as_ref());
     let runs = match node.runs.as_slice() {
         [] => "-".to_owned(),
         few if few.len() <= 3 => few.join(", "),
@@ -173,12 +186,20 @@ fn row(node: &NodeView) -> [String; 7] {
     };
     [
         node.name.clone(),
+        or_unknown(node.machine.clone()),
         node.pool.clone(),
         state(node),
         span(node.for_seconds),
         node.free_vcpu.to_string(),
         mib(node.free_memory_mib),
+        or_unknown((node.gpus > 0.0).then(|| format!("{}/{}", node.free_gpus, node.gpus))),
+        cpu,
+        memory,
+        gpu_load,
+        gpu_memory,
+        or_unknown(node.version.clone()),
         runs,
+        or_unknown(Some(labels(&node.labels)).filter(|labels| !labels.is_empty())),
     ]
 }
 
@@ -204,7 +225,7 @@ mod tests {
         let node = json!({
             "name": "n7", "pool": "lab", "workspace": "default", "state": "unusable", "reason": "silent for too long",
             "for_seconds": 7200.0, "age_seconds": 90000.0, "runs": [], "free_vcpu": 8, "free_memory_mib": 32768,
-            "free_gpus": 1.0, "machine": "gpu1", "labels": {"gpu": "NVIDIA A100", "rack": "7"},
+            "free_gpus": 1.0, "gpus": 2.0, "machine": "gpu1", "labels": {"gpu": "NVIDIA A100", "rack": "7"},
         });
         let node: NodeView = serde_json::from_value(node).unwrap();
         assert_eq!(
@@ -212,8 +233,8 @@ mod tests {
             ("node n7".to_owned(), "machine gpu1".to_owned())
         );
         insta::assert_snapshot!(list(&[node]), @r"
-        NAME  MACHINE  POOL  STATE                          FOR    FREE VCPU  FREE MEMORY  RUNS  LABELS
-        n7    gpu1     lab   unusable: silent for too long  2h00m  8          32 GiB       -     gpu=NVIDIA A100, rack=7
+        NAME  MACHINE  POOL  STATE                          FOR    FREE VCPU  FREE MEMORY  FREE GPUS  CPU  MEMORY  VERSION  RUNS  LABELS
+        n7    gpu1     lab   unusable: silent for too long  2h00m  8          32 GiB       1/2        -    -       -        -     gpu=NVIDIA A100, rack=7
         ");
     }
 }

@@ -5,6 +5,7 @@ use crate::failures::{FailureGroup, failure_table, failures_of, part_name};
 use crate::output::OutputFormat;
 use crate::printable::one_line;
 use crate::table::{between, count, elements, labels, mib, pairs, span, table};
+use crate::use_text::attempt_lines;
 use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
@@ -110,6 +111,7 @@ fn page(details: &RunDetails) -> String {
         ("checkpoint", details.checkpointed_at.as_ref().map(|at| format!("{} ago", between(Some(at), None)))),
         ("environment", last.and_then(|attempt| attempt.environment.clone())),
         ("limits", last.and_then(|attempt| attempt.confinement.clone())),
+        ("usage", last.and_then(|attempt| attempt.usage.as_ref()).map(attempt_lines)),
         ("outputs", Some(details.outputs.join(", "))),
         ("notes", Some(details.notes.join("\n"))),
     ]);

@@ -6,6 +6,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{self, ApiError, ApiResult};
 use crate::routes::parameters;
+use crate::use_view::with_agent;
 use crate::vocabulary::{self, gpus};
 use actix_web::{HttpResponse, get, post, web};
 use serde::Deserialize;
@@ -45,7 +46,7 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<NodeListQuery>) 
     let query = query.into_inner();
     let after = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0);
     let limit = query.limit.unwrap_or(1000).clamp(1, 10_000);
-    let page = app
+    let (items, next_cursor) = app
         .read(move |core| {
             let wanted = |id: &NodeId, node: &Node| id.0 > after && wanted(core, *id, node, &query);
             let nodes = core.state().nodes().filter(|(id, node)| wanted(id, node));
@@ -54,10 +55,11 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<NodeListQuery>) 
             let more = items.len() > limit;
             items.truncate(limit);
             let next_cursor = items.last().filter(|_| more).map(|(id, _)| id.0.to_string());
-            Page { items: items.into_iter().map(|(_, view)| view).collect(), next_cursor }
+            (items, next_cursor)
         })
         .await?;
-    Ok(HttpResponse::Ok().json(page))
+    let items = items.into_iter().map(|(id, view)| with_agent(&app, id, view)).collect();
+    Ok(HttpResponse::Ok().json(Page { items, next_cursor }))
 }
 
 /// Returns a node.
@@ -196,7 +198,7 @@ fn id(name: &str) -> Result<NodeId, ApiError> {
 
 async fn find(app: &App, id: NodeId) -> Result<NodeView, ApiError> {
     let found = app.read(move |core| core.state().node(id).map(|node| view(core, id, node))).await?;
-    found.ok_or_else(|| Refusal::UnknownNode(id).into())
+    found.map(|view| with_agent(app, id, view)).ok_or_else(|| Refusal::UnknownNode(id).into())
 }
 
 fn wanted(core: &Core, id: NodeId, node: &Node, query: &NodeListQuery) -> bool {
@@ -231,6 +233,9 @@ fn view(core: &Core, id: NodeId, node: &Node) -> NodeView {
         free_vcpu: node.free.vcpu,
         free_memory_mib: node.free.memory_mib,
         free_gpus: gpus(node.free.gpu_milli),
+        gpus: state.pool(node.pool).map_or(0.0, |pool| gpus(pool.capacity().gpu_milli)),
+        usage: None,
+        version: None,
     }
 }
 

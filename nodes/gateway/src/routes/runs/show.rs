@@ -5,7 +5,7 @@ use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, ElementPosition, LiveRun};
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
-use crate::vocabulary;
+use crate::{unused, use_view, vocabulary};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use serde_json::Value;
@@ -51,6 +51,12 @@ pub(crate) async fn show(
         expire.filter(|time| Some(time) != details.settings.removed_after.as_ref());
     details.notes.splice(0..0, history_view::queue_notes(&app, run.id).await?);
     details.notes.extend(live_view::storage_note(&app, run.state));
+    details.notes.extend(unused::notes(&app, &run).await?);
+    if let ElementPosition::Placed { fence, node, .. } = position
+        && let Some(attempt) = details.attempts.iter_mut().find(|attempt| attempt.fence == fence.to_string())
+    {
+        attempt.usage = use_view::running(&app, node, fence);
+    }
     let mut details = serde_json::to_value(details).map_err(crate::problem::internal)?;
     tidegate_spec::hide_passwords_in(&mut details);
     Ok(HttpResponse::Ok().json(details))
@@ -158,6 +164,7 @@ fn view(run: &LiveRun, attempt: &HistoryAttempt, position: ElementPosition) -> A
         exit_code: attempt.exit_code(),
         cpu_seconds: attempt.cpu_micros.map(|micros| micros as f64 / 1e6),
         max_rss_mib: attempt.max_rss_kib.map(|kib| kib as f64 / 1024.0),
+        usage: attempt.artifacts.as_ref().and_then(|artifacts| use_view::ended(artifacts.usage.as_ref()?)),
         environment: attempt
             .artifacts
             .as_ref()

@@ -1,0 +1,155 @@
+//! `tidegate top` shows what runs and nodes use, again and again.
+
+use crate::duration::duration;
+use crate::error::CliError;
+use crate::output::{self, OutputFormat};
+use crate::printable;
+use crate::table::{between, table};
+use crate::use_text::{UNKNOWN, gpu_cells, memory_of, node_cells};
+use clap::Args;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+use tidegate_api::{GaugeView, NodeView, Page, TopItem};
+use tidegate_client::{Client, ClientError, NodeSelection};
+
+/// The largest page of the server.
+const PAGE: usize = 10_000;
+/// Moves the cursor to the top left corner and clears the screen.
+const CLEAR: &str = "\x1b[H\x1b[J";
+
+#[derive(Debug, Args)]
+pub(crate) struct TopArgs {
+    /// Only show this run, and its nodes
+    name: Option<String>,
+    /// Only show runs and nodes of this pool
+    #[arg(long)]
+    pool: Option<String>,
+    /// Print once and exit, as when the output is not a terminal
+    #[arg(long)]
+    once: bool,
+    /// Time between two updates, at least a second
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = interval, conflicts_with = "once")]
+    interval: Duration,
+}
+
+#[derive(Serialize)]
+struct TopScreen {
+    nodes: Vec<NodeView>,
+    runs: Vec<TopItem>,
+}
+
+fn interval(text: &str) -> Result<Duration, &'static str> {
+    duration(text).and_then(|span| if span.is_zero() { Err("give at least 1s") } else { Ok(span) })
+}
+
+impl TopArgs {
+    pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        // A name that does not exist is an error, not an empty table.
+        self.name.as_ref().map(|name| client.run_status(name)).transpose()?;
+        let first = self.fetch(client)?;
+        if self.once || format != OutputFormat::Table || !io::stdout().is_terminal() {
+            return format.print(&first, |screen| screen.text(usize::MAX));
+        }
+        let (client, mut fetched) = (client.clone().without_retries(), Ok(first));
+        loop {
+            let rows =
+                terminal_size::terminal_size_of(io::stdout()).map_or(24, |(_, rows)| usize::from(rows.0));
+            let text = match fetched {
+                Ok(screen) => screen.text(rows),
+                Err(error) if ClientError::is_transient(&error) => {
+                    format!("{error}\ntrying again; Ctrl-C ends")
+                }
+                Err(error) => return Err(error.into()),
+            };
+            output::line(&format!("{CLEAR}{}", printable::lines(&text)))?;
+            std::thread::sleep(self.interval);
+            fetched = self.fetch(&client);
+        }
+    }
+
+    fn fetch(&self, client: &Client) -> Result<TopScreen, ClientError> {
+        let pool = || self.pool.clone();
+        let runs = all_pages(|cursor| client.top(self.name.clone(), pool(), PAGE, cursor))?;
+        let mut nodes = all_pages(|cursor| {
+            client.nodes(NodeSelection { pool: pool(), machine: None, limit: Some(PAGE), cursor })
+        })?;
+        if self.name.is_some() {
+            let used: BTreeSet<&String> = runs.iter().map(|item| &item.node).collect();
+            nodes.retain(|node| used.contains(&node.name));
+        }
+        Ok(TopScreen { nodes, runs })
+    }
+}
+
+fn all_pages<T>(
+    page: impl Fn(Option<String>) -> Result<Page<T>, ClientError>,
+) -> Result<Vec<T>, ClientError> {
+    let mut all = page(None)?;
+    while let Some(cursor) = all.next_cursor.take() {
+        let next = page(Some(cursor))?;
+        all.items.extend(next.items);
+        all.next_cursor = next.next_cursor;
+    }
+    Ok(all.items)
+}
+
+impl TopScreen {
+    /// Both tables, within so many rows of a terminal. Runs get two thirds if not all fits.
+    fn text(&self, rows: usize) -> String {
+        // Two headings, two lines about the rest, an empty line, and the line of the cursor.
+        let rows = rows.saturating_sub(6).max(2);
+        let node_rows = self.nodes.len().min((rows / 3).max(rows.saturating_sub(self.runs.len())));
+        let nodes = table(
+            ["NODE", "POOL", "STATE", "RUNS", "CPU", "MEMORY", "GPU LOAD", "GPU MEMORY"],
+            self.nodes.iter().take(node_rows).map(node_row),
+        );
+        let runs = table(
+            ["RUN", "OWNER", "NODE", "TIME", "CPU", "MEMORY", "GPU LOAD", "GPU MEMORY"],
+            self.runs.iter().take(rows - node_rows).map(run_row),
+        );
+        let rest = |all: usize, shown: usize| match all.saturating_sub(shown) {
+            0 => String::new(),
+            more => format!("\nand {more} more; --once shows all"),
+        };
+        format!(
+            "{nodes}{}\n\n{runs}{}",
+            rest(self.nodes.len(), node_rows),
+            rest(self.runs.len(), rows - node_rows)
+        )
+    }
+}
+
+fn node_row(node: &NodeView) -> [String; 8] {
+    let name = node
+        .machine
+        .as_ref()
+        .map_or_else(|| node.name.clone(), |machine| format!("{} ({machine})", node.name));
+    let [cpu, memory, load, gpu_memory] = node_cells(node.usage.as_ref());
+    [
+        name,
+        node.pool.clone(),
+        node.state.to_string(),
+        node.runs.len().to_string(),
+        cpu,
+        memory,
+        load,
+        gpu_memory,
+    ]
+}
+
+fn run_row(item: &TopItem) -> [String; 8] {
+    let name = item.element.map_or_else(|| item.run.clone(), |element| format!("{}[{element}]", item.run));
+    let (usage, reserved) = (item.usage.as_ref(), &item.reserved);
+    let cpu = usage
+        .and_then(|usage| usage.vcpu.now)
+        .map_or_else(|| UNKNOWN.to_owned(), |now| format!("{now:.1}/{}", reserved.vcpu));
+    let memory = memory_of(usage.and_then(|usage| usage.memory_mib.now), Some(reserved.memory_mib));
+    let now = |gauge: Option<GaugeView>| gauge?.now;
+    let gpus = usage.iter().flat_map(|usage| &usage.gpus);
+    let [load, gpu_memory] =
+        gpu_cells(gpus.map(|gpu| (now(gpu.load_percent), now(gpu.memory_mib), gpu.total_memory_mib)));
+    let time = between(item.started_at.as_ref(), None);
+    [name, item.owner.clone(), item.node.clone(), time, cpu, memory, load, gpu_memory]
+}

@@ -1,0 +1,83 @@
+//! Formats what runs and nodes use: CPU, memory and GPUs.
+
+use tidegate_api::{AttemptUseView, GaugeView, GpuUseView, NodeUseView};
+
+/// Stands for a value that is not known.
+pub(crate) const UNKNOWN: &str = "-";
+
+/// A measured amount of memory.
+pub(crate) fn memory(mib: f64) -> String {
+    if mib < 1024.0 { format!("{mib:.0} MiB") } else { format!("{:.1} GiB", mib / 1024.0) }
+}
+
+/// Memory in use and all memory, such as `3.2/40 GiB`.
+pub(crate) fn memory_of(mib: Option<f64>, total: Option<u64>) -> String {
+    match (mib, total.filter(|total| *total > 0)) {
+        (Some(mib), Some(total @ ..1024)) => format!("{mib:.0}/{total} MiB"),
+        (Some(mib), Some(total)) => {
+            let total = format!("{:.1}", total as f64 / 1024.0);
+            format!("{:.1}/{} GiB", mib / 1024.0, total.trim_end_matches(".0"))
+        }
+        (Some(mib), None) => memory(mib),
+        (None, _) => UNKNOWN.to_owned(),
+    }
+}
+
+fn percent(load: f64) -> String {
+    format!("{load:.0}%")
+}
+
+/// The cells `GPU LOAD` and `GPU MEMORY`, from the load, the MiB in use and all MiB of each GPU.
+pub(crate) fn gpu_cells(gpus: impl Iterator<Item = (Option<f64>, Option<f64>, Option<u64>)>) -> [String; 2] {
+    let gpus: Vec<_> = gpus.collect();
+    let loads: Vec<String> =
+        gpus.iter().map(|gpu| gpu.0.map_or_else(|| UNKNOWN.to_owned(), percent)).collect();
+    let used = gpus.iter().filter_map(|gpu| gpu.1).reduce(|sum, mib| sum + mib);
+    let total = gpus.iter().filter_map(|gpu| gpu.2).reduce(u64::saturating_add);
+    [if loads.is_empty() { UNKNOWN.to_owned() } else { loads.join(" ") }, memory_of(used, total)]
+}
+
+/// The cells `CPU`, `MEMORY`, `GPU LOAD` and `GPU MEMORY` of a node.
+pub(crate) fn node_cells(usage: Option<&NodeUseView>) -> [String; 4] {
+    let Some(usage) = usage else { return [UNKNOWN; 4].map(str::to_owned) };
+    let float = |value: Option<u64>| value.map(|value| value as f64);
+    let gpus =
+        usage.gpus.iter().map(|gpu| (float(gpu.load_percent), float(gpu.memory_mib), gpu.total_memory_mib));
+    let [load, gpu_memory] = gpu_cells(gpus);
+    let memory = memory_of(Some(usage.memory_mib as f64), Some(usage.total_memory_mib));
+    [format!("{:.1}/{}", usage.vcpu, usage.total_vcpu), memory, load, gpu_memory]
+}
+
+/// What is in use on a node, with a line for each GPU.
+pub(crate) fn node_lines(usage: &NodeUseView) -> String {
+    let [cpu, memory, ..] = node_cells(Some(usage));
+    let gpus = usage.gpus.iter().map(|gpu| {
+        let load = gpu.load_percent.map_or_else(|| UNKNOWN.to_owned(), |load| percent(load as f64));
+        let memory = memory_of(gpu.memory_mib.map(|mib| mib as f64), gpu.total_memory_mib);
+        format!("GPU {}: load {load}, memory {memory}", gpu.index)
+    });
+    let lines = [format!("{cpu} vCPU and {memory} of its machine")].into_iter().chain(gpus);
+    lines.chain(usage.gpu_problem.clone()).collect::<Vec<_>>().join("\n")
+}
+
+/// What an attempt uses: a line each for CPU and memory, and two for each GPU.
+pub(crate) fn attempt_lines(usage: &AttemptUseView) -> String {
+    let mut lines = vec![
+        format!("CPU: {}", gauge(Some(&usage.vcpu), |vcpu| format!("{vcpu:.2} vCPU"))),
+        format!("memory: {}", gauge(Some(&usage.memory_mib), memory)),
+    ];
+    for GpuUseView { index, shared, load_percent, memory_mib, total_memory_mib } in &usage.gpus {
+        let shared = if *shared { ", of all runs on it" } else { "" };
+        let total =
+            total_memory_mib.map(|total| format!(", of {}", memory(total as f64))).unwrap_or_default();
+        lines.push(format!("GPU {index} load: {}{shared}", gauge(load_percent.as_ref(), percent)));
+        lines.push(format!("GPU {index} memory: {}{total}", gauge(memory_mib.as_ref(), memory)));
+    }
+    lines.join("\n")
+}
+
+fn gauge(gauge: Option<&GaugeView>, text: impl Fn(f64) -> String) -> String {
+    let Some(GaugeView { now, mean, peak }) = gauge else { return "not reported".to_owned() };
+    let now = now.map(|now| format!("now {}, ", text(now))).unwrap_or_default();
+    format!("{now}mean {}, peak {}", text(*mean), text(*peak))
+}

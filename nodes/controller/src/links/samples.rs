@@ -1,0 +1,37 @@
+//! Keeps the latest sample of each connected node, in memory only. Nodes send them to every controller, leading or not.
+
+use crate::controller::Controller;
+use crate::links::nodes::NodeLinks;
+use std::sync::Arc;
+use tidegate_scheduler::ids::NodeId;
+use tidegate_transport::error::BulkError;
+use tidegate_transport::link::Link;
+use tidegate_wire::bulk::BulkRequest;
+use tidegate_wire::usage::NodeSample;
+
+/// Asks a node for its samples, and takes them until the link closes.
+pub(crate) async fn receive(node: NodeId, link: Link, links: NodeLinks) {
+    // An agent of an earlier release drops the request.
+    if let Err(error) = take(node, &link, &links).await {
+        tracing::debug!(%node, %error, "samples no longer come on this link");
+    }
+}
+
+async fn take(node: NodeId, link: &Link, links: &NodeLinks) -> Result<(), BulkError> {
+    let mut stream = link.open_bulk(&BulkRequest::Samples).await?;
+    loop {
+        links.set_sample(node, stream.recv.message().await?);
+    }
+}
+
+impl Controller {
+    /// What a node uses now. `None` if it is not connected to this controller, or its agent is of an earlier release.
+    pub fn node_sample(&self, node: NodeId) -> Option<Arc<NodeSample>> {
+        self.0.handles.node_links.get(node)?.sample
+    }
+
+    /// The version of a node's agent, while it is connected to this controller.
+    pub fn agent_version(&self, node: NodeId) -> Option<String> {
+        Some(self.0.handles.node_links.link(node)?.hello().build.chars().take(64).collect())
+    }
+}

@@ -1,0 +1,61 @@
+//! Turns the samples of nodes, and what is stored of ended attempts, into the types of the API.
+
+use crate::app::App;
+use tidegate_api::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, NodeView};
+use tidegate_scheduler::ids::{Fence, NodeId};
+use tidegate_wire::usage::{AttemptUsage, Gauge, GpuReading, GpuUsage};
+
+/// What an attempt on this node uses now.
+pub(crate) fn running(app: &App, node: NodeId, fence: Fence) -> Option<AttemptUseView> {
+    attempt(app.controller.node_sample(node)?.attempts.get(&fence.0)?, true)
+}
+
+/// What an ended attempt has used.
+pub(crate) fn ended(usage: &AttemptUsage) -> Option<AttemptUseView> {
+    attempt(usage, false)
+}
+
+fn attempt(usage: &AttemptUsage, is_running: bool) -> Option<AttemptUseView> {
+    let view = |gauge: &Gauge, unit: f64| {
+        Some(GaugeView {
+            now: gauge.latest.filter(|_| is_running).map(|now| now as f64 / unit),
+            mean: gauge.mean()?.round() / unit,
+            peak: gauge.peak as f64 / unit,
+        })
+    };
+    let gpu = |gpu: &GpuUsage| GpuUseView {
+        index: gpu.index,
+        shared: gpu.is_shared,
+        load_percent: view(&gpu.load_percent, 1.0),
+        memory_mib: view(&gpu.memory_mib, 1.0),
+        total_memory_mib: gpu.total_memory_mib,
+    };
+    Some(AttemptUseView {
+        measured_seconds: usage.cpu_milli.millis as f64 / 1000.0,
+        vcpu: view(&usage.cpu_milli, 1000.0)?,
+        memory_mib: view(&usage.memory_mib, 1.0)?,
+        gpus: usage.gpus.iter().map(gpu).collect(),
+    })
+}
+
+/// Adds what the node's agent has told this controller.
+pub(crate) fn with_agent(app: &App, id: NodeId, node: NodeView) -> NodeView {
+    let gpu = |gpu: &GpuReading| NodeGpuView {
+        index: gpu.index,
+        load_percent: gpu.load_percent,
+        memory_mib: gpu.memory_mib,
+        total_memory_mib: gpu.total_memory_mib,
+    };
+    let usage = app.controller.node_sample(id).and_then(|sample| {
+        let machine = sample.machine?;
+        Some(NodeUseView {
+            vcpu: machine.cpu_milli as f64 / 1000.0,
+            total_vcpu: machine.cpus,
+            memory_mib: machine.memory_mib,
+            total_memory_mib: machine.total_memory_mib,
+            gpus: sample.gpus.iter().map(gpu).collect(),
+            gpu_problem: sample.gpu_problem.clone(),
+        })
+    });
+    NodeView { usage, version: app.controller.agent_version(id), ..node }
+}

@@ -1,0 +1,173 @@
+//! Reads how much CPU time and memory the processes of a run use. The agent calls this, so the keeper spends nothing on it.
+//!
+//! The run's cgroups count where they can. Without them the processes are found as the keeper finds them, and added up.
+
+use std::{
+    cell::OnceCell,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use tidegate_os::{clock::boot_us, env_vars};
+
+use super::{
+    cgroup::own_folders,
+    procfs::{self, ProcfsProcess},
+};
+
+/// The processes of the machine. They are listed when the first run needs them, and once for all runs.
+#[derive(Debug, Default)]
+pub struct ProcessTable(OnceCell<Vec<ProcfsProcess>>);
+
+/// What a run uses.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RunReading {
+    /// The time since the last reading, or since the command started.
+    pub millis: u64,
+    /// The mean over that time, in thousandths of a CPU.
+    pub cpu_milli: u64,
+    /// Resident memory. Pages that processes share count once, and cached files that nothing maps do not count.
+    pub memory_bytes: u64,
+    pub pids: Vec<i32>,
+}
+
+/// The counters of one run.
+#[derive(Debug)]
+pub struct RunCounters {
+    fence: u64,
+    command: i32,
+    keeper: i32,
+    cgroups: Vec<PathBuf>,
+    /// The boot clock and the CPU time at the last reading, in microseconds.
+    last: Option<(u64, u64)>,
+    /// The CPU time was lower at the last reading than before.
+    has_dropped: bool,
+}
+
+impl RunCounters {
+    /// Finds the counters of the attempt `fence`, by the process ids of its command and of the keeper.
+    pub fn new(fence: u64, command: i32, keeper: i32) -> RunCounters {
+        // If they cannot be found, the processes are added up.
+        let cgroups = own_folders(command, keeper).unwrap_or_default();
+        RunCounters { fence, command, keeper, cgroups, last: None, has_dropped: false }
+    }
+
+    /// Reads the counters; `None` if the command has ended. Blocks.
+    pub fn read(&mut self, table: &ProcessTable) -> Option<RunReading> {
+        let (members, counted_us) = (self.file("cgroup.procs"), self.cgroup_cpu_us());
+        let members = members.iter().flat_map(|list| list.lines()).filter_map(|pid| pid.parse().ok());
+        // With cgroup v1 a thread of the keeper is a member.
+        let mut pids: Vec<i32> = members.filter(|pid| *pid > 0 && *pid != self.keeper).collect();
+        if counted_us.is_none() {
+            self.add_processes(&mut pids, table);
+        }
+        let of_processes = || pids.iter().filter_map(|pid| cpu_us(*pid)).sum::<u64>();
+        let (cpu_us, now_us) = (counted_us.unwrap_or_else(of_processes), boot_us());
+        let counted_bytes = self.file("memory.stat").and_then(|stat| cgroup_memory_bytes(&stat));
+        let memory_bytes = counted_bytes.unwrap_or_else(|| pids.iter().filter_map(|pid| pss(*pid)).sum());
+        // Checked last: after the end, the cgroup may count for the next run.
+        let command = procfs::process(self.command).filter(|command| !command.zombie)?;
+        let (since_us, used_us) = match self.last {
+            Some((at, before)) => (at, cpu_us.saturating_sub(before)),
+            // A cgroup has counted earlier runs too.
+            None => (command.started_boot_us, of_processes()),
+        };
+        // A process that ends during a reading is missed once, before its parent has its time. That time is not new.
+        let higher =
+            self.last.map(|(_, before)| before).filter(|before| *before > cpu_us && !self.has_dropped);
+        self.has_dropped = higher.is_some();
+        self.last = Some((now_us, higher.unwrap_or(cpu_us)));
+        let millis = (now_us.saturating_sub(since_us) / 1000).max(1);
+        Some(RunReading { millis, cpu_milli: used_us / millis, memory_bytes, pids })
+    }
+
+    /// The file of the first cgroup that has it.
+    fn file(&self, name: impl AsRef<Path>) -> Option<String> {
+        self.cgroups.iter().find_map(|folder| fs::read_to_string(folder.join(&name)).ok())
+    }
+
+    /// With cgroup v1 there is a counter only where `cpuacct` is mounted together with `cpu`.
+    fn cgroup_cpu_us(&self) -> Option<u64> {
+        let v2 = |folder: &PathBuf| value(&fs::read_to_string(folder.join("cpu.stat")).ok()?, "usage_usec");
+        let v1 = || Some(self.file("cpuacct.usage")?.trim().parse::<u64>().ok()? / 1000);
+        self.cgroups.iter().find_map(v2).or_else(v1)
+    }
+
+    /// Adds the command's session, the orphans with its mark, and all descendants. Zombies count: they still have their CPU time.
+    fn add_processes(&self, pids: &mut Vec<i32>, table: &ProcessTable) {
+        let all = table.0.get_or_init(|| procfs::processes().unwrap_or_default());
+        let ending = format!(":{}", self.fence);
+        let is_marked = |pid| {
+            procfs::environment_variable(pid, env_vars::TIDEGATE_RUN_MARK)
+                .is_some_and(|mark| mark.ends_with(&ending))
+        };
+        let may_be_orphan =
+            |process: &ProcfsProcess| self.cgroups.is_empty() && process.parent == self.keeper;
+        let own = all
+            .iter()
+            .filter(|one| one.session == self.command || (may_be_orphan(one) && is_marked(one.pid)));
+        pids.extend(own.map(|process| process.pid));
+        procfs::add_descendants(pids, all);
+        pids.sort_unstable();
+        pids.dedup();
+    }
+}
+
+/// The number after the first word of a line, as in `memory.stat` and `/proc/meminfo`.
+pub fn value(text: &str, name: &str) -> Option<u64> {
+    text.lines().find_map(|line| {
+        let mut words = line.split_ascii_whitespace();
+        words.next().filter(|first| *first == name)?;
+        words.next()?.parse().ok()
+    })
+}
+
+/// Reads `memory.stat` of v2 or v1. The cgroup's own total would include the page cache, which grows to any limit.
+fn cgroup_memory_bytes(stat: &str) -> Option<u64> {
+    let resident = |[anonymous, mapped, shared]: [&str; 3]| {
+        // Shared memory that is mapped is in both.
+        Some(value(stat, anonymous)? + value(stat, mapped).max(value(stat, shared)).unwrap_or(0))
+    };
+    resident(["anon", "file_mapped", "shmem"])
+        .or_else(|| resident(["total_rss", "total_mapped_file", "total_shmem"]))
+}
+
+/// The CPU time of a process and of the children that it has waited for.
+fn cpu_us(pid: i32) -> Option<u64> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4);
+    Some(times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>() * procfs::tick_us())
+}
+
+/// The proportional set size in bytes, so that forked data loaders do not count their parent's memory again. Of a process that
+/// hides it, the resident set.
+fn pss(pid: i32) -> Option<u64> {
+    let kib = |file: &str, name| value(&fs::read_to_string(format!("/proc/{pid}/{file}")).ok()?, name);
+    Some(kib("smaps_rollup", "Pss:").or_else(|| kib("status", "VmRSS:"))? << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cgroups_of_both_versions_count_without_earlier_runs_and_the_page_cache() {
+        let v2 = "anon 4000\nfile 900000\nshmem 100\nfile_mapped 300\nanon_thp 0\n";
+        let v1 = "cache 900000\nrss 1\ntotal_rss 4000\ntotal_shmem 300\ntotal_mapped_file 100\n";
+        for (memory, file, cpu) in [
+            (v2, "cpu.stat", ["usage_usec 9000000", "usage_usec 9500000"]),
+            (v1, "cpuacct.usage", ["9000000000", "9500000000"]),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            fs::write(folder.path().join("memory.stat"), memory).unwrap();
+            let cgroups = vec![folder.path().to_owned()];
+            let mut counters = RunCounters { cgroups, ..RunCounters::new(1, std::process::id() as i32, 1) };
+            let [first, second] = cpu.map(|text| {
+                fs::write(folder.path().join(file), text).unwrap();
+                counters.read(&ProcessTable::default()).unwrap()
+            });
+            assert_eq!((first.cpu_milli, first.memory_bytes), (0, 4300), "{file}");
+            assert_eq!(second.cpu_milli, 500_000 / second.millis, "{file}");
+        }
+    }
+}

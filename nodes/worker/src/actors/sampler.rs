@@ -1,0 +1,202 @@
+//! Takes the node's samples at intervals, and sends them to each controller that asks.
+//!
+//! A command is measured once it has run for a second. Nothing is done when one starts, so short runs cost nothing.
+
+use std::{
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use actix::{Addr, Context, Handler, Message, MessageResult};
+use tidegate_scheduler::message::Assignment;
+use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link};
+use tidegate_wire::usage::{AttemptUsage, NodeSample};
+use tokio::{sync::watch, task::JoinHandle, time::sleep};
+
+use super::agent::AgentActor;
+use crate::{
+    attempts::Finish,
+    clock::AgentClock,
+    threads::detached,
+    usage::{GpuQueryError, MeasuredCommand, NodeMeter, QueriedGpu, query_gpus},
+};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const FIRST_READING_MICROS: u64 = 1_000_000;
+/// The interval without a command to measure.
+const IDLE_INTERVAL: Duration = Duration::from_secs(5);
+/// The intervals of `nvidia-smi`, while a run holds a GPU and while none does.
+const GPU_INTERVAL: Duration = Duration::from_secs(2);
+const IDLE_GPU_INTERVAL: Duration = Duration::from_secs(10);
+const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+/// A slow reading is followed by a pause that is so many times as long, up to `LONGEST_PAUSE`.
+const PAUSE_FACTOR: u32 = 20;
+const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+
+/// The latest sample of the node.
+pub(super) type LatestSample = watch::Receiver<Arc<NodeSample>>;
+
+/// How long a call of `nvidia-smi` took, and its answer.
+type TimedGpuAnswer = (Duration, Result<Vec<QueriedGpu>, GpuQueryError>);
+
+/// Calls `nvidia-smi` in the background, because a broken driver lets it hang.
+#[derive(Default)]
+struct GpuPoller {
+    /// The call under way, with the attempts that ran when it began.
+    call: Option<(Vec<u64>, JoinHandle<TimedGpuAnswer>)>,
+    /// When the last call began, and how long it took.
+    last: Option<(Instant, Duration)>,
+}
+
+impl GpuPoller {
+    /// Gives the meter an answer if there is one, and begins the next call if it is due.
+    async fn poll(&mut self, meter: &mut NodeMeter, commands: &[MeasuredCommand]) {
+        if let Some((fences, call)) = self.call.take_if(|(_, call)| call.is_finished())
+            && let Ok((took, answer)) = call.await
+        {
+            self.last = self.last.map(|(began, _)| (began, took));
+            meter.add_gpus(answer, &fences);
+        }
+        let is_held = commands.iter().any(|command| !command.gpus.is_empty());
+        let interval = if is_held { GPU_INTERVAL } else { IDLE_GPU_INTERVAL };
+        if self.call.is_some()
+            || self.last.is_some_and(|(began, took)| began.elapsed() < pause(interval, took))
+        {
+            return;
+        }
+        let (began, with_processes) =
+            (Instant::now(), commands.iter().any(|command| !command.has_whole_gpus));
+        let call = actix::spawn(async move {
+            let answer = detached(move || query_gpus(with_processes)).await;
+            (began.elapsed(), answer.unwrap_or_else(|error| Err(error.into())))
+        });
+        self.call = Some((commands.iter().map(|command| command.fence).collect(), call));
+        self.last = Some((began, Duration::ZERO));
+    }
+}
+
+fn pause(least: Duration, took: Duration) -> Duration {
+    (took * PAUSE_FACTOR).clamp(least, LONGEST_PAUSE)
+}
+
+impl AgentActor {
+    /// Samples the node until the agent ends.
+    pub(super) fn start_sampling(&mut self, agent: Addr<AgentActor>) {
+        let config = &self.preparer.config;
+        let offered = self.preparer.base.gpu_names(0..config.capacity.gpu_milli.div_ceil(1000) as usize);
+        let (offers_gpus, sees_gpus) = (!offered.is_empty(), config.machine_gpus.is_some());
+        let meter = NodeMeter::open(self.preparer.node.usage(), offered);
+        let (samples, latest) = watch::channel(Arc::new(meter.sample.clone()));
+        self.sample = Some(latest);
+        let wants_gpus = move |is_busy: bool| offers_gpus || (sees_gpus && is_busy);
+        actix::spawn(async move {
+            if let Err(error) = sample(meter, wants_gpus, &samples, agent).await {
+                tracing::error!(%error, "what runs use is no longer measured; restart the agent");
+                samples.send_replace(Arc::default());
+            }
+        });
+    }
+
+    /// What an attempt that has just ended has used; `None` if it was too short.
+    pub(super) fn final_usage(&self, finish: &Finish) -> Option<AttemptUsage> {
+        let mut usage = self.sample.as_ref()?.borrow().attempts.get(&finish.assignment.fence.0)?.clone();
+        // The kernel has also seen the peaks between two readings.
+        usage.memory_mib.peak = usage.memory_mib.peak.max(finish.ending.max_rss_kib.div_ceil(1024));
+        Some(usage)
+    }
+}
+
+async fn sample(
+    mut meter: NodeMeter,
+    wants_gpus: impl Fn(bool) -> bool,
+    samples: &watch::Sender<Arc<NodeSample>>,
+    agent: Addr<AgentActor>,
+) -> io::Result<()> {
+    let mut gpus = GpuPoller::default();
+    let (mut next_reading, mut next_idle_reading, mut next_save) =
+        (Instant::now(), Instant::now(), Instant::now());
+    loop {
+        sleep(INTERVAL).await;
+        let Ok(listed) = agent.send(ListMeasured).await else { return Ok(()) };
+        let Some(commands) = listed else { continue };
+        let (began, is_busy) = (Instant::now(), !commands.is_empty());
+        if began >= next_reading
+            && (is_busy || began >= next_idle_reading || !meter.sample.attempts.is_empty())
+        {
+            let (commands, saves) = (commands.clone(), is_busy && began >= next_save);
+            let read = move || {
+                meter.read(commands);
+                let took = began.elapsed();
+                if saves && let Err(error) = meter.save() {
+                    tracing::debug!(%error, "peak and mean of running attempts would not survive a restart now");
+                }
+                (meter, took)
+            };
+            let (read, took) = detached(read).await?;
+            (meter, next_reading, next_idle_reading) =
+                (read, began + pause(INTERVAL, took), began + IDLE_INTERVAL);
+            next_save = if saves { began + SAVE_INTERVAL } else { next_save };
+        }
+        if wants_gpus(is_busy) {
+            gpus.poll(&mut meter, &commands).await;
+        }
+        if **samples.borrow() != meter.sample {
+            samples.send_replace(Arc::new(meter.sample.clone()));
+        }
+    }
+}
+
+/// Sends each new sample until the link closes. A slow controller misses some.
+pub(super) async fn send_samples(
+    mut stream: BulkStream,
+    link: Link,
+    agent: Addr<AgentActor>,
+) -> Result<(), BulkError> {
+    let Ok(Some(mut latest)) = agent.send(WatchSamples).await else { return Ok(()) };
+    loop {
+        let sample = latest.borrow_and_update().clone();
+        stream.send.message(&*sample).await?;
+        tokio::select! {
+            Ok(()) = latest.changed() => {}
+            _ = link.closed() => return Ok(()),
+        }
+    }
+}
+
+/// Asks for the commands to measure; `None` until the keeper has said which ones run.
+#[derive(Message)]
+#[rtype(result = "Option<Vec<MeasuredCommand>>")]
+struct ListMeasured;
+
+impl Handler<ListMeasured> for AgentActor {
+    type Result = MessageResult<ListMeasured>;
+
+    fn handle(&mut self, _: ListMeasured, _: &mut Context<AgentActor>) -> Self::Result {
+        let Some(keeper) = self.keeper_pid else { return MessageResult(None) };
+        let now = AgentClock.now().wall;
+        // The clock may have been set back.
+        let old =
+            self.attempts.commands().filter(|(_, _, since)| since.0.abs_diff(now.0) >= FIRST_READING_MICROS);
+        let measured = |assignment: &Assignment, pid: u32| MeasuredCommand {
+            fence: assignment.fence.0,
+            pid: pid as i32,
+            keeper: keeper as i32,
+            gpus: self.preparer.base.gpu_names(assignment.devices.iter()),
+            has_whole_gpus: assignment.resources.gpu_milli >= 1000,
+        };
+        MessageResult(Some(old.map(|(assignment, pid, _)| measured(assignment, pid)).collect()))
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "Option<LatestSample>")]
+struct WatchSamples;
+
+impl Handler<WatchSamples> for AgentActor {
+    type Result = MessageResult<WatchSamples>;
+
+    fn handle(&mut self, _: WatchSamples, _: &mut Context<AgentActor>) -> Self::Result {
+        MessageResult(self.sample.clone())
+    }
+}

@@ -1,0 +1,144 @@
+//! Measures what the node and its attempts use, and keeps the peak and mean of each attempt.
+
+mod gpu_query;
+mod machine_load;
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use tidegate_keeper::counters::{ProcessTable, RunCounters};
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
+use tidegate_scheduler::stored;
+use tidegate_wire::usage::{AttemptUsage, GpuUsage, MAX_ATTEMPTS, MAX_GPUS, NodeSample};
+
+pub(crate) use gpu_query::{GpuQueryError, QueriedGpu, query_gpus};
+use machine_load::MachineLoad;
+
+/// No reading stands for more than this: what happened while no agent ran is unknown.
+const LONGEST_READING_MS: u64 = 60_000;
+
+/// A command that is measured.
+#[derive(Debug, Clone)]
+pub(crate) struct MeasuredCommand {
+    pub(crate) fence: u64,
+    pub(crate) pid: i32,
+    pub(crate) keeper: i32,
+    /// The GPUs that are reserved for it, by index or UUID.
+    pub(crate) gpus: Vec<String>,
+    /// Whether no other run has a part of them.
+    pub(crate) has_whole_gpus: bool,
+}
+
+#[derive(Debug)]
+struct AttemptMeter {
+    command: MeasuredCommand,
+    counters: RunCounters,
+    pids: Vec<i32>,
+    /// The time since its GPUs were read.
+    gpu_millis: u64,
+}
+
+/// All that is measured on a node.
+#[derive(Debug)]
+pub(crate) struct NodeMeter {
+    pub(crate) sample: NodeSample,
+    attempts: BTreeMap<u64, AttemptMeter>,
+    machine: MachineLoad,
+    /// The GPUs that the node offers, by index or UUID.
+    offered: Vec<String>,
+    file: PathBuf,
+}
+
+impl NodeMeter {
+    /// Continues with what an earlier agent has saved in `file`.
+    pub(crate) fn open(file: PathBuf, offered: Vec<String>) -> NodeMeter {
+        let attempts = load(&file).unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(%error, file = %file.display(), "peak and mean of running attempts start anew");
+            }
+            BTreeMap::new()
+        });
+        let sample = NodeSample { attempts, ..NodeSample::default() };
+        NodeMeter { sample, attempts: BTreeMap::new(), machine: MachineLoad::new(), offered, file }
+    }
+
+    /// Writes what a later agent needs to continue. Blocks.
+    pub(crate) fn save(&self) -> io::Result<()> {
+        atomic_file::write(&self.file, stored::write(&self.sample.attempts), PRIVATE, Durability::Unsynced)
+    }
+
+    /// Reads the machine and these commands, and forgets all others. Blocks.
+    pub(crate) fn read(&mut self, commands: Vec<MeasuredCommand>) {
+        self.sample.machine = self.machine.read();
+        let (mut known, table) = (std::mem::take(&mut self.attempts), ProcessTable::default());
+        for command in commands.into_iter().take(MAX_ATTEMPTS) {
+            let fence = command.fence;
+            let mut meter = known.remove(&fence).unwrap_or_else(|| AttemptMeter {
+                counters: RunCounters::new(fence, command.pid, command.keeper),
+                pids: Vec::new(),
+                gpu_millis: 0,
+                command,
+            });
+            if let Some(reading) = meter.counters.read(&table) {
+                let (usage, millis) =
+                    (self.sample.attempts.entry(fence).or_default(), reading.millis.min(LONGEST_READING_MS));
+                usage.cpu_milli.add(Some(reading.cpu_milli), millis);
+                usage.memory_mib.add(Some(reading.memory_bytes.div_ceil(1 << 20)), millis);
+                (meter.pids, meter.gpu_millis) = (reading.pids, meter.gpu_millis + millis);
+            }
+            self.attempts.insert(fence, meter);
+        }
+        self.sample.attempts.retain(|fence, _| self.attempts.contains_key(fence));
+    }
+
+    /// Adds an answer of `nvidia-smi` to the attempts that ran when it was asked.
+    pub(crate) fn add_gpus(&mut self, answer: Result<Vec<QueriedGpu>, GpuQueryError>, fences: &[u64]) {
+        let problem = answer.as_ref().err().map(ToString::to_string);
+        if let Some(problem) = problem.as_ref().filter(|_| problem != self.sample.gpu_problem) {
+            tracing::info!("{problem}");
+        }
+        self.sample.gpu_problem = problem;
+        let gpus = answer.unwrap_or_default();
+        let offered = gpus.iter().filter(|gpu| gpu.is_among(&self.offered));
+        self.sample.gpus = offered.map(|gpu| gpu.reading.clone()).collect();
+        for fence in fences {
+            if let (Some(meter), Some(usage)) =
+                (self.attempts.get_mut(fence), self.sample.attempts.get_mut(fence))
+            {
+                meter.add_gpus(&gpus, &mut usage.gpus);
+            }
+        }
+    }
+}
+
+impl AttemptMeter {
+    /// Adds the GPUs that the attempt holds, and those on which its processes have been.
+    fn add_gpus(&mut self, gpus: &[QueriedGpu], all: &mut Vec<GpuUsage>) {
+        let millis = std::mem::take(&mut self.gpu_millis).min(LONGEST_READING_MS);
+        for usage in all.iter_mut() {
+            (usage.load_percent.latest, usage.memory_mib.latest) = (None, None);
+        }
+        for gpu in gpus {
+            let (index, is_held) = (gpu.reading.index, gpu.is_among(&self.command.gpus));
+            let own_mib = gpu.memory_of(&self.pids);
+            if !is_held && own_mib.is_none() {
+                continue;
+            }
+            let is_shared = !(is_held && self.command.has_whole_gpus);
+            if all.len() < MAX_GPUS && all.iter().all(|usage| usage.index != index) {
+                let total_memory_mib = gpu.reading.total_memory_mib;
+                all.push(GpuUsage { index, is_held, is_shared, total_memory_mib, ..GpuUsage::default() });
+            }
+            let Some(usage) = all.iter_mut().find(|usage| usage.index == index) else { continue };
+            usage.load_percent.add(gpu.reading.load_percent, millis);
+            usage.memory_mib.add(if is_shared { own_mib } else { gpu.reading.memory_mib }, millis);
+        }
+    }
+}
+
+fn load(file: &Path) -> io::Result<BTreeMap<u64, AttemptUsage>> {
+    stored::read(&fs::read(file)?).map_err(io::Error::other)
+}

@@ -1,0 +1,88 @@
+//! Asks `nvidia-smi` for the load and memory of the machine's GPUs, and for the processes on them.
+
+use std::{io, process::Command, time::Duration};
+
+use tidegate_os::command::{CommandAnswer, ask};
+use tidegate_wire::usage::{GpuReading, MAX_GPUS};
+
+/// Time limit for `nvidia-smi`. Without a persistent driver it initialises every GPU first, which takes seconds.
+const LIMIT: Duration = Duration::from_secs(15);
+const GPUS: &str = "--query-gpu=index,uuid,utilization.gpu,memory.used,memory.total";
+const PROCESSES: &str = "--query-compute-apps=gpu_uuid,pid,used_memory";
+
+#[derive(Debug)]
+pub(crate) struct QueriedGpu {
+    pub(super) reading: GpuReading,
+    uuid: String,
+    /// Process ids, each with its MiB.
+    processes: Vec<(i32, u64)>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum GpuQueryError {
+    #[error("GPUs are not measured: `nvidia-smi` failed: {0}")]
+    Io(#[from] io::Error),
+    #[error("GPUs are not measured: `nvidia-smi {0}` answers: {1}")]
+    Answer(&'static str, String),
+}
+
+impl QueriedGpu {
+    /// Whether one of `names` is its index or its UUID.
+    pub(super) fn is_among(&self, names: &[String]) -> bool {
+        names.iter().any(|name| *name == self.uuid || name.parse() == Ok(self.reading.index))
+    }
+
+    /// The MiB of these processes; `None` if none of them is on this GPU.
+    pub(super) fn memory_of(&self, pids: &[i32]) -> Option<u64> {
+        let own = self.processes.iter().filter(|(pid, _)| pids.contains(pid));
+        own.map(|(_, mib)| *mib).reduce(u64::saturating_add)
+    }
+}
+
+/// All GPUs of the machine. Their processes take a second call, so they are listed only on request. Blocks.
+pub(crate) fn query_gpus(with_processes: bool) -> Result<Vec<QueriedGpu>, GpuQueryError> {
+    let text = query(GPUS)?;
+    let mut gpus: Vec<QueriedGpu> = text.lines().filter_map(gpu).take(MAX_GPUS).collect();
+    if gpus.is_empty() {
+        return Err(unexpected(GPUS, &text));
+    }
+    // Some drivers do not list processes. The memory of a run on a shared GPU is then shown as unknown.
+    let processes = with_processes.then(|| query(PROCESSES).ok()).flatten().unwrap_or_default();
+    for line in processes.lines() {
+        if let [uuid, pid, mib] = cells(line)[..]
+            && let (Ok(pid), Ok(mib)) = (pid.parse(), mib.parse())
+            && let Some(gpu) = gpus.iter_mut().find(|gpu| gpu.uuid == uuid)
+        {
+            gpu.processes.push((pid, mib));
+        }
+    }
+    Ok(gpus)
+}
+
+fn query(what: &'static str) -> Result<String, GpuQueryError> {
+    let mut command = Command::new("nvidia-smi");
+    let CommandAnswer { succeeded, text } =
+        ask(command.args([what, "--format=csv,noheader,nounits"]), LIMIT)?;
+    let text = text.unwrap_or_default();
+    if succeeded { Ok(text) } else { Err(unexpected(what, &text)) }
+}
+
+fn unexpected(what: &'static str, text: &str) -> GpuQueryError {
+    GpuQueryError::Answer(what, text.lines().next().unwrap_or("nothing").chars().take(200).collect())
+}
+
+/// A value that a GPU does not report is `[N/A]` or `[Not Supported]`.
+fn gpu(line: &str) -> Option<QueriedGpu> {
+    let [index, uuid, load, used, total] = cells(line)[..] else { return None };
+    let reading = GpuReading {
+        index: index.parse().ok()?,
+        load_percent: load.parse().ok(),
+        memory_mib: used.parse().ok(),
+        total_memory_mib: total.parse().ok(),
+    };
+    Some(QueriedGpu { reading, uuid: uuid.to_owned(), processes: Vec::new() })
+}
+
+fn cells(line: &str) -> Vec<&str> {
+    line.split(',').map(str::trim).collect()
+}
