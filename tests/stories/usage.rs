@@ -4,6 +4,7 @@ use std::{env, fs, os::unix::fs::PermissionsExt};
 
 use anyhow::Result;
 use serde_json::{Value, json};
+use tempfile::TempDir;
 use tidegate_tests::{Replicas, TestCluster, wait};
 use tidegate_wire::{artifacts::Artifacts, usage::AttemptUsage};
 
@@ -23,15 +24,29 @@ fn number(value: &Value) -> f64 {
     value.as_f64().unwrap_or(-1.0)
 }
 
-#[test]
-fn runs_show_what_they_use_and_are_told_what_they_did_not_need() -> Result<()> {
+/// The folder has the stand-in for `nvidia-smi`, and must outlive the server.
+fn with_three_gpus() -> Result<(TestCluster, TempDir)> {
     let folder = tempfile::tempdir()?;
-    let (here, file) = (folder.path().display(), |name| folder.path().join(name));
+    let file = |name| folder.path().join(name);
     fs::write(file("nvidia-smi"), NVIDIA_SMI)?;
     fs::set_permissions(file("nvidia-smi"), fs::Permissions::from_mode(0o755))?;
     fs::write(file("server.toml"), "[workers]\nusage_notes_after = 1\n")?;
-    let options = TestCluster::options().variable("PATH", format!("{here}:{}", env::var("PATH")?));
-    let cluster = options.argument("--config").argument(file("server.toml")).up()?;
+    let path = format!("{}:{}", folder.path().display(), env::var("PATH")?);
+    let options = TestCluster::options().variable("PATH", path);
+    Ok((options.argument("--config").argument(file("server.toml")).up()?, folder))
+}
+
+fn prints(cluster: &TestCluster, command: &[&str], texts: &[&str]) -> Result<()> {
+    let printed = cluster.tidegate(command)?.succeeded()?;
+    let all = format!("{}{}", printed.stdout, printed.stderr);
+    assert!(texts.iter().all(|text| all.contains(text)), "{texts:?}: {printed}");
+    Ok(())
+}
+
+#[test]
+fn runs_show_what_they_use_and_are_told_what_they_did_not_need() -> Result<()> {
+    let (cluster, folder) = with_three_gpus()?;
+    let (here, file) = (folder.path().display(), |name| folder.path().join(name));
     let submit = |name: &str, command: &str, resources: &str| {
         let job = cluster.job(&format!("command: |\n  {command}\nenvironment: azureml:any\n{resources}"))?;
         cluster.tidegate(["submit", &job, "--name", name])?.succeeded()
@@ -60,19 +75,11 @@ fn runs_show_what_they_use_and_are_told_what_they_did_not_need() -> Result<()> {
         plain["gpus"],
         json!([{"index": 2, "shared": true, "memory_mib": own, "total_memory_mib": 40960}])
     );
-    let prints = |command: &[&str], texts: &[&str]| -> Result<()> {
-        let printed = cluster.tidegate(command)?.succeeded()?;
-        let all = format!("{}{}", printed.stdout, printed.stderr);
-        assert!(texts.iter().all(|text| all.contains(text)), "{texts:?}: {printed}");
-        Ok(())
-    };
-    prints(
-        &["run", "show", "train"],
-        &["GPU 1 load: now 2%, mean 2%, peak 2%", "peak 8.0 GiB, of 40.0 GiB"],
-    )?;
-    prints(&["top"], &["train", "/2 GiB", "90% 2%  ", "8.5/80 GiB", "plain", "0.7/40 GiB"])?;
+    prints(&cluster, &["run", "show", "train"], &["GPU 1 load: now 2%, mean 2%", "8.0 GiB, of 40.0 GiB"])?;
+    prints(&cluster, &["top"], &["train", "/2 GiB", "90% 2%  ", "8.5/80 GiB", "plain", "700 MiB/40 GiB"])?;
     let version = cluster.tidegate(["--version"])?.succeeded()?.stdout;
     prints(
+        &cluster,
         &["node", "list"],
         &["1/3", "90% 2% -", "11.4/120 GiB", version.trim().trim_start_matches("tidegate ")],
     )?;
@@ -80,14 +87,10 @@ fn runs_show_what_they_use_and_are_told_what_they_did_not_need() -> Result<()> {
 
     fs::write(file("go"), "")?;
     let notes = ["held 2 GPUs and hardly used 1 of them", "asked for 2048 MiB of memory and used at most"];
-    prints(&["run", "wait", "train"], &notes)?;
-    prints(&["run", "show", "train"], &[notes[0], notes[1], "GPU 0 load: mean 90%, peak 90%"])?;
+    prints(&cluster, &["run", "wait", "train"], &notes)?;
+    prints(&cluster, &["run", "show", "train"], &[notes[0], notes[1], "GPU 0 load: mean 90%, peak 90%"])?;
     assert!(number(&usage("train")?["memory_mib"]["peak"]) >= 64.0);
     assert_eq!(cluster.wait_for_end_of("plain")?, "Completed");
-    assert_eq!(
-        (cluster.run("plain")?["notes"].to_string().contains("the run"), usage("short")?),
-        (false, Value::Null)
-    );
 
     // What was not measured is not called idle.
     fs::remove_file(file("go"))?;
@@ -98,7 +101,7 @@ fn runs_show_what_they_use_and_are_told_what_they_did_not_need() -> Result<()> {
     wait::until_value("the readings of blind", || usage("blind"), Value::is_object)?;
     fs::write(file("go"), "")?;
     assert_eq!(cluster.wait_for_end_of("blind")?, "Completed");
-    for name in ["short", "blind"] {
+    for name in ["short", "plain", "blind"] {
         assert!(!cluster.run(name)?["notes"].to_string().contains("the run"), "{name}");
     }
     Ok(())

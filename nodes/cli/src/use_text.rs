@@ -10,13 +10,14 @@ pub(crate) fn memory(mib: f64) -> String {
     if mib < 1024.0 { format!("{mib:.0} MiB") } else { format!("{:.1} GiB", mib / 1024.0) }
 }
 
-/// Memory in use and all memory, such as `3.2/40 GiB`.
+/// Memory in use and all memory, such as `3.2/40 GiB` or `700 MiB/40 GiB`.
 pub(crate) fn memory_of(mib: Option<f64>, total: Option<u64>) -> String {
     match (mib, total.filter(|total| *total > 0)) {
         (Some(mib), Some(total @ ..1024)) => format!("{mib:.0}/{total} MiB"),
         (Some(mib), Some(total)) => {
             let total = format!("{:.1}", total as f64 / 1024.0);
-            format!("{:.1}/{} GiB", mib / 1024.0, total.trim_end_matches(".0"))
+            let used = if mib < 1024.0 { memory(mib) } else { format!("{:.1}", mib / 1024.0) };
+            format!("{used}/{} GiB", total.trim_end_matches(".0"))
         }
         (Some(mib), None) => memory(mib),
         (None, _) => UNKNOWN.to_owned(),

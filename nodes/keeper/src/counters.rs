@@ -17,7 +17,7 @@ use super::{
 
 /// The processes of the machine. They are listed when the first run needs them, and once for all runs.
 #[derive(Debug, Default)]
-pub struct ProcessTable(OnceCell<Vec<ProcfsProcess>>);
+pub struct MachineProcesses(OnceCell<Vec<ProcfsProcess>>);
 
 /// What a run uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl RunCounters {
     }
 
     /// Reads the counters; `None` if the command has ended. Blocks.
-    pub fn read(&mut self, table: &ProcessTable) -> Option<RunReading> {
+    pub fn read(&mut self, table: &MachineProcesses) -> Option<RunReading> {
         let (members, counted_us) = (self.file("cgroup.procs"), self.cgroup_cpu_us());
         let members = members.iter().flat_map(|list| list.lines()).filter_map(|pid| pid.parse().ok());
         // With cgroup v1 a thread of the keeper is a member.
@@ -94,7 +94,7 @@ impl RunCounters {
     }
 
     /// Adds the command's session, the orphans with its mark, and all descendants. Zombies count: they still have their CPU time.
-    fn add_processes(&self, pids: &mut Vec<i32>, table: &ProcessTable) {
+    fn add_processes(&self, pids: &mut Vec<i32>, table: &MachineProcesses) {
         let all = table.0.get_or_init(|| procfs::processes().unwrap_or_default());
         let ending = format!(":{}", self.fence);
         let is_marked = |pid| {
@@ -164,7 +164,7 @@ mod tests {
             let mut counters = RunCounters { cgroups, ..RunCounters::new(1, std::process::id() as i32, 1) };
             let [first, second] = cpu.map(|text| {
                 fs::write(folder.path().join(file), text).unwrap();
-                counters.read(&ProcessTable::default()).unwrap()
+                counters.read(&MachineProcesses::default()).unwrap()
             });
             assert_eq!((first.cpu_milli, first.memory_bytes), (0, 4300), "{file}");
             assert_eq!(second.cpu_milli, 500_000 / second.millis, "{file}");

@@ -95,8 +95,13 @@ impl NodeGpus {
     }
 
     /// The machine's number for one of the node's GPUs.
-    pub(crate) fn on_machine(&self, number: usize) -> usize {
+    fn on_machine(&self, number: usize) -> usize {
         self.numbers.get(number).copied().unwrap_or(number)
+    }
+
+    /// The index or UUID by which `nvidia-smi` knows one of the node's GPUs. May block.
+    pub(crate) fn name(&self, number: usize) -> String {
+        self.on_machine(number).to_string()
     }
 
     /// A warning if the machine has fewer GPUs than the node offers.

@@ -9,7 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use tidegate_keeper::counters::{ProcessTable, RunCounters};
+use tidegate_keeper::counters::{MachineProcesses, RunCounters};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::stored;
 use tidegate_wire::usage::{AttemptUsage, GpuUsage, MAX_ATTEMPTS, MAX_GPUS, NodeSample};
@@ -26,8 +26,8 @@ pub(crate) struct MeasuredCommand {
     pub(crate) fence: u64,
     pub(crate) pid: i32,
     pub(crate) keeper: i32,
-    /// The GPUs that are reserved for it, by index or UUID.
-    pub(crate) gpus: Vec<String>,
+    /// The GPUs that are reserved for it, by the node's numbers.
+    pub(crate) gpus: Vec<usize>,
     /// Whether no other run has a part of them.
     pub(crate) has_whole_gpus: bool,
 }
@@ -47,14 +47,12 @@ pub(crate) struct NodeMeter {
     pub(crate) sample: NodeSample,
     attempts: BTreeMap<u64, AttemptMeter>,
     machine: MachineLoad,
-    /// The GPUs that the node offers, by index or UUID.
-    offered: Vec<String>,
     file: PathBuf,
 }
 
 impl NodeMeter {
     /// Continues with what an earlier agent has saved in `file`.
-    pub(crate) fn open(file: PathBuf, offered: Vec<String>) -> NodeMeter {
+    pub(crate) fn open(file: PathBuf) -> NodeMeter {
         let attempts = load(&file).unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(%error, file = %file.display(), "peak and mean of running attempts start anew");
@@ -62,7 +60,7 @@ impl NodeMeter {
             BTreeMap::new()
         });
         let sample = NodeSample { attempts, ..NodeSample::default() };
-        NodeMeter { sample, attempts: BTreeMap::new(), machine: MachineLoad::new(), offered, file }
+        NodeMeter { sample, attempts: BTreeMap::new(), machine: MachineLoad::new(), file }
     }
 
     /// Writes what a later agent needs to continue. Blocks.
@@ -73,7 +71,7 @@ impl NodeMeter {
     /// Reads the machine and these commands, and forgets all others. Blocks.
     pub(crate) fn read(&mut self, commands: Vec<MeasuredCommand>) {
         self.sample.machine = self.machine.read();
-        let (mut known, table) = (std::mem::take(&mut self.attempts), ProcessTable::default());
+        let (mut known, table) = (std::mem::take(&mut self.attempts), MachineProcesses::default());
         for command in commands.into_iter().take(MAX_ATTEMPTS) {
             let fence = command.fence;
             let mut meter = known.remove(&fence).unwrap_or_else(|| AttemptMeter {
@@ -102,7 +100,7 @@ impl NodeMeter {
         }
         self.sample.gpu_problem = problem;
         let gpus = answer.unwrap_or_default();
-        let offered = gpus.iter().filter(|gpu| gpu.is_among(&self.offered));
+        let offered = gpus.iter().filter(|gpu| gpu.number.is_some());
         self.sample.gpus = offered.map(|gpu| gpu.reading.clone()).collect();
         for fence in fences {
             if let (Some(meter), Some(usage)) =
@@ -122,7 +120,8 @@ impl AttemptMeter {
             (usage.load_percent.latest, usage.memory_mib.latest) = (None, None);
         }
         for gpu in gpus {
-            let (index, is_held) = (gpu.reading.index, gpu.is_among(&self.command.gpus));
+            let (index, is_held) =
+                (gpu.reading.index, gpu.number.is_some_and(|number| self.command.gpus.contains(&number)));
             let own_mib = gpu.memory_of(&self.pids);
             if !is_held && own_mib.is_none() {
                 continue;

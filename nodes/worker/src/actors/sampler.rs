@@ -18,6 +18,7 @@ use super::agent::AgentActor;
 use crate::{
     attempts::Finish,
     clock::AgentClock,
+    gpus::NodeGpus,
     threads::detached,
     usage::{GpuQueryError, MeasuredCommand, NodeMeter, QueriedGpu, query_gpus},
 };
@@ -41,8 +42,12 @@ pub(super) type LatestSample = watch::Receiver<Arc<NodeSample>>;
 type TimedGpuAnswer = (Duration, Result<Vec<QueriedGpu>, GpuQueryError>);
 
 /// Calls `nvidia-smi` in the background, because a broken driver lets it hang.
-#[derive(Default)]
 struct GpuPoller {
+    node: NodeGpus,
+    /// How many GPUs the node offers.
+    offered: usize,
+    /// Whether the machine has GPUs, which runs may use without holding them.
+    sees_gpus: bool,
     /// The call under way, with the attempts that ran when it began.
     call: Option<(Vec<u64>, JoinHandle<TimedGpuAnswer>)>,
     /// When the last call began, and how long it took.
@@ -60,15 +65,18 @@ impl GpuPoller {
         }
         let is_held = commands.iter().any(|command| !command.gpus.is_empty());
         let interval = if is_held { GPU_INTERVAL } else { IDLE_GPU_INTERVAL };
-        if self.call.is_some()
+        let is_wanted = self.offered > 0 || (self.sees_gpus && !commands.is_empty());
+        if !is_wanted
+            || self.call.is_some()
             || self.last.is_some_and(|(began, took)| began.elapsed() < pause(interval, took))
         {
             return;
         }
         let (began, with_processes) =
             (Instant::now(), commands.iter().any(|command| !command.has_whole_gpus));
+        let (node, offered) = (self.node.clone(), self.offered);
         let call = actix::spawn(async move {
-            let answer = detached(move || query_gpus(with_processes)).await;
+            let answer = detached(move || query_gpus(&node, offered, with_processes)).await;
             (began.elapsed(), answer.unwrap_or_else(|error| Err(error.into())))
         });
         self.call = Some((commands.iter().map(|command| command.fence).collect(), call));
@@ -84,14 +92,18 @@ impl AgentActor {
     /// Samples the node until the agent ends.
     pub(super) fn start_sampling(&mut self, agent: Addr<AgentActor>) {
         let config = &self.preparer.config;
-        let offered = self.preparer.base.gpu_names(0..config.capacity.gpu_milli.div_ceil(1000) as usize);
-        let (offers_gpus, sees_gpus) = (!offered.is_empty(), config.machine_gpus.is_some());
-        let meter = NodeMeter::open(self.preparer.node.usage(), offered);
+        let gpus = GpuPoller {
+            node: self.preparer.base.gpus().clone(),
+            offered: config.capacity.gpu_milli.div_ceil(1000) as usize,
+            sees_gpus: config.machine_gpus.is_some(),
+            call: None,
+            last: None,
+        };
+        let meter = NodeMeter::open(self.preparer.node.usage());
         let (samples, latest) = watch::channel(Arc::new(meter.sample.clone()));
         self.sample = Some(latest);
-        let wants_gpus = move |is_busy: bool| offers_gpus || (sees_gpus && is_busy);
         actix::spawn(async move {
-            if let Err(error) = sample(meter, wants_gpus, &samples, agent).await {
+            if let Err(error) = sample(meter, gpus, &samples, agent).await {
                 tracing::error!(%error, "what runs use is no longer measured; restart the agent");
                 samples.send_replace(Arc::default());
             }
@@ -109,11 +121,10 @@ impl AgentActor {
 
 async fn sample(
     mut meter: NodeMeter,
-    wants_gpus: impl Fn(bool) -> bool,
+    mut gpus: GpuPoller,
     samples: &watch::Sender<Arc<NodeSample>>,
     agent: Addr<AgentActor>,
 ) -> io::Result<()> {
-    let mut gpus = GpuPoller::default();
     let (mut next_reading, mut next_idle_reading, mut next_save) =
         (Instant::now(), Instant::now(), Instant::now());
     loop {
@@ -138,9 +149,7 @@ async fn sample(
                 (read, began + pause(INTERVAL, took), began + IDLE_INTERVAL);
             next_save = if saves { began + SAVE_INTERVAL } else { next_save };
         }
-        if wants_gpus(is_busy) {
-            gpus.poll(&mut meter, &commands).await;
-        }
+        gpus.poll(&mut meter, &commands).await;
         if **samples.borrow() != meter.sample {
             samples.send_replace(Arc::new(meter.sample.clone()));
         }
@@ -182,7 +191,7 @@ impl Handler<ListMeasured> for AgentActor {
             fence: assignment.fence.0,
             pid: pid as i32,
             keeper: keeper as i32,
-            gpus: self.preparer.base.gpu_names(assignment.devices.iter()),
+            gpus: assignment.devices.iter().collect(),
             has_whole_gpus: assignment.resources.gpu_milli >= 1000,
         };
         MessageResult(Some(old.map(|(assignment, pid, _)| measured(assignment, pid)).collect()))

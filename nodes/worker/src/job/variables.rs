@@ -62,9 +62,8 @@ impl NodeVariables {
         assignment.devices.iter().next().and_then(|_| self.gpus.warning())
     }
 
-    /// The index or UUID by which `nvidia-smi` knows each of these GPUs of the node.
-    pub(crate) fn gpu_names(&self, numbers: impl Iterator<Item = usize>) -> Vec<String> {
-        numbers.map(|number| self.gpus.on_machine(number).to_string()).collect()
+    pub(crate) fn gpus(&self) -> &NodeGpus {
+        &self.gpus
     }
 
     /// The node's own `PATH`.

@@ -5,6 +5,8 @@ use std::{io, process::Command, time::Duration};
 use tidegate_os::command::{CommandAnswer, ask};
 use tidegate_wire::usage::{GpuReading, MAX_GPUS};
 
+use crate::gpus::NodeGpus;
+
 /// Time limit for `nvidia-smi`. Without a persistent driver it initialises every GPU first, which takes seconds.
 const LIMIT: Duration = Duration::from_secs(15);
 const GPUS: &str = "--query-gpu=index,uuid,utilization.gpu,memory.used,memory.total";
@@ -13,6 +15,8 @@ const PROCESSES: &str = "--query-compute-apps=gpu_uuid,pid,used_memory";
 #[derive(Debug)]
 pub(crate) struct QueriedGpu {
     pub(super) reading: GpuReading,
+    /// The node's number for it, if the node offers it.
+    pub(super) number: Option<usize>,
     uuid: String,
     /// Process ids, each with its MiB.
     processes: Vec<(i32, u64)>,
@@ -27,11 +31,6 @@ pub(crate) enum GpuQueryError {
 }
 
 impl QueriedGpu {
-    /// Whether one of `names` is its index or its UUID.
-    pub(super) fn is_among(&self, names: &[String]) -> bool {
-        names.iter().any(|name| *name == self.uuid || name.parse() == Ok(self.reading.index))
-    }
-
     /// The MiB of these processes; `None` if none of them is on this GPU.
     pub(super) fn memory_of(&self, pids: &[i32]) -> Option<u64> {
         let own = self.processes.iter().filter(|(pid, _)| pids.contains(pid));
@@ -40,11 +39,23 @@ impl QueriedGpu {
 }
 
 /// All GPUs of the machine. Their processes take a second call, so they are listed only on request. Blocks.
-pub(crate) fn query_gpus(with_processes: bool) -> Result<Vec<QueriedGpu>, GpuQueryError> {
+pub(crate) fn query_gpus(
+    node: &NodeGpus,
+    offered: usize,
+    with_processes: bool,
+) -> Result<Vec<QueriedGpu>, GpuQueryError> {
     let text = query(GPUS)?;
     let mut gpus: Vec<QueriedGpu> = text.lines().filter_map(gpu).take(MAX_GPUS).collect();
     if gpus.is_empty() {
         return Err(unexpected(GPUS, &text));
+    }
+    for number in 0..offered {
+        let name = node.name(number);
+        if let Some(gpu) =
+            gpus.iter_mut().find(|gpu| name == gpu.uuid || name.parse() == Ok(gpu.reading.index))
+        {
+            gpu.number = Some(number);
+        }
     }
     // Some drivers do not list processes. The memory of a run on a shared GPU is then shown as unknown.
     let processes = with_processes.then(|| query(PROCESSES).ok()).flatten().unwrap_or_default();
@@ -80,7 +91,7 @@ fn gpu(line: &str) -> Option<QueriedGpu> {
         memory_mib: used.parse().ok(),
         total_memory_mib: total.parse().ok(),
     };
-    Some(QueriedGpu { reading, uuid: uuid.to_owned(), processes: Vec::new() })
+    Some(QueriedGpu { reading, number: None, uuid: uuid.to_owned(), processes: Vec::new() })
 }
 
 fn cells(line: &str) -> Vec<&str> {

@@ -65,7 +65,6 @@ fn page(details: &RunDetails) -> String {
         .map(|tag| one_line(&tag).into_owned())
         .collect();
     let moment = |moment: &Option<Timestamp>| moment.as_ref().map(|moment| moment.0.clone());
-    let took = run.started_at.as_ref().map(|from| between(Some(from), run.ended_at.as_ref()));
     let command = details.job.get("command").and_then(Value::as_str);
     let command = command.map(|text| with_inputs(text, &run.name, &details.job).trim().to_owned());
     let last = details.attempts.last();
@@ -98,7 +97,7 @@ fn page(details: &RunDetails) -> String {
         ("submitted", moment(&run.submitted_at)),
         ("started", moment(&run.started_at)),
         ("ended", moment(&run.ended_at)),
-        ("duration", took),
+        ("duration", run.started_at.as_ref().map(|from| between(Some(from), run.ended_at.as_ref()))),
         ("kept", kept(&details.settings)),
         ("deadline", moment(&details.due_at)),
         (

@@ -1,6 +1,6 @@
 //! The counters of a run have all its processes, and no others.
 
-use tidegate_keeper::counters::{ProcessTable, RunCounters};
+use tidegate_keeper::counters::{MachineProcesses, RunCounters};
 
 use crate::keeper::node::{Cgroups, KeeperNode, number_in, until};
 
@@ -18,7 +18,7 @@ async fn a_daemon_counts_for_its_own_run_and_shared_pages_count_once() {
         let keeper = number_in(&node.path("keeper")) as i32;
         let read = |fence: u64| {
             let mut counters = RunCounters::new(fence, commands[fence as usize - 1], keeper);
-            counters.read(&ProcessTable::default()).unwrap()
+            counters.read(&MachineProcesses::default()).unwrap()
         };
         until("the command and four processes of the daemon", || {
             let reading = read(1);
