@@ -142,9 +142,10 @@ fn node_row(node: &NodeView) -> [String; 8] {
 fn run_row(item: &TopItem) -> [String; 8] {
     let name = item.element.map_or_else(|| item.run.clone(), |element| format!("{}[{element}]", item.run));
     let (usage, reserved) = (item.usage.as_ref(), &item.reserved);
+    let of_vcpu = if reserved.vcpu > 0 { format!("/{}", reserved.vcpu) } else { String::new() };
     let cpu = usage
         .and_then(|usage| usage.vcpu.now)
-        .map_or_else(|| UNKNOWN.to_owned(), |now| format!("{now:.1}/{}", reserved.vcpu));
+        .map_or_else(|| UNKNOWN.to_owned(), |now| format!("{now:.1}{of_vcpu}"));
     let memory = memory_of(usage.and_then(|usage| usage.memory_mib.now), Some(reserved.memory_mib));
     let now = |gauge: Option<GaugeView>| gauge?.now;
     let gpus = usage.iter().flat_map(|usage| &usage.gpus);
