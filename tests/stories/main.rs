@@ -23,3 +23,4 @@ mod rig;
 mod secrets;
 mod support;
 mod unix_users;
+mod usage;

@@ -1,7 +1,10 @@
 //! The logs and outputs that an attempt has stored. They are encoded in `Report::artifacts`.
 
 use crate::Digest;
+use crate::usage::AttemptUsage;
+use rmp_serde::decode::Error;
 use serde::{Deserialize, Serialize};
+use tidegate_scheduler::stored;
 
 /// The stored logs and outputs of one attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,10 +21,13 @@ pub struct Artifacts {
     pub environment: String,
     /// The enforced limits, as text for people.
     pub confinement: String,
-    /// The log [`Order`](crate::bulk::LogStream::Order), if the attempt has one. It is encoded after the end of the other
-    /// fields: earlier releases refuse more fields, but do not read beyond the last.
+    /// The log [`Order`](crate::bulk::LogStream::Order), if the attempt has one. This field and the next are encoded as a
+    /// second value: earlier releases refuse more fields, but do not read on after the first value.
     #[serde(skip)]
     pub order: Option<StoredLog>,
+    /// Peak and mean, if the command ran long enough to be measured.
+    #[serde(skip)]
+    pub usage: Option<AttemptUsage>,
 }
 
 /// A stored log.
@@ -38,20 +44,21 @@ impl Artifacts {
     /// Encodes the value for `Report::artifacts`.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = rmp_serde::to_vec(self).expect("every type of Artifacts can be encoded");
-        if let Some(order) = &self.order {
-            rmp_serde::encode::write(&mut bytes, order).expect("a stored log can be encoded");
+        if self.order.is_some() || self.usage.is_some() {
+            stored::append(&(&self.order, &self.usage), &mut bytes);
         }
         bytes
     }
 
     /// Decodes `Report::artifacts`. Empty bytes mean that the attempt stored nothing.
-    pub fn decode(mut bytes: &[u8]) -> Result<Artifacts, rmp_serde::decode::Error> {
-        if bytes.is_empty() {
-            return Ok(Artifacts::default());
+    pub fn decode(mut bytes: &[u8]) -> Result<Artifacts, Error> {
+        let mut artifacts =
+            if bytes.is_empty() { Artifacts::default() } else { rmp_serde::from_read(&mut bytes)? };
+        if !bytes.is_empty() {
+            (artifacts.order, artifacts.usage) =
+                stored::read_first(bytes).map_err(|error| Error::Syntax(error.to_string()))?.0;
         }
-        let artifacts: Artifacts = rmp_serde::from_read(&mut bytes)?;
-        let order = (!bytes.is_empty()).then(|| rmp_serde::from_slice(bytes)).transpose()?;
-        Ok(Artifacts { order, ..artifacts })
+        Ok(artifacts)
     }
 
     /// The digests of all logs and folders.

@@ -99,6 +99,11 @@ impl NodeGpus {
         self.numbers.get(number).copied().unwrap_or(number)
     }
 
+    /// The index or UUID by which `nvidia-smi` knows one of the node's GPUs. May block.
+    pub(crate) fn name(&self, number: usize) -> String {
+        self.on_machine(number).to_string()
+    }
+
     /// A warning if the machine has fewer GPUs than the node offers.
     pub(crate) fn warning(&self) -> Option<String> {
         let NodeGpus { offered, present, .. } = self;

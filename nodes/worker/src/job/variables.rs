@@ -62,6 +62,10 @@ impl NodeVariables {
         assignment.devices.iter().next().and_then(|_| self.gpus.warning())
     }
 
+    pub(crate) fn gpus(&self) -> &NodeGpus {
+        &self.gpus
+    }
+
     /// The node's own `PATH`.
     pub(crate) fn path(&self) -> &str {
         self.variables

@@ -6,6 +6,7 @@ use crate::failures::{FailureGroup, failure_table, failures_of, part_name};
 use crate::output::OutputFormat;
 use crate::printable::one_line;
 use crate::table::{between, count, elements, labels, mib, pairs, span, table};
+use crate::use_text::attempt_lines;
 use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
@@ -77,7 +78,6 @@ struct RunWithFailures {
 fn page(details: &RunDetails) -> String {
     let run = &details.summary;
     let moment = |moment: &Option<Timestamp>| moment.as_ref().map(|moment| moment.0.clone());
-    let took = run.started_at.as_ref().map(|from| between(Some(from), run.ended_at.as_ref()));
     let command = details.job.get("command").and_then(Value::as_str);
     let command = command.map(|text| with_inputs(text, &run.name, &details.job).trim().to_owned());
     let last = details.attempts.last();
@@ -112,7 +112,7 @@ fn page(details: &RunDetails) -> String {
         ("submitted", moment(&run.submitted_at)),
         ("started", moment(&run.started_at)),
         ("ended", moment(&run.ended_at)),
-        ("duration", took),
+        ("duration", run.started_at.as_ref().map(|from| between(Some(from), run.ended_at.as_ref()))),
         ("kept", kept(&details.settings)),
         ("deadline", moment(&details.due_at)),
         (
@@ -125,6 +125,7 @@ fn page(details: &RunDetails) -> String {
         ("checkpoint", details.checkpointed_at.as_ref().map(|at| format!("{} ago", between(Some(at), None)))),
         ("environment", last.and_then(|attempt| attempt.environment.clone())),
         ("limits", last.and_then(|attempt| attempt.confinement.clone())),
+        ("usage", last.and_then(|attempt| attempt.usage.as_ref()).map(attempt_lines)),
         ("outputs", Some(details.outputs.join(", "))),
         ("notes", Some(details.notes.join("\n"))),
     ]);
