@@ -87,7 +87,9 @@ impl TestCluster {
             bail!("the server is already running");
         }
         let (log, stdout) = (self.open_log()?, File::create(self.stdout_path())?);
-        let mut command = match self.boot.as_ref().map(OtherBoot::launcher) {
+        let own = self.options.launcher.split_first();
+        let own = own.map(|(program, words)| (program.as_str(), words.iter().map(Into::into).collect()));
+        let mut command = match own.or(self.boot.as_ref().map(OtherBoot::launcher)) {
             None => self.home.command(&self.program),
             Some((launcher, arguments)) => {
                 let mut command = self.home.command(launcher.as_ref());

@@ -16,6 +16,8 @@ pub struct ServerOptions {
     pub(crate) port: Option<u16>,
     pub(crate) arguments: Vec<OsString>,
     pub(crate) environment: Vec<(OsString, OsString)>,
+    /// The words before the program, if any.
+    pub(crate) launcher: Vec<String>,
 }
 
 impl ServerOptions {
@@ -40,6 +42,19 @@ impl ServerOptions {
     /// Adds an environment variable for the server.
     pub fn variable(mut self, name: impl Into<OsString>, value: impl Into<OsString>) -> ServerOptions {
         self.environment.push((name.into(), value.into()));
+        self
+    }
+
+    /// Gives the server mounts of its own, and a `/dev` with only the usual files. A shell script adds to them. Needs root.
+    pub fn with_own_devices(mut self, script: &str) -> ServerOptions {
+        let script = format!(
+            "d=$(mktemp -d); mount -t tmpfs dev $d; mkdir $d/shm
+             for file in null zero full random urandom tty fd stdin stdout stderr; do cp -a /dev/$file $d; done
+             mount --move $d /dev; rmdir $d; ({script}); exec \"$@\""
+        );
+        self.launcher = ["unshare", "--mount", "--propagation", "private", "sh", "-ec", &script, "sh"]
+            .map(str::to_owned)
+            .into();
         self
     }
 

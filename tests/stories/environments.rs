@@ -1,6 +1,8 @@
 //! Runs find the images and packages that their jobs name.
 
+mod admission;
 mod containers;
+mod gpus;
 mod packages;
 mod registered;
 mod registries;

@@ -5,6 +5,7 @@ mod revoked;
 use std::{
     fs,
     io::Write,
+    os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
 };
@@ -15,6 +16,7 @@ use tidegate_tests::{CommandResult, Replicas, wait};
 
 const RUN: &str = "inside";
 const HOST: &str = "tidegate-inside";
+const HOST_KEY: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 /// As the manual says.
 const BROKEN: i32 = 255;
 
@@ -30,6 +32,18 @@ impl Person<'_> {
         let ssh_config = replicas.home().path().join(format!("ssh_config_{controller}"));
         let person = Person { replicas, controller, ssh_config };
         person.tidegate(&["ssh-config", "--path", person.config()?])?;
+        // The person's own file follows. No host that is taken for a real one is ever reached.
+        let known = replicas.home().write("known_hosts", format!("tidegate-inside+0 {HOST_KEY}\n"))?;
+        let own = format!(
+            "Host tidegate-inside+00\nHostName lab\nHost *\nProxyCommand false\nUserKnownHostsFile {}\n",
+            known.display()
+        );
+        fs::write(&person.ssh_config, fs::read_to_string(&person.ssh_config)? + &own)?;
+        let script = format!(
+            "#!/bin/sh\nPATH=${{PATH#*:}}; ssh=$(command -v ssh); PATH=${{0%/*}}:$PATH\nexec $ssh -F {} \"$@\"\n",
+            person.config()?
+        );
+        fs::set_permissions(replicas.home().write("bin/ssh", script)?, fs::Permissions::from_mode(0o755))?;
         Ok(person)
     }
 
@@ -41,6 +55,8 @@ impl Person<'_> {
         let mut command = self.replicas.home().command(Path::new(program));
         let server = format!("http://{}", self.replicas.caller(self.controller).address());
         command.env("TIDEGATE_SERVER", server).env("TIDEGATE_TOKEN", self.replicas.token());
+        let path = std::env::var("PATH").unwrap_or_default();
+        command.env("PATH", format!("{}/bin:{path}", self.replicas.home().path().display()));
         command.args(arguments).stdin(Stdio::null());
         command
     }
@@ -122,6 +138,34 @@ fn ssh_programs_work(person: &Person<'_>) -> Result<()> {
     same("cp-back")
 }
 
+fn it_is_as_with_sshd(person: &Person<'_>) -> Result<()> {
+    let printed = |line: &str| -> Result<String> {
+        Ok(String::from_utf8(person.output("sh", &["-c", line], 0)?.stdout)?)
+    };
+    // These are the ciphers of paramiko.
+    for cipher in ["aes128-gcm", "aes256-gcm"] {
+        let line = format!(
+            "head -c 3000000 /dev/zero | ssh -c {cipher}@openssh.com -o RekeyLimit=1M {HOST} cat | wc -c"
+        );
+        assert_eq!(printed(&line)?, "3000000\n");
+    }
+    assert_eq!(printed(&format!("ssh {HOST} yes | head -1"))?, "y\n");
+    assert_eq!(printed(&format!("ssh -tt {HOST} yes | head -1"))?, "y\r\n");
+    person.ssh("touch -d 2001-02-03T12:00 old")?;
+    let listed = printed(&format!("echo ls -l | sftp -F {} -b - {HOST}", person.config()?))?;
+    ensure!(listed.contains(" Feb  3  2001 old"), "{listed}");
+
+    // The first is no run. The next two would be the run, but the person's files know hosts of their names.
+    for (host, is_run) in
+        [("tidegate-lab", false), ("tidegate-inside+0", false), ("tidegate-inside+00", false), (HOST, true)]
+    {
+        let settings = printed(&format!("ssh -G {host}"))?;
+        assert_eq!(settings.contains("ssh-proxy"), is_run, "{settings}");
+        assert_eq!(settings.contains("stricthostkeychecking false"), is_run, "{settings}");
+    }
+    Ok(())
+}
+
 #[test]
 fn people_enter_a_run_over_any_controller_and_after_the_leader_is_lost() -> Result<()> {
     let mut replicas = Replicas::found(3)?;
@@ -130,6 +174,7 @@ fn people_enter_a_run_over_any_controller_and_after_the_leader_is_lost() -> Resu
     let leader = replicas.leader()?;
     let follower = (leader.at + 1) % 3;
     ssh_programs_work(&Person::at(&replicas, follower)?)?;
+    it_is_as_with_sshd(&Person::at(&replicas, follower)?)?;
 
     // The connection of one person goes over the leader, which is killed.
     let program = tidegate_tests::tidegate_binary()?;

@@ -5,6 +5,7 @@ use crate::admission::{Admission, blocking};
 use crate::error::AdmissionError;
 use crate::image_digest::{ImageDigests, keep_digest};
 use crate::provided::{self, PoolPreparation};
+use crate::submissions::SubmitPurpose;
 use serde_json::{Value, json};
 use tidegate_api::SubmitRequest;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
@@ -28,6 +29,7 @@ pub(crate) async fn complete_environment(
     admission: &Admission,
     request: &mut SubmitRequest,
     images: &ImageDigests,
+    purpose: SubmitPurpose,
     default_name: impl FnOnce() -> String,
 ) -> Result<Option<String>, AdmissionError> {
     let written = match &request.job["environment"] {
@@ -70,11 +72,8 @@ pub(crate) async fn complete_environment(
                 if earlier["name"] == definition["name"] { earlier } else { definition };
         }
     }
-    if !(admission.config.conda
-        || admission.config.containers
-        || pool.conda == Some(true)
-        || pool.containers == Some(true))
-    {
+    let of_pool = pool.conda == Some(true) || pool.containers == Some(true);
+    if !(admission.config.conda || admission.config.containers || of_pool) {
         return Ok(None);
     }
     // An invalid job is refused later.
@@ -90,7 +89,7 @@ pub(crate) async fn complete_environment(
         keep_digest(environment, Box::pin(submitted_environment(admission, submitted)).await?);
         return Ok(None);
     }
-    provided::check(&job.environment, &workspace, containers)?;
+    provided::check(&job.environment, &workspace, containers, purpose)?;
     if containers { Box::pin(images.pin(admission, workspace, environment)).await } else { Ok(None) }
 }
 

@@ -156,7 +156,8 @@ pub enum UnusableImage {
     Absent { image: ImageName },
     #[error(
         "the registry {} refuses to give the image {image}. Either it does not exist, or the login in the secret {secret} is \
-         wrong: `tidegate secret set {secret}` replaces it with another USER:PASSWORD",
+         wrong or has expired: `tidegate secret set {secret}` replaces it with another USER:PASSWORD, and after `tidegate secret \
+         delete {secret}` nodes use their own login or credential helper",
         .image.registry
     )]
     LoginRefused { image: ImageName, secret: String },

@@ -11,6 +11,7 @@ mod assets;
 mod content_access;
 mod environment;
 mod error;
+mod gpu_numbers;
 mod image_digest;
 mod job;
 mod local_inputs;

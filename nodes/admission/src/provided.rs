@@ -1,6 +1,7 @@
 //! Refuses environments that the nodes of a run would have to make, and cannot.
 
 use crate::error::{AdmissionError, UnusableEnvironment};
+use crate::submissions::SubmitPurpose;
 use tidegate_provider::{InvalidSettings, ProviderSettings};
 use tidegate_scheduler::{Refusal, State};
 use tidegate_spec::{CondaFile, DataPath, EnvironmentRef, ImageName, azure_environment, nearest};
@@ -34,6 +35,7 @@ pub(crate) fn check(
     environment: &EnvironmentRef,
     workspace: &str,
     containers: bool,
+    purpose: SubmitPurpose,
 ) -> Result<(), AdmissionError> {
     let refuse = |key: &str, error: UnusableEnvironment| {
         Err(AdmissionError::new(error, format!("job.environment.{key}")))
@@ -57,7 +59,10 @@ pub(crate) fn check(
         _ => {}
     }
     match (inline.build.as_ref().and_then(|build| build.path.as_ref()), &inline.image) {
-        (Some(path @ DataPath::Local(_)), _) if containers => refuse("build.path", missing(path)),
+        // A dry run comes before the upload.
+        (Some(path @ DataPath::Local(_)), _) if containers && purpose == SubmitPurpose::Run => {
+            refuse("build.path", missing(path))
+        }
         (_, Some(image)) if containers && !ImageName::parse(image).is_valid() => {
             refuse("image", UnusableEnvironment::ImageName(image.clone()))
         }
@@ -83,7 +88,7 @@ mod tests {
             (json!({"image": "r.io:1/a/b_c:V1.2", "conda_file": {"dependencies": []}}), "accepted"),
         ] {
             let job = CommandJob::from_json(&json!({"command": "x", "environment": environment})).unwrap();
-            let said = check(&job.environment, "lab", true)
+            let said = check(&job.environment, "lab", true, SubmitPurpose::Run)
                 .map_or_else(|error| error.to_string(), |()| "accepted".to_owned());
             assert!(said.contains(expected), "{environment}: {said}");
         }

@@ -7,7 +7,7 @@ use tidegate_store::Digest;
 use tidegate_transport::tls::web::{HttpsConnector, WebTrust};
 use tidegate_wire::bulk::SecretText;
 use ureq::http::uri::InvalidUri;
-use ureq::http::{Response, Uri};
+use ureq::http::{Method, Response, Uri};
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
 use ureq::{Agent, Body, Proxy};
@@ -15,6 +15,9 @@ use ureq::{Agent, Body, Proxy};
 /// A submission waits this long for each answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_TOKEN_BYTES: u64 = 64 << 10;
+/// The size that registries must accept for a manifest.
+const MAX_MANIFEST_BYTES: u64 = 4 << 20;
+const MAX_REDIRECTS: usize = 5;
 /// Lists come first: their digest is the same for all kinds of processors.
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, \
                          application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json";
@@ -36,8 +39,10 @@ pub(crate) enum RegistryError {
     Name(#[from] InvalidUri),
     #[error(transparent)]
     Request(#[from] ureq::Error),
-    #[error("it names no digest")]
-    NoDigest,
+    #[error("its answer is no manifest")]
+    NoManifest,
+    #[error("it redirects too often, or to an address that may not be asked")]
+    Redirect,
     #[error("it answers with status {0}")]
     Status(u16),
     #[error("it names no valid address for tokens")]
@@ -55,7 +60,7 @@ pub(crate) struct TagQuestion {
     pub(crate) image: ImageName,
     /// `USER:PASSWORD` of the workspace.
     pub(crate) login: Option<SecretText>,
-    /// Whether the registry may name another host that issues its tokens.
+    /// Whether the registry may name another host, for its tokens or in a redirect.
     pub(crate) may_ask_outside: bool,
 }
 
@@ -64,7 +69,7 @@ impl TagQuestion {
     pub(crate) fn ask(&self) -> TagAnswer {
         let answer = match self.ask_by("https") {
             // A login is sent without encryption only within this machine.
-            Err(_) if self.image.is_on_loopback() => self.ask_by("http"),
+            Err(RegistryError::Request(_)) if self.image.is_on_loopback() => self.ask_by("http"),
             answer => answer,
         };
         answer.unwrap_or_else(|error| TagAnswer::Unknown(error.into()))
@@ -75,34 +80,77 @@ impl TagQuestion {
         let host = if registry == "docker.io" { "registry-1.docker.io" } else { registry };
         let manifest = format!("{scheme}://{host}/v2/{repository}/manifests/{tag}");
         let manifest: Uri = manifest.parse()?;
-        let agent = self.agent();
-        let head = |authorization: Option<String>| {
-            let request = agent.head(&manifest).header("Accept", MANIFESTS);
-            let request = authorization
-                .into_iter()
-                .fold(request, |request, value| request.header("Authorization", value));
-            request.call()
-        };
-        let mut response = head(None)?;
-        if response.status() == 401 {
-            let challenge = header(&response, "WWW-Authenticate");
-            let authorization = match parameter(challenge, "realm").filter(|_| is_bearer(challenge)) {
-                Some(realm) => self.token(&agent, &manifest, realm, parameter(challenge, "service"))?,
-                None => self.basic(),
-            };
-            if authorization.is_some() {
-                response = head(authorization)?;
-            }
-        }
+        let mut response = self.follow(&Method::HEAD, &manifest)?;
         let digest = header(&response, "Docker-Content-Digest");
         match response.status().as_u16() {
             200 if digest.replacen(':', "-", 1).parse::<Digest>().is_ok() => {
-                Ok(TagAnswer::Digest(digest.to_owned()))
+                return Ok(TagAnswer::Digest(digest.to_owned()));
             }
-            200 => Ok(TagAnswer::Unknown(RegistryError::NoDigest.into())),
+            // The header is optional. `HEAD` comes first, since Docker Hub counts each `GET` as a pull.
+            200 | 405 => response = self.follow(&Method::GET, &manifest)?,
+            _ => {}
+        }
+        match response.status().as_u16() {
+            200 => digest_of(&mut response).map(TagAnswer::Digest),
             404 => Ok(TagAnswer::Absent),
             401 | 403 => Ok(TagAnswer::Refused),
-            status => Ok(TagAnswer::Unknown(RegistryError::Status(status).into())),
+            status => Err(RegistryError::Status(status)),
+        }
+    }
+
+    /// The answer after all redirects. Only the registry itself gets the login.
+    fn follow(&self, method: &Method, manifest: &Uri) -> Result<Response<Body>, RegistryError> {
+        let (agent, mut address) = (self.agent(), manifest.clone());
+        for _ in 0..=MAX_REDIRECTS {
+            let is_own = address.authority() == manifest.authority();
+            let login = self.basic().filter(|_| is_own);
+            let send = |authorization: Option<String>| {
+                let request = if method == Method::GET { agent.get(&address) } else { agent.head(&address) };
+                let request = request.header("Accept", MANIFESTS);
+                authorization
+                    .into_iter()
+                    .fold(request, |request, value| request.header("Authorization", value))
+                    .call()
+            };
+            let mut response = send(None)?;
+            if response.status() == 401 {
+                let challenge = header(&response, "WWW-Authenticate");
+                let authorization = match parameter(challenge, "realm").filter(|_| is_bearer(challenge)) {
+                    Some(realm) => self.token(&agent, &address, realm, challenge, login)?,
+                    None => login,
+                };
+                if authorization.is_some() {
+                    response = send(authorization)?;
+                }
+            }
+            match response.status().as_u16() {
+                301..=303 | 307 | 308 => {
+                    address = self.redirected(&address, header(&response, "Location"))?
+                }
+                // That says nothing about the login, which was not sent.
+                status @ (401 | 403) if !is_own => return Err(RegistryError::Status(status)),
+                _ => return Ok(response),
+            }
+        }
+        Err(RegistryError::Redirect)
+    }
+
+    fn redirected(&self, from: &Uri, location: &str) -> Result<Uri, RegistryError> {
+        let to: Uri = location.parse().map_err(|_| RegistryError::Redirect)?;
+        let mut parts = to.into_parts();
+        if parts.authority.is_none() {
+            (parts.scheme, parts.authority) = (from.scheme().cloned(), from.authority().cloned());
+        }
+        Uri::from_parts(parts).ok().filter(|to| self.may_ask(from, to)).ok_or(RegistryError::Redirect)
+    }
+
+    /// Whether an address may be asked that the one at `from` has named.
+    fn may_ask(&self, from: &Uri, to: &Uri) -> bool {
+        let is_encrypted = to.scheme_str() == Some("https");
+        if to.host() == from.host() {
+            is_encrypted || to.scheme() == from.scheme()
+        } else {
+            is_encrypted && self.may_ask_outside
         }
     }
 
@@ -112,18 +160,21 @@ impl TagQuestion {
         agent: &Agent,
         manifest: &Uri,
         realm: &str,
-        service: Option<&str>,
+        challenge: &str,
+        login: Option<String>,
     ) -> Result<Option<String>, RegistryError> {
         let issuer: Uri = realm.parse().map_err(|_| RegistryError::IssuerAddress)?;
-        let is_same = issuer.host() == manifest.host() && issuer.scheme() == manifest.scheme();
-        let is_allowed = self.may_ask_outside && issuer.scheme_str() == Some("https");
-        if !is_same && !is_allowed {
+        if !self.may_ask(manifest, &issuer) {
             return Err(RegistryError::IssuerForbidden);
         }
-        let request = agent.get(issuer).query("scope", format!("repository:{}:pull", self.image.repository));
+        // After a redirect the repository may have another name.
+        let path = manifest.path().strip_prefix("/v2/").and_then(|path| path.rsplit_once("/manifests/"));
+        let repository = path.map_or(self.image.repository.as_str(), |(repository, _)| repository);
+        let request = agent.get(issuer).query("scope", format!("repository:{repository}:pull"));
+        let service = parameter(challenge, "service");
         let request = request.query_pairs(service.map(|service| ("service", service)));
         let request =
-            self.basic().into_iter().fold(request, |request, value| request.header("Authorization", value));
+            login.into_iter().fold(request, |request, value| request.header("Authorization", value));
         let mut response = request.call()?;
         match response.status().as_u16() {
             200 => {}
@@ -151,6 +202,15 @@ impl TagQuestion {
         let plain = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
         let connector = plain.chain(HttpsConnector::new(WebTrust::System, Arc::new(|_| {})));
         Agent::with_parts(config.build(), connector, DefaultResolver::default())
+    }
+}
+
+/// The digest of a manifest is that of its bytes.
+fn digest_of(response: &mut Response<Body>) -> Result<String, RegistryError> {
+    let bytes = response.body_mut().with_config().limit(MAX_MANIFEST_BYTES).read_to_vec()?;
+    match serde_json::from_slice::<serde_json::Value>(&bytes) {
+        Ok(manifest) if manifest["schemaVersion"] == 2 => Ok(format!("sha256:{}", Digest::of(&bytes).hex())),
+        _ => Err(RegistryError::NoManifest),
     }
 }
 

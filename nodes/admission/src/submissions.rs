@@ -3,6 +3,7 @@
 use crate::admission::Admission;
 use crate::environment::complete_environment;
 use crate::error::{AdmissionError, AdmissionFault, PathError};
+use crate::gpu_numbers::gpu_warning;
 use crate::image_digest::ImageDigests;
 use crate::job::{self, ParsedSubmission};
 use crate::passwords::password_warning;
@@ -67,8 +68,10 @@ impl<'a> Submissions<'a> {
             Box::pin(local_inputs::fill(admission, uploader, &mut request.job)).await?;
         }
         let password = password_warning(&request.job);
-        let image = complete_environment(admission, &mut request, &self.images, &default_name).await?;
+        let image =
+            complete_environment(admission, &mut request, &self.images, self.purpose, &default_name).await?;
         let mut warnings: Vec<String> = image.into_iter().chain(password).collect();
+        warnings.extend(gpu_warning(&request.job));
         let choices = |job: &_, tier, need: &_| serverless::choices(controller, job, tier, need);
         let ParsedSubmission { mut submit, mut settings, references, secrets } =
             job::read(request, default_name, choices)?;

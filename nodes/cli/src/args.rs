@@ -164,7 +164,7 @@ impl Cli {
             CliCommand::Man(man) => man.run(format, &mut Cli::command()),
             CliCommand::Keeper(keeper) => keeper.run(),
             CliCommand::SshConfig(config) => config.run(format, &global),
-            CliCommand::SshProxy(proxy) => proxy.run(&client()?),
+            CliCommand::SshProxy(proxy) => proxy.run(&global),
             CliCommand::Inside(inside) => return inside.run(),
             CliCommand::Ranks(ranks) => ranks.run(),
             CliCommand::Contained(contained) => contained.run(),

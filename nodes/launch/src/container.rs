@@ -14,12 +14,14 @@ mod host_part;
 mod inside;
 mod launcher;
 mod layers;
+mod loader_cache;
 mod own_program;
 mod plan;
 mod swapped_ids;
 #[cfg(test)]
 mod tests;
 
+pub use gpu_driver::GpuDriver;
 pub(crate) use inside::Container;
 pub use inside::shell_in;
 pub use launcher::{NOT_STARTED, run_contained};

@@ -77,7 +77,11 @@ names! {
     MKL_NUM_THREADS, OPENBLAS_NUM_THREADS, NUMEXPR_NUM_THREADS, RAYON_NUM_THREADS, POLARS_MAX_THREADS,
     GOMAXPROCS, PYTHON_CPU_COUNT, TF_NUM_INTRAOP_THREADS, TF_NUM_INTEROP_THREADS;
     /// Set for a run: its GPUs.
-    CUDA_VISIBLE_DEVICES, NVIDIA_VISIBLE_DEVICES;
+    CUDA_VISIBLE_DEVICES, NVIDIA_VISIBLE_DEVICES, ROCR_VISIBLE_DEVICES, HIP_VISIBLE_DEVICES, CUDA_DEVICE_ORDER;
+    /// Set for podman while it builds an image.
+    BUILDAH_FORMAT;
+    /// Internal: marks the `ssh` that is asked whether it knows a host, so that it takes none for a run.
+    TIDEGATE_SSH_LOOKUP;
     /// Set for a run, as Azure ML does.
     AZUREML_RUN_ID, AZUREML_ARM_WORKSPACE_NAME, AZUREML_CR_NODE_RANK, AZ_BATCH_HOST_LIST, AZ_BATCHAI_MPI_MASTER_NODE;
     /// Set for a rank, as `torchrun` does.

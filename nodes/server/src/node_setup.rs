@@ -10,7 +10,7 @@ use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_os::program;
 use tidegate_scheduler::state::pools::THIS_MACHINE;
 use tidegate_transport::tls::CaCert;
-use tidegate_worker::{MachineGpus, WorkerConfig};
+use tidegate_worker::{Machine, MachineGpus, WorkerConfig};
 
 /// Environments are built in this folder, once for all local nodes.
 const ENVIRONMENTS: &str = "environments";
@@ -71,6 +71,7 @@ fn write(config: &ServerConfig, shared: &Path, setup: NodeSetup<'_>) -> Result<(
     // Names with values, since the agent does not inherit all variables of the server.
     let with_value = |name: &String| Some(format!("{name}={}", std::env::var(name).ok()?));
     worker.pass_environment = config.workers.pass_environment.iter().filter_map(with_value).collect();
+    Machine::pass_gpu_limits(&mut worker.pass_environment);
     worker.uv = config.workers.uv.clone();
     worker.preparation = config.preparation();
     let pool = &setup.settings;

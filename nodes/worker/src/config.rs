@@ -94,7 +94,7 @@ pub struct Capacity {
     pub gpu_milli: u32,
 }
 
-/// The NVIDIA GPUs of a machine, which its nodes share.
+/// The GPUs of a machine, which its nodes share.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MachineGpus {

@@ -4,6 +4,9 @@
 //! [`tidegate_launch::container`] starts commands in that folder.
 
 mod build;
+mod cancel;
+mod dockerfile;
+mod driver;
 mod engine;
 mod fetch;
 mod fetch_failure;
@@ -12,7 +15,9 @@ mod images;
 mod login;
 mod private;
 mod pull;
+mod user;
 
+pub(crate) use driver::ready_driver;
 pub(crate) use image::PreparedImage;
 pub(crate) use images::Images;
 pub(crate) use login::LoginSource;

@@ -10,15 +10,20 @@ use std::{
     io::{self, Read, Seek, SeekFrom, Write},
     os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
 };
 
 use rustix::{
     fs::{FlockOperation, flock},
     process::geteuid,
 };
+use tidegate_os::env_vars;
 use tidegate_scheduler::gpus::Devices;
 
-use crate::{config::MachineGpus, machine::gpu_devices};
+use crate::{
+    config::MachineGpus,
+    machine::{GpuList, LIMITING, gpu_devices, nvidia_listing},
+};
 
 /// Largest part of a register that is read.
 const REGISTER_MAX_BYTES: u64 = 1 << 20;
@@ -35,6 +40,27 @@ pub(crate) struct NodeGpus {
     in_use: Option<PathBuf>,
     /// Whether runs that name no GPUs see those that no run has.
     lends_free: bool,
+    limits: GpuLimits,
+    /// The GPUs that the numbers stand for. They are listed for the first run, when the driver has passed the health check.
+    listed: Arc<OnceLock<GpuList>>,
+}
+
+/// The variables, such as `CUDA_VISIBLE_DEVICES`, that leave only some GPUs of the machine to its nodes.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct GpuLimits(Vec<(&'static str, String)>);
+
+impl GpuLimits {
+    /// Those among the variables that the node passes on, or else those of this process.
+    pub(crate) fn of(passed: &[(String, String)]) -> Self {
+        let passed =
+            |name: &str| passed.iter().rfind(|(known, _)| known == name).map(|(_, value)| value.clone());
+        let value = |name: &'static str| Some((name, passed(name).or_else(|| std::env::var(name).ok())?));
+        Self(LIMITING.into_iter().filter_map(value).collect())
+    }
+
+    pub(crate) fn apply(&self, all: GpuList) -> GpuList {
+        all.limited(|name| self.0.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone()))
+    }
 }
 
 /// The GPUs that a run sees.
@@ -62,11 +88,35 @@ impl NodeGpus {
         };
         let in_use = machine.map(|machine| machine.register.clone());
         let lends_free = machine.is_some_and(|machine| machine.lend_free);
-        let gpus = NodeGpus { offered, present, numbers, in_use, lends_free };
+        let gpus = NodeGpus { offered, present, numbers, in_use, lends_free, ..NodeGpus::default() };
         if let Some(warning) = gpus.warning() {
             tracing::warn!("{warning}");
         }
         gpus
+    }
+
+    pub(crate) fn within(self, limits: GpuLimits) -> Self {
+        Self { limits, ..self }
+    }
+
+    /// The variables that show these GPUs to a run. `of_job` gives the job's own values, whose numbers count within them. May block.
+    pub(crate) fn variables(
+        &self,
+        visible: VisibleGpus,
+        of_job: impl Fn(&str) -> Option<String>,
+    ) -> Vec<(&'static str, String)> {
+        let list = || self.limits.apply(GpuList::of_machine(nvidia_listing().as_deref(), Path::new("/")));
+        let seen = match visible {
+            VisibleGpus::All if self.limits.0.is_empty() => None,
+            VisibleGpus::All => Some(self.listed.get_or_init(list).clone()),
+            VisibleGpus::Own(numbers) | VisibleGpus::Free(numbers) => {
+                Some(self.listed.get_or_init(list).at(&numbers))
+            }
+        };
+        // By default CUDA counts from the fastest GPU, and `nvidia-smi` by the bus.
+        let has_order = seen.is_some() || self.present > 0 && of_job(env_vars::CUDA_DEVICE_ORDER).is_none();
+        let order = has_order.then(|| (env_vars::CUDA_DEVICE_ORDER, "PCI_BUS_ID".to_owned()));
+        seen.into_iter().flat_map(|seen| seen.limited(&of_job).variables()).chain(order).collect()
     }
 
     /// The GPUs that a run sees. `names_gpus` tells whether its job has the key `gpus`, which may be 0; `attempt` is the
@@ -210,6 +260,7 @@ mod tests {
             numbers: (0..offered).collect(),
             in_use: Some(temp.path().join("in-use")),
             lends_free: true,
+            ..NodeGpus::default()
         };
         let (none, two) = (Devices::default(), Gpus::idle(3).and_then(|gpus| gpus.unused(2)).unwrap());
         let third = VisibleGpus::Free(vec![2]);

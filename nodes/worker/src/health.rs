@@ -20,9 +20,15 @@ pub(crate) struct HealthChecks {
 }
 
 impl HealthChecks {
-    /// `keep_free` is the least space in bytes that a run needs to start, and `gpus` the number that the machine must have.
-    pub(crate) fn new(folder: PathBuf, keep_free: u64, gpus: usize, cache: Cache) -> Self {
-        Self { disk: DiskCheck::new(folder, keep_free), gpu: GpuCheck::new(gpus), cache }
+    /// `keep_free` is the least space in bytes that a run needs to start, and `gpus` the number that the machine must have
+    /// within its limits.
+    pub(crate) fn new(
+        folder: PathBuf,
+        keep_free: u64,
+        gpus: (usize, crate::gpus::GpuLimits),
+        cache: Cache,
+    ) -> Self {
+        Self { disk: DiskCheck::new(folder, keep_free), gpu: GpuCheck::new(gpus.0, gpus.1), cache }
     }
 
     /// Makes all checks. Returns why no run can start here.

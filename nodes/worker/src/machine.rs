@@ -1,6 +1,8 @@
-//! Finds out what this machine offers to runs: CPU cores, memory and NVIDIA GPUs.
+//! Finds out what this machine offers to runs: CPU cores, memory and GPUs.
 //!
 //! Each answer is limited in size, and `nvidia-smi` in time, since a broken driver can make it hang.
+
+mod gpu_list;
 
 use std::{
     fs::{self, File},
@@ -12,6 +14,9 @@ use std::{
 };
 
 use tidegate_os::command::{CommandAnswer, ask};
+use tidegate_scheduler::gpus::Gpus;
+
+pub(crate) use gpu_list::{GpuList, LIMITING};
 
 /// Largest part of a system file that is read.
 const FILE_MAX_BYTES: u64 = 64 << 10;
@@ -25,7 +30,7 @@ pub struct Machine {
     pub cores: u32,
     /// 0 if the system does not tell.
     pub memory_mib: u64,
-    /// NVIDIA GPUs that programs can use.
+    /// GPUs that this process may use. A MIG slice counts as one.
     pub gpus: u32,
 }
 
@@ -38,23 +43,50 @@ impl Machine {
     /// As [`Machine::find`], with the model of the GPUs, if all are of one.
     pub fn find_with_gpu_model() -> (Machine, Option<String>) {
         let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
-        let mut nvidia_smi = Command::new("nvidia-smi");
-        let listed = answer(nvidia_smi.arg("-L"), NVIDIA_SMI).unwrap_or_else(|error| {
-            if error.kind() != io::ErrorKind::NotFound {
-                tracing::warn!(
-                    "no answer from `nvidia-smi -L`: {error}; counting GPUs by their device files"
-                );
-            }
-            None
-        });
+        let listed = nvidia_listing();
         let model = listed.as_deref().and_then(gpu_model);
+        let all = GpuList::of_machine(listed.as_deref(), Path::new("/"));
+        let (present, gpus) = (all.count(), all.limited(|name| std::env::var(name).ok()).count());
+        if gpus < present {
+            tracing::info!(
+                "{} leaves {gpus} of the machine's {present} GPUs to runs",
+                Machine::gpu_limits().join(" ")
+            );
+        }
+        if gpus > Gpus::COUNT {
+            tracing::warn!(
+                "only {} of the machine's {gpus} GPUs are offered: a node has no more",
+                Gpus::COUNT
+            );
+        }
         let machine = Machine {
             cores: u32::try_from(cores).unwrap_or(u32::MAX),
             memory_mib: memory_bytes(Path::new("/")) >> 20,
-            gpus: listed.map_or_else(|| gpu_devices(Path::new("/")), |text| listed_gpus(&text)),
+            gpus: u32::try_from(gpus).unwrap_or(u32::MAX),
         };
         (machine, model)
     }
+
+    /// `NAME=value` for each variable, such as `CUDA_VISIBLE_DEVICES`, that gives this process only some GPUs.
+    fn gpu_limits() -> Vec<String> {
+        LIMITING.iter().filter_map(|name| Some(format!("{name}={}", std::env::var(name).ok()?))).collect()
+    }
+
+    /// Lets a node use only the GPUs that this process may use, by the node's `pass_environment`.
+    pub fn pass_gpu_limits(passed: &mut Vec<String>) {
+        passed.retain(|entry| !entry.split('=').next().is_some_and(|name| LIMITING.contains(&name)));
+        passed.extend(Machine::gpu_limits());
+    }
+}
+
+/// What `nvidia-smi -L` prints, if it works. Blocks.
+pub(crate) fn nvidia_listing() -> Option<String> {
+    answer(Command::new("nvidia-smi").arg("-L"), NVIDIA_SMI).unwrap_or_else(|error| {
+        if error.kind() != io::ErrorKind::NotFound {
+            tracing::warn!("no answer from `nvidia-smi -L`: {error}; counting GPUs by their device files");
+        }
+        None
+    })
 }
 
 /// The machine's memory, or the limit of a control group around this process if that is less.
@@ -82,11 +114,6 @@ fn memory_bytes(root: &Path) -> u64 {
         }
     }
     least
-}
-
-/// How many GPUs `nvidia-smi -L` lists. Lines of a GPU's partitions are indented.
-pub(crate) fn listed_gpus(text: &str) -> u32 {
-    text.lines().filter(|line| line.starts_with("GPU ")).count() as u32
 }
 
 /// The model in lines such as `GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-...)`; `None` if there are several.
@@ -184,10 +211,12 @@ mod tests {
     }
 
     #[test]
-    fn gpus_are_counted_without_their_partitions() {
-        let text = "GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-1)\n  MIG 3g.20gb     Device  0: (UUID: MIG-1)\n\
+    fn a_slice_of_a_gpu_counts_as_one() {
+        let text = "GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-1)\n  MIG 3g.20gb     Device  0: (UUID: MIG-1)\n  \
+                    MIG 3g.20gb     Device  1: (UUID: MIG-2)\n\
                     GPU 1: NVIDIA A100-SXM4-40GB (UUID: GPU-2)\n";
-        assert_eq!((listed_gpus(text), listed_gpus("No devices found.\n")), (2, 0));
+        let count = |text| GpuList::of_machine(Some(text), Path::new("/nonexistent")).count();
+        assert_eq!((count(text), count("No devices found.\n")), (3, 0));
     }
 
     #[test]

@@ -34,7 +34,7 @@ use crate::{
     clock::AgentClock,
     environments::NodeEnvironments,
     folder::WorkerFolder,
-    gpus::NodeGpus,
+    gpus::{GpuLimits, NodeGpus},
     health::HealthChecks,
     host,
     job::{JobCache, NodeVariables},
@@ -147,6 +147,7 @@ fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient) -> P
     // A part of a GPU counts as a whole one.
     let offered = config.capacity.gpu_milli.div_ceil(1000) as usize;
     let gpus = NodeGpus::claim(node.root(), offered, config.machine_gpus.as_ref());
+    let gpus = gpus.within(GpuLimits::of(&config.passed_variables()));
     Preparer {
         base: NodeVariables::read(config.node, config.passed_variables(), &node.programs(), gpus),
         environments: NodeEnvironments::new(&config, environments),
@@ -167,7 +168,7 @@ fn health_checks(preparer: &Preparer) -> HealthChecks {
     let offered = config.capacity.gpu_milli.div_ceil(1000) as usize;
     // A machine can be several nodes, which share its GPUs.
     let all = config.machine_gpus.as_ref().map_or(offered, |gpus| gpus.count);
-    let gpus = if offered > 0 { all } else { 0 };
+    let gpus = (if offered > 0 { all } else { 0 }, GpuLimits::of(&config.passed_variables()));
     let folder = preparer.node.root().to_owned();
     HealthChecks::new(folder, config.keep_free_mib << 20, gpus, preparer.cache.clone())
 }

@@ -1,5 +1,7 @@
 //! Runs in container images that podman makes on the spot.
 
+mod driver;
+
 use std::fs;
 
 use anyhow::{Result, ensure};
@@ -83,9 +85,25 @@ fn files_of_a_run_in_an_image_belong_to_its_unix_user() -> Result<()> {
         "id -un; echo changed > /marker && cat /marker; stat -c %U outputs; rm /bin/stat && echo removed";
     let file = cluster.job(&job(IMAGE, command, ""))?;
     let mut submit = cluster.command();
-    submit.env("TIDEGATE_TOKEN", token).args(["submit", &file, "--name", "own", "--stream"]);
+    submit.env("TIDEGATE_TOKEN", &token).args(["submit", &file, "--name", "own", "--stream"]);
     let ran = CommandResult::run(&mut submit)?.succeeded()?;
     let name = unix.name();
     ensure!(ran.stdout.ends_with(&format!("{name}\nchanged\n{name}\nremoved\n")), "{ran}");
+
+    // What the image's user has in its home belongs to the run.
+    let dockerfile = format!(
+        "FROM {IMAGE}\nRUN echo app:x:1000:1000::/app:/bin/sh > /etc/passwd; mkdir /app; busybox chown 1000:1000 /app\n\
+         USER app\nRUN umask 077; mkdir ~/.local; echo found > ~/.local/package\n"
+    );
+    cluster.home().write("image/Dockerfile", dockerfile)?;
+    let built = "command: cat ~/.local/package; touch ~/.local/more\nenvironment: {build: {path: image}}\n";
+    let mut submit = cluster.command();
+    submit
+        .env("TIDEGATE_TOKEN", token)
+        .arg("submit")
+        .arg(cluster.home().write("job.yml", built)?)
+        .arg("--stream");
+    let ran = CommandResult::run(&mut submit)?.succeeded()?;
+    ensure!(ran.stdout.ends_with("]\nfound\n"), "{ran}");
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! Images from a real registry: logins, tags that move, full disks, and machines that share what they fetch.
 
+mod dockerfiles;
+
 use anyhow::{Result, ensure};
 use tidegate_tests::{Podman, TestRegistry, faults::SmallDisk, wait};
 

@@ -1,6 +1,8 @@
 //! `tidegate ssh-config` lets `ssh` and all programs that use it into runs, by a configuration whose connections
 //! `tidegate ssh-proxy` makes.
 
+mod real_host;
+
 use super::run::exec::exit_with;
 use crate::error::CliError;
 use crate::exec::{CommandStreams, EnteredRun, LocalSignals, exec};
@@ -13,7 +15,7 @@ use clap::Args;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use tidegate_api::ExecStart;
-use tidegate_client::{Client, user_folder};
+use tidegate_client::user_folder;
 use tidegate_os::env_vars;
 use tidegate_scheduler::forecast::quoted;
 
@@ -30,7 +32,7 @@ Editors that work over ssh, such as VS Code, find the host tidegate-NAME too. Th
 server, and its node no open port. There is no key to make and none to confirm: ssh is started with
 your access to the cluster, and takes the same way as other commands.";
 
-/// Host names with this are runs.
+/// Host names with this may be runs.
 const PREFIX: &str = "tidegate-";
 
 #[derive(Debug, Args)]
@@ -45,6 +47,9 @@ pub(crate) struct SshConfigArgs {
 pub(crate) struct SshProxyArgs {
     /// Host as typed: tidegate-NAME, or tidegate-NAME+N for an element
     host: String,
+    /// Connect nothing; exit with 0 if the host is a run
+    #[arg(long)]
+    check: bool,
 }
 
 /// Where the configuration is.
@@ -104,11 +109,19 @@ fn configuration(program: &Path, global: &GlobalOptions) -> Result<String, CliEr
     }
     // In such a line, % begins what ssh fills in.
     let command = command.replace('%', "%%");
+    let hosts = if command.contains(['"', '\\']) {
+        note(format_args!(
+            "warning: ssh takes every host {PREFIX}* for a run, since it cannot execute a check with these quotes: {command}"
+        ));
+        format!("Host {PREFIX}*")
+    } else {
+        format!("Match originalhost {PREFIX}* exec \"{command} ssh-proxy --check -- '%n'\"")
+    };
     Ok(format!(
         "# Written by `tidegate ssh-config`.
 # `tidegate` brings ssh to the run over an encrypted way on which both sides are known. So there is no host key
 # to compare, and no key or password that ssh would have to send.
-Host {PREFIX}*
+{hosts}
     ProxyCommand {command} ssh-proxy -- '%n'
     KexAlgorithms curve25519-sha256,curve25519-sha256@libssh.org
     HostKeyAlgorithms ssh-ed25519
@@ -127,8 +140,20 @@ Host {PREFIX}*
 }
 
 impl SshProxyArgs {
-    pub(crate) fn run(&self, client: &Client) -> Result<(), CliError> {
-        let run = entered(&self.host)?;
+    pub(crate) fn run(&self, global: &GlobalOptions) -> Result<(), CliError> {
+        if self.check
+            && (std::env::var_os(env_vars::TIDEGATE_SSH_LOOKUP).is_some() || real_host::is_known(&self.host))
+        {
+            return Err(CliError::Command(1));
+        }
+        let (run, client) = (entered(&self.host)?, &global.client()?);
+        if self.check {
+            let host = one_line(&self.host);
+            let no_run = |_: &_| {
+                note(format_args!("ssh takes {host} for a real host, since it is not found as a run:"))
+            };
+            return Ok(client.run(run.name, None).inspect_err(no_run).map(drop)?);
+        }
         let command = vec!["inside".to_owned(), "ssh".to_owned()];
         let start = ExecStart { command, tidegate: true, terminal: None };
         exit_with(exec(client, &run, start, CommandStreams::own(), LocalSignals::KeepConnection)?)

@@ -169,6 +169,7 @@ impl SubmitArgs {
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let earlier_job = if self.dry_run {
             note_ignored_files(&job, folder);
+            run_warnings::check_build_folder(&client, &job, folder)?;
             preview_files(&mut job, folder)?;
             None
         } else {

@@ -10,7 +10,7 @@ use tidegate_api::{MachineMember, MemberNode};
 use tidegate_scheduler::resources::Resources;
 use tidegate_server::NodeSettings;
 use tidegate_transport::tls::{CaCert, Identity, MachineKey};
-use tidegate_worker::{MachineGpus, WorkerConfig, controller_urls};
+use tidegate_worker::{Machine, MachineGpus, WorkerConfig, controller_urls};
 
 /// A certificate is renewed when it is valid for less than this: a third of its 30 days.
 const RENEWED_BEFORE_END: Duration = Duration::from_secs(10 * 24 * 3600);
@@ -77,6 +77,7 @@ impl MachineFolder {
         config.environments_folder = Some(self.environments());
         if let Some(own) = own {
             config.address = own.address.clone();
+            Machine::pass_gpu_limits(&mut config.pass_environment);
             config.machine_gpus = (own.gpus > 0).then(|| MachineGpus {
                 count: own.gpus as usize,
                 register: self.gpu_register(),

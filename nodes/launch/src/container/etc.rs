@@ -2,7 +2,7 @@
 
 use std::{
     env, fs, io,
-    os::unix::fs::{PermissionsExt, chown},
+    os::unix::fs::{MetadataExt, PermissionsExt, fchown},
     path::Path,
 };
 
@@ -93,7 +93,7 @@ fn read(path: &str) -> io::Result<String> {
 }
 
 /// The file may be a link to one that the container does not have.
-fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -102,12 +102,22 @@ fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     fs::set_permissions(path, fs::Permissions::from_mode(0o644))
 }
 
+/// Where the system cannot translate the owners of files, the image's home still belongs to the image's user.
 fn make_home(home: &Path, (user, group): (u32, u32)) -> io::Result<()> {
-    if home.is_dir() {
+    let is_new = !home.is_dir();
+    fs::create_dir_all(home)?;
+    if !geteuid().is_root() || user == 0 {
         return Ok(());
     }
-    fs::create_dir_all(home)?;
-    if geteuid().is_root() { chown(home, Some(user), Some(group)) } else { Ok(()) }
+    let folder = fs::File::open(home)?;
+    let found = folder.metadata()?;
+    // The job chooses the path, and a folder of the host keeps its owner.
+    let is_of_image = found.dev() == fs::metadata("/")?.dev();
+    if is_new || is_of_image && found.uid() != user {
+        fchown(folder, Some(user), Some(group))
+    } else {
+        Ok(())
+    }
 }
 
 /// Makes the folders for temporary files that the image lacks. Call it before other folders are made in them.

@@ -3,34 +3,148 @@
 use std::{
     ffi::OsStr,
     fs, io,
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
 };
 
-use super::host_part::HostPart;
+use serde::{Deserialize, Serialize};
 
-/// Exists on machines whose GPUs work.
-const DEVICE: &str = "/dev/nvidiactl";
-const LIBRARIES: [&str; 5] =
-    ["libcuda.so", "libcudadebugger.so", "libnvidia-", "libnvcuvid.so", "libnvoptix.so"];
-const TOOLS: [&str; 2] = ["/usr/bin/nvidia-smi", "/usr/bin/nvidia-debugdump"];
+use super::{host_part::HostPart, loader_cache};
 
-/// The driver's files on this machine, at places where the programs of an image find them.
-pub(super) fn parts(image: &Path) -> io::Result<Vec<HostPart>> {
-    if !Path::new(DEVICE).exists() {
-        return Ok(Vec::new());
+/// One of them exists on machines whose GPUs work. The second is that of WSL.
+const DEVICES: [&str; 2] = ["/dev/nvidiactl", "/dev/dxg"];
+/// Has the driver of Windows, whose libraries expect each other at these paths.
+const WSL: &str = "/usr/lib/wsl";
+const LIBRARIES: [&str; 9] = [
+    "libcuda.so",
+    "libcudadebugger.so",
+    "libnvidia-",
+    "libnvcuvid.so",
+    "libnvoptix.so",
+    "libEGL_nvidia.so",
+    "libGLX_nvidia.so",
+    "libGLESv1_CM_nvidia.so",
+    "libGLESv2_nvidia.so",
+];
+/// Programs, and the files by which EGL, Vulkan, OpenCL and OptiX find the driver.
+const OTHER_FILES: [&str; 7] = [
+    "/usr/bin/nvidia-smi",
+    "/usr/bin/nvidia-debugdump",
+    "/usr/share/glvnd/egl_vendor.d/10_nvidia.json",
+    "/usr/share/vulkan/icd.d/nvidia_icd.json",
+    "/etc/vulkan/icd.d/nvidia_icd.json",
+    "/etc/OpenCL/vendors/nvidia.icd",
+    "/usr/share/nvidia/nvoptix.bin",
+];
+/// Where NVIDIA's images have a `libcuda` with which their CUDA works on an older driver.
+const COMPAT: &str = "/usr/local/cuda/compat";
+/// GPUs with such a name refuse that library.
+const DESKTOP_MODELS: [&str; 4] = ["GeForce", "TITAN", "Quadro", "RTX"];
+
+/// What a container gets of the driver.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GpuDriver {
+    /// Files and folders of the host, each with its place in the container.
+    pub files: Vec<(PathBuf, PathBuf)>,
+    /// The target of each link, and its place.
+    pub links: Vec<(PathBuf, PathBuf)>,
+    /// The folders of the container that have its libraries.
+    pub folders: Vec<PathBuf>,
+    /// Whether a newer `libcuda` of the image takes the place of the host's.
+    pub allows_compat: bool,
+}
+
+/// A driver whose files were opened on the host.
+pub(super) struct OpenedDriver {
+    driver: GpuDriver,
+    parts: Vec<HostPart>,
+    /// The major version of the host's `libcuda`, if a newer one may take its place.
+    replaceable: Option<u32>,
+}
+
+impl GpuDriver {
+    /// The driver's files on this machine, at places where the programs of an image find them.
+    pub(super) fn find(image: &Path) -> io::Result<Self> {
+        if !DEVICES.iter().any(|device| Path::new(device).exists()) {
+            return Ok(Self::default());
+        }
+        let of_wsl = Path::new(WSL).join("lib");
+        if of_wsl.join("libcuda.so.1").exists() {
+            let links = vec![(of_wsl.join("nvidia-smi"), OTHER_FILES[0].into())];
+            let files = vec![(WSL.into(), WSL.into())];
+            return Ok(Self { files, links, folders: vec![of_wsl], allows_compat: false });
+        }
+        let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+        // Of Debian, of Red Hat, and of Google's machines.
+        let places = [multiarch.as_str(), "/usr/lib64", "/usr/local/nvidia/lib64"].map(Path::new);
+        let target = library_folder(image, &places[..2]);
+        let libraries = driver_libraries(&places)?.into_iter().filter_map(|library| {
+            let place = target.join(library.file_name()?);
+            Some((library, place))
+        });
+        let others = OTHER_FILES.iter().map(PathBuf::from).filter(|file| file.exists());
+        let files = libraries.chain(others.map(|file| (file.clone(), file))).collect();
+        Ok(Self { files, links: Vec::new(), folders: vec![target.to_owned()], allows_compat: true })
     }
-    let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-    // Of Debian, of Red Hat, of Google's and of Microsoft's machines.
-    let places =
-        [multiarch.as_str(), "/usr/lib64", "/usr/local/nvidia/lib64", "/usr/lib/wsl/lib"].map(Path::new);
-    let target = library_folder(image, &places[..2]);
-    let libraries = driver_libraries(&places)?.into_iter().filter_map(|library| {
-        let place = target.join(library.file_name()?);
-        Some((library, place))
-    });
-    let tools = TOOLS.iter().map(|tool| (PathBuf::from(tool), PathBuf::from(tool)));
-    let all = libraries.chain(tools.filter(|(tool, _)| tool.exists()));
-    all.map(|(file, place)| HostPart::open(&file, &place)).collect()
+
+    /// The host's `libcuda`, if it is among the files.
+    pub fn cuda_library(&self) -> Option<&Path> {
+        let is_cuda = |file: &&Path| {
+            file.file_name().is_some_and(|name| name.to_string_lossy().starts_with("libcuda.so"))
+        };
+        self.files.iter().map(|(file, _)| file.as_path()).find(is_cuda)
+    }
+
+    pub(super) fn open(self) -> io::Result<OpenedDriver> {
+        let parts = self.files.iter().map(|(file, place)| HostPart::open(file, place)?.read_only());
+        let mut parts = parts.collect::<io::Result<Vec<_>>>()?;
+        if !parts.is_empty() {
+            parts.extend(loader_cache::part()?);
+        }
+        let library = self.cuda_library().filter(|_| self.allows_compat && !has_desktop_gpu());
+        let replaceable = library.and_then(|library| major_version(&library.canonicalize().ok()?));
+        Ok(OpenedDriver { driver: self, parts, replaceable })
+    }
+}
+
+impl OpenedDriver {
+    /// Puts the driver into the container that this process has entered.
+    pub(super) fn install(self) -> io::Result<()> {
+        let Self { driver: GpuDriver { links, mut folders, .. }, parts, replaceable } = self;
+        if parts.is_empty() {
+            return Ok(());
+        }
+        parts.into_iter().try_for_each(HostPart::attach)?;
+        for (target, link) in links.iter().filter(|(_, link)| !link.exists()) {
+            fs::create_dir_all(link.parent().unwrap_or(link))?;
+            if link.is_symlink() {
+                fs::remove_file(link)?;
+            }
+            symlink(target, link)?;
+        }
+        let of_image = fs::read_dir(COMPAT).into_iter().flatten().flatten();
+        let of_image = of_image.filter_map(|entry| major_version(&entry.path())).max();
+        if replaceable.is_some() && of_image > replaceable {
+            folders.insert(0, COMPAT.into());
+        }
+        // Most programs find the libraries without the cache.
+        if let Err(error) = loader_cache::renew(&folders) {
+            eprintln!("tidegate: cannot put the GPU driver into the cache of the image's loader: {error}");
+        }
+        Ok(())
+    }
+}
+
+/// The first number of a file such as `libcuda.so.550.54.15`.
+fn major_version(library: &Path) -> Option<u32> {
+    library.file_name()?.to_str()?.strip_prefix("libcuda.so.")?.split_once('.')?.0.parse().ok()
+}
+
+fn has_desktop_gpu() -> bool {
+    let gpus = fs::read_dir("/proc/driver/nvidia/gpus").into_iter().flatten().flatten();
+    let mut described = gpus.filter_map(|gpu| fs::read_to_string(gpu.path().join("information")).ok());
+    described.any(|text| DESKTOP_MODELS.iter().any(|model| text.contains(model)))
 }
 
 /// The folder in which the image's loader looks without being told to.

@@ -6,7 +6,7 @@ use rustix::process::{parent_process_death_signal, set_parent_process_death_sign
 
 use super::{
     etc::{EtcFiles, make_temporary_folders},
-    gpu_driver,
+    gpu_driver::GpuDriver,
     host_part::HostPart,
     layers, own_program,
     plan::{ContainerPlan, write_failure},
@@ -65,9 +65,14 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     let identity = EtcFiles::of(plan.user.as_ref()).map_err(doing("find out the run's user"))?;
     layers::make_namespaces().map_err(doing("make a file system for the run alone"))?;
     let parts = host_parts(plan).map_err(doing("open a folder of the host"))?;
+    let processes = Path::new("/proc");
+    let processes = HostPart::open(processes, processes).map_err(doing("open a folder of the host"))?;
+    let driver = plan.driver.clone().map_or_else(|| GpuDriver::find(&plan.root), Ok);
+    let driver = driver.and_then(GpuDriver::open).map_err(doing("open the files of the GPU driver"))?;
     let root = layers::make_root(plan).map_err(doing("make a writable layer on the image"))?;
     layers::change_root(&root).map_err(doing("enter the image"))?;
     make_temporary_folders().map_err(doing("make folders for temporary files"))?;
+    driver.install().map_err(doing("put the GPU driver into the image"))?;
     for part in parts {
         part.attach().map_err(doing("attach a folder of the host"))?;
     }
@@ -76,6 +81,8 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
         layers::limit_shared_memory(bytes).map_err(doing("make `/dev/shm`"))?;
     }
     identity.write().map_err(doing("write the run's user and the host's names into `/etc`"))?;
+    // Last, since a link of the image could lead through it to the host's files while this process writes as root.
+    processes.attach().map_err(doing("attach a folder of the host"))?;
     if let Some(user) = &plan.user {
         user.become_it().map_err(doing("take the rights of the run's user"))?;
     }
@@ -84,16 +91,15 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     std::env::set_current_dir(&plan.work).map_err(doing("enter the working folder"))
 }
 
-/// Everything of the host that the command sees. The container shares the machine's devices, so `/dev/shm` is as large as there.
+/// The folders of the host that the command sees. The container shares the machine's devices, so `/dev/shm` is as large as there.
 fn host_parts(plan: &ContainerPlan) -> io::Result<Vec<HostPart>> {
     let mut parts = Vec::new();
-    for folder in ["/proc", "/sys", "/dev"].map(Path::new).into_iter().chain([plan.files.as_path()]) {
+    for folder in ["/sys", "/dev"].map(Path::new).into_iter().chain([plan.files.as_path()]) {
         parts.push(HostPart::open(folder, folder)?);
     }
     for folder in &plan.read_only {
         parts.push(HostPart::open(folder, folder)?.read_only()?);
     }
     parts.extend(own_program::parts()?);
-    parts.extend(gpu_driver::parts(&plan.root)?);
     Ok(parts)
 }

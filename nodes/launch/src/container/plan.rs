@@ -14,6 +14,8 @@ use tidegate_os::{
     unix_user::RunUser,
 };
 
+use super::GpuDriver;
+
 /// In the folder of the run's own files.
 const FAILURE: &str = "container.failure";
 
@@ -40,6 +42,12 @@ pub struct ContainerPlan {
     /// The size of `/dev/shm`. `None`: that of the machine.
     #[serde(default)]
     pub shared_memory_bytes: Option<u64>,
+    /// The ids of the image's user and its group, whose files belong to `user` in the container. `None`: those of root.
+    #[serde(default)]
+    pub image_user: Option<(u32, u32)>,
+    /// The NVIDIA driver, if the node's CDI file describes it. `None`: the launcher looks for its files.
+    #[serde(default)]
+    pub driver: Option<GpuDriver>,
 }
 
 /// The places of a container's files in an attempt's folder.

@@ -1,4 +1,4 @@
-//! Lets the user of a run own what belongs to root in an image, without a second copy of the image.
+//! Lets the user of a run own what belongs to the user of an image, without a second copy of the image.
 
 use std::{
     fs::{self, File},
@@ -8,8 +8,9 @@ use std::{
 
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
-/// A user namespace in which root has changed places with a user and a group. Only root can make it, in a process with one thread.
-pub(super) fn namespace(user: u32, group: u32) -> io::Result<OwnedFd> {
+/// A user namespace in which two users have changed places, and so have their groups. Only root can make it, in a process with one
+/// thread.
+pub(super) fn namespace(of_image: (u32, u32), (user, group): (u32, u32)) -> io::Result<OwnedFd> {
     let (mut own, mut theirs) = UnixStream::pair()?;
     // SAFETY: this process has one thread, so the child can do what it likes.
     match unsafe { libc::fork() } {
@@ -28,8 +29,8 @@ pub(super) fn namespace(user: u32, group: u32) -> io::Result<OwnedFd> {
         child => {
             drop(theirs);
             let opened = own.read_exact(&mut [0]).and_then(|()| {
-                fs::write(format!("/proc/{child}/uid_map"), swapped(user))?;
-                fs::write(format!("/proc/{child}/gid_map"), swapped(group))?;
+                fs::write(format!("/proc/{child}/uid_map"), swapped(of_image.0, user))?;
+                fs::write(format!("/proc/{child}/gid_map"), swapped(of_image.1, group))?;
                 File::open(format!("/proc/{child}/ns/user"))
             });
             drop(own);
@@ -41,8 +42,16 @@ pub(super) fn namespace(user: u32, group: u32) -> io::Result<OwnedFd> {
 }
 
 /// The table of ids for the system: each line has the first id inside, the first one outside, and their number.
-fn swapped(id: u32) -> String {
-    let ranges = [(0, id, 1), (1, 1, id.saturating_sub(1)), (id, 0, 1), (id + 1, id + 1, u32::MAX - id - 1)];
+fn swapped(one: u32, other: u32) -> String {
+    let (low, high) = (one.min(other), one.max(other));
+    let (between, above) = (low.saturating_add(1), high.saturating_add(1));
+    let ranges = [
+        (0, 0, low),
+        (low, high, 1),
+        (between, between, high.saturating_sub(between)),
+        (high, low, u32::from(low != high)),
+        (above, above, u32::MAX - above),
+    ];
     let lines = ranges.into_iter().filter(|(.., count)| *count > 0);
     lines.map(|(inside, outside, count)| format!("{inside} {outside} {count}\n")).collect()
 }
@@ -53,7 +62,8 @@ mod tests {
 
     #[test]
     fn all_ids_but_two_keep_their_place() {
-        assert_eq!(swapped(1000), "0 1000 1\n1 1 999\n1000 0 1\n1001 1001 4294966294\n");
-        assert_eq!(swapped(1), "0 1 1\n1 0 1\n2 2 4294967293\n");
+        assert_eq!(swapped(0, 1000), "0 1000 1\n1 1 999\n1000 0 1\n1001 1001 4294966294\n");
+        assert_eq!(swapped(7, 7), "0 0 7\n7 7 1\n8 8 4294967287\n");
+        assert_eq!(swapped(1, 0), "0 1 1\n1 0 1\n2 2 4294967293\n");
     }
 }

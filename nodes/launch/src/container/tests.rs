@@ -70,6 +70,8 @@ impl TestImage {
             user,
             command: ["/bin/sh", "-c", SCRIPT].map(str::to_owned).into(),
             shared_memory_bytes: None,
+            image_user: None,
+            driver: None,
         }
     }
 

@@ -2,10 +2,11 @@
 //! editors on a person's machine reach it by `tidegate ssh-proxy`.
 //!
 //! Its encryption protects nothing: the way is authenticated and encrypted already. It is here because clients speak no other
-//! language. So the server has one method for each purpose, a new key each time, and lets everybody in.
+//! language. So the server has few methods, a new key each time, and lets everybody in.
 
 mod channel_ends;
 mod channels;
+mod cipher;
 mod command;
 mod exchange;
 pub(in crate::enter) mod format;

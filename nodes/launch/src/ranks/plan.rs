@@ -53,6 +53,11 @@ pub struct RayOptions {
     pub head_arguments: String,
     /// The same for all other instances.
     pub worker_arguments: String,
+    /// The run's share of each instance; 0 if it has asked for none.
+    #[serde(default)]
+    pub vcpu: u32,
+    #[serde(default)]
+    pub memory_mib: u64,
 }
 
 /// What the launcher reports beside its exit code.

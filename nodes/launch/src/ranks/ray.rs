@@ -13,6 +13,9 @@ use tokio::process::Command;
 
 use super::plan::{RanksPlan, RayOptions};
 
+/// Ray refuses a smaller object store.
+const MIN_STORE_BYTES: u64 = 80 << 20;
+
 /// Ray's processes on one instance.
 pub(super) struct RayInstance {
     options: RayOptions,
@@ -50,6 +53,8 @@ impl RayInstance {
         let RayOptions { dashboard, dashboard_port, head_arguments, worker_arguments, .. } = &self.options;
         let mut arguments =
             vec!["--disable-usage-stats".to_owned(), format!("--node-ip-address={}", plan.own_address())];
+        // Of an option that is repeated, Ray takes the last: that of the user.
+        arguments.extend(self.share());
         let more = match plan.instance {
             0 => {
                 let port = self.address.rsplit(':').next().unwrap_or_default();
@@ -70,6 +75,29 @@ impl RayInstance {
         // What Ray prints about itself would hide what the command prints.
         command.stdout(Stdio::from(fs::File::create("logs/ray-start.txt")?)).envs(self.variables());
         Ok(command)
+    }
+
+    /// The arguments that size Ray by the run's share. By itself it takes the whole machine.
+    fn share(&self) -> Vec<String> {
+        let RayOptions { vcpu, memory_mib, .. } = self.options;
+        let mut arguments = Vec::new();
+        if vcpu > 0 {
+            // A pool may offer more CPUs than its machines have.
+            let cores = std::thread::available_parallelism().map_or(usize::MAX, usize::from);
+            arguments.push(format!("--num-cpus={}", cores.min(vcpu as usize)));
+        }
+        if let Ok(gpus) = env::var(env_vars::CUDA_VISIBLE_DEVICES) {
+            arguments.push(format!("--num-gpus={}", gpus.split(',').filter(|gpu| !gpu.is_empty()).count()));
+        }
+        if memory_mib > 0 {
+            // Ray's own rule: 30 % of the memory, within what `/dev/shm` has room for.
+            let memory = memory_mib << 20;
+            let room = rustix::fs::statvfs("/dev/shm").map_or(u64::MAX, |shm| shm.f_bavail * shm.f_frsize);
+            let store = (memory / 10 * 3).min(room / 20 * 19).max(MIN_STORE_BYTES);
+            arguments.push(format!("--object-store-memory={store}"));
+            arguments.push(format!("--memory={}", memory.saturating_sub(store)));
+        }
+        arguments
     }
 
     /// By these variables programs find the cluster.

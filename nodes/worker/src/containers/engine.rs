@@ -8,15 +8,15 @@ use std::{
 };
 
 use serde::Deserialize;
-use tidegate_os::search_path::find_program;
+use tidegate_os::{env_vars, search_path::find_program};
 use tidegate_scheduler::message::End;
 use tidegate_spec::hide_passwords;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
-    process::Command,
+    process::{Child, Command},
 };
 
-use super::{login::LoginFile, short_digest};
+use super::{cancel::RunningBuild, login::LoginFile, short_digest};
 use crate::environments::PreparationLog;
 
 const PROGRAMS: [&str; 2] = ["podman", "docker"];
@@ -51,6 +51,8 @@ pub(super) struct ImageFacts {
 struct ImageSettings {
     #[serde(default)]
     env: Option<Vec<String>>,
+    #[serde(default)]
+    user: Option<String>,
 }
 
 impl ImageFacts {
@@ -64,6 +66,11 @@ impl ImageFacts {
     /// The id without its kind, which only docker writes.
     pub(super) fn id_digits(&self) -> &str {
         self.id.rsplit(':').next().unwrap_or_default()
+    }
+
+    /// What the image says with `USER`; empty if nothing.
+    pub(super) fn user(&self) -> &str {
+        self.config.as_ref().and_then(|config| config.user.as_deref()).unwrap_or_default()
     }
 
     pub(super) fn variables(&self) -> Vec<(String, String)> {
@@ -149,13 +156,35 @@ impl ImageEngine {
         login: Option<&LoginFile>,
         log: &PreparationLog,
     ) -> Result<(), ImageEngineError> {
-        let mut command = self.command(arguments);
+        Self::attend(&mut self.start(self.command(arguments), login)?, log).await
+    }
+
+    /// Builds an image under a name, as [`Self::execute`] would. Dropping the future ends the build's steps too.
+    pub(super) async fn build(
+        &self,
+        name: &str,
+        file: &Path,
+        context: &Path,
+        login: Option<&LoginFile>,
+        log: &PreparationLog,
+    ) -> Result<(), ImageEngineError> {
+        let mut command = self.command(&["build", "--force-rm", "--tag", name, "--file"]);
+        // In its own format podman ignores `SHELL` and `ONBUILD`.
+        command.arg(file).arg(context).env(env_vars::BUILDAH_FORMAT, "docker");
+        let mut running = RunningBuild(None);
+        Self::attend(running.0.insert(self.start(command, login)?), log).await
+    }
+
+    fn start(&self, mut command: Command, login: Option<&LoginFile>) -> Result<Child, ImageEngineError> {
         command.envs(login.into_iter().flat_map(LoginFile::variables));
+        command.stdout(Stdio::piped()).spawn().map_err(|error| self.cannot_start(error))
+    }
+
+    async fn attend(child: &mut Child, log: &PreparationLog) -> Result<(), ImageEngineError> {
         let unwritable = |error| ImageEngineError::Step("write the run's log", error);
         let mut file = log.open().map_err(unwritable)?;
-        let mut child = command.stdout(Stdio::piped()).spawn().map_err(|error| self.cannot_start(error))?;
         let mut last = VecDeque::new();
-        if let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) {
+        if let (Some(stdout), Some(stderr)) = (&mut child.stdout, &mut child.stderr) {
             let errors = async {
                 let mut lines = BufReader::new(stderr).split(b'\n');
                 while let Ok(Some(line)) = lines.next_segment().await {
@@ -191,7 +220,7 @@ impl ImageEngine {
     pub(super) async fn unpack(&self, image: &str, root: &Path) -> Result<(), ImageEngineError> {
         let container = format!("tidegate-{}", short_digest(root.as_os_str().as_encoded_bytes()));
         // An unpacking that was cut may have left it. There is none otherwise, which some engines call an error.
-        let remove = async || self.command(&["rm", "--force", &container]).output().await;
+        let remove = async || self.command(&["rm", "--force", "--volumes", &container]).output().await;
         drop(remove().await);
         // It never starts, but must name a command.
         let made = self.command(&["create", "--name", &container, image, "true"]).output().await;

@@ -17,7 +17,7 @@ use super::{
     engine::{ImageEngine, ImageEngineError, ImageFacts},
     login::LoginFile,
     private::ImageLogins,
-    pull::pull,
+    pull::{pull, pull_once},
     short_digest,
 };
 use crate::{
@@ -47,12 +47,40 @@ impl ImageFetch<'_> {
     /// There is no time limit: a large image may take hours, and podman and docker give up by themselves when a registry does not
     /// answer.
     pub(super) async fn run(&self) -> Result<EngineImage, End> {
-        let (name, engine) = (self.name, self.engine.name());
         // Before the first look: an image that another run is fetching is not marked as private yet.
-        let _turn = take_turn(self.folder, name, self.requester.log).await?;
+        let _turn = take_turn(self.folder, self.name, self.requester.log).await?;
         if let Some(facts) = self.find().await? {
             return Ok(EngineImage { facts, own_names: Vec::new() });
         }
+        self.fetch().await
+    }
+
+    /// The image that the tag means now, if `may_ask` lets the registry be asked about one that the engine has. Without an answer,
+    /// it is that one.
+    pub(super) async fn newest(&self, may_ask: impl FnOnce() -> bool) -> Result<ImageFacts, End> {
+        let (name, log) = (self.name, self.requester.log);
+        let _turn = take_turn(self.folder, name, log).await?;
+        let may_ask = name.digest.is_none() && !name.has_no_registry() && may_ask();
+        let known = match self.find().await? {
+            None => return Ok(self.fetch().await?.facts),
+            Some(known) if !may_ask => return Ok(known),
+            Some(known) => known,
+        };
+        let login = LoginFile::fetch(self.requester.logins, std::slice::from_ref(name)).await?;
+        log.line(&format!("asking the registry for a newer {name}"));
+        if pull_once(self.engine, name, login.as_ref(), log).await.is_err() {
+            log.line(&format!("the registry does not give {name}: the node's own copy is used"));
+        }
+        let Some(newer) = self.find().await?.filter(|found| found.id != known.id) else { return Ok(known) };
+        if let Some(login) = login {
+            ImageLogins::of(&self.folder.join(newer.id_digits())).restrict(login.fingerprint())?;
+        }
+        Ok(newer)
+    }
+
+    /// Gets an image that the engine lacks. The caller has the turn.
+    async fn fetch(&self) -> Result<EngineImage, End> {
+        let (name, engine) = (self.name, self.engine.name());
         if name.has_no_registry() {
             return Err(cannot_start(format!(
                 "this node has no image {name}, and no registry is named: make it on the node with `{engine} build` or `{engine} \

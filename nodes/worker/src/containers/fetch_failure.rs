@@ -6,7 +6,9 @@ use tidegate_spec::ImageName;
 
 use crate::folder::DiskSpace;
 
-const REFUSALS: [&str; 6] = [
+const REFUSALS: [&str; 8] = [
+    "token has expired",
+    "no basic auth credentials",
     "unauthorized",
     "authentication required",
     "invalid username/password",
@@ -15,6 +17,34 @@ const REFUSALS: [&str; 6] = [
     "forbidden",
 ];
 const ABSENCES: [&str; 4] = ["manifest unknown", "not found", "name unknown", "repository name not known"];
+/// Errors of the network, and of a registry that is busy or broken.
+const PASSING: [&str; 14] = [
+    "connection refused",
+    "connection reset",
+    "unexpected eof",
+    ": eof",
+    "timeout",
+    "timed out",
+    "temporary failure",
+    "server misbehaving",
+    "network is unreachable",
+    "toomanyrequests",
+    "too many requests",
+    "internal server error",
+    "bad gateway",
+    "service unavailable",
+];
+
+/// Whether another try may succeed.
+pub(super) fn may_pass(printed: &str) -> bool {
+    // Earlier lines may tell of errors that the engine has got over.
+    let last = printed.lines().last().unwrap_or_default().to_lowercase();
+    PASSING.iter().any(|text| last.contains(text))
+}
+
+pub(super) fn is_refusal(printed: &str) -> bool {
+    REFUSALS.iter().any(|text| printed.to_lowercase().contains(text))
+}
 
 /// `had_login`: the workspace has a secret for the registry. `folder` is where images are unpacked.
 pub(super) fn explain(
@@ -34,9 +64,11 @@ pub(super) fn explain(
              deletes images that nothing uses, and `preparation.limit_mib` limits those of runs"
         );
     }
-    if says(&REFUSALS) {
+    if is_refusal(printed) {
         let advice = if had_login {
-            format!("the login in the secret {secret} is wrong: `tidegate secret set {secret}` replaces it")
+            format!(
+                "the login in the secret {secret} is wrong or has expired: `tidegate secret set {secret}` replaces it"
+            )
         } else {
             format!("it needs a login: store USER:PASSWORD with `tidegate secret set {secret}`")
         };

@@ -6,6 +6,8 @@ use tidegate_launch::container::{PROGRAM_FOLDER, shell_in};
 use tidegate_os::{env_vars, unix_user::UnixAccount};
 use tidegate_scheduler::message::End;
 
+use super::user::ImageUser;
+
 /// The `PATH` of an image that sets none.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
@@ -18,6 +20,8 @@ pub(crate) struct PreparedImage {
     pub(crate) root: PathBuf,
     /// Environment variables that the image sets. `PATH` is always among them, and ends with the folder of `tidegate`.
     pub(crate) variables: Vec<(String, String)>,
+    /// The ids of the user that it names with `USER`, and of that user's group; `None` for root.
+    pub(crate) user: Option<(u32, u32)>,
 }
 
 impl PreparedImage {
@@ -26,7 +30,16 @@ impl PreparedImage {
             variables.iter().position(|(name, _)| name == env_vars::PATH).map(|at| variables.remove(at).1);
         let path = own.as_deref().unwrap_or(DEFAULT_PATH);
         variables.push((env_vars::PATH.to_owned(), format!("{path}:{}", PROGRAM_FOLDER)));
-        Self { name, root, variables }
+        Self { name, root, variables, user: None }
+    }
+
+    /// Takes over what the image says with `USER`. As in the engines, `HOME` is that user's unless the image sets it.
+    pub(super) fn with_user(mut self, written: &str) -> Self {
+        let ImageUser { ids, home } = ImageUser::find(&self.root, written);
+        if !self.variables.iter().any(|(name, value)| name == env_vars::HOME && !value.is_empty()) {
+            self.variables.push((env_vars::HOME.to_owned(), home));
+        }
+        Self { user: ids, ..self }
     }
 
     /// The command line for a command of a job. The image's own start program is not used, as on Azure ML.
@@ -45,7 +58,7 @@ impl PreparedImage {
     }
 
     /// The variables that take the place of the host's: those of the image, then those of a virtual or conda environment, then those
-    /// of the run's Unix user, if it has one. `activate` gives those of the environment, for the `PATH` of the image.
+    /// of the run's Unix user but its home. `activate` gives those of the environment, for the `PATH` of the image.
     pub(crate) fn variables(
         &self,
         activate: impl FnOnce(&str) -> Vec<(String, String)>,
@@ -55,13 +68,12 @@ impl PreparedImage {
         // The host's language is rarely installed in an image.
         let mut all = vec![set(env_vars::LANG, "C.UTF-8")];
         all.extend(std::env::var_os(env_vars::LC_ALL).map(|_| set(env_vars::LC_ALL, "")));
-        if rustix::process::geteuid().is_root() {
-            all.push(set(env_vars::HOME, "/root"));
-        }
         all.extend(self.variables.iter().cloned());
         let path = self.variables.iter().find(|(name, _)| name == env_vars::PATH);
         all.extend(activate(path.map_or(DEFAULT_PATH, |(_, value)| value)));
-        all.extend(account.into_iter().flat_map(UnixAccount::variables));
+        all.extend(
+            account.into_iter().flat_map(UnixAccount::variables).filter(|(name, _)| name != env_vars::HOME),
+        );
         all.extend(shell_in(&self.root).map(|shell| set(env_vars::SHELL, shell)));
         all
     }

@@ -14,7 +14,9 @@ use tidegate_scheduler::message::End;
 use tidegate_spec::{ImageName, InlineEnvironment};
 
 use super::{
-    PreparedImage, build, cannot_start,
+    PreparedImage,
+    build::{AskedTags, ImageBuild},
+    cannot_start,
     engine::{ImageEngine, ImageEngineError, ImageFacts},
     fetch::{EngineImage, ImageFetch},
     private::ImageLogins,
@@ -34,11 +36,12 @@ pub(crate) struct Images {
     folder: PathBuf,
     /// Images by names with a digest, which never mean another image.
     known: Mutex<BTreeMap<ImageName, PreparedImage>>,
+    asked: AskedTags,
 }
 
 impl Images {
     pub(crate) fn new(settings: PreparationSettings, folder: PathBuf) -> Self {
-        Self { settings, folder, known: Mutex::default() }
+        Self { settings, folder, known: Mutex::default(), asked: AskedTags::default() }
     }
 
     /// The image that an environment names or builds. It is fetched or built first if necessary. Dropping the future cancels that.
@@ -55,8 +58,8 @@ impl Images {
         let (outside, folder) = (&self.settings.outside, self.folder.as_path());
         let Some(image) = &environment.image else {
             let engine = self.engine()?;
-            let (name, built) =
-                build::build(&engine, environment.build.as_ref(), outside, folder, requester).await?;
+            let build = ImageBuild { engine: &engine, outside, folder, asked: &self.asked, requester };
+            let (name, built) = build.run(environment.build.as_ref()).await?;
             return self.unpacked(&engine, &name, built, requester.log).await;
         };
         let name = ImageName::resolve(image, outside).map_err(|error| cannot_start(error.to_string()))?;
@@ -143,7 +146,7 @@ impl Images {
             }
         }
         let shown = if name.contains('@') { name.to_owned() } else { format!("{name}@{}", facts.digest()) };
-        Ok(PreparedImage::new(shown, root, facts.variables()))
+        Ok(PreparedImage::new(shown, root, facts.variables()).with_user(facts.user()))
     }
 }
 
@@ -157,13 +160,18 @@ fn own_names_file(folder: &Path) -> PathBuf {
     folder.with_extension("names")
 }
 
-/// Programs for another kind of processor fail with messages that say nothing.
-fn check_architecture(name: &str, facts: &ImageFacts) -> Result<(), End> {
-    let own = match std::env::consts::ARCH {
+/// The kind of this machine's processors, as images name it.
+pub(super) fn own_architecture() -> &'static str {
+    match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         other => other,
-    };
+    }
+}
+
+/// Programs for another kind of processor fail with messages that say nothing.
+fn check_architecture(name: &str, facts: &ImageFacts) -> Result<(), End> {
+    let own = own_architecture();
     match facts.architecture.as_str() {
         "" => Ok(()),
         same if same == own => Ok(()),

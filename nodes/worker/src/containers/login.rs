@@ -9,7 +9,10 @@ use std::{
 
 use serde_json::{Map, Value, json};
 use tidegate_os::env_vars;
-use tidegate_scheduler::{ids::Fence, message::End};
+use tidegate_scheduler::{
+    ids::{Fence, RunId},
+    message::End,
+};
 use tidegate_spec::ImageName;
 use tidegate_wire::bulk::SecretText;
 
@@ -19,6 +22,7 @@ use crate::link::LeaderClient;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LoginSource<'a> {
     pub(crate) remote: &'a LeaderClient,
+    pub(crate) run: RunId,
     pub(crate) fence: Fence,
     /// The attempt's folder. It is deleted with the attempt, even if the agent is killed meanwhile.
     pub(crate) folder: &'a Path,

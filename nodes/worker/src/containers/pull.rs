@@ -1,12 +1,20 @@
 //! Pulls an image from its registry.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use tidegate_scheduler::message::End;
 use tidegate_spec::ImageName;
 
-use super::{cannot_start, engine::ImageEngine, fetch_failure, login::LoginFile};
+use super::{
+    cannot_start,
+    engine::{ImageEngine, ImageEngineError},
+    fetch_failure,
+    login::LoginFile,
+};
 use crate::environments::PreparationLog;
+
+/// How long to wait before each further try after an error that may pass. podman itself tries again within each.
+const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(10)];
 
 /// Gets an image from its registry. `folder` is where the machine unpacks images.
 pub(super) async fn pull(
@@ -17,14 +25,35 @@ pub(super) async fn pull(
     folder: &Path,
 ) -> Result<(), End> {
     log.line(&format!("fetching the image {name}"));
-    let pulled = engine.execute(&["pull", &name.to_string()], login, log).await;
-    pulled.map_err(|printed| {
-        cannot_start(fetch_failure::explain(
-            name,
-            &engine.name(),
-            &printed.to_string(),
-            login.is_some(),
-            folder,
-        ))
-    })
+    let mut pauses = PAUSES.into_iter();
+    loop {
+        let Err(printed) = pull_once(engine, name, login, log).await else { return Ok(()) };
+        let printed = printed.to_string();
+        let Some(pause) = pauses.next().filter(|_| fetch_failure::may_pass(&printed)) else {
+            let why = fetch_failure::explain(name, &engine.name(), &printed, login.is_some(), folder);
+            return Err(cannot_start(why));
+        };
+        log.line(&format!("the registry or the network has failed: trying again in {} s", pause.as_secs()));
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// The workspace's login hides that of the node. It may have expired while the run waited, so the node's own is tried next.
+pub(super) async fn pull_once(
+    engine: &ImageEngine,
+    name: &ImageName,
+    login: Option<&LoginFile>,
+    log: &PreparationLog,
+) -> Result<(), ImageEngineError> {
+    let arguments = ["pull", &name.to_string()];
+    match engine.execute(&arguments, login, log).await {
+        Err(refused) if login.is_some() && fetch_failure::is_refusal(&refused.to_string()) => {
+            let secret = name.login_secret();
+            log.line(&format!(
+                "the registry refuses the login in the secret {secret}: trying the node's own"
+            ));
+            engine.execute(&arguments, None, log).await.map_err(|_also| refused)
+        }
+        pulled => pulled,
+    }
 }

@@ -11,7 +11,8 @@ use std::{
 use tidegate_os::command::{CommandAnswer, ask};
 
 use crate::{
-    machine::{gpu_files, listed_gpus},
+    gpus::GpuLimits,
+    machine::{GpuList, gpu_files},
     threads::detached,
 };
 
@@ -27,11 +28,12 @@ pub(super) struct GpuCheck {
     /// Lists the GPUs.
     command: Vec<&'static str>,
     root: PathBuf,
+    limits: GpuLimits,
 }
 
 impl GpuCheck {
-    pub(super) fn new(wanted: usize) -> Self {
-        Self { wanted, command: vec!["nvidia-smi", "-L"], root: "/".into() }
+    pub(super) fn new(wanted: usize, limits: GpuLimits) -> Self {
+        Self { wanted, command: vec!["nvidia-smi", "-L"], root: "/".into(), limits }
     }
 
     pub(super) async fn problem(self) -> Option<String> {
@@ -43,10 +45,15 @@ impl GpuCheck {
     }
 
     fn find_problem(&self) -> Option<String> {
+        let by_files = GpuList::of_machine(None, &self.root);
+        if by_files.is_amd() {
+            return self.too_few(self.limits.apply(by_files).count());
+        }
         let [program, arguments @ ..] = &self.command[..] else { return None };
         match ask(Command::new(program).args(arguments), LIMIT) {
             Ok(CommandAnswer { succeeded: true, text }) => {
-                self.too_few(listed_gpus(&text.unwrap_or_default()) as usize)
+                let listed = GpuList::of_machine(Some(&text.unwrap_or_default()), &self.root);
+                self.too_few(self.limits.apply(listed).count())
             }
             Ok(CommandAnswer { succeeded: false, text }) => {
                 let said = text.as_ref().and_then(|text| text.lines().next()).unwrap_or("no message");
@@ -85,8 +92,13 @@ mod tests {
     #[test]
     fn the_gpus_are_those_that_the_driver_lists() {
         let check = |script: &'static str| {
-            GpuCheck { wanted: 2, command: vec!["sh", "-c", script], root: "/nonexistent".into() }
-                .find_problem()
+            GpuCheck {
+                wanted: 2,
+                command: vec!["sh", "-c", script],
+                root: "/nonexistent".into(),
+                limits: GpuLimits::default(),
+            }
+            .find_problem()
         };
         assert_eq!(check("echo GPU 0: A100; echo GPU 1: A100"), None);
         let one = check("echo GPU 0: A100").unwrap();
@@ -98,7 +110,12 @@ mod tests {
     #[test]
     fn without_the_drivers_program_the_device_files_are_opened() {
         let root = tempfile::tempdir().unwrap();
-        let check = |wanted| GpuCheck { wanted, command: vec!["/nonexistent"], root: root.path().into() };
+        let check = |wanted| GpuCheck {
+            wanted,
+            command: vec!["/nonexistent"],
+            root: root.path().into(),
+            limits: GpuLimits::default(),
+        };
         fs::create_dir(root.path().join("dev")).unwrap();
         fs::write(root.path().join("dev/nvidia0"), "").unwrap();
         fs::write(root.path().join("dev/nvidiactl"), "").unwrap();

@@ -1,7 +1,7 @@
 //! Which runs need a launcher for their ranks, and what it has to do.
 
 use tidegate_launch::ranks::{RankStarter, RanksPlan, RayOptions};
-use tidegate_scheduler::message::Assignment;
+use tidegate_scheduler::{message::Assignment, resources::Resources};
 use tidegate_spec::{Distribution, DistributionKind};
 
 use super::JobPlan;
@@ -23,7 +23,7 @@ pub(crate) fn ranks_plan(
     if assignment.gang.is_none() && per_instance == 1 && !is_ray {
         return None;
     }
-    let framework = framework(distribution);
+    let framework = framework(distribution, &assignment.resources);
     let gang = assignment.gang.as_ref();
     Some(RanksPlan {
         command: command.to_vec(),
@@ -44,7 +44,7 @@ pub(super) fn lone_port(assignment: &Assignment) -> u16 {
     20_000 + ((fence ^ fence >> 16) % 10_000) as u16
 }
 
-fn framework(distribution: Option<&Distribution>) -> RankStarter {
+fn framework(distribution: Option<&Distribution>, share: &Resources) -> RankStarter {
     match distribution.map(|distribution| &distribution.kind) {
         Some(DistributionKind::Mpi { .. }) => RankStarter::Mpi,
         Some(DistributionKind::Ray {
@@ -60,6 +60,8 @@ fn framework(distribution: Option<&Distribution>) -> RankStarter {
             dashboard_port: *dashboard_port,
             head_arguments: head_node_additional_args.clone().unwrap_or_default(),
             worker_arguments: worker_node_additional_args.clone().unwrap_or_default(),
+            vcpu: share.vcpu,
+            memory_mib: share.memory_mib,
         }),
         Some(DistributionKind::PyTorch { .. } | DistributionKind::TensorFlow { .. }) | None => {
             RankStarter::Variables

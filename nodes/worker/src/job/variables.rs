@@ -6,10 +6,7 @@ use tidegate_scheduler::message::Assignment;
 use tidegate_spec::Distribution;
 
 use super::{JobPlan, defaults, gang, ranks};
-use crate::{
-    folder::AttemptFolder,
-    gpus::{NodeGpus, VisibleGpus},
-};
+use crate::{folder::AttemptFolder, gpus::NodeGpus};
 
 /// The agent's variables that commands get. Tokens and the like stay with the agent.
 const PASSED: [&str; 7] = [
@@ -96,7 +93,7 @@ pub(crate) fn variables(
     }
     identity(&mut all, assignment);
     let names_gpus = job.spec.resources.as_ref().is_some_and(|resources| resources.gpus.is_some());
-    devices(&mut all, base.gpus.visible(assignment.devices, names_gpus, folder.root()));
+    let visible = base.gpus.visible(assignment.devices, names_gpus, folder.root());
     let distribution = job.spec.distribution.as_ref();
     if let Some(gang) = &assignment.gang {
         for (name, value) in gang::variables(gang, assignment.slot.element, distribution) {
@@ -117,6 +114,10 @@ pub(crate) fn variables(
     }
     for (name, value) in &job.spec.environment_variables {
         all.set(name, value.to_text());
+    }
+    let of_job = |name: &str| job.spec.environment_variables.get(name).map(|value| value.to_text());
+    for (name, value) in base.gpus.variables(visible, of_job) {
+        all.set(name, value);
     }
     let processes = distribution.map_or(1, Distribution::processes_per_instance);
     for (name, value) in defaults::variables(assignment.resources.vcpu, base.cores, processes) {
@@ -143,22 +144,6 @@ fn identity(all: &mut Variables, assignment: &Assignment) {
         all.set(env_vars::TIDEGATE_ARRAY_INDEX, slot.element.to_string());
         all.set(env_vars::TIDEGATE_ARRAY_COUNT, count.to_string());
     }
-}
-
-/// Names the GPUs that the run may use.
-fn devices(all: &mut Variables, gpus: VisibleGpus) {
-    let numbers = match gpus {
-        VisibleGpus::All => return,
-        // The node's configuration may name the GPUs for runs that do not.
-        VisibleGpus::Free(_) if all.get(env_vars::CUDA_VISIBLE_DEVICES).is_some() => return,
-        VisibleGpus::Own(numbers) | VisibleGpus::Free(numbers) => numbers,
-    };
-    let numbers: Vec<String> = numbers.iter().map(usize::to_string).collect();
-    all.set(env_vars::CUDA_VISIBLE_DEVICES, numbers.join(","));
-    all.set(
-        env_vars::NVIDIA_VISIBLE_DEVICES,
-        if numbers.is_empty() { "void".to_owned() } else { numbers.join(",") },
-    );
 }
 
 /// Variables in the order in which they were first set; setting one again replaces its value.

@@ -12,7 +12,10 @@ use super::{
     folder::container_options,
 };
 use crate::{
-    containers::PreparedImage, environments::ChosenEnvironment, folder::AttemptFolder, job::JobPlan,
+    containers::{PreparedImage, ready_driver},
+    environments::ChosenEnvironment,
+    folder::AttemptFolder,
+    job::JobPlan,
 };
 
 impl Preparer {
@@ -46,6 +49,8 @@ impl Preparer {
             user: account.map(|account| account.rights.clone()),
             command: start.argv,
             shared_memory_bytes: container_options(job)?.shared_memory_bytes,
+            image_user: image.user,
+            driver: ready_driver(),
         };
         let plan = files.write_plan(&plan).map_err(in_folder)?;
         start.argv = [&self.node.programs().join("tidegate"), Path::new("contained"), &plan]

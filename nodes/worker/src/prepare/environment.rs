@@ -42,8 +42,12 @@ impl Preparer {
         let wanted = with_lock.as_ref().unwrap_or(wanted);
         let with_secrets = self.with_secrets(assignment, wanted).await?;
         let wanted = with_secrets.as_ref().unwrap_or(wanted);
-        let logins =
-            Some(LoginSource { remote: &self.remote, fence: assignment.fence, folder: folder.root() });
+        let logins = Some(LoginSource {
+            remote: &self.remote,
+            run: assignment.slot.run,
+            fence: assignment.fence,
+            folder: folder.root(),
+        });
         self.environments
             .choose(wanted, EnvironmentUser { log: &log, account: account.as_deref(), logins })
             .await

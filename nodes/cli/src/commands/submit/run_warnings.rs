@@ -1,10 +1,12 @@
 //! Warns about a run that will not run as its user may expect.
 
 use super::environment;
+use crate::error::CliError;
 use crate::output::note;
+use std::path::Path;
 use tidegate_api::{PreparationView, StatusView};
 use tidegate_client::Client;
-use tidegate_spec::{CommandJob, EnvironmentRef, SpecError, azure_environment, ignored};
+use tidegate_spec::{CommandJob, EnvironmentRef, LocalPathRole, SpecError, azure_environment, ignored};
 
 /// Prints warnings about the run of a job.
 pub(super) fn warn(client: &Client, job: &CommandJob) {
@@ -26,6 +28,17 @@ fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView> {
         made.containers = pool.tidegate["containers"].as_bool().unwrap_or(made.containers);
     }
     Some(status)
+}
+
+/// Refuses a dry run whose image would be built from a folder that is missing. The server sees that only after an upload.
+pub(super) fn check_build_folder(client: &Client, job: &CommandJob, folder: &Path) -> Result<(), CliError> {
+    let build = job.local_paths(folder).into_iter().find(|local| local.role == LocalPathRole::Build);
+    let builds =
+        || status_for(client, job).and_then(|status| status.preparation).is_some_and(|made| made.containers);
+    match build.map(|build| job.check_local_path(&build)) {
+        Some(Err(missing)) if builds() => Err(CliError::Spec(vec![missing])),
+        _ => Ok(()),
+    }
 }
 
 /// Keys of the job that have no effect. `as_read` are those of the job before it was changed by options, which loses the

@@ -93,6 +93,21 @@ pub(super) fn describe(message: Message, found: &Metadata) -> Message {
         .u32(seconds(found.mtime()))
 }
 
+/// A time as `ls -l` prints it: with the hour during the last half year, and else with the year.
+fn date(seconds: u32) -> String {
+    const HALF_YEAR: Duration = Duration::from_secs(365 * 86_400 / 2);
+    let is_recent = time(seconds).elapsed().is_ok_and(|ago| ago < HALF_YEAR);
+    let form = if is_recent { c"%b %e %H:%M" } else { c"%b %e  %Y" };
+    let mut text = [0_u8; 32];
+    // SAFETY: zeros are a valid `tm`, all pointers are to values that live through the calls, and the size is that of the text.
+    let length = unsafe {
+        let mut parts: libc::tm = std::mem::zeroed();
+        libc::localtime_r(&seconds.into(), &raw mut parts);
+        libc::strftime(text.as_mut_ptr().cast(), text.len(), form.as_ptr(), &raw const parts)
+    };
+    String::from_utf8_lossy(&text[..length]).into_owned()
+}
+
 /// A line as `ls -l` prints it, which clients show as it is.
 pub(super) fn long_name(name: &[u8], found: &Metadata) -> Vec<u8> {
     let kind = match found.mode() & 0o170_000 {
@@ -102,15 +117,14 @@ pub(super) fn long_name(name: &[u8], found: &Metadata) -> Vec<u8> {
         _ => '?',
     };
     let bits = (0..9).map(|at| if found.mode() & (0o400 >> at) != 0 { b"rwx"[at % 3] as char } else { '-' });
-    let modified = time(u32::try_from(found.mtime()).unwrap_or_default());
-    let ago = SystemTime::now().duration_since(modified).unwrap_or_default().as_secs() / 86_400;
     let line = format!(
-        "{kind}{} {:>3} {:<8} {:<8} {:>12} {ago:>5} days ago ",
+        "{kind}{} {:>3} {:<8} {:<8} {:>12} {} ",
         bits.collect::<String>(),
         found.nlink(),
         found.uid(),
         found.gid(),
-        found.len()
+        found.len(),
+        date(u32::try_from(found.mtime()).unwrap_or_default())
     );
     [line.as_bytes(), name].concat()
 }

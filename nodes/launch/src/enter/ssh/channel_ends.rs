@@ -27,6 +27,8 @@ pub(super) enum ChannelInput {
     End,
     Resize(TerminalSize),
     Signal(String),
+    /// The client cannot write any more of the standard output.
+    OutputClosed,
 }
 
 /// The way from a channel's task to the client.

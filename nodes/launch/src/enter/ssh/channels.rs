@@ -233,6 +233,7 @@ impl Channel {
         match kind {
             "window-change" => self.give(ChannelInput::Resize(size(&mut reader)?)),
             "signal" => self.give(ChannelInput::Signal(reader.text()?.to_owned())),
+            "eow@openssh.com" => self.give(ChannelInput::OutputClosed),
             "env" | "pty-req" => {
                 let Some(setup) = &mut self.setup else { return Ok(false) };
                 let name = reader.text()?.to_owned();

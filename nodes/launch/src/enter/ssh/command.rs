@@ -8,7 +8,7 @@ use tidegate_os::{env_vars, search_path::shell_program};
 use tidegate_wire::{bulk::LogStream, enter::TerminalSize};
 use tokio::{
     process::{Child, Command},
-    sync::{mpsc, watch},
+    sync::{Notify, mpsc, watch},
 };
 
 use super::channel_ends::{ChannelEvent, ChannelInput, ChannelOutput};
@@ -82,6 +82,7 @@ async fn attend(
     let signal = |name: &str| group.map_or(Ok(()), |group| signals::send(group, name));
     let (pieces, queued) = mpsc::unbounded_channel();
     let CommandStdio { input: typed, outputs, terminal } = stdio;
+    let output_closed = &Notify::new();
     let listening = async {
         let mut pieces = Some(pieces);
         while let Some(next) = input.recv().await {
@@ -91,6 +92,11 @@ async fn attend(
                 ChannelInput::End => pieces = None,
                 ChannelInput::Resize(size) => drop(terminal.as_ref().map(|to| stdio::resize(to, size))),
                 ChannelInput::Signal(name) => drop(signal(&name)),
+                ChannelInput::OutputClosed => {
+                    output_closed.notify_one();
+                    // A terminal causes no SIGPIPE.
+                    drop(terminal.as_ref().map(|_| signal("HUP")));
+                }
             }
         }
         // As when a terminal closes.
@@ -107,7 +113,15 @@ async fn attend(
     let (end, ended) = watch::channel(false);
     let printing = join_all(outputs.into_iter().map(|(stream, from)| {
         let is_error = stream == LogStream::Stderr;
-        copy_output(from, ended.clone(), async move |piece| output.print(is_error, &piece).await)
+        let copying =
+            copy_output(from, ended.clone(), async move |piece| output.print(is_error, &piece).await);
+        async move {
+            // The pipe is closed then, so the command gets SIGPIPE, as under sshd.
+            tokio::select! {
+                () = copying => {}
+                () = output_closed.notified(), if !is_error => {}
+            }
+        }
     }));
     let waiting = async {
         let status = command.wait().await;

@@ -1,5 +1,4 @@
-//! Agrees with the client on keys (RFC 4253 section 7, RFC 8731). There is one method for each purpose, which every OpenSSH since
-//! 2014 has.
+//! Agrees with the client on keys (RFC 4253 section 7, RFC 8731). Every OpenSSH since 2014 has its methods, and so has paramiko.
 
 use std::io;
 
@@ -11,8 +10,8 @@ use ring::{
 };
 
 use super::{
+    cipher::{AES_128, AES_256, CHACHA, KeyBytes, PacketCipher},
     format::{Message, SshValues, wrong},
-    packets::Key,
 };
 
 pub(super) const KEXINIT: u8 = 20;
@@ -22,7 +21,7 @@ const KEX_ECDH_REPLY: u8 = 31;
 
 const HOST_KEY: &str = "ssh-ed25519";
 const EXCHANGE: &str = "curve25519-sha256,curve25519-sha256@libssh.org";
-const CIPHER: &str = "chacha20-poly1305@openssh.com";
+const CIPHERS: [&str; 3] = [CHACHA, AES_128, AES_256];
 
 /// The server's key, made anew for each connection: the client has come over an authenticated way and compares none.
 pub(super) struct HostKey(Ed25519KeyPair);
@@ -46,8 +45,8 @@ pub(super) struct Greetings {
 
 /// The keys for both directions.
 pub(super) struct Keys {
-    pub(super) from_client: Key,
-    pub(super) to_client: Key,
+    pub(super) from_client: PacketCipher,
+    pub(super) to_client: PacketCipher,
 }
 
 /// The methods that this server has, as the message `KEXINIT`.
@@ -57,22 +56,29 @@ pub(super) fn offer() -> io::Result<Vec<u8>> {
         .fill(&mut cookie)
         .map_err(|_| io::Error::other("the system gives no random numbers"))?;
     // The checksums are not used: the cipher has its own.
+    let ciphers = CIPHERS.join(",");
     let lists =
-        [EXCHANGE, HOST_KEY, CIPHER, CIPHER, "hmac-sha2-256", "hmac-sha2-256", "none", "none", "", ""];
+        [EXCHANGE, HOST_KEY, &ciphers, &ciphers, "hmac-sha2-256", "hmac-sha2-256", "none", "none", "", ""];
     let offer = Message::new(KEXINIT).raw(&cookie);
     Ok(lists.iter().fold(offer, |offer, list| offer.bytes(list.as_bytes())).flag(false).u32(0).0)
 }
 
-/// Checks that the client's `KEXINIT` has our methods. Returns whether the next message is a wrong guess, to be ignored.
-pub(super) fn check_offer(offer: &[u8]) -> io::Result<bool> {
+/// The lists of methods in a `KEXINIT`, and what follows them.
+fn lists_of(offer: &[u8]) -> io::Result<(Vec<&str>, SshValues<'_>)> {
     let mut reader = SshValues(offer);
     reader.take(17)?;
-    let lists = (0..10).map(|_| reader.text()).collect::<io::Result<Vec<&str>>>()?;
+    Ok(((0..10).map(|_| reader.text()).collect::<io::Result<_>>()?, reader))
+}
+
+/// Checks that the client's `KEXINIT` has our methods. Returns whether the next message is a wrong guess, to be ignored.
+pub(super) fn check_offer(offer: &[u8]) -> io::Result<bool> {
+    let (lists, mut reader) = lists_of(offer)?;
+    let ciphers = CIPHERS.join(",");
     for (list, ours, what) in [
         (lists[0], EXCHANGE, "KexAlgorithms"),
         (lists[1], HOST_KEY, "HostKeyAlgorithms"),
-        (lists[2], CIPHER, "Ciphers"),
-        (lists[3], CIPHER, "Ciphers"),
+        (lists[2], &ciphers, "Ciphers"),
+        (lists[3], &ciphers, "Ciphers"),
     ] {
         if !list.split(',').any(|one| ours.split(',').any(|our| our == one)) {
             return Err(wrong(format!(
@@ -111,7 +117,7 @@ pub(super) fn answer(
     let reply = Message::new(KEX_ECDH_REPLY).bytes(&host_key).bytes(ours.as_ref()).bytes(&signature).0;
 
     let connection = connection.unwrap_or(&exchange);
-    let derive = |letter: u8| -> io::Result<Key> {
+    let derive = |letter: u8| -> io::Result<KeyBytes> {
         let base = [&shared[..], &exchange].concat();
         let first = digest(&SHA256, &[&base[..], &[letter], connection].concat());
         let second = digest(&SHA256, &[&base[..], first.as_ref()].concat());
@@ -120,7 +126,13 @@ pub(super) fn answer(
             .try_into()
             .map_err(|_| wrong("the keys have another length"))
     };
-    let keys = Keys { from_client: derive(b'C')?, to_client: derive(b'D')? };
+    // Each direction has the first cipher of the client's list that this server knows.
+    let (lists, _) = lists_of(&greetings.offers[0])?;
+    let cipher = |list: &str, key: u8, nonce: u8| {
+        let name = list.split(',').find(|name| CIPHERS.contains(name)).unwrap_or(CHACHA);
+        PacketCipher::new(name, &derive(key)?, &derive(nonce)?)
+    };
+    let keys = Keys { from_client: cipher(lists[2], b'C', b'A')?, to_client: cipher(lists[3], b'D', b'B')? };
     Ok((reply, keys, exchange))
 }
 
@@ -137,7 +149,7 @@ mod tests {
             let message = lists.iter().fold(message, |message, list| message.bytes(list.as_bytes()));
             check_offer(&message.flag(follows).u32(0).0)
         };
-        let guess = ["x,curve25519-sha256", HOST_KEY, CIPHER, CIPHER, "", "", "none", "none", "", ""];
+        let guess = ["x,curve25519-sha256", HOST_KEY, CHACHA, AES_128, "", "", "none", "none", "", ""];
         assert!(other(guess, true).unwrap());
         let old = ["curve25519-sha256", HOST_KEY, "aes128-cbc", "aes128-cbc", "", "", "none", "none", "", ""];
         assert!(other(old, false).unwrap_err().to_string().contains("Ciphers chacha20"));

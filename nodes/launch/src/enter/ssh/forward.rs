@@ -81,7 +81,7 @@ async fn send(
             }
             ChannelInput::End => return to.shutdown().await,
             // Only sessions have these.
-            ChannelInput::Resize(_) | ChannelInput::Signal(_) => {}
+            ChannelInput::Resize(_) | ChannelInput::Signal(_) | ChannelInput::OutputClosed => {}
         }
     }
     Err(io::ErrorKind::ConnectionAborted.into())

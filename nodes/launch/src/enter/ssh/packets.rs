@@ -1,29 +1,25 @@
-//! Packets of SSH (RFC 4253, section 6), at first plain and then with `chacha20-poly1305@openssh.com`.
+//! Packets of SSH (RFC 4253, section 6), at first plain and then encrypted.
 
 use std::io;
 
-use ring::{
-    aead::chacha20_poly1305_openssh::{KEY_LEN, OpeningKey, SealingKey, TAG_LEN},
-    rand::{SecureRandom, SystemRandom},
-};
+use ring::rand::{SecureRandom, SystemRandom};
 
-use super::format::wrong;
+use super::{
+    cipher::{LENGTH_BYTES, PacketCipher, TAG_BYTES},
+    format::wrong,
+};
 
 /// Clients send at most 32 KiB of data in a packet, and a little around it.
 const MAX_BYTES: usize = 64 << 10;
-const LENGTH_BYTES: usize = 4;
-/// The length of a packet is a multiple of this.
+/// The length of a plain packet is a multiple of this.
 const BLOCK: usize = 8;
 const MIN_PADDING: usize = 4;
-
-/// A key for one direction.
-pub(super) type Key = [u8; KEY_LEN];
 
 /// Decodes the packets of the client.
 #[derive(Default)]
 pub(super) struct Incoming {
     bytes: Vec<u8>,
-    key: Option<OpeningKey>,
+    key: Option<PacketCipher>,
     /// The number of the next packet.
     pub(super) number: u32,
     /// Length of the next packet, once it was decrypted.
@@ -36,8 +32,8 @@ impl Incoming {
     }
 
     /// From now on packets are encrypted with this key.
-    pub(super) fn use_key(&mut self, key: &Key) {
-        self.key = Some(OpeningKey::new(key));
+    pub(super) fn use_key(&mut self, key: PacketCipher) {
+        self.key = Some(key);
     }
 
     /// The first line of a connection, without its end.
@@ -60,25 +56,21 @@ impl Incoming {
         let Some(first) = self.bytes.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
         let length = match (self.length, &self.key) {
             (Some(length), _) => length,
-            (None, Some(key)) => u32::from_be_bytes(key.decrypt_packet_length(self.number, *first)) as usize,
+            (None, Some(key)) => u32::from_be_bytes(key.length(self.number, *first)) as usize,
             (None, None) => u32::from_be_bytes(*first) as usize,
         };
         if !(BLOCK..=MAX_BYTES).contains(&length) {
             return Err(wrong(format!("a packet has {length} bytes")));
         }
         self.length = Some(length);
-        let (whole, tag) = (LENGTH_BYTES + length, if self.key.is_some() { TAG_LEN } else { 0 });
+        let (whole, tag) = (LENGTH_BYTES + length, if self.key.is_some() { TAG_BYTES } else { 0 });
         if self.bytes.len() < whole + tag {
             return Ok(None);
         }
         let mut packet: Vec<u8> = self.bytes.drain(..whole + tag).collect();
-        let body = match &self.key {
+        let body = match &mut self.key {
             None => &packet[LENGTH_BYTES..],
-            Some(key) => {
-                let (sealed, tag) = packet.split_at_mut(whole);
-                let tag = (&*tag).try_into().map_err(|_| wrong("a packet has no tag"))?;
-                key.open_in_place(self.number, sealed, tag).map_err(|_| wrong("a packet is damaged"))?
-            }
+            Some(key) => key.open(self.number, &mut packet)?,
         };
         let padding = usize::from(body[0]);
         let content =
@@ -92,7 +84,7 @@ impl Incoming {
 pub(super) struct Outgoing {
     /// What is still to be written.
     pub(super) bytes: Vec<u8>,
-    key: Option<SealingKey>,
+    key: Option<PacketCipher>,
     number: u32,
     random: SystemRandom,
 }
@@ -103,16 +95,17 @@ impl Outgoing {
     }
 
     /// From now on packets are encrypted with this key.
-    pub(super) fn use_key(&mut self, key: &Key) {
-        self.key = Some(SealingKey::new(key));
+    pub(super) fn use_key(&mut self, key: PacketCipher) {
+        self.key = Some(key);
     }
 
     pub(super) fn push(&mut self, content: &[u8]) -> io::Result<()> {
-        // The length itself is encrypted apart, and then does not count for the block.
+        // The length itself is not encrypted with the rest, and then does not count for the block.
         let counted = 1 + content.len() + if self.key.is_some() { 0 } else { LENGTH_BYTES };
-        let padding = MIN_PADDING + (BLOCK - (counted + MIN_PADDING) % BLOCK) % BLOCK;
+        let block = self.key.as_ref().map_or(BLOCK, PacketCipher::block);
+        let padding = MIN_PADDING + (block - (counted + MIN_PADDING) % block) % block;
         let length = 1 + content.len() + padding;
-        let mut packet = Vec::with_capacity(LENGTH_BYTES + length + TAG_LEN);
+        let mut packet = Vec::with_capacity(LENGTH_BYTES + length + TAG_BYTES);
         packet.extend_from_slice(&u32::try_from(length).map_err(io::Error::other)?.to_be_bytes());
         packet.push(u8::try_from(padding).map_err(io::Error::other)?);
         packet.extend_from_slice(content);
@@ -121,10 +114,8 @@ impl Outgoing {
         self.random
             .fill(&mut packet[end..])
             .map_err(|_| io::Error::other("the system gives no random numbers"))?;
-        if let Some(key) = &self.key {
-            let mut tag = [0; TAG_LEN];
-            key.seal_in_place(self.number, &mut packet, &mut tag);
-            packet.extend_from_slice(&tag);
+        if let Some(key) = &mut self.key {
+            key.seal(self.number, &mut packet)?;
         }
         self.number = self.number.wrapping_add(1);
         self.bytes.append(&mut packet);
@@ -135,14 +126,19 @@ impl Outgoing {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::enter::ssh::cipher::{AES_128, AES_256, CHACHA};
+
+    fn key(cipher: &str) -> PacketCipher {
+        PacketCipher::new(cipher, &[7; 64], &[0xff; 64]).unwrap()
+    }
 
     #[test]
     fn packets_arrive_whole_however_they_are_split() {
-        for key in [None, Some([7; KEY_LEN])] {
+        for cipher in [None, Some(CHACHA), Some(AES_128), Some(AES_256)] {
             let (mut there, mut here) = (Outgoing::new(), Incoming::default());
-            if let Some(key) = &key {
-                there.use_key(key);
-                here.use_key(key);
+            if let Some(cipher) = cipher {
+                there.use_key(key(cipher));
+                here.use_key(key(cipher));
             }
             let contents: Vec<Vec<u8>> =
                 (1..40).map(|length| vec![length; usize::from(length) * 50]).collect();
@@ -161,10 +157,10 @@ mod tests {
     #[test]
     fn damaged_and_long_packets_are_refused() {
         let mut there = Outgoing::new();
-        there.use_key(&[7; KEY_LEN]);
+        there.use_key(key(CHACHA));
         there.push(b"hello").unwrap();
         let mut here = Incoming::default();
-        here.use_key(&[7; KEY_LEN]);
+        here.use_key(key(CHACHA));
         let last = there.bytes.len() - 1;
         there.bytes[last] ^= 1;
         here.push(&there.bytes);

@@ -3,12 +3,14 @@
 use std::io;
 
 use super::{
+    cipher::PacketCipher,
     exchange::{self, Greetings, HostKey, KEX_ECDH_INIT, KEXINIT, NEWKEYS},
     format::{Message, wrong},
-    packets::{Incoming, Key, Outgoing},
+    packets::{Incoming, Outgoing},
 };
 
-const OUR_LINE: &[u8] = b"SSH-2.0-tidegate";
+/// OpenSSH says that its output is closed (`eow@openssh.com`) only to servers whose name begins as its own.
+const OUR_LINE: &[u8] = b"SSH-2.0-OpenSSH_compatible tidegate";
 const DISCONNECT: u8 = 1;
 const DEBUG: u8 = 4;
 /// The reason in a `DISCONNECT` for all errors in what a client has sent.
@@ -22,7 +24,7 @@ pub(super) struct Transport {
     /// The digest of the first exchange of keys.
     connection: Option<Vec<u8>>,
     /// Used once the client says so.
-    next_key: Option<Key>,
+    next_key: Option<PacketCipher>,
     ignores_next: bool,
     /// From the client's offer to its new key, only messages about keys may be sent.
     pub(super) is_exchanging: bool,
@@ -66,7 +68,7 @@ impl Transport {
                         .next_key
                         .take()
                         .ok_or_else(|| wrong("the client uses a key that it has not got"))?;
-                    self.incoming.use_key(&key);
+                    self.incoming.use_key(key);
                     self.is_exchanging = false;
                 }
                 DISCONNECT => return Err(io::ErrorKind::ConnectionReset.into()),
@@ -103,7 +105,7 @@ impl Transport {
         let (reply, keys, digest) = answered;
         self.outgoing.push(&reply)?;
         self.outgoing.push(&[NEWKEYS])?;
-        self.outgoing.use_key(&keys.to_client);
+        self.outgoing.use_key(keys.to_client);
         self.next_key = Some(keys.from_client);
         self.connection.get_or_insert(digest);
         Ok(())

@@ -1,0 +1,30 @@
+//! Tells a real host whose name begins with `tidegate-` from a run.
+
+use std::{process::Command, time::Duration};
+
+use tidegate_os::{command::ask, env_vars};
+
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// Whether the user's own files of ssh know the host: they give it an address, or have its key. Such a host comes before a run,
+/// since any member of the workspace can choose the name of a run.
+pub(super) fn is_known(host: &str) -> bool {
+    let answer = |command: &mut Command| ask(command, LIMIT).ok().filter(|answer| answer.succeeded)?.text;
+    let Some(settings) =
+        answer(Command::new("ssh").args(["-G", "--", host]).env(env_vars::TIDEGATE_SSH_LOOKUP, "1"))
+    else {
+        return false;
+    };
+    let value = |key: &str| settings.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' '));
+    if value("hostname").is_some_and(|address| !address.eq_ignore_ascii_case(host)) {
+        return true;
+    }
+    let name = match value("port") {
+        None | Some("22") => host.to_lowercase(),
+        Some(port) => format!("[{}]:{port}", host.to_lowercase()),
+    };
+    let files = ["userknownhostsfile", "globalknownhostsfile"].into_iter().filter_map(value);
+    files
+        .flat_map(str::split_whitespace)
+        .any(|file| answer(Command::new("ssh-keygen").args(["-F", &name, "-f", file])).is_some())
+}

@@ -1,0 +1,122 @@
+//! Splits a Dockerfile into instructions and words, and fills in variables, as `docker build` does.
+
+use std::{collections::BTreeMap, ops::Range};
+
+/// One instruction, without the text of its here-documents.
+pub(super) struct Instruction {
+    /// The number of its first line, from 1.
+    pub(super) line: usize,
+    /// Where its lines are in the file, without the last line break.
+    pub(super) place: Range<usize>,
+    /// Its lines as one, without the comments between them.
+    pub(super) text: String,
+}
+
+pub(super) fn instructions(file: &str) -> Vec<Instruction> {
+    let mut end = 0;
+    let lines = file.split_inclusive('\n').map(|line| {
+        let (start, text) = (end, line.trim_end_matches(['\r', '\n']));
+        end += line.len();
+        (start..start + text.len(), text.trim_start_matches('\u{feff}'))
+    });
+    let lines: Vec<(Range<usize>, &str)> = lines.collect();
+    let directives = lines.iter().map_while(|(_, line)| line.strip_prefix('#')?.split_once('='));
+    let mut escapes = directives.filter(|(name, _)| name.trim().eq_ignore_ascii_case("escape"));
+    let escape = if escapes.any(|(_, value)| value.trim() == "`") { '`' } else { '\\' };
+
+    let (mut all, mut open, mut next) = (Vec::new(), None, 0);
+    while let Some((place, line)) = lines.get(next) {
+        next += 1;
+        if line.trim().is_empty() || line.trim_start().starts_with('#') {
+            continue;
+        }
+        let mut instruction =
+            open.take().unwrap_or(Instruction { line: next, place: place.clone(), text: String::new() });
+        instruction.place.end = place.end;
+        let continued = line.trim_end().strip_suffix(escape);
+        instruction.text.push_str(continued.unwrap_or(line));
+        if continued.is_some() {
+            open = Some(instruction);
+            continue;
+        }
+        for name in here_documents(&instruction.text) {
+            let last = lines[next..].iter().position(|(_, line)| line.trim_start_matches('\t') == name);
+            next += last.map_or(0, |last| last + 1);
+        }
+        all.push(instruction);
+    }
+    all.extend(open);
+    all
+}
+
+/// The words that end the here-documents of an instruction.
+fn here_documents(text: &str) -> Vec<String> {
+    let words = words(text);
+    let names = words.iter().enumerate().filter_map(|(at, (_, word))| {
+        let name = word.trim_start_matches(|letter: char| letter.is_ascii_digit()).strip_prefix("<<")?;
+        match name.strip_prefix('-').unwrap_or(name) {
+            "" => words.get(at + 1).map(|(_, name)| *name),
+            name => Some(name),
+        }
+    });
+    names.map(|name| name.replace(['"', '\''], "")).collect()
+}
+
+/// The words of an instruction, each with its position. Blanks between quotes separate none.
+pub(super) fn words(text: &str) -> Vec<(usize, &str)> {
+    let (mut all, mut start, mut quote) = (Vec::new(), None, None);
+    for (at, letter) in text.char_indices() {
+        match quote {
+            None if letter.is_whitespace() => {
+                all.extend(start.take().map(|start| (start, &text[start..at])));
+                continue;
+            }
+            None if matches!(letter, '"' | '\'') => quote = Some(letter),
+            Some(open) if open == letter => quote = None,
+            _ => {}
+        }
+        start.get_or_insert(at);
+    }
+    all.extend(start.map(|start| (start, &text[start..])));
+    all
+}
+
+/// A word without quotes, and with the values of its variables. `None` if it has a form that is not known here.
+pub(super) fn expand(word: &str, variables: &BTreeMap<String, String>) -> Option<String> {
+    /// Longer than any name of an image. Variables that repeat each other would fill the memory.
+    const MAX_BYTES: usize = 4096;
+    let split_name = |text: &str| text.find(|letter: char| !letter.is_alphanumeric() && letter != '_');
+    let (mut done, mut rest) = (String::new(), Some(word).filter(|word| word.len() <= MAX_BYTES)?);
+    while let Some((plain, after)) = rest.split_once('$') {
+        done.push_str(plain);
+        let inner;
+        (inner, rest) = match after.strip_prefix('{') {
+            Some(inside) => closing_brace(inside).map(|end| (&inside[..end], &inside[end + 1..]))?,
+            None => after.split_at(split_name(after).unwrap_or(after.len())),
+        };
+        let (name, form) = inner.split_at(split_name(inner).unwrap_or(inner.len()));
+        let value = variables.get(name).filter(|value| !(form.starts_with(':') && value.is_empty()));
+        let form = form.strip_prefix(':').unwrap_or(form);
+        match (form.split_at_checked(1), value) {
+            (None, None) | (Some(("+", _)), None) => {}
+            (None | Some(("-" | "?", _)), Some(value)) => done.push_str(value),
+            (Some(("-", other)), None) | (Some(("+", other)), Some(_)) => {
+                done.push_str(&expand(other, variables)?);
+            }
+            _ => return None,
+        }
+        if done.len() > MAX_BYTES {
+            return None;
+        }
+    }
+    Some((done + rest).replace(['"', '\''], ""))
+}
+
+/// Where the brace is closed that was opened before this text.
+fn closing_brace(text: &str) -> Option<usize> {
+    let mut depth = 1;
+    text.find(|letter| {
+        depth += i32::from(letter == '{') - i32::from(letter == '}');
+        depth == 0
+    })
+}

@@ -1,0 +1,78 @@
+//! Readies the node's NVIDIA driver for a container, and reads which files belong to it from the node's CDI file.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+use serde_json::Value;
+use tidegate_launch::container::GpuDriver;
+use tidegate_os::command::ask;
+
+/// Where `nvidia-ctk cdi generate` writes. Files that are made at each boot come first.
+const CDI_FOLDERS: [&str; 2] = ["/var/run/cdi", "/etc/cdi"];
+const CDI_KIND: &str = "nvidia.com/gpu";
+const MODPROBE: Duration = Duration::from_secs(15);
+
+/// The driver as the node's CDI file describes it; `None` if it has no file that fits. Blocks.
+pub(crate) fn ready_driver() -> Option<GpuDriver> {
+    load_unified_memory();
+    let files = CDI_FOLDERS.iter().flat_map(|folder| {
+        let mut files: Vec<PathBuf> =
+            fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
+        files.sort();
+        files
+    });
+    let mut files = files.filter(|file| file.extension().is_some_and(|end| end == "yaml" || end == "json"));
+    files.find_map(|file| described_in(&file))
+}
+
+/// After a reboot, the first CUDA program has `nvidia-modprobe` load this module. One in a container cannot.
+fn load_unified_memory() {
+    if !Path::new("/dev/nvidiactl").exists() || Path::new("/dev/nvidia-uvm").exists() {
+        return;
+    }
+    match ask(Command::new("nvidia-modprobe").args(["-u", "-c=0"]), MODPROBE) {
+        Ok(answer) if answer.succeeded => {}
+        Ok(_) => tracing::warn!("`nvidia-modprobe -u -c=0` has failed: CUDA may not work in containers"),
+        Err(error) => {
+            tracing::warn!(%error, "cannot execute `nvidia-modprobe`: CUDA may not work in containers")
+        }
+    }
+}
+
+fn described_in(file: &Path) -> Option<GpuDriver> {
+    let read =
+        tidegate_spec::read_keys(file).inspect_err(|error| tracing::warn!(%error, "cannot read a CDI file"));
+    let description = Value::Object(read.ok()?);
+    if description["kind"] != CDI_KIND {
+        return None;
+    }
+    let listed = |key: &str| description["containerEdits"][key].as_array().into_iter().flatten();
+    let path = |value: &Value| value.as_str().map(PathBuf::from);
+    let mounts = listed("mounts")
+        .filter_map(|mount| Some((path(&mount["hostPath"])?, path(&mount["containerPath"])?)));
+    // Sockets of services that do not run are missing.
+    let mut driver =
+        GpuDriver { files: mounts.filter(|(file, _)| file.exists()).collect(), ..GpuDriver::default() };
+    if driver.cuda_library().is_none() {
+        tracing::warn!(file = %file.display(), "the CDI file is that of another driver: `nvidia-ctk cdi generate` renews it");
+        return None;
+    }
+    // The hooks need a container runtime, so the launcher does their work.
+    for hook in listed("hooks") {
+        let words: Vec<&str> =
+            hook["args"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        driver.allows_compat |= words.contains(&"enable-cuda-compat");
+        for pair in words.windows(2) {
+            match (pair[0], pair[1].split_once("::")) {
+                ("--link", Some((target, link))) => driver.links.push((target.into(), link.into())),
+                ("--folder", _) => driver.folders.push(pair[1].into()),
+                _ => {}
+            }
+        }
+    }
+    Some(driver)
+}

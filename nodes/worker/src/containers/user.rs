@@ -1,0 +1,41 @@
+//! The user that an image names with `USER`.
+
+use std::{fs::File, io::Read, path::Path};
+
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// The user of an image, as its `/etc/passwd` describes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ImageUser {
+    /// Its number and that of its group, unless it is root or unknown.
+    pub(super) ids: Option<(u32, u32)>,
+    pub(super) home: String,
+}
+
+impl ImageUser {
+    /// `written` is `USER` or `USER:GROUP`, by name or number, or empty for root. The image's files are in `root`.
+    pub(super) fn find(root: &Path, written: &str) -> Self {
+        let user = written.split(':').next().filter(|user| !user.is_empty()).unwrap_or("0");
+        let users = users_of(root).unwrap_or_default();
+        let found = users.lines().find_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
+            [name, _, id, group, _, home, ..] if name == user || id == user => {
+                Some(((id.parse().ok()?, group.parse().ok()?), home))
+            }
+            _ => None,
+        });
+        let usual = if ["0", "root"].contains(&user) { "/root" } else { "/" };
+        let home = found.map(|(_, home)| home).filter(|home| home.starts_with('/')).unwrap_or(usual);
+        Self { ids: found.map(|(ids, _)| ids).filter(|(id, _)| *id != 0), home: home.to_owned() }
+    }
+}
+
+/// From here, an absolute link of the image would lead to the host's files.
+fn users_of(root: &Path) -> Option<String> {
+    let file = root.join("etc/passwd").canonicalize().ok()?;
+    if !file.starts_with(root.canonicalize().ok()?) || !file.is_file() {
+        return None;
+    }
+    let mut bytes = Vec::new();
+    File::open(file).ok()?.take(MAX_FILE_BYTES).read_to_end(&mut bytes).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}

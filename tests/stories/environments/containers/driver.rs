@@ -1,0 +1,68 @@
+//! An image gets the node's NVIDIA driver. Libraries without code stand in for it, in a view that only the server has.
+
+use std::{env::consts::ARCH, fs, process::Command};
+
+use anyhow::{Result, ensure};
+use tidegate_tests::{CommandResult, Podman, TestHome};
+
+use super::{CONFIG, IMAGE, job, run};
+use crate::environments::gpus::with_programs;
+
+/// As `nvidia-ctk cdi generate` writes it. `HOST` is the folder of the driver.
+const CDI: &str = "\
+cdiVersion: 0.5.0
+kind: nvidia.com/gpu
+containerEdits:
+  hooks:
+  - args: [nvidia-cdi-hook, create-symlinks, --link, 'libcuda.so.1::/opt/nvidia/libcuda.so']
+  - args: [nvidia-cdi-hook, update-ldcache, --folder, /opt/nvidia]
+  mounts:
+  - {hostPath: HOST/libcuda.so.550.1, containerPath: /opt/nvidia/libcuda.so.550.1}
+  - {hostPath: HOST/no-socket, containerPath: /run/socket}
+";
+
+#[test]
+fn the_driver_is_in_the_cache_of_the_images_loader() -> Result<()> {
+    let Some(podman) = Podman::new("the_driver_is_in_the_cache_of_the_images_loader")? else { return Ok(()) };
+    let folder = TestHome::new()?;
+    let (host, empty) = (folder.path().join("driver"), folder.write("driver/empty.c", "")?);
+    let compat = podman.folder().join("context/root/usr/local/cuda/compat");
+    fs::create_dir_all(&compat)?;
+    for (file, name) in [
+        (host.join("libcuda.so.550.1"), "libcuda.so.1"),
+        (host.join("libEGL_nvidia.so.0"), "libEGL_nvidia.so.0"),
+        (compat.join("libcuda.so.570.1"), "libcuda.so.1"),
+    ] {
+        let mut compile = Command::new("cc");
+        compile.args(["-shared", &format!("-Wl,-soname,{name}"), "-o"]).arg(file).arg(&empty);
+        CommandResult::run(&mut compile)?.succeeded()?;
+    }
+    std::os::unix::fs::symlink("libcuda.so.550.1", host.join("libcuda.so.1"))?;
+    podman.make_image(IMAGE, "first")?;
+    folder.write("etc/cdi/other.yaml", "kind: other.example/device")?;
+    let (own, libraries) = (folder.path().display(), format!("/usr/lib/{ARCH}-linux-gnu"));
+    let mounts = format!(
+        "touch /dev/nvidiactl; mount -t overlay none -o lowerdir={own}/driver:{libraries} {libraries}
+         mount -t overlay none -o lowerdir={own}/etc:/etc /etc; mount --bind {own}/etc/cdi /etc/cdi"
+    );
+    let modprobe = [("nvidia-modprobe", "echo \"$@\" > /dev/nvidia-uvm")];
+    let cluster =
+        with_programs(podman.server(CONFIG)?.with_own_devices(&mounts), &folder, &modprobe)?.up()?;
+    let command = "cat /dev/nvidia-uvm; /run/tidegate-run/ldconfig -p | grep -oE '/.*(cuda.so.1|EGL.*)'; ls /opt/nvidia || true";
+
+    // The image's `libcuda` is newer than the driver, so it comes first.
+    let found = run(&cluster, "found", &job(IMAGE, command, ""))?.succeeded()?;
+    let expected =
+        "-u -c=0\n/usr/local/cuda/compat/libcuda.so.1\n/usr/lib/libcuda.so.1\n/usr/lib/libEGL_nvidia.so.0\n";
+    ensure!(found.stdout.ends_with(expected), "{found}");
+
+    let described = CDI.replace("HOST", &host.display().to_string());
+    folder.write("etc/cdi/a-stale.yaml", described.replace("550", "535"))?;
+    folder.write("etc/cdi/nvidia.yaml", described)?;
+    let described = run(&cluster, "described", &job(IMAGE, command, ""))?.succeeded()?;
+    assert_eq!(
+        described.stdout,
+        "-u -c=0\n/opt/nvidia/libcuda.so.1\nlibcuda.so\nlibcuda.so.1\nlibcuda.so.550.1\n"
+    );
+    Ok(())
+}
