@@ -63,7 +63,10 @@ impl ImageName {
             !text.is_empty()
                 && text.chars().all(|letter| letter.is_ascii_alphanumeric() || more.contains(letter))
         };
+        // podman would take `dir:/path` for files of the node.
+        let port = self.registry.rsplit_once(':').filter(|_| !self.registry.ends_with(']'));
         has_only(&self.registry, ".-:[]")
+            && port.is_none_or(|(_, port)| port.parse::<u16>().is_ok())
             && self.repository.split('/').all(|part| has_only(part, "._-") && !part.starts_with(['.', '-']))
             && !self.repository.contains(|letter: char| letter.is_ascii_uppercase())
             && has_only(&self.tag, "._-")

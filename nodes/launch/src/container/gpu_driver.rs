@@ -186,7 +186,7 @@ mod tests {
             fs::write(host.join(name), "").unwrap();
         }
         assert!(driver_libraries(&[&host]).unwrap().is_empty());
-        std::os::unix::fs::symlink("libcuda.so.550.1", host.join("libcuda.so.1")).unwrap();
+        symlink("libcuda.so.550.1", host.join("libcuda.so.1")).unwrap();
         let mut found = driver_libraries(&[temp.path(), &host]).unwrap();
         found.sort();
         assert_eq!(

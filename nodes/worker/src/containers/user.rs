@@ -23,8 +23,7 @@ impl ImageUser {
             }
             _ => None,
         });
-        let usual = if ["0", "root"].contains(&user) { "/root" } else { "/" };
-        let home = found.map(|(_, home)| home).filter(|home| home.starts_with('/')).unwrap_or(usual);
+        let home = found.map(|(_, home)| home).filter(|home| home.starts_with('/')).unwrap_or("/");
         Self { ids: found.map(|(ids, _)| ids).filter(|(id, _)| *id != 0), home: home.to_owned() }
     }
 }

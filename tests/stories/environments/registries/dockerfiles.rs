@@ -11,14 +11,14 @@ const COMMAND: &str = "cat /made; echo $HOME $SAID";
 /// Each Dockerfile, and what the command prints in its image; `None` if it cannot be built. Docker Hub's `team/` stands for the
 /// test's registry, in both tools.
 const DOCKERFILES: [(&str, Option<&str>); 9] = [
-    ("ARG V=1\nARG NAME=${OTHER:-team/x}\nFROM ${NAME}:$V\nRUN cat /marker > /made", Some("base\n/root\n")),
+    ("ARG V=1\nARG NAME=${OTHER:-team/x}\nFROM ${NAME}:$V\nRUN cat /marker > /made", Some("base\n/\n")),
     (
-        "FROM team/x:1\nSHELL [\"/bin/env\", \"A=shell\", \"sh\", \"-c\"]\nRUN echo $A > /made",
+        "FROM team/x:1\nSHELL [\"/bin/env\", \"A=shell\", \"sh\", \"-c\"]\nRUN echo $A > /made; echo root:x:0:0::/root:/bin/sh > /etc/passwd",
         Some("shell\n/root\n"),
     ),
     (
         "FROM team/x:1\nRUN echo \"\\\n# why\nfrom transformers import X\" > /made",
-        Some("from transformers import X\n/root\n"),
+        Some("from transformers import X\n/\n"),
     ),
     (
         "FROM \\\r\n team/x:1\r\nCOPY --from=team/tools:1 /marker /made\r\nENV HOME=/data\r\n",
@@ -27,11 +27,11 @@ const DOCKERFILES: [(&str, Option<&str>); 9] = [
     (
         "FROM team/absent:1 AS unused\nFROM team/tools:1 AS one\nFROM team/x:1\nRUN --mount=from=one,dst=/a \\\n \
          --mount=type=bind,from=team/x:1,dst=/b cat /a/marker /b/marker > /made",
-        Some("tools\nbase\n/root\n"),
+        Some("tools\nbase\n/\n"),
     ),
     (
         "# escape=`\nFROM team/x:1\nENV SAID=`\nfrom\nCOPY . /c\nRUN ls /c > /made\nVOLUME /data",
-        Some("Dockerfile\n/root from\n"),
+        Some("Dockerfile\n/ from\n"),
     ),
     (
         "FROM team/x:1\nRUN echo app:x:1000:1000::/home/app:/bin/sh > /etc/passwd; touch /made\nUSER 1000:1000",
@@ -118,7 +118,7 @@ fn dockerfiles_give_what_they_give_in_podman() -> Result<()> {
     ensure!(!again.stdout.contains("building the image"), "{again}");
     setting.publish("newer")?;
     let moved = submit(&cluster, DOCKERFILES[0].0, &["--stream"])?.succeeded()?;
-    ensure!(moved.stdout.ends_with("]\nnewer\n/root\n"), "{moved}");
+    ensure!(moved.stdout.ends_with("]\nnewer\n/\n"), "{moved}");
     let outside = submit(&cluster, "FROM team/x:1\nCOPY --from=other/x / /", &["--stream"])?.ended_with(1)?;
     ensure!(
         outside.stderr.contains("line 2 of the Dockerfile: `docker.io/other/x:latest` is outside"),
