@@ -12,6 +12,7 @@ mod content_access;
 mod environment;
 mod error;
 mod gpu_model;
+mod gpu_numbers;
 mod image_digest;
 mod job;
 mod local_inputs;

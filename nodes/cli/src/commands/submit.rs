@@ -177,6 +177,7 @@ impl SubmitArgs {
         }
         let earlier_job = if self.dry_run {
             note_code(&job, folder, !words.is_empty());
+            run_warnings::check_build_folder(&client, &job, folder)?;
             preview_files(&mut job, folder)?;
             None
         } else {
