@@ -1,6 +1,7 @@
 //! Runs find the images and packages that their jobs name.
 
 mod containers;
+mod messages;
 mod packages;
 mod registered;
 mod registries;

@@ -46,9 +46,11 @@ pub(crate) fn references(job: &CommandJob) -> Vec<Result<ContentReference, Admis
 pub(crate) fn environment_contents(job: &CommandJob, prefix: &str) -> Vec<(String, DataPath)> {
     let EnvironmentRef::Inline(environment) = &job.environment else { return Vec::new() };
     let build = job.build_path().filter(|path| matches!(path, DataPath::Blob(_))).cloned();
-    let lock = environment.project.as_ref().and_then(|project| project.lock_address());
     let build = build.map(|path| (format!("{prefix}.build.path"), path));
-    build.into_iter().chain(lock.map(|path| (format!("{prefix}.project.lock"), path))).collect()
+    build
+        .into_iter()
+        .chain(environment.addresses().map(|(key, path)| (format!("{prefix}.{key}"), path)))
+        .collect()
 }
 
 pub(crate) fn reference(key: String, path: &DataPath) -> Result<ContentReference, AdmissionError> {

@@ -21,6 +21,8 @@ use tokio::sync::OnceCell;
 
 /// The command line uploads a long lock file with a real run, and sends only its address with a dry run.
 const LOCK_KEY: &str = "job.environment.project.lock";
+/// The same holds for the long lists of packages below this key.
+const FILES_KEY: &str = "job.environment.files.";
 
 /// What the jobs are admitted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,7 +97,7 @@ impl<'a> Submissions<'a> {
     fn is_uploaded_later(&self, found: &Result<ContentReference, AdmissionError>) -> bool {
         self.purpose == SubmitPurpose::DryRun
             && match found {
-                Ok(reference) => reference.key == LOCK_KEY,
+                Ok(reference) => reference.key == LOCK_KEY || reference.key.starts_with(FILES_KEY),
                 Err(error) => matches!(*error.cause, AdmissionFault::Path(PathError::Local(_))),
             }
     }

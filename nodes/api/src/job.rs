@@ -194,6 +194,9 @@ struct JobEnvironmentDefinition {
     /// Python packages as `uv` has locked them.
     #[schema(required = false)]
     project: JobEnvironmentProject,
+    /// Further files for pip or `uv` by name, such as `.python-version`: the text, or the content address of a long one.
+    #[schema(required = false)]
+    files: BTreeMap<String, String>,
     /// The operating system: `linux`.
     #[schema(required = false)]
     os_type: String,
@@ -215,7 +218,8 @@ struct JobEnvironmentBuild {
 struct JobEnvironmentProject {
     /// The text of `pyproject.toml`.
     pyproject: String,
-    /// The text of `uv.lock`, or the content address of a long one: `blob:sha256-...`.
+    /// The text of `uv.lock`, or the content address of a long one: `blob:sha256-...`. If absent, nodes lock the project.
+    #[schema(required = false)]
     lock: String,
 }
 

@@ -23,8 +23,6 @@ use tidegate_store::{
 const INPUT_MAX_BYTES: u64 = 1 << 40;
 
 const DIGESTS_PER_REQUEST: usize = 4096;
-/// A longer lock file is uploaded, because the server limits the size of a job.
-const MAX_LOCK_BYTES: usize = 32 << 10;
 
 /// What happens during an upload.
 pub enum UploadEvent<'a> {
@@ -67,8 +65,8 @@ pub fn gather_files(
     let mut earlier = job.clone();
     include_files(job, folder, report)?;
     let mut upload = Upload::default();
-    if let Some((digest, lock)) = move_long_lock(job) {
-        upload.contents.insert(digest, (lock.len() as u64, UploadSource::Bytes(lock)));
+    for (digest, text) in move_long_texts(job) {
+        upload.contents.insert(digest, (text.len() as u64, UploadSource::Bytes(text)));
     }
     let mut addresses = Vec::new();
     for local in job.local_paths(folder) {
@@ -103,7 +101,7 @@ pub fn preview_files(
     report: UploadReporter<'_>,
 ) -> Result<(), ClientError> {
     include_files(job, folder, report)?;
-    move_long_lock(job);
+    move_long_texts(job);
     Ok(())
 }
 
@@ -114,13 +112,14 @@ fn include_files(job: &mut CommandJob, folder: &Path, report: UploadReporter<'_>
     Ok(())
 }
 
-/// Replaces the text of a long lock file by its address. Returns the digest and the text.
-fn move_long_lock(job: &mut CommandJob) -> Option<(Digest, Vec<u8>)> {
-    let EnvironmentRef::Inline(environment) = &mut job.environment else { return None };
-    let project = environment.project.as_mut().filter(|project| project.lock.len() > MAX_LOCK_BYTES)?;
-    let digest = Digest::of(project.lock.as_bytes());
-    let text = std::mem::replace(&mut project.lock, format!("blob:{digest}"));
-    Some((digest, text.into_bytes()))
+/// Replaces long lock files and lists of packages by their addresses. Returns the digests and the texts.
+fn move_long_texts(job: &mut CommandJob) -> Vec<(Digest, Vec<u8>)> {
+    let EnvironmentRef::Inline(environment) = &mut job.environment else { return Vec::new() };
+    let by_address = |text: &mut String| {
+        let digest = Digest::of(text.as_bytes());
+        (digest, std::mem::replace(text, format!("blob:{digest}")).into_bytes())
+    };
+    environment.long_texts().map(by_address).collect()
 }
 
 fn data_of<'a>(job: &'a mut CommandJob, role: &LocalPathRole) -> Option<&'a mut DataInput> {

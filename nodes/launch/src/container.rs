@@ -8,8 +8,10 @@
 //! No container runtime takes part in a run. Its command is a child of the keeper like any other, so limits, signals, logs, time
 //! limits and checkpoints need nothing special, and nothing outlives the run. People enter a run by its namespaces (`inside`).
 
+mod environment_overlay;
 mod etc;
 mod gpu_driver;
+mod held_variables;
 mod host_part;
 mod inside;
 mod launcher;
@@ -20,6 +22,8 @@ mod swapped_ids;
 #[cfg(test)]
 mod tests;
 
+pub use environment_overlay::can_overlay;
+pub use held_variables::hold_variables;
 pub(crate) use inside::Container;
 pub use inside::shell_in;
 pub use launcher::{NOT_STARTED, run_contained};

@@ -71,6 +71,16 @@ names! {
 
     /// Set for a run: activates its Python environment.
     VIRTUAL_ENV, CONDA_PREFIX, PYTHONNOUSERSITE;
+    /// Internal: the virtual environment that takes what a run installs, where no overlay can be mounted.
+    TIDEGATE_LAYER;
+    /// Internal: uv's variables for installing a project's own package, as commands of a shell.
+    TIDEGATE_PROJECT_SETTINGS;
+    /// Internal: the beginning of a variable that the launcher passes on to the command, and must not obey itself.
+    TIDEGATE_HELD_;
+    /// Read for the index that a machine is set up for.
+    PIP_CONFIG_FILE, UV_CONFIG_FILE, UV_INDEX_URL, UV_EXTRA_INDEX_URL;
+    /// Set for uv or conda in single steps of a build.
+    UV_INDEX_STRATEGY, UV_PYTHON, CONDA_OVERRIDE_GLIBC, CONDA_LOCAL_REPODATA_TTL;
     /// Set for a run, so that Python's output reaches the log at once.
     PYTHONUNBUFFERED;
     /// Set for a run: limits the threads of a library to the run's cores.

@@ -2,6 +2,7 @@
 
 pub mod atomic_file;
 pub mod clock;
+pub mod closed_folders;
 pub mod command;
 pub mod env_vars;
 pub mod program;

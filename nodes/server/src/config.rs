@@ -227,10 +227,20 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Result<(T, PathBuf), Ser
         return Err(ServerError::ConfigTooLarge { path: path.to_owned(), length, most: FILE_MAX_BYTES });
     }
     let text = fs::read_to_string(path).map_err(unreadable)?;
-    let config = toml::from_str(&text)
-        .map_err(|cause| ServerError::ConfigSyntax { path: path.to_owned(), cause: Box::new(cause) })?;
+    let config = toml::from_str(&text).map_err(|cause| match misplaced_key(&text, &cause) {
+        Some(line) => ServerError::ConfigKeyInTable { path: path.to_owned(), line },
+        None => ServerError::ConfigSyntax { path: path.to_owned(), cause: Box::new(cause) },
+    })?;
     let folder = std::path::absolute(path).map_err(unreadable)?;
     Ok((config, folder.parent().unwrap_or(Path::new("/")).to_owned()))
+}
+
+/// The line of an error, if it is that of `outside` below a heading. This key alone belongs to no table.
+fn misplaced_key(text: &str, error: &toml::de::Error) -> Option<usize> {
+    let line = text.get(..error.span()?.start)?.matches('\n').count();
+    let is_in_table = text.lines().take(line).any(|line| line.trim_start().starts_with('['));
+    let (key, _) = text.lines().nth(line)?.split_once('=')?;
+    (is_in_table && key.trim() == "outside").then_some(line + 1)
 }
 
 impl ExtraSize {

@@ -19,6 +19,11 @@ pub enum ServerError {
     ConfigTooLarge { path: PathBuf, length: u64, most: u64 },
     #[error("{path}: {cause}")]
     ConfigSyntax { path: PathBuf, cause: Box<toml::de::Error> },
+    #[error(
+        "{path}:{line}: `outside` stands below the heading of a table, which makes it a key of that table; move the line to the top \
+         of the file, above the first `[...]`"
+    )]
+    ConfigKeyInTable { path: PathBuf, line: usize },
     #[error("{path}: {cause}")]
     ConfigSetting { path: PathBuf, cause: InvalidSetting },
     #[error("cannot write the configuration: a path or a name in it is not UTF-8: {0}")]

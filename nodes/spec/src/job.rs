@@ -12,6 +12,7 @@ mod output;
 mod queue;
 mod resources;
 mod service;
+mod variable_expressions;
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -77,7 +77,7 @@ pub use pool::{
     pool_setting_like,
 };
 pub use rest::{RestBody, rest_body};
-pub use secret::{MissingSecret, fill_secrets};
+pub use secret::{MissingSecret, fill_secrets, split_at_secrets};
 pub use size::{MemorySize, NotAMemorySize};
 pub use supported::{
     InputFromAddress, inputs_from_addresses, supported, supported_pool, unsupported, unsupported_pool,

@@ -178,7 +178,7 @@ impl PoolSpec {
         };
         let sharing = fields.read("tidegate", PoolSharing::read)?.unwrap_or_default();
         let machines = match sharing.provider {
-            PoolProvider::Local => None,
+            PoolProvider::Local => fields.read("tidegate", sharing::check_local_types).map(|_| None)?,
             PoolProvider::Static => fields.read("tidegate", MachinePool::read)?,
         };
         let pool = PoolSpec {

@@ -95,7 +95,7 @@ fn tidegate_adds_only_its_documented_keys() {
             .collect()
     };
     assert_eq!(own(&job::JOB, ""), ["tidegate"]);
-    assert_eq!(own(&job::ENVIRONMENT, "environment."), ["project"]);
+    assert_eq!(own(&job::ENVIRONMENT, "environment."), ["project", "files"]);
     assert_eq!(job::PROJECT.known, ["pyproject", "lock"]);
     assert_eq!(own(&job::RESOURCES, "resources."), ["cpus", "memory", "gpus"]);
 }

@@ -1,5 +1,4 @@
-//! References to secrets in environment variables and in the credentials of an environment's URLs: `${{secrets.NAME}}`. All
-//! other expressions stay as they are, because Azure ML does not expand them there.
+//! References to secrets in environment variables and in the credentials of an environment's URLs: `${{secrets.NAME}}`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -51,6 +50,12 @@ pub(crate) fn names(text: &str) -> impl Iterator<Item = &str> {
     references(text).map(|reference| reference.name)
 }
 
+/// A text in parts, each of which is a reference to a secret or has none. Filled one by one, no value is taken for an expression.
+pub fn split_at_secrets(text: &str) -> impl Iterator<Item = &str> {
+    let ends = references(text).flat_map(|reference| [reference.range.start, reference.range.end]);
+    ends.chain([text.len()]).scan(0, |start, end| Some(&text[std::mem::replace(start, end)..end]))
+}
+
 /// Replaces references to secrets by their values.
 pub fn fill_secrets(text: &str, value: impl Fn(&str) -> Option<String>) -> Result<String, MissingSecret> {
     let mut filled = String::new();
@@ -87,6 +92,7 @@ impl EnvironmentRef {
         texts.extend(
             environment.project.iter_mut().flat_map(|project| [&mut project.pyproject, &mut project.lock]),
         );
+        texts.extend(environment.files.values_mut());
         texts
     }
 

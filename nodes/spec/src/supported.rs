@@ -57,6 +57,7 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
     errors.extend(zero_bytes(job));
     errors.extend(job.template().err());
     errors.extend(job.preparation().err());
+    errors.extend(job.variable_errors());
     errors
 }
 

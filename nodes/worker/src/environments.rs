@@ -4,13 +4,19 @@ mod activation;
 mod addresses;
 mod chosen;
 mod conda_file;
+mod conda_steps;
 mod described;
 mod disk;
+mod in_image;
+mod indexes;
+mod layer;
 mod log;
 mod makers;
 mod once;
 mod program_choice;
 mod programs;
+mod project;
+mod python_steps;
 mod recipe;
 mod request;
 mod steps;
@@ -19,6 +25,7 @@ mod variables;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
+    sync::OnceLock,
     time::Duration,
 };
 
@@ -36,9 +43,10 @@ pub use chosen::HOST_PROGRAMS;
 pub(crate) use log::PreparationLog;
 pub(crate) use makers::make_private;
 pub(crate) use once::{MadeFolder, made_folders, make_once};
+pub(crate) use project::OwnPackage;
 pub(crate) use request::{BuildError, EnvironmentUser};
 
-use recipe::{Recipe, table_key};
+use recipe::{Described, Recipe};
 
 /// The configured environments, and the folder in which others are made.
 #[derive(Debug)]
@@ -55,6 +63,10 @@ pub(crate) struct NodeEnvironments {
     has_gpus: bool,
     /// The version of CUDA that the node's driver offers, once that was asked.
     cuda: OnceCell<String>,
+    /// The folder of this node.
+    node: PathBuf,
+    /// Whether runs without an image can have an overlay, once that was tried.
+    can_overlay: OnceLock<bool>,
     pauses: Vec<Duration>,
 }
 
@@ -70,6 +82,8 @@ impl NodeEnvironments {
             passed: config.passed_variables(),
             has_gpus: config.capacity.gpu_milli > 0 || lends,
             cuda: OnceCell::new(),
+            node: config.folder.clone(),
+            can_overlay: OnceLock::new(),
             pauses: programs::PAUSES.to_vec(),
         }
     }
@@ -102,7 +116,8 @@ impl NodeEnvironments {
         wanted.lookup_keys().iter().find_map(|key| self.table.get_key_value(key))
     }
 
-    /// The environment, which is made first if necessary. Dropping the future cancels that.
+    /// The environment, which is made first if necessary. Dropping the future cancels that. `again` is the name of a run for which
+    /// its packages are installed anew.
     ///
     /// # Errors
     ///
@@ -111,41 +126,22 @@ impl NodeEnvironments {
         &self,
         wanted: &EnvironmentRef,
         requester: EnvironmentUser<'_>,
+        again: Option<&str>,
     ) -> Result<ChosenEnvironment, End> {
         if let Some(chosen) = self.available(wanted) {
             return chosen;
         }
         match self.in_table(wanted) {
             Some((key, MappedEnvironment::Built { packages, python })) => {
-                self.of_table(key, packages, python.as_deref(), requester).await
+                let content = Described::Packages { python: python.clone(), requirements: packages.clone() };
+                // The administrator has named the packages, so all Unix users share them.
+                let requester = EnvironmentUser { account: None, ..requester };
+                let (place, digest) = self.make(key, &Recipe::of(content), None, requester, again).await?;
+                let name = format!("{key}: {} (built by uv, {digest})", packages.join(" "));
+                Ok(ChosenEnvironment::of_venv(name, place))
             }
-            _ => self.described(wanted, requester).await,
+            _ => self.described(wanted, requester, again).await,
         }
-    }
-
-    async fn of_table(
-        &self,
-        key: &str,
-        packages: &[String],
-        python: Option<&str>,
-        requester: EnvironmentUser<'_>,
-    ) -> Result<ChosenEnvironment, End> {
-        let digest = table_key(packages, python);
-        let place = self.folder.join(&digest);
-        let recipe = Recipe::Packages {
-            python: python.map(str::to_owned),
-            requirements: packages.to_vec(),
-            own_python: false,
-        };
-        let uv = self.uv.clone().unwrap_or_else(|| PathBuf::from("uv"));
-        let maker = self.trusted_maker(uv, requester.log);
-        let made = make_once(&place, requester.log, async {
-            requester.log.line(&format!("uv makes the environment `{key}`"));
-            maker.make(&recipe, &place).await
-        });
-        made.await.map_err(|error| error.into_end(key))?;
-        let name = format!("{key}: {} (built by uv, {digest})", packages.join(" "));
-        Ok(ChosenEnvironment::of_venv(name, place))
     }
 }
 

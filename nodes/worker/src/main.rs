@@ -6,6 +6,7 @@
 use std::{fmt::Display, path::Path, process::ExitCode, time::Duration};
 
 use tidegate_keeper::KeeperConfig;
+use tidegate_launch::container::run_contained;
 use tidegate_worker::{WorkerConfig, run};
 
 fn main() -> ExitCode {
@@ -14,6 +15,7 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
         ["agent", config] => end(WorkerConfig::load(Path::new(config)).and_then(run)),
+        ["contained", plan] => end(run_contained(Path::new(plan)).map(|code| std::process::exit(code))),
         ["keeper", "--folder", folder, "--node", node, options @ ..] => {
             let mut config = KeeperConfig::new(*folder, *node);
             match options {

@@ -5,6 +5,7 @@ mod contents;
 mod disk;
 mod environment;
 mod folder;
+mod own_packages;
 mod secrets;
 mod user;
 
@@ -93,7 +94,7 @@ impl Preparer {
         let parsed = self.body(assignment).await?;
         let job =
             parsed.as_ref().as_ref().map_err(|reason| End::CannotStart { reason: reason.to_string() })?;
-        let chosen = self.choose_environment(assignment, &job.spec.environment).await?;
+        let chosen = self.choose_environment(assignment, &job.spec).await?;
         let fetch = async {
             let contents = contents::fetch(self, job, assignment.checkpoint.map(Digest::from)).await?;
             let secrets = SecretValues::fetch(&self.remote, assignment, &job.spec).await?;

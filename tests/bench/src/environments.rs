@@ -39,8 +39,9 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         folder.join("channel")
     );
     let packages = |list: Value| json!({"conda_file": {"dependencies": list}});
+    let project = format!("[project]\nname = 'p'\nversion = '1'\ndependencies = ['{PACKAGE}']\n");
     let jobs = [
-        ("uv", format!("python -c \"{FIRST_LINE}\""), packages(json!(["python", {"pip": [PACKAGE]}]))),
+        ("uv", format!("python -c \"{FIRST_LINE}\""), json!({"project": {"pyproject": project}})),
         ("conda", "greet".to_owned(), packages(json!(["greeter"]))),
         ("image", "echo hello".to_owned(), json!({"image": image})),
     ];

@@ -60,6 +60,6 @@ for folder in (place / "channel").iterdir():
     found = packages if folder.name == "noarch" else {}
     (folder / "repodata.json").write_text(json.dumps({"info": {"subdir": folder.name}, "packages": found}))
 wheel("greeting", "1.0", "print('hello from a wheel')\n")
-# Every environment has these.
+# A conda file may ask for these.
 for name in ["pip", "setuptools", "wheel"]:
     wheel(name, "99", "")

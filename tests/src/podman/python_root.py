@@ -31,7 +31,7 @@ linked = subprocess.run(["ldd", program, *modules], capture_output=True, text=Tr
 files = {pathlib.Path(path) for path in re.findall(r"(/\S+) \(0x", linked)}
 libc = next(path for path in files if path.name.startswith("libc.so"))
 # Wheels expect these on every Linux.
-files |= {libc.with_name(name) for name in ["libpthread.so.0", "libdl.so.2", "librt.so.1", "libgcc_s.so.1"]}
+files |= {libc.with_name(name) for name in ["libpthread.so.0", "libdl.so.2", "librt.so.1", "libresolv.so.2", "libgcc_s.so.1"]}
 # pip in the image uses the index that this machine is set up for.
 files |= {pathlib.Path(path) for path in ["/etc/pip.conf", "/etc/ssl/certs/ca-certificates.crt"]}
 files |= {program, pathlib.Path(ssl.get_default_verify_paths().openssl_cafile)}

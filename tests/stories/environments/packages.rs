@@ -1,4 +1,8 @@
-//! Python packages that `uv` installs for runs, from an index of the test's own.
+//! Python packages that pip, `uv` and conda install for runs, from an index of the test's own.
+
+mod own_layer;
+mod side_by_side;
+mod site;
 
 use std::{
     fs,
@@ -26,7 +30,8 @@ fn index(folder: &Path) -> Result<(String, Arc<AtomicUsize>)> {
             let words: Vec<&str> = request.iter().take(1).flat_map(|line| line.split(' ')).collect();
             let [method, path, _] = words[..] else { continue };
             let file = fs::read(folder.join(&path[1..])).unwrap_or_default();
-            let head = "HTTP/1.1 200 OK\r\nConnection: close\r\nCache-Control: max-age=3600, immutable";
+            let head = "HTTP/1.1 200 OK\r\nConnection: close\r\nCache-Control: max-age=3600, immutable\r\n\
+                        Date: Fri, 01 Jan 2100 00:00:00 GMT";
             let body = if method == "GET" { file.as_slice() } else { &[] };
             count.fetch_add(usize::from(!body.is_empty()), Ordering::SeqCst);
             // A client that has gone needs no answer.
@@ -52,22 +57,17 @@ fn machines_share_the_packages_of_an_environment_that_is_built_ahead() -> Result
          [preparation]\nconda = true\nshared_folder = \".\"\n"
     );
     fs::write(&config, text)?;
-    // Every environment has the first three, and nothing else may be asked for them.
-    let wheels = ["pip-99", "setuptools-99", "wheel-99", "greeting-1.0"];
-    let lines = wheels.map(|wheel| {
-        let name = wheel.split('-').next().unwrap_or_default();
-        format!("{name} @ https://packages.example/{wheel}-py3-none-any.whl\n")
-    });
-    let list = format!("--no-index\n{}", lines.concat());
+    // pip caches what comes without TLS only from a trusted host.
+    let list = "--no-index\n--trusted-host 127.0.0.1\ngreeting @ https://packages.example/greeting-1.0-py3-none-any.whl\n";
     let mut downloads = Vec::new();
     for _machine in 0..2 {
         let cluster = TestCluster::options().argument("--config").argument(&config).up()?;
-        let file = cluster.home().write("requirements.txt", &list)?;
+        let file = cluster.home().write("requirements.txt", list)?;
         let file = file.to_str().context("the path is no text")?;
         cluster.tidegate(["environment", "apply", file, "--name", "greet"])?.succeeded()?;
         let built = cluster.tidegate(["environment", "build", "greet"])?.succeeded()?;
         ensure!(
-            built.stdout.contains("+ greeting==1.0") && built.stderr.contains("is ready: greet"),
+            built.stdout.contains("installed greeting-1.0") && built.stderr.contains("is ready: greet"),
             "{built}"
         );
         let job = cluster.job("command: python -c 'import greeting'\nenvironment: azureml:greet\n")?;

@@ -139,6 +139,7 @@ impl SubmitArgs {
         }
         let file = self.file.as_deref().or(self.file_option.as_deref());
         self.submit(JobSource::of(file, &self.words), format, global)
+            .map_err(|error| environment::with_image_advice(error, self.environment.as_deref()))
     }
 
     fn submit(

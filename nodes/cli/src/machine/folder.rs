@@ -225,7 +225,8 @@ fn remove_file(path: &Path) -> anyhow::Result<()> {
 }
 
 fn remove_folder(path: &Path) -> anyhow::Result<()> {
-    ignore_absent(fs::remove_dir_all(path)).with_context(|| format!("cannot delete {}", path.display()))
+    tidegate_os::closed_folders::remove_folder(path)
+        .with_context(|| format!("cannot delete {}", path.display()))
 }
 
 fn ignore_absent(removed: std::io::Result<()>) -> std::io::Result<()> {

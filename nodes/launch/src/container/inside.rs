@@ -33,6 +33,8 @@ pub(crate) struct Container {
     /// The working folder.
     work: CString,
     shell: Option<&'static str>,
+    /// Without an image it has the files of the host, with an overlay on the run's environment.
+    pub(crate) has_image: bool,
 }
 
 /// The shell of a system whose files are in `root`.
@@ -55,7 +57,10 @@ impl Container {
         }
         let place = format!("/proc/{command}");
         let root = Path::new(&place).join("root");
-        if !root.join(own_program::PROGRAM_FOLDER.trim_start_matches('/')).is_dir() {
+        let has_image = root.join(own_program::PROGRAM_FOLDER.trim_start_matches('/')).is_dir();
+        let mounts = |process: &str| fs::read_link(format!("{process}/ns/mnt")).ok();
+        let has_own_mounts = mounts(&place).is_some_and(|own| Some(own) != mounts("/proc/self"));
+        if !(has_image || has_own_mounts && rustix::process::geteuid().is_root()) {
             return Ok(None);
         }
         let open = |name: &str| File::open(format!("{place}/{name}")).map(OwnedFd::from);
@@ -67,6 +72,7 @@ impl Container {
             root: open("root")?,
             work: CString::new(work.as_os_str().as_bytes())?,
             shell: shell_in(&root),
+            has_image,
         }))
     }
 

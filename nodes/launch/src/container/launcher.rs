@@ -5,8 +5,9 @@ use std::{fs::File, io, os::unix::process::CommandExt, path::Path, process::Comm
 use rustix::process::{parent_process_death_signal, set_parent_process_death_signal};
 
 use super::{
+    environment_overlay,
     etc::{EtcFiles, make_temporary_folders},
-    gpu_driver,
+    gpu_driver, held_variables,
     host_part::HostPart,
     layers, own_program,
     plan::{ContainerPlan, write_failure},
@@ -43,11 +44,13 @@ pub(super) fn doing<E: Into<io::Error>>(step: &'static str) -> impl FnOnce(E) ->
 pub fn run_contained(plan: &Path) -> io::Result<i32> {
     let plan = ContainerPlan::read(plan)?;
     let files = File::open(&plan.files)?;
-    let refusal = match enter(&plan) {
+    let is_on_host = plan.image.is_empty();
+    let refusal = match if is_on_host { environment_overlay::enter_on_host(&plan) } else { enter(&plan) } {
         Ok(()) => execute(&plan.command),
         Err(refusal) => refusal,
     };
-    let reason = format!("the node cannot run the image {}: {refusal}", plan.image);
+    let what = if is_on_host { "in the environment".to_owned() } else { format!("the image {}", plan.image) };
+    let reason = format!("the node cannot run {what}: {refusal}");
     eprintln!("tidegate: {reason}");
     write_failure(&files, &reason)?;
     Ok(NOT_STARTED)
@@ -56,7 +59,7 @@ pub fn run_contained(plan: &Path) -> io::Result<i32> {
 /// Returns only if the program cannot be started.
 fn execute(words: &[String]) -> RefusedStep {
     let (program, arguments) = words.split_first().map_or(("", [].as_slice()), |(one, rest)| (one, rest));
-    doing("start its shell")(Command::new(program).args(arguments).exec())
+    doing("start its shell")(held_variables::release(&mut Command::new(program)).args(arguments).exec())
 }
 
 /// Makes the container, and moves this process into it.
@@ -66,9 +69,11 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     layers::make_namespaces().map_err(doing("make a file system for the run alone"))?;
     let parts = host_parts(plan).map_err(doing("open a folder of the host"))?;
     let root = layers::make_root(plan).map_err(doing("make a writable layer on the image"))?;
+    let environment =
+        environment_overlay::part(plan).map_err(doing("make a writable layer on the environment"))?;
     layers::change_root(&root).map_err(doing("enter the image"))?;
     make_temporary_folders().map_err(doing("make folders for temporary files"))?;
-    for part in parts {
+    for part in parts.into_iter().chain(environment) {
         part.attach().map_err(doing("attach a folder of the host"))?;
     }
     own_program::write_start_script().map_err(doing("offer `tidegate` to the command"))?;
@@ -92,6 +97,9 @@ fn host_parts(plan: &ContainerPlan) -> io::Result<Vec<HostPart>> {
     }
     for folder in &plan.read_only {
         parts.push(HostPart::open(folder, folder)?.read_only()?);
+    }
+    for path in &plan.writable {
+        parts.push(HostPart::open(path, path)?);
     }
     parts.extend(own_program::parts()?);
     parts.extend(gpu_driver::parts(&plan.root)?);

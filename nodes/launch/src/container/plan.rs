@@ -19,9 +19,9 @@ const FAILURE: &str = "container.failure";
 
 /// What a container is made of, and what runs in it. The agent and the launcher may be of different releases: new fields need a
 /// default.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerPlan {
-    /// The image's name, for messages.
+    /// The image's name, for messages. Empty: the command sees the files of the host, and only `environment` has a layer.
     pub image: String,
     /// The image's files, which nothing changes.
     pub root: PathBuf,
@@ -31,6 +31,12 @@ pub struct ContainerPlan {
     pub files: PathBuf,
     /// More folders that the command sees at the same path, and cannot change.
     pub read_only: Vec<PathBuf>,
+    /// More folders and files that the command sees at the same path, and can change. None of them is within another.
+    #[serde(default)]
+    pub writable: Vec<PathBuf>,
+    /// A Python or conda environment that gets a writable layer too.
+    #[serde(default)]
+    pub environment: Option<PathBuf>,
     /// The working folder.
     pub work: PathBuf,
     /// The user to become, if the launcher is root and the run has another user.
@@ -55,9 +61,13 @@ impl ContainerFiles<'_> {
         self.agent.join("container")
     }
 
+    pub fn plan(&self) -> PathBuf {
+        self.agent.join("container.plan")
+    }
+
     /// Writes a plan, and returns its path.
     pub fn write_plan(&self, plan: &ContainerPlan) -> io::Result<PathBuf> {
-        let path = self.agent.join("container.plan");
+        let path = self.plan();
         atomic_file::write(
             &path,
             rmp_serde::to_vec_named(plan).map_err(io::Error::other)?,

@@ -66,6 +66,8 @@ impl TestImage {
             changes: run.join("container"),
             files: run,
             read_only: Vec::new(),
+            writable: Vec::new(),
+            environment: None,
             work: self.work.clone(),
             user,
             command: ["/bin/sh", "-c", SCRIPT].map(str::to_owned).into(),

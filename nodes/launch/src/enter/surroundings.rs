@@ -76,7 +76,7 @@ impl Surroundings {
     /// Starts a command here, in a session of its own, with the standard input and outputs of this process. `terminal` is the
     /// value of `TERM` if they are a terminal.
     pub(super) fn start(&self, command: &EnterCommand, terminal: Option<&str>) -> io::Result<Child> {
-        let mut starting = match (command, &self.container) {
+        let mut starting = match (command, self.container.as_ref().filter(|container| container.has_image)) {
             (EnterCommand::Shell, None) => Command::new(shell_program()),
             (EnterCommand::Shell, Some(container)) => Command::new(container.shell()),
             (EnterCommand::Program(words), _) => with_arguments(words)?,

@@ -2,10 +2,13 @@
 
 mod conda;
 mod file;
+mod long_texts;
 mod lookup;
 mod project;
 mod read;
 mod requirements;
+
+use std::collections::BTreeMap;
 
 use indexmap::IndexMap;
 use serde::{Serialize, Serializer};
@@ -47,6 +50,10 @@ pub struct InlineEnvironment {
     /// Python packages as `uv` has locked them. Azure ML does not have this key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub project: Option<PythonProject>,
+    /// Further files for pip or `uv` by name, such as constraints and `.python-version`: each as its text, or as the address of a
+    /// long one. Azure ML does not have this key.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub files: BTreeMap<String, String>,
     /// `linux` or `windows`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub os_type: Option<String>,
@@ -85,14 +92,15 @@ pub enum CondaFile {
 pub struct PythonProject {
     /// The text of `pyproject.toml`.
     pub pyproject: String,
-    /// The text of `uv.lock`, or the address of a long one: see [`PythonProject::lock_address`].
+    /// The text of `uv.lock`, or the address of a long one: see [`PythonProject::lock_address`]. Empty if there is none.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub lock: String,
 }
 
 impl PythonProject {
     /// The content address, `blob:sha256-...`, of a lock file that is too long to be part of a job.
     pub fn lock_address(&self) -> Option<DataPath> {
-        Some(DataPath::parse(&self.lock)).filter(|path| matches!(path, DataPath::Blob(_)))
+        long_texts::address(&self.lock)
     }
 }
 
@@ -107,6 +115,7 @@ pub(crate) const SCHEMA: MapSchema = MapSchema {
         "build",
         "conda_file",
         "project",
+        "files",
         "os_type",
         "datastore",
         "inference_config",
@@ -125,6 +134,9 @@ pub(crate) const ROUTE: MapSchema = MapSchema { known: &["port", "path"], read_o
 const HOST: &str = "azureml:tidegate-host";
 
 impl EnvironmentRef {
+    /// A job that has this key under `properties` gets its packages installed anew, and later runs get those too.
+    pub const BUILD_AGAIN: &str = "tidegate_build_again";
+
     pub(crate) fn host() -> EnvironmentRef {
         EnvironmentRef::Reference(HOST.to_owned())
     }

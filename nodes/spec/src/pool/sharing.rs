@@ -54,6 +54,27 @@ impl PoolSharing {
     }
 }
 
+/// Checks the types of the local provider's settings here, where their lines are known. The provider checks their values.
+pub(super) fn check_local_types(field: &Field<'_>) -> Result<(), SpecError> {
+    for (key, value) in field.entries()? {
+        let written = value.node.to_json();
+        let (fits, expected) = match key {
+            "boot_delay_s" | "boot_failure_rate" | "eviction_notice_s" | "pool_eviction_share" => {
+                (written.is_number(), "a number without quotes or unit")
+            }
+            "boot_failures" | "stock" | "domains" | "seed" => {
+                (written.is_u64(), "a whole number from 0, without quotes")
+            }
+            "conda" | "containers" => (written.is_boolean(), "`true` or `false`, without quotes"),
+            _ => continue,
+        };
+        if !fits && !written.is_null() {
+            return Err(value.invalid(expected));
+        }
+    }
+    Ok(())
+}
+
 /// Reads pool names, with or without an `azureml:` prefix.
 fn pools(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
     let name = |field: &Field<'_>| {

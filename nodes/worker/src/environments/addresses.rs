@@ -19,6 +19,8 @@ pub(super) fn resolve_all(text: &str, outside: &OutsideAccess) -> Result<String,
     while let Some(colon) = rest.find("://") {
         let is_scheme = |one: char| one.is_ascii_alphanumeric() || matches!(one, '.' | '-');
         let start = rest[..colon].rfind(|one: char| !is_scheme(one)).map_or(0, |before| before + 1);
+        // pip takes a short option without a space: `-ihttps://...`.
+        let start = if rest[start..].starts_with('-') { colon.min(start + "-i".len()) } else { start };
         let address = &rest[start..];
         let length =
             address.find(|one: char| one.is_whitespace() || ENDS.contains(&one)).unwrap_or(address.len());
@@ -46,6 +48,7 @@ mod tests {
             "--index-url https://h/whl/cpu\nx @ git+https://g/x.git ; python_version > '3'\nfile:///a b";
         let expected = "--index-url file:///srv/whl/cpu\nx @ git+http://local/g/x.git ; python_version > '3'\nfile:///a b";
         assert_eq!(resolve_all(text, &outside).as_deref(), Ok(expected));
+        assert_eq!(resolve_all("-ihttps://g/x", &outside).as_deref(), Ok("-ihttp://local/g/x"));
         let refused = resolve_all("url = \"https://elsewhere/y\"", &outside).unwrap_err();
         assert_eq!(refused, OutsideForbidden("https://elsewhere/y".to_owned()));
         assert_eq!(resolve_all(text, &OutsideAccess::default()).as_deref(), Ok(text));

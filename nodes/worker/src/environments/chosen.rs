@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use tidegate_os::env_vars;
 
+use super::OwnPackage;
 use crate::containers::PreparedImage;
 
 /// The name that users are shown for a run without an environment.
@@ -20,6 +21,10 @@ pub(crate) struct ChosenEnvironment {
     pub(crate) venv: Option<PathBuf>,
     /// The image in which the command runs; `None`: on the host.
     pub(crate) image: Option<PreparedImage>,
+    /// The virtual environment of one run above `venv`, if the run has no overlay.
+    pub(crate) layer: Option<PathBuf>,
+    /// The package of a project, which each run installs from its own code.
+    pub(crate) own_package: Option<OwnPackage>,
     /// What it sets beside the `PATH`.
     pub(super) sets: Vec<(String, String)>,
 }
@@ -44,7 +49,9 @@ impl ChosenEnvironment {
                 .iter()
                 .position(|(name, _)| name == env_vars::PATH)
                 .map(|at| variables.remove(at).1);
-            let path = format!("{}:{}", venv.join("bin").display(), of_image.as_deref().unwrap_or(path));
+            let own =
+                self.layer.iter().chain([venv]).map(|folder| format!("{}:", folder.join("bin").display()));
+            let path = own.collect::<String>() + of_image.as_deref().unwrap_or(path);
             variables.push((env_vars::PATH.to_owned(), path));
         }
         variables.extend(self.sets.iter().cloned());

@@ -1,34 +1,38 @@
 //! Reads conda files: the packages of an environment.
 
+use serde::Serialize;
 use serde_json::{Map, Value};
 use tidegate_spec::{OutsideAccess, OutsideForbidden};
 
-use super::addresses::{resolve, resolve_all};
+use super::addresses::resolve_all;
 
-/// The channel of a conda file that names none.
-const DEFAULT_CHANNEL: &str = "conda-forge";
 /// What comes with every Python of conda.
 const WITH_PYTHON: [&str; 3] = ["pip", "setuptools", "wheel"];
 
 /// What a conda file asks for.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct CondaFileContent {
-    pub(super) name: Option<String>,
     pub(super) channels: Vec<String>,
     /// Packages of the channels, such as `numpy>=1.2`.
     pub(super) packages: Vec<String>,
     /// Lines of a requirements file.
     pub(super) pip: Vec<String>,
+    /// The lines are Tidegate's own and no user's, so the faster `uv` may install them.
+    pub(super) is_curated: bool,
     /// Environment variables for commands.
+    #[serde(skip)]
     pub(super) variables: Vec<(String, String)>,
 }
 
-/// An environment that needs nothing but Python and packages of its index.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct PipPackages {
+/// A Python that needs no conda.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct PlainPython {
     /// A version such as `3.10` or `>=3.9`.
-    pub(super) python: Option<String>,
-    pub(super) requirements: Vec<String>,
+    pub(super) version: Option<String>,
+    /// The tools that the file names beside it, such as `pip==20.3.4`.
+    pub(super) tools: Vec<String>,
+    /// The tools that conda would bring unasked.
+    pub(super) usual_tools: Vec<&'static str>,
 }
 
 /// What is wrong with a conda file.
@@ -46,7 +50,7 @@ impl CondaFileContent {
     /// The file for packages of Python's index.
     pub(super) fn of_index(python: &str, packages: &[&str]) -> Self {
         Self {
-            channels: vec![DEFAULT_CHANNEL.to_owned()],
+            is_curated: true,
             packages: vec![format!("python{python}")],
             pip: packages.iter().map(|package| (*package).to_owned()).collect(),
             ..Self::default()
@@ -59,16 +63,9 @@ impl CondaFileContent {
             Some(Value::Array(items)) => Ok(items.clone()),
             Some(_) => Err(CondaFileError::List(key)),
         };
-        let mut read = Self { name: content.get("name").and_then(as_text), ..Self::default() };
+        let mut read = Self::default();
         for channel in texts("channels")? {
-            let channel = as_text(&channel).ok_or(CondaFileError::Channel(channel))?;
-            // It says that conda's own list of channels is not used, which it never is here.
-            if channel != "nodefaults" {
-                read.channels.push(channel);
-            }
-        }
-        if read.channels.is_empty() {
-            read.channels.push(DEFAULT_CHANNEL.to_owned());
+            read.channels.push(as_text(&channel).ok_or(CondaFileError::Channel(channel))?);
         }
         for dependency in texts("dependencies")? {
             match (&dependency, dependency.get("pip")) {
@@ -94,35 +91,25 @@ impl CondaFileContent {
         Ok(self)
     }
 
-    /// Replaces outside channels by local ones.
-    pub(super) fn with_local_channels(mut self, outside: &OutsideAccess) -> Result<Self, OutsideForbidden> {
-        for channel in &mut self.channels {
-            *channel = resolve(channel, outside)?;
+    /// The Python of the file, if it asks for nothing that only conda has.
+    pub(super) fn without_conda(&self) -> Option<PlainPython> {
+        let mut found = PlainPython::default();
+        // A `requirements.txt` has this form, and gets what `python -m venv` gives.
+        if self.packages == ["python", "pip"] && self.channels.is_empty() {
+            return Some(found);
         }
-        for package in &mut self.packages {
-            if let Some((channel, name)) = package.split_once("::") {
-                *package = format!("{}::{name}", resolve(channel, outside)?);
-            }
-        }
-        Ok(self)
-    }
-
-    /// The environment without conda, if the file asks for nothing that only conda has.
-    pub(super) fn without_conda(&self) -> Option<PipPackages> {
-        let mut found = PipPackages { python: None, requirements: self.pip.clone() };
-        let mut missing = WITH_PYTHON.to_vec();
+        found.usual_tools = vec!["setuptools", "wheel"];
         for package in &self.packages {
             let (name, version) = pip_version(package)?;
             match name {
-                "python" => found.python = (!version.is_empty()).then(|| python_version(&version)),
+                "python" => found.version = (!version.is_empty()).then(|| python_version(&version)),
                 _ if WITH_PYTHON.contains(&name) => {
-                    missing.retain(|missing| *missing != name);
-                    found.requirements.push(format!("{name}{version}"));
+                    found.usual_tools.retain(|usual| *usual != name);
+                    found.tools.push(format!("{name}{version}"));
                 }
                 _ => return None,
             }
         }
-        found.requirements.extend(missing.into_iter().map(str::to_owned));
         Some(found)
     }
 }
@@ -182,11 +169,15 @@ mod tests {
             r#"{"name":"e","dependencies":["python=3.10","pip=20.3.4",{"pip":["numpy>1 # for x","-r more.txt"]}],"variables":{"A":1}}"#,
         );
         let file = file.unwrap().with_local_addresses(&OutsideAccess::default()).unwrap();
-        assert_eq!(file.channels, ["conda-forge"]);
         assert_eq!(file.variables, [("A".to_owned(), "1".to_owned())]);
-        let pip = file.without_conda().unwrap();
-        assert_eq!(pip.python.as_deref(), Some("3.10"));
-        assert_eq!(pip.requirements, ["numpy>1", "-r more.txt", "pip==20.3.4.*", "setuptools", "wheel"]);
+        assert_eq!(file.pip, ["numpy>1", "-r more.txt"]);
+        let python = file.without_conda().unwrap();
+        assert_eq!(python.version.as_deref(), Some("3.10"));
+        assert_eq!(
+            (python.tools, python.usual_tools),
+            (vec!["pip==20.3.4.*".into()], vec!["setuptools", "wheel"])
+        );
+        assert!(read(r#"{"dependencies":[{"npm":["x"]}]}"#).unwrap_err().to_string().contains("npm"));
         assert_eq!(read(r#"{"dependencies":["python","numpy"]}"#).unwrap().without_conda(), None);
     }
 
@@ -208,21 +199,5 @@ mod tests {
             assert_eq!(found.as_deref(), expected, "{package}");
         }
         assert_eq!(["==3.8.*", "==3.8.5", ">=3.8"].map(python_version), ["3.8", "3.8.5", ">=3.8"]);
-    }
-
-    #[test]
-    fn channels_are_replaced_or_refused() {
-        let mirrors = [("conda-forge".to_owned(), "file:///srv/conda".to_owned())].into();
-        let outside = OutsideAccess { allowed: false, mirrors };
-        let file =
-            read(r#"{"channels":["nodefaults","conda-forge"],"dependencies":["conda-forge::r-base"]}"#);
-        let file = file.unwrap().with_local_channels(&outside).unwrap();
-        assert_eq!(
-            (file.channels, file.packages),
-            (vec!["file:///srv/conda".into()], vec!["file:///srv/conda::r-base".into()])
-        );
-        let other = read(r#"{"channels":["bioconda"]}"#).unwrap().with_local_channels(&outside).unwrap_err();
-        assert_eq!(other.0, "bioconda");
-        assert!(read(r#"{"dependencies":[{"npm":["x"]}]}"#).unwrap_err().to_string().contains("npm"));
     }
 }

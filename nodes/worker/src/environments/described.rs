@@ -1,34 +1,39 @@
 //! Makes the environments that jobs describe: packages, projects, and images.
 
 use std::{
+    collections::BTreeMap,
+    fs,
     path::{Path, PathBuf},
     time::Instant,
 };
 
-use tidegate_os::env_vars;
+use tidegate_os::{
+    atomic_file::{self, Durability, PRIVATE},
+    env_vars,
+};
 use tidegate_scheduler::message::End;
 use tidegate_spec::{
     CondaFile, EnvironmentRef, InlineEnvironment, OutsideForbidden, PythonProject, azure_environment,
 };
 
 use super::{
-    BuildError, ChosenEnvironment, EnvironmentUser, NodeEnvironments, activation, addresses::resolve_all,
-    conda_file::CondaFileContent, make_once, once::on_thread, recipe::Recipe,
+    BuildError, ChosenEnvironment, EnvironmentUser, NodeEnvironments, activation,
+    addresses::resolve_all,
+    conda_file::CondaFileContent,
+    make_once,
+    once::on_thread,
+    project,
+    recipe::{Described, Recipe, short_digest},
 };
-use crate::folder::let_pass;
+use crate::{containers::PreparedImage, folder::let_pass};
 
 /// What users are shown for an environment without a name.
 pub(super) const NAMELESS: &str = "the packages of the job";
 
-/// What a job's environment contains beside an image.
-pub(super) enum Described {
-    Conda(CondaFileContent),
-    Project { pyproject: String, lock: String },
-}
-
 /// The packages of an environment that Azure ML offers under a name of its own.
-fn azure_packages(wanted: &EnvironmentRef) -> Option<CondaFileContent> {
-    azure_environment(wanted).map(|found| CondaFileContent::of_index(found.python, found.packages))
+fn azure_packages(wanted: &EnvironmentRef) -> Option<Recipe> {
+    let found = azure_environment(wanted)?;
+    Some(Recipe::of(Described::Conda(CondaFileContent::of_index(found.python, found.packages))))
 }
 
 impl NodeEnvironments {
@@ -37,6 +42,7 @@ impl NodeEnvironments {
         &self,
         wanted: &EnvironmentRef,
         requester: EnvironmentUser<'_>,
+        again: Option<&str>,
     ) -> Result<ChosenEnvironment, End> {
         let name = &name_of(wanted);
         let EnvironmentRef::Inline(environment) = wanted else {
@@ -46,19 +52,19 @@ impl NodeEnvironments {
                      file maps a name to packages"
                 ))
             })?;
-            return self.make_python(name, Described::Conda(found), false, requester).await;
+            return self.make_python(name, found, None, requester, again).await;
         };
         let of_image = environment.image.as_deref();
         let image = of_image.or(environment.build.as_ref().map(|_| "of its Dockerfile"));
         let runs_in_image = image.is_some() && self.settings.containers;
         let python = match self.read(name, environment)? {
-            None if !runs_in_image && self.settings.conda => azure_packages(wanted).map(Described::Conda),
+            None if !runs_in_image && self.settings.conda => azure_packages(wanted),
             python => python,
         };
         let prepared =
             if runs_in_image { Some(self.images.prepare(environment, requester).await?) } else { None };
         let mut chosen = match (python, image) {
-            (Some(python), _) => self.make_python(name, python, runs_in_image, requester).await?,
+            (Some(python), _) => self.make_python(name, python, prepared.as_ref(), requester, again).await?,
             (None, Some(image)) if !runs_in_image => {
                 return Err(refuse(format!(
                     "the job runs in the image {image}, but this node runs no containers: set `containers = true` below \
@@ -83,37 +89,43 @@ impl NodeEnvironments {
         Ok(chosen)
     }
 
-    fn read(&self, name: &str, environment: &InlineEnvironment) -> Result<Option<Described>, End> {
+    fn read(&self, name: &str, environment: &InlineEnvironment) -> Result<Option<Recipe>, End> {
         let of_environment = |reason: String| refuse(format!("the environment `{name}`: {reason}"));
-        let outside = &self.settings.outside;
         let forbidden = |error: OutsideForbidden| of_environment(error.to_string());
-        if let Some(PythonProject { pyproject, lock }) = &environment.project {
-            let pyproject = without_links(pyproject)
-                .map_err(|error| of_environment(format!("its pyproject.toml is invalid: {error}")))?;
-            let pyproject = resolve_all(&pyproject, outside).map_err(forbidden)?;
-            let lock = resolve_all(lock, outside).map_err(forbidden)?;
-            return Ok(Some(Described::Project { pyproject, lock }));
-        }
-        match &environment.conda_file {
-            None => Ok(None),
-            Some(CondaFile::Path(_)) => Err(of_environment(
+        let local = |text: &str| resolve_all(text, &self.settings.outside).map_err(forbidden);
+        let content = match (&environment.project, &environment.conda_file) {
+            (Some(PythonProject { pyproject, lock }), _) => {
+                let pyproject = project::for_uv(pyproject, lock.is_empty())
+                    .map_err(|error| of_environment(format!("its pyproject.toml is invalid: {error}")))?;
+                Described::Project { pyproject: local(&pyproject)?, lock: local(lock)? }
+            }
+            (None, None) => return Ok(None),
+            (None, Some(CondaFile::Path(_))) => return Err(of_environment(
                 "the content of its conda file was not sent with the job: submit the job again with a `tidegate` of this release".to_owned(),
             )),
-            Some(CondaFile::Inline(content)) => {
+            (None, Some(CondaFile::Inline(content))) => {
                 let content = CondaFileContent::read(content);
                 let content =
                     content.map_err(|reason| of_environment(format!("its conda file: {reason}")))?;
-                Ok(Some(Described::Conda(content.with_local_addresses(outside).map_err(forbidden)?)))
+                Described::Conda(content.with_local_addresses(&self.settings.outside).map_err(forbidden)?)
             }
+        };
+        let mut files = BTreeMap::new();
+        for (name, text) in &environment.files {
+            // An address in a comment is not asked.
+            let lines: Vec<&str> = text.lines().filter(|line| !line.trim_start().starts_with('#')).collect();
+            files.insert(name.clone(), local(&lines.join("\n"))?);
         }
+        Ok(Some(Recipe { files, ..Recipe::of(content) }))
     }
 
     async fn make_python(
         &self,
         name: &str,
-        described: Described,
-        for_image: bool,
+        mut recipe: Recipe,
+        image: Option<&PreparedImage>,
         requester: EnvironmentUser<'_>,
+        again: Option<&str>,
     ) -> Result<ChosenEnvironment, End> {
         if !self.settings.conda {
             return Err(refuse(format!(
@@ -121,66 +133,88 @@ impl NodeEnvironments {
                  server's file"
             )));
         }
-        let variables = match &described {
-            Described::Conda(content) => content.variables.clone(),
-            Described::Project { .. } => Vec::new(),
+        let mut chosen = ChosenEnvironment::default();
+        let (uv, conda) = (self.uv_program(), self.conda_program());
+        if let (None, Some(_), Some(content)) = (&uv, &conda, project::as_conda_file(&recipe)) {
+            recipe.content = Described::Conda(content);
+            chosen.note = Some(
+                "this node has no uv, so pip has installed only the `dependencies` of the project".to_owned(),
+            );
+        }
+        if matches!(&recipe.content, Described::Conda(content) if content.without_conda().is_none()) {
+            recipe.cuda = self.cuda().await.to_owned();
+        }
+        recipe.image = image.map(|image| image.root.clone());
+        let (place, key) = self.make(name, &recipe, image, requester, again).await?;
+        let (prefix, by) = if place.join("pyvenv.cfg").exists() {
+            (env_vars::VIRTUAL_ENV, uv.as_deref())
+        } else {
+            (env_vars::CONDA_PREFIX, conda.as_deref())
         };
-        let (recipe, program) = self.recipe(&described, for_image, requester).await?;
-        let (place, key) = self.place(&recipe, requester);
-        let by = program.file_name().unwrap_or_default().display().to_string();
-        self.make(name, &recipe, program, &place, requester).await.map_err(|error| error.into_end(name))?;
-        let set = |name: &str, value: String| (name.to_owned(), value);
-        let prefix = match recipe {
-            Recipe::Conda { .. } => env_vars::CONDA_PREFIX,
-            Recipe::Packages { .. } | Recipe::Project { .. } => env_vars::VIRTUAL_ENV,
-        };
-        let of_packages = activation::variables(&place);
-        let own = [set(prefix, place.display().to_string()), set(env_vars::PYTHONNOUSERSITE, "1".to_owned())];
-        Ok(ChosenEnvironment {
-            name: format!("{name} (made by {by}, {key})"),
-            venv: Some(place),
-            sets: own.into_iter().chain(of_packages).chain(variables).collect(),
-            ..ChosenEnvironment::default()
-        })
+        let by = by.and_then(Path::file_name).unwrap_or("a program that is gone".as_ref()).display();
+        chosen.name = format!("{name} (made by {by}, {key})");
+        let set = |name: &str| (name.to_owned(), place.display().to_string());
+        chosen.sets = vec![set(prefix), (env_vars::PYTHONNOUSERSITE.to_owned(), "1".to_owned())];
+        chosen.sets.extend(activation::variables(&place));
+        match &recipe.content {
+            Described::Conda(content) => chosen.sets.extend(content.variables.iter().cloned()),
+            Described::Project { pyproject, .. } => {
+                // So `uv run` in a command finds its packages installed.
+                chosen.sets.push(set(env_vars::UV_PROJECT_ENVIRONMENT));
+                let maker = self.maker(name, &recipe, &place, image, requester);
+                chosen.own_package = project::own_package(pyproject, &maker);
+            }
+            Described::Packages { .. } => {}
+        }
+        Ok(ChosenEnvironment { venv: Some(place), ..chosen })
     }
 
-    /// The environment's folder and its name. Each Unix user has environments of its own, since the user who makes one could change it.
-    pub(super) fn place(&self, recipe: &Recipe, requester: EnvironmentUser<'_>) -> (PathBuf, String) {
-        let key = recipe.key();
-        let folder = match requester.account {
-            Some(account) => format!("u{}-{key}", account.rights.user),
-            None => key.clone(),
-        };
-        (self.folder.join(folder), key)
-    }
-
-    async fn make(
+    /// Makes an environment unless it is there, and returns its folder and its key. Each Unix user has environments of its own, since
+    /// the user who makes one could change it.
+    ///
+    /// One that is made `again` gets a new folder, since runs may use the old one. A file beside the first folder names the newest.
+    pub(super) async fn make(
         &self,
         name: &str,
         recipe: &Recipe,
-        program: PathBuf,
-        place: &Path,
+        image: Option<&PreparedImage>,
         requester: EnvironmentUser<'_>,
-    ) -> Result<(), BuildError> {
-        make_once(place, requester.log, async {
-            let (log, since) = (requester.log, Instant::now());
-            log.line(&format!(
-                "{} makes the environment `{name}`",
-                program.file_name().unwrap_or_default().display()
-            ));
+        again: Option<&str>,
+    ) -> Result<(PathBuf, String), End> {
+        let user = requester.account.map(|account| format!("u{}-", account.rights.user)).unwrap_or_default();
+        let first = recipe.key();
+        let newest = self.folder.join(format!("{user}{first}.newest"));
+        let key = match again {
+            Some(run) => short_digest(&format!("{first} {run}")),
+            None => fs::read_to_string(&newest).unwrap_or(first),
+        };
+        let place = self.folder.join(format!("{user}{key}"));
+        let build = async {
+            let since = Instant::now();
             if requester.account.is_some() {
                 let open = self.folder.clone();
                 on_thread("let the run's user pass", move || let_pass(&open)).await?;
             }
-            let maker = self.maker(program, requester);
-            maker.make(recipe, place).await?;
+            let mut maker = self.maker(name, recipe, &place, image, requester);
+            maker.is_again = again.is_some();
+            self.keep_image(image, requester)?;
+            maker.make().await?;
+            self.seal(&place, image.is_some(), requester).await?;
             if let Some(downloads) = maker.downloads {
                 self.measure(downloads).await?;
             }
-            log.line(&format!("the environment is ready after {:.1} s", since.elapsed().as_secs_f64()));
+            requester
+                .log
+                .line(&format!("the environment is ready after {:.1} s", since.elapsed().as_secs_f64()));
             Ok(())
-        })
-        .await
+        };
+        make_once(&place, requester.log, Box::pin(build)).await.map_err(|error| error.into_end(name))?;
+        if again.is_some() {
+            atomic_file::write(&newest, &key, PRIVATE, Durability::Synced).map_err(|error| {
+                BuildError::Io { what: "note the new folder".to_owned(), error }.into_end(name)
+            })?;
+        }
+        Ok((place, key))
     }
 }
 
@@ -197,40 +231,6 @@ fn name_of(wanted: &EnvironmentRef) -> String {
     wanted.lookup_keys().pop().filter(is_named).unwrap_or_else(|| NAMELESS.to_owned())
 }
 
-pub(super) fn refuse(reason: String) -> End {
+fn refuse(reason: String) -> End {
     End::CannotStart { reason }
-}
-
-/// What is wrong with a `pyproject.toml`.
-#[derive(Debug, thiserror::Error)]
-enum PyprojectError {
-    #[error(transparent)]
-    Read(#[from] toml::de::Error),
-    #[error(transparent)]
-    Write(#[from] toml::ser::Error),
-}
-
-/// A project's file without addresses that are only for people.
-fn without_links(pyproject: &str) -> Result<String, PyprojectError> {
-    let mut content: toml::Table = toml::from_str(pyproject)?;
-    if let Some(toml::Value::Table(project)) = content.get_mut("project") {
-        for key in ["urls", "readme", "license", "license-files", "description"] {
-            project.remove(key);
-        }
-    }
-    Ok(toml::to_string(&content)?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn links_of_a_project_are_no_addresses_to_ask() {
-        let text =
-            "[project]\nname = \"x\"\ndependencies = [\"numpy\"]\n[project.urls]\nHome = \"https://x\"\n";
-        let kept = without_links(text).unwrap();
-        assert!(kept.contains("numpy") && !kept.contains("https"), "{kept}");
-        assert!(matches!(without_links("[project"), Err(PyprojectError::Read(_))));
-    }
 }

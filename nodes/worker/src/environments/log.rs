@@ -4,7 +4,7 @@ use std::{
     fs::{File, OpenOptions},
     io::{self, Read, Seek, SeekFrom, Write},
     os::unix::fs::OpenOptionsExt,
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use tidegate_spec::hide_passwords;
@@ -26,6 +26,11 @@ impl PreparationLog {
     /// The log at a path in the attempt's folder, which may not exist yet.
     pub(crate) fn new(path: PathBuf) -> Self {
         Self { path }
+    }
+
+    /// The folder of the attempt.
+    pub(super) fn folder(&self) -> &Path {
+        self.path.parent().unwrap_or(&self.path)
     }
 
     /// The file, for the output of a program.

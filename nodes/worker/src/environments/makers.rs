@@ -9,16 +9,63 @@ use std::{
 
 use tidegate_os::env_vars;
 
-use super::{EnvironmentUser, NodeEnvironments, PreparationLog, programs::Programs, steps::Maker, variables};
+use super::{
+    EnvironmentUser, NodeEnvironments,
+    in_image::BuildImage,
+    indexes::MachineIndexes,
+    programs::Programs,
+    recipe::{Described, Recipe},
+    steps::Maker,
+    variables,
+};
+use crate::containers::PreparedImage;
 
 impl NodeEnvironments {
-    /// Starts programs for a job, which may execute code that the job names.
-    pub(super) fn maker<'a>(&'a self, program: PathBuf, requester: EnvironmentUser<'a>) -> Maker<'a> {
-        let mut variables = variables::of_machine(
-            std::env::vars_os()
-                .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?))),
-        );
-        variables.extend(requester.account.into_iter().flat_map(|account| account.variables()));
+    /// What makes an environment in the folder `place`.
+    pub(super) fn maker<'a>(
+        &'a self,
+        name: &'a str,
+        recipe: &'a Recipe,
+        place: &'a Path,
+        image: Option<&'a PreparedImage>,
+        requester: EnvironmentUser<'a>,
+    ) -> Maker<'a> {
+        let all = std::env::vars_os();
+        let all = all.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+        // Programs get all variables of the agent for the node's own table. Packages that a job names may execute its code.
+        let (mut variables, downloads) = match recipe.content {
+            Described::Packages { .. } => (all.collect(), None),
+            _ => self.for_job(variables::of_machine(all), requester),
+        };
+        variables.extend(variables::for_pythons(&self.settings.outside));
+        variables.extend(self.passed.iter().cloned());
+        let user = requester.account.map(|account| account.rights.clone());
+        Maker {
+            name,
+            recipe,
+            place,
+            files: place.with_extension("files"),
+            uv: self.uv_program(),
+            conda: self.conda_program(),
+            outside: &self.settings.outside,
+            indexes: MachineIndexes::read(&variables, requester.account),
+            image: image.map(|image| BuildImage { image, launcher: self.node.join("bin/tidegate") }),
+            programs: Programs { log: requester.log, variables, user, pauses: &self.pauses },
+            downloads,
+            is_again: false,
+        }
+    }
+
+    /// Adds the variables of a job's build. Also returns the folder of downloads, if that counts against the node's limit.
+    fn for_job(
+        &self,
+        mut variables: Vec<(String, String)>,
+        requester: EnvironmentUser<'_>,
+    ) -> (Vec<(String, String)>, Option<PathBuf>) {
+        if let Some(account) = requester.account {
+            variables.retain(|(name, _)| name != env_vars::XDG_CONFIG_HOME);
+            variables.extend(account.variables());
+        }
         let shared = self.shared_downloads(requester);
         let is_limited = self.settings.limit_mib.is_some() && requester.account.is_none() && shared.is_none();
         let downloads = is_limited.then(|| self.folder.join("downloads"));
@@ -39,15 +86,7 @@ impl NodeEnvironments {
             env_vars::UV_PYTHON_INSTALL_DIR.to_owned(),
             self.folder.join("pythons").display().to_string(),
         ));
-        variables.extend(self.common_variables());
-        let programs = Programs {
-            log: requester.log,
-            variables,
-            only_these: true,
-            user: requester.account.map(|account| account.rights.clone()),
-            pauses: &self.pauses,
-        };
-        Maker { programs, program, downloads }
+        (variables, downloads)
     }
 
     /// The folder in which machines share downloaded packages. Each Unix user has one, since its packages could be changed there.
@@ -62,18 +101,6 @@ impl NodeEnvironments {
         };
         make_private(&folder, owner).inspect_err(unusable).ok()?;
         Some(folder)
-    }
-
-    /// Starts programs for an environment of the node's table, with all variables of the agent.
-    pub(super) fn trusted_maker<'a>(&'a self, program: PathBuf, log: &'a PreparationLog) -> Maker<'a> {
-        let variables = self.common_variables().collect();
-        let programs = Programs { log, variables, only_these: false, user: None, pauses: &self.pauses };
-        Maker { programs, program, downloads: None }
-    }
-
-    fn common_variables(&self) -> impl Iterator<Item = (String, String)> {
-        let pythons = variables::for_pythons(&self.settings.outside);
-        pythons.into_iter().chain(self.passed.iter().cloned())
     }
 }
 

@@ -12,6 +12,7 @@ use std::{
 };
 
 use rustix::fs::{FlockOperation, flock};
+use tidegate_os::closed_folders::remove_folder;
 
 use super::{BuildError, PreparationLog};
 use crate::threads::spawn_blocking;
@@ -48,7 +49,7 @@ pub(crate) async fn make_once(
             return Err(failure);
         }
         let partial = folder.to_owned();
-        on_thread("delete the remains of a failed build", move || remove(&partial)).await?;
+        on_thread("delete the remains of a failed build", move || remove_folder(&partial)).await?;
         build.await.inspect_err(|error| note_failure(folder, error))?;
         let made = folder.to_owned();
         on_thread("mark an environment as complete", move || write_mark(&made, bytes(&made, false)?)).await?;
@@ -157,15 +158,8 @@ pub(super) fn remove_unused(folder: &Path, first: impl FnOnce() -> io::Result<()
     first()?;
     // Without its mark, a folder that is deleted only in part is made again.
     fs::remove_file(mark(folder))?;
-    remove(folder)?;
+    remove_folder(folder)?;
     Ok(true)
-}
-
-fn remove(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 /// A complete folder.

@@ -46,10 +46,8 @@ const NETWORK_ERRORS: [&str; 14] = [
 #[derive(Debug)]
 pub(super) struct Programs<'a> {
     pub(super) log: &'a PreparationLog,
-    /// Variables beside those of the agent.
+    /// All their variables. Of two with one name, the later holds.
     pub(super) variables: Vec<(String, String)>,
-    /// Whether they get only `variables`: packages that a job names may execute code while they are installed.
-    pub(super) only_these: bool,
     /// The user with whose rights they execute; `None`: that of the agent.
     pub(super) user: Option<RunUser>,
     pub(super) pauses: &'a [Duration],
@@ -58,13 +56,14 @@ pub(super) struct Programs<'a> {
 impl Programs<'_> {
     /// A program in a folder, with everything but its arguments.
     pub(super) fn command(&self, program: &Path, folder: &Path) -> Command {
+        self.command_as(self.user.clone(), program, folder)
+    }
+
+    /// The same with the rights of `user`; `None`: those of the agent.
+    pub(super) fn command_as(&self, user: Option<RunUser>, program: &Path, folder: &Path) -> Command {
         let mut command = Command::new(program);
-        if self.only_these {
-            command.env_clear();
-        }
-        command.envs(self.variables.iter().map(|(name, value)| (name, value)));
+        command.env_clear().envs(self.variables.iter().map(|(name, value)| (name, value)));
         command.current_dir(folder).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
-        let user = self.user.clone();
         let become_user = move || {
             user.as_ref().map_or(Ok(()), RunUser::become_it)?;
             // After the change of the user, which would clear it. An agent that is killed leaves no build behind.
@@ -169,7 +168,7 @@ mod tests {
         let log = PreparationLog::new(place.join("run/stdout"));
         let variables = vec![("PATH".to_owned(), std::env::var("PATH").unwrap())];
         let pauses = [Duration::ZERO; 3];
-        let programs = Programs { log: &log, variables, only_these: true, user: None, pauses: &pauses };
+        let programs = Programs { log: &log, variables, user: None, pauses: &pauses };
         let command = || {
             let mut command = programs.command(Path::new("sh"), place);
             command.args(["-c", script]);

@@ -1,199 +1,189 @@
-//! The steps in which programs make an environment.
+//! Makes an environment in steps, each of which is a program. The steps are in `python_steps` and `conda_steps`.
 
 use std::{
     fs, io,
     os::unix::fs::chown,
     path::{Path, PathBuf},
+    process::Stdio,
 };
 
-use tidegate_os::env_vars;
+use tidegate_os::{closed_folders::remove_folder, env_vars};
+use tidegate_spec::OutsideAccess;
 use tokio::process::Command;
 
 use super::{
-    BuildError, activation,
+    BuildError,
+    in_image::BuildImage,
+    indexes::{MachineIndexes, value},
     once::{keep, on_thread},
     programs::Programs,
-    recipe::Recipe,
+    recipe::{Described, Recipe},
 };
 use crate::folder::make;
 
-/// A program that makes environments.
+/// The list for pip or `uv`, in the folder in which they run.
+pub(super) const LIST: &str = "requirements.txt";
+
+/// The build of one environment.
 #[derive(Debug)]
 pub(super) struct Maker<'a> {
+    /// What users are shown.
+    pub(super) name: &'a str,
+    pub(super) recipe: &'a Recipe,
+    /// The folder to make.
+    pub(super) place: &'a Path,
+    /// The folder in which the programs run.
+    pub(super) files: PathBuf,
     pub(super) programs: Programs<'a>,
-    pub(super) program: PathBuf,
+    pub(super) uv: Option<PathBuf>,
+    pub(super) conda: Option<PathBuf>,
+    pub(super) outside: &'a OutsideAccess,
+    pub(super) indexes: MachineIndexes,
+    /// Where the programs run; `None`: on the host.
+    pub(super) image: Option<BuildImage<'a>>,
     /// Where the programs keep what they download; `None`: where they do by themselves.
     pub(super) downloads: Option<PathBuf>,
+    /// Whether the programs ask their indexes anew.
+    pub(super) is_again: bool,
+}
+
+/// A program with its arguments.
+#[derive(Debug, Clone, Default)]
+pub(super) struct BuildStep {
+    pub(super) program: PathBuf,
+    pub(super) arguments: Vec<String>,
+    /// Beside those of all steps.
+    pub(super) variables: Vec<(String, String)>,
+    /// Whether it runs on the host even if there is an image.
+    pub(super) is_on_host: bool,
+}
+
+impl BuildStep {
+    pub(super) fn new(program: impl Into<PathBuf>) -> Self {
+        Self { program: program.into(), ..Self::default() }
+    }
+
+    pub(super) fn args(mut self, arguments: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        self.arguments.extend(arguments.into_iter().map(|word| word.as_ref().to_owned()));
+        self
+    }
+
+    pub(super) fn path(self, path: &Path) -> Self {
+        self.args([path.to_string_lossy()])
+    }
+
+    pub(super) fn set(mut self, name: &str, value: impl Into<String>) -> Self {
+        self.variables.push((name.to_owned(), value.into()));
+        self
+    }
+
+    pub(super) fn on_host(self) -> Self {
+        Self { is_on_host: true, ..self }
+    }
 }
 
 impl Maker<'_> {
-    /// Makes the environment in a folder that does not exist.
-    pub(super) async fn make(&self, recipe: &Recipe, place: &Path) -> Result<(), BuildError> {
+    /// Makes the environment, whose folder does not exist.
+    pub(super) async fn make(&self) -> Result<(), BuildError> {
         let _downloads = match self.downloads.clone() {
             Some(downloads) => {
                 Some(on_thread("use the folder of downloads", move || keep(&downloads)).await?)
             }
             None => None,
         };
-        let files = place.with_extension("files");
-        let result = self.make_from(recipe, place, &files).await;
-        // The next build deletes it otherwise.
-        let _deleted = fs::remove_dir_all(files);
+        self.write_files()
+            .map_err(|error| BuildError::Io { what: format!("write to {}", self.files.display()), error })?;
+        let result = match &self.recipe.content {
+            Described::Packages { python, requirements } => {
+                self.of_table(python.as_deref(), requirements).await
+            }
+            Described::Conda(content) => self.of_conda_file(content).await,
+            Described::Project { pyproject, lock } => self.of_project(pyproject, !lock.is_empty()).await,
+        };
+        // The next build deletes them otherwise.
+        let _deleted = (remove_folder(&self.files), remove_folder(&self.scratch()));
         result
     }
 
-    async fn make_from(&self, recipe: &Recipe, place: &Path, files: &Path) -> Result<(), BuildError> {
-        let write = |texts: &[(&str, &str)]| {
-            let written = self.write_files(files, place, texts);
-            written.map_err(|error| BuildError::Io { what: format!("write to {}", files.display()), error })
-        };
-        match recipe {
-            Recipe::Packages { python, requirements, own_python } => {
-                write(&[("requirements.txt", &requirements.join("\n"))])?;
-                self.make_venv(python.as_deref(), *own_python, place, files).await?;
-                if !requirements.is_empty() {
-                    self.install_by_uv(place, files).await?;
-                }
-                Ok(())
-            }
-            Recipe::Project { pyproject, lock, own_python } => {
-                write(&[("pyproject.toml", pyproject), ("uv.lock", lock)])?;
-                self.sync(*own_python, place, files).await
-            }
-            Recipe::Conda { channels, packages, pip, cuda } => {
-                write(&[("requirements.txt", &pip.join("\n"))])?;
-                self.create(channels, packages, !pip.is_empty(), cuda, place, files).await?;
-                if !pip.is_empty() {
-                    self.install_by_pip(place, files).await?;
-                }
-                if activation::has_scripts(place) {
-                    self.activate(place, files).await?;
-                }
-                Ok(())
-            }
-        }
-    }
-
     /// Makes the folder in which the programs run, and that of the environment if it must belong to another user.
-    fn write_files(&self, files: &Path, place: &Path, texts: &[(&str, &str)]) -> io::Result<()> {
-        match fs::remove_dir_all(files) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => make(files)?,
-        }
-        for (name, text) in texts {
-            fs::write(files.join(name), text)?;
-        }
+    fn write_files(&self) -> io::Result<()> {
+        let mut texts = self.recipe.files.clone();
+        match &self.recipe.content {
+            Described::Packages { requirements, .. } => {
+                texts.insert(LIST.to_owned(), requirements.join("\n"))
+            }
+            Described::Conda(content) => texts.insert(LIST.to_owned(), content.pip.join("\n")),
+            Described::Project { pyproject, lock } => {
+                texts.extend((!lock.is_empty()).then(|| ("uv.lock".to_owned(), lock.clone())));
+                texts.insert("pyproject.toml".to_owned(), pyproject.clone())
+            }
+        };
+        remove_folder(&self.files)?;
+        make(&self.files)?;
+        texts.iter().try_for_each(|(name, text)| fs::write(self.files.join(name), text))?;
         let Some(user) = &self.programs.user else { return Ok(()) };
-        make(place)?;
-        for (name, _) in texts {
-            chown(files.join(name), Some(user.user), Some(user.group))?;
+        make(self.place)?;
+        let mut all =
+            texts.keys().map(|name| self.files.join(name)).chain([self.files.clone(), self.place.to_owned()]);
+        all.try_for_each(|path| chown(path, Some(user.user), Some(user.group)))
+    }
+
+    /// The first line of the run's log.
+    pub(super) fn announce(&self, program: &Path) {
+        let program = program.file_name().unwrap_or_default().display();
+        self.programs.log.line(&format!("{program} makes the environment `{}`", self.name));
+    }
+
+    /// Runs a step, whose output goes to the log.
+    pub(super) async fn run(&self, title: &str, step: BuildStep) -> Result<(), BuildError> {
+        self.prepare(&step)?;
+        self.programs.run(title, || self.command(&step)).await
+    }
+
+    /// What a step prints, if it succeeds. The log gets nothing.
+    pub(super) async fn answer(&self, step: BuildStep) -> Result<Option<String>, BuildError> {
+        self.prepare(&step)?;
+        let output = self.command(&step).stderr(Stdio::null()).output().await.ok();
+        Ok(output
+            .filter(|output| output.status.success())
+            .map(|output| String::from_utf8_lossy(&output.stdout).into_owned()))
+    }
+
+    fn prepare(&self, step: &BuildStep) -> Result<(), BuildError> {
+        let written = self.image_of(step).map_or(Ok(()), |image| self.write_plan(image, step));
+        written.map_err(|error| BuildError::Io { what: "prepare a step in the image".to_owned(), error })
+    }
+
+    fn image_of(&self, step: &BuildStep) -> Option<&BuildImage<'_>> {
+        self.image.as_ref().filter(|_| !step.is_on_host)
+    }
+
+    fn command(&self, step: &BuildStep) -> Command {
+        if let Some(image) = self.image_of(step) {
+            return self.command_in(image, step);
         }
-        [files, place].into_iter().try_for_each(|folder| chown(folder, Some(user.user), Some(user.group)))
-    }
-
-    async fn make_venv(
-        &self,
-        python: Option<&str>,
-        own_python: bool,
-        place: &Path,
-        files: &Path,
-    ) -> Result<(), BuildError> {
-        let command = || {
-            let mut uv = self.programs.command(&self.program, files);
-            uv.arg("venv");
-            if let Some(python) = python {
-                uv.args(["--python", python]);
-            }
-            if own_python {
-                uv.arg("--managed-python");
-            }
-            uv.arg("--").arg(place);
-            uv
-        };
-        self.programs.run("uv venv", command).await
-    }
-
-    async fn install_by_uv(&self, place: &Path, files: &Path) -> Result<(), BuildError> {
-        let command = || {
-            let mut uv = self.programs.command(&self.program, files);
-            uv.args(["pip", "install", "--python"]).arg(place.join("bin/python"));
-            uv.args(["-r", "requirements.txt"]);
-            uv
-        };
-        self.programs.run("uv pip install", command).await
-    }
-
-    async fn sync(&self, own_python: bool, place: &Path, files: &Path) -> Result<(), BuildError> {
-        let command = || {
-            let mut uv = self.programs.command(&self.program, files);
-            uv.args(["sync", "--frozen", "--no-install-project"])
-                .env(env_vars::UV_PROJECT_ENVIRONMENT, place);
-            if own_python {
-                uv.arg("--managed-python");
-            }
-            uv
-        };
-        self.programs.run("uv sync", command).await
-    }
-
-    async fn create(
-        &self,
-        channels: &[String],
-        packages: &[String],
-        needs_pip: bool,
-        cuda: &str,
-        place: &Path,
-        files: &Path,
-    ) -> Result<(), BuildError> {
-        let command = || {
-            let mut conda = self.programs.command(&self.program, files);
-            conda.args(["create", "--yes", "--override-channels", "--prefix"]).arg(place);
-            for channel in channels {
-                conda.args(["--channel", channel]);
-            }
-            conda.arg("--").args(packages).args(needs_pip.then_some("pip"));
-            conda.env(env_vars::CONDA_OVERRIDE_CUDA, cuda);
-            conda
-        };
-        let name = self.program.file_name().unwrap_or_default().display();
-        self.programs.run(&format!("{name} create"), command).await
-    }
-
-    async fn install_by_pip(&self, place: &Path, files: &Path) -> Result<(), BuildError> {
-        let command = || {
-            let mut pip = self.inside(&place.join("bin/python"), place, files);
-            pip.args([
-                "-m",
-                "pip",
-                "install",
-                "--no-input",
-                "--disable-pip-version-check",
-                "--progress-bar=off",
-            ]);
-            pip.args(["-r", "requirements.txt"]);
-            pip
-        };
-        self.programs.run("pip install", command).await
-    }
-
-    async fn activate(&self, place: &Path, files: &Path) -> Result<(), BuildError> {
-        let command = || {
-            let mut shell = self.inside(Path::new("bash"), place, files);
-            shell.args(["-c", activation::SCRIPT]);
-            shell
-        };
-        self.programs.run("the activation of its packages", command).await?;
-        let kept = activation::keep(files, place);
-        kept.map_err(|error| BuildError::Io { what: "keep the variables of its packages".to_owned(), error })
-    }
-
-    /// A program that finds those of a conda environment first.
-    fn inside(&self, program: &Path, place: &Path, files: &Path) -> Command {
-        let path = self.programs.variables.iter().find(|(name, _)| name == env_vars::PATH);
-        let path = path.map_or("/usr/bin:/bin", |(_, path)| path);
-        let mut command = self.programs.command(program, files);
-        command.env(env_vars::PATH, format!("{}:{path}", place.join("bin").display()));
-        command.env(env_vars::CONDA_PREFIX, place).env(env_vars::PYTHONNOUSERSITE, "1");
+        let mut command = self.programs.command(&step.program, &self.files);
+        command.args(&step.arguments).envs(step.variables.iter().cloned());
         command
     }
+
+    /// A program that finds those of the environment first.
+    pub(super) fn inside(&self, program: impl Into<PathBuf>) -> BuildStep {
+        let variables = self.image.as_ref().map_or(&self.programs.variables, |build| &build.image.variables);
+        let path = value(variables, env_vars::PATH).unwrap_or("/usr/bin:/bin");
+        let path = format!("{}:{path}", self.place.join("bin").display());
+        let prefix = if self.place.join("pyvenv.cfg").exists() {
+            env_vars::VIRTUAL_ENV
+        } else {
+            env_vars::CONDA_PREFIX
+        };
+        let step = BuildStep::new(program).set(env_vars::PATH, path).set(env_vars::PYTHONNOUSERSITE, "1");
+        step.set(prefix, self.place.to_string_lossy())
+    }
+}
+
+/// The program, or the error that says how to get `usual`.
+pub(super) fn needed<'a>(program: Option<&'a Path>, usual: &str) -> Result<&'a Path, BuildError> {
+    let error = || io::Error::other("this node has no program that can make the environment");
+    program.ok_or_else(|| BuildError::NoProgram { program: usual.into(), error: error() })
 }

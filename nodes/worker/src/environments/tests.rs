@@ -32,7 +32,7 @@ impl TestNode {
     async fn choose(&self, wanted: &EnvironmentRef) -> Result<ChosenEnvironment, String> {
         let log = PreparationLog::new(self.temp.path().join("run/stdout"));
         let chosen =
-            self.all.choose(wanted, EnvironmentUser { log: &log, account: None, logins: None }).await;
+            self.all.choose(wanted, EnvironmentUser { log: &log, account: None, logins: None }, None).await;
         chosen.map_err(|end| match end {
             End::CannotStart { reason } => reason,
             end => panic!("{end:?}"),
@@ -46,7 +46,7 @@ impl TestNode {
 }
 
 fn program(path: &Path, script: &str) -> PathBuf {
-    fs::write(path, format!("#!/bin/sh\n{script}\n")).unwrap();
+    fs::write(path, format!("#!/bin/sh\n[ $1 != config ] || exit\n{script}\n")).unwrap();
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
     path.to_owned()
 }
@@ -130,6 +130,23 @@ async fn packages_of_conda_are_installed_from_their_channels_and_not_on_the_host
 }
 
 #[tokio::test]
+async fn the_usual_channel_follows_those_of_the_file() {
+    let mut node = TestNode::with_conda(CONDA);
+    node.all.settings.outside.mirrors.insert("conda-forge".to_owned(), "file:///srv/conda".to_owned());
+    for (channels, expected) in [
+        (
+            r#""pytorch","nvidia""#,
+            "--channel pytorch --channel nvidia --channel file:///srv/conda -- file:///srv/conda::x\n",
+        ),
+        (r#""bioconda","nodefaults""#, "--channel bioconda -- file:///srv/conda::x\n"),
+    ] {
+        let file = format!(r#"{{"channels":[{channels}],"dependencies":["conda-forge::x"]}}"#);
+        node.choose(&with_packages(&file)).await.unwrap();
+        assert!(node.log().contains(expected), "{}", node.log());
+    }
+}
+
+#[tokio::test]
 async fn nodes_with_gpus_have_environments_of_their_own() {
     let mut node = TestNode::with_conda(CONDA);
     node.all.cuda = OnceCell::new_with(Some(String::new()));
@@ -198,7 +215,7 @@ async fn packages_are_installed_with_the_rights_of_the_runs_user() {
     let log = PreparationLog::new(node.temp.path().join("run/stdout"));
     let requester = EnvironmentUser { log: &log, account: Some(&account), logins: None };
     let wanted = with_packages(r#"{"dependencies":["r-base"]}"#);
-    let chosen = node.all.choose(&wanted, requester).await.unwrap();
+    let chosen = node.all.choose(&wanted, requester, None).await.unwrap();
     let user = account.rights.user;
     assert!(node.log().contains(&format!("\nuser {user}, home /")), "{}", node.log());
     let venv = chosen.venv.unwrap();

@@ -4,9 +4,10 @@ use tidegate_os::env_vars;
 use tidegate_spec::OutsideAccess;
 
 /// The agent's variables that they get, beside those with one of the beginnings. Tokens and the like stay with the agent.
-const PASSED: [&str; 17] = [
+const PASSED: [&str; 18] = [
     env_vars::PATH,
     env_vars::HOME,
+    env_vars::XDG_CONFIG_HOME,
     env_vars::USER,
     env_vars::LOGNAME,
     env_vars::LANG,
@@ -33,11 +34,6 @@ const OF_ANOTHER: [&str; 5] = [
     "CONDA_PROMPT_MODIFIER",
     env_vars::UV_PROJECT_ENVIRONMENT,
 ];
-/// `uv` has its own names for two of pip's settings.
-const SAME_IN_UV: [(&str, &str); 2] = [
-    (env_vars::PIP_INDEX_URL, env_vars::UV_DEFAULT_INDEX),
-    (env_vars::PIP_EXTRA_INDEX_URL, env_vars::UV_INDEX),
-];
 /// Where `uv` gets a Python that the machine does not have.
 const PYTHONS: &str = "https://github.com/astral-sh/python-build-standalone/releases/download";
 
@@ -47,14 +43,7 @@ pub(super) fn of_machine(all: impl Iterator<Item = (String, String)>) -> Vec<(St
         let begins = BEGINNINGS.iter().any(|beginning| name.starts_with(beginning));
         (begins || PASSED.contains(&name)) && !OF_ANOTHER.contains(&name)
     };
-    let mut variables: Vec<(String, String)> = all.filter(|(name, _)| is_passed(name)).collect();
-    for (of_pip, of_uv) in SAME_IN_UV {
-        let value = |wanted: &str| variables.iter().find(|(name, _)| name == wanted).map(|(_, value)| value);
-        if let (Some(index), None) = (value(of_pip), value(of_uv)) {
-            variables.push((of_uv.to_owned(), index.clone()));
-        }
-    }
-    variables
+    all.filter(|(name, _)| is_passed(name)).collect()
 }
 
 /// Lets `uv` get a Python only from where the configuration allows it.
@@ -85,8 +74,7 @@ mod tests {
         ];
         let passed = of_machine(all.map(|(name, value)| (name.to_owned(), value.to_owned())).into_iter());
         let names: Vec<&str> = passed.iter().map(|(name, _)| name.as_str()).collect();
-        assert_eq!(names, ["PATH", "PIP_INDEX_URL", "UV_DEFAULT_INDEX"]);
-        assert_eq!(passed[2].1, "http://pypi.local/simple");
+        assert_eq!(names, ["PATH", "PIP_INDEX_URL"]);
     }
 
     #[test]

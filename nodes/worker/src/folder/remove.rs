@@ -1,6 +1,8 @@
 //! Deletes folders that are no longer needed.
 
-use std::{fs, io, os::unix::fs::PermissionsExt, path::Path};
+use std::{fs, io};
+
+use tidegate_os::closed_folders::remove_folder;
 
 use super::{AttemptFolder, WorkerFolder};
 
@@ -18,16 +20,7 @@ pub(super) fn attempt(folder: &AttemptFolder) -> io::Result<()> {
         // A folder that is not empty is deleted below.
         let _removed = fs::remove_dir(empty);
     }
-    match fs::remove_dir_all(folder.root()) {
-        // Root needs no permission.
-        Err(error)
-            if error.kind() == io::ErrorKind::PermissionDenied && !rustix::process::geteuid().is_root() =>
-        {
-            open_up(folder.root());
-            ignore_absent(fs::remove_dir_all(folder.root()))
-        }
-        removed => ignore_absent(removed),
-    }
+    remove_folder(folder.root())
 }
 
 /// Deletes the report, which would otherwise be sent again.
@@ -35,22 +28,10 @@ pub(super) fn report(folder: &AttemptFolder) -> io::Result<()> {
     ignore_absent(fs::remove_file(folder.report()))
 }
 
-/// Makes folders accessible that a run closed to everyone.
-fn open_up(folder: &Path) {
-    // If this fails, deleting the folder fails as well, and reports the error.
-    let _opened = fs::set_permissions(folder, fs::Permissions::from_mode(0o700));
-    let Ok(entries) = fs::read_dir(folder) else { return };
-    for entry in entries.flatten() {
-        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
-            open_up(&entry.path());
-        }
-    }
-}
-
 pub(super) fn clear(node: &WorkerFolder, keep_runs: bool) -> io::Result<()> {
     let root = node.root();
     for folder in [node.cache(), node.environments(), node.programs(), node.spare()] {
-        ignore_absent(fs::remove_dir_all(folder))?;
+        remove_folder(&folder)?;
     }
     // The end of an attempt may be in the keeper's journal only.
     if keep_runs {

@@ -112,6 +112,21 @@ impl JobPlan {
         self.preparation.as_ref().map(|script| self.render(script, run, folder, paths)).transpose()
     }
 
+    /// A part of the value of the variable `name`, with its expressions expanded. `None` if it has none.
+    pub(crate) fn variable(
+        &self,
+        name: &str,
+        part: &str,
+        run: &str,
+        folder: &AttemptFolder,
+        paths: &[(String, String)],
+    ) -> Result<Option<String>, SpecError> {
+        self.spec
+            .variable_template(name, part)?
+            .map(|value| self.render(&value, run, folder, paths))
+            .transpose()
+    }
+
     fn render(
         &self,
         template: &Template,

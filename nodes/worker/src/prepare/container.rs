@@ -3,7 +3,7 @@
 use std::{io, path::Path};
 
 use tidegate_keeper::protocol::{StartRequest, ToKeeper};
-use tidegate_launch::container::{ContainerFiles, ContainerPlan};
+use tidegate_launch::container::{ContainerFiles, ContainerPlan, hold_variables};
 use tidegate_os::unix_user::UnixAccount;
 
 use super::{
@@ -36,12 +36,15 @@ impl Preparer {
         let files = container_files(folder);
         let environment =
             chosen.venv.as_deref().map(|venv| self.environments.folder_of(chosen).unwrap_or(venv));
+        let uv = chosen.own_package.as_ref().map(|package| package.uv.clone()).filter(|uv| uv.is_absolute());
         let plan = ContainerPlan {
             image: image.name.clone(),
             root: image.root.clone(),
             changes: files.changes(),
             files: folder.files().to_owned(),
-            read_only: environment.map(Path::to_owned).into_iter().collect(),
+            read_only: environment.map(Path::to_owned).into_iter().chain(uv).collect(),
+            writable: Vec::new(),
+            environment: self.environments.overlaid(chosen, account).map(Path::to_owned),
             work: folder.work(),
             user: account.map(|account| account.rights.clone()),
             command: start.argv,
@@ -51,6 +54,7 @@ impl Preparer {
         start.argv = [&self.node.programs().join("tidegate"), Path::new("contained"), &plan]
             .map(|word: &Path| word.display().to_string())
             .into();
+        hold_variables(&mut start.env);
         Ok(ToKeeper::Start(start))
     }
 }

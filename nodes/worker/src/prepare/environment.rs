@@ -3,7 +3,7 @@
 use std::{fmt::Display, path::Path};
 
 use tidegate_scheduler::message::{Assignment, End};
-use tidegate_spec::{DataPath, EnvironmentRef, MissingSecret, PythonProject, hide_passwords};
+use tidegate_spec::{CommandJob, DataPath, EnvironmentRef, MissingSecret, hide_passwords};
 use tidegate_store::Digest;
 
 use super::{Preparer, contents};
@@ -20,8 +20,11 @@ impl Preparer {
     pub(super) async fn choose_environment(
         &self,
         assignment: &Assignment,
-        wanted: &EnvironmentRef,
+        job: &CommandJob,
     ) -> Result<ChosenEnvironment, End> {
+        let wanted = &job.environment;
+        let again =
+            job.properties.contains_key(EnvironmentRef::BUILD_AGAIN).then_some(assignment.run.as_str());
         if let Some(chosen) = self.environments.available(wanted) {
             return chosen;
         }
@@ -38,14 +41,14 @@ impl Preparer {
             None
         };
         let wanted = with_files.as_ref().unwrap_or(wanted);
-        let with_lock = self.with_lock_file(wanted).await?;
+        let with_lock = self.with_long_texts(wanted).await?;
         let wanted = with_lock.as_ref().unwrap_or(wanted);
         let with_secrets = self.with_secrets(assignment, wanted).await?;
         let wanted = with_secrets.as_ref().unwrap_or(wanted);
         let logins =
             Some(LoginSource { remote: &self.remote, fence: assignment.fence, folder: folder.root() });
         self.environments
-            .choose(wanted, EnvironmentUser { log: &log, account: account.as_deref(), logins })
+            .choose(wanted, EnvironmentUser { log: &log, account: account.as_deref(), logins }, again)
             .await
             .map_err(without_passwords)
     }
@@ -78,24 +81,22 @@ impl Preparer {
         Ok(Some(filled))
     }
 
-    /// The environment with the text of its `uv.lock`, if the job only has the address of that. Every preparation of such an
-    /// environment fetches it, since the text identifies the environment.
-    async fn with_lock_file(&self, wanted: &EnvironmentRef) -> Result<Option<EnvironmentRef>, End> {
+    /// The environment with the texts of its `uv.lock` and its long lists, if the job only has their addresses. Every preparation of
+    /// such an environment fetches them, since the texts identify the environment.
+    async fn with_long_texts(&self, wanted: &EnvironmentRef) -> Result<Option<EnvironmentRef>, End> {
         let EnvironmentRef::Inline(environment) = wanted else { return Ok(None) };
-        let address = environment.project.as_ref().and_then(PythonProject::lock_address);
-        let Some(address) = address else { return Ok(None) };
-        let digest = address.as_str().trim_start_matches("blob:").parse::<Digest>();
-        let digest = digest.map_err(|error| End::CannotStart {
-            reason: format!("the address of its uv.lock is invalid: {error}"),
-        })?;
-        let fetched = self.remote.get(digest, tidegate_spec::FILE_LIMIT).await;
-        let failed =
-            |error: &dyn Display| End::System { reason: format!("cannot fetch its uv.lock: {error}") };
-        let lock =
-            String::from_utf8(fetched.map_err(|error| failed(&error))?).map_err(|error| failed(&error))?;
         let mut environment = environment.clone();
-        if let Some(project) = &mut environment.project {
-            project.lock = lock;
+        for text in environment.addresses_mut() {
+            let digest =
+                text.trim_start_matches("blob:").parse::<Digest>().map_err(|error| End::CannotStart {
+                    reason: format!("the address of a file of its environment is invalid: {error}"),
+                })?;
+            let fetched = self.remote.get(digest, tidegate_spec::FILE_LIMIT).await;
+            let failed = |error: &dyn Display| End::System {
+                reason: format!("cannot fetch a file of its environment: {error}"),
+            };
+            *text = String::from_utf8(fetched.map_err(|error| failed(&error))?)
+                .map_err(|error| failed(&error))?;
         }
         Ok(Some(EnvironmentRef::Inline(environment)))
     }

@@ -19,6 +19,7 @@ use tidegate_wire::bulk::SecretText;
 use super::{
     AttemptInputs, FetchedContents, Preparer,
     contents::{FolderFailure, folder_failure},
+    own_packages::add_own_package,
     record,
 };
 use crate::{
@@ -65,8 +66,12 @@ impl Preparer {
         }
         let paths = write_inputs(self, job, contents, &folder)?;
         make_outputs(job, &folder).map_err(in_folder)?;
+        let layered =
+            self.environments.with_layer(chosen, folder.files(), account.as_deref()).map_err(in_folder)?;
+        let chosen = layered.as_ref().unwrap_or(chosen);
         let mut start = self.start_request(assignment, job, chosen, &folder, &paths, account.as_deref())?;
-        secrets.fill(&job.spec, &mut start.env)?;
+        let expand = |name: &str, part: &str| job.variable(name, part, &assignment.run, &folder, &paths);
+        secrets.fill(&job.spec, expand, &mut start.env)?;
         check(&start)?;
         let key = gang_key.as_ref().map(|SecretText(key)| key.clone());
         if let Some(plan) = ranks_plan(assignment, job, &start.argv, key, self.config.joined) {
@@ -74,12 +79,15 @@ impl Preparer {
             start.argv = launched.map_err(in_folder)?;
         }
         add_preparation(&mut start, assignment, job, chosen, &folder, &paths)?;
-        let start = match (&chosen.image, account) {
+        let not_installed = add_own_package(&mut start, chosen, &folder)?;
+        let start = match (&chosen.image, account.clone()) {
             (Some(image), account) => self.contain(image, chosen, start, &folder, account.as_deref(), job)?,
             (None, None) => ToKeeper::Start(start),
             (None, Some(account)) => self.hand_over(&account, start, &folder, chosen)?,
         };
+        let start = self.with_overlay(start, chosen, &folder, account.as_deref())?;
         let mut record = record(assignment, &job.outputs, chosen);
+        record.notes.extend(not_installed.filter(|_| job.code.is_some()));
         record.notes.extend(self.base.warning(assignment));
         folder.write_record(&record).map_err(in_folder)?;
         Ok(Prepared { start: Arc::new(start), record: Arc::new(record) })

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use tidegate_scheduler::message::{Assignment, End};
-use tidegate_spec::{CommandJob, Literal, MissingSecret, fill_secrets};
+use tidegate_spec::{CommandJob, Literal, MissingSecret, SpecError, fill_secrets, split_at_secrets};
 use tidegate_wire::bulk::{GANG_KEY, SecretText};
 
 use crate::link::LeaderClient;
@@ -39,14 +39,24 @@ impl SecretValues {
         known.collect::<Result<_, _>>().map(Self)
     }
 
-    /// Sets the variables of the job that refer to secrets.
-    pub(super) fn fill(&self, job: &CommandJob, variables: &mut [(String, String)]) -> Result<(), End> {
+    /// Sets the variables of the job that refer to secrets or have other expressions. `expand` fills those in a part of a variable.
+    pub(super) fn fill(
+        &self,
+        job: &CommandJob,
+        expand: impl Fn(&str, &str) -> Result<Option<String>, SpecError>,
+        variables: &mut [(String, String)],
+    ) -> Result<(), End> {
         for (name, literal) in &job.environment_variables {
             let Literal::Text(text) = literal else { continue };
             let value = |name: &str| self.0.get(name).map(|SecretText(text)| text.clone());
-            let filled = fill_secrets(text, value).map_err(|MissingSecret { name }| End::System {
-                reason: format!("the secret {name} was not fetched"),
-            })?;
+            let fill = |part: &str| match expand(name, part) {
+                Ok(Some(expanded)) => Ok(expanded),
+                Ok(None) => fill_secrets(part, value).map_err(|MissingSecret { name }| End::System {
+                    reason: format!("the secret {name} was not fetched"),
+                }),
+                Err(error) => Err(End::CannotStart { reason: error.to_string() }),
+            };
+            let filled = split_at_secrets(text).map(fill).collect::<Result<String, End>>()?;
             if filled != *text
                 && let Some((_, value)) = variables.iter_mut().find(|(known, _)| known == name)
             {
@@ -93,8 +103,8 @@ mod tests {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let input = pair("AZURE_ML_INPUT_x", "${{secrets.token}}");
         let mut variables = vec![input.clone(), pair("TOKEN", "t-${{secrets.token}}")];
-        secrets.fill(&job, &mut variables).unwrap();
+        secrets.fill(&job, |_, _| Ok(None), &mut variables).unwrap();
         assert_eq!(variables, [input, pair("TOKEN", "t-hunter2")]);
-        assert!(SecretValues::default().fill(&job, &mut variables).is_err());
+        assert!(SecretValues::default().fill(&job, |_, _| Ok(None), &mut variables).is_err());
     }
 }

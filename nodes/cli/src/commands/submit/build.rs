@@ -6,6 +6,7 @@ use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use tidegate_api::friendly_name;
+use tidegate_spec::EnvironmentRef;
 use tidegate_worker::HOST_PROGRAMS;
 
 const EXAMPLES: &str = "\
@@ -13,6 +14,7 @@ Examples:
   tidegate environment build train                         the latest version, on one node
   tidegate environment build train:2 --pool lab --nodes 6  on six nodes, once all are free
   tidegate environment build requirements.txt              check that the packages install
+  tidegate environment build train --again                 take newer versions of packages that are not pinned
 
 The build is a run of the experiment `environments`. The exit code is 0 if the environment is ready.";
 
@@ -28,6 +30,9 @@ pub(crate) struct EnvironmentBuildArgs {
     /// Number of nodes that make it at the same time
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     nodes: u32,
+    /// Install the packages anew, in the versions that their indexes have now; runs that have started keep theirs
+    #[arg(long)]
+    again: bool,
 }
 
 impl EnvironmentBuildArgs {
@@ -35,10 +40,11 @@ impl EnvironmentBuildArgs {
         let name = format!("build-{}", friendly_name());
         let pool = self.pool.map(|pool| format!("compute=azureml:{pool}"));
         let nodes = (self.nodes > 1).then(|| format!("resources.instance_count={}", self.nodes));
+        let again = self.again.then(|| format!("properties.{}=yes", EnvironmentRef::BUILD_AGAIN));
         let submit = SubmitArgs {
             name: Some(name.clone()),
             environment: Some(self.environment),
-            set: pool.into_iter().chain(nodes).collect(),
+            set: pool.into_iter().chain(nodes).chain(again).collect(),
             stream: format == OutputFormat::Table,
             wait: format != OutputFormat::Table,
             ..SubmitArgs::default()

@@ -15,8 +15,9 @@ const ENDINGS: [&str; 6] = ["txt", "in", "yml", "yaml", "toml", "lock"];
 /// The environment that `--environment` names.
 pub(super) fn named(written: &str) -> Result<EnvironmentRef, CliError> {
     let path = written.strip_prefix("file:").unwrap_or(written);
-    let is_file =
-        Path::new(path).extension().is_some_and(|ending| ENDINGS.iter().any(|known| ending == *known));
+    let is_file = Path::new(path)
+        .extension()
+        .is_some_and(|ending| ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known)));
     let reference = match written.strip_prefix("azureml:") {
         Some(_) => json!(written),
         // Paths in the file start at its own folder, and not at that of the job.
@@ -51,6 +52,23 @@ pub(super) fn defined(client: &Client, environment: &EnvironmentRef) -> Environm
     find().unwrap_or_else(|| environment.clone())
 }
 
+/// Advice for a name such as `python:3.11`, which means a registered environment here and an image to docker.
+pub(super) fn image_advice(written: &str) -> Option<String> {
+    let name = written.strip_prefix("azureml:").unwrap_or(written);
+    let is_image = name.contains(':') && !name.contains('/') && ImageName::parse(name).is_valid();
+    is_image.then(|| format!("for the container image of this name, write `--environment library/{name}`"))
+}
+
+/// Adds that advice to the refusal of the name in `--environment`.
+pub(super) fn with_image_advice(mut error: CliError, written: Option<&str>) -> CliError {
+    if let (CliError::Refused(problem), Some(advice)) = (&mut error, written.and_then(image_advice))
+        && problem.word() == "unknown-environment"
+    {
+        problem.detail = format!("{}; {advice}", problem.detail);
+    }
+    error
+}
+
 /// Whether the server refuses the form of an environment that this release has accepted.
 pub(super) fn is_unknown_form(problem: &Problem) -> bool {
     let key = problem.key.as_deref().and_then(|key| key.strip_prefix("job.environment"));
@@ -60,7 +78,7 @@ pub(super) fn is_unknown_form(problem: &Problem) -> bool {
 /// The refusal of an environment that an older server does not know.
 pub(super) fn older_server(mut problem: Box<Problem>) -> CliError {
     problem.detail = format!(
-        "the server has an earlier release, which takes only environments with an `image` or a `build` ({}); upgrade it, or submit \
+        "the server has an earlier release, which does not know this form of an environment ({}); upgrade it, or submit \
          without `environment`",
         problem.detail
     );

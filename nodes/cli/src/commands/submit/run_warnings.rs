@@ -95,6 +95,9 @@ fn unknown_environment(
                 .to_owned()
         }
     };
+    let image = keys.first().filter(|key| missing.is_none() && key.starts_with("azureml:"));
+    let image = image.filter(|_| similar.is_none()).and_then(|key| environment::image_advice(key));
+    let advice = image.map_or_else(|| advice.clone(), |image| format!("{advice}; {image}"));
     let what = if missing.is_some() { "does not make" } else { "does not know" };
     Some(format!(
         "warning: the server {what} the environment {name}, so the run uses the host's own programs; {advice}"

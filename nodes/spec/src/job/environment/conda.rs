@@ -1,11 +1,12 @@
 //! Puts the content of conda files, and of the lists of packages that they name, into jobs.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::{Map, Value};
 
 use super::requirements::Requirements;
-use super::{CondaFile, EnvironmentRef};
+use super::{CondaFile, EnvironmentRef, InlineEnvironment};
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::Field;
 use crate::job::CommandJob;
@@ -13,17 +14,21 @@ use crate::load::read_source;
 use crate::source_map::SourceMap;
 use crate::tree::parse_yaml;
 
-/// The content of a conda file in `folder`.
-pub(super) fn read(root: &Field<'_>, folder: &Path) -> Result<Map<String, Value>, SpecError> {
-    let mut content = root.object()?;
-    include_lists(&mut content, folder, &SourceMap::of(root), "")?;
-    Ok(content)
+/// The environment of a conda file in `folder`.
+pub(super) fn read(root: &Field<'_>, folder: &Path) -> Result<InlineEnvironment, SpecError> {
+    let (mut content, mut files) = (root.object()?, BTreeMap::new());
+    include_lists(&mut content, &mut files, folder, &SourceMap::of(root), "")?;
+    Ok(InlineEnvironment {
+        conda_file: Some(CondaFile::Inline(content)),
+        files,
+        ..InlineEnvironment::default()
+    })
 }
 
-/// Replaces `-r FILE` in the pip lists of a conda file by the lines of that file. `prefix` is the file's key in the document of
-/// `positions`.
+/// Gathers the files that the pip lists of a conda file name. `prefix` is the file's key in the document of `positions`.
 fn include_lists(
     content: &mut Map<String, Value>,
+    files: &mut BTreeMap<String, String>,
     folder: &Path,
     positions: &SourceMap,
     prefix: &str,
@@ -31,14 +36,14 @@ fn include_lists(
     let Some(Value::Array(dependencies)) = content.get_mut("dependencies") else { return Ok(()) };
     for (at, dependency) in dependencies.iter_mut().enumerate() {
         let Some(Value::Array(packages)) = dependency.get_mut("pip") else { continue };
-        let mut lines = Requirements::default();
+        let mut lines = Requirements::new(files);
         for (index, package) in packages.iter().enumerate() {
             let key = format!("{prefix}dependencies[{at}].pip[{index}]");
             let refuse = |what| positions.error(&key, SpecProblem::LocalPath { what });
             let line = package.as_str().ok_or_else(|| refuse(format!("`{package}` is not text")))?;
             lines.add(line, folder, &refuse)?;
         }
-        *packages = lines.into_lines();
+        *packages = lines.into_lines().into_iter().map(Value::from).collect();
     }
     Ok(())
 }
@@ -55,9 +60,10 @@ impl CommandJob {
     pub fn include_conda_file(&mut self, folder: &Path) -> Result<Option<SpecError>, SpecError> {
         const KEY: &str = "environment.conda_file";
         let EnvironmentRef::Inline(environment) = &mut self.environment else { return Ok(None) };
-        let path = match &mut environment.conda_file {
+        let InlineEnvironment { conda_file, files, .. } = environment.as_mut();
+        let path = match conda_file {
             Some(CondaFile::Inline(content)) => {
-                include_lists(content, folder, &self.source_map, &format!("{KEY}."))?;
+                include_lists(content, files, folder, &self.source_map, &format!("{KEY}."))?;
                 return Ok(None);
             }
             Some(CondaFile::Path(path)) => path.resolve(folder),
@@ -72,8 +78,9 @@ impl CommandJob {
             }
         };
         let tree = parse_yaml(&source)?;
-        let content = read(&Field::root(&tree, &source), path.parent().unwrap_or(Path::new("")))?;
-        environment.conda_file = Some(CondaFile::Inline(content));
+        let read = read(&Field::root(&tree, &source), path.parent().unwrap_or(Path::new("")))?;
+        *conda_file = read.conda_file;
+        files.extend(read.files);
         Ok(None)
     }
 }

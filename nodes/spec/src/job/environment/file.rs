@@ -4,8 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::requirements::Requirements;
-use super::{Build, CondaFile, InlineEnvironment, conda, project};
+use super::{Build, InlineEnvironment, conda, project, requirements};
 use crate::data_path::DataPath;
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields};
@@ -43,7 +42,6 @@ pub(super) fn read_for_job(
 /// Reads the text of the file at `path`. `folder` is put before its relative paths.
 fn read(source: &Arc<SourceText>, path: &Path, folder: &Path) -> Result<InlineEnvironment, SpecError> {
     let beside = path.parent().unwrap_or(Path::new(""));
-    let ending = path.extension().and_then(|ending| ending.to_str());
     match path.file_name().and_then(|name| name.to_str()) {
         Some("pyproject.toml" | "uv.lock") => return project::read(beside),
         Some(name) if name.starts_with("Dockerfile") || name.starts_with("Containerfile") => {
@@ -51,12 +49,7 @@ fn read(source: &Arc<SourceText>, path: &Path, folder: &Path) -> Result<InlineEn
             let build = Some(Build { path, dockerfile_path: Some(name.to_owned()) });
             return Ok(InlineEnvironment { build, ..InlineEnvironment::default() });
         }
-        // `requirements.txt`, and `requirements.in` of pip-tools.
-        _ if matches!(ending, Some("txt" | "in")) => {
-            let mut packages = Requirements::default();
-            packages.add_file(source, path)?;
-            return Ok(packages.into_environment("python"));
-        }
+        Some(name) if is_list(&name.to_lowercase()) => return requirements::read(source, path),
         _ => {}
     }
     let tree = parse_yaml(source)?;
@@ -64,8 +57,14 @@ fn read(source: &Arc<SourceText>, path: &Path, folder: &Path) -> Result<InlineEn
     if !is_conda_file(&root) {
         return InlineEnvironment::read(&root, folder);
     }
-    let content = conda::read(&root, beside)?;
-    Ok(InlineEnvironment { conda_file: Some(CondaFile::Inline(content)), ..InlineEnvironment::default() })
+    conda::read(&root, beside)
+}
+
+/// Whether a name is that of a list for pip, such as `requirements.txt`, `dev.in` of pip-tools, or `requirements.lock`.
+fn is_list(name: &str) -> bool {
+    let ending = name.rsplit_once('.').map(|(_, ending)| ending);
+    matches!(ending, Some("txt" | "in" | "pip"))
+        || name.starts_with("requirements") && !matches!(ending, Some("yml" | "yaml" | "json"))
 }
 
 /// A conda file has `dependencies` or `channels`, which a definition does not have.
@@ -104,13 +103,14 @@ mod tests {
         ]);
         let packages = [
             "numpy==2.1.0",
-            "idna==3",
+            "-c tidegate-list-1.txt",
             "rich",
             "--extra-index-url https://h/simple",
-            "pandas >=2",
-            "git+https://h/x.git#egg=x",
+            "pandas   >=2",
+            "-e git+https://h/x.git#egg=x",
         ];
-        let expected = json!({"conda_file": {"dependencies": ["python", "pip", {"pip": packages}]}});
+        let expected = json!({"conda_file": {"dependencies": ["python", "pip", {"pip": packages}]},
+            "files": {"tidegate-list-1.txt": "idna==3"}});
         assert_eq!(found, Ok(expected));
     }
 
@@ -155,12 +155,11 @@ mod tests {
     }
 
     #[test]
-    fn a_project_without_lock_file_gives_its_packages() {
+    fn a_project_without_lock_file_is_left_to_uv() {
         let project =
             "[project]\nname = \"train\"\nrequires-python = \">=3.10, <4\"\ndependencies = [\"numpy>=2\"]\n";
-        let dependencies = json!(["python>=3.10,<4", "pip", {"pip": ["numpy>=2"]}]);
-        let expected = json!({"conda_file": {"dependencies": dependencies}});
-        assert_eq!(environment(&[("pyproject.toml", project)]), Ok(expected));
+        let expected = json!({"project": {"pyproject": project}, "files": {".python-version": "3.12"}});
+        assert_eq!(environment(&[("pyproject.toml", project), (".python-version", "3.12")]), Ok(expected));
         for other in
             ["[tool.other]\nname = \"x\"\n", "[project]\nname = \"x\"\ndynamic = [\"dependencies\"]\n"]
         {

@@ -1,12 +1,11 @@
 //! Reads a Python project: its `pyproject.toml`, with the `uv.lock` beside it if there is one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use toml::{Table, Value};
 
-use super::requirements::Requirements;
 use super::{InlineEnvironment, PythonProject};
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::load::read_source;
@@ -14,6 +13,9 @@ use crate::source::SourceText;
 
 /// What to do about a project whose packages only `uv` can tell.
 const LOCK: &str = "run `uv lock` beside it, and submit again";
+
+/// What else `uv` reads in a project's folder.
+const FURTHER_FILES: [&str; 2] = [".python-version", "uv.toml"];
 
 /// The environment of the project in `folder`.
 pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
@@ -24,9 +26,17 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
         let what = "its packages are in Poetry's own table; run `poetry export -o requirements.txt`, and name that file";
         return Err(refuse(&project, what.to_owned()));
     }
+    let mut files = BTreeMap::new();
+    for name in FURTHER_FILES.into_iter().filter(|name| folder.join(name).exists()) {
+        files.insert(name.to_owned(), read_source(&folder.join(name))?.text.clone());
+    }
+    let with_lock = |lock: String| {
+        let project = Some(PythonProject { pyproject: project.text.clone(), lock });
+        InlineEnvironment { project, files, ..InlineEnvironment::default() }
+    };
     let lock = folder.join("uv.lock");
     if !lock.exists() {
-        return unlocked(&project, folder);
+        return check_unlocked(&project, &whole).map(|()| with_lock(String::new()));
     }
     let lock = read_source(&lock)?;
     check_sources(&lock)?;
@@ -36,8 +46,7 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
     {
         return Err(refuse(&project, format!("`{line}` is not in uv.lock, which is older; {LOCK}")));
     }
-    let project = PythonProject { pyproject: project.text.clone(), lock: lock.text.clone() };
-    Ok(InlineEnvironment { project: Some(project), ..InlineEnvironment::default() })
+    Ok(with_lock(lock.text.clone()))
 }
 
 /// Whether the lock file was made for a dependency, as far as its name and plain version limits tell. Nodes install the lock file
@@ -73,8 +82,8 @@ fn is_locked(dependency: &str, lock: &Table) -> bool {
     })
 }
 
-/// Refuses packages in other local folders, which a node does not have. The project itself is not installed: its files come
-/// with the job's `code`.
+/// Refuses packages in other local folders, which a node does not have. The project itself is installed from the job's
+/// `code`.
 fn check_sources(lock: &Arc<SourceText>) -> Result<(), SpecError> {
     let lock_table = table(lock)?;
     let packages = lock_table.get("package").and_then(Value::as_array).into_iter().flatten();
@@ -97,25 +106,23 @@ fn check_sources(lock: &Arc<SourceText>) -> Result<(), SpecError> {
     Ok(())
 }
 
-/// A project without `uv.lock`: the packages that it asks for, in the newest versions that it allows.
-fn unlocked(source: &Arc<SourceText>, folder: &Path) -> Result<InlineEnvironment, SpecError> {
-    let whole = table(source)?;
+/// Refuses a project without `uv.lock` that a node cannot lock, since it does not have the project's other files.
+fn check_unlocked(source: &SourceText, whole: &Table) -> Result<(), SpecError> {
     let Some(project) = whole.get("project").and_then(Value::as_table) else {
         return Err(refuse(source, format!("there is no table `project` with `dependencies`; {LOCK}")));
     };
     let is_dynamic = project.get("dynamic").and_then(Value::as_array);
     let is_dynamic =
         is_dynamic.is_some_and(|keys| keys.iter().any(|key| key.as_str() == Some("dependencies")));
-    if is_dynamic || whole.get("tool").and_then(|tool| tool.get("uv")?.get("sources")).is_some() {
+    let sources = whole.get("tool").and_then(|tool| tool.get("uv")?.get("sources")?.as_table());
+    let mut sources = sources.into_iter().flat_map(Table::values);
+    let is_local = |source: &Value| source.get("path").or(source.get("workspace")).is_some();
+    if is_dynamic
+        || sources.any(|one| is_local(one) || one.as_array().is_some_and(|all| all.iter().any(is_local)))
+    {
         return Err(refuse(source, format!("only `uv` can tell what this project needs; {LOCK}")));
     }
-    let mut packages = Requirements::default();
-    for package in project.get("dependencies").and_then(Value::as_array).into_iter().flatten() {
-        let package = package.as_str().unwrap_or_default();
-        packages.add(package, folder, &|what| refuse(source, what))?;
-    }
-    let versions = project.get("requires-python").and_then(Value::as_str).unwrap_or_default();
-    Ok(packages.into_environment(&format!("python{}", versions.replace(' ', ""))))
+    Ok(())
 }
 
 fn table(source: &Arc<SourceText>) -> Result<Table, SpecError> {

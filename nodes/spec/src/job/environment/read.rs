@@ -1,5 +1,6 @@
 //! Reads the environment of a job, and definitions of environments.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::{
@@ -59,8 +60,8 @@ impl InlineEnvironment {
         };
         let project = |field: &Field<'_>| {
             let fields = field.read_map(&PROJECT)?;
-            let text = |key| fields.required(key)?.text();
-            Ok(PythonProject { pyproject: text("pyproject")?, lock: text("lock")? })
+            let lock = fields.text("lock")?.unwrap_or_default();
+            Ok(PythonProject { pyproject: fields.required("pyproject")?.text()?, lock })
         };
         let system = |field: &Field<'_>| {
             field.choice(&[("linux", "linux"), ("windows", "windows")], str::to_lowercase).map(str::to_owned)
@@ -74,6 +75,7 @@ impl InlineEnvironment {
             build: fields.read("build", build)?,
             conda_file: fields.read("conda_file", conda_file)?,
             project: fields.read("project", project)?,
+            files: fields.read("files", files)?.unwrap_or_default(),
             os_type: fields.read("os_type", system)?,
             datastore: fields.text("datastore")?,
             inference_config: fields.read("inference_config", routes)?,
@@ -96,6 +98,20 @@ impl InlineEnvironment {
             _ => Ok(()),
         }
     }
+}
+
+/// Nodes write these files into one folder, so their names are plain.
+fn files(field: &Field<'_>) -> Result<BTreeMap<String, String>, SpecError> {
+    let file = |(name, text): (&str, Field<'_>)| {
+        let is_plain = name.chars().all(|one| one.is_ascii_alphanumeric() || "-_.".contains(one));
+        if !is_plain || name.trim_matches('.').is_empty() || name.len() > 100 {
+            return Err(
+                text.contradiction("the name of a file has up to 100 letters, digits, `-`, `_` and `.`")
+            );
+        }
+        Ok((name.to_owned(), text.text()?))
+    };
+    field.entries()?.into_iter().map(file).collect()
 }
 
 fn routes(field: &Field<'_>) -> Result<serde_json::Value, SpecError> {

@@ -1,29 +1,59 @@
-//! Reads lists of Python packages in the form of pip's `requirements.txt`, with the lists that they name.
+//! Gathers a list of Python packages in the form of pip's `requirements.txt`, with the lists that it names. pip itself reads the
+//! lines on the node, so they stay as they are, but for comments and the names of files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::{replace, take};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{CondaFile, InlineEnvironment};
+use super::{CondaFile, InlineEnvironment, long_texts};
+use crate::credentials::credentials;
 use crate::error::{SpecError, SpecProblem};
 use crate::load::read_source;
 use crate::source::SourceText;
 
-/// The lines of all lists so far, without comments.
-#[derive(Default)]
-pub(super) struct Requirements {
-    lines: Vec<Value>,
-    /// Each file is read once, because lists can name each other.
-    files: BTreeSet<PathBuf>,
+/// What ends a line for Python, and so for pip.
+const LINE_ENDS: [char; 10] =
+    ['\n', '\r', '\u{b}', '\u{c}', '\u{1c}', '\u{1d}', '\u{1e}', '\u{85}', '\u{2028}', '\u{2029}'];
+
+/// The lines of a list so far.
+pub(super) struct Requirements<'a> {
+    lines: Vec<String>,
+    /// The lists that `lines` name: see [`InlineEnvironment::files`].
+    files: &'a mut BTreeMap<String, String>,
+    /// Whether the lines are constraints.
+    constrains: bool,
+    /// Each file is read once as requirements and once as constraints, because lists can name each other.
+    read: BTreeSet<(PathBuf, bool)>,
 }
 
-impl Requirements {
-    /// Adds the lines of the file at `path`.
-    pub(super) fn add_file(&mut self, source: &Arc<SourceText>, path: &Path) -> Result<(), SpecError> {
-        if !self.files.insert(path.canonicalize().unwrap_or_else(|_| path.to_owned())) {
+/// An environment with Python and the packages of the list at `path`, in the form of a conda file.
+pub(super) fn read(source: &Arc<SourceText>, path: &Path) -> Result<InlineEnvironment, SpecError> {
+    let mut files = BTreeMap::new();
+    let mut list = Requirements::new(&mut files);
+    list.add_file(source, path)?;
+    let dependencies = match list.into_lines() {
+        lines if lines.is_empty() => json!(["python", "pip"]),
+        lines => json!(["python", "pip", {"pip": lines}]),
+    };
+    let content = serde_json::Map::from_iter([("dependencies".to_owned(), dependencies)]);
+    Ok(InlineEnvironment {
+        conda_file: Some(CondaFile::Inline(content)),
+        files,
+        ..InlineEnvironment::default()
+    })
+}
+
+impl<'a> Requirements<'a> {
+    pub(super) fn new(files: &'a mut BTreeMap<String, String>) -> Self {
+        Self { lines: Vec::new(), files, constrains: false, read: BTreeSet::new() }
+    }
+
+    fn add_file(&mut self, source: &Arc<SourceText>, path: &Path) -> Result<(), SpecError> {
+        if !self.read.insert((path.canonicalize().unwrap_or_else(|_| path.to_owned()), self.constrains)) {
             return Ok(());
         }
         let folder = path.parent().unwrap_or(Path::new(""));
@@ -42,34 +72,31 @@ impl Requirements {
         refuse: &dyn Fn(String) -> SpecError,
     ) -> Result<(), SpecError> {
         let line = without_comment(line);
-        if let Some(named) =
-            option(line, "-r", "--requirement").or_else(|| option(line, "-c", "--constraint"))
-        {
-            return self.include(named, folder, refuse);
+        for (short, long) in [("-r", "--requirement"), ("-c", "--constraint")] {
+            // A job that was completed before names its own files.
+            if let Some(named) = option(line, short, long).filter(|named| !self.files.contains_key(*named)) {
+                return self.include(short, named, folder, refuse);
+            }
         }
         let is_local = match (option(line, "-e", "--editable"), option(line, "-f", "--find-links")) {
-            // Without `-e` the same package is installed, and not its repository's folder.
-            (Some(package), _) if !is_local(package) => return self.push(package),
-            (Some(_), _) => true,
+            (Some(package), _) => is_local(package) || !package.contains("://"),
             (None, Some(place)) => !place.contains("://") || place.starts_with("file:"),
             (None, None) => !line.starts_with('-') && is_local(line),
         };
         if is_local {
             return Err(refuse(format!(
-                "`{line}` names files that a node does not have; submit them with the job's `code`, where the command finds \
-                 them, and list only the packages that they need"
+                "`{line}` names files that a node does not have; submit them with the job's `code`, and install them with `pip \
+                 install` under `tidegate.prepare`"
             )));
         }
-        self.push(line)
-    }
-
-    fn push(&mut self, line: &str) -> Result<(), SpecError> {
-        self.lines.extend((!line.is_empty()).then(|| Value::from(line)));
+        self.lines.extend((!line.is_empty()).then(|| line.to_owned()));
         Ok(())
     }
 
+    /// Inserts the lines of a list of requirements. Constraints mean something else, so they stay a file of their own.
     fn include(
         &mut self,
+        option: &str,
         named: &str,
         folder: &Path,
         refuse: &dyn Fn(String) -> SpecError,
@@ -79,37 +106,51 @@ impl Requirements {
         }
         let path = folder.join(named);
         let source = read_source(&path).map_err(|error| refuse(format!("`{named}` {}", error.problem())))?;
-        self.add_file(&source, &path)
+        if option == "-r" && !self.constrains {
+            return self.add_file(&source, &path);
+        }
+        let (lines, constrains) = (take(&mut self.lines), replace(&mut self.constrains, option == "-c"));
+        self.add_file(&source, &path)?;
+        let included = replace(&mut self.lines, lines);
+        self.constrains = constrains;
+        self.push_file(option, &included);
+        Ok(())
     }
 
-    pub(super) fn into_lines(self) -> Vec<Value> {
+    fn push_file(&mut self, option: &str, lines: &[String]) {
+        let name = format!("tidegate-list-{}.txt", self.files.len() + 1);
+        self.lines.push(format!("{option} {name}"));
+        self.files.insert(name, lines.join("\n"));
+    }
+
+    /// The lines for the job. The packages of a long list, such as one with hashes, move to a file that can be uploaded.
+    pub(super) fn into_lines(mut self) -> Vec<String> {
+        if self.lines.iter().map(String::len).sum::<usize>() > long_texts::MAX_BYTES {
+            let stays = |line: &String| line.starts_with('-') || credentials(line).next().is_some();
+            let packages: Vec<String>;
+            (self.lines, packages) = take(&mut self.lines).into_iter().partition(stays);
+            self.push_file("-r", &packages);
+        }
         self.lines
-    }
-
-    /// An environment with these packages and a Python such as `python>=3.10`, in the form of a conda file.
-    pub(super) fn into_environment(self, python: &str) -> InlineEnvironment {
-        let dependencies = if self.lines.is_empty() {
-            json!([python, "pip"])
-        } else {
-            json!([python, "pip", {"pip": self.lines}])
-        };
-        let content = serde_json::Map::from_iter([("dependencies".to_owned(), dependencies)]);
-        InlineEnvironment { conda_file: Some(CondaFile::Inline(content)), ..InlineEnvironment::default() }
     }
 }
 
-/// The lines with their places in the text. A backslash joins a line with the next one.
+/// The lines with their places in the text. A backslash joins a line that is no comment with the next one.
 fn joined_lines(text: &str) -> Vec<(Range<usize>, String)> {
     let mut lines: Vec<(Range<usize>, String)> = Vec::new();
-    let (mut at, mut goes_on) = (0, false);
-    for whole in text.split_inclusive('\n') {
-        let line = whole.trim_end();
-        let (part, continues) = line.strip_suffix('\\').map_or((line, false), |part| (part, true));
+    let mut rest = text.trim_start_matches('\u{feff}');
+    let mut goes_on = false;
+    while !rest.is_empty() {
+        let at = text.len() - rest.len();
+        let (line, after) = rest.split_once(LINE_ENDS).unwrap_or((rest, ""));
+        rest = rest[line.len()..].strip_prefix("\r\n").unwrap_or(after);
+        let is_comment = line.trim_start().starts_with('#');
+        let part = if is_comment { "" } else { line.trim_end_matches('\\') };
         match lines.last_mut().filter(|_| goes_on) {
-            Some((_, joined)) => *joined = format!("{} {}", joined.trim_end(), part.trim_start()),
+            Some((_, joined)) => joined.push_str(part),
             None => lines.push((at..at + line.len(), part.to_owned())),
         }
-        (at, goes_on) = (at + whole.len(), continues);
+        goes_on = !is_comment && line.ends_with('\\');
     }
     lines
 }

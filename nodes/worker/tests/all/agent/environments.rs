@@ -26,7 +26,7 @@ const ONE_PACKAGE: &str = r#"{"name":"e","dependencies":["greeter=1.2"]}"#;
 async fn node_with(script: &str) -> AgentNode {
     AgentNode::with(|config| {
         let program = config.folder.parent().unwrap().join("conda");
-        fs::write(&program, format!("#!/bin/sh\n{script}\n")).unwrap();
+        fs::write(&program, format!("#!/bin/sh\n[ $1 != config ] || exit\n{script}\n")).unwrap();
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
         config.preparation.conda = true;
         config.preparation.conda_program = Some(program);
@@ -153,7 +153,9 @@ async fn uv_makes_an_environment_once_for_all_runs_that_need_it() {
     let wheels = node.path("wheels");
     let packages = |more: &str| {
         let wheels = wheels.display();
-        format!(r#"{{"dependencies":["python",{{"pip":["--no-index","--find-links {wheels}","{more}"]}}]}}"#)
+        format!(
+            r#"{{"dependencies":["python","pip",{{"pip":["--no-index","--find-links {wheels}","{more}"]}}]}}"#
+        )
     };
     let job = job_with(&packages("greeting==1.0"), "python -c 'import greeting'; which pip || true");
     node.run_job(1, &job).await;
@@ -168,7 +170,7 @@ async fn uv_makes_an_environment_once_for_all_runs_that_need_it() {
     assert_eq!(built, 1);
     node.run_job(3, &job_with(&packages("nosuch"), "true")).await;
     let End::CannotStart { reason } = node.controller.ended(3).await.end().clone() else { panic!() };
-    assert!(reason.contains("uv pip install failed") && reason.contains("nosuch was not found"), "{reason}");
+    assert!(reason.contains("pip install failed") && reason.contains("found for nosuch"), "{reason}");
     node.run_job(4, r#"{"command":"true","environment":"azureml:broken:1"}"#).await;
     let End::CannotStart { reason } = node.controller.ended(4).await.end().clone() else { panic!() };
     assert!(reason.contains("uv pip install failed") && reason.contains("no-such-wheel"), "{reason}");

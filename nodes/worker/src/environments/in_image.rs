@@ -1,0 +1,149 @@
+//! Runs the steps of a build inside the job's image, so that they choose and compile packages for its C library and its tools.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    path::{Path, PathBuf},
+};
+
+use tidegate_launch::container::{ContainerFiles, ContainerPlan, hold_variables};
+use tidegate_os::{closed_folders::remove_folder, env_vars};
+use tokio::process::Command;
+
+use super::{
+    BuildError, ChosenEnvironment, EnvironmentUser, NodeEnvironments,
+    recipe::Described,
+    steps::{BuildStep, Maker},
+};
+use crate::{containers::PreparedImage, folder::make};
+
+/// Where a machine says from where its packages come, beside the home folder.
+const SETTINGS: [&str; 6] = [
+    "/etc/pip.conf",
+    "/etc/xdg/pip",
+    "/etc/uv",
+    "/etc/xdg/uv",
+    "/etc/conda",
+    "/etc/ssl/certs/ca-certificates.crt",
+];
+/// These name programs and folders of the host.
+const OF_HOST: [&str; 9] = [
+    env_vars::PATH,
+    env_vars::TMPDIR,
+    env_vars::SHELL,
+    env_vars::LANG,
+    env_vars::LC_ALL,
+    env_vars::UV_PYTHON,
+    "UV_PYTHON_SEARCH_PATH",
+    "CONDA_EXE",
+    "CONDA_PYTHON_EXE",
+];
+
+/// The image in which an environment is made.
+#[derive(Debug)]
+pub(super) struct BuildImage<'a> {
+    pub(super) image: &'a PreparedImage,
+    /// The program `tidegate`.
+    pub(super) launcher: PathBuf,
+}
+
+/// A program's path without links, whose targets an image would lack. A link that gives it another name stays, since that may matter.
+pub(super) fn real_path(program: &Path) -> PathBuf {
+    let real = program.canonicalize().ok().filter(|real| real.file_name() == program.file_name());
+    real.unwrap_or_else(|| program.to_owned())
+}
+
+impl NodeEnvironments {
+    /// Keeps the disk limit from deleting the image during the build.
+    pub(super) fn keep_image(
+        &self,
+        image: Option<&PreparedImage>,
+        requester: EnvironmentUser<'_>,
+    ) -> Result<(), BuildError> {
+        let Some(image) = image else { return Ok(()) };
+        let chosen = ChosenEnvironment { image: Some(image.clone()), ..ChosenEnvironment::default() };
+        let kept = requester.log.open().and_then(|_made| self.note_use(&chosen, requester.log.folder()));
+        let kept =
+            kept.and_then(|is_there| if is_there { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) });
+        kept.map_err(|error| BuildError::Io { what: "use the image".to_owned(), error })
+    }
+}
+
+impl Maker<'_> {
+    /// The agent's own files for a step in the image.
+    pub(super) fn scratch(&self) -> PathBuf {
+        self.place.with_extension("scratch")
+    }
+
+    pub(super) fn write_plan(&self, build: &BuildImage<'_>, step: &BuildStep) -> io::Result<()> {
+        let scratch = self.scratch();
+        remove_folder(&scratch)?;
+        make(&scratch)?;
+        let files = ContainerFiles { agent: &scratch, run: &self.files };
+        let plan = ContainerPlan {
+            image: build.image.name.clone(),
+            root: build.image.root.clone(),
+            changes: files.changes(),
+            files: self.files.clone(),
+            writable: self.shared_paths(step),
+            work: self.files.clone(),
+            user: self.programs.user.clone(),
+            command: [step.program.display().to_string()].into_iter().chain(step.arguments.clone()).collect(),
+            ..ContainerPlan::default()
+        };
+        files.write_plan(&plan).map(drop)
+    }
+
+    /// The launcher for the plan that was written last. It takes the rights of the run's user itself.
+    pub(super) fn command_in(&self, build: &BuildImage<'_>, step: &BuildStep) -> Command {
+        let scratch = self.scratch();
+        let files = ContainerFiles { agent: &scratch, run: &self.files };
+        // A layer serves one try. If it stays, the launcher reports that it cannot make one.
+        let _removed = remove_folder(&files.changes());
+        let of_machine = self.programs.variables.iter().filter(|(name, _)| !OF_HOST.contains(&name.as_str()));
+        let mut variables =
+            Vec::from_iter(build.image.variables.iter().chain(of_machine).chain(&step.variables).cloned());
+        hold_variables(&mut variables);
+        let mut command = self.programs.command_as(None, &build.launcher, &scratch);
+        command.arg("contained").arg(files.plan()).env_clear().envs(variables);
+        command
+    }
+
+    /// What a step sees of the host: the environments, its program, and the settings, caches and local copies of packages. The launcher
+    /// opens these as root, so a job names none of them unless it has the rights of the agent.
+    fn shared_paths(&self, step: &BuildStep) -> Vec<PathBuf> {
+        // These come from files that the run's user may have written.
+        let indexes =
+            self.indexes.for_pip.iter().chain(&self.indexes.for_uv).filter(|_| self.programs.user.is_none());
+        let variables = self.programs.variables.iter().chain(indexes);
+        let mut named: Vec<&str> = SETTINGS.to_vec();
+        named.extend(
+            variables.filter(|(name, _)| !OF_HOST.contains(&name.as_str())).map(|(_, value)| value.as_str()),
+        );
+        named.extend(self.outside.mirrors.values().map(String::as_str));
+        if let (None, Described::Conda(content)) = (&self.programs.user, &self.recipe.content) {
+            named.extend(
+                step.arguments
+                    .iter()
+                    .chain(&content.pip)
+                    .flat_map(|line| line.split(' '))
+                    .filter(|word| word.starts_with("file://")),
+            );
+            named.extend(content.channels.iter().map(String::as_str));
+        }
+        let mut paths: BTreeSet<PathBuf> =
+            named.iter().map(|text| text.trim_start_matches("file://").into()).collect();
+        paths.extend(self.uv.iter().chain(&self.conda).map(|program| real_path(program)));
+        paths.extend(self.place.parent().map(Path::to_owned));
+        // The launcher attaches the system's folders, and an image has its own programs and libraries.
+        let is_of_system = |path: &Path| {
+            ["/proc", "/sys", "/dev"].iter().any(|own| path.starts_with(own))
+                || ["/usr/local/bin", "/usr/local/lib", "/usr/bin", "/usr/lib", "/bin", "/lib", "/etc"]
+                    .iter()
+                    .any(|own| Path::new(own).starts_with(path))
+        };
+        paths.retain(|path| path.is_absolute() && path.exists() && !is_of_system(path));
+        let is_outermost = |path: &&PathBuf| !path.ancestors().skip(1).any(|above| paths.contains(above));
+        paths.iter().filter(is_outermost).cloned().collect()
+    }
+}

@@ -1,0 +1,154 @@
+//! Keeps what a run installs out of the environment that runs share.
+//!
+//! Where mounts are allowed, the launcher lays an overlay on the environment. Elsewhere the environment is read-only, and each run
+//! has a small virtual environment above it, the layer, whose Python also finds the packages below.
+
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::{MetadataExt, PermissionsExt, symlink},
+    path::{Path, PathBuf},
+};
+
+use tidegate_launch::container::can_overlay;
+use tidegate_os::{closed_folders::remove_folder, env_vars, unix_user::UnixAccount};
+
+use super::{BuildError, ChosenEnvironment, EnvironmentUser, NodeEnvironments, once::on_thread};
+
+/// Python executes this line of a `.pth` file when it starts. Programs such as `pip` and `torchrun` name the shared environment's
+/// Python in their first line; the layer's Python takes its place. A program that only embeds Python is left alone.
+const TO_LAYER: &str = "import os, sys; layer = os.environ.get('TIDEGATE_LAYER', '') + '/bin/python'; \
+    layer != '/bin/python' and sitedir.startswith(sys.prefix + '/') and os.path.dirname(sys.executable) != os.path.dirname(layer) \
+    and os.path.exists(layer) and os.path.samefile('/proc/self/exe', layer) \
+    and os.execv(layer, [layer] + open('/proc/self/cmdline', 'rb').read().split(b'\\0')[1:-1])\n";
+/// In place of a pip that the environment lacks, since the next one in `PATH` would install into the machine's Python.
+const NO_PIP: &str =
+    "#!/bin/sh\necho 'tidegate: this environment has no pip; add `pip` to its packages' >&2\nexit 127\n";
+
+impl NodeEnvironments {
+    /// Blocks when it is first called.
+    fn can_overlay(&self) -> bool {
+        *self.can_overlay.get_or_init(|| {
+            let scratch = self.node.join("overlay");
+            let can = remove_folder(&scratch).is_ok() && can_overlay(&scratch);
+            // The next agent deletes it otherwise.
+            let _removed = remove_folder(&scratch);
+            can
+        })
+    }
+
+    /// The last step of a build: from now on the environment does not change.
+    pub(super) async fn seal(
+        &self,
+        place: &Path,
+        has_image: bool,
+        requester: EnvironmentUser<'_>,
+    ) -> Result<(), BuildError> {
+        let (place, is_read_only) = (place.to_owned(), !has_image && !self.can_overlay());
+        let owner = requester.account.map(UnixAccount::as_file_user);
+        let seal = move || {
+            // Its packages may have put links to files of root there.
+            let _acting = owner.as_ref().map(|owner| owner.act()).transpose()?;
+            if let Some(packages) = site_packages(&place) {
+                fs::write(place.join(packages).join("00-tidegate-layer.pth"), TO_LAYER)?;
+                for pip in ["bin/pip", "bin/pip3"]
+                    .map(|name| place.join(name))
+                    .iter()
+                    .filter(|pip| pip.symlink_metadata().is_err())
+                {
+                    fs::write(pip, NO_PIP)?;
+                    fs::set_permissions(pip, Permissions::from_mode(0o755))?;
+                }
+            }
+            if is_read_only { make_read_only(&place) } else { Ok(()) }
+        };
+        on_thread("protect the environment", seal).await
+    }
+
+    /// The environment that was made, if the launcher lays an overlay on it for a run of this user. Blocks.
+    pub(crate) fn overlaid<'a>(
+        &self,
+        chosen: &'a ChosenEnvironment,
+        account: Option<&UnixAccount>,
+    ) -> Option<&'a Path> {
+        let venv = self.folder_of(chosen).and(chosen.venv.as_deref())?;
+        // An overlay keeps the owners of files, and the environments of the table are the agent's.
+        let is_own = account
+            .is_none_or(|account| venv.metadata().is_ok_and(|found| found.uid() == account.rights.user));
+        (chosen.image.is_some() || is_own && self.can_overlay()).then_some(venv)
+    }
+
+    /// The environment with a new layer in the folder `files` of a run, if it needs one. Blocks.
+    pub(crate) fn with_layer(
+        &self,
+        chosen: &ChosenEnvironment,
+        files: &Path,
+        account: Option<&UnixAccount>,
+    ) -> io::Result<Option<ChosenEnvironment>> {
+        let venv = self
+            .folder_of(chosen)
+            .and(chosen.venv.as_deref())
+            .filter(|_| self.overlaid(chosen, account).is_none());
+        let Some((venv, packages)) = venv.and_then(|venv| Some((venv, site_packages(venv)?))) else {
+            return Ok(None);
+        };
+        let layer = files.join("layer");
+        make_layer(&layer, venv, &packages)?;
+        let mut chosen = chosen.clone();
+        let is_of_project = chosen.sets.iter().any(|(name, _)| name == env_vars::UV_PROJECT_ENVIRONMENT);
+        let names = [env_vars::VIRTUAL_ENV, env_vars::TIDEGATE_LAYER].into_iter();
+        let names = names.chain(is_of_project.then_some(env_vars::UV_PROJECT_ENVIRONMENT));
+        chosen.sets.extend(names.map(|name| (name.to_owned(), layer.display().to_string())));
+        Ok(Some(ChosenEnvironment { layer: Some(layer), ..chosen }))
+    }
+}
+
+/// Where an environment has the packages of Python 3, such as `lib/python3.12/site-packages`.
+fn site_packages(environment: &Path) -> Option<PathBuf> {
+    let folders = fs::read_dir(environment.join("lib")).ok()?.flatten();
+    // Conda also has a link `python3.1`.
+    let names = folders
+        .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+        .map(|entry| entry.file_name());
+    let names = names
+        .filter(|name| ["python3", "pypy3"].iter().any(|python| name.to_string_lossy().starts_with(python)));
+    names
+        .map(|name| Path::new("lib").join(name).join("site-packages"))
+        .find(|packages| environment.join(packages).is_dir())
+}
+
+fn make_layer(layer: &Path, below: &Path, packages: &Path) -> io::Result<()> {
+    fs::create_dir_all(layer.join(packages))?;
+    fs::create_dir(layer.join("bin"))?;
+    let versioned = packages.parent().and_then(Path::file_name).unwrap_or_default();
+    for name in ["python".as_ref(), "python3".as_ref(), versioned] {
+        symlink(below.join("bin/python"), layer.join("bin").join(name))?;
+    }
+    let (settings, own) = (below.join("pyvenv.cfg"), layer.join("pyvenv.cfg"));
+    if settings.exists() {
+        symlink(settings, own)?;
+    } else {
+        fs::write(
+            own,
+            format!("home = {}\ninclude-system-site-packages = false\n", below.join("bin").display()),
+        )?;
+    }
+    // Python reads such files in the order of their names, so editable packages of the layer come first too.
+    let line = format!("import site; site.addsitedir({})\n", serde_json::to_string(&below.join(packages))?);
+    fs::write(layer.join(packages).join("zz-tidegate-environment.pth"), line)
+}
+
+/// Takes the permission to write from all that is in a folder. A file with a second name is left alone: that is in the user's cache.
+fn make_read_only(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let found = entry.metadata()?;
+        if found.is_dir() {
+            make_read_only(&entry.path())?;
+        }
+        if found.is_dir() || found.is_file() && found.nlink() == 1 {
+            fs::set_permissions(entry.path(), Permissions::from_mode(found.mode() & !0o222))?;
+        }
+    }
+    Ok(())
+}

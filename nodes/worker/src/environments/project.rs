@@ -1,0 +1,199 @@
+//! Projects of `uv`. Their dependencies are in the environment that runs share. The project's own package is in a run's code, so
+//! each run installs it, as `uv run` does.
+
+use std::{
+    collections::VecDeque,
+    fmt, fs,
+    path::{Path, PathBuf},
+};
+
+use tidegate_os::env_vars;
+use toml::{Table, Value};
+
+use super::{
+    conda_file::CondaFileContent,
+    indexes::PackageIndexes,
+    recipe::{Described, Recipe},
+    steps::Maker,
+};
+
+/// The folder in an environment that has the project's settings for `uv`, with local addresses.
+pub(super) const SETTINGS: &str = ".project";
+/// Copies them to the folder that is its argument.
+pub(super) const KEEP_SETTINGS: &str =
+    r#"mkdir -m 700 "$1" && cp pyproject.toml "$1" && { [ ! -e uv.toml ] || cp uv.toml "$1"; }"#;
+/// The most folders of a run's code in which its project is looked for.
+const MAX_FOLDERS: usize = 2000;
+/// Its arguments are `uv`, the settings, Python, the project, and the command. A package that cannot be built does not end the run:
+/// some backends need the repository, which is not uploaded, and the command may not import the package.
+const INSTALL: &str = r#"
+(eval "$TIDEGATE_PROJECT_SETTINGS"; exec "$1" pip install --quiet --no-deps --no-sources --directory "$2" --python "$3" --editable "$4") >&2 ||
+  echo "tidegate: the project's own package cannot be installed, so the command starts without it" >&2
+unset TIDEGATE_PROJECT_SETTINGS
+shift 4
+exec "$@"
+"#;
+
+/// What is wrong with a `pyproject.toml`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PyprojectError {
+    #[error(transparent)]
+    Read(#[from] toml::de::Error),
+    #[error(transparent)]
+    Write(#[from] toml::ser::Error),
+}
+
+/// A project's file without what does not concern its dependencies: addresses that are only for people, other tools, and what
+/// only the project's other files can tell.
+pub(super) fn for_uv(pyproject: &str, is_unlocked: bool) -> Result<String, PyprojectError> {
+    let mut content: Table = toml::from_str(pyproject)?;
+    if let Some(Value::Table(project)) = content.get_mut("project") {
+        for key in ["urls", "readme", "license", "license-files", "description"] {
+            project.remove(key);
+        }
+        if is_unlocked && project.remove("dynamic").is_some() {
+            project.entry("version").or_insert_with(|| "0".into());
+        }
+    }
+    if let Some(Value::Table(tools)) = content.get_mut("tool") {
+        tools.retain(|name, _| name == "uv");
+    }
+    Ok(toml::to_string(&content)?)
+}
+
+/// A value of a project's file.
+fn find(pyproject: &str, keys: &[&str]) -> Option<Value> {
+    let whole = Value::Table(pyproject.parse().ok()?);
+    keys.iter().try_fold(&whole, |table, key| table.get(*key)).cloned()
+}
+
+fn text(pyproject: &str, key: &str) -> Option<String> {
+    find(pyproject, &["project", key])?.as_str().map(str::to_owned)
+}
+
+pub(super) fn has_own_index(recipe: &Recipe) -> bool {
+    let Described::Project { pyproject, .. } = &recipe.content else { return false };
+    let settings =
+        recipe.files.get("uv.toml").map_or_else(|| find(pyproject, &["tool", "uv"]), |own| find(own, &[]));
+    settings
+        .as_ref()
+        .and_then(Value::as_table)
+        .is_some_and(|settings| PackageIndexes::of_uv(settings).default.is_some())
+}
+
+/// The project's Python as a conda file; `None` if it is of a kind that only `uv` has, such as `pypy@3.10`.
+pub(super) fn python_for_conda(pyproject: &str, recipe: &Recipe) -> Option<CondaFileContent> {
+    let pinned = recipe.files.get(".python-version").and_then(|text| text.split_whitespace().next());
+    let version = match pinned
+        .map(|pinned| pinned.trim_start_matches("cpython").trim_start_matches(['@', '-']))
+    {
+        Some(pinned) if pinned.chars().all(|one| one.is_ascii_digit() || one == '.') => format!("={pinned}"),
+        Some(_) => return None,
+        None => text(pyproject, "requires-python").unwrap_or_default().replace(' ', ""),
+    };
+    Some(CondaFileContent { packages: vec![format!("python{version}")], ..CondaFileContent::default() })
+}
+
+/// A project without lock file as a conda file, for a node without `uv`.
+pub(super) fn as_conda_file(recipe: &Recipe) -> Option<CondaFileContent> {
+    let Described::Project { pyproject, lock } = &recipe.content else { return None };
+    let python = python_for_conda(pyproject, recipe).filter(|_| lock.is_empty())?;
+    let dependencies = find(pyproject, &["project", "dependencies"]);
+    let dependencies = dependencies.iter().filter_map(Value::as_array).flatten().filter_map(Value::as_str);
+    Some(CondaFileContent { pip: dependencies.map(str::to_owned).collect(), ..python })
+}
+
+/// The package of a project, and how it is installed.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct OwnPackage {
+    pub(crate) name: String,
+    pub(crate) uv: PathBuf,
+    settings: PathBuf,
+    /// Commands of a shell that set the machine's variables for `uv`. They may have passwords.
+    variables: String,
+}
+
+impl fmt::Debug for OwnPackage {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.name)
+    }
+}
+
+/// The project's own package, if `uv` takes the project for one.
+pub(super) fn own_package(pyproject: &str, maker: &Maker<'_>) -> Option<OwnPackage> {
+    let is_package = find(pyproject, &["tool", "uv", "package"]).and_then(|said| said.as_bool());
+    if !is_package.unwrap_or_else(|| find(pyproject, &["build-system"]).is_some()) {
+        return None;
+    }
+    let uv = maker.uv().ok()?;
+    let is_for_uv = |name: &str| {
+        let is_plain = name.chars().all(|one| one.is_ascii_alphanumeric() || one == '_');
+        let is_of_host = maker.image.is_some() && name == env_vars::UV_CACHE_DIR;
+        let is_of_network = name.starts_with("SSL_CERT_") || name.to_lowercase().ends_with("_proxy");
+        is_plain
+            && !is_of_host
+            && (name.starts_with("UV_") || is_of_network || name == env_vars::XDG_CONFIG_HOME)
+    };
+    let variables = maker.programs.variables.iter().chain(&uv.variables).filter(|(name, _)| is_for_uv(name));
+    let variables = variables
+        .map(|(name, value)| format!("export {name}='{}'\n", value.replace('\'', r"'\''")))
+        .collect();
+    let settings = maker.place.join(SETTINGS);
+    Some(OwnPackage { name: text(pyproject, "name")?, uv: uv.program, settings, variables })
+}
+
+impl OwnPackage {
+    /// The folder of the project in a run's code: the one nearest to the top whose `pyproject.toml` has its name. Blocks.
+    pub(crate) fn find_in(&self, code: &Path) -> Option<PathBuf> {
+        let mut folders = VecDeque::from([code.to_owned()]);
+        for _ in 0..MAX_FOLDERS {
+            let folder = folders.pop_front()?;
+            let file = folder.join("pyproject.toml");
+            let is_file = file
+                .symlink_metadata()
+                .is_ok_and(|found| found.is_file() && found.len() <= tidegate_spec::FILE_LIMIT);
+            if is_file
+                && fs::read_to_string(file)
+                    .is_ok_and(|found| text(&found, "name").as_ref() == Some(&self.name))
+            {
+                return Some(folder);
+            }
+            let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+            let mut inner = Vec::from_iter(
+                entries
+                    .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
+                    .map(|entry| entry.path()),
+            );
+            inner.sort();
+            folders.extend(inner);
+        }
+        None
+    }
+
+    /// The words before a command, and a variable, by which the package in `project` is installed into `venv` first.
+    pub(crate) fn installer(
+        &self,
+        shell: &str,
+        project: &Path,
+        venv: &Path,
+    ) -> (Vec<String>, (String, String)) {
+        let paths = [&self.uv, &self.settings, &venv.join("bin/python"), project]
+            .map(|path: &Path| path.display().to_string());
+        let words = [shell, "-c", INSTALL, "tidegate-project"].map(str::to_owned).into_iter().chain(paths);
+        (words.collect(), (env_vars::TIDEGATE_PROJECT_SETTINGS.to_owned(), self.variables.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_of_a_project_are_no_addresses_to_ask() {
+        let text = "[project]\nname = \"x\"\ndependencies = [\"numpy\"]\n[project.urls]\nHome = \"https://x\"\n\
+                    [tool.other]\nsite = \"https://y\"\n";
+        let kept = for_uv(text, false).unwrap();
+        assert!(kept.contains("numpy") && !kept.contains("https"), "{kept}");
+        assert!(matches!(for_uv("[project", false), Err(PyprojectError::Read(_))));
+    }
+}

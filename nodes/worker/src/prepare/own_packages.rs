@@ -1,0 +1,71 @@
+//! What a run installs is its own: starts its command on an overlay, and after the package of its project.
+
+use std::path::Path;
+
+use tidegate_keeper::protocol::{StartRequest, ToKeeper};
+use tidegate_launch::container::{ContainerPlan, hold_variables};
+use tidegate_os::{search_path::shell_program, unix_user::UnixAccount};
+use tidegate_scheduler::message::End;
+
+use super::{
+    Preparer,
+    container::container_files,
+    contents::{FolderFailure, folder_failure},
+};
+use crate::{environments::ChosenEnvironment, folder::AttemptFolder};
+
+impl Preparer {
+    /// Puts the launcher in front of a command on the host, if its environment gets an overlay.
+    pub(super) fn with_overlay(
+        &self,
+        order: ToKeeper,
+        chosen: &ChosenEnvironment,
+        folder: &AttemptFolder,
+        account: Option<&UnixAccount>,
+    ) -> Result<ToKeeper, FolderFailure> {
+        let environment = self.environments.overlaid(chosen, account).filter(|_| chosen.image.is_none());
+        let (environment, mut start) = match (environment, order) {
+            (Some(environment), ToKeeper::Start(start) | ToKeeper::StartAs(_, start)) => (environment, start),
+            (_, order) => return Ok(order),
+        };
+        let files = container_files(folder);
+        let plan = files.write_plan(&ContainerPlan {
+            changes: files.changes(),
+            files: folder.files().to_owned(),
+            environment: Some(environment.to_owned()),
+            work: folder.work(),
+            user: account.map(|account| account.rights.clone()),
+            command: start.argv,
+            ..ContainerPlan::default()
+        });
+        let plan = plan.map_err(|error| folder_failure(folder.root(), &error))?;
+        start.argv = [&self.node.programs().join("tidegate"), Path::new("contained"), &plan]
+            .map(|word: &Path| word.display().to_string())
+            .into();
+        hold_variables(&mut start.env);
+        Ok(ToKeeper::Start(start))
+    }
+}
+
+/// Puts the installation of the project's own package in front of the command. Returns a note if the run's code does not have it.
+pub(super) fn add_own_package(
+    start: &mut StartRequest,
+    chosen: &ChosenEnvironment,
+    folder: &AttemptFolder,
+) -> Result<Option<String>, End> {
+    let (Some(package), Some(venv)) = (&chosen.own_package, chosen.layer.as_ref().or(chosen.venv.as_ref()))
+    else {
+        return Ok(None);
+    };
+    let Some(project) = package.find_in(&folder.work()) else {
+        let name = &package.name;
+        return Ok(Some(format!(
+            "the package {name} is not installed, since its pyproject.toml is not in the job's `code`"
+        )));
+    };
+    let shell = chosen.image.as_ref().map_or(Ok(shell_program()), |image| image.shell())?;
+    let (words, variable) = package.installer(shell, &project, venv);
+    start.argv.splice(..0, words);
+    start.env.push(variable);
+    Ok(None)
+}
