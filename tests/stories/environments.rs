@@ -3,6 +3,7 @@
 mod admission;
 mod containers;
 mod gpus;
+mod messages;
 mod packages;
 mod registered;
 mod registries;
