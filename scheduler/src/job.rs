@@ -51,6 +51,31 @@ pub struct JobSettings {
     /// only on nodes that a provider made.
     #[serde(default)]
     pub survives_silence: bool,
+    /// What the agents of its attempts get beside the specification.
+    #[serde(default, skip_serializing_if = "AttemptSettings::is_empty")]
+    pub attempts: AttemptSettings,
+}
+
+/// Settings of attempts that are no part of the specification, and so do not decide whether two submissions are the same run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct AttemptSettings {
+    /// The blob with the modification times of the run's code.
+    #[serde(default)]
+    pub code_times: Option<ContentId>,
+    /// Files that the command writes beside its outputs are kept up to this size.
+    #[serde(default)]
+    pub keep_bytes: Option<u64>,
+    /// Replaces the time limit of the specification. 0 is no limit.
+    #[serde(default)]
+    pub time_limit: Option<Millis>,
+}
+
+impl AttemptSettings {
+    /// Whether nothing is set. Only then can earlier releases read a value that has these settings.
+    pub fn is_empty(&self) -> bool {
+        *self == AttemptSettings::default()
+    }
 }
 
 /// A change of one setting of a run that has not ended.
@@ -64,6 +89,8 @@ pub enum RunSetting {
     ExpectedTime(Option<Millis>),
     /// `None` for no limit.
     MaxConcurrent(Option<u32>),
+    /// Also for attempts that run, and for a run that has ended and can be retried. 0 is no limit.
+    TimeLimit(Millis),
 }
 
 /// What every run says about itself. `body` holds what the scheduler does not need.

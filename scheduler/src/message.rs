@@ -2,7 +2,7 @@
 
 use crate::gpus::Devices;
 use crate::ids::{ContentId, Fence, Slot};
-use crate::job::OnDisconnect;
+use crate::job::{AttemptSettings, OnDisconnect};
 use crate::resources::Resources;
 use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,8 @@ pub enum ToWorker {
         sent: Millis,
         lost_after: Millis,
     },
+    /// The time limit of an attempt that runs, in place of the one with which it began. 0 is no limit.
+    TimeLimit { fence: Fence, limit: Millis },
 }
 
 /// One attempt of an element, as its agent gets it.
@@ -65,6 +67,8 @@ pub struct Assignment {
     /// The Unix user under which it executes; that of the agent when absent.
     #[serde(default)]
     pub unix_user: Option<Box<str>>,
+    #[serde(default)]
+    pub settings: AttemptSettings,
 }
 
 /// How the members of a gang find each other. An element's number is its rank.

@@ -27,7 +27,7 @@ pub mod workspaces;
 use crate::controllers::{Controller, ControllerCard, DesiredRole};
 pub use crate::ids::DEFAULT_WORKSPACE;
 use crate::ids::{ControllerId, Fence, NodeId, PoolId, RunId, WorkspaceId};
-use crate::job::JobSettings;
+use crate::job::{AttemptSettings, JobSettings};
 use crate::machine;
 use crate::page_map::PageMap;
 use crate::time::{Millis, WallMicros};
@@ -260,6 +260,15 @@ impl State {
     /// The optional settings of a run; `None` if all are defaults.
     pub fn settings(&self, run: RunId) -> Option<&JobSettings> {
         self.settings.of(run)
+    }
+
+    pub(crate) fn attempt_settings(&self, run: RunId) -> AttemptSettings {
+        self.settings.of(run).map(|settings| settings.attempts).unwrap_or_default()
+    }
+
+    /// The blobs with the file times of code, each with the first of the consecutive runs that have it.
+    pub fn code_times(&self) -> impl Iterator<Item = (RunId, crate::ids::ContentId)> {
+        self.settings.iter().filter_map(|(run, settings)| Some((run, settings.attempts.code_times?)))
     }
 
     /// Whether a client asked to keep the run beyond this moment.

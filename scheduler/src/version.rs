@@ -53,6 +53,9 @@ pub const AUDIT_DETAILS: u32 = 3;
 /// From this version on every controller notes who uploads content, so content is refused to other workspaces.
 pub const CONTENT_OF_WORKSPACES: u32 = 3;
 
+/// From this version on runs have [settings for their attempts](crate::job::AttemptSettings), and time limits can change.
+pub const ATTEMPT_SETTINGS: u32 = 3;
+
 /// From this version on history gets the logs of attempts that were lost.
 pub const LATE_REPORTS: u32 = 3;
 

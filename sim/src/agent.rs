@@ -163,6 +163,8 @@ impl SimulatedAgent {
             ToWorker::Start(assignment) => self.start(now, *assignment, script),
             // Each attempt gets a stop message of its own.
             ToWorker::Evicted { .. } => Vec::new(),
+            // Simulated commands have no time limit.
+            ToWorker::TimeLimit { .. } => Vec::new(),
             ToWorker::CheckpointKept { fence, content: kept } => {
                 let saved = self.attempts.get_mut(&fence).and_then(|attempt| attempt.saved.as_mut());
                 if let Some(saved) = saved.filter(|saved| content(fence, saved.number) == kept) {

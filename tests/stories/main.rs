@@ -1,5 +1,6 @@
 //! End-to-end tests on real processes, and tests of their fault injection and of the examples.
 
+mod as_at_home;
 mod azure;
 mod bad_input;
 mod basics;

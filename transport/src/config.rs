@@ -5,7 +5,9 @@ use std::time::Duration;
 use crate::{error::ConfigError, tls::PeerRole};
 
 /// The protocol version of this release. Increase it whenever the encoding of messages changes.
-const PROTOCOL: u32 = 5;
+const PROTOCOL: u32 = 6;
+/// The protocol of the last release, whose nodes and controllers are still served.
+const OLDEST_PROTOCOL: u32 = 5;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 
@@ -69,7 +71,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             accept: vec![PeerRole::Controller, PeerRole::Worker],
-            protocol_min: PROTOCOL,
+            protocol_min: OLDEST_PROTOCOL,
             protocol_max: PROTOCOL,
             build: String::new(),
             payload: Vec::new(),

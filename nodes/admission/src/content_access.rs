@@ -79,9 +79,20 @@ impl Admission {
         mut wanted: HashSet<Digest>,
     ) -> Result<HashSet<Digest>, AdmissionError> {
         let assets = self.controller.read(|core| core.state().assets().clone()).await?;
+        let of = workspaces.clone();
+        let code_times = self.controller.read(move |core| {
+            let state = core.state();
+            let held = state.code_times().filter_map(|(run, blob)| {
+                let workspace = state.workspace_name(state.run(run)?.workspace);
+                of.iter()
+                    .any(|name| name == workspace)
+                    .then(|| (workspace.to_owned(), HeldContent::File(blob.into())))
+            });
+            held.collect()
+        });
+        let mut named: Vec<(String, HeldContent)> = code_times.await?;
         let history = self.controller.complete_history().await?;
         blocking(move || {
-            let mut named = Vec::new();
             for (key, asset) in assets.iter().filter(|(key, _)| workspaces.contains(&key.workspace)) {
                 let contents =
                     asset.versions().iter().flat_map(|version| content_of_version(key.kind, version));

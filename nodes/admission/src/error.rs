@@ -62,6 +62,11 @@ pub enum AdmissionFault {
     )]
     JobTooLarge(usize),
     #[error(
+        "the command is too long: it has {0} bytes, and a whole job may have {BODY_BYTES}; put it into a script in `code`, or \
+         give the program a folder or a file with the list in place of many words"
+    )]
+    CommandTooLong(usize),
+    #[error(
         "the job has {instances} instances that start together, so it cannot also be an array of {elements} elements; omit \
          `count` and submit the job several times, or set `resources.instance_count` to 1"
     )]

@@ -53,12 +53,20 @@ pub(crate) fn read(
     // The name is not part of the body, so that jobs that differ only in their names are stored once.
     let name = request.name.or_else(|| job.name.take()).unwrap_or_else(default_name);
     job.name = None;
-    let settings = job.tidegate.for_core();
+    let mut settings = job.tidegate.for_core();
+    // These two do not make it another run, and agents of earlier releases would refuse them.
+    let code_times =
+        job.tidegate.code_times.take().and_then(|address| address.strip_prefix("blob:")?.parse().ok());
+    (settings.attempts.code_times, job.tidegate.keep_files) =
+        (code_times.map(|blob: Digest| blob.into()), None);
     // The body never contained `continue`, and a repeated submission must have the same digest as the first.
     job.tidegate.on_disconnect.take_if(|choice| *choice == tidegate_spec::OnDisconnect::Continue);
     job.experiment_name = request.experiment.or(job.experiment_name);
     let experiment = job.experiment_name.clone().unwrap_or_else(|| DEFAULT_EXPERIMENT.to_owned());
     let body = serde_json::to_vec(&job).map_err(AdmissionError::internal)?;
+    if body.len() > agreed::BODY_BYTES && job.command.len() > body.len() / 2 {
+        return Err(AdmissionError::new(AdmissionFault::CommandTooLong(job.command.len()), "job.command"));
+    }
     if body.len() > agreed::BODY_BYTES {
         return Err(AdmissionError::new(AdmissionFault::JobTooLarge(body.len()), "job"));
     }

@@ -35,9 +35,13 @@ pub(crate) fn references(job: &CommandJob) -> Vec<Result<ContentReference, Admis
         JobInput::Literal(_) => None,
     });
     let environment = environment_contents(job, "job.environment");
+    let checkpoints = job.tidegate.checkpoints.iter().filter(|address| !address.is_empty());
+    let checkpoint =
+        |address: &String| reference("job.tidegate.checkpoints".to_owned(), &DataPath::parse(address));
     code.chain(inputs)
         .map(|(key, path)| reference(key, path))
         .chain(environment.iter().map(|(key, path)| reference(key.clone(), path)))
+        .chain(checkpoints.map(checkpoint))
         .collect()
 }
 

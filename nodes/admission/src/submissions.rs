@@ -14,8 +14,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_api::SubmitRequest;
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::access::AccessRole;
-use tidegate_scheduler::job::Job;
+use tidegate_scheduler::job::{AttemptSettings, Job};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+use tidegate_scheduler::version;
 use tidegate_store::HeldContent;
 use tokio::sync::OnceCell;
 
@@ -79,8 +80,38 @@ impl<'a> Submissions<'a> {
         for reference in &references {
             warnings.extend(self.check_content(reference).await?);
         }
+        if !settings.attempts.is_empty() {
+            warnings.extend(Box::pin(self.check_attempt_settings(&mut settings.attempts)).await?);
+        }
         settings.owner = Some(self.user.to_owned());
         Ok(AdmittedJob { job: Box::new(Job::new(submit, settings)), warnings })
+    }
+
+    /// A run can do without these settings, as it did in earlier releases. Returns a warning if it must.
+    async fn check_attempt_settings(
+        &self,
+        settings: &mut AttemptSettings,
+    ) -> Result<Option<String>, AdmissionError> {
+        if self.admission.controller.read(|core| core.state().version()).await? < version::ATTEMPT_SETTINGS {
+            *settings = AttemptSettings::default();
+            let warning =
+                "until all controllers are upgraded, code has no file times and `keep_files` has no effect";
+            return Ok(Some(warning.to_owned()));
+        }
+        let Some(times) = settings.code_times.filter(|_| self.purpose == SubmitPurpose::Run) else {
+            return Ok(None);
+        };
+        let key = "job.tidegate.code_times".to_owned();
+        match self.check_content(&ContentReference { key, digest: times.into(), tree: false }).await {
+            Err(error) if matches!(*error.cause, AdmissionFault::MissingBlob(_)) => {
+                settings.code_times = None;
+                Ok(Some(
+                    "the file times of the code are not stored, so all its files get the same time"
+                        .to_owned(),
+                ))
+            }
+            checked => checked,
+        }
     }
 
     /// Comes before all else: a refusal must not tell what the workspace has.

@@ -373,6 +373,18 @@ struct JobSettings {
     /// A shell script that runs on each node before the command. The run fails at its first command that fails.
     #[schema(required = false)]
     prepare: String,
+    /// The longest time that `prepare` may take; 0 is no limit. Default: 2 hours, or `limits.timeout` if that is longer.
+    #[schema(required = false)]
+    prepare_timeout: JobDuration,
+    /// Files that the command writes beside `outputs/` and `logs/` are kept up to this size, such as `10Gi`.
+    #[schema(required = false)]
+    keep_files: String,
+    /// The checkpoint from which each element begins, as `tree:sha256-...`; an empty text for none. A single one holds for all.
+    #[schema(required = false)]
+    checkpoints: Vec<String>,
+    /// The modification times of `code`, as `blob:sha256-...`: a MessagePack array with nanoseconds since 1970 for each entry.
+    #[schema(required = false)]
+    code_times: String,
 }
 
 /// A duration: a number of seconds, or text such as `90s`, `45m` or `1h30m`.

@@ -12,6 +12,9 @@ pub struct OutputList {
     pub element: u32,
     /// The outputs. `default` holds the folders `outputs/` and `logs/`; the job names the others.
     pub items: Vec<OutputView>,
+    /// The newest checkpoint, unless the element has completed. Its tree also has the file `.tidegate-times`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<OutputView>,
 }
 
 /// One output: a folder in the blob store.

@@ -254,6 +254,15 @@ pub struct RunSettings {
     /// Labels that a machine must have to execute the run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub require: BTreeMap<String, String>,
+    /// The time limit in seconds that was set after the submission, in place of the job's; 0 is no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<u64>,
+    /// The job's `tidegate.keep_files` in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_files: Option<u64>,
+    /// The job's `tidegate.code_times`, an address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code_times: Option<String>,
 }
 
 impl From<&JobSettings> for RunSettings {
@@ -263,6 +272,9 @@ impl From<&JobSettings> for RunSettings {
             removed_after: None,
             outputs_removed_after: None,
             require: settings.require.clone(),
+            timeout: settings.attempts.time_limit.map(|limit| limit.0 / 1000),
+            keep_files: settings.attempts.keep_bytes,
+            code_times: None,
         }
     }
 }

@@ -19,6 +19,10 @@ pub struct RunChange {
     /// The most elements that may run at once; 0 for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_concurrent: Option<u32>,
+    /// Seconds that an attempt may take, in place of `limits.timeout`; 0 for no limit. It also holds for attempts that run,
+    /// and can be set for a run that has failed or was cancelled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<u64>,
 }
 
 /// Why a node or a pool is drained.

@@ -57,6 +57,9 @@ pub(crate) fn conclude(client: &Client, status: &RunStatus) -> Result<(), CliErr
     };
     note(format_args!("run {} {how}", status.name));
     status.notes.iter().for_each(note);
+    if status.state == RunState::Failed {
+        crate::checkpoint::note_after_end(client, &status.name);
+    }
     if status.count > 1 && status.elements.failed > 0 {
         let part = details.as_ref().map_or("element", part_name);
         let line = |group: &FailureGroup| group.sentence(&status.name, part, &client.workspace_option());

@@ -2,6 +2,7 @@
 
 mod args;
 
+mod checkpoint;
 mod cluster;
 mod commands;
 

@@ -16,7 +16,7 @@ use tidegate_spec::{
     SpecError,
 };
 use tidegate_store::{
-    Digest, DigestWriter, FolderTree, IgnoredPath, ScanOptions, TreeEntry, TreeKind, scan_folder,
+    Digest, DigestWriter, FileTimes, FolderTree, IgnoredPath, ScanOptions, TreeEntry, TreeKind, scan_folder,
 };
 
 /// Size limit for one input folder, in case a path such as `/` was given by mistake.
@@ -70,7 +70,7 @@ pub fn gather_files(
     if let Some((digest, lock)) = move_long_lock(job) {
         upload.contents.insert(digest, (lock.len() as u64, UploadSource::Bytes(lock)));
     }
-    let mut addresses = Vec::new();
+    let (mut addresses, mut code_times) = (Vec::new(), job.tidegate.code_times.clone());
     for local in job.local_paths(folder) {
         let found = match job.check_local_path(&local) {
             Err(missing) if local.role == LocalPathRole::Build => {
@@ -81,6 +81,9 @@ pub fn gather_files(
         };
         let is_data = data_of(job, &local.role).is_some_and(|data| is_data_file(data.kind));
         let gathered = upload.gather(&local, found, is_data, report)?;
+        if local.role == LocalPathRole::Code {
+            code_times = upload.add_times(&gathered.address, &local.path, found)?;
+        }
         addresses.push((local.role, gathered));
     }
     for (role, Address { address, content_only }) in addresses {
@@ -93,7 +96,9 @@ pub fn gather_files(
             data.kind = Some(DataKind::UriFile);
         }
     }
-    Ok((upload, (earlier != *job).then_some(earlier)))
+    let earlier = (earlier != *job).then_some(earlier);
+    job.tidegate.code_times = code_times;
+    Ok((upload, earlier))
 }
 
 /// Puts the content of the environment's files into a job that is not submitted.
@@ -215,6 +220,26 @@ impl Upload {
         let (digest, size) = self.file(path)?;
         let entry = TreeEntry { path: name.to_owned(), kind: TreeKind::File { digest, size, executable } };
         Ok((self.tree(&FolderTree::new(vec![entry])?), digest))
+    }
+
+    /// Adds the modification times of the tree at `address`, which was made from `path`. Returns their own address.
+    fn add_times(
+        &mut self,
+        address: &str,
+        path: &Path,
+        found: LocalPathKind,
+    ) -> Result<Option<String>, UploadError> {
+        let digest = address.strip_prefix("tree:").and_then(|digest| digest.parse::<Digest>().ok());
+        let Some((_, UploadSource::Bytes(tree))) = digest.and_then(|digest| self.contents.get(&digest))
+        else {
+            return Ok(None);
+        };
+        let folder = if found == LocalPathKind::File { path.with_file_name(".") } else { path.to_owned() };
+        let times =
+            FileTimes::read(&FolderTree::decode(tree)?, &folder).map_err(UploadError::read(path))?.encode();
+        let digest = Digest::of(&times);
+        self.contents.insert(digest, (times.len() as u64, UploadSource::Bytes(times)));
+        Ok(Some(format!("blob:{digest}")))
     }
 
     fn tree(&mut self, tree: &FolderTree) -> String {

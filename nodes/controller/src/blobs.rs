@@ -1,6 +1,7 @@
 //! The blobs that nodes and clients store and fetch: job specifications, results, copies of logs, upload receipts.
 
 pub(crate) mod asset_roots;
+pub(crate) mod code_times;
 pub(crate) mod job_specs;
 pub(crate) mod locked_copies;
 pub(crate) mod log_copies;

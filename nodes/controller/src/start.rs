@@ -8,6 +8,7 @@ use crate::actors::disk::DiskActor;
 use crate::actors::history::HistoryActor;
 use crate::actors::pool::Pools;
 use crate::blobs::asset_roots::keep_asset_blobs;
+use crate::blobs::code_times::keep_code_times;
 use crate::blobs::job_specs::JobSpecCache;
 use crate::blobs::output_expiry::expire_outputs;
 use crate::blobs::{locked_copies::LockedCopies, log_copies};
@@ -246,6 +247,7 @@ fn start_tasks(threads: &Threads, keeper: CertificateKeeper) {
 fn keep_and_expire_blobs(history: &RunHistory, core: &CoreHandle, outputs_retention: Option<Millis>) {
     expire_outputs(history, core, outputs_retention);
     keep_asset_blobs(history, core);
+    keep_code_times(history, core);
 }
 
 /// Waits until the only controller of a cluster can answer. With several, the others may not have started yet.

@@ -244,11 +244,11 @@ pub(crate) async fn status(
     Ok((run.id, status))
 }
 
-/// A note that results are not stored yet because disks are full.
+/// A note that results are not stored yet, because disks are full or cannot be written.
 pub(crate) fn storage_note(app: &App, state: RunState) -> Option<String> {
     let is_ending = matches!(state, RunState::Finalizing | RunState::CancelRequested);
     let reason = app.controller.leader_process().shortage.filter(|_| is_ending)?;
-    Some(format!("results will be stored once there is enough disk space: {reason}"))
+    Some(format!("results will be stored once {reason}"))
 }
 
 /// The attempt that was accepted as its element's result.

@@ -345,7 +345,9 @@ impl From<AdmissionError> for ApiError {
             AdmissionFault::Refused(refusal) => refusal.into(),
             AdmissionFault::Spec { prefix, errors } => bad_spec(prefix, &errors),
             AdmissionFault::NoDefinition(_) => bad_request(detail),
-            AdmissionFault::JobTooLarge(_) | AdmissionFault::LocalCopyTooLarge(_) => too_large(detail),
+            AdmissionFault::JobTooLarge(_)
+            | AdmissionFault::CommandTooLong(_)
+            | AdmissionFault::LocalCopyTooLarge(_) => too_large(detail),
             AdmissionFault::ArrayOfGangs { .. } => {
                 wrong("array-of-gangs", "A run is an array or has several instances")
             }

@@ -160,6 +160,16 @@ impl Cgroup {
         }
     }
 
+    /// The live processes inside. `None`: unknown without a cgroup.
+    pub(super) fn processes(&self) -> io::Result<Option<Vec<Pid>>> {
+        let folder = match self {
+            Self::V1(group) => group.folders().next(),
+            Self::V2(group) => Some(group.folder()),
+            Self::None(_) => None,
+        };
+        folder.map(|folder| members(&folder.join("cgroup.procs"))).transpose()
+    }
+
     /// Sends SIGKILL to all processes inside, and lets no new one start. `None`: impossible without a cgroup.
     pub(super) fn kill(&self) -> io::Result<Option<()>> {
         match self {

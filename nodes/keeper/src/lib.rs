@@ -53,6 +53,7 @@ mod spawn;
 mod start_error;
 mod stop_signals;
 pub mod strict_script;
+pub mod terminate;
 #[cfg(test)]
 mod tests;
 

@@ -27,6 +27,13 @@ pub(super) fn execute(keeper: &Arc<KeeperState>, order: ToKeeper) {
         ToKeeper::List => list(keeper),
         ToKeeper::Shutdown => keeper.shut_down(),
         ToKeeper::Lease(lease) => keeper.lease.renew(lease),
+        ToKeeper::Timeout { fence, timeout_ms } => {
+            let run = keeper.live().get(&fence).cloned();
+            if let Some(run) = run {
+                run.control().timeout_ms = timeout_ms;
+                slot::arm_timeout(keeper, &run, 0);
+            }
+        }
     }
 }
 
@@ -116,8 +123,9 @@ pub(super) fn watch_deadlines(keeper: &Arc<KeeperState>) -> ! {
         };
         match due {
             DeadlineKind::Timeout => match run.time_left_ms() {
+                Some(0) => stop(keeper, &run, run.request.grace_ms, Cause::TimedOut),
                 Some(left) => slot::arm_timeout(keeper, &run, left),
-                None => stop(keeper, &run, run.request.grace_ms, Cause::TimedOut),
+                None => {}
             },
             DeadlineKind::Kill => log_failure(fence, "kill", run.kill()),
         }

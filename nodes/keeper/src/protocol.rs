@@ -10,10 +10,13 @@ use tidegate_os::unix_user::RunUser;
 
 /// The version of this protocol. Raise it with each change that an older keeper would misread. A keeper answers an older agent in
 /// that agent's version, and an agent sends an older keeper nothing that it does not know.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
 
 /// From this version on keepers know [`ToKeeper::StartAs`].
 pub const START_AS: u32 = 2;
+
+/// From this version on keepers know [`ToKeeper::Timeout`].
+pub const TIMEOUT_ORDER: u32 = 3;
 
 /// The largest frame that either side accepts.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;
@@ -50,6 +53,8 @@ pub enum ToKeeper {
     /// The lease of this machine, in place of the last one. Keepers of the first release do not know this order: it is sent
     /// only on machines that joined.
     Lease(Lease),
+    /// Replaces [`StartRequest::timeout_ms`] of an attempt. The time still counts from the start of its command.
+    Timeout { fence: u64, timeout_ms: Option<u64> },
 }
 
 /// Until when attempts with [`StartRequest::is_leased`] may run.

@@ -36,10 +36,7 @@ pub(super) fn reap_if_ended(pid: Pid) -> io::Result<()> {
 /// Sends SIGKILL to the session of `leader` and to all its descendants. The caller must keep the leader from being reaped.
 pub(super) fn kill_tree(leader: i32) -> io::Result<()> {
     let _held = reaping();
-    let all = procfs::processes()?;
-    let mut tree: Vec<i32> = all.iter().filter(|one| one.session == leader).map(|one| one.pid).collect();
-    procfs::add_descendants(&mut tree, &all);
-    tree.into_iter().filter_map(Pid::from_raw).try_for_each(signal)
+    super::terminate::family(leader, Vec::new())?.into_iter().try_for_each(signal)
 }
 
 pub(super) fn signal(pid: Pid) -> io::Result<()> {

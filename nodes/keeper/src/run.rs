@@ -10,13 +10,13 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use tidegate_os::unix_user::RunUser;
+use tidegate_os::{clock::boot_us, env_vars, unix_user::RunUser};
 
 use super::{
     cgroup::Cgroup,
     log_limit::LogLimit,
     protocol::{Cause, StartRequest},
-    reaper,
+    reaper, terminate,
 };
 use crate::strict_script::{ScriptOutcome, ScriptState};
 
@@ -45,6 +45,10 @@ pub(super) struct RunControl {
     pub(super) stop: Option<PendingStop>,
     /// When the run's timeout passes.
     pub(super) timeout_at: Option<Instant>,
+    /// That of the request, unless the agent has replaced it.
+    pub(super) timeout_ms: Option<u64>,
+    /// The value of `TIDEGATE_RUN_MARK`, where there are no cgroups.
+    pub(super) mark: Option<String>,
 }
 
 /// A stop in progress.
@@ -58,29 +62,43 @@ pub(super) struct PendingStop {
 impl RunProcess {
     pub(super) fn new(request: StartRequest, user: Option<RunUser>) -> Self {
         let logs = LogLimit::new(&request);
-        Self {
-            request,
-            user,
-            logs,
-            control: Mutex::default(),
-            started_boot_us: AtomicU64::new(0),
-            session: AtomicI32::new(0),
-        }
+        let control = Mutex::new(RunControl { timeout_ms: request.timeout_ms, ..RunControl::default() });
+        Self { request, user, logs, control, started_boot_us: AtomicU64::new(0), session: AtomicI32::new(0) }
     }
 
     pub(super) fn control(&self) -> MutexGuard<'_, RunControl> {
         self.control.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is left of the run's time, which counts from the start of its command, if the job's preparation has delayed that.
+    /// The time that the job's preparation may take. It comes as a variable, which keepers of earlier releases pass by.
+    fn preparation_ms(&self) -> Option<u64> {
+        let (_, seconds) =
+            self.request.env.iter().find(|(name, _)| name == env_vars::TIDEGATE_PREPARE_TIMEOUT)?;
+        seconds.parse().ok().map(|seconds: u64| seconds.saturating_mul(1000))
+    }
+
+    /// No limit can pass before this time from the spawn.
+    pub(super) fn first_limit_ms(&self) -> Option<u64> {
+        let timeout_ms = self.control().timeout_ms;
+        timeout_ms.into_iter().chain(self.preparation_ms()).min()
+    }
+
+    /// The time until a limit can pass; 0 if one has. That of the command counts from the end of the job's preparation.
     pub(super) fn time_left_ms(&self) -> Option<u64> {
-        let timeout_ms = self.request.timeout_ms?;
+        let timeout_ms = self.control().timeout_ms;
+        let age_ms = self.started_boot_us().map_or(0, |started| boot_us().saturating_sub(started) / 1000);
         let used_ms = match ScriptOutcome::of_preparation(&self.request.cwd).state() {
-            ScriptState::None => return None,
-            ScriptState::Incomplete { .. } => 0,
-            ScriptState::Done(end) => SystemTime::now().duration_since(end).unwrap_or_default().as_millis(),
+            ScriptState::None => age_ms,
+            ScriptState::Incomplete { .. } => {
+                let left = self.preparation_ms().map(|limit| limit.saturating_sub(age_ms));
+                return timeout_ms.into_iter().chain(left).min();
+            }
+            ScriptState::Done(end) => {
+                let used = SystemTime::now().duration_since(end).unwrap_or_default();
+                u64::try_from(used.as_millis()).unwrap_or(u64::MAX)
+            }
         };
-        timeout_ms.checked_sub(u64::try_from(used_ms).unwrap_or(u64::MAX)).filter(|left| *left > 0)
+        timeout_ms.map(|limit| limit.saturating_sub(used_ms))
     }
 
     /// Boot clock just before the spawn, in microseconds; `None` if not spawned yet.
@@ -118,14 +136,17 @@ impl RunProcess {
 }
 
 impl RunControl {
-    /// Sends SIGTERM to the command's process group, if it runs.
+    /// Sends SIGTERM to all processes of the run, if its command runs.
     pub(super) fn terminate(&self) -> io::Result<()> {
         let Some(pid) = self.pid.and_then(Pid::from_raw) else {
             return Ok(());
         };
+        // Listed first: what a handler of the signal starts must not get it too.
+        let others = terminate::processes_of(pid, self.group.as_deref(), self.mark.as_deref());
         group_signal(pid, Signal::TERM)?;
         // A stopped process handles SIGTERM only after SIGCONT.
-        group_signal(pid, Signal::CONT)
+        group_signal(pid, Signal::CONT)?;
+        terminate::outside_groups(&others?, &[pid])
     }
 }
 

@@ -61,8 +61,8 @@ fn execute_run(keeper: &Arc<KeeperState>, slot: &Arc<KeeperSlot>, run: &Arc<RunP
     let mut usable = true;
     let end = match start(keeper, slot, run) {
         Ok(started) => {
-            if let Some(timeout_ms) = run.request.timeout_ms {
-                arm_timeout(keeper, run, timeout_ms);
+            if let Some(first_ms) = run.first_limit_ms() {
+                arm_timeout(keeper, run, first_ms);
             }
             let exit = wait_for_end(keeper, slot, run, started, &mut usable);
             Ok(exit)
@@ -97,6 +97,7 @@ fn start(
     let pid = slot.group.spawn(&command).map_err(|error| program::diagnose(request, error))?;
     let boot_us = (before, boot_us());
     run.set_process(&mut control, pid, &slot.group);
+    control.mark = mark;
     let stopped = control.stop.map(|_| control.terminate()).transpose();
     drop(control);
     if let Err(error) = stopped {
@@ -122,7 +123,10 @@ fn start(
 
 pub(super) fn arm_timeout(keeper: &KeeperState, run: &RunProcess, left_ms: u64) {
     let at = after(left_ms);
-    run.control().timeout_at = Some(at);
+    let mut control = run.control();
+    if let Some(earlier) = control.timeout_at.replace(at) {
+        keeper.deadlines.cancel(earlier, run.request.fence, DeadlineKind::Timeout);
+    }
     keeper.deadlines.arm(at, run.request.fence, DeadlineKind::Timeout);
 }
 
@@ -146,11 +150,10 @@ fn wait_for_end(
     }
     let (outcome, cause, used) = reap(run, started.pid);
     let cause = if cause == Cause::Natural { stop_signals::cause(keeper, &outcome) } else { cause };
-    let oom_killed = run.request.limits.memory_bytes.is_some()
-        && slot.group.new_oom_kills().unwrap_or_else(|error| {
-            tracing::warn!(fence, %error, "cannot tell whether the kernel killed a run for lack of memory");
-            0
-        }) > 0;
+    let oom_killed = slot.group.new_oom_kills().unwrap_or_else(|error| {
+        tracing::warn!(fence, %error, "cannot tell whether the kernel killed a run for lack of memory");
+        0
+    }) > 0;
     started.output.finish();
     run.logs.enforce();
     Exit {

@@ -11,6 +11,9 @@ use tidegate_os::search_path::shell_program;
 /// What the file has once the script has succeeded. The last command of a script that failed has no new line at its end.
 const DONE: &str = "done\n";
 
+/// What the shell calls itself in messages.
+pub(crate) const SCRIPT_NAME: &str = "tidegate-script";
+
 /// The shell's own script. Its first argument is the script to execute, and the second one the file for the outcome. The others
 /// are a command that then takes the place of the shell. Names of variables that a job could have are avoided, since the shell
 /// would change their values for that command. `set -e` has no effect in a part of `if`, `&&` or `||`.
@@ -70,7 +73,7 @@ impl ScriptOutcome {
     /// Program and arguments for the script, and for the command that follows it in the same process.
     pub fn line(&self, script: &str, command: Vec<String>) -> Vec<String> {
         let outcome = self.0.display().to_string();
-        let shell = [shell_program(), "-c", SHELL, "tidegate-script", script, &outcome].map(str::to_owned);
+        let shell = [shell_program(), "-c", SHELL, SCRIPT_NAME, script, &outcome].map(str::to_owned);
         shell.into_iter().chain(command).collect()
     }
 

@@ -41,6 +41,8 @@ names! {
     TIDEGATE_NOTICE_FILE;
     /// Set for a run: a file for its progress, which `tidegate progress` writes.
     TIDEGATE_PROGRESS_FILE;
+    /// Set for a run with a preparation: the seconds that it may take. The keeper enforces them.
+    TIDEGATE_PREPARE_TIMEOUT;
     /// Set for a distributed run: the addresses of all instances, separated by commas.
     TIDEGATE_ADDRESSES;
 

@@ -48,6 +48,8 @@ use crate::tree::YamlNode;
 
 /// The key of the script that prepares each node.
 pub(crate) const PREPARE: &str = "tidegate.prepare";
+/// The time that it may take, unless the job says otherwise or its command may take longer.
+const PREPARE_SECONDS: u64 = 2 * 3600;
 
 /// A command job of Azure ML's v2 schema, with Tidegate's additions.
 ///
@@ -252,6 +254,13 @@ impl CommandJob {
     pub fn expected_time(&self) -> Option<u64> {
         let limit = self.limits.and_then(|limits| limits.timeout).filter(|limit| *limit > 0);
         self.tidegate.expected_time.or(limit)
+    }
+
+    /// The longest time that the preparation may take in seconds, if there is one and it has a limit.
+    pub fn preparation_limit(&self) -> Option<u64> {
+        let timeout = self.limits.and_then(|limits| limits.timeout).unwrap_or(0);
+        let limit = self.tidegate.prepare_timeout.unwrap_or(PREPARE_SECONDS.max(timeout));
+        (self.tidegate.prepare.is_some() && limit > 0).then_some(limit)
     }
 
     /// Parses the command and checks its references against the job's inputs and outputs.

@@ -1,59 +1,52 @@
-//! Separates a run's results from files of its code in the same folders, such as the outputs of an earlier run.
+//! Separates a run's results from the files of its code, such as the outputs of an earlier run.
 //!
-//! Before the command starts, each code file in these folders gets a modification time that is derived from its path. A file
-//! that the command writes, copies or replaces has another time. The mark is on disk, so another process can check it.
+//! Before the command starts, the inode, size and modification time of each code file are noted. A file that the command
+//! writes, copies or replaces differs in one of them.
 
-use std::collections::BTreeSet;
-use std::fs;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, utimensat};
+use serde::{Deserialize, Serialize};
 
-use crate::tree::{TreeEntry, TreeKind};
-use crate::{Digest, beneath};
+use crate::beneath;
+use crate::tree::{FolderTree, TreeEntry, TreeKind};
 
-/// A time in 2001, which no file written by a command has.
-const FIRST_TIME: i64 = 1_000_000_000;
-/// About three years in seconds.
-const TIME_RANGE: u64 = 100_000_000;
+/// The files and links of a run's code as they were before its command started.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct CodeFiles(BTreeMap<String, (u64, u64, i64, i64)>);
 
-/// Marks all files in these folders of `work` as code files. Must run before the command starts.
-///
-/// # Errors
-/// When a folder cannot be listed or a modification time cannot be set.
-pub fn mark_code_files(work: &Path, folders: &[&str]) -> io::Result<()> {
-    let mut open: Vec<String> = folders.iter().map(|folder| (*folder).to_owned()).collect();
-    while let Some(folder) = open.pop() {
-        let entries = match fs::read_dir(work.join(&folder)) {
-            // The code may have a file where a folder is expected.
-            Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => continue,
-            entries => entries?,
+impl CodeFiles {
+    /// Notes the files of a tree that was written to `work`. Their times must be in the past.
+    ///
+    /// # Errors
+    /// When a file cannot be looked at.
+    pub fn note(tree: &FolderTree, work: &Path) -> io::Result<CodeFiles> {
+        let note = |entry: &TreeEntry| {
+            Ok((entry.path.clone(), stamp(&fs::symlink_metadata(work.join(&entry.path))?)))
         };
-        for entry in entries {
-            let entry = entry?;
-            let Ok(name) = entry.file_name().into_string() else { continue };
-            let path = format!("{folder}/{name}");
-            if entry.file_type()?.is_dir() {
-                open.push(path);
-                continue;
-            }
-            let times = Timestamps {
-                last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
-                last_modification: Timespec { tv_sec: mark_of(&path), tv_nsec: 0 },
-            };
-            utimensat(CWD, work.join(&path), &times, AtFlags::SYMLINK_NOFOLLOW)?;
-        }
+        let files = tree.entries().iter().filter(|entry| entry.kind != TreeKind::Dir);
+        files.map(note).collect::<io::Result<_>>().map(CodeFiles)
     }
-    Ok(())
+
+    /// Whether the file at this path came with the code and was not written to.
+    pub fn has_unchanged(&self, path: &str, found: &Metadata) -> bool {
+        self.0.get(path) == Some(&stamp(found))
+    }
+}
+
+fn stamp(found: &Metadata) -> (u64, u64, i64, i64) {
+    (found.ino(), found.size(), found.mtime(), found.mtime_nsec())
 }
 
 /// Removes unchanged code files, and folders that have only such files, from `entries`. Returns the number of these files.
-pub fn leave_out_code_files(work: &Path, entries: &mut Vec<TreeEntry>) -> usize {
+pub fn leave_out_code_files(code: &CodeFiles, work: &Path, entries: &mut Vec<TreeEntry>) -> usize {
     let is_unchanged = |entry: &TreeEntry| {
-        let found = fs::symlink_metadata(work.join(&entry.path));
-        found.is_ok_and(|found| found.mtime() == mark_of(&entry.path))
+        code.0.contains_key(&entry.path)
+            && fs::symlink_metadata(work.join(&entry.path))
+                .is_ok_and(|found| code.has_unchanged(&entry.path, &found))
     };
     let (mut code_only, mut with_results, mut unchanged) =
         (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
@@ -87,16 +80,10 @@ fn add_parents(folders: &mut BTreeSet<String>, path: &str) {
     }
 }
 
-fn mark_of(path: &str) -> i64 {
-    let digest = Digest::of(path.as_bytes());
-    let number = digest.as_bytes().iter().take(8).fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
-    FIRST_TIME + (number % TIME_RANGE).cast_signed()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ScanOptions, scan_folder};
+    use crate::{FileTimes, ScanOptions, scan_folder};
 
     #[test]
     fn unchanged_code_files_are_left_out_of_the_results() {
@@ -108,7 +95,9 @@ mod tests {
         for file in ["outputs/same", "outputs/changed", "outputs/old/1", "outputs/both/1", "src.py"] {
             fs::write(at(file), "x").unwrap();
         }
-        mark_code_files(temp.path(), &["outputs", "logs"]).unwrap();
+        let tree = scan_folder(temp.path(), &ScanOptions::output(1000)).unwrap().tree;
+        FileTimes::just_before_now(&tree).apply(&tree, temp.path()).unwrap();
+        let code = CodeFiles::note(&tree, temp.path()).unwrap();
         // A file that is written again with the same content is a result.
         fs::write(at("outputs/changed"), "x").unwrap();
         fs::write(at("outputs/both/2"), "x").unwrap();
@@ -118,17 +107,10 @@ mod tests {
 
         let scanned = scan_folder(temp.path(), &ScanOptions::output(1000)).unwrap();
         let mut entries = scanned.tree.entries().to_vec();
-        assert_eq!(leave_out_code_files(temp.path(), &mut entries), 3);
+        assert_eq!(leave_out_code_files(&code, temp.path(), &mut entries), 4);
         let left: Vec<&str> = entries.iter().map(|entry| entry.path.as_str()).collect();
-        let wanted = [
-            "outputs",
-            "outputs/both",
-            "outputs/both/2",
-            "outputs/changed",
-            "outputs/copy",
-            "outputs/new",
-            "src.py",
-        ];
+        let wanted =
+            ["outputs", "outputs/both", "outputs/both/2", "outputs/changed", "outputs/copy", "outputs/new"];
         assert_eq!(left, wanted);
     }
 }

@@ -11,6 +11,7 @@ mod beneath;
 mod blobs;
 mod code_files;
 mod complete;
+mod file_times;
 mod history;
 mod log_copies;
 mod materialize;
@@ -22,8 +23,9 @@ pub use archive::{ArchiveError, ArchiveStore, SeekableArchive, StoredFolder, rea
 pub use blobs::{
     BlobInfo, BlobReader, BlobStore, BlobUsage, FolderLock, RemovedBlobs, StoreError, StoreOptions,
 };
-pub use code_files::{leave_out_code_files, mark_code_files};
+pub use code_files::{CodeFiles, leave_out_code_files};
 pub use complete::{MissingEntries, ResumableSource};
+pub use file_times::FileTimes;
 pub use history::{
     AttemptRow, BlobRoot, CheckpointRow, ContentOfJob, CopyError, CopyPiece, ElementRow, EventFilter,
     HeldContent, HistoryCursor, HistoryError, HistoryPage, NotACursor, ReadRoots, RunFilter, RunHistory,
@@ -31,6 +33,7 @@ pub use history::{
 };
 pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
+pub use scan::is_recreated;
 pub use scan::{
     IgnoreRules, IgnoredPath, LargestFiles, ScanError, ScanOptions, ScannedFolder, UnsupportedFiles,
     ignored_code_paths, scan_folder,

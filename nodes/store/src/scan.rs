@@ -16,6 +16,7 @@ use std::io::Read;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
+pub use default_ignores::is_recreated;
 pub use error::{LargestFiles, ScanError};
 pub use ignore_file::IgnoredPath;
 

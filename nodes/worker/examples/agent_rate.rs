@@ -139,6 +139,7 @@ fn assign(fence: u64, body: ContentId) -> ToNode {
         grace: Millis(5000),
         is_leased: false,
         unix_user: None,
+        settings: Default::default(),
     })))
 }
 

@@ -190,6 +190,7 @@ impl Attempts {
             ToWorker::Acknowledge { fence } => self.on_acknowledged(fence),
             ToWorker::Leave => self.leave(false),
             ToWorker::Renewed { sent, lost_after } => self.on_renewed(sent, lost_after),
+            ToWorker::TimeLimit { fence, limit } => self.on_time_limit(fence, limit),
             // Handled above, for any controller.
             ToWorker::Attach { .. } => {}
         }
@@ -448,8 +449,8 @@ impl Attempts {
             may_resume,
             assignment: attempt.assignment.clone(),
             record: attempt.record.clone(),
+            notes: attempt.notes(&ending),
             ending,
-            notes: attempt.notes(),
         };
         self.actions.push(Action::Finish(Box::new(finish)));
         self.report_phase(fence);

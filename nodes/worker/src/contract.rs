@@ -16,4 +16,4 @@ pub mod progress;
 mod snapshot;
 
 pub(crate) use notice::{Notice, NoticeReason};
-pub(crate) use snapshot::{FileStamps, Snapshot};
+pub(crate) use snapshot::{FileStamps, Snapshot, relative_target};

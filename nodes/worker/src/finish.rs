@@ -1,5 +1,6 @@
 //! Stores what an attempt left behind, and makes its report.
 
+mod beside;
 mod checkpoint;
 mod disk_filled;
 mod logs;
@@ -8,7 +9,6 @@ mod report;
 mod tree_collector;
 mod upload;
 
-pub(crate) use checkpoint::LastCheckpoint;
-pub(crate) use outputs::collect_folder;
+pub(crate) use checkpoint::{LastCheckpoint, collect_checkpoint};
 pub(crate) use report::{CollectedResults, Effort, FinishedReport, collect, make_report, without_results};
 pub(crate) use upload::store;

@@ -14,8 +14,9 @@
 //!   tmp/          its TMPDIR           stdout, stderr
 //!   checkpoint/, notice, progress      see `contract`
 //!   assignment    what a later agent needs to finish it
+//!   code-files    the files of its code as they were before the command
 //!   report        how it ended, until a controller has acknowledged that
-//!   own/          if it executes as another user: all of the above but the last two and the logs
+//!   own/          if it executes as another user: all of the above but the last three and the logs
 //! spare/N/      the folder of an ended attempt, to be used by the next
 //! ```
 
@@ -39,6 +40,7 @@ mod plain;
 mod read;
 mod remove;
 mod spare;
+mod temporary;
 mod untouched;
 
 pub(crate) use access::{closed_folder, let_pass};
@@ -138,6 +140,7 @@ impl WorkerFolder {
     /// Deletes an attempt's folder, or keeps it as a spare one if its run has not changed it.
     pub(crate) fn release(&self, folder: &AttemptFolder) -> io::Result<()> {
         remove::report(folder)?;
+        folder.unlink_temporary()?;
         let kept = match self.spares.put(&self.spare(), folder) {
             // There was no spare folder before.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -320,7 +323,14 @@ impl AttemptFolder {
     pub(crate) fn is_empty(&self, kept: &str) -> io::Result<bool> {
         let path = self.work().join(kept);
         Ok(self.spares.stamps(self).is_some_and(|stamps| stamps.vouch_for(kept, &path))
-            || untouched::is_empty(&path)?)
+            || untouched::lists(&path, &[])?)
+    }
+
+    /// Whether the working folder has nothing but `outputs` and `logs`.
+    pub(crate) fn has_only_kept(&self) -> bool {
+        let work = self.work();
+        self.spares.stamps(self).is_some_and(|stamps| stamps.vouch_for("wd", &work))
+            || untouched::lists(&work, &KEPT_FOLDERS).unwrap_or(false)
     }
 
     /// Opens a log for reading, even while its command writes to it.

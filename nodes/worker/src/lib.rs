@@ -40,6 +40,7 @@ mod reach;
 mod remove;
 mod run;
 mod setup;
+mod shared_memory;
 mod threads;
 
 pub use actors::{ExitReason, RenewCertificates};

@@ -75,7 +75,7 @@ impl Preparer {
             .as_ref()
             .ok()
             .filter(|job| job.is_self_contained() && job.spec.secrets().is_empty())?;
-        if assignment.checkpoint.is_some() || assignment.gang.is_some() {
+        if job.checkpoint(assignment).is_some() || assignment.gang.is_some() {
             return None;
         }
         let chosen = self.environments.available(&job.spec.environment)?.ok()?;
@@ -95,7 +95,7 @@ impl Preparer {
             parsed.as_ref().as_ref().map_err(|reason| End::CannotStart { reason: reason.to_string() })?;
         let chosen = self.choose_environment(assignment, &job.spec.environment).await?;
         let fetch = async {
-            let contents = contents::fetch(self, job, assignment.checkpoint.map(Digest::from)).await?;
+            let contents = contents::fetch(self, job, assignment).await?;
             let secrets = SecretValues::fetch(&self.remote, assignment, &job.spec).await?;
             Ok::<_, End>((contents, secrets, secrets::gang_key(&self.remote, assignment).await?))
         };
@@ -173,6 +173,17 @@ impl Preparer {
         }
     }
 
+    /// Tells a preparation that has run out of time from a command that has.
+    pub(crate) fn explain_timeout(&self, finish: &mut Finish) {
+        if finish.ending.end == End::TimedOut && self.failed_preparation(finish).is_some() {
+            // The exit code of `timeout`.
+            finish.ending.end = End::Exited { code: 124 };
+            let note = "the preparation (`tidegate.prepare`) was stopped incomplete at its time limit, so the command was not \
+                        started; `tidegate.prepare_timeout` allows it more time";
+            finish.notes.push(note.to_owned());
+        }
+    }
+
     /// Adds what the launchers of containers and of distributed runs have reported.
     pub(crate) fn add_launchers_reports(&self, finish: &mut Finish) {
         let may_have_ranks = || {
@@ -220,5 +231,6 @@ fn record(
         outputs: outputs.iter().map(|output| output.name.clone()).collect(),
         environment: chosen.name.clone(),
         notes: chosen.note.iter().cloned().collect(),
+        knows_code_files: true,
     }
 }

@@ -2,6 +2,7 @@
 
 use super::ClientCommand;
 use crate::access::UserChange;
+use crate::job::RunSetting;
 use crate::version;
 
 impl ClientCommand {
@@ -18,6 +19,12 @@ impl ClientCommand {
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. } => version::FIRST,
+            ClientCommand::SubmitJob(job) if !job.settings.attempts.is_empty() => version::ATTEMPT_SETTINGS,
+            ClientCommand::SetRun { settings, .. }
+                if settings.iter().any(|setting| matches!(setting, RunSetting::TimeLimit(_))) =>
+            {
+                version::ATTEMPT_SETTINGS
+            }
             ClientCommand::SubmitJob(_) | ClientCommand::Keep { .. } => version::JOB_SETTINGS,
             ClientCommand::Hold { .. }
             | ClientCommand::SetRun { .. }

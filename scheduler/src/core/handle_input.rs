@@ -152,5 +152,14 @@ impl Core {
             }
             None => self.watch.set_phase(fence, ObservedPhase { phase, at }),
         }
+        // The limit may have changed while the attempt was prepared, or while its node was away.
+        if phase == Phase::Running
+            && stop.is_none()
+            && let Some(attempt) = self.state.attempt(fence)
+            && let Some(limit) = self.state.attempt_settings(attempt.slot.run).time_limit
+        {
+            self.effects
+                .push_back(Effect::SendWorker { node, message: ToWorker::TimeLimit { fence, limit } });
+        }
     }
 }

@@ -26,6 +26,10 @@ impl SettingsOfRuns {
         self.0.at_or_before(run).map(|(_, settings)| &**settings)
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (RunId, &JobSettings)> {
+        self.0.iter().map(|(run, settings)| (run, &**settings))
+    }
+
     /// Adds the settings of a run that was just submitted.
     pub(crate) fn add(&mut self, run: RunId, settings: &JobSettings) {
         let before = self.newest();

@@ -53,6 +53,7 @@ layout!(Assignment always {
 } then {
     is_leased if *is_leased,
     unix_user if unix_user.is_some(),
+    settings if !settings.is_empty(),
 });
 
 #[cfg(test)]
@@ -123,6 +124,7 @@ mod tests {
             grace: Millis(50),
             is_leased,
             unix_user: unix_user.map(Into::into),
+            settings: Default::default(),
         };
         for (is_leased, unix_user, fields) in
             [(false, None, 13), (true, None, 14), (false, Some("ann"), 15), (true, Some("ann"), 15)]

@@ -128,6 +128,30 @@ fn settings_are_changed_together_or_not_at_all() {
     cluster.check();
 }
 
+#[test]
+fn a_time_limit_can_be_set_until_the_run_has_completed() {
+    let whole = Need::WholeNode;
+    let mut cluster = cluster(1, &[("first", whole), ("second", whole), ("third", whole)]);
+    let limit = [RunSetting::TimeLimit(Millis::seconds(60))];
+    cluster.execute(ClientCommand::Cancel(select("second", None))).expect("it waits");
+    assert_eq!(cluster.execute(set("second", &limit)), DONE, "it may be retried");
+    let refused = cluster.execute(set("second", &[RunSetting::Priority(1)]));
+    assert!(matches!(refused, Err(Refusal::AlreadyEnded(_))), "{refused:?}");
+    end(&mut cluster, "first");
+    let refused = cluster.execute(set("first", &limit));
+    assert!(matches!(refused, Err(Refusal::AlreadyEnded(_))), "{refused:?}");
+    let limit_of_running = |cluster: &ManualCluster| {
+        let state = cluster.core.state();
+        let (fence, _) = state.attempts().next().expect("one runs");
+        state.assignment(fence).expect("it is placed").settings.time_limit
+    };
+    assert_eq!(limit_of_running(&cluster), None, "the next run has its own settings");
+    cluster.execute(ClientCommand::Retry(select("second", None))).expect("it was cancelled");
+    end(&mut cluster, "third");
+    assert_eq!(limit_of_running(&cluster), Some(Millis::seconds(60)));
+    cluster.check();
+}
+
 /// The first change is in flight while the others arrive.
 #[test]
 fn large_changes_are_spread_over_several_entries() {

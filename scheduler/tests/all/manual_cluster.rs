@@ -251,7 +251,7 @@ impl ManualCluster {
                 }
             }
             ToWorker::Stop { fence, .. } => drop(worker.stopping.insert(fence)),
-            ToWorker::Evicted { .. } | ToWorker::CheckpointKept { .. } => {}
+            ToWorker::Evicted { .. } | ToWorker::CheckpointKept { .. } | ToWorker::TimeLimit { .. } => {}
             ToWorker::Acknowledge { fence } => {
                 worker.ended.remove(&fence);
                 worker.stopping.remove(&fence);

@@ -21,6 +21,7 @@ fn assignment(number: u64, on_disconnect: OnDisconnect) -> Box<Assignment> {
         grace: Millis(2000),
         is_leased: false,
         unix_user: None,
+        settings: Default::default(),
     })
 }
 

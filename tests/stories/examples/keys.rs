@@ -33,8 +33,9 @@ fn known(text: &str) -> BTreeSet<String> {
     }
 }
 
-/// The client fills in this key from a `pyproject.toml`.
-const FILLED_IN: (&str, &str) = ("environment", "project");
+/// The client fills in these keys: from a `pyproject.toml`, from another run, and from the code's folder.
+const FILLED_IN: [(&str, &str); 3] =
+    [("environment", "project"), ("tidegate", "checkpoints"), ("tidegate", "code_times")];
 
 /// All keys of a job that can be read at one of `JOB_PLACES`, also those that are not supported yet.
 pub(crate) fn of_jobs(place: &str) -> BTreeSet<String> {
@@ -70,7 +71,9 @@ fn the_examples_use_every_key_of_jobs() {
     for (place, _) in JOB_PLACES {
         let used = used(&documents, place);
         for key in of_jobs(place) {
-            if !refused::is_refused(place, &key) && !used.contains(&key) && (place, key.as_str()) != FILLED_IN
+            if !refused::is_refused(place, &key)
+                && !used.contains(&key)
+                && !FILLED_IN.contains(&(place, key.as_str()))
             {
                 missing.push(format!("{place}.{key}"));
             }

@@ -75,6 +75,9 @@ pub(crate) struct SubmitArgs {
     /// Submit the job of this run again, with the same code and inputs
     #[arg(long, value_name = "RUN", conflicts_with_all = ["file", "file_option"])]
     like: Option<String>,
+    /// Begin with the last checkpoint of this run in $TIDEGATE_CHECKPOINT_DIR
+    #[arg(long, value_name = "RUN")]
+    from_checkpoint: Option<String>,
     /// Name of the run; overrides the name in the file [default: a random name]
     #[arg(short, long)]
     name: Option<String>,
@@ -164,6 +167,9 @@ impl SubmitArgs {
                 ));
             }
         };
+        if let Some(run) = &self.from_checkpoint {
+            job.tidegate.checkpoints = crate::checkpoint::addresses(&client, run)?;
+        }
         outside_inputs::check(&client, &job)?;
         run_warnings::warn_about_keys(&client, &job, without_effect);
         let folder = source.map_or(Path::new("."), JobSource::folder);
@@ -316,7 +322,12 @@ fn send(
 /// The job of a run, and the number of its elements if it is an array.
 fn job_from_run(name: &str, client: &Client) -> Result<(CommandJob, Option<u32>), CliError> {
     let run = client.run(name, None)?;
-    let job = CommandJob::from_json(&run.job).map_err(|error| CliError::Spec(vec![error]))?;
+    let mut job = CommandJob::from_json(&run.job).map_err(|error| CliError::Spec(vec![error]))?;
+    job.tidegate.code_times = run.settings.code_times.clone();
+    job.tidegate.keep_files = run.settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());
+    if let Some(timeout) = run.settings.timeout {
+        job.limits.get_or_insert_default().timeout = Some(timeout);
+    }
     let count = Some(run.summary.count).filter(|count| *count > 1 && run.gang.is_none());
     Ok((job, count))
 }

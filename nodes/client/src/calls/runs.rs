@@ -3,6 +3,7 @@
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::{present, segment};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tidegate_api::{
     ElementView, Explanation, KeepAnswer, KeepRequest, OutputList, Page, Preview, RunChange, RunDetails,
@@ -33,12 +34,31 @@ fn of_element(element: Option<u32>) -> Vec<(&'static str, String)> {
 impl Client {
     /// Queues a run. Its local files must be uploaded before: see [`Client::upload`].
     pub fn submit(&self, body: &SubmitRequest) -> Result<SubmitAnswer, ClientError> {
-        self.post("/runs", &[], body)
+        self.post_job("/runs", body)
     }
 
     /// What a submission would do.
     pub fn dry_run(&self, body: &SubmitRequest) -> Result<Preview, ClientError> {
-        self.post("/runs:dry-run", &[], body)
+        self.post_job("/runs:dry-run", body)
+    }
+
+    /// Servers of earlier releases refuse the keys that clients add unasked. They get the job without those.
+    fn post_job<T: DeserializeOwned>(&self, path: &str, body: &SubmitRequest) -> Result<T, ClientError> {
+        const ADDED: [&str; 2] = ["code_times", "keep_files"];
+        let is_added = |key: &str| key.strip_prefix("job.tidegate.").is_some_and(|key| ADDED.contains(&key));
+        match self.post(path, &[], body) {
+            Err(ClientError::Refused(problem)) if problem.key.as_deref().is_some_and(is_added) => {
+                let mut body = body.clone();
+                if let Some(settings) = body.job.get_mut("tidegate").and_then(Value::as_object_mut) {
+                    settings.retain(|key, _| !ADDED.contains(&key.as_str()));
+                }
+                let warning = "warning: the server does not take file times and `keep_files`; if it has an earlier release, only \
+                               outputs/ and logs/ are kept";
+                (self.sender.notify)(warning.to_owned());
+                self.post(path, &[], &body)
+            }
+            answer => answer,
+        }
     }
 
     /// The details of a run as the server has sent them, with the keys of later releases.

@@ -9,12 +9,13 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use tidegate_scheduler::Input;
 use tidegate_scheduler::ids::{ContentId, NodeId};
+use tidegate_scheduler::job::AttemptSettings;
 use tidegate_scheduler::message::ToWorker;
 use tidegate_transport::close::CloseCode;
 use tidegate_transport::error::LinkSendError;
 use tidegate_transport::link::{Link, MessageClass};
 use tidegate_wire::Digest;
-use tidegate_wire::node::{FromNode, ToNode};
+use tidegate_wire::node::{ATTEMPT_SETTINGS_PROTOCOL, FromNode, ToNode};
 use tokio::sync::oneshot;
 
 /// The most job specifications that a link remembers as sent. Beyond, it forgets all and sends them again.
@@ -93,7 +94,17 @@ async fn read(node: NodeId, link: Link, handles: Arc<Handles>) {
 impl Handler<SendToNode> for NodeLinkActor {
     type Result = ();
 
-    fn handle(&mut self, SendToNode(message): SendToNode, ctx: &mut Context<NodeLinkActor>) {
+    fn handle(&mut self, SendToNode(mut message): SendToNode, ctx: &mut Context<NodeLinkActor>) {
+        // An older agent would close its link. It runs the job as its own release does.
+        if self.link.protocol() < ATTEMPT_SETTINGS_PROTOCOL {
+            match &mut message {
+                ToWorker::Start(assignment) => assignment.settings = AttemptSettings::default(),
+                ToWorker::TimeLimit { fence, .. } => {
+                    return tracing::warn!(node = %self.node, %fence, "the agent is too old to change a time limit");
+                }
+                _ => {}
+            }
+        }
         if let ToWorker::Start(assignment) = &message
             && !self.sent.contains(&assignment.body)
         {

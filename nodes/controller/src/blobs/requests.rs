@@ -76,7 +76,12 @@ async fn answer_node(
         BulkRequest::PutBlob { digest, len } => {
             let taken = take_blob(digest, len, blobs.local().clone(), &mut stream.recv).await;
             let reply = match taken.inspect_err(|error| blobs.not_stored(error, len)) {
-                Ok(()) => blobs.spread(&[digest]).await.map_or_else(refused, |()| BulkReply::Stored),
+                Ok(()) => {
+                    let spread = blobs.spread(&[digest]).await.map_err(TransferError::from);
+                    spread
+                        .inspect_err(|error| blobs.not_stored(error, 0))
+                        .map_or_else(refused, |()| BulkReply::Stored)
+                }
                 Err(error) => refused(error),
             };
             stream.send.message(&reply).await?;
@@ -88,6 +93,17 @@ async fn answer_node(
             let stored = stored.inspect_err(|error| blobs.not_stored(error, 0));
             let reply = stored.map_or_else(refused, |_| BulkReply::Stored);
             stream.send.message(&reply).await?;
+            return stream.send.delivered().await;
+        }
+        // This renews the blobs that are there, which writes to the store.
+        BulkRequest::HasBlobs { digests } if digests.len() <= MAX_DIGESTS => {
+            let local = blobs.local().clone();
+            let missing = blocking(move || local.hold(&digests)).await.map_err(TransferError::from);
+            let missing = missing.inspect_err(|error| blobs.not_stored(error, 0));
+            stream
+                .send
+                .message(&missing.map_or_else(refused, |digests| BulkReply::MissingBlobs { digests }))
+                .await?;
             return stream.send.delivered().await;
         }
         BulkRequest::HasBlobs { .. }

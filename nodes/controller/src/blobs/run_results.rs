@@ -36,6 +36,7 @@ pub(crate) fn store(
             Ok(()) => handles.core.input(Input::Worker { node, message: FromWorker::Ended(report) }),
             Err(error) => {
                 tracing::error!(%node, fence = %report.fence, %error, "a run's results cannot be stored");
+                handles.blobs.not_stored(&error, 0);
                 // The node sends the report again after it has reconnected.
                 link.close(CloseCode::Done, "the results of a run could not be stored");
             }

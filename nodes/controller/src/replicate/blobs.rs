@@ -36,6 +36,8 @@ pub struct ReplicatedBlobs {
     results: Shortage,
     /// Uploads of clients that were refused for lack of disk space.
     uploads: Shortage,
+    /// Results of runs that were refused for another reason, such as a disk that has become read-only.
+    failures: Shortage,
 }
 
 impl ReplicatedBlobs {
@@ -47,7 +49,16 @@ impl ReplicatedBlobs {
     ) -> ReplicatedBlobs {
         let (majorities, results, uploads) =
             (MajorityCache::default(), Shortage::default(), Shortage::default());
-        ReplicatedBlobs { local, own, peers, roster, majorities, results, uploads }
+        ReplicatedBlobs {
+            local,
+            own,
+            peers,
+            roster,
+            majorities,
+            results,
+            uploads,
+            failures: Shortage::default(),
+        }
     }
 
     pub(crate) fn peers(&self) -> &Peers {
@@ -59,9 +70,11 @@ impl ReplicatedBlobs {
         &self.local
     }
 
-    /// Why results of runs cannot be stored now, if disks are full.
+    /// What the results of runs wait for, and why, if they cannot be stored now.
     pub fn shortage(&self) -> Option<String> {
-        self.results.reason(Instant::now())
+        let now = Instant::now();
+        let full = self.results.reason(now).map(|reason| format!("there is enough disk space: {reason}"));
+        full.or_else(|| self.failures.reason(now).map(|reason| format!("the store can be written: {reason}")))
     }
 
     /// Refuses a client's upload before it is sent, if this disk has no space for it.
@@ -76,6 +89,8 @@ impl ReplicatedBlobs {
     pub(crate) fn not_stored(&self, error: &TransferError, bytes: u64) {
         if error.is_disk_full() {
             self.results.add(&error.to_string(), bytes, Instant::now());
+        } else {
+            self.failures.add(&error.to_string(), 0, Instant::now());
         }
     }
 

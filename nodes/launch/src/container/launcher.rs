@@ -72,7 +72,9 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
         part.attach().map_err(doing("attach a folder of the host"))?;
     }
     own_program::write_start_script().map_err(doing("offer `tidegate` to the command"))?;
-    if let Some(bytes) = plan.shared_memory_bytes {
+    // It is the run's own, so its files end with the run.
+    let as_the_hosts = || rustix::fs::statvfs("/dev/shm").ok().map(|found| found.f_blocks * found.f_frsize);
+    if let Some(bytes) = plan.shared_memory_bytes.or_else(as_the_hosts) {
         layers::limit_shared_memory(bytes).map_err(doing("make `/dev/shm`"))?;
     }
     identity.write().map_err(doing("write the run's user and the host's names into `/etc`"))?;
@@ -84,11 +86,14 @@ fn enter(plan: &ContainerPlan) -> Result<(), RefusedStep> {
     std::env::set_current_dir(&plan.work).map_err(doing("enter the working folder"))
 }
 
-/// Everything of the host that the command sees. The container shares the machine's devices, so `/dev/shm` is as large as there.
+/// Everything of the host that the command sees.
 fn host_parts(plan: &ContainerPlan) -> io::Result<Vec<HostPart>> {
     let mut parts = Vec::new();
     for folder in ["/proc", "/sys", "/dev"].map(Path::new).into_iter().chain([plan.files.as_path()]) {
         parts.push(HostPart::open(folder, folder)?);
+    }
+    if let Some(link) = &plan.temporary {
+        parts.push(HostPart::open(link, link)?);
     }
     for folder in &plan.read_only {
         parts.push(HostPart::open(folder, folder)?.read_only()?);

@@ -40,6 +40,9 @@ pub struct ContainerPlan {
     /// The size of `/dev/shm`. `None`: that of the machine.
     #[serde(default)]
     pub shared_memory_bytes: Option<u64>,
+    /// The host's link to the run's temporary folder. The command finds the folder at that path.
+    #[serde(default)]
+    pub temporary: Option<PathBuf>,
 }
 
 /// The places of a container's files in an attempt's folder.

@@ -70,6 +70,7 @@ impl TestImage {
             user,
             command: ["/bin/sh", "-c", SCRIPT].map(str::to_owned).into(),
             shared_memory_bytes: None,
+            temporary: None,
         }
     }
 

@@ -8,6 +8,7 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process_group};
+use tidegate_keeper::terminate;
 use tokio::{
     fs::File,
     process::{Child, Command},
@@ -48,6 +49,7 @@ pub(super) struct Processes {
     rests: Vec<RankOutput>,
     /// Standard output and error, if lines are to say which rank has printed them.
     logs: Option<(SharedLog, SharedLog)>,
+    is_terminated: bool,
 }
 
 impl Processes {
@@ -63,7 +65,13 @@ impl Processes {
         };
         let logs =
             if labels { Some((shared(io::stdout().as_fd())?, shared(io::stderr().as_fd())?)) } else { None };
-        Ok(Self { running: HashMap::new(), ends: JoinSet::new(), rests: Vec::new(), logs })
+        Ok(Self {
+            running: HashMap::new(),
+            ends: JoinSet::new(),
+            rests: Vec::new(),
+            logs,
+            is_terminated: false,
+        })
     }
 
     /// Starts a process.
@@ -127,15 +135,24 @@ impl Processes {
         self.running.is_empty()
     }
 
-    /// Asks all processes to end, also those that are stopped.
-    pub(super) fn terminate(&self) {
+    /// Asks all processes to end, also those that are stopped or have left their group. A second signal could interrupt one
+    /// that saves its work, so this is done once.
+    pub(super) fn terminate(&mut self) {
+        if std::mem::replace(&mut self.is_terminated, true) {
+            return;
+        }
+        let others = terminate::family(std::process::id().cast_signed(), Vec::new());
         self.signal(Signal::TERM);
         self.signal(Signal::CONT);
+        let groups: Vec<Pid> = self.running.keys().copied().collect();
+        if let Err(error) = others.and_then(|others| terminate::outside_groups(&others, &groups)) {
+            tracing::warn!(%error, "cannot signal all processes that the ranks have started");
+        }
     }
 
     /// Asks one process to end, unless it has ended.
     pub(super) fn terminate_one(&self, pid: Pid) {
-        if self.running.contains_key(&pid) {
+        if self.running.contains_key(&pid) && !self.is_terminated {
             signal_group(pid, Signal::TERM);
         }
     }

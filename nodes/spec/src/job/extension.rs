@@ -10,9 +10,11 @@ use tidegate_scheduler::machine::Labels;
 use tidegate_scheduler::policy::Topology;
 use tidegate_scheduler::time::WallMicros;
 
+use crate::data_path::DataPath;
 use crate::error::SpecError;
 use crate::fields::{Field, MapSchema};
 use crate::moment;
+use crate::size::MemorySize;
 
 /// Tidegate's own settings of a run. The Azure ML REST body does not include them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -62,6 +64,18 @@ pub struct TidegateSettings {
     /// A shell script that runs on each node before the command. The run fails at its first command that fails.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prepare: Option<String>,
+    /// The longest time that `prepare` may take in seconds; 0 is no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prepare_timeout: Option<u64>,
+    /// Files that the command writes beside `outputs/` and `logs/` are kept up to this size.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_files: Option<MemorySize>,
+    /// The address of the checkpoint from which each element begins; empty for none. A single one holds for all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub checkpoints: Vec<String>,
+    /// The address of the modification times of `code`. The client fills it in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code_times: Option<String>,
 }
 
 /// What happens to a command while its node cannot reach the controllers.
@@ -94,6 +108,10 @@ pub(crate) const SCHEMA: MapSchema = MapSchema {
         "keep_until",
         "require",
         "prepare",
+        "prepare_timeout",
+        "keep_files",
+        "checkpoints",
+        "code_times",
     ],
     read_only: &[],
 };
@@ -124,6 +142,10 @@ impl TidegateSettings {
             keep_until: fields.read("keep_until", Field::moment)?,
             require: fields.read("require", required_labels)?.unwrap_or_default(),
             prepare: fields.read("prepare", |field| field.name("a shell script"))?,
+            prepare_timeout: fields.read("prepare_timeout", |field| field.duration(0))?,
+            keep_files: fields.read("keep_files", super::memory)?,
+            checkpoints: fields.read("checkpoints", checkpoints)?.unwrap_or_default(),
+            code_times: fields.read("code_times", |field| address(field, "blob:"))?,
         })
     }
 
@@ -133,11 +155,28 @@ impl TidegateSettings {
         settings.keep_until = self.keep_until.as_deref().and_then(moment::parse_moment).map(WallMicros);
         settings.survives_silence = self.on_disconnect == Some(OnDisconnect::Continue);
         settings.require = self.require.clone();
+        settings.attempts.keep_bytes = self.keep_files.map(MemorySize::bytes);
         settings
     }
 
     pub fn is_default(&self) -> bool {
         *self == TidegateSettings::default()
+    }
+}
+
+fn checkpoints(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
+    let one = |field: &Field<'_>| {
+        if field.text()?.is_empty() { Ok(String::new()) } else { address(field, "tree:") }
+    };
+    field.list()?.iter().map(one).collect()
+}
+
+fn address(field: &Field<'_>, kind: &str) -> Result<String, SpecError> {
+    match DataPath::parse(&field.text()?) {
+        DataPath::Blob(address) if address.starts_with(kind) => Ok(address),
+        _ => Err(field.invalid(format!(
+            "an address that begins with `{kind}sha256-`, which `tidegate submit` fills in"
+        ))),
     }
 }
 

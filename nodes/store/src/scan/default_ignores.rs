@@ -28,3 +28,8 @@ pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Opt
     (name == ".venv" || is_named_venv || has("pyvenv.cfg") || has("conda-meta"))
         .then_some("a virtual environment")
 }
+
+/// Whether the folder at `path` in `root` is one that code leaves out by default: a cache, a virtual environment or `.git`.
+pub fn is_recreated(root: &OwnedFd, path: &str) -> bool {
+    default_ignore(root, path, true).is_some()
+}

@@ -5,7 +5,7 @@ use std::{cell::Cell, path::PathBuf, rc::Rc, sync::Arc, time::Duration};
 use actix::Addr;
 use tidegate_keeper::{
     Confinement,
-    protocol::{AttemptStatus, FromKeeper, START_AS, StartRequest, ToKeeper, VERSION},
+    protocol::{AttemptStatus, FromKeeper, START_AS, StartRequest, TIMEOUT_ORDER, ToKeeper, VERSION},
 };
 use tokio::{sync::mpsc, time};
 
@@ -73,10 +73,11 @@ async fn talk(handle: KeeperHandle, agent: &Addr<AgentActor>) {
     let confinement = sentence(&handle.confinement);
     let (pid, knows_users) = (handle.pid, handle.version >= START_AS && handle.has_our_user);
     let is_outdated = handle.version < VERSION || !handle.has_our_user;
+    let version = handle.version;
     let (orders, mut messages) = handle.split();
     let Some((list, rest)) = list(&orders, &mut messages).await else { return };
     let (sender, waiting) = mpsc::unbounded_channel();
-    actix::spawn(forward(orders, waiting, agent.clone(), knows_users));
+    actix::spawn(forward(orders, waiting, agent.clone(), knows_users, version));
     let orders = KeeperOrders { sender, pid, confinement, is_outdated };
     tell(agent, AgentEvent::KeeperUp { orders, list }).await;
     tell(agent, AgentEvent::KeeperMessages(rest)).await;
@@ -115,6 +116,7 @@ async fn forward(
     mut waiting: mpsc::UnboundedReceiver<Arc<ToKeeper>>,
     agent: Addr<AgentActor>,
     knows_users: bool,
+    version: u32,
 ) {
     let refuse = |start: &StartRequest, error: String| {
         agent
@@ -124,6 +126,12 @@ async fn forward(
         if let (ToKeeper::StartAs(_, start), false) = (&*order, knows_users) {
             let why = "it is older than the agent, and cannot start runs as other users; when its runs have ended, it is replaced";
             refuse(start, why.to_owned());
+            continue;
+        }
+        if let ToKeeper::Timeout { fence, .. } = &*order
+            && version < TIMEOUT_ORDER
+        {
+            tracing::warn!(fence, "the keeper is too old to change the time limit of an attempt that runs");
             continue;
         }
         match (orders.send(&order).await, &*order) {

@@ -1,6 +1,10 @@
 //! Watches an attempt while its command runs: stores its checkpoints and reports its progress.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use actix::Addr;
 use tidegate_scheduler::{
@@ -12,10 +16,11 @@ use tokio::{sync::oneshot, time};
 use super::agent::{AgentActor, AgentEvent};
 use crate::{
     contract::{FileStamps, Snapshot, progress},
-    finish::collect_folder,
+    finish::collect_checkpoint,
     folder::AttemptFolder,
     link::UploadContents,
     prepare::Preparer,
+    shared_memory::RunSegments,
     threads::spawn_blocking,
 };
 
@@ -92,15 +97,23 @@ impl WatchedAttempt {
 /// Watches an attempt until the other end of `over` is dropped.
 pub(super) async fn watch(
     fence: Fence,
+    command: Option<u32>,
     preparer: Arc<Preparer>,
     agent: Addr<AgentActor>,
     over: oneshot::Receiver<()>,
 ) {
     let folder = preparer.node.attempt(fence);
+    let segments = Arc::new(Mutex::new(command.and_then(RunSegments::of)));
     let mut watched = WatchedAttempt { folder, progress: None, stored: FileStamps::default(), next: None };
     let watching = async {
         loop {
+            let segments = segments.clone();
             let checking = move || {
+                // Programs that clean `/tmp` may remove the link of a long run.
+                watched.folder.link_temporary();
+                if let Some(Err(error)) = lock(&segments).as_mut().map(RunSegments::look) {
+                    tracing::debug!(%error, "cannot look for the shared memory of an attempt");
+                }
                 let found = watched.check();
                 (found, watched)
             };
@@ -124,8 +137,18 @@ pub(super) async fn watch(
     };
     tokio::select! {
         _dropped = over => {}
-        () = watching => {}
+        () = watching => return,
     }
+    // Nothing waits for this: the attempt has ended.
+    drop(spawn_blocking(move || {
+        if let Some(Err(error)) = lock(&segments).take().map(RunSegments::remove) {
+            tracing::warn!(%error, "cannot remove the shared memory that an attempt has left");
+        }
+    }));
+}
+
+fn lock(segments: &Mutex<Option<RunSegments>>) -> MutexGuard<'_, Option<RunSegments>> {
+    segments.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn store(snapshot: &Snapshot, attempt: &AttemptFolder, preparer: &Preparer) -> io::Result<ContentId> {
@@ -133,9 +156,7 @@ async fn store(snapshot: &Snapshot, attempt: &AttemptFolder, preparer: &Preparer
     let collect = move || {
         let _acting = attempt.act_as_owner()?;
         let (mut contents, mut notes) = (UploadContents::default(), Vec::new());
-        collect_folder(&folder, "checkpoint", &mut contents, &mut notes)
-            .map(|tree| (tree, contents))
-            .map_err(io::Error::other)
+        collect_checkpoint(&folder, &mut contents, &mut notes).map(|tree| (tree, contents))
     };
     let collected = spawn_blocking(collect).await?;
     let (tree, contents) = collected?;

@@ -71,8 +71,9 @@ impl AgentActor {
         for fence in self.attempts.running() {
             self.watched.entry(fence).or_insert_with(|| {
                 let (keep, over) = oneshot::channel();
+                let command = self.attempts.command_pid(fence).ok();
                 actix::spawn(
-                    watch(fence, self.preparer.clone(), agent.clone(), over)
+                    watch(fence, command, self.preparer.clone(), agent.clone(), over)
                         .instrument(self.attempts.span(fence)),
                 );
                 keep
@@ -103,6 +104,7 @@ impl AgentActor {
         self.threads.run(move || {
             let reasons = finisher.preparer.why_not_started(&finish);
             finish.notes.extend(reasons);
+            finisher.preparer.explain_timeout(&mut finish);
             finisher.preparer.add_launchers_reports(&mut finish);
             match finisher.collect(finish, Effort::Light) {
                 Ok(found) => finisher.make_report(found),

@@ -78,6 +78,8 @@ pub(crate) struct AttemptEnding {
     pub(crate) max_rss_kib: u64,
     /// Whether a log grew past its limit and lost its middle.
     pub(crate) log_cut: bool,
+    /// The kernel has killed one of its processes for lack of memory.
+    pub(crate) oom_killed: bool,
     /// Whether the same report can be made again from the keeper and the attempt's folder.
     pub(crate) is_reproducible: bool,
 }
@@ -93,6 +95,7 @@ impl AttemptEnding {
             cpu_micros: 0,
             max_rss_kib: 0,
             log_cut: false,
+            oom_killed: false,
             is_reproducible: false,
         }
     }
@@ -131,4 +134,7 @@ pub(crate) struct AttemptRecord {
     /// Notes for the user about the preparation.
     #[serde(default)]
     pub(crate) notes: Vec<String>,
+    /// False if an earlier release prepared it: then its code cannot be told from what it has written.
+    #[serde(default)]
+    pub(crate) knows_code_files: bool,
 }

@@ -56,6 +56,17 @@ impl Attempts {
         }
     }
 
+    /// Passes a new time limit on. For an attempt that does not run yet, the leader sends it again once it does.
+    pub(super) fn on_time_limit(&mut self, fence: Fence, limit: Millis) {
+        let runs =
+            self.known.get(&fence).is_some_and(|attempt| matches!(attempt.stage, AttemptStage::Running));
+        if runs && self.keeper_ready {
+            let order =
+                ToKeeper::Timeout { fence: fence.0, timeout_ms: Some(limit.0).filter(|limit| *limit > 0) };
+            self.actions.push(Action::Order(Arc::new(order)));
+        }
+    }
+
     /// Orders the keeper to stop an attempt. Without a keeper, this is done when the next one is connected.
     pub(super) fn order_stop(&mut self, fence: Fence) {
         let Some(attempt) = self.known.get(&fence).filter(|_| self.keeper_ready) else { return };
@@ -109,6 +120,7 @@ pub(super) fn ending(exit: Exit, noticed: Option<(NoticeReason, WallMicros)>) ->
         cpu_micros: exit.cpu_us,
         max_rss_kib: exit.max_rss_kib,
         log_cut: exit.log_truncated,
+        oom_killed: exit.oom_killed,
         is_reproducible: true,
     }
 }

@@ -9,7 +9,10 @@ use tidegate_scheduler::{
 };
 use tracing::Span;
 
-use super::{Parcel, ToKeeper, action::AttemptRecord};
+use super::{
+    Parcel, ToKeeper,
+    action::{AttemptEnding, AttemptRecord},
+};
 use crate::contract::NoticeReason;
 
 #[derive(Debug)]
@@ -102,7 +105,7 @@ impl AgentAttempt {
     }
 
     /// Notes for the user about the attempt.
-    pub(super) fn notes(&self) -> Vec<String> {
+    pub(super) fn notes(&self, ending: &AttemptEnding) -> Vec<String> {
         let mut notes = self.record.as_ref().map(|record| record.notes.clone()).unwrap_or_default();
         if self.stopping == Some(StopReason::Unheard) {
             notes.push("stopped because no controller was heard (on_disconnect: stop)".to_owned());
@@ -111,6 +114,15 @@ impl AgentAttempt {
             let note = "stopped because its machine heard no controller for too long; with `on_disconnect: continue` it would have \
                         gone on";
             notes.push(note.to_owned());
+        }
+        if ending.oom_killed && !matches!(ending.end, End::Signaled { out_of_memory: true, .. }) {
+            let why = match self.assignment.resources.memory_mib {
+                0 => "its machine was out of memory".to_owned(),
+                limit => format!("it was out of memory (`resources.memory` allows the run {limit} MiB)"),
+            };
+            notes.push(format!(
+                "a process of the run was killed because {why}: the results may be incomplete"
+            ));
         }
         if self.disk_full {
             notes.push(

@@ -169,11 +169,13 @@ fn assignment(fence: u64, on_disconnect: OnDisconnect) -> Assignment {
         grace: Millis(50),
         is_leased: false,
         unix_user: None,
+        settings: Default::default(),
     }
 }
 
 fn record(fence: u64) -> AttemptRecord {
     AttemptRecord {
+        knows_code_files: true,
         assignment: assignment(fence, OnDisconnect::Continue),
         outputs: vec![],
         environment: "host".into(),
@@ -484,7 +486,6 @@ fn each_exit_becomes_the_right_end() {
         (exit(1, CommandOutcome::Code(0), Cause::TimedOut), "ran longer than limits.timeout"),
         (exit(1, CommandOutcome::Signal(15), Cause::Stopped), "stopped"),
         (exit(1, CommandOutcome::Lost { reason: "x".into() }, Cause::Natural), "system failure: x"),
-        (oom(CommandOutcome::Code(0)), "exit code 0"),
         (oom(CommandOutcome::Code(137)), "out of memory"),
         (oom(CommandOutcome::Signal(9)), "out of memory"),
     ];
@@ -494,6 +495,11 @@ fn each_exit_becomes_the_right_end() {
         bench.attempts.on_keeper(bench.now, FromKeeper::Exited(exit));
         assert_eq!(bench.done(), format!(r#"finish 1 {expected} ["on the host"]; tell soon"#));
     }
+    let mut bench = AttemptsBench::new();
+    bench.run(1);
+    bench.attempts.on_keeper(bench.now, FromKeeper::Exited(oom(CommandOutcome::Code(0))));
+    let done = bench.done();
+    assert!(done.starts_with("finish 1 exit code 0") && done.contains("out of memory"), "{done}");
 }
 
 #[test]

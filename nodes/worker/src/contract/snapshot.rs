@@ -6,10 +6,13 @@
 
 use std::{
     collections::BTreeSet,
+    ffi::OsStr,
     fs, io,
     os::unix::fs::{MetadataExt, symlink},
     path::{Path, PathBuf},
 };
+
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, utimensat};
 
 use crate::folder::make;
 
@@ -158,7 +161,7 @@ impl Snapshot {
 
     fn is_complete(&self, stamp: &FileStamp) -> bool {
         fs::symlink_metadata(self.folder.join(&stamp.path)).is_ok_and(|found| {
-            // A symbolic link is not linked but made anew, with a time of its own.
+            // A symbolic link is not linked but made anew, so it cannot have been written to.
             found.is_symlink()
                 || (found.size(), (found.mtime(), found.mtime_nsec())) == (stamp.size, stamp.written)
         })
@@ -192,13 +195,40 @@ fn link(from: &Path, to: &Path, inner: &Path) -> io::Result<()> {
         if kind.is_dir() {
             make(&place)?;
             link(from, to, &path)?;
+            copy_time(&source, &place)?;
         } else if kind.is_symlink() {
-            symlink(fs::read_link(source)?, place)?;
+            let target = fs::read_link(&source)?;
+            // The next attempt has its folder at another path.
+            let relative = target.is_absolute().then(|| relative_target(from, &path)).flatten();
+            symlink(relative.unwrap_or(target), &place)?;
+            copy_time(&source, &place)?;
         } else if kind.is_file() {
             fs::hard_link(source, place)?;
         }
     }
     Ok(())
+}
+
+fn copy_time(from: &Path, to: &Path) -> io::Result<()> {
+    let found = fs::symlink_metadata(from)?;
+    let time = Timespec { tv_sec: found.mtime(), tv_nsec: found.mtime_nsec() };
+    Ok(utimensat(
+        CWD,
+        to,
+        &Timestamps { last_access: time, last_modification: time },
+        AtFlags::SYMLINK_NOFOLLOW,
+    )?)
+}
+
+/// The way from the link at `path` in `root` to what it leads to. `None` if that is outside `root`, or nothing.
+pub(crate) fn relative_target(root: &Path, path: &Path) -> Option<PathBuf> {
+    let target = root.join(path).canonicalize().ok()?;
+    let inside = target.strip_prefix(root.canonicalize().ok()?).ok()?;
+    let folder = path.parent()?;
+    let shared = folder.iter().zip(inside).take_while(|(one, other)| one == other).count();
+    let way: PathBuf =
+        folder.iter().skip(shared).map(|_| OsStr::new("..")).chain(inside.iter().skip(shared)).collect();
+    Some(if way.as_os_str().is_empty() { PathBuf::from(".") } else { way })
 }
 
 #[cfg(test)]

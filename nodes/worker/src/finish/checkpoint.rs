@@ -1,10 +1,10 @@
 //! The last checkpoint of an attempt that has ended, from which the next attempt continues.
 
-use std::io;
+use std::{io, path::Path};
 
-use tidegate_store::Digest;
+use tidegate_store::{Digest, FileTimes};
 
-use super::outputs::collect_folder;
+use super::outputs::{add_blob, folder_tree};
 use crate::{
     attempts::Finish,
     contract::{FileStamps, Snapshot},
@@ -54,11 +54,24 @@ pub(super) fn collect(
             return Ok(None);
         }
         let mut contents = UploadContents::default();
-        let tree = collect_folder(snapshot.folder(), "checkpoint", &mut contents, notes).map_err(io::Error::other)?;
+        let tree = collect_checkpoint(snapshot.folder(), &mut contents, notes)?;
         Ok(Some(LastCheckpoint { tree, contents, _snapshot: snapshot }))
     });
     collected.unwrap_or_else(|error| {
         notes.push(format!("the last checkpoint was not stored: {error}"));
         None
     })
+}
+
+/// Adds the snapshot of a checkpoint as a tree, with the times of its files.
+pub(crate) fn collect_checkpoint(
+    folder: &Path,
+    contents: &mut UploadContents,
+    notes: &mut Vec<String>,
+) -> io::Result<Digest> {
+    let tree = folder_tree(folder, "checkpoint", contents, notes).map_err(io::Error::other)?;
+    let times = FileTimes::read(&tree, folder)?.encode();
+    let stored = FileTimes::join_checkpoint(&tree, &times).map_err(io::Error::other)?;
+    add_blob(times, contents);
+    Ok(add_blob(stored.encode(), contents))
 }

@@ -66,6 +66,7 @@ mod tests {
             cpu_micros: 0,
             max_rss_kib: 0,
             log_cut: false,
+            oom_killed: false,
             is_reproducible: true,
         };
         let assignment = Arc::new(assignment(1));

@@ -2,7 +2,7 @@
 
 use std::{fs, io, path::Path};
 
-use tidegate_store::{Digest, FolderTree, TreeError, leave_out_code_files};
+use tidegate_store::{CodeFiles, Digest, FolderTree, TreeError, leave_out_code_files};
 
 use super::tree_collector::TreeCollector;
 use crate::{
@@ -36,14 +36,16 @@ pub(super) fn not_empty(folder: &AttemptFolder, notes: &mut Vec<String>) -> Vec<
     rest
 }
 
-/// Adds those of `outputs` and `logs` that are not empty to the contents to store, as one tree.
+/// Adds those of `outputs` and `logs` that are not empty to the contents to store, as one tree with the files `beside` them.
 pub(super) fn collect_default(
     folder: &AttemptFolder,
     rest: &[&str],
+    beside: &[String],
+    code: &CodeFiles,
     contents: &mut UploadContents,
     notes: &mut Vec<String>,
 ) -> Result<Option<Digest>, FolderNotKept> {
-    if rest.is_empty() {
+    if rest.is_empty() && beside.is_empty() {
         return Ok(None);
     }
     let mut collector = TreeCollector::default();
@@ -51,8 +53,9 @@ pub(super) fn collect_default(
         collector.add_folder(kept);
         collector.add(&folder.work().join(kept), kept, contents);
     }
+    collector.add_files(&folder.work(), beside, contents);
     let mut entries = collector.finish("", notes);
-    let brought = leave_out_code_files(&folder.work(), &mut entries);
+    let brought = leave_out_code_files(code, &folder.work(), &mut entries);
     if brought > 0 {
         notes.push(format!(
             "{brought} files of outputs/ and logs/ came with the code and have not changed: they are not part of the results"
@@ -63,7 +66,7 @@ pub(super) fn collect_default(
     }
     let tree = FolderTree::new(entries);
     let tree = tree.map_err(FolderNotKept::Default)?;
-    Ok(Some(add_tree(&tree, contents)))
+    Ok(Some(add_blob(tree.encode(), contents)))
 }
 
 /// Adds an output that the job names, as a tree.
@@ -77,27 +80,26 @@ pub(super) fn collect_named(
     let is_folder = fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir());
     if !is_folder {
         notes.push(format!("output `{name}` is not a folder any more: it was not kept"));
-        return Ok(add_tree(&FolderTree::default(), contents));
+        return Ok(add_blob(FolderTree::default().encode(), contents));
     }
-    collect_folder(&path, name, contents, notes)
+    let tree = folder_tree(&path, name, contents, notes)?;
+    Ok(add_blob(tree.encode(), contents))
 }
 
-/// Adds a folder as a tree. Errors and notes call it `shown`.
-pub(crate) fn collect_folder(
+/// Adds the files of a folder, and returns its tree. Errors and notes call it `shown`.
+pub(super) fn folder_tree(
     path: &Path,
     shown: &str,
     contents: &mut UploadContents,
     notes: &mut Vec<String>,
-) -> Result<Digest, FolderNotKept> {
+) -> Result<FolderTree, FolderNotKept> {
     let mut collector = TreeCollector::default();
     collector.add(path, "", contents);
     let tree = FolderTree::new(collector.finish(&format!("{shown}/"), notes));
-    let tree = tree.map_err(|error| FolderNotKept::Named { shown: shown.to_owned(), error })?;
-    Ok(add_tree(&tree, contents))
+    tree.map_err(|error| FolderNotKept::Named { shown: shown.to_owned(), error })
 }
 
-fn add_tree(tree: &FolderTree, contents: &mut UploadContents) -> Digest {
-    let bytes = tree.encode();
+pub(super) fn add_blob(bytes: Vec<u8>, contents: &mut UploadContents) -> Digest {
     let digest = Digest::of(&bytes);
     contents.add(digest, bytes.len() as u64, ContentSource::Memory(bytes.into()));
     digest
@@ -129,7 +131,10 @@ mod tests {
         let (mut contents, mut notes) = (UploadContents::default(), Vec::new());
         for _ in 0..2 {
             assert!(not_empty(&folder, &mut notes).is_empty());
-            assert_eq!(collect_default(&folder, &[], &mut contents, &mut notes).unwrap(), None);
+            assert_eq!(
+                collect_default(&folder, &[], &[], &CodeFiles::default(), &mut contents, &mut notes).unwrap(),
+                None
+            );
         }
         assert!(contents.bytes() == 0 && notes.is_empty());
     }
@@ -150,7 +155,9 @@ mod tests {
         fs::write(folder.work().join("logs"), "a file").unwrap();
         let (mut contents, mut notes) = (UploadContents::default(), Vec::new());
         let rest = not_empty(&folder, &mut notes);
-        let digest = collect_default(&folder, &rest, &mut contents, &mut notes).unwrap().unwrap();
+        let digest = collect_default(&folder, &rest, &[], &CodeFiles::default(), &mut contents, &mut notes)
+            .unwrap()
+            .unwrap();
         let blobs = contents.read_all().unwrap();
         let tree = blobs.iter().find(|blob| Digest::of(blob) == digest).unwrap();
         let tree = FolderTree::decode(tree).unwrap();

@@ -3,9 +3,10 @@
 use std::{io, path::PathBuf};
 
 use tidegate_scheduler::message::{End, Report};
+use tidegate_store::CodeFiles;
 use tidegate_wire::{artifacts::Artifacts, node::INLINE_BYTES};
 
-use super::{LastCheckpoint, checkpoint, logs, outputs};
+use super::{LastCheckpoint, beside, checkpoint, logs, outputs};
 use crate::{
     attempts::{Finish, Parcel},
     folder::{AttemptFolder, DiskSpace, StoredReport, WorkerFolder},
@@ -94,17 +95,31 @@ pub(crate) fn collect(
     // Check the disk first: reading may take long, and there may be free space again afterwards.
     let disk_space = if effort == Effort::Full { DiskSpace::of(folder.root()).ok() } else { None };
     found.collect_logs(&folder, log_limit_bytes, effort);
+    let has_beside = record.knows_code_files && found.finish.ending.started.0 > 0 && !folder.has_only_kept();
+    let code = if effort == Effort::Full { folder.read_code_files() } else { Ok(CodeFiles::default()) };
+    let code = code.unwrap_or_else(|error| {
+        found.notes.push(format!(
+            "files of the code may be kept as results, because their list cannot be read: {error}"
+        ));
+        CodeFiles::default()
+    });
     let _acting = match folder.act_as_owner() {
         Ok(acting) => acting,
         Err(error) => return Ok(without_results(found.finish, &error.to_string())),
     };
     let rest = outputs::not_empty(&folder, &mut found.notes);
-    let much = !rest.is_empty() || !record.outputs.is_empty() || found.too_much;
+    let much = has_beside || !rest.is_empty() || !record.outputs.is_empty() || found.too_much;
     if effort == Effort::Light && (much || checkpoint::exists(&found.finish, &folder)) {
         return Err(found.finish);
     }
     found.checkpoint = checkpoint::collect(&found.finish, &folder, &mut found.notes);
-    match outputs::collect_default(&folder, &rest, &mut found.contents, &mut found.notes) {
+    let keep_bytes = found.finish.assignment.settings.keep_bytes;
+    let beside = if has_beside {
+        beside::select(&folder.work(), &code, keep_bytes, &mut found.notes)
+    } else {
+        Vec::new()
+    };
+    match outputs::collect_default(&folder, &rest, &beside, &code, &mut found.contents, &mut found.notes) {
         Ok(default) => found.artifacts.default = default,
         Err(error) => found.notes.push(error.to_string()),
     }

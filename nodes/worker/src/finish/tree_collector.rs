@@ -4,6 +4,7 @@
 //! before folders, so that files near the top are kept first. Notes say what was left out, and why.
 
 use std::{
+    collections::BTreeSet,
     fs, io,
     os::unix::fs::{MetadataExt, PermissionsExt},
     path::{Component, Path},
@@ -15,7 +16,10 @@ use tidegate_store::{
 };
 
 use super::logs::stream;
-use crate::link::{ContentSource, FilePart, UploadContents};
+use crate::{
+    contract::relative_target,
+    link::{ContentSource, FilePart, UploadContents},
+};
 
 /// The limits of a tree. Some of its entries are reserved for the folders above.
 const ENTRIES: usize = 200_000 - 10;
@@ -46,6 +50,38 @@ impl TreeCollector {
                 self.leave_out(path, &format!("it cannot be read: {source}"));
             }
             Ok(_) | Err(_) => self.add_parts(place, path, contents),
+        }
+    }
+
+    /// Adds single files and links of the folder `root`, with the folders above them.
+    pub(super) fn add_files(&mut self, root: &Path, paths: &[String], contents: &mut UploadContents) {
+        let mut folders = BTreeSet::new();
+        for path in paths {
+            let above: Vec<&str> = path.match_indices('/').map(|(end, _)| &path[..end]).collect();
+            let full = self.entries.len() + above.len() >= ENTRIES
+                || self.bytes + (above.len() + 1) * (path.len() + ENTRY_BYTES) > MAX_TREE_BYTES;
+            if let Some(obstacle) = obstacle(path).or(full.then_some("there are more files than can be kept"))
+            {
+                self.leave_out(path, obstacle);
+                continue;
+            }
+            let read = read_entry(&root.join(path), contents).or_else(|error| match error {
+                EntryNotKept::LinkLeaves => relative_target(root, Path::new(path))
+                    .and_then(|target| target.into_os_string().into_string().ok())
+                    .map(|target| TreeKind::Symlink { target })
+                    .ok_or(EntryNotKept::LinkOutside),
+                error => Err(error),
+            });
+            match read {
+                Ok(kind) => {
+                    above
+                        .into_iter()
+                        .filter(|folder| folders.insert(*folder))
+                        .for_each(|folder| self.add_folder(folder));
+                    self.push(path.clone(), kind);
+                }
+                Err(error) => self.leave_out(path, &error.to_string()),
+            }
         }
     }
 
@@ -152,6 +188,8 @@ enum EntryNotKept {
     Unreadable(#[from] io::Error),
     #[error("in a folder that is kept only in part, links are kept only if they lead to a path below it")]
     LinkLeaves,
+    #[error("the symbolic link leaves the folder")]
+    LinkOutside,
     #[error("it is neither a file nor a folder")]
     Special,
 }

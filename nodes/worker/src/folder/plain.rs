@@ -73,6 +73,10 @@ fn link_name(target: &Path) -> String {
 }
 
 impl PlainLink {
+    pub(super) fn new(place: PathBuf, target: PathBuf) -> Self {
+        Self { place, target }
+    }
+
     /// Makes the link, unless it exists.
     ///
     /// # Errors
@@ -83,11 +87,14 @@ impl PlainLink {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             made => return made,
         }
-        let found = fs::symlink_metadata(&self.place)?;
-        let is_ours = found.is_symlink()
-            && found.uid() == rustix::process::geteuid().as_raw()
-            && fs::read_link(&self.place)? == self.target;
-        if is_ours { Ok(()) } else { Err(io::ErrorKind::AlreadyExists.into()) }
+        self.existing().map(drop).ok_or_else(|| io::ErrorKind::AlreadyExists.into())
+    }
+
+    /// The path of the link, if it is there and is ours.
+    pub(super) fn existing(&self) -> Option<&Path> {
+        let is_ours = fs::symlink_metadata(&self.place).ok()?.uid() == rustix::process::geteuid().as_raw()
+            && fs::read_link(&self.place).ok()? == self.target;
+        is_ours.then_some(&self.place)
     }
 }
 

@@ -10,9 +10,12 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::{ids::Fence, message::Assignment};
+use tidegate_store::CodeFiles;
 
 use super::{AttemptFolder, WorkerFolder};
 use crate::attempts::{AttemptRecord, Parcel, RecoveredAttempt};
+
+const CODE_FILES: &str = "code-files";
 
 /// The content of an attempt's file `report`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -29,6 +32,18 @@ impl AttemptFolder {
         let mut options = fs::OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
         options.open(self.assignment())?.write_all(&encode(record)?)
+    }
+
+    pub(crate) fn write_code_files(&self, code: &CodeFiles) -> io::Result<()> {
+        atomic_file::write(&self.root.join(CODE_FILES), encode(code)?, PRIVATE, Durability::Unsynced)
+    }
+
+    /// The files of the run's code as they were before its command; none if it has no code.
+    pub(crate) fn read_code_files(&self) -> io::Result<CodeFiles> {
+        match decode(&self.root.join(CODE_FILES)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(CodeFiles::default()),
+            read => read,
+        }
     }
 
     /// Writes the report to disk, before it is sent.
@@ -49,6 +64,7 @@ impl WorkerFolder {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
+        super::temporary::remove_dangling_links();
         let mut found = Vec::new();
         for entry in fs::read_dir(self.runs())? {
             let entry = entry?;

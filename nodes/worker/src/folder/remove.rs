@@ -8,6 +8,7 @@ use super::{AttemptFolder, WorkerFolder};
 /// attempts leave; then, if there is more, everything.
 pub(super) fn attempt(folder: &AttemptFolder) -> io::Result<()> {
     report(folder)?;
+    folder.unlink_temporary()?;
     for file in [folder.assignment(), folder.stdout(), folder.stderr()] {
         ignore_absent(fs::remove_file(file))?;
     }
@@ -61,7 +62,9 @@ pub(super) fn clear(node: &WorkerFolder, keep_runs: bool) -> io::Result<()> {
     }
     for entry in fs::read_dir(node.runs())? {
         let path = entry?.path();
-        attempt(&AttemptFolder::new(path, node.spares.clone()))?;
+        let folder = AttemptFolder::new(path, node.spares.clone());
+        AttemptFolder { files: folder.root.join(super::OWN), ..folder.clone() }.unlink_temporary()?;
+        attempt(&folder)?;
     }
     ignore_absent(fs::remove_dir(node.runs()))?;
     for file in ["setup.log", "setup.done", "setup.outcome", "apt.conf", "incarnation", "lock"] {

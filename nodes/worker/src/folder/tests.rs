@@ -29,11 +29,13 @@ pub(crate) fn assignment(fence: u64) -> Assignment {
         grace: Millis(1000),
         is_leased: false,
         unix_user: None,
+        settings: Default::default(),
     }
 }
 
 pub(crate) fn record(fence: u64) -> AttemptRecord {
     AttemptRecord {
+        knows_code_files: true,
         assignment: assignment(fence),
         outputs: vec!["model".into()],
         environment: "host".into(),

@@ -51,11 +51,11 @@ impl FolderStamp {
 }
 
 impl FolderStamps {
-    /// Whether `outputs` or `logs`, which is at this path, still has its stamp, and so is as it was made.
+    /// Whether `wd`, `outputs` or `logs`, which is at this path, still has its stamp, and so is as it was made.
     pub(super) fn vouch_for(&self, kept: &str, path: &Path) -> bool {
         let mut all = FOLDERS.iter().zip(self.0);
         let known =
-            all.find(|((name, _), _)| name.strip_prefix("wd/") == Some(kept)).and_then(|(_, stamp)| stamp);
+            all.find(|((name, _), _)| name.rsplit('/').next() == Some(kept)).and_then(|(_, stamp)| stamp);
         known.is_some()
             && statat(CWD, path, AtFlags::SYMLINK_NOFOLLOW).ok().as_ref().map(FolderStamp::of) == known
     }
@@ -139,13 +139,13 @@ fn lists_only(folder: &OwnedFd, names: &[&str]) -> io::Result<bool> {
     Ok(left == 0)
 }
 
-/// Whether a folder has no entries.
+/// Whether a folder has exactly these entries.
 ///
 /// # Errors
 ///
 /// `NotADirectory` if it is no folder, or a link to one.
-pub(super) fn is_empty(path: &Path) -> io::Result<bool> {
-    lists_only(&open_folder(CWD, path)?, &[])
+pub(super) fn lists(path: &Path, names: &[&str]) -> io::Result<bool> {
+    lists_only(&open_folder(CWD, path)?, names)
 }
 
 /// Opens a folder, but not through a link that a run has put in its place.

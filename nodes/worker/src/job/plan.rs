@@ -1,5 +1,6 @@
 //! The body of a job, parsed once for all attempts that share it.
 
+use tidegate_scheduler::message::Assignment;
 use tidegate_spec::{
     CommandJob, CommandReference, DataKind, DataPath, InputMode, JobInput, SpecError, Template,
 };
@@ -90,6 +91,14 @@ impl JobPlan {
     /// Whether the job needs neither code nor inputs.
     pub(crate) fn is_self_contained(&self) -> bool {
         self.code.is_none() && self.inputs.is_empty()
+    }
+
+    /// The checkpoint from which an attempt continues: that of an earlier one, or else the one that the job names.
+    pub(crate) fn checkpoint(&self, assignment: &Assignment) -> Option<Digest> {
+        let named = &self.spec.tidegate.checkpoints;
+        let of = |element: u32| named.get(element as usize)?.strip_prefix("tree:")?.parse().ok();
+        let shared = || of(0).filter(|_| named.len() == 1 || assignment.gang.is_some());
+        assignment.checkpoint.map(Digest::from).or_else(|| of(assignment.slot.element)).or_else(shared)
     }
 
     /// The command with its expressions expanded. `run` is the run's name, and `paths` has the path of each input.

@@ -86,7 +86,10 @@ pub(crate) fn variables(
     }
     // Shells report this path, which may be plainer than the one that the system reports.
     all.set(env_vars::PWD, folder.work().display().to_string());
-    all.set(env_vars::TMPDIR, folder.temporary().display().to_string());
+    all.set(
+        env_vars::TMPDIR,
+        folder.temporary_link().unwrap_or_else(|| folder.temporary()).display().to_string(),
+    );
     for (name, place) in [
         (env_vars::TIDEGATE_CHECKPOINT_DIR, folder.checkpoint()),
         (env_vars::TIDEGATE_NOTICE_FILE, folder.notice()),

@@ -46,6 +46,7 @@ impl Preparer {
             user: account.map(|account| account.rights.clone()),
             command: start.argv,
             shared_memory_bytes: container_options(job)?.shared_memory_bytes,
+            temporary: folder.temporary_link(),
         };
         let plan = files.write_plan(&plan).map_err(in_folder)?;
         start.argv = [&self.node.programs().join("tidegate"), Path::new("contained"), &plan]

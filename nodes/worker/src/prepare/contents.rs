@@ -1,12 +1,12 @@
 //! Code and inputs: fetched into the cache, then written to the attempt's folder.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, io::Read, path::Path};
 
 use tidegate_os::is_disk_full;
-use tidegate_scheduler::message::End;
+use tidegate_scheduler::message::{Assignment, End};
 use tidegate_store::{
-    BlobStore, Digest, FileMode, FolderTree, MAX_TREE_BYTES, MaterializeError, StoreError, TreeEntry,
-    TreeError, TreeKind, materialize,
+    BlobStore, CodeFiles, Digest, FileMode, FileTimes, FolderTree, MAX_TREE_BYTES, MaterializeError,
+    StoreError, TreeEntry, TreeError, TreeKind, materialize,
 };
 
 use super::Preparer;
@@ -40,8 +40,9 @@ impl From<End> for FolderFailure {
 pub(super) async fn fetch(
     preparer: &Preparer,
     job: &JobPlan,
-    checkpoint: Option<Digest>,
+    assignment: &Assignment,
 ) -> Result<FetchedContents, End> {
+    let checkpoint = job.checkpoint(assignment);
     if job.is_self_contained() && checkpoint.is_none() {
         return Ok(FetchedContents::default());
     }
@@ -51,7 +52,8 @@ pub(super) async fn fetch(
         preparer.cache.open().await.map_err(|error| system("cannot open the node's cache", &error))?;
     let roots: Vec<Digest> =
         job.code.into_iter().chain(job.inputs.iter().map(|input| input.content.digest())).collect();
-    let roots = roots.into_iter().chain(checkpoint).collect();
+    let roots =
+        roots.into_iter().chain(checkpoint).chain(assignment.settings.code_times.map(Digest::from)).collect();
     let fetched = preparer.remote.fetch(&cache, roots).await;
     fetched.map_err(|error| system("cannot fetch the run's code or an input", &error))?;
     let mut trees = BTreeMap::new();
@@ -121,12 +123,47 @@ async fn read_tree(cache: &BlobStore, digest: Digest) -> Result<FolderTree, Cach
 }
 
 impl FetchedContents {
-    /// Writes a folder that the command may change: its code, or a checkpoint.
-    pub(super) fn write_own(&self, tree: Digest, place: &Path) -> Result<(), FolderFailure> {
-        let (Some(cache), Some(tree)) = (&self.cache, self.trees.get(&tree)) else {
-            return Err(FolderFailure::Dropped);
+    /// Writes the code with its times into the working folder, and notes its files.
+    pub(super) fn write_code(
+        &self,
+        code: Digest,
+        times: Option<Digest>,
+        folder: &AttemptFolder,
+    ) -> Result<(), FolderFailure> {
+        let (tree, work) = (self.trees.get(&code).ok_or(FolderFailure::Dropped)?, folder.work());
+        self.write_own(tree, times, &work)?;
+        let noted = CodeFiles::note(tree, &work).and_then(|files| folder.write_code_files(&files));
+        noted.map_err(|error| folder_failure(&work, &error))
+    }
+
+    pub(super) fn write_checkpoint(&self, checkpoint: Digest, place: &Path) -> Result<(), FolderFailure> {
+        let stored = self.trees.get(&checkpoint).ok_or(FolderFailure::Dropped)?;
+        let (tree, times) = FileTimes::split_checkpoint(stored)
+            .map_err(|error| End::CannotStart { reason: format!("the checkpoint is damaged: {error}") })?;
+        self.write_own(&tree, times, place)
+    }
+
+    /// Writes a folder that the command may change.
+    fn write_own(&self, tree: &FolderTree, times: Option<Digest>, place: &Path) -> Result<(), FolderFailure> {
+        let cache = self.cache.as_ref().ok_or(FolderFailure::Dropped)?;
+        let times = match times {
+            None => FileTimes::just_before_now(tree),
+            Some(digest) => {
+                let unreadable =
+                    |error: StoreError| End::System { reason: format!("cannot read file times: {error}") };
+                // One byte too many is enough to have a blob of any size refused.
+                let blob = cache.open_blob(&digest).map_err(unreadable)?.ok_or(FolderFailure::Dropped)?;
+                let mut bytes = Vec::new();
+                blob.take(FileTimes::MAX_BYTES + 1)
+                    .read_to_end(&mut bytes)
+                    .map_err(|error| folder_failure(place, &error))?;
+                FileTimes::decode(&bytes, tree).map_err(|error| End::CannotStart {
+                    reason: format!("the file times in {digest} cannot be used: {error}"),
+                })?
+            }
         };
-        write(tree, place, cache, FileMode::Copy)
+        write(tree, place, cache, FileMode::Copy)?;
+        times.apply(tree, place).map_err(|error| folder_failure(place, &error))
     }
 
     /// Writes an input. Returns its path for the command.

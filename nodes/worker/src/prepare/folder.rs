@@ -2,18 +2,18 @@
 
 use std::{io, sync::Arc};
 
+use rustix::process::{Resource, getrlimit};
 use tidegate_keeper::{
     protocol::{CgroupLimits, StartRequest, ToKeeper},
     strict_script::ScriptOutcome,
 };
 use tidegate_launch::ranks::{RanksFiles, RanksPlan};
-use tidegate_os::{program::IN_CONTAINER, unix_user::UnixAccount};
+use tidegate_os::{env_vars, program::IN_CONTAINER, unix_user::UnixAccount};
 use tidegate_scheduler::{
     message::{Assignment, End},
     resources::Resources,
 };
 use tidegate_spec::{ContainerOptions, UnknownContainerOption};
-use tidegate_store::mark_code_files;
 use tidegate_wire::bulk::SecretText;
 
 use super::{
@@ -25,13 +25,11 @@ use crate::{
     attempts::Prepared,
     config::Capacity,
     environments::ChosenEnvironment,
-    folder::{AttemptFolder, DiskSpace, KEPT_FOLDERS, make},
+    folder::{AttemptFolder, DiskSpace, make},
     job::{JobPlan, command_line, ranks_plan, shell_line, variables},
 };
 
-/// The system accepts up to 2 MiB of arguments and variables together (a quarter of the usual stack), ...
-const ARGUMENTS_MAX_BYTES: usize = 2 << 20;
-/// ... and up to 128 KiB for each of them, with its final NUL.
+/// The system accepts up to 128 KiB for each argument and variable, with its final NUL.
 const ARGUMENT_MAX_BYTES: usize = (128 << 10) - 1;
 
 impl Preparer {
@@ -52,16 +50,20 @@ impl Preparer {
             None => self.node.make(&folder).map_err(in_folder)?,
             Some(code) => {
                 folder.make().map_err(in_folder)?;
-                contents.write_own(code, &folder.work())?;
+                contents.write_code(code, assignment.settings.code_times.map(Into::into), &folder)?;
                 folder.make_kept().map_err(in_folder)?;
-                mark_code_files(&folder.work(), &KEPT_FOLDERS).map_err(in_folder)?;
             }
         }
         if !self.environments.note_use(chosen, folder.root()).map_err(in_folder)? {
             return Err(FolderFailure::Dropped);
         }
-        if let Some(checkpoint) = assignment.checkpoint {
-            contents.write_own(checkpoint.into(), &folder.checkpoint())?;
+        if let Some(checkpoint) = job.checkpoint(assignment) {
+            contents.write_checkpoint(checkpoint, &folder.checkpoint())?;
+        }
+        if !folder.link_temporary() {
+            tracing::warn!(
+                "cannot make a link in /tmp or /var/tmp: the run's TMPDIR may be too long for Unix sockets"
+            );
         }
         let paths = write_inputs(self, job, contents, &folder)?;
         make_outputs(job, &folder).map_err(in_folder)?;
@@ -158,17 +160,17 @@ impl Preparer {
             stdout: folder.stdout(),
             stderr: folder.stderr(),
             limits: limits(&assignment.resources),
-            timeout_ms: job
-                .spec
-                .limits
-                .and_then(|limits| limits.timeout)
-                .filter(|seconds| *seconds > 0)
-                .map(|s| s * 1000),
+            timeout_ms: timeout_ms(assignment, job),
             grace_ms: assignment.grace.0,
             log_limit_bytes: self.config.log_limit_mib << 20,
             is_leased: assignment.is_leased,
         })
     }
+}
+
+fn timeout_ms(assignment: &Assignment, job: &JobPlan) -> Option<u64> {
+    let submitted = job.spec.limits.and_then(|limits| limits.timeout).map(|seconds| seconds * 1000);
+    assignment.settings.time_limit.map(|limit| limit.0).or(submitted).filter(|limit| *limit > 0)
 }
 
 /// Puts the job's preparation in front of its command.
@@ -186,6 +188,9 @@ fn add_preparation(
     };
     let outcome = ScriptOutcome::of_preparation(&folder.work());
     outcome.begin().map_err(|error| folder_failure(folder.root(), &error))?;
+    if let Some(seconds) = job.spec.preparation_limit() {
+        start.env.push((env_vars::TIDEGATE_PREPARE_TIMEOUT.to_owned(), seconds.to_string()));
+    }
     start.argv = outcome.line(&script, std::mem::take(&mut start.argv));
     if let Some(image) = &chosen.image {
         start.argv[0] = image.shell()?.to_owned();
@@ -258,11 +263,14 @@ fn check_size(start: &StartRequest) -> Result<(), End> {
     // Each has a final NUL, and a pointer to it.
     let all: usize = sizes.iter().map(|size| size + 9).sum();
     let largest = sizes.into_iter().max().unwrap_or(0);
-    if largest > ARGUMENT_MAX_BYTES || all > ARGUMENTS_MAX_BYTES {
+    // All together may have a quarter of the stack: usually 2 MiB, and never less than one of them. More would not fit an order.
+    let stack = getrlimit(Resource::Stack).current.and_then(|bytes| usize::try_from(bytes).ok());
+    let most = (stack.unwrap_or(usize::MAX) / 4).clamp(ARGUMENT_MAX_BYTES + 1, 2 << 20);
+    if largest > ARGUMENT_MAX_BYTES || all > most {
         return Err(End::CannotStart {
             reason: format!(
-                "the command and its environment variables have {all} bytes, the longest of them {largest}, but the system \
-                 accepts only {ARGUMENTS_MAX_BYTES} and {ARGUMENT_MAX_BYTES}: put long texts into a file"
+                "the command is too long for the system: it and its environment variables have {all} bytes, the longest of \
+                 them {largest}, but the node accepts only {most} and {ARGUMENT_MAX_BYTES}: put long texts into a file"
             ),
         });
     }

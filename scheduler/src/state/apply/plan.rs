@@ -138,6 +138,7 @@ impl State {
             grace: run.grace,
             is_leased: is_on_machine && !survives,
             unix_user: self.users.unix_user(self.owner(attempt.slot.run)).map(Into::into),
+            settings: self.attempt_settings(attempt.slot.run),
         })
     }
 

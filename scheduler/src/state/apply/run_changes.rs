@@ -4,7 +4,8 @@ use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State, submit};
 use crate::command::Outcome;
 use crate::event::What;
-use crate::job::RunSetting;
+use crate::job::{Ending, RunSetting};
+use crate::message::ToWorker;
 use crate::refusal::Refusal;
 use crate::state::names::check_name;
 use crate::state::runs::{Band, Run, RunExtras};
@@ -35,10 +36,15 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         let id = self.known_run(workspace, name)?;
-        let Some(run) = self.runs.get_mut(id).filter(|run| run.ended.is_none()) else {
+        // A run that has run out of time gets more before it is retried.
+        let sets_limit = settings.iter().any(|setting| matches!(setting, RunSetting::TimeLimit(_)));
+        let may_change = |run: &&mut Run| {
+            run.ended.is_none() || sets_limit && run.elements.ending() != Some(Ending::Completed)
+        };
+        let Some(run) = self.runs.get_mut(id).filter(may_change) else {
             return Err(Refusal::AlreadyEnded(name.to_owned()));
         };
-        let mut priority = run.priority;
+        let (mut priority, mut time_limit) = (run.priority, None);
         let mut terms = run.terms.as_deref().cloned().unwrap_or_default();
         for setting in settings {
             match setting {
@@ -46,6 +52,7 @@ impl State {
                 RunSetting::Team(new) => terms.team = new.as_deref().map(Box::from),
                 RunSetting::ExpectedTime(new) => terms.expected_time = *new,
                 RunSetting::MaxConcurrent(new) => terms.max_concurrent = *new,
+                RunSetting::TimeLimit(new) => time_limit = Some(*new),
             }
         }
         check_change(run, &terms)?;
@@ -54,7 +61,17 @@ impl State {
         }
         run.terms = (terms != RunExtras::default()).then(|| Box::new(terms));
         // The run's place in the queue follows from these settings, and is not found by the new ones.
-        context.touch(IndexUpdate::Order(run.pool));
+        if run.ended.is_none() {
+            context.touch(IndexUpdate::Order(run.pool));
+        }
+        if let Some(limit) = time_limit {
+            self.settings.change(id, |settings| settings.attempts.time_limit = Some(limit));
+            for (_, fence) in run.elements.placed() {
+                if let Some(attempt) = self.attempts.get(&fence) {
+                    context.send(attempt.node, ToWorker::TimeLimit { fence, limit });
+                }
+            }
+        }
         context.event(What::RunSet { run: id, settings: settings.to_vec() });
         Ok(Outcome::Done)
     }

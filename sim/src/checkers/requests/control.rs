@@ -6,7 +6,7 @@ use super::{assets, reasons};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
-use tidegate_scheduler::job::RunSetting;
+use tidegate_scheduler::job::{JobSettings, RunSetting};
 use tidegate_scheduler::state::nodes::{Node, NodePhase};
 use tidegate_scheduler::state::runs::Run;
 
@@ -26,7 +26,8 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         }
         ClientCommand::SetRun { workspace, run, settings } => {
             let Some((id, _)) = find(before, workspace, run) else { return Ok(RequestEffect::Nothing) };
-            (of_run(id), after.run(id).is_some_and(|run| settings.iter().all(|setting| has(run, setting))))
+            let has_all = |run| settings.iter().all(|setting| has(run, after.settings(id), setting));
+            (of_run(id), after.run(id).is_some_and(has_all))
         }
         ClientCommand::DeleteRun { workspace, run } => {
             let Some((id, _)) = find(before, workspace, run) else { return Ok(RequestEffect::Nothing) };
@@ -119,12 +120,13 @@ fn new_workspace(workspace: &str, before: &State) -> Difference {
 }
 
 /// Whether a run has a setting.
-fn has(run: &Run, setting: &RunSetting) -> bool {
+fn has(run: &Run, more: Option<&JobSettings>, setting: &RunSetting) -> bool {
     let terms = run.terms.as_ref();
     match setting {
         RunSetting::Priority(priority) => run.priority == *priority,
         RunSetting::Team(team) => run.team() == team.as_deref().unwrap_or_default(),
         RunSetting::ExpectedTime(time) => terms.and_then(|terms| terms.expected_time) == *time,
         RunSetting::MaxConcurrent(most) => terms.and_then(|terms| terms.max_concurrent) == *most,
+        RunSetting::TimeLimit(limit) => more.and_then(|more| more.attempts.time_limit) == Some(*limit),
     }
 }

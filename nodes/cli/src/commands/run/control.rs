@@ -9,12 +9,13 @@ use tidegate_api::RunChange;
 use tidegate_client::Client;
 
 /// What `tidegate run set` can change.
-const SETTINGS: &str = "priority, team, expected_time and max_concurrent";
+const SETTINGS: &str = "priority, team, timeout, expected_time and max_concurrent";
 
 const SET_EXAMPLES: &str = "\
 Examples:
   tidegate run set train priority=80
   tidegate run set train expected_time=2h max_concurrent=4
+  tidegate run set train timeout=48h  while it waits or runs, or before `tidegate run retry`
   tidegate run set train team=none    no team; `none` also removes a time or limit
 
 Other settings are part of the submission. To change them, cancel the run and submit it again.";
@@ -112,7 +113,7 @@ fn for_each_with(
 pub(crate) struct RunSetArgs {
     /// Name of the run
     name: String,
-    /// New values of `priority`, `team`, `expected_time` or `max_concurrent`
+    /// New values of `priority`, `team`, `timeout`, `expected_time` or `max_concurrent`
     #[arg(required = true, value_name = "KEY=VALUE")]
     settings: Vec<String>,
 }
@@ -155,6 +156,10 @@ fn change(settings: &[String]) -> Result<RunChange, CliError> {
                 return Err(CliError::Usage(what.to_owned()));
             }
             "max_concurrent" => change.max_concurrent = Some(number(u32::MAX)?),
+            "timeout" | "limits.timeout" | "time" if value.is_empty() => change.timeout = Some(0),
+            "timeout" | "limits.timeout" | "time" => {
+                change.timeout = Some(duration(value).map_err(wrong)?.as_secs())
+            }
             "team" => change.team = Some(value.to_owned()),
             "expected_time" if value.is_empty() => change.expected_time = Some(0),
             "expected_time" => {
@@ -203,6 +208,7 @@ mod tests {
             team: Some("nlp".into()),
             expected_time: Some(5400),
             max_concurrent: Some(0),
+            timeout: None,
         };
         assert_eq!(change.unwrap(), expected);
         for wrong in ["priority", "priority=101", "priority=none", "expected_time=soon", "max_concurrent=-1"]

@@ -7,6 +7,7 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::size;
 use crate::upload::progress;
+use anyhow::Context as _;
 use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,6 +20,7 @@ Examples:
   tidegate run download NAME                         its folders `outputs` and `logs`, to ./NAME
   tidegate run download NAME --all --path results    its named outputs too, to named/OUTPUT
   tidegate run download NAME --output-name model
+  tidegate run download NAME --checkpoint            its last checkpoint, to ./NAME/checkpoint
 
 Each element of an array gets its own folder: NAME/0, NAME/1 and so on. To continue an interrupted
 download, repeat the command. Existing files with different content are never replaced.";
@@ -34,6 +36,9 @@ pub(crate) struct RunDownloadArgs {
     /// Download all outputs, including those that the job names
     #[arg(long)]
     all: bool,
+    /// Download the last checkpoint of a run that has not completed; with --all, beside its outputs
+    #[arg(long, conflicts_with = "output_name")]
+    checkpoint: bool,
     /// Folder to write to [default: a new folder with the name of the run]
     #[arg(short, long, value_name = "FOLDER")]
     path: Option<PathBuf>,
@@ -47,15 +52,19 @@ impl RunDownloadArgs {
         let run = client.run(&self.name, None)?;
         let folder = self.path.clone().unwrap_or_else(|| PathBuf::from(&run.summary.name));
         let found = self.find(client, &run, &folder)?;
-        let trees =
-            found.iter().map(|found| tree_of(client, &found.output)).collect::<Result<Vec<_>, _>>()?;
+        let trees = found.iter().map(|found| tree_of(client, found)).collect::<Result<Vec<_>, _>>()?;
         // Check all outputs before any file is written.
-        let missing = found.iter().zip(&trees).map(|(found, tree)| MissingEntries::of(tree, &found.place));
+        let missing =
+            found.iter().zip(&trees).map(|(found, (tree, _))| MissingEntries::of(tree, &found.place));
         let missing = missing.collect::<Result<Vec<_>, _>>().map_err(anyhow::Error::from)?;
         let bar = progress("downloading", missing.iter().map(MissingEntries::bytes).sum());
         let blobs = ServerBlobs { client, received: &|bytes| bar.inc(bytes) };
         missing.iter().try_for_each(|missing| missing.write(&blobs)).map_err(anyhow::Error::from)?;
         bar.finish_and_clear();
+        for (found, (tree, times)) in found.iter().zip(&trees) {
+            let set = times.iter().try_for_each(|times| times.apply(tree, &found.place));
+            set.with_context(|| format!("cannot set the file times in {}", found.place.display()))?;
+        }
         self.report(&run, &found);
         client.run_status(&self.name)?.notes.iter().for_each(note);
         format.print(
@@ -73,6 +82,7 @@ impl RunDownloadArgs {
     ) -> Result<Vec<DownloadOutput>, CliError> {
         let wanted = match &self.output_name {
             Some(name) => OutputSelection::Named(name),
+            None if self.checkpoint && !self.all => OutputSelection::Nothing,
             None if self.all => OutputSelection::All,
             None => OutputSelection::Default,
         };
@@ -90,6 +100,17 @@ impl RunDownloadArgs {
             }
         } else {
             found.extend(wanted.of_element(client, &run.summary.name, self.element, folder, &mut names)?);
+        }
+        let checkpoints = found.iter().filter(|found| found.is_checkpoint).count();
+        if self.checkpoint && !self.all && checkpoints == 0 {
+            return Err(crate::checkpoint::none(&run.summary.name));
+        }
+        if !self.checkpoint && checkpoints > 0 {
+            found.retain(|found| !found.is_checkpoint);
+            let (name, workspace) = (&run.summary.name, client.workspace_option());
+            note(format_args!(
+                "run {name} has a checkpoint; `tidegate run download {name} --checkpoint{workspace}` fetches it"
+            ));
         }
         match &self.output_name {
             Some(name) if found.is_empty() => {

@@ -127,7 +127,8 @@ fn page(details: &RunDetails) -> String {
 
 /// The time limit of each attempt in seconds.
 fn time_limit(details: &RunDetails) -> Option<f64> {
-    details.job.pointer("/limits/timeout").and_then(Value::as_f64).filter(|limit| *limit > 0.0)
+    let submitted = details.job.pointer("/limits/timeout").and_then(Value::as_f64);
+    details.settings.timeout.map(|limit| limit as f64).or(submitted).filter(|limit| *limit > 0.0)
 }
 
 /// The expected run time in seconds. Without one, the server plans with the time limit, which is no expectation.

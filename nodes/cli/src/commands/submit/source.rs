@@ -7,6 +7,9 @@ use std::io::Read;
 use std::path::Path;
 use tidegate_spec::{CommandJob, Document, FILE_LIMIT, read_file, read_str};
 
+/// A typed command keeps what it writes in its folder, as it does at home, up to this size.
+const KEEP_FILES: &str = "10Gi";
+
 /// Where a job comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobSource<'a> {
@@ -45,7 +48,7 @@ impl<'a> JobSource<'a> {
                 (read_str(&standard_input()?, name, ".")?, name.to_owned())
             }
             JobSource::Words(words) => {
-                let job = json!({ "command": command_line(words), "code": "." });
+                let job = json!({ "command": command_line(words), "code": ".", "tidegate": { "keep_files": KEEP_FILES } });
                 let name = "the command";
                 (read_str(&job.to_string(), name, ".")?, name.to_owned())
             }

@@ -4,13 +4,15 @@ use crate::app::App;
 use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
-use crate::problem::{ApiError, ApiResult, bad_request};
+use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
+use crate::{history_view, live_view};
 use actix_web::{HttpResponse, delete, post, web};
 use tidegate_api::RunChange;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::job::RunSetting;
 use tidegate_scheduler::time::Millis;
+use tidegate_spec::CommandJob;
 
 /// The highest priority of a run, as in job files.
 const PRIORITY_MAX: u8 = 100;
@@ -72,18 +74,27 @@ pub(crate) async fn set(
     scope: web::Query<WorkspaceQuery>,
     change: JsonBody<RunChange>,
 ) -> ApiResult {
-    let settings = settings(change.into_inner().0)?;
-    app.ask(
-        &caller,
-        key,
-        ClientCommand::SetRun { workspace: scope.name(), run: name.into_inner(), settings },
-    )
-    .await?;
+    let (mut change, workspace, run) = (change.into_inner().0, scope.name(), name.into_inner());
+    if change.timeout.is_some()
+        && change.expected_time.is_none()
+        && expects_its_limit(&app, &workspace, &run).await?
+    {
+        change.expected_time = change.timeout;
+    }
+    app.ask(&caller, key, ClientCommand::SetRun { workspace, run, settings: settings(change)? }).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
+/// Whether the scheduler plans with the run's time limit, because the run has no expected time of its own.
+async fn expects_its_limit(app: &App, workspace: &str, name: &str) -> ApiResult<bool> {
+    let run = live_view::run(app, workspace.to_owned(), name.to_owned()).await?;
+    let job = CommandJob::from_json_bytes(&history_view::run(app, run.id).await?.1).map_err(internal)?;
+    let limit = run.settings.attempts.time_limit.or(job.expected_time().map(Millis::seconds));
+    Ok(job.tidegate.expected_time.is_none() && run.expected == limit.filter(|limit| limit.0 > 0))
+}
+
 fn settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
-    let RunChange { priority, team, expected_time, max_concurrent } = change;
+    let RunChange { priority, team, expected_time, max_concurrent, timeout } = change;
     if priority.is_some_and(|priority| priority > PRIORITY_MAX) {
         return Err(bad_request(format!("`priority` must be 0 to {PRIORITY_MAX}")).at("priority"));
     }
@@ -92,6 +103,7 @@ fn settings(change: RunChange) -> Result<Vec<RunSetting>, ApiError> {
         team.map(|team| RunSetting::Team(Some(team).filter(|team| !team.is_empty()))),
         expected_time.map(|time| RunSetting::ExpectedTime((time > 0).then(|| Millis::seconds(time)))),
         max_concurrent.map(|most| RunSetting::MaxConcurrent((most > 0).then_some(most))),
+        timeout.map(|limit| RunSetting::TimeLimit(Millis::seconds(limit))),
     ];
     let settings: Vec<RunSetting> = settings.into_iter().flatten().collect();
     if settings.is_empty() { Err(bad_request("name at least one setting to change")) } else { Ok(settings) }
@@ -127,6 +139,7 @@ mod tests {
             team: Some(String::new()),
             expected_time: Some(90),
             max_concurrent: Some(0),
+            timeout: None,
         };
         let expected = vec![
             RunSetting::Priority(80),

@@ -11,7 +11,7 @@ use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{OutputList, OutputView};
 use tidegate_scheduler::ids::Slot;
-use tidegate_store::{Digest, FolderTree, TreeKind};
+use tidegate_store::{Digest, FileTimes, FolderTree, TreeKind};
 use utoipa::IntoParams;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -39,7 +39,17 @@ pub(crate) async fn list(
         let (files, bytes) = (tree.files().count() as u64, tree.total_bytes());
         items.push(OutputView { name, tree: digest.to_string(), files, bytes });
     }
-    Ok(HttpResponse::Ok().json(OutputList { run, element: slot.element, items }))
+    let checkpoint = checkpoint(&app, slot).await?;
+    Ok(HttpResponse::Ok().json(OutputList { run, element: slot.element, items, checkpoint }))
+}
+
+async fn checkpoint(app: &App, slot: Slot) -> ApiResult<Option<OutputView>> {
+    let row = history_view::query(app, move |history| Ok(history.checkpoint(slot)?)).await?;
+    let Some(row) = row else { return Ok(None) };
+    let (stored, _memory) = tree(app, row.tree).await?;
+    let (tree, _) = FileTimes::split_checkpoint(&stored).map_err(problem::internal)?;
+    let (files, bytes) = (tree.files().count() as u64, tree.total_bytes());
+    Ok(Some(OutputView { name: "checkpoint".to_owned(), tree: row.tree.to_string(), files, bytes }))
 }
 
 /// Returns a file of an output. Without a file's path, lists the content of the output.

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
 use tidegate_scheduler::job::FOR_EVER;
 use tidegate_scheduler::time::{Millis, WallMicros};
-use tidegate_store::RunRow;
+use tidegate_store::{Digest, RunRow};
 use utoipa::IntoParams;
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -50,6 +50,11 @@ pub(crate) async fn show(
     details.settings.outputs_removed_after =
         expire.filter(|time| Some(time) != details.settings.removed_after.as_ref());
     details.notes.splice(0..0, history_view::queue_notes(&app, run.id).await?);
+    if run.count > 1 && query.element.is_none() {
+        let mut others = history_view::missing_result_notes(&app, run.id, run.count).await?;
+        others.retain(|line| !details.notes.contains(line) && !line.starts_with("element 0: "));
+        details.notes.extend(others);
+    }
     details.notes.extend(live_view::storage_note(&app, run.state));
     let mut details = serde_json::to_value(details).map_err(crate::problem::internal)?;
     tidegate_spec::hide_passwords_in(&mut details);
@@ -84,6 +89,7 @@ fn details(
         }),
         settings: RunSettings {
             removed_after: removed_after(run, row, run.retention),
+            code_times: run.settings.attempts.code_times.map(|blob| format!("blob:{}", Digest::from(blob))),
             ..RunSettings::from(&run.settings)
         },
         need: live_view::need(&run.need),

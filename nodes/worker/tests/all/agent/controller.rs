@@ -327,7 +327,8 @@ impl TestController {
 
     /// The files of a tree: path and content.
     pub(crate) fn files(&self, tree: &Digest) -> Vec<(String, String)> {
-        let tree = FolderTree::decode(&self.blob(tree)).unwrap();
+        let stored = FolderTree::decode(&self.blob(tree)).unwrap();
+        let (tree, _times) = tidegate_store::FileTimes::split_checkpoint(&stored).unwrap();
         let file = |(path, digest, _): (&str, Digest, u64)| {
             (path.to_owned(), String::from_utf8(self.blob(&digest)).unwrap())
         };

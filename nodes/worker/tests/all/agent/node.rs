@@ -213,6 +213,7 @@ pub(crate) fn assignment(fence: u64, body: &str) -> Assignment {
         grace: Millis(2000),
         is_leased: false,
         unix_user: None,
+        settings: Default::default(),
     }
 }
 

@@ -253,3 +253,23 @@ async fn the_time_of_a_run_counts_from_the_end_of_its_preparation() {
     assert_eq!(node.exit(1).await.cause, Cause::TimedOut);
     assert_eq!(node.text("preparation"), "done\n");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn sigterm_reaches_other_process_groups_sessions_and_daemons() {
+    for cgroups in [Cgroups::With, Cgroups::Without] {
+        let mut node = KeeperNode::new(cgroups).await;
+        let saver =
+            "trap 'echo saved > $1.saved; exit' TERM; echo $$ > $1.ready; while :; do sleep 0.05; done";
+        std::fs::write(node.path("saver"), saver).unwrap();
+        let line =
+            "(setsid sh saver daemon &); setsid sh saver session & timeout 1h sh saver group; echo done";
+        let request = node.shell(1, line);
+        node.start(request).await;
+        let names = ["daemon", "session", "group"];
+        let savers = names.map(|name| number_in(&node.path(&format!("{name}.ready"))));
+        stop(&node, 1, 3_600_000).await;
+        node.exit(1).await;
+        assert_gone(&savers);
+        assert_eq!(names.map(|name| node.text(&format!("{name}.saved"))), ["saved\n"; 3], "{cgroups:?}");
+    }
+}

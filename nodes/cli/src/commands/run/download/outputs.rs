@@ -8,7 +8,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use tidegate_api::OutputView;
 use tidegate_client::{BlobDownload, Client};
-use tidegate_store::{Digest, FolderTree, MAX_TREE_BYTES};
+use tidegate_store::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES};
 
 /// An output and its target folder.
 #[derive(Serialize)]
@@ -20,18 +20,22 @@ pub(super) struct DownloadOutput {
     element: Option<u32>,
     #[serde(rename = "folder")]
     pub(super) place: PathBuf,
+    /// A job may name an output `checkpoint` too.
+    #[serde(skip)]
+    pub(super) is_checkpoint: bool,
 }
 
 #[derive(Clone, Copy)]
 pub(super) enum OutputSelection<'a> {
     All,
+    Nothing,
     /// The folders `outputs` and `logs`; if the run has none, all other outputs.
     Default,
     Named(&'a str),
 }
 
 impl OutputSelection<'_> {
-    /// The selected outputs of one element, to be written below `folder`. Adds the names of all its
+    /// The selected outputs of one element and its checkpoint, to be written below `folder`. Adds the names of all its
     /// outputs to `names`.
     pub(super) fn of_element(
         self,
@@ -46,6 +50,7 @@ impl OutputSelection<'_> {
         let has_default = list.items.iter().any(|output| output.name == "default");
         let is_wanted = |output: &OutputView| match self {
             OutputSelection::All => true,
+            OutputSelection::Nothing => false,
             OutputSelection::Default => !has_default || output.name == "default",
             OutputSelection::Named(name) => output.name == name,
         };
@@ -55,15 +60,37 @@ impl OutputSelection<'_> {
                 "default" => folder.to_owned(),
                 name => folder.join("named").join(name),
             };
-            DownloadOutput { output, element, place }
+            DownloadOutput { output, element, place, is_checkpoint: false }
         });
-        Ok(found.collect())
+        let checkpoint = |output| DownloadOutput {
+            output,
+            element,
+            place: folder.join("checkpoint"),
+            is_checkpoint: true,
+        };
+        Ok(found.chain(list.checkpoint.map(checkpoint)).collect())
     }
 }
 
-/// Downloads the list of files in an output.
-pub(super) fn tree_of(client: &Client, output: &OutputView) -> Result<FolderTree, CliError> {
-    let digest: Digest = output.tree.parse().map_err(anyhow::Error::from)?;
+/// Downloads the list of files in an output, and their times if it has some.
+pub(super) fn tree_of(
+    client: &Client,
+    found: &DownloadOutput,
+) -> Result<(FolderTree, Option<FileTimes>), CliError> {
+    let output = &found.output;
+    let of_output = || format!("output {}", output.name);
+    let bytes = list_blob(client, output, output.tree.parse().map_err(anyhow::Error::from)?)?;
+    let tree = FolderTree::decode(&bytes).with_context(of_output)?;
+    if !found.is_checkpoint {
+        return Ok((tree, None));
+    }
+    let (tree, times) = FileTimes::split_checkpoint(&tree).with_context(of_output)?;
+    let times = times.map(|digest| list_blob(client, output, digest)).transpose()?;
+    let times = times.map(|bytes| FileTimes::decode(&bytes, &tree)).transpose();
+    Ok((tree, times.context("the file times of the checkpoint")?))
+}
+
+fn list_blob(client: &Client, output: &OutputView, digest: Digest) -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
     BlobDownload::open(client, &digest, 0)?.take(MAX_TREE_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(
         |error| {
@@ -78,5 +105,5 @@ pub(super) fn tree_of(client: &Client, output: &OutputView) -> Result<FolderTree
             anyhow!("the received file list of output {} does not match its digest", output.name).into()
         );
     }
-    Ok(FolderTree::decode(&bytes).with_context(|| format!("output {}", output.name))?)
+    Ok(bytes)
 }

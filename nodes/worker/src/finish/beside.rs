@@ -1,0 +1,125 @@
+//! Finds what a command has written in its working folder beside `outputs` and `logs`: to keep it, or to say that it is lost.
+
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    fs::{self, File},
+    io,
+    os::{fd::OwnedFd, unix::fs::MetadataExt},
+    path::Path,
+};
+
+use tidegate_store::{CodeFiles, is_recreated};
+
+use crate::folder::KEPT_FOLDERS;
+
+/// More files than this are a data set that the run has unpacked, and would take long to store.
+const MAX_FILES: usize = 10_000;
+/// A note names this many files and folders.
+const NAMED: usize = 5;
+
+struct WrittenFile {
+    path: String,
+    bytes: u64,
+    written: (i64, i64),
+}
+
+/// The paths of the files to keep within `keep_bytes`. A note names the others. Blocks.
+pub(super) fn select(
+    work: &Path,
+    code: &CodeFiles,
+    keep_bytes: Option<u64>,
+    notes: &mut Vec<String>,
+) -> Vec<String> {
+    let mut files = find(work, code, notes);
+    // A model is written last, and data that the run has downloaded first.
+    files.sort_unstable_by(|one, other| {
+        other.written.cmp(&one.written).then_with(|| one.path.cmp(&other.path))
+    });
+    let (mut kept, mut lost, mut left) = (Vec::new(), Vec::new(), keep_bytes);
+    for file in files {
+        match left.and_then(|left| left.checked_sub(file.bytes)).filter(|_| kept.len() < MAX_FILES) {
+            Some(rest) => {
+                left = Some(rest);
+                kept.push(file.path);
+            }
+            None => lost.push(file),
+        }
+    }
+    if lost.iter().any(|file| file.bytes > 0) {
+        let rule = match keep_bytes {
+            None => "only outputs/ and logs/ are stored; write there, or add `tidegate: {keep_files: 10Gi}` to the job".to_owned(),
+            Some(limit) => format!(
+                "beside outputs/ and logs/, the newest {} in at most {MAX_FILES} files are stored; write into outputs/, or raise \
+                 `tidegate.keep_files`",
+                size(limit)
+            ),
+        };
+        notes.push(format!("not kept: {}: {rule}", names(&lost)));
+    }
+    kept
+}
+
+/// All files and links that did not come with the code as they are now, except for caches and virtual environments.
+fn find(work: &Path, code: &CodeFiles, notes: &mut Vec<String>) -> Vec<WrittenFile> {
+    let (mut files, mut folders, mut unreadable) = (Vec::new(), vec![String::new()], None);
+    // A command that has removed its folder, or put a link there, has left nothing in it.
+    let root = fs::symlink_metadata(work).is_ok_and(|found| found.is_dir()).then(|| File::open(work));
+    let root = match root {
+        None => return files,
+        Some(opened) => opened.map(OwnedFd::from),
+    };
+    while let Some(folder) = folders.pop() {
+        let mut list = || -> io::Result<()> {
+            for entry in fs::read_dir(work.join(&folder))? {
+                let entry = entry?;
+                let (path, found) =
+                    (format!("{folder}{}", entry.file_name().to_string_lossy()), entry.metadata()?);
+                if KEPT_FOLDERS.contains(&path.as_str()) {
+                    continue;
+                }
+                if found.is_dir() && !root.as_ref().is_ok_and(|root| is_recreated(root, &path)) {
+                    folders.push(format!("{path}/"));
+                } else if (found.is_file() || found.is_symlink()) && !code.has_unchanged(&path, &found) {
+                    let bytes = if found.is_file() { found.len() } else { 0 };
+                    files.push(WrittenFile { path, bytes, written: (found.mtime(), found.mtime_nsec()) });
+                }
+            }
+            Ok(())
+        };
+        if let Err(error) = list() {
+            unreadable
+                .get_or_insert(format!("`./{}` was not kept: it cannot be read: {error}", short(&folder)));
+        }
+    }
+    notes.extend(unreadable);
+    files
+}
+
+/// The largest of the top-level names, such as `` `model.pt` (2.0 MiB), `runs/` (3 files, 1.5 KiB) ``.
+fn names(files: &[WrittenFile]) -> String {
+    let mut tops: BTreeMap<&str, (u64, usize, &str)> = BTreeMap::new();
+    for WrittenFile { path, bytes, .. } in files {
+        let top = tops.entry(path.split_inclusive('/').next().unwrap_or(path)).or_default();
+        *top = (top.0.saturating_add(*bytes), top.1 + 1, path);
+    }
+    let mut tops: Vec<_> = tops.into_iter().collect();
+    tops.sort_by_key(|(_, (bytes, ..))| Reverse(*bytes));
+    let named = tops.iter().take(NAMED).map(|(top, (bytes, count, path))| match count {
+        1 => format!("`{}` ({})", short(path), size(*bytes)),
+        _ => format!("`{}` ({count} files, {})", short(top), size(*bytes)),
+    });
+    let more = (tops.len() > NAMED).then(|| format!("and {} more", tops.len() - NAMED));
+    named.chain(more).collect::<Vec<_>>().join(", ")
+}
+
+fn short(path: &str) -> String {
+    path.chars().take(200).collect()
+}
+
+fn size(bytes: u64) -> String {
+    let unit = [("GiB", 30), ("MiB", 20), ("KiB", 10)].into_iter().find(|(_, bits)| bytes >> bits > 0);
+    unit.map_or(format!("{bytes} B"), |(name, bits)| {
+        format!("{:.1} {name}", bytes as f64 / f64::from(1_u32 << bits))
+    })
+}

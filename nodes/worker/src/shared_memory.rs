@@ -1,0 +1,104 @@
+//! Removes the segments that a run leaves in the machine's `/dev/shm`, as PyTorch and NCCL do when they are killed.
+//!
+//! All programs of the machine share that folder, and people keep data there. So a file counts as the run's own only if the run's user made it
+//! after the run began, and a process of the run had it mapped for writing. A container has a `/dev/shm` of its own.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    os::unix::fs::{DirEntryExt, MetadataExt},
+    time::{Duration, SystemTime},
+};
+
+use rustix::fs::{major, minor};
+use tidegate_keeper::{procfs, terminate::family};
+use tidegate_os::clock::boot_us;
+
+const FOLDER: &str = "/dev/shm";
+/// A new file is looked for among the run's mappings this often. Reading them is slow, and most such files belong to others.
+const LOOKS: u8 = 4;
+
+/// The segments of one run, by inode.
+#[derive(Debug)]
+pub(crate) struct RunSegments {
+    command: i32,
+    began: SystemTime,
+    /// How often each file that is there was looked for.
+    looks: BTreeMap<u64, u8>,
+    own: BTreeSet<u64>,
+}
+
+impl RunSegments {
+    /// For the run with this command; `None` if that has ended.
+    pub(crate) fn of(command: u32) -> Option<Self> {
+        let process = procfs::process(command.cast_signed())?;
+        let age = Duration::from_micros(boot_us().saturating_sub(process.started_boot_us));
+        let began = SystemTime::now().checked_sub(age)?;
+        Some(Self { command: process.pid, began, looks: BTreeMap::new(), own: BTreeSet::new() })
+    }
+
+    /// Looks for new segments while the run goes on. Blocks.
+    pub(crate) fn look(&mut self) -> io::Result<()> {
+        let (mut looks, mut wanted) = (BTreeMap::new(), BTreeSet::new());
+        for entry in fs::read_dir(FOLDER)? {
+            let entry = entry?;
+            // Linux before 5.18 does not tell when such a file was made, so none is removed there.
+            let is_of_run = |found: fs::Metadata| {
+                found.created().is_ok_and(|made| made >= self.began)
+                    && fs::metadata(format!("/proc/{}", self.command))
+                        .is_ok_and(|run| run.uid() == found.uid())
+            };
+            let is_new = || entry.metadata().is_ok_and(is_of_run);
+            let before =
+                self.looks.get(&entry.ino()).copied().unwrap_or_else(|| if is_new() { 0 } else { LOOKS });
+            if before < LOOKS && !self.own.contains(&entry.ino()) {
+                wanted.insert(entry.ino());
+            }
+            looks.insert(entry.ino(), before.saturating_add(1));
+        }
+        self.own.retain(|inode| looks.contains_key(inode));
+        self.looks = looks;
+        if !wanted.is_empty() {
+            let processes =
+                family(self.command, Vec::new())?.into_iter().map(|pid| pid.as_raw_nonzero().get());
+            self.own.extend(mapped(processes, "rw")?.intersection(&wanted));
+        }
+        Ok(())
+    }
+
+    /// Removes the segments of the run, which has ended, unless another program has them mapped. Blocks.
+    pub(crate) fn remove(self) -> io::Result<()> {
+        if self.own.is_empty() {
+            return Ok(());
+        }
+        let used = mapped(procfs::processes()?.into_iter().map(|process| process.pid), "")?;
+        for entry in fs::read_dir(FOLDER)? {
+            let entry = entry?;
+            if self.own.contains(&entry.ino()) && !used.contains(&entry.ino()) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The inodes of the folder's files that these processes have mapped as shared memory, with rights that begin with `rights`.
+fn mapped(processes: impl Iterator<Item = i32>, rights: &str) -> io::Result<BTreeSet<u64>> {
+    let device = fs::metadata(FOLDER)?.dev();
+    let device = format!("{:02x}:{:02x}", major(device), minor(device));
+    let mut inodes = BTreeSet::new();
+    for pid in processes {
+        // The process may have ended, or belong to another user.
+        let Ok(maps) = fs::read(format!("/proc/{pid}/maps")) else { continue };
+        for line in String::from_utf8_lossy(&maps).lines().filter(|line| line.contains(FOLDER)) {
+            if let [_, mode, _, on, inode, ..] = line.split_ascii_whitespace().collect::<Vec<_>>()[..]
+                && mode.starts_with(rights)
+                && mode.ends_with('s')
+                && on == device
+            {
+                inodes.extend(inode.parse::<u64>());
+            }
+        }
+    }
+    Ok(inodes)
+}

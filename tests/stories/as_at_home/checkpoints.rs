@@ -1,0 +1,73 @@
+//! A run that has run out of time: its checkpoint can be downloaded, continued, and given to a new run.
+
+use std::{fs, os::unix::fs::MetadataExt};
+
+use anyhow::Result;
+use tidegate_tests::{TestCluster, wait};
+
+use crate::basics::{POOL, job};
+
+/// Saves a checkpoint whose order in time is not that of its names, and waits. With a checkpoint, it lists that.
+const TRAIN: &str = r#"cd $TIDEGATE_CHECKPOINT_DIR
+if [ -e last ]; then ls -At | xargs; cat last/state; exit; fi
+mkdir step-9 step-10; echo "ten$TIDEGATE_ARRAY_INDEX" > step-10/state; echo 8 > step-8; ln -s $PWD/step-10 last
+touch -d @1600000001 step-8; touch -d @1600000002 step-9; touch -d @1600000003 step-10 step-10/state; touch -hd @1600000004 last
+echo saved; sleep 1000"#;
+const CONTINUED: &str = "last step-10 step-9 step-8\nten";
+
+/// Submits the training, and takes its time away once each element has saved.
+fn run_out_of_time(cluster: &TestCluster, name: &str, more: &[&str], elements: &[&str]) -> Result<String> {
+    let file = cluster.job(&job(TRAIN, "limits: {timeout: 3600}\nresources: {cpus: 1}\n"))?;
+    cluster.tidegate([&["submit", &file, "--name", name], more].concat())?.succeeded()?;
+    for element in elements {
+        let log = || Ok(cluster.tidegate(["run", "logs", name, "--element", element])?.stdout);
+        wait::until_value("the checkpoint", log, |log| log == "saved\n")?;
+    }
+    cluster.tidegate(["run", "set", name, "timeout=1s"])?.succeeded()?;
+    Ok(cluster.tidegate(["run", "wait", name])?.ended_with(1)?.stderr)
+}
+
+#[test]
+fn the_checkpoint_of_a_run_out_of_time_is_not_lost() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.apply(POOL)?;
+    let told = run_out_of_time(&cluster, "slow", &[], &["0"])?;
+    assert!(
+        told.contains("limits.timeout") && told.contains("`tidegate run set slow timeout=TIME`"),
+        "{told}"
+    );
+
+    let all = cluster.tidegate(["run", "download", "slow", "--all"])?.succeeded()?;
+    assert!(all.stderr.contains("`tidegate run download slow --checkpoint`"), "{all}");
+    cluster.tidegate(["run", "download", "slow", "--checkpoint"])?.succeeded()?;
+    let folder = cluster.home().path().join("slow/checkpoint");
+    assert_eq!(fs::read_to_string(folder.join("last/state"))?, "ten\n");
+    assert_eq!(
+        (fs::metadata(folder.join("step-9"))?.mtime(), fs::read_dir(&folder)?.count()),
+        (1_600_000_002, 4)
+    );
+
+    cluster.tidegate(["run", "set", "slow", "timeout=2h"])?.succeeded()?;
+    let run = cluster.run("slow")?;
+    assert_eq!((&run["timeout"], &run["expected_seconds"]), (&7200.into(), &7200.0.into()), "{run}");
+    let new = cluster
+        .tidegate(["submit", "--like", "slow", "--from-checkpoint", "slow", "--stream"])?
+        .succeeded()?;
+    assert_eq!(new.stdout.trim_end(), CONTINUED);
+    cluster.tidegate(["run", "retry", "slow"])?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of("slow")?, "Completed");
+    assert_eq!(cluster.tidegate(["run", "logs", "slow"])?.stdout.trim_end(), CONTINUED);
+    let none = cluster.tidegate(["run", "download", "slow", "--checkpoint"])?.ended_with(2)?;
+    assert!(none.stderr.contains("has no checkpoint"), "{none}");
+
+    run_out_of_time(&cluster, "two", &["--count", "2"], &["0", "1"])?;
+    let more = ["--name", "more", "--set", "limits.timeout=0", "--wait"];
+    cluster
+        .tidegate([&["submit", "--like", "two", "--from-checkpoint", "two"][..], &more].concat())?
+        .succeeded()?;
+    assert_eq!(
+        cluster.tidegate(["run", "logs", "more", "--element", "1"])?.stdout,
+        format!("{CONTINUED}1\n")
+    );
+    Ok(())
+}
