@@ -16,8 +16,7 @@ use tidegate_spec::{
     SpecError,
 };
 use tidegate_store::{
-    CodeRules, Digest, DigestWriter, FolderTree, IgnoredPath, ScanOptions, TreeEntry, TreeKind,
-    scan_folder_by,
+    CodeRules, Digest, DigestWriter, FileTimes, FolderTree, IgnoredPath, ScanOptions, TreeEntry, TreeKind, scan_folder_by,
 };
 
 /// Size limit for one input folder, in case a path such as `/` was given by mistake.
@@ -81,7 +80,7 @@ pub fn gather_files_as(
     for (digest, text) in move_long_texts(job) {
         upload.contents.insert(digest, (text.len() as u64, UploadSource::Bytes(text)));
     }
-    let mut addresses = Vec::new();
+    let (mut addresses, mut code_times) = (Vec::new(), job.tidegate.code_times.clone());
     for local in job.local_paths(folder) {
         let found = match job.check_local_path(&local) {
             Err(missing) if local.role == LocalPathRole::Build => {
@@ -94,6 +93,9 @@ pub fn gather_files_as(
         let is_code = local.role == LocalPathRole::Code;
         let rules = CodeRules { as_git: as_git && is_code, command: &job.command };
         let gathered = upload.gather(&local, found, is_data, rules, report)?;
+        if is_code {
+            code_times = upload.add_times(&gathered.address, &local.path, found)?;
+        }
         addresses.push((local.role, gathered));
     }
     for (role, Address { address, content_only }) in addresses {
@@ -106,7 +108,9 @@ pub fn gather_files_as(
             data.kind = Some(DataKind::UriFile);
         }
     }
-    Ok((upload, (earlier != *job).then_some(earlier)))
+    let earlier = (earlier != *job).then_some(earlier);
+    job.tidegate.code_times = code_times;
+    Ok((upload, earlier))
 }
 
 /// Puts the content of the environment's files into a job that is not submitted.
@@ -237,6 +241,26 @@ impl Upload {
         let (digest, size) = self.file(path)?;
         let entry = TreeEntry { path: name.to_owned(), kind: TreeKind::File { digest, size, executable } };
         Ok((self.tree(&FolderTree::new(vec![entry])?), digest))
+    }
+
+    /// Adds the modification times of the tree at `address`, which was made from `path`. Returns their own address.
+    fn add_times(
+        &mut self,
+        address: &str,
+        path: &Path,
+        found: LocalPathKind,
+    ) -> Result<Option<String>, UploadError> {
+        let digest = address.strip_prefix("tree:").and_then(|digest| digest.parse::<Digest>().ok());
+        let Some((_, UploadSource::Bytes(tree))) = digest.and_then(|digest| self.contents.get(&digest))
+        else {
+            return Ok(None);
+        };
+        let folder = if found == LocalPathKind::File { path.with_file_name(".") } else { path.to_owned() };
+        let times =
+            FileTimes::read(&FolderTree::decode(tree)?, &folder).map_err(UploadError::read(path))?.encode();
+        let digest = Digest::of(&times);
+        self.contents.insert(digest, (times.len() as u64, UploadSource::Bytes(times)));
+        Ok(Some(format!("blob:{digest}")))
     }
 
     fn tree(&mut self, tree: &FolderTree) -> String {

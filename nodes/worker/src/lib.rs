@@ -41,6 +41,7 @@ mod reach;
 mod remove;
 mod run;
 mod setup;
+mod shared_memory;
 mod threads;
 mod usage;
 

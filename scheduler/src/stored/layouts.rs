@@ -62,6 +62,7 @@ layout!(Elements always { count, next, cut, returned, placed, ended, completed, 
 
 layout!(JobSettings always { owner, keep_until, require, survives_silence } then {
     starts_held if *starts_held,
+    attempts if !attempts.is_empty(),
 });
 
 layout!(Assignment always {
@@ -69,6 +70,7 @@ layout!(Assignment always {
 } then {
     is_leased if *is_leased,
     unix_user if unix_user.is_some(),
+    settings if !settings.is_empty(),
 });
 
 #[cfg(test)]
@@ -139,6 +141,7 @@ mod tests {
             grace: Millis(50),
             is_leased,
             unix_user: unix_user.map(Into::into),
+            settings: Default::default(),
         };
         for (is_leased, unix_user, fields) in
             [(false, None, 13), (true, None, 14), (false, Some("ann"), 15), (true, Some("ann"), 15)]

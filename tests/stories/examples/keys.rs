@@ -33,8 +33,9 @@ fn known(text: &str) -> BTreeSet<String> {
     }
 }
 
-/// The client fills in these keys from a `pyproject.toml` or a list of packages.
-const FILLED_IN: [(&str, &str); 2] = [("environment", "project"), ("environment", "files")];
+/// The client fills in these keys: from a `pyproject.toml` or a list of packages, from another run, and from the code's folder.
+const FILLED_IN: [(&str, &str); 4] =
+    [("environment", "project"), ("environment", "files"), ("tidegate", "checkpoints"), ("tidegate", "code_times")];
 
 /// All keys of a job that can be read at one of `JOB_PLACES`, also those that are not supported yet.
 pub(crate) fn of_jobs(place: &str) -> BTreeSet<String> {
@@ -72,7 +73,7 @@ fn the_examples_use_every_key_of_jobs() {
         for key in of_jobs(place) {
             if !refused::is_refused(place, &key)
                 && !used.contains(&key)
-                && !FILLED_IN.contains(&(place, &key))
+                && !FILLED_IN.contains(&(place, key.as_str()))
             {
                 missing.push(format!("{place}.{key}"));
             }

@@ -54,6 +54,9 @@ pub struct ContainerPlan {
     /// The NVIDIA driver, if the node's CDI file describes it. `None`: the launcher looks for its files.
     #[serde(default)]
     pub driver: Option<GpuDriver>,
+    /// The host's link to the run's temporary folder. The command finds the folder at that path.
+    #[serde(default)]
+    pub temporary: Option<PathBuf>,
 }
 
 /// The places of a container's files in an attempt's folder.

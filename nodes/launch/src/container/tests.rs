@@ -74,6 +74,7 @@ impl TestImage {
             shared_memory_bytes: None,
             image_user: None,
             driver: None,
+            temporary: None,
         }
     }
 

@@ -54,6 +54,7 @@ impl Preparer {
             shared_memory_bytes: container_options(job)?.shared_memory_bytes,
             image_user: image.user,
             driver: ready_driver(),
+            temporary: folder.temporary_link(),
         };
         let plan = files.write_plan(&plan).map_err(in_folder)?;
         start.argv = [&self.node.programs().join("tidegate"), Path::new("contained"), &plan]
