@@ -16,7 +16,8 @@ use tidegate_spec::{
     SpecError,
 };
 use tidegate_store::{
-    CodeRules, Digest, DigestWriter, FileTimes, FolderTree, IgnoredPath, ScanOptions, TreeEntry, TreeKind, scan_folder_by,
+    CodeRules, Digest, DigestWriter, FileTimes, FolderTree, IgnoredPath, ScanOptions, TreeEntry, TreeKind,
+    scan_folder_by,
 };
 
 /// Size limit for one input folder, in case a path such as `/` was given by mistake.

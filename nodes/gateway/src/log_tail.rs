@@ -148,6 +148,11 @@ impl RunLogTail {
             ElementPosition::Waiting if self.follow => {
                 // All output of the next attempt is new to the client.
                 self.lines = None;
+                if self.skip > 0 && !self.all_attempts {
+                    // The client's offset is one of the attempt that has just ended.
+                    self.send_remaining().await?;
+                    self.skip = 0;
+                }
                 self.send_ended(None).await?;
                 self.wait().await
             }

@@ -23,8 +23,8 @@ mod swapped_ids;
 #[cfg(test)]
 mod tests;
 
-pub use gpu_driver::GpuDriver;
 pub use environment_overlay::can_overlay;
+pub use gpu_driver::GpuDriver;
 pub use held_variables::hold_variables;
 pub(crate) use inside::Container;
 pub use inside::shell_in;

@@ -80,7 +80,10 @@ pub fn dry_run_job(mut fork: Fork, job: Job) -> Result<DryRun, Refusal> {
     let state = present.state();
     let pool = state.run(run).and_then(|run| state.pool(run.pool));
     let pool = pool.map(|pool| pool.settings.name.clone()).unwrap_or_default();
-    let price = price(state, run).ok_or(Refusal::NoPool)?;
+    // The pool of a run that was submitted before may be gone.
+    let none =
+        Price { size: String::new(), tier: Tier::Dedicated, nodes: 0, hour_micros: None, whole_micros: None };
+    let price = price(state, run).unwrap_or(none);
     let stops = stopped.into_iter().filter_map(|run| Some(state.run(run)?.name.to_string())).collect();
     let advice = if starts_now {
         Advice {

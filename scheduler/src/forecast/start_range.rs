@@ -30,6 +30,9 @@ pub struct StartRange {
     pub depends_on: Vec<String>,
     /// Why the duration of the first of them is unknown.
     pub unknown: Option<UnknownDuration>,
+    /// Whether the start depends on the domains in which the provider makes nodes.
+    #[serde(default)]
+    pub depends_on_domains: bool,
 }
 
 impl StartRange {
@@ -42,7 +45,7 @@ impl StartRange {
     /// The estimate as a sentence, with what it depends on.
     pub(super) fn sentence(&self, estimate: &Estimate) -> String {
         let Some(unknown) = self.unknown else {
-            return if self.is_open() {
+            return if self.is_open() && self.depends_on_domains {
                 format!("{estimate}: the provider decides whether its nodes are near each other")
             } else {
                 estimate.to_string()
@@ -159,6 +162,7 @@ impl RangeSearch<'_> {
             latest_ms: latest.map(|latest| latest.0),
             depends_on: names.collect(),
             unknown: causes.first().map(|(_, why)| *why),
+            depends_on_domains: self.durations.guessed_domain,
         })
     }
 

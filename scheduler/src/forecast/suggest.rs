@@ -80,8 +80,11 @@ impl<'a> SuggestionSearch<'a> {
         found.extend(self.resumed_nodes());
         found.extend(self.raised_limits());
         let counts = self.run.elements.counts();
-        if self.submitted && counts.waiting < self.run.elements.count() {
-            // To submit the run again would stop its running elements, and repeat those that have ended.
+        let behind = (self.id, RunId(0))..=(self.id, RunId(u64::MAX));
+        let is_awaited = self.present.state().dependents.range(behind).next().is_some();
+        if self.submitted && (counts.waiting < self.run.elements.count() || is_awaited) {
+            // To submit the run again would stop its running elements, repeat those that have ended, and cancel the runs
+            // that wait for it.
             found.extend(self.higher_priority());
             return found;
         }

@@ -340,7 +340,8 @@ impl<'a> PoolPlacement<'a> {
                 }
                 return PlaceResult::Blocked(placed);
             };
-            let Some(element) = group.element(self.situation.state, run) else {
+            let is_suspect = avoided.as_ref().is_some_and(|avoided| avoided.contains(&node));
+            let Some(element) = group.element(self.situation.state, run, is_suspect) else {
                 return PlaceResult::Placed(placed);
             };
             let takes = need.on(self.pool.capacity());
@@ -388,11 +389,12 @@ impl<'a> RunGroup<'a> {
     }
 
     /// The next element of the current run.
-    fn element(&mut self, state: &'a State, run: RunId) -> Option<u32> {
+    fn element(&mut self, state: &'a State, run: RunId, is_node_suspect: bool) -> Option<u32> {
         self.remaining = self.remaining.checked_sub(1)?;
         if self.elements.is_none() {
             self.elements = Some(state.run(run)?.elements.waiting());
         }
-        self.elements.as_mut()?.next()
+        let waiting = self.elements.as_mut()?;
+        if is_node_suspect { waiting.next_for_suspect_node() } else { waiting.next() }
     }
 }

@@ -64,6 +64,16 @@ pub struct Waiting<'a> {
     ended: &'a EndedMap,
 }
 
+impl Waiting<'_> {
+    /// The next element for a node on which the run has failed. While only a few wait for a retry, one that has not run yet
+    /// goes first: otherwise a bad node would use up all retries of one element after another.
+    pub fn next_for_suspect_node(&mut self) -> Option<u32> {
+        let fresh =
+            (self.returned.len() < 8).then(|| self.fresh.find(|element| self.ended.get(*element).is_none()));
+        fresh.flatten().or_else(|| self.next())
+    }
+}
+
 impl Iterator for Waiting<'_> {
     type Item = u32;
 

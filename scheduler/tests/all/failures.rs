@@ -46,7 +46,7 @@ fn a_node_is_set_aside_while_the_same_work_goes_on_elsewhere() {
     let mut cluster = three_nodes(20, 0);
     (0..3).for_each(|_| end_on(&mut cluster, 1, FAILED));
     insta::assert_snapshot!(cluster.layout(), @r#"
-    n1 Cordoned { with_pool: false, reason: "set aside for 5 minutes: a[2], a[3], a[4] failed here, and the same work does not fail on other nodes" } free 4: 
+    n1 Cordoned { with_pool: false, reason: "set aside for 5 minutes: a[2], a[3], a[4] failed here, while their runs work on other nodes" } free 4: 
     n2 Ready free 0: a/1
     n3 Ready free 0: a/0
     waits: a x15
@@ -60,6 +60,23 @@ fn a_node_is_set_aside_while_the_same_work_goes_on_elsewhere() {
     cluster.execute(ClientCommand::DrainNode { node: NodeId(1), reason: "new GPU".into() }).unwrap();
     cluster.advance(Millis::seconds(601));
     assert!(cluster.layout().contains("new GPU"), "a client's drain does not end with that time");
+}
+
+#[test]
+fn a_bad_node_of_a_busy_pool_uses_up_one_retry_of_three_elements() {
+    let mut cluster = three_nodes(9, 1);
+    (0..3).for_each(|_| end_on(&mut cluster, 1, FAILED));
+    assert!(is_aside(&cluster, 1));
+    assert_eq!(cluster.core.state().run(RunId(1)).unwrap().elements.counts().failed, 0);
+}
+
+#[test]
+fn a_run_whose_pool_is_gone_is_known_to_a_dry_run() {
+    let mut cluster = three_nodes(1, 0);
+    end_on(&mut cluster, 3, FAILED);
+    let (workspace, pool) = ("default".into(), "main".into());
+    cluster.execute(ClientCommand::DeletePool { workspace, pool, force: false }).unwrap();
+    assert!(forecast::dry_run(Fork::of(&cluster.core), &run("a", 1, Need::WholeNode)).unwrap().known);
 }
 
 #[test]

@@ -6,11 +6,12 @@ use super::reservations::{NaiveReservations, NodeAvailability};
 use super::running::NaiveRunningLimit;
 use super::runs;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{PoolSettings, QueueOrder, QuotaKey};
 use tidegate_scheduler::ids::{NodeId, PoolId, RunId};
 use tidegate_scheduler::policy::{Backfill, Topology};
+use tidegate_scheduler::state::elements::Waiting;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
@@ -56,7 +57,7 @@ struct NaiveWaitingRun<'a> {
     run: &'a Run,
     demand: NaiveDemand,
     left: u32,
-    elements: VecDeque<u32>,
+    elements: Waiting<'a>,
 }
 
 /// The next start that is due.
@@ -68,6 +69,8 @@ pub(crate) struct NextStart {
     pub(crate) element: u32,
     /// Nodes on which the run would delay a reservation, and those on which it has failed if it fits elsewhere.
     pub(crate) barred: BTreeSet<NodeId>,
+    /// The run fits only on nodes where it has failed.
+    is_suspect: bool,
     at: usize,
 }
 
@@ -92,11 +95,15 @@ fn waiting(state: &State, id: PoolId) -> Vec<NaiveWaitingRun<'_>> {
     let entry = |(id, run)| match runs::startable(run) {
         0 => None,
         left => {
-            let elements = run.elements.waiting().collect();
+            let elements = run.elements.waiting();
             Some(NaiveWaitingRun { id, run, demand: NaiveDemand::of(run), left, elements })
         }
     };
     state.runs().iter().filter(|(_, run)| run.pool == id).filter_map(entry).collect()
+}
+
+fn next_element(waiting: &mut Waiting<'_>, is_suspect: bool) -> Option<u32> {
+    if is_suspect { waiting.next_for_suspect_node() } else { waiting.next() }
 }
 
 /// Whether `one` starts before `other`: by band, then by the share of its team if several teams wait, then by
@@ -192,11 +199,13 @@ impl<'a> NaivePass<'a> {
             }
             let barred = self.reservations.nodes_to_avoid(demand.time, self.now);
             let elsewhere = self.waiting[at].run.failed_on().map(|failed_on| failed_on | &barred);
-            let barred = elsewhere.filter(|avoided| self.capacity.have(&demand, avoided)).unwrap_or(barred);
+            let is_suspect = elsewhere.as_ref().is_some_and(|avoided| !self.capacity.have(&demand, avoided));
+            let barred = elsewhere.filter(|_| !is_suspect).unwrap_or(barred);
+            let is_suspect = is_suspect && demand.members == 1;
             if self.capacity.have(&demand, &barred)
-                && let Some(element) = elements.front().copied()
+                && let Some(element) = next_element(&mut elements.clone(), is_suspect)
             {
-                return Some(NextStart { run: id, demand, element, barred, at });
+                return Some(NextStart { run: id, demand, element, barred, is_suspect, at });
             }
             self.skip_run(at);
         }
@@ -301,7 +310,7 @@ impl<'a> NaivePass<'a> {
     pub(crate) fn start(&mut self, next_start: &NextStart) {
         let entry = &mut self.waiting[next_start.at];
         for _ in 0..next_start.demand.members {
-            entry.elements.pop_front();
+            next_element(&mut entry.elements, next_start.is_suspect);
         }
         entry.left -= next_start.demand.members;
         self.running_limit.take(next_start.run, next_start.demand.members);

@@ -1,7 +1,9 @@
-//! Parts of logs over HTTP: the last lines, earlier ones, and events that continue where a client stopped.
+//! Parts of logs over HTTP: the last lines, earlier ones, and answers that break off or go on where a client stopped.
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use tidegate_tests::{TestCluster, wait};
 
 use crate::basics::{POOL, authorized, job};
@@ -84,5 +86,48 @@ fn parts_of_a_log_can_be_requested_during_and_after_the_run() -> Result<()> {
         read.insert_str(0, &stdout(&page));
     }
     assert!(read == all, "read backwards: {} bytes of {}", read.len(), all.len());
+    Ok(())
+}
+
+/// Sends a request, and returns once its answer has begun.
+fn begin(cluster: &TestCluster, path: &str, token: &str) -> Result<BufReader<TcpStream>> {
+    let mut stream = TcpStream::connect(cluster.address())?;
+    let (host, token) = (cluster.address(), token.trim());
+    write!(
+        stream,
+        "GET /api/v1{path} HTTP/1.1\r\nHost: {host}\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n\r\n"
+    )?;
+    let (mut answer, mut status) = (BufReader::new(stream), String::new());
+    answer.read_line(&mut status)?;
+    ensure!(status.contains(" 200 "), "{status}");
+    Ok(answer)
+}
+
+#[test]
+fn an_offset_is_not_applied_to_the_next_attempt_and_a_download_ends_with_its_user() -> Result<()> {
+    const SIZE: usize = 48 << 20;
+    let cluster = TestCluster::up()?;
+    let command =
+        format!("echo attempt$TIDEGATE_ATTEMPT; [ $TIDEGATE_ATTEMPT = 2 ] && truncate -s {SIZE} outputs/big");
+    cluster.tidegate(["submit", "--name", "talker", "--wait", "--", "sh", "-c", &command])?.ended_with(1)?;
+    cluster.tidegate(["pool", "drain", "default"])?.succeeded()?;
+    cluster.tidegate(["run", "retry", "talker"])?.succeeded()?;
+    let token = cluster.tidegate(["user", "create", "ann"])?.succeeded()?.stdout;
+    let mut log = begin(&cluster, "/runs/talker/logs?stream=stdout&follow=true&offset=9", &token)?;
+    cluster.tidegate(["pool", "resume", "default"])?.succeeded()?;
+    let mut text = String::new();
+    log.read_to_string(&mut text)?;
+    assert!(text.contains("attempt2\n") && !text.contains("attempt1"), "{text}");
+
+    let mut download = begin(&cluster, "/runs/talker/outputs/default/outputs/big", &token)?;
+    cluster.tidegate(["user", "delete", "ann"])?.succeeded()?;
+    let mut received = 0;
+    // A slow client: the whole file would take many times as long as the server may need to notice.
+    wait::until("the end of the download", || {
+        let piece = download.by_ref().take(256 << 10).read_to_end(&mut Vec::new()).unwrap_or(0);
+        received += piece;
+        Ok((piece == 0).then_some(()))
+    })?;
+    assert!(received < SIZE, "{received}");
     Ok(())
 }

@@ -34,8 +34,12 @@ fn known(text: &str) -> BTreeSet<String> {
 }
 
 /// The client fills in these keys: from a `pyproject.toml` or a list of packages, from another run, and from the code's folder.
-const FILLED_IN: [(&str, &str); 4] =
-    [("environment", "project"), ("environment", "files"), ("tidegate", "checkpoints"), ("tidegate", "code_times")];
+const FILLED_IN: [(&str, &str); 4] = [
+    ("environment", "project"),
+    ("environment", "files"),
+    ("tidegate", "checkpoints"),
+    ("tidegate", "code_times"),
+];
 
 /// All keys of a job that can be read at one of `JOB_PLACES`, also those that are not supported yet.
 pub(crate) fn of_jobs(place: &str) -> BTreeSet<String> {

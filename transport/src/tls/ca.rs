@@ -16,7 +16,6 @@ use super::{
     Identity, PeerId, PeerRole, SealingKey,
     name::{ca_cluster, ca_uri, check_name},
     private_file,
-    renewal::Former,
 };
 use crate::error::{SealError, TlsError};
 
@@ -148,6 +147,23 @@ pub struct ClusterCa {
 impl fmt::Debug for ClusterCa {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("ClusterCa").field("cluster", &self.cert.cluster).finish_non_exhaustive()
+    }
+}
+
+/// The CA that was renewed.
+#[derive(Clone)]
+pub(super) struct Former {
+    pub(super) cert: CaCert,
+    /// The certificate in PEM format by which it confirms its successor.
+    pub(super) proof: String,
+}
+
+impl Former {
+    /// Reads it from a text of [`ClusterCa::certificates`]; `None` if the renewal has ended.
+    fn read(certificates: &str) -> Result<Option<Self>, TlsError> {
+        let mut texts = certificate_texts(certificates).skip(1);
+        let (Some(proof), Some(cert)) = (texts.next(), texts.next()) else { return Ok(None) };
+        Ok(Some(Self { cert: CaCert::from_pem(&cert)?, proof }))
     }
 }
 

@@ -6,10 +6,15 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls::{
+    RootCertStore,
+    client::verify_server_cert_signed_by_trust_anchor,
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
+    server::ParsedCertificate,
+};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use super::{CaCert, PeerId, private_file, verify::is_issued_by};
+use super::{CaCert, PeerId, private_file};
 use crate::error::TlsError;
 
 /// A certificate of the cluster with its private key, with which a process proves its identity to peers.
@@ -108,6 +113,21 @@ impl Identity {
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, self.key.secret_der());
         ring::hmac::Key::new(ring::hmac::HMAC_SHA256, ring::hmac::sign(&key, purpose).as_ref())
     }
+}
+
+/// Whether a CA vouches for a certificate that is valid now, directly or by the certificates that came with it.
+pub(super) fn is_issued_by(
+    cert: &CertificateDer<'_>,
+    chain: &[CertificateDer<'_>],
+    authority: &CertificateDer<'_>,
+) -> bool {
+    let mut roots = RootCertStore::empty();
+    let (Ok(parsed), Ok(())) = (ParsedCertificate::try_from(cert), roots.add(authority.clone().into_owned()))
+    else {
+        return false;
+    };
+    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, chain, UnixTime::now(), algorithms).is_ok()
 }
 
 /// The peer that a certificate names. Verify the certificate first, unless it is our own.

@@ -8,28 +8,11 @@ use rustls::pki_types::{CertificateDer, pem::PemObject};
 
 use super::{
     CaCert, ClusterCa,
-    ca::{ca_params, certificate_texts},
+    ca::{Former, ca_params},
 };
 use crate::error::{SealError, TlsError};
 
 const SEALED: &[u8] = b"successor of the authority";
-
-/// The CA that was renewed.
-#[derive(Clone)]
-pub(super) struct Former {
-    cert: CaCert,
-    /// The certificate in PEM format by which it confirms its successor.
-    pub(super) proof: String,
-}
-
-impl Former {
-    /// Reads it from a text of [`ClusterCa::certificates`]; `None` if the renewal has ended.
-    pub(super) fn read(certificates: &str) -> Result<Option<Self>, TlsError> {
-        let mut texts = certificate_texts(certificates).skip(1);
-        let (Some(proof), Some(cert)) = (texts.next(), texts.next()) else { return Ok(None) };
-        Ok(Some(Self { cert: CaCert::from_pem(&cert)?, proof }))
-    }
-}
 
 impl ClusterCa {
     /// Makes the CA that replaces this one, with a new key.

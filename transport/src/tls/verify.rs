@@ -20,7 +20,10 @@ use rustls::{
     version::TLS13,
 };
 
-use super::{CaCert, Fingerprint, Identity, PeerId, PeerRole, identity::peer_id};
+use super::{
+    CaCert, Fingerprint, Identity, PeerId, PeerRole,
+    identity::{is_issued_by, peer_id},
+};
 use crate::error::TlsError;
 
 /// Peers that do not name this protocol are refused before the version handshake.
@@ -93,21 +96,6 @@ pub(crate) fn identify(chain: &[CertificateDer<'_>], trusted: &[CaCert]) -> Resu
     // The trusted CAs can have changed during the handshake.
     let authority = authority.ok_or_else(|| unusable("its authority is not trusted any more"))?;
     Ok(VerifiedPeer { id: peer_id(leaf)?, authority: authority.fingerprint() })
-}
-
-/// Whether a CA vouches for a certificate that is valid now, directly or by the certificates that came with it.
-pub(super) fn is_issued_by(
-    cert: &CertificateDer<'_>,
-    chain: &[CertificateDer<'_>],
-    authority: &CertificateDer<'_>,
-) -> bool {
-    let mut roots = RootCertStore::empty();
-    let (Ok(parsed), Ok(())) = (ParsedCertificate::try_from(cert), roots.add(authority.clone().into_owned()))
-    else {
-        return false;
-    };
-    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
-    verify_server_cert_signed_by_trust_anchor(&parsed, &roots, chain, UnixTime::now(), algorithms).is_ok()
 }
 
 fn client(

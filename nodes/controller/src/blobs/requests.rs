@@ -99,7 +99,7 @@ async fn answer_node(
         // This renews the blobs that are there, which writes to the store.
         BulkRequest::HasBlobs { digests } if digests.len() <= MAX_DIGESTS => {
             let local = blobs.local().clone();
-            let missing = blocking(move || local.hold(&digests)).await.map_err(TransferError::from);
+            let missing = blocking(move || local.hold(&digests)).await;
             let missing = missing.inspect_err(|error| blobs.not_stored(error, 0));
             stream
                 .send

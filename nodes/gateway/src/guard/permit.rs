@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::problem::ApiError;
 use crate::sse;
 use actix_http::error::PayloadError;
-use actix_web::body::{BodySize, BodyStream, MessageBody};
+use actix_web::body::{BodySize, BodyStream, MessageBody, SizedStream};
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{self, HeaderMap};
@@ -19,6 +19,9 @@ use tokio::time::sleep;
 
 /// A right that is lost is noticed after this time.
 pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A body with fewer bytes is sent before a lost right could be noticed.
+const SENT_AT_ONCE: u64 = 1 << 20;
 
 #[derive(Clone)]
 pub(crate) struct Permit {
@@ -75,8 +78,10 @@ impl Permit {
     /// The same response, which breaks off when the right is lost. Events end with the reason; any other client is told when
     /// it asks again.
     pub(crate) fn watch_response(self, response: HttpResponse) -> HttpResponse {
+        let size = response.body().size();
         // A WebSocket watches its right itself, and says why it ends.
-        if response.body().size() != BodySize::Stream || response.status() == StatusCode::SWITCHING_PROTOCOLS
+        if matches!(size, BodySize::None | BodySize::Sized(..SENT_AT_ONCE))
+            || response.status() == StatusCode::SWITCHING_PROTOCOLS
         {
             return response;
         }
@@ -86,7 +91,12 @@ impl Permit {
         };
         response.map_body(|_, mut body| {
             let pieces = stream::poll_fn(move |context| Pin::new(&mut body).poll_next(context));
-            BodyStream::new(self.watch(pieces, last)).boxed()
+            let pieces = self.watch(pieces, last);
+            if let BodySize::Sized(length) = size {
+                SizedStream::new(length, pieces).boxed()
+            } else {
+                BodyStream::new(pieces).boxed()
+            }
         })
     }
 

@@ -52,8 +52,8 @@ impl ServerToken {
         let found = users.iter().find(|(_, user)| user.token == given);
         let (name, user) = found.ok_or_else(|| {
             unauthorized(
-                "the token is wrong or was replaced, or its user was deleted; ask an owner for a new one, and give it to \
-                 `tidegate login`",
+                "the token is wrong or was replaced, or its user was deleted; give the new one to `tidegate login`, or ask an \
+                 owner for one",
             )
         })?;
         match user.expires.filter(|expires| *expires <= wall()).and_then(Timestamp::of) {

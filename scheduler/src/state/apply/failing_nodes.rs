@@ -132,7 +132,7 @@ impl State {
         let times = self.failing.get(&id).map_or(0, |failing| failing.times);
         let pause = Millis(FIRST_PAUSE.0 << times.min(DOUBLINGS));
         let reason = format!(
-            "set aside for {} minutes: {} failed here, and the same work does not fail on other nodes",
+            "set aside for {} minutes: {} failed here, while their runs work on other nodes",
             pause.0 / 60_000,
             names.join(", ")
         );

@@ -27,7 +27,11 @@ use tokio_rustls::TlsConnector;
 use super::{CLUSTER, HTTP};
 use crate::{
     error::{RefusedServer, WebError},
-    tls::{CaCert, Fingerprint, identity::has_uri, name::is_web_uri, verify::is_issued_by},
+    tls::{
+        CaCert, Fingerprint,
+        identity::{has_uri, is_issued_by},
+        name::is_web_uri,
+    },
 };
 
 /// Which servers a client accepts.

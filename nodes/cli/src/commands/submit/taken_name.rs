@@ -58,8 +58,10 @@ fn differences(client: &Client, known: &RunDetails, request: &SubmitRequest, mut
     }
     let mut keys = Vec::new();
     different_keys(&known.job, &job, "", &mut keys);
-    // The server stores neither of these.
-    keys.retain(|key| key != "name" && key != "tidegate.hold");
+    // These are no part of the stored job.
+    keys.retain(|key| {
+        !["name", "tidegate.hold", "tidegate.code_times", "tidegate.keep_files"].contains(&key.as_str())
+    });
     if known.gang.is_none()
         && job["tidegate"]["array"].is_null()
         && known.summary.count != request.count.unwrap_or(1)

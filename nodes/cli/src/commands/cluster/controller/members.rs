@@ -174,7 +174,8 @@ fn row(controller: &ControllerView) -> [String; 7] {
         (false, Some(true)) => "follows",
         (false, None) => "unknown",
     };
-    let role = match controller.replaces {
+    // Scripts count the columns, so a role is one word once the replacement is done.
+    let role = match controller.replaces.filter(|_| controller.role == ControllerRole::Joining) {
         Some(old) => format!("{} for c{old}", controller.role),
         None => controller.role.to_string(),
     };
