@@ -22,7 +22,8 @@ const fn completes(file: &'static str, prints: fn(&str) -> bool) -> ExampleJob {
 }
 
 /// All example job files. Some are checked further in the tests below.
-const EXPECTED: [ExampleJob; 29] = [
+const EXPECTED: [ExampleJob; 30] = [
+    ExampleJob { file: "values.yml", more: &[], code: 0, prints: |text| text == "values\n" },
     ExampleJob {
         file: "array.yml",
         more: &["--count", "8", "--stream"],
@@ -116,6 +117,9 @@ fn every_example_job_ends_as_described() -> Result<()> {
     assert_eq!(failed.stderr, "no such column: price\n");
     assert_eq!(attempts(&run("retries.yml")?), 3);
     assert_eq!(run("array.yml")?["elements"]["completed"], 8);
+    cluster.tidegate(["run", "release", "values"])?.succeeded()?;
+    let values = cluster.tidegate(["logs", "values", "--all", "--follow"])?.succeeded()?;
+    assert_eq!(values.stdout, "rate 0.1\nrate 0.03\nrate 0.01\n");
     assert_eq!(run("priority.yml")?["priority"], 90);
     let after = run("after.yml")?;
     let awaited = after["after"].as_array().context("the run has no `after`")?;

@@ -83,6 +83,6 @@ fn job_files_that_are_too_large_or_not_text_are_refused() -> Result<()> {
 
     let body = format!("command: \"{}\"\nenvironment: azureml:any\n", "x".repeat(70_000));
     let refused = cluster.tidegate(["submit", &cluster.job(&body)?])?.ended_with(3)?;
-    says(&refused.stderr, &["but the limit is 65536", "code"]);
+    says(&refused.stderr, &["too long", "65536", "code"]);
     Ok(())
 }

@@ -65,7 +65,7 @@ fn the_command_line_explains_wrong_and_missing_tokens() -> Result<()> {
     let cluster = TestCluster::up()?;
     let wrong = cluster.command().env("TIDEGATE_TOKEN", "wrong").arg("status").output()?;
     assert_eq!(wrong.status.code(), Some(3));
-    says(&String::from_utf8_lossy(&wrong.stderr), &["the token is wrong", "data folder"]);
+    says(&String::from_utf8_lossy(&wrong.stderr), &["the token is wrong", "tidegate login"]);
     let none = cluster
         .command()
         .env("XDG_CONFIG_HOME", cluster.home().path().join("empty"))

@@ -179,7 +179,7 @@ fn controllers_join_lead_and_leave() {
     home.run(&format!("controller remove 1 {options}")).ok();
     assert_eq!(c1.ended(), 0);
     assert!(c1.log().contains("was removed from cluster sea"), "{}", c1.log());
-    home.until(&list, |list| table(list)[..3] == voters(&[2, 3, 4]));
+    home.until(&list, |list| table(list).starts_with(&voters(&[2, 3, 4])));
 
     // A restarted controller keeps its number and does not need its bundle.
     c2.terminate();

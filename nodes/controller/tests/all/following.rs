@@ -52,10 +52,12 @@ fn a_follower_knows_the_phase_and_the_progress_of_a_run() {
         };
         tokio::select! {
             never = follower.follow_phases() => match never {},
-            () = until(&follower, "the follower knows the phase", is_known) => {}
+            // Those who watch the run are told a moment after the core.
+            told = async {
+                until(&follower, "the follower knows the phase", is_known).await;
+                phases.changed().await
+            } => told.unwrap(),
         }
-        assert!(phases.has_changed().unwrap(), "those who watch the run must be told");
-        phases.mark_unchanged();
         let status = follower.read(|core| core.leader_status()).await.unwrap();
         assert_eq!(status.controller, ControllerId(leader.membership().id));
         for one in running {
