@@ -10,7 +10,7 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 use tidegate_client::{Client, Upload, UploadEvent};
 use tidegate_spec::{CommandJob, LocalPathRole};
-use tidegate_store::{CodeRules, IgnoredPath, preview_code};
+use tidegate_store::{CodeRules, IgnoredPath, ScanOptions, preview_code};
 
 /// Files ignored by default are named up to this number.
 const MAX_NAMED: usize = 5;
@@ -31,7 +31,13 @@ pub(crate) fn gather_files_as(
     folder: &Path,
     as_git: bool,
 ) -> Result<(Upload, Option<CommandJob>), CliError> {
-    Ok(tidegate_client::gather_files_as(job, folder, as_git, &|event| report(event, &OnceCell::new()))?)
+    let command = job.command.clone();
+    Ok(tidegate_client::gather_files_as(job, folder, as_git, &|event| {
+        if let UploadEvent::Ignored(ignored) = event {
+            warn_about_named(ignored, &command);
+        }
+        report(event, &OnceCell::new());
+    })?)
 }
 
 /// [`Upload::send`] with a progress bar.
@@ -66,28 +72,49 @@ fn note_code_size(files: usize, bytes: u64) {
     note(format_args!("code: {}, {}", count(files, "file"), size(bytes)));
 }
 
+/// Warns if the command names a path that the user's rules leave out. Folders for results are made by the run.
+fn warn_about_named(ignored: &[IgnoredPath], command: &str) {
+    let words = || command.split(|letter: char| letter.is_whitespace() || "'\"=".contains(letter));
+    let is_named =
+        |path: &str| words().any(|word| Path::new(word.trim_start_matches("./")).starts_with(path));
+    let by_user =
+        ignored.iter().filter(|out| !out.usual && !["outputs/", "logs/"].contains(&out.path.as_str()));
+    for out in by_user.filter(|out| is_named(&out.path)).take(MAX_NAMED) {
+        note(format_args!(
+            "warning: the command names {}, which is not uploaded ({})",
+            one_line(&out.path),
+            out.rule
+        ));
+    }
+}
+
 /// Lists code files that were ignored by default rules, not by rules of the user.
 fn note_default_ignores(ignored: &[IgnoredPath]) {
-    let usual: Vec<&str> = ignored.iter().filter(|out| out.usual).map(|out| out.path.as_str()).collect();
+    let usual = ignored.iter().filter(|out| out.usual).map(|out| out.path.as_str());
+    let usual: Vec<&str> = usual.filter(|path| !Path::new(path).ends_with(".git")).collect();
     let Some(first) = usual.first() else { return };
     let named = usual.iter().take(MAX_NAMED).copied().collect::<Vec<_>>().join(", ");
     let more = usual.len().saturating_sub(MAX_NAMED);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     let (named, first) = (one_line(&named), one_line(first));
+    // A new .amlignore would switch all of git's rules off, and upload secrets.
     note(format_args!(
-        "not uploaded: {named}{more}; to include it, add a line such as `!{first}` to .amlignore or .gitignore"
+        "not uploaded: {named}{more}; to include it, add a line such as `!{first}` to .gitignore, or to .amlignore if you have one"
     ));
 }
 
 /// Counts the code files that would be uploaded, and lists the others with the rules that exclude them.
-pub(crate) fn note_code(job: &CommandJob, folder: &Path, as_git: bool) {
+pub(crate) fn note_code(job: &CommandJob, folder: &Path, as_git: bool) -> Result<(), CliError> {
     for code in job.local_paths(folder).into_iter().filter(|local| local.role == LocalPathRole::Code) {
         if !code.path.is_dir() {
             continue;
         }
         let (ignored, sizes) = match preview_code(&code.path, CodeRules { as_git, command: &job.command }) {
             Ok(found) => found,
-            Err(error) => return note(format_args!("cannot upload the code: {error}")),
+            Err(error) => {
+                note(format_args!("cannot upload the code: {error}"));
+                continue;
+            }
         };
         note_code_size(sizes.len(), sizes.iter().sum());
         for out in ignored.iter().take(MAX_LISTED) {
@@ -96,7 +123,13 @@ pub(crate) fn note_code(job: &CommandJob, folder: &Path, as_git: bool) {
         if ignored.len() > MAX_LISTED {
             note(format_args!("not uploaded: {} more files", ignored.len() - MAX_LISTED));
         }
+        let most = ScanOptions::CODE.max_bytes;
+        if sizes.iter().sum::<u64>() > most {
+            let advice = "list large files in .gitignore or .amlignore, and give data as an input";
+            return Err(CliError::Usage(format!("code may have {}; {advice}", size(most))));
+        }
     }
+    Ok(())
 }
 
 /// A progress bar for large transfers; hidden if standard error is not a terminal.

@@ -71,3 +71,21 @@ fn the_checkpoint_of_a_run_out_of_time_is_not_lost() -> Result<()> {
     );
     Ok(())
 }
+
+#[test]
+fn what_a_program_below_a_shell_saves_when_it_is_cancelled_goes_to_the_same_index() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.apply(POOL)?;
+    let program = "cd $TIDEGATE_CHECKPOINT_DIR; cat state 2>/dev/null && exit; \
+        trap \"echo seed$TIDEGATE_ARRAY_INDEX > .state; mv .state state; exit\" TERM; echo ready; sleep 1000 & wait";
+    let file = cluster.job(&job(&format!("sh -c '{program}'; true"), "resources: {cpus: 1}\n"))?;
+    cluster.tidegate(["submit", &file, "--name", "seeds", "--array", "1-2"])?.succeeded()?;
+    let log = || Ok(cluster.tidegate(["run", "logs", "seeds", "--all"])?.stdout);
+    wait::until_value("both programs", log, |log| log == "ready\nready\n")?;
+    cluster.tidegate(["run", "cancel", "seeds"])?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of("seeds")?, "Canceled");
+    let again =
+        cluster.tidegate(["submit", &file, "--array", "2", "--from-checkpoint", "seeds", "--stream"])?;
+    assert_eq!(again.succeeded()?.stdout, "seed2\n");
+    Ok(())
+}

@@ -168,13 +168,13 @@ impl SubmitArgs {
                 ));
             }
         };
+        let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
         if let Some(run) = &self.from_checkpoint {
-            job.tidegate.checkpoints = crate::checkpoint::addresses(&client, run)?;
+            job.tidegate.checkpoints = crate::checkpoint::addresses(&client, run, &job, count)?;
         }
         outside_inputs::check(&client, &job)?;
         run_warnings::warn_about_keys(&client, &job, without_effect);
         let folder = source.map_or(Path::new("."), JobSource::folder);
-        let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
         let words = source.map_or(&[][..], JobSource::words);
         let is_array = count.is_some() || job.tidegate.array.is_some();
         let warnings = command_warnings::command_warnings(&job, folder, words, is_array);
@@ -183,7 +183,7 @@ impl SubmitArgs {
             resolve_name(&client, &mut after.run, NameUse::Change)?;
         }
         let earlier_job = if self.dry_run {
-            note_code(&job, folder, !words.is_empty());
+            note_code(&job, folder, !words.is_empty())?;
             run_warnings::check_build_folder(&client, &job, folder)?;
             preview_files(&mut job, folder)?;
             None

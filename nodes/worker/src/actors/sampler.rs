@@ -113,8 +113,9 @@ impl AgentActor {
     /// What an attempt that has just ended has used; `None` if it was too short.
     pub(super) fn final_usage(&self, finish: &Finish) -> Option<AttemptUsage> {
         let mut usage = self.sample.as_ref()?.borrow().attempts.get(&finish.assignment.fence.0)?.clone();
-        // The kernel has also seen the peaks between two readings.
-        usage.memory_mib.peak = usage.memory_mib.peak.max(finish.ending.max_rss_kib.div_ceil(1024));
+        // The kernel has also seen the peaks between two readings. But its figure is never below the keeper's own memory.
+        let seen = Some(finish.ending.max_rss_kib.div_ceil(1024)).filter(|mib| *mib > 64);
+        usage.memory_mib.peak = usage.memory_mib.peak.max(seen.unwrap_or(0));
         Some(usage)
     }
 }

@@ -96,12 +96,10 @@ impl AgentAttempt {
         self.since = now;
     }
 
-    /// Whether another attempt may continue from this one's checkpoint.
+    /// Whether another attempt may continue from this one's checkpoint. A run that is cancelled can be retried.
     pub(super) fn can_be_resumed(&self, end: &End) -> bool {
-        let unwanted =
-            [StopCause::Canceled, StopCause::Superseded].map(|cause| Some(StopReason::Asked(cause)));
         let over = matches!(end, End::Succeeded | End::CannotStart { .. });
-        !over && !unwanted.contains(&self.stopping)
+        !over && self.stopping != Some(StopReason::Asked(StopCause::Superseded))
     }
 
     /// Notes for the user about the attempt.

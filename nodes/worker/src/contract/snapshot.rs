@@ -46,11 +46,14 @@ impl FileStamps {
         self.0.is_empty()
     }
 
-    /// The files that were written to since `unix_us`.
-    pub(crate) fn written_since(&self, unix_us: u64) -> Vec<&Path> {
+    /// The files that were written to since `unix_us`, and may be incomplete: they are empty, or were written to after the
+    /// last rename in their root, which is `renamed`.
+    pub(crate) fn written_since(&self, unix_us: u64, renamed: (i64, i64)) -> Vec<&Path> {
         let micros = |(seconds, nanos): (i64, i64)| seconds.saturating_mul(1_000_000) + nanos / 1000;
         let late = self.0.iter().filter(|stamp| micros(stamp.written) >= unix_us.cast_signed());
-        late.map(|stamp| stamp.path.as_path()).collect()
+        late.filter(|stamp| stamp.written > renamed || stamp.size == 0)
+            .map(|stamp| stamp.path.as_path())
+            .collect()
     }
 
     /// Whether both have the same files under the same names, whatever was written to them.
@@ -307,7 +310,7 @@ mod tests {
 
         let mut whole = Snapshot::take(&from, &to).unwrap();
         assert!(whole.remove_incomplete().unwrap().is_empty() && whole.stamps().has_new_files_since(&kept));
-        assert_eq!(whole.stamps().written_since(1).len(), 4);
-        assert!(whole.stamps().written_since(u64::MAX >> 1).is_empty());
+        assert_eq!(whole.stamps().written_since(1, (0, 0)).len(), 4);
+        assert!(whole.stamps().written_since(u64::MAX >> 1, (0, 0)).is_empty());
     }
 }

@@ -1,6 +1,6 @@
 //! The last checkpoint of an attempt that has ended, from which the next attempt continues.
 
-use std::{io, path::Path};
+use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
 
 use tidegate_store::{Digest, FileTimes};
 
@@ -45,7 +45,9 @@ pub(super) fn collect(
     let taken = Snapshot::take(&folder.checkpoint(), &folder.linked(true));
     let doubtful = finish.ending.ended.0.saturating_sub(DOUBTFUL_US);
     let collected = taken.and_then(|snapshot| {
-        let late = snapshot.stamps().written_since(doubtful);
+        // A shell dies of SIGTERM at once, while its program goes on to save.
+        let root = fs::metadata(folder.checkpoint())?;
+        let late = snapshot.stamps().written_since(doubtful, (root.mtime(), root.mtime_nsec()));
         if let Some(file) = late.first().filter(|_| !finish.ending.returned) {
             notes.push(format!(
                 "the checkpoint stored before its end is used: `{}` was still being written when the command was killed",

@@ -93,6 +93,9 @@ impl RunCancelArgs {
         let touched = client.cancel_run(name, self.element)?;
         match touched.elements {
             0 => note(format_args!("run {name} is already being cancelled")),
+            1 if let Some(element) = self.element => {
+                note(format_args!("element {element} of run {name} is being cancelled"))
+            }
             1 => note(format_args!("run {name} is being cancelled")),
             many => note(format_args!("{many} elements of run {name} are being cancelled")),
         }

@@ -1,6 +1,6 @@
 //! `tidegate run hold`, `release`, `set` and `delete`.
 
-use crate::duration::duration;
+use crate::duration::{clock_time, duration};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
@@ -158,7 +158,8 @@ fn change(settings: &[String]) -> Result<RunChange, CliError> {
             "max_concurrent" => change.max_concurrent = Some(number(u32::MAX)?),
             "timeout" | "limits.timeout" | "time" if value.is_empty() => change.timeout = Some(0),
             "timeout" | "limits.timeout" | "time" => {
-                change.timeout = Some(duration(value).map_err(wrong)?.as_secs())
+                let seconds = duration(value).map(|time| time.as_secs());
+                change.timeout = Some(seconds.or_else(|what| clock_time(value).ok_or_else(|| wrong(what)))?);
             }
             "team" => change.team = Some(value.to_owned()),
             "expected_time" if value.is_empty() => change.expected_time = Some(0),

@@ -1,6 +1,7 @@
 //! The options of `tidegate submit` that stand for keys of a job: resources, limits, and the elements of an array.
 
 use super::change::set;
+use crate::duration::clock_time;
 use crate::error::CliError;
 use crate::invalid_argument::InvalidArgument;
 use crate::output::note;
@@ -119,19 +120,6 @@ fn time_limit(text: &str) -> Result<u64, CliError> {
         let expected = InvalidArgument::Expected("a time such as 90m, 1h30m, 2d, 01:30:00 or 2-00:00:00");
         CliError::Usage(format!("--time {text}: {expected}"))
     })
-}
-
-/// The seconds of `MM:SS`, `HH:MM:SS` or `DAYS-HH[:MM[:SS]]`, as Slurm reads them.
-fn clock_time(text: &str) -> Option<u64> {
-    let numbers = text.split(['-', ':']).map(|part| part.parse::<u32>().ok()).collect::<Option<Vec<_>>>()?;
-    let units: &[u64] =
-        match (cut_at(text, ':').0.matches('-').count(), text.matches('-').count(), numbers.len()) {
-            (1, 1, 2..=4) => &[86_400, 3600, 60, 1],
-            (0, 0, 3) => &[3600, 60, 1],
-            (0, 0, 2) => &[60, 1],
-            _ => return None,
-        };
-    Some(numbers.into_iter().zip(units).map(|(number, unit)| u64::from(number) * unit).sum())
 }
 
 fn lines_of(file: &Path) -> Result<Value, CliError> {
