@@ -205,6 +205,8 @@ pub enum Act {
     TransferLeadership { to: String },
     /// Drains the whole cluster, or ends the drain.
     DrainCluster { ends: bool },
+    /// Deletes the VMs that another cluster has left in a provider account.
+    DeleteVms { provider: String, cluster: String },
 }
 
 #[cfg(test)]

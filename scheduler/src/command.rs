@@ -5,6 +5,7 @@ mod client;
 mod machine_version;
 mod observation;
 mod plan;
+mod rental;
 mod settings;
 
 pub use crate::job::{After, DependsOn, OnDisconnect, Scheduling, Submit};
@@ -12,6 +13,7 @@ pub use asset::{AssetChange, AssetCommand, ExpectedAsset};
 pub use client::{ClientCommand, Outcome, RunSelector, UserRequest};
 pub use observation::Observation;
 pub use plan::{Place, PlanCommand, ReleaseReason};
+pub use rental::{AccountTerms, CloudLimit, RentalCommand, RentalTerms, SpendingLimits};
 pub use settings::{PoolSettings, QueueOrder, QuotaKey, RunLimits};
 
 use crate::ids::RequestKey;

@@ -149,4 +149,11 @@ pub enum ProviderEvent {
     Failed { reason: String },
     /// The VM no longer exists.
     Gone,
+    /// The cloud has made the VM.
+    Created {
+        /// The cloud's id of the VM.
+        vm: String,
+        /// For how long it has been billed; [`Millis::NEVER`] if since the node was requested.
+        ago: Millis,
+    },
 }

@@ -144,6 +144,11 @@ pub enum FromWorker {
         /// The machine's wall clock.
         clock: WallMicros,
     },
+    /// The cloud has told a rented VM that it is evicted. Sent again after each `Attach`.
+    Evicted {
+        /// How long the VM stays.
+        notice: Millis,
+    },
 }
 
 /// A run's progress, as its program reports it.

@@ -180,11 +180,25 @@ pub enum Mutant {
     BlameAnyNode,
     /// The attempts of an element are numbered from 1 again after a client's retry.
     NumberAnew,
+    /// A leader deletes the VMs of nodes that it does not know, which may be those of its successor.
+    DeleteUnknown,
+    /// The VM of a node that is gone is not deleted.
+    KeepOrphans,
+    /// The second VM of a node is not deleted.
+    KeepDoubles,
+    /// Of two VMs of a node the first one stays, although the other has joined.
+    KeepFirstDouble,
+    /// A deletion that had no effect is not repeated.
+    DeleteOnce,
+    /// A VM counts as gone once its deletion was asked for.
+    GoneWhenAsked,
+    /// A VM that is missing from a listing counts as gone.
+    TrustListing,
 }
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 88] = [
+    pub const ALL: [Mutant; 95] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -273,6 +287,13 @@ impl Mutant {
         Mutant::KeepBadNode,
         Mutant::BlameAnyNode,
         Mutant::NumberAnew,
+        Mutant::DeleteUnknown,
+        Mutant::KeepOrphans,
+        Mutant::KeepDoubles,
+        Mutant::KeepFirstDouble,
+        Mutant::DeleteOnce,
+        Mutant::GoneWhenAsked,
+        Mutant::TrustListing,
     ];
 }
 

@@ -136,7 +136,7 @@ impl NodeMonitor {
     ) -> NodeTimeouts {
         let mut expired = NodeTimeouts::default();
         for (id, node) in state.nodes() {
-            if node.is_coming() && node.requested.after(limits.boot_timeout) <= cluster_now {
+            if node.is_coming() && node.requested.after(boot_timeout(state, id, limits)) <= cluster_now {
                 if self.reported.insert(id) {
                     expired.overdue.push(id);
                 }
@@ -155,4 +155,10 @@ impl NodeMonitor {
         }
         expired
     }
+}
+
+/// How long a node may take to attach. The reconciler gives up a rented VM earlier, because it can tell why from its boot log.
+pub(crate) fn boot_timeout(state: &State, node: NodeId, limits: &Limits) -> Millis {
+    let rented = state.node(node).and_then(|node| state.rentals().pool(node.pool));
+    rented.map_or(limits.boot_timeout, |pool| pool.terms.boot_timeout.after(Millis::seconds(60)))
 }

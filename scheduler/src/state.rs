@@ -4,6 +4,7 @@ pub mod apply;
 pub mod assets;
 pub mod authority;
 pub mod check;
+pub mod costs;
 pub mod deadline;
 pub mod elements;
 pub mod environments;
@@ -14,6 +15,7 @@ mod names;
 pub mod nodes;
 pub mod pools;
 pub mod quota;
+pub mod rentals;
 pub mod runs;
 pub mod scarce;
 pub mod secrets;
@@ -85,6 +87,8 @@ pub struct State {
     pub(crate) assets: assets::Assets,
     #[serde(default)]
     pub(crate) failing: PageMap<NodeId, failures::FailingNode>,
+    #[serde(default)]
+    pub(crate) rentals: rentals::Rentals,
 }
 
 impl State {

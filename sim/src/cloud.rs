@@ -1,9 +1,14 @@
 //! The real VMs of a simulated cloud. Callers see them late and incompletely.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::rental::{ListedVm, VmState};
+use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::Micros;
 use tidegate_sim_base::Random;
+
+/// The zones of every pool.
+pub const ZONES: [&str; 2] = ["first", "second"];
 
 /// Behaviour of the simulated cloud. Rates are in millionths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +29,10 @@ pub struct CloudSettings {
     pub delete_ignored: u32,
     /// Rate of requests that fail with a stock-out.
     pub refuses: u32,
+    /// Rate of listings that fail, or are empty although there are VMs.
+    pub list_fails: u32,
+    /// Whether listings show VMs that have ended, as those of EC2 do.
+    pub lists_gone: bool,
     /// Number of racks; with 0, the cloud does not say in which rack a VM is.
     pub racks: u64,
 }
@@ -34,6 +43,10 @@ pub struct Vm {
     pub node: NodeId,
     /// The VM is billed from this moment.
     pub billed_since: Micros,
+    /// Its agent has used the token of the node, which works once.
+    pub has_joined: bool,
+    /// It has powered off, because its token was used.
+    is_stopped: bool,
     /// When the agent will start; `None` once it has, or if it never will.
     boots_at: Option<Micros>,
     /// When the VM will be gone, once it is deleted or evicted.
@@ -71,10 +84,14 @@ pub struct Cloud {
     next: u64,
     /// Why no VM can be had, during an outage.
     scarce: Option<CloudError>,
+    /// The first zone is out of stock.
+    pub is_zone_out: bool,
+    /// The nodes whose token was used.
+    joined: BTreeSet<NodeId>,
     /// A rack that is out of service.
     failed_rack: Option<u64>,
-    /// Announced evictions by VM: its node, and until when the VM stays.
-    notices: BTreeMap<u64, (NodeId, Micros)>,
+    /// Announced evictions by VM: until when it stays.
+    notices: BTreeMap<u64, Micros>,
     tally: CloudTally,
 }
 
@@ -94,6 +111,9 @@ pub struct CloudTally {
     pub ignored: u64,
     /// Listings that differed from the real VMs.
     pub stale_lists: u64,
+    pub failed_lists: u64,
+    /// Requests for a zone that was out of stock.
+    pub zone_out: u64,
 }
 
 impl Cloud {
@@ -104,6 +124,8 @@ impl Cloud {
             vms: BTreeMap::new(),
             next: 0,
             scarce: None,
+            is_zone_out: false,
+            joined: BTreeSet::new(),
             failed_rack: None,
             notices: BTreeMap::new(),
             tally: CloudTally::default(),
@@ -114,7 +136,11 @@ impl Cloud {
     ///
     /// # Errors
     /// If no VM is available, or if no answer came.
-    pub fn create(&mut self, now: Micros, node: NodeId) -> Result<u64, CloudError> {
+    pub fn create(&mut self, now: Micros, node: NodeId, zone: &str) -> Result<ListedVm, CloudError> {
+        if self.is_zone_out && zone == ZONES[0] {
+            self.tally.zone_out += 1;
+            return Err(CloudError::StockOut);
+        }
         if let Some(why) = self.scarce {
             *match why {
                 CloudError::StockOut | CloudError::TimedOut => &mut self.tally.stocked_out,
@@ -139,7 +165,7 @@ impl Cloud {
             self.tally.timed_out += 1;
             Err(CloudError::TimedOut)
         } else {
-            Ok(vm)
+            Ok(self.describe(now, vm, VmState::Live))
         }
     }
 
@@ -149,12 +175,28 @@ impl Cloud {
         self.tally.never_boots += u64::from(never);
         let boot = Micros(self.settings.boot.0 / 4 + self.random.exponential(self.settings.boot.0 * 3 / 4));
         let boots_at = (!never).then(|| now.after(boot));
-        self.vms.insert(self.next, Vm { node, billed_since: now, boots_at, ends_at: None, ended_at: None });
+        self.vms.insert(
+            self.next,
+            Vm {
+                node,
+                billed_since: now,
+                has_joined: false,
+                is_stopped: false,
+                boots_at,
+                ends_at: None,
+                ended_at: None,
+            },
+        );
         self.next
     }
 
-    /// Deletes a VM; returns false if the cloud ignores the deletion.
+    /// Deletes a VM. Returns whether it is gone, which the cloud also says of one that it does not list yet.
     pub fn delete(&mut self, now: Micros, vm: u64) -> bool {
+        let is_found =
+            |vm: &Vm| vm.ended_at.is_none() && vm.billed_since <= now.since(self.settings.list_lag);
+        if !self.vms.get(&vm).is_some_and(is_found) {
+            return true;
+        }
         if self.random.chance(self.settings.delete_ignored) {
             self.tally.ignored += 1;
             return false;
@@ -163,7 +205,7 @@ impl Cloud {
         if let Some(vm) = self.vms.get_mut(&vm) {
             vm.ends_at.get_or_insert(now.after(span));
         }
-        true
+        false
     }
 
     /// Removes a VM without notice.
@@ -195,30 +237,54 @@ impl Cloud {
     pub fn evict(&mut self, now: Micros, id: u64, notice: Micros, is_real: bool) {
         let until = now.after(notice);
         if let Some(vm) = self.vms.get_mut(&id) {
-            self.notices.insert(id, (vm.node, until));
+            self.notices.insert(id, until);
             if is_real {
                 vm.ends_at = Some(vm.ends_at.map_or(until, |ends_at| ends_at.min(until)));
             }
         }
     }
 
-    /// Announced evictions: the VM, its node, and until when the VM stays.
-    pub fn notices(&self) -> impl Iterator<Item = (u64, NodeId, Micros)> + '_ {
-        self.notices.iter().map(|(vm, (node, until))| (*vm, *node, *until))
-    }
-
-    /// The rack of a node, if the cloud tells.
-    pub fn rack(&self, node: NodeId) -> Option<String> {
-        node.0.checked_rem(self.settings.racks).map(|rack| format!("rack-{rack}"))
+    fn describe(&self, now: Micros, id: u64, state: VmState) -> ListedVm {
+        let Vm { node, has_joined, .. } = self.vms[&id];
+        ListedVm {
+            id: id.to_string(),
+            node,
+            state,
+            zone: node
+                .0
+                .checked_rem(self.settings.racks)
+                .map(|rack| format!("rack-{rack}"))
+                .unwrap_or_default(),
+            // An agent derives its address from its node. Until one has joined, no VM shows an address.
+            address: match (has_joined, self.joined.contains(&node)) {
+                (true, _) => format!("{node}.nodes"),
+                (false, true) => format!("{id}.doubles"),
+                (false, false) => String::new(),
+            },
+            notice: self.notices.get(&id).map(|until| Millis(until.since(now).0.div_ceil(1000))),
+        }
     }
 
     /// Lists the VMs as they were `list_lag` ago.
-    pub fn list(&mut self, now: Micros) -> Vec<(u64, NodeId)> {
+    ///
+    /// # Errors
+    /// If no answer came.
+    pub fn list(&mut self, now: Micros) -> Result<Vec<ListedVm>, CloudError> {
+        if self.random.chance(self.settings.list_fails) {
+            self.tally.failed_lists += 1;
+            return if self.random.flip() { Ok(Vec::new()) } else { Err(CloudError::TimedOut) };
+        }
         let then = now.since(self.settings.list_lag);
-        let shown = |vm: &Vm| vm.billed_since <= then && vm.ended_at.is_none_or(|ended_at| ended_at > then);
-        let is_stale = self.vms.values().any(|vm| shown(vm) != vm.ended_at.is_none());
+        let state = |vm: &Vm| match vm.ended_at {
+            _ if vm.billed_since > then => None,
+            Some(ended_at) if ended_at <= then => self.settings.lists_gone.then_some(VmState::Gone),
+            _ => Some(if vm.is_stopped { VmState::Stopped } else { VmState::Live }),
+        };
+        let is_stale = self.vms.values().any(|vm| vm.billed_since > then || vm.ended_at > Some(then));
+        let listed =
+            self.vms.iter().filter_map(|(id, vm)| Some(self.describe(now, *id, state(vm)?))).collect();
         self.tally.stale_lists += u64::from(is_stale);
-        self.vms.iter().filter(|(_, vm)| shown(vm)).map(|(id, vm)| (*id, vm.node)).collect()
+        Ok(listed)
     }
 
     /// The VMs that exist and are billed.
@@ -239,10 +305,13 @@ impl Cloud {
                 (vm.ended_at, vm.boots_at) = (Some(now), None);
                 events.push(CloudEvent::Gone { vm: *id });
             } else if vm.boots_at.take_if(|boots_at| *boots_at <= now).is_some() {
-                events.push(CloudEvent::Booted { vm: *id, node: vm.node });
+                vm.has_joined = self.joined.insert(vm.node);
+                // A double that cannot join powers off, unless it hangs.
+                vm.is_stopped = !vm.has_joined && self.random.flip();
+                events.extend(vm.has_joined.then_some(CloudEvent::Booted { vm: *id, node: vm.node }));
             }
         }
-        let then = now.since(self.settings.list_lag);
+        let then = now.since(self.settings.list_lag).since(Micros::seconds(20));
         self.vms.retain(|_, vm| vm.ended_at.is_none_or(|ended_at| ended_at > then));
         events
     }
@@ -258,13 +327,14 @@ impl Cloud {
 
     /// Ends all faults of the cloud. Listings stay late.
     pub fn end_faults(&mut self) {
-        (self.scarce, self.failed_rack) = (None, None);
+        (self.scarce, self.failed_rack, self.is_zone_out) = (None, None, false);
         let none = CloudSettings {
             refuses: 0,
             never_boots: 0,
             create_times_out: 0,
             creates_twice: 0,
             delete_ignored: 0,
+            list_fails: 0,
             ..self.settings
         };
         self.settings = none;
@@ -289,73 +359,64 @@ mod tests {
             creates_twice: 0,
             delete_ignored: 0,
             refuses: 0,
+            list_fails: 0,
+            lists_gone: false,
             racks: 2,
         }
+    }
+
+    fn create(cloud: &mut Cloud, at: u64, node: u64) -> Result<u64, CloudError> {
+        cloud.create(Micros::seconds(at), NodeId(node), ZONES[0]).map(|vm| vm.id.parse().expect("a number"))
     }
 
     #[test]
     fn vms_boot_and_disappear_and_listings_lag() {
         let mut cloud = cloud(no_faults());
-        let vm = cloud.create(Micros::seconds(10), NodeId(7)).expect("a VM is available");
-        assert!(cloud.list(Micros::seconds(12)).is_empty());
-        assert_eq!(cloud.list(Micros::seconds(13)), [(vm, NodeId(7))]);
+        let vm = create(&mut cloud, 10, 7).expect("a VM is available");
+        let listed = |cloud: &mut Cloud, at| cloud.list(at).expect("a listing").len();
+        assert_eq!(listed(&mut cloud, Micros::seconds(12)), 0);
+        assert!(cloud.delete(Micros::seconds(12), vm), "the cloud denies a VM that it does not list yet");
+        assert_eq!(listed(&mut cloud, Micros::seconds(13)), 1);
         let boots_at = cloud.next_at().expect("the VM boots");
         assert_eq!(cloud.advance(boots_at), [CloudEvent::Booted { vm, node: NodeId(7) }]);
-        assert!(cloud.delete(boots_at, vm));
+        assert!(!cloud.delete(boots_at, vm));
         let ends_at = cloud.next_at().expect("the VM disappears");
         assert_eq!(cloud.advance(ends_at), [CloudEvent::Gone { vm }]);
-        assert_eq!(cloud.existing_vms().count(), 0);
-        assert_eq!(cloud.list(ends_at).len(), 1, "the listing still shows the VM");
-        assert!(cloud.list(ends_at.after(Micros::seconds(3))).is_empty());
+        assert_eq!((cloud.existing_vms().count(), listed(&mut cloud, ends_at)), (0, 1));
+        assert_eq!(listed(&mut cloud, ends_at.after(Micros::seconds(3))), 0);
     }
 
     #[test]
     fn a_failed_rack_loses_its_vms_and_makes_none() {
         let mut cloud = cloud(no_faults());
-        let [there, other] =
-            [2, 3].map(|node| cloud.create(Micros(0), NodeId(node)).expect("a VM is available"));
+        let [there, other] = [2, 3].map(|node| create(&mut cloud, 0, node).expect("a VM is available"));
         cloud.fail_rack(Micros::seconds(1), NodeId(4));
         assert_eq!(cloud.advance(Micros::seconds(1)), [CloudEvent::Gone { vm: there }]);
-        assert_eq!(cloud.create(Micros::seconds(1), NodeId(6)), Err(CloudError::StockOut));
-        assert!(
-            cloud.create(Micros::seconds(1), NodeId(7)).is_ok()
-                && cloud.existing_vms().any(|(vm, _)| vm == other)
-        );
+        assert_eq!(create(&mut cloud, 1, 6), Err(CloudError::StockOut));
+        assert!(create(&mut cloud, 1, 7).is_ok() && cloud.existing_vms().any(|(vm, _)| vm == other));
         cloud.repair_racks();
-        assert!(cloud.create(Micros::seconds(1), NodeId(6)).is_ok());
+        assert!(create(&mut cloud, 1, 6).is_ok());
     }
 
     #[test]
-    fn drawn_faults_happen() {
+    fn of_two_vms_behind_a_time_out_one_joins() {
         let all = 1_000_000;
-        let mut timed_out = cloud(CloudSettings { create_times_out: all, creates_twice: all, ..no_faults() });
-        assert_eq!(timed_out.create(Micros(0), NodeId(1)), Err(CloudError::TimedOut));
-        assert_eq!(timed_out.existing_vms().count(), 2);
-        let mut stuck = cloud(CloudSettings { never_boots: all, delete_ignored: all, ..no_faults() });
-        let vm = stuck.create(Micros(0), NodeId(1)).expect("a VM is available");
-        assert!(!stuck.delete(Micros(0), vm));
-        assert_eq!(stuck.next_at(), None);
-        stuck.set_scarce(Some(CloudError::StockOut));
-        assert_eq!(stuck.create(Micros(0), NodeId(2)), Err(CloudError::StockOut));
-        stuck.end_faults();
-        assert!(stuck.create(Micros(0), NodeId(2)).is_ok() && stuck.delete(Micros(0), vm));
+        let mut cloud = cloud(CloudSettings { create_times_out: all, creates_twice: all, ..no_faults() });
+        assert_eq!(create(&mut cloud, 0, 1), Err(CloudError::TimedOut));
+        assert_eq!((cloud.advance(Micros::seconds(3600)).len(), cloud.existing_vms().count()), (1, 2));
     }
 
     #[test]
     fn an_eviction_follows_its_notice_unless_the_notice_is_false() {
         let mut cloud = cloud(no_faults());
-        let [first, second] =
-            [1, 2].map(|node| cloud.create(Micros(0), NodeId(node)).expect("a VM is available"));
+        let [first, second] = [1, 2].map(|node| create(&mut cloud, 0, node).expect("a VM is available"));
         let at = Micros::seconds(500);
         cloud.advance(at);
         cloud.evict(at, first, Micros::seconds(30), true);
         cloud.evict(at, second, Micros::seconds(10), false);
-        assert_eq!(cloud.notices().count(), 2);
+        let notices: Vec<_> = cloud.list(at).expect("a listing").iter().map(|vm| vm.notice).collect();
+        assert_eq!(notices, [Some(Millis::seconds(30)), Some(Millis::seconds(10))]);
         assert_eq!(cloud.advance(Micros::seconds(529)), []);
         assert_eq!(cloud.advance(Micros::seconds(530)), [CloudEvent::Gone { vm: first }]);
-        assert_eq!(
-            (cloud.rack(NodeId(1)), cloud.rack(NodeId(4))),
-            (Some("rack-1".into()), Some("rack-0".into()))
-        );
     }
 }

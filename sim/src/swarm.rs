@@ -136,7 +136,7 @@ fn cloud(random: &mut Random, on: &BTreeSet<FaultKind>) -> CloudSettings {
     let boot = Micros::millis(random.scale(200..=60_000));
     let delete = Micros::millis(random.scale(100..=5_000));
     let list_lag = Micros::millis(random.scale(100..=5_000));
-    let racks = random.below(4);
+    let (racks, lists_gone) = (random.below(4), random.flip());
     let mut part = |kind, most| {
         let share = random.between(1_000..=most) as u32;
         if on.contains(&kind) { share } else { 0 }
@@ -150,6 +150,8 @@ fn cloud(random: &mut Random, on: &BTreeSet<FaultKind>) -> CloudSettings {
         creates_twice: part(FaultKind::CreatesTwice, 200_000),
         delete_ignored: part(FaultKind::DeleteIgnored, 300_000),
         refuses: part(FaultKind::Partial, 300_000),
+        list_fails: part(FaultKind::ListFails, 200_000),
+        lists_gone,
         racks,
     }
 }

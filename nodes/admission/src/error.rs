@@ -80,6 +80,8 @@ pub enum AdmissionFault {
     UnknownSize(#[from] UnknownVmSize),
     #[error("use `compute: {THIS_MACHINE}` in place of `instance_type`")]
     SizeOfThisMachine,
+    #[error("{0}")]
+    NoRentedSize(String),
     #[error(transparent)]
     Path(#[from] PathError),
     #[error(transparent)]

@@ -20,6 +20,7 @@ mod passwords;
 mod provided;
 mod reference;
 mod registry;
+mod rented_sizes;
 mod serverless;
 mod stored_content;
 mod submissions;

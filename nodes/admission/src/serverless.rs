@@ -1,6 +1,7 @@
 //! Selects VM sizes for runs that name no pool. The core then chooses one of them.
 
 use crate::error::{AdmissionError, AdmissionFault};
+use crate::rented_sizes::RentedSizes;
 use std::collections::BTreeSet;
 use tidegate_api::read_region;
 use tidegate_controller::Controller;
@@ -15,12 +16,20 @@ const KEY: &str = "job.resources.instance_type";
 /// The VM size that the job names, or all suitable ones if it names none.
 pub(crate) fn choices(
     controller: &Controller,
+    rented: Option<&RentedSizes>,
     job: &CommandJob,
     tier: tidegate_spec::Tier,
     need: &Need,
 ) -> Result<Serverless, AdmissionError> {
     let catalogue = controller.catalogue();
     let find = |name: &str| catalogue.find(name).map_err(|error| AdmissionError::new(error, KEY));
+    if let Some(rented) = rented {
+        let capacity = required_capacity(need, find(DEFAULT_SIZE)?);
+        let none = |why| AdmissionError::new(AdmissionFault::NoRentedSize(why), KEY);
+        return rented
+            .cheapest(job.instance_type(), tier.into(), &capacity)
+            .ok_or_else(|| none(rented.why_none(job.instance_type(), &capacity)));
+    }
     let sizes = match job.instance_type() {
         // Other pools of this size would offer the machine several times.
         Some(name) if name.eq_ignore_ascii_case(THIS_MACHINE) => {
@@ -46,7 +55,10 @@ fn required_capacity(need: &Need, default_size: VmSize) -> Resources {
 
 /// The VM sizes with at least this capacity. The cheapest of each family come first, so that there are alternatives
 /// when one family is out of quota or stock. Sizes with GPUs are offered only to runs that ask for GPUs.
-fn suitable_sizes<'a>(all: impl Iterator<Item = &'a VmSize>, required_capacity: &Resources) -> Vec<VmSize> {
+pub(crate) fn suitable_sizes<'a>(
+    all: impl Iterator<Item = &'a VmSize>,
+    required_capacity: &Resources,
+) -> Vec<VmSize> {
     let wants_gpus = required_capacity.gpu_milli > 0;
     let mut fitting: Vec<&VmSize> = all
         .filter(|size| size.capacity.fits(required_capacity) && (size.capacity.gpu_milli > 0) == wants_gpus)

@@ -9,6 +9,7 @@ use crate::image_digest::ImageDigests;
 use crate::job::{self, ParsedSubmission};
 use crate::passwords::password_warning;
 use crate::reference::ContentReference;
+use crate::rented_sizes::RentedSizes;
 use crate::this_machine::choose_this_machine;
 use crate::{local_inputs, serverless};
 use std::collections::{BTreeSet, HashMap};
@@ -76,7 +77,13 @@ impl<'a> Submissions<'a> {
             complete_environment(admission, &mut request, &self.images, self.purpose, &default_name).await?;
         let mut warnings: Vec<String> = image.into_iter().chain(password).collect();
         warnings.extend(gpu_warning(&request.job));
-        let choices = |job: &_, tier, need: &_| serverless::choices(controller, job, tier, need);
+        let rented = if controller.accounts().is_empty() {
+            None
+        } else {
+            Box::pin(RentedSizes::of(controller, &request)).await?
+        };
+        let choices =
+            |job: &_, tier, need: &_| serverless::choices(controller, rented.as_ref(), job, tier, need);
         let ParsedSubmission { mut submit, mut settings, references, secrets } =
             job::read(request, default_name, choices)?;
         let references = references.into_iter().filter(|found| !self.is_uploaded_later(found));

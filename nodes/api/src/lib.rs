@@ -16,6 +16,7 @@ mod output;
 mod page;
 mod pool;
 mod problem;
+mod provider;
 mod quota;
 mod resource_use;
 mod run;
@@ -45,6 +46,10 @@ pub use output::{OutputList, OutputView};
 pub use page::Page;
 pub use pool::{NodeCounts, PoolDelete, PoolView, SizeView};
 pub use problem::{Finding, Problem};
+pub use provider::{
+    CostGroup, CostQuery, CostReport, CostRow, CostView, ForeignVms, ProviderFinding, ProviderView,
+    RentalView, SpendingView,
+};
 pub use quota::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView};
 pub use resource_use::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, TopItem};
 pub use run::{

@@ -32,6 +32,12 @@ pub struct NodeView {
     /// Address at which other nodes reach this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
+    /// The cloud's id of a rented VM, once it is created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm: Option<String>,
+    /// What a rented VM costs an hour in US dollars, as when it was requested. Absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hourly_price: Option<f64>,
     /// Name of the machine, if it joined by itself. A machine can be several nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<String>,

@@ -10,7 +10,7 @@ pub struct PoolView {
     pub name: String,
     /// The workspace that owns the pool.
     pub workspace: String,
-    /// What makes the pool's nodes: `local`, or `static` for machines that join.
+    /// What makes the pool's nodes: `local`, `static` for machines that join, or the account from which they are rented.
     #[serde(default)]
     pub provider: String,
     /// The team whose quota the pool's nodes use. Absent if they use the quota of the whole workspace.
@@ -76,6 +76,9 @@ pub struct PoolView {
     /// Why the pool is drained; may be empty. Absent while runs may start in the pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drained: Option<String>,
+    /// Price, image and spending. Only for a pool of rented VMs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rental: Option<crate::provider::RentalView>,
     /// Settings for the pool's provider, as they were given.
     #[serde(default, skip_serializing_if = "serde_json::Value::is_null")]
     pub tidegate: serde_json::Value,

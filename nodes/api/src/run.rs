@@ -241,6 +241,9 @@ pub struct RunDetails {
     /// When the element last saved a checkpoint. Only while it is on a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpointed_at: Option<Timestamp>,
+    /// What all elements have cost so far. Only for a run that was on a rented VM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cost: Option<crate::provider::CostView>,
     /// Attempts to execute the element, latest last.
     pub attempts: Vec<AttemptView>,
     /// Names of the outputs that the accepted attempt stored.

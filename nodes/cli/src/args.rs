@@ -1,7 +1,7 @@
 //! The command line: all commands and how each is started.
 
 use crate::commands::access::{audit, context, login, secret, token, usage, user, workspace};
-use crate::commands::capacity::{node, pool, quota, size};
+use crate::commands::capacity::{cost, node, pool, provider, quota, size};
 use crate::commands::cluster::{controller, down, drill, server_drain, status, up, worker};
 use crate::commands::internal::{contained, inside, keeper, ranks};
 use crate::commands::top::TopArgs;
@@ -70,6 +70,11 @@ pub(crate) enum CliCommand {
     /// List and set vCPU quota
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
+    /// List and check the cloud accounts from which pools rent VMs
+    #[command(subcommand)]
+    Provider(provider::ProviderCommand),
+    /// Show what rented VMs have cost, by pool, team, user, run or day
+    Cost(cost::CostArgs),
     /// List workspaces and limit how many runs they have
     #[command(subcommand)]
     Workspace(workspace::WorkspaceCommand),
@@ -154,6 +159,8 @@ impl Cli {
             CliCommand::Top(top) => top.run(format, &client()?),
             CliCommand::Size(size) => size.run(format, &client()?),
             CliCommand::Quota(quota) => quota.run(format, &client()?),
+            CliCommand::Provider(provider) => provider.run(format, &client()?),
+            CliCommand::Cost(cost) => cost.run(format, &client()?),
             CliCommand::Workspace(workspace) => workspace.run(format, &client()?),
             CliCommand::Asset(asset) => asset.run(format, &global),
             CliCommand::Secret(secret) => secret.run(format, &client()?),

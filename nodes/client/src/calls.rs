@@ -4,6 +4,7 @@ mod access;
 mod assets;
 mod capacity;
 mod cluster;
+mod providers;
 mod runs;
 
 pub use access::AuditSelection;

@@ -28,6 +28,16 @@ pub struct NodeSetup<'a> {
 /// Writes a node's configuration files into its folder. A node that exists only gets its new certificates.
 pub type SetUpNode = Arc<dyn Fn(NodeSetup<'_>) -> Result<(), Box<dyn std::error::Error>> + Send + Sync>;
 
+/// What a controller needs to rent VMs.
+#[derive(Clone, Default)]
+pub struct CloudConfig {
+    pub accounts: tidegate_cloud::CloudAccounts,
+    /// The program that the gateway serves.
+    pub program: PathBuf,
+    /// The URL of a gateway that the cluster does not list, because it serves this machine alone.
+    pub local_url: Option<String>,
+}
+
 #[derive(Clone)]
 pub struct ControllerConfig {
     /// The data folder. It is created if it does not exist, and locked.
@@ -52,6 +62,7 @@ pub struct ControllerConfig {
     pub log: LogOptions,
     /// The VM sizes that pools may have.
     pub catalogue: Catalogue,
+    pub clouds: CloudConfig,
     /// The absolute path of the program that a local node runs, and its first arguments. The path of the node's
     /// `worker.toml` is added.
     pub worker_program: (PathBuf, Vec<OsString>),

@@ -1,6 +1,6 @@
 //! The public handle of a running controller.
 
-use crate::config::ControllerConfig;
+use crate::config::{CloudConfig, ControllerConfig};
 use crate::core_handle::Stopping;
 use crate::disk::DataFolder;
 use crate::handles::Handles;
@@ -22,6 +22,7 @@ use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::event::Event;
 use tidegate_scheduler::ids::{ContentId, ControllerId, Fence, NodeId, RequestKey};
+use tidegate_scheduler::state::pools::SERVERLESS;
 use tidegate_scheduler::state::users::Users;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Outcome, Refusal};
@@ -40,6 +41,8 @@ pub struct Controller(pub(crate) Arc<ControllerInner>);
 pub(crate) struct ControllerInner {
     pub(crate) handles: Arc<Handles>,
     pub(crate) catalogue: Catalogue,
+    pub(crate) clouds: CloudConfig,
+    pub(crate) program_digest: tokio::sync::OnceCell<tidegate_store::Digest>,
     pub(crate) outputs_retention: Option<Millis>,
     pub(crate) folder: PathBuf,
     pub(crate) member: Membership,
@@ -79,10 +82,12 @@ impl Controller {
         member: Membership,
         lock: DataFolder,
     ) -> Controller {
-        let ControllerConfig { catalogue, outputs_retention, data: folder, .. } = config;
+        let ControllerConfig { catalogue, clouds, outputs_retention, data: folder, .. } = config;
         let inner = ControllerInner {
             handles,
             catalogue,
+            clouds,
+            program_digest: Default::default(),
             outputs_retention,
             folder,
             member,
@@ -265,6 +270,11 @@ impl Controller {
         &self.0.catalogue
     }
 
+    /// The provider accounts of this controller's file.
+    pub fn accounts(&self) -> &tidegate_cloud::CloudAccounts {
+        &self.0.clouds.accounts
+    }
+
     /// Checks a pool's provider settings, and returns them with all defaults filled in. Empty settings stand
     /// for the defaults.
     pub fn provider_settings(&self, given: &[u8]) -> Result<Vec<u8>, InvalidSettings> {
@@ -341,6 +351,9 @@ impl Controller {
 
 /// How long a new node of such a pool takes until it is ready, as its provider states it.
 pub fn usual_boot_time(pool: &PoolSettings) -> Option<Millis> {
-    let settings = LocalSettings::parse(&pool.provider).ok()?;
+    // A pool that was made for runs on rented VMs has stored nothing either.
+    let is_rented =
+        pool.provider.is_empty() && pool.name.starts_with(&format!("{SERVERLESS}{}-", pool.region));
+    let settings = LocalSettings::parse(&pool.provider).ok().filter(|_| !is_rented)?;
     Some(Millis(u64::try_from(settings.usual_boot_time().as_millis()).unwrap_or(u64::MAX)))
 }

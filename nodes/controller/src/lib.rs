@@ -29,6 +29,7 @@ mod pending_replies;
 mod process;
 mod providers;
 mod recorder;
+mod rentals;
 mod replicate;
 mod start;
 mod stop_signals;
@@ -37,7 +38,7 @@ mod trust;
 
 pub use blobs::upload_receipts::Uploader;
 pub use clock::wall;
-pub use config::{ControllerConfig, NodeSetup, SetUpNode};
+pub use config::{CloudConfig, ControllerConfig, NodeSetup, SetUpNode};
 pub use controller::{Controller, IncompleteHistory, InviteError, usual_boot_time};
 pub use core_handle::Stopping;
 pub use leader_watch::{LEADER_TIMEOUT, LeaderWatch};
@@ -47,6 +48,7 @@ pub use links::live_log::{LiveLog, LogPiece, LogUnavailable};
 pub use links::network::{NetworkError, stored_authority};
 pub use membership::{Membership, MembershipError, read as membership};
 pub use process::{ProcessView, set_commit};
+pub use rentals::{digest_of, on_thread};
 pub use replicate::blobs::ReplicatedBlobs;
 pub use replicate::forward::{
     BodyReceiver, BodySender, ForwardError, ForwardHandler, ForwardedRequest, OutgoingRequest,
@@ -56,7 +58,9 @@ pub use replicate::leader_view::NotCaughtUp;
 pub use start::error::StartError;
 pub use start::{RunningController, start};
 pub use stop_signals::{FatalSignal, RemovalSignal};
-pub use tidegate_provider::{InvalidSettings, LocalSettings, MachineSettings, ProviderSettings};
+pub use tidegate_provider::{
+    InvalidSettings, LocalSettings, MachineSettings, ProviderSettings, RentedSettings,
+};
 pub use transfer_error::{BlobError, TransferError};
 pub use trust::bundle::{BundleError, JoinBundle, found};
 pub use trust::bundle_file::BundleFile;

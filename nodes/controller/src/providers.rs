@@ -28,6 +28,8 @@ pub(crate) enum NoProvider {
          the same `nodes = \"FOLDER\"` in its configuration"
     )]
     NotShared,
+    #[error("its VMs are rented, which the loop of their account does")]
+    Rented,
     #[error(transparent)]
     Settings(#[from] InvalidSettings),
     #[error(transparent)]
@@ -77,6 +79,7 @@ impl Providers {
     pub(crate) fn make(&self, id: PoolId, state: &State) -> Result<Box<dyn Provider>, NoProvider> {
         match ProviderSettings::of(state, id)? {
             ProviderSettings::Machines(_) => Ok(Box::new(MachineProvider::default())),
+            ProviderSettings::Rented(_) => Err(NoProvider::Rented),
             ProviderSettings::Local(_) => self.make_local(id, state.controllers().count()),
         }
     }

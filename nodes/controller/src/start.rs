@@ -230,6 +230,7 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let (fatal, removed) = (handles.fatal.clone(), handles.removed.clone());
     let controller = Controller::new(handles, endpoint, config, member, folder);
     wait_if_alone(&controller, &fatal).await?;
+    crate::rentals::start(&threads.pool, controller.clone());
     Ok(RunningController { controller, fatal, removed, notices, arbiters: threads.into_arbiters() })
 }
 

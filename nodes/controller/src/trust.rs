@@ -8,3 +8,4 @@ pub(crate) mod certificate;
 pub(crate) mod certificate_names;
 pub(crate) mod joining;
 pub(crate) mod secrets;
+mod vm_tokens;

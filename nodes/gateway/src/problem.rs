@@ -352,7 +352,9 @@ impl From<AdmissionError> for ApiError {
                 wrong("array-of-gangs", "A run is an array or has several instances")
             }
             AdmissionFault::HiddenPassword => wrong("hidden-password", "A password is missing"),
-            AdmissionFault::UnknownSize(_) => wrong("unknown-size", "There is no such VM size"),
+            AdmissionFault::UnknownSize(_) | AdmissionFault::NoRentedSize(_) => {
+                wrong("unknown-size", "There is no such VM size")
+            }
             AdmissionFault::SizeOfThisMachine => wrong("unknown-size", "The size is that of one pool only"),
             AdmissionFault::Path(_) => wrong("local-path", "The path is local to another machine"),
             AdmissionFault::NoTree(_) => wrong("not-a-tree", "The content is no folder"),

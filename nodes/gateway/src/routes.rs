@@ -7,7 +7,7 @@ mod assets;
 pub(crate) mod cluster;
 mod content;
 pub(crate) mod parameters;
-mod pools;
+pub(crate) mod pools;
 pub(crate) mod runs;
 pub(crate) mod table;
 pub(crate) mod unmatched;
@@ -17,7 +17,7 @@ use crate::idempotency_key;
 use access::{audit, secrets, usage, users, workspaces};
 use cluster::{ca, controllers, drain, health, join, program, status, tokens};
 use content::{blobs, folders};
-use pools::{nodes, quotas, sizes};
+use pools::{costs, nodes, providers, quotas, sizes};
 use runs::{
     batch, change, control, dry_run, elements, exec, explain, keep, list, logs, outputs, show, submit, top,
     wait,
@@ -43,7 +43,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     User => [health::openapi, users::whoami, users::make_token],
     Anywhere(Reader) => [
         status::status, sizes::list, controllers::list, workspaces::list, quotas::list,
-        blobs::get, blobs::head, nodes::show,
+        blobs::get, blobs::head, nodes::show, providers::sizes,
     ],
     Anywhere(Contributor) => [
         submit::submit_run, batch::submit_batch, dry_run::dry_run, blobs::missing, blobs::put,
@@ -62,13 +62,15 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     InWorkspace(Operator) => [
         pools::put, pools::delete, pools::drain, pools::resume, tokens::create,
     ],
-    InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::top],
+    InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::top, costs::report],
     InWorkspaces(Operator) => [audit::list, tokens::list],
-    InCluster(Reader) => [users::list],
-    InCluster(Operator) => [quotas::put, workspaces::put, drain::drain, drain::resume],
+    InCluster(Reader) => [users::list, providers::list],
+    InCluster(Operator) => [
+        quotas::put, workspaces::put, drain::drain, drain::resume, providers::check, providers::import_quota,
+    ],
     InCluster(Owner) => [
         users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,
-        ca::renew, ca::end_renewal,
+        ca::renew, ca::end_renewal, providers::delete_vms,
     ];
     ..assets::routes()
 };

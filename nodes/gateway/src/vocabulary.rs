@@ -103,7 +103,7 @@ pub(crate) fn attempt_state(core: &Core, fence: Fence) -> RunState {
 
 /// State of a node, and the reason if it is unusable or draining.
 pub(crate) fn node_state(core: &Core, id: NodeId, node: &Node) -> (NodeState, Option<String>) {
-    let machine = core.state().machines().node(id);
+    let machine = core.state().machines().node(id).filter(|_| core.state().is_own_machine(id));
     if let Some((state, why)) = machine.and_then(|machine| machine_state(id, &node.phase, machine)) {
         return (state, Some(why));
     }
@@ -157,8 +157,7 @@ pub(crate) fn node_counts<'a>(core: &Core, nodes: impl Iterator<Item = (NodeId, 
 /// How many nodes are machines that joined and have no run.
 pub(crate) fn idle_machines(core: &Core) -> u64 {
     let state = core.state();
-    let is_idle =
-        |(id, node): &(NodeId, &Node)| state.machines().node(*id).is_some() && node.attempts.is_empty();
+    let is_idle = |(id, node): &(NodeId, &Node)| state.is_own_machine(*id) && node.attempts.is_empty();
     state.nodes().filter(is_idle).count() as u64
 }
 

@@ -6,6 +6,7 @@
 use crate::error::MemberError;
 use crate::folder::MachineFolder;
 use crate::leaving::remove_nodes;
+use crate::rented::RentedMachine;
 use crate::standing::{MachineStanding, refresh};
 use anyhow::{Context as _, anyhow};
 use rand::Rng;
@@ -17,7 +18,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use tidegate_os::restarts::{RestartPolicy, Restarts};
 use tidegate_server::Signals;
-use tidegate_worker::ExitReason;
+use tidegate_worker::{ExitReason, RentedAgent};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tokio::time::{Interval, interval, sleep};
@@ -45,11 +46,13 @@ pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
             folder.path().display()
         )));
     };
+    let rented = RentedMachine::start(&folder)?;
+    let vm = rented.as_ref().map(|rented| rented.agent.clone());
     let ended = actix_rt::System::new().block_on(async {
         let (events, arriving) = unbounded_channel();
         let (running, failed, asking) = (BTreeSet::new(), BTreeMap::new(), Asking::No);
         let mut agents =
-            Agents { folder: folder.clone(), events, running, failed, asking, next_question: None };
+            Agents { folder: folder.clone(), vm, events, running, failed, asking, next_question: None };
         member.nodes.iter().try_for_each(|node| agents.start(*node))?;
         agents.ask_controllers()?;
         agents.supervise(arriving).await
@@ -57,7 +60,8 @@ pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
     match ended {
         AgentsEnd::BySignal => Ok(()),
         AgentsEnd::Left(why) => {
-            remove_nodes(&folder)?;
+            let removed = remove_nodes(&folder);
+            rented.map_or(Ok(()), |rented| rented.power_off(&why)).and(removed)?;
             Err(MemberError::Left(format!("this machine has left cluster {}: {why}", member.cluster)))
         }
     }
@@ -85,6 +89,8 @@ enum MachineEvent {
 
 struct Agents {
     folder: MachineFolder,
+    /// Only on a rented VM.
+    vm: Option<RentedAgent>,
     events: UnboundedSender<MachineEvent>,
     running: BTreeSet<u64>,
     /// The agents that have failed.
@@ -105,13 +111,14 @@ enum Asking {
 
 impl Agents {
     fn start(&mut self, node: u64) -> anyhow::Result<()> {
-        let (folder, events) = (self.folder.clone(), self.events.clone());
+        let (folder, events, vm) = (self.folder.clone(), self.events.clone(), self.vm.clone());
         let run = move || {
             let began = Instant::now();
             let asking = events.clone();
             let renew = Arc::new(move || drop(asking.send(MachineEvent::CaRenewed)));
             let run = || {
-                tidegate_worker::run_joined(folder.worker(node)?, renew.clone()).map_err(anyhow::Error::from)
+                tidegate_worker::run_joined(folder.worker(node)?, renew.clone(), vm)
+                    .map_err(anyhow::Error::from)
             };
             let how = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(anyhow!("it has panicked")));
             // The other end is gone only if this process is ending.
@@ -219,6 +226,9 @@ impl Agents {
             Ok(ExitReason::Terminated) => return Ok(Some(AgentsEnd::BySignal)),
             // All nodes of a machine leave together.
             Ok(ExitReason::Left) => return leave("a controller has ended its membership").map(Some),
+            Ok(ExitReason::NoController) if self.vm.is_some() => {
+                return leave("it has heard no controller for too long").map(Some);
+            }
             Ok(ExitReason::NoController) => "it has given up without a controller".to_owned(),
             Err(failure) => format!("{failure:#}"),
         };

@@ -5,6 +5,7 @@
 //! machine.key     the machine's private key: certificates are renewed, and the key stays
 //! machine.toml    the membership; the machine is a member as long as the file exists
 //! authority.pem   certificate of the cluster's CA
+//! vm.json         only on a rented VM: where it asks for eviction notices, and how it powers off
 //! n5/             one folder for each node, with `worker.toml`, the node's certificate and its runs
 //! environments/, gpus-in-use     what all nodes of the machine share
 //! ```

@@ -1,9 +1,9 @@
 //! Asks another program, with limits of time and size.
 
 use std::{
-    io::{self, Read},
+    io::{self, Read, Write},
     os::unix::process::CommandExt,
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{Child, Command, ExitStatus, Output, Stdio},
     sync::mpsc,
     thread,
     time::{Duration, Instant},
@@ -36,16 +36,44 @@ pub fn ask(command: &mut Command, limit: Duration) -> io::Result<CommandAnswer> 
         drop(sender.send(read.is_some_and(|read| read.is_ok()).then_some(text)));
     });
     let text = receiver.recv_timeout(limit);
-    match wait_until(&mut child, deadline)? {
-        Some(status) => Ok(CommandAnswer { succeeded: status.success(), text: text.ok().flatten() }),
-        None => {
-            // It may have ended in this moment.
-            let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
-            // A process that hangs in the driver does not end when it is killed, so only a thread waits for it.
-            thread::spawn(move || child.wait());
-            Err(io::Error::new(io::ErrorKind::TimedOut, format!("it took more than {} s", limit.as_secs())))
-        }
+    let status = wait_or_kill(child, deadline, limit)?;
+    Ok(CommandAnswer { succeeded: status.success(), text: text.ok().flatten() })
+}
+
+/// Gives a command its input, and returns what it has printed, up to 16 MiB on each stream. It must end within the time limit.
+pub fn exchange(command: &mut Command, input: Vec<u8>, limit: Duration) -> io::Result<Output> {
+    fn read(stream: Option<impl Read + Send + 'static>) -> mpsc::Receiver<io::Result<Vec<u8>>> {
+        let (sender, receiver) = mpsc::channel();
+        thread::spawn(move || {
+            let mut bytes = Vec::new();
+            let read = stream.map_or(Ok(0), |stream| stream.take(16 << 20).read_to_end(&mut bytes));
+            // The receiver is gone if the time limit has passed.
+            drop(sender.send(read.map(|_| bytes)));
+        });
+        receiver
     }
+    let deadline = Instant::now() + limit;
+    let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.process_group(0).spawn()?;
+    let (stdin, stdout, stderr) = (child.stdin.take(), read(child.stdout.take()), read(child.stderr.take()));
+    // A command need not read its input.
+    thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(&input)));
+    let status = wait_or_kill(child, deadline, limit)?;
+    let open = |_| io::Error::other("it has ended, but a process that it started keeps its output open");
+    let rest =
+        |stream: mpsc::Receiver<_>| stream.recv_timeout(Duration::from_secs(5)).map_err(open).flatten();
+    Ok(Output { status, stdout: rest(stdout)?, stderr: rest(stderr)? })
+}
+
+fn wait_or_kill(mut child: Child, deadline: Instant, limit: Duration) -> io::Result<ExitStatus> {
+    if let Some(status) = wait_until(&mut child, deadline)? {
+        return Ok(status);
+    }
+    // It may have ended in this moment.
+    let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
+    // A process that hangs in the driver does not end when it is killed, so only a thread waits for it.
+    thread::spawn(move || child.wait());
+    Err(io::Error::new(io::ErrorKind::TimedOut, format!("it took more than {} s", limit.as_secs())))
 }
 
 fn wait_until(child: &mut Child, deadline: Instant) -> io::Result<Option<ExitStatus>> {

@@ -57,6 +57,8 @@ names! {
 
     /// Read, and set for runs, as POSIX defines it.
     PATH, HOME, USER, LOGNAME, SHELL, LANG, LC_ALL, TZ, TMPDIR, TERM, PWD;
+    /// The files with the profiles of the AWS command line.
+    AWS_CONFIG_FILE, AWS_SHARED_CREDENTIALS_FILE;
     /// A base directory of XDG. Contexts and default data folders are there, and the files of podman.
     XDG_CONFIG_HOME, XDG_DATA_HOME, XDG_RUNTIME_DIR;
     /// Turns colours off.

@@ -1,4 +1,4 @@
-//! The interface of all VM providers, local or cloud.
+//! The interface of the providers whose nodes are not rented.
 
 use std::{sync::Arc, time::Instant};
 
@@ -22,15 +22,6 @@ pub struct NodeOrder {
 /// nodes and takes the next step for each, without waiting for the result. A crash between a decision and its effect
 /// therefore loses nothing: the next controller calls [`Provider::reconcile`] with the replicated state, and unfinished
 /// steps are completed.
-///
-/// **Implementing a cloud provider.** Name or tag each VM with the cluster and node number, so that the cloud's list of
-/// VMs shows which nodes exist, also to a new controller. `reconcile` lists them, requests missing nodes (with the node
-/// number as idempotency key, and the agent's join token as user data), and requests the deletion of unwanted ones.
-/// Report `Booting` when the cloud has accepted a request, `Failed` with the cloud's message when it refuses or the VM
-/// breaks, `Refused` when the cloud has no capacity, and `Placed` once the VM's rack or similar is known. Report
-/// `Evicted` as soon as the cloud announces an eviction, and never create a VM with the same number again. Report
-/// `Gone` only when the VM is no longer listed, because this frees its quota. Run slow calls in threads, and use their
-/// results in the next `reconcile`; include the back-off after throttling in [`Provider::next_wakeup`].
 ///
 /// All methods are called from one thread, which may block briefly; none needs an async runtime.
 pub trait Provider: Send {

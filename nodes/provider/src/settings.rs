@@ -2,13 +2,14 @@
 
 use tidegate_scheduler::{State, ids::PoolId};
 
-use crate::{InvalidSettings, LocalSettings, MachineSettings};
+use crate::{InvalidSettings, LocalSettings, MachineSettings, RentedSettings};
 
 /// The provider of a pool, with its settings.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProviderSettings {
     Local(LocalSettings),
     Machines(MachineSettings),
+    Rented(RentedSettings),
 }
 
 impl ProviderSettings {
@@ -22,6 +23,8 @@ impl ProviderSettings {
         // The state tells the kind: a pool that was made for its first machine has stored nothing.
         if state.machines().has_pool(pool) {
             MachineSettings::parse(stored).map(ProviderSettings::Machines)
+        } else if state.rentals().pool(pool).is_some() {
+            RentedSettings::parse(stored).map(ProviderSettings::Rented)
         } else {
             LocalSettings::parse(stored).map(ProviderSettings::Local)
         }
@@ -31,6 +34,7 @@ impl ProviderSettings {
     pub fn preparation(&self) -> (Option<bool>, Option<bool>) {
         match self {
             ProviderSettings::Local(LocalSettings { conda, containers, .. })
+            | ProviderSettings::Rented(RentedSettings { conda, containers, .. })
             | ProviderSettings::Machines(MachineSettings { conda, containers, .. }) => (*conda, *containers),
         }
     }
@@ -38,7 +42,8 @@ impl ProviderSettings {
     /// The shell command that each node executes before its first run.
     pub fn setup(&self) -> Option<&str> {
         match self {
-            ProviderSettings::Local(_) => None,
+            // That of a VM is part of its user data.
+            ProviderSettings::Local(_) | ProviderSettings::Rented(_) => None,
             ProviderSettings::Machines(machines) => machines.setup.as_deref(),
         }
     }

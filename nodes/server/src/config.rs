@@ -2,6 +2,7 @@
 
 use crate::error::{InvalidSetting, ServerError};
 use crate::http_settings::HttpSettings;
+use tidegate_cloud::AccountSettings;
 use tidegate_os::search_path::resolve_program;
 use tidegate_provider::Catalogue;
 
@@ -36,6 +37,8 @@ pub struct ServerConfig {
     /// Local addresses of images, conda channels and inputs, by the addresses that jobs name.
     pub mirrors: BTreeMap<String, String>,
     pub preparation: PreparationTable,
+    /// The accounts from which pools rent VMs.
+    pub providers: BTreeMap<String, AccountSettings>,
 }
 
 /// The table `preparation`. Without it, a run that names an image or packages uses the host's own programs.
@@ -129,6 +132,7 @@ impl ServerConfig {
 
     /// Refuses settings that cannot be used.
     pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
+        self.providers.iter().try_for_each(|(name, account)| account.check(name))?;
         self.retention.check().and(self.http.check()).and(self.check_preparation())
     }
 
@@ -164,6 +168,7 @@ impl ServerConfig {
             }
         }
         self.http.resolve(folder);
+        self.providers.values_mut().for_each(|account| account.resolve(folder));
         resolve_program(&mut self.workers.uv, folder);
         self.resolve_preparation(folder);
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use tidegate_cloud::AccountSettings;
 use tidegate_worker::MappedEnvironment;
 
 /// HTTP address if none is configured.
@@ -63,6 +64,8 @@ pub struct ControllerFile {
     environments: BTreeMap<String, MappedEnvironment>,
     #[serde(default)]
     sizes: Vec<ExtraSize>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    providers: BTreeMap<String, AccountSettings>,
 }
 
 fn is_false(value: &bool) -> bool {
@@ -86,6 +89,7 @@ impl ControllerFile {
             outside,
             mirrors,
             preparation,
+            providers,
         } = config;
         ControllerFile {
             data,
@@ -107,6 +111,7 @@ impl ControllerFile {
             workers,
             environments,
             sizes,
+            providers,
         }
     }
 
@@ -121,7 +126,8 @@ impl ControllerFile {
         config.check().map_err(|cause| ServerError::ConfigSetting { path: path.to_owned(), cause })?;
         config.resolve(&folder);
         (file.environments, file.workers) = (config.environments, config.workers);
-        (file.mirrors, file.preparation) = (config.mirrors, config.preparation);
+        (file.mirrors, file.preparation, file.providers) =
+            (config.mirrors, config.preparation, config.providers);
         (file.http_certificate, file.http_key) = (config.http.certificate, config.http.key);
         Ok(file)
     }
@@ -149,6 +155,7 @@ impl ControllerFile {
             outside: self.outside,
             mirrors: self.mirrors.clone(),
             preparation: self.preparation.clone(),
+            providers: self.providers.clone(),
         }
     }
 }

@@ -112,6 +112,8 @@ impl ServerError {
 /// A setting that has the right type, but cannot be used.
 #[derive(Debug, Error)]
 pub enum InvalidSetting {
+    #[error(transparent)]
+    Account(#[from] tidegate_cloud::InvalidAccount),
     #[error(
         "retention.outputs_days is {outputs}, but ended runs are removed with their outputs after {run} days; set \
          retention.days = {outputs} too"

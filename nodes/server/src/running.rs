@@ -12,8 +12,9 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use tidegate_cloud::CloudAccount;
 use tidegate_controller::disk::LogError;
-use tidegate_controller::{ControllerConfig, Membership, RunningController, StartError};
+use tidegate_controller::{CloudConfig, ControllerConfig, Membership, RunningController, StartError};
 use tidegate_gateway::{Gateway, GatewayConfig, GatewaySocket};
 use tidegate_os::program;
 use tidegate_scheduler::time::Millis;
@@ -90,7 +91,8 @@ impl RunningServer {
         let mut socket = GatewaySocket::bind(http)?.with_https(config.http.https(&data)?);
         socket.answer_while_starting().map_err(ServerError::GatewayStart)?;
         let url = if socket.is_secure() { socket.url_for_others(None) } else { String::new() };
-        let usual = controller_config(&config, &data, None, &program)?;
+        let mut usual = controller_config(&config, &data, None, &program)?;
+        usual.clouds.local_url = url.is_empty().then(|| socket.url_for_others(None));
         let running =
             start(ControllerConfig { listen: agents_address(http), http: url.clone(), ..usual }).await?;
         let prepared = async {
@@ -176,6 +178,15 @@ fn controller_config(
         outputs_retention: config.outputs_retention(),
         log: Default::default(),
         catalogue: config.catalogue()?,
+        clouds: CloudConfig {
+            accounts: config
+                .providers
+                .iter()
+                .map(|(name, account)| (name.clone(), CloudAccount::new(account.clone()).into()))
+                .collect(),
+            program: served_program(program),
+            local_url: None,
+        },
         worker_program: worker_program(program.to_owned(), &config.workers),
         set_up_node: set_up_node(config.clone(), nodes.unwrap_or(data).to_owned(), is_own_program),
     })
@@ -192,13 +203,17 @@ fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> Gate
         usage_notes_after: config.workers.usage_notes_after.map_or(usual.usage_notes_after, Millis::seconds),
         names: config.http.names,
         environments: config.environments.into_keys().collect(),
-        // The gateway hands this file to anyone. By default it is the running program, which may be one that embeds the server.
-        program: if program::program().is_ok_and(|own| own == program) {
-            usual.program.clone()
-        } else {
-            program
-        },
+        program: served_program(&program),
         ..usual
+    }
+}
+
+/// The file that the gateway hands to anyone. By default it is the running program, which may be one that embeds the server.
+fn served_program(program: &Path) -> PathBuf {
+    if program::program().is_ok_and(|own| own == program) {
+        GatewayConfig::new("").program
+    } else {
+        program.to_owned()
     }
 }
 

@@ -73,8 +73,8 @@ pub use plan::{
 };
 pub use pool::{
     DEFAULT_IDLE_TIME, DEFAULT_MAX_INSTANCES, DEFAULT_SIZE, MachineNodeSize, MachinePool, NetworkSettings,
-    POOL_SETTINGS, PoolIdentity, PoolIdentityKind, PoolSpec, SshSettings, Tier, UserAssignedIdentity,
-    pool_setting_like,
+    POOL_SETTINGS, PoolIdentity, PoolIdentityKind, PoolSpec, RentedPoolSpec, SshSettings, Tier,
+    UserAssignedIdentity, pool_setting_like,
 };
 pub use rest::{RestBody, rest_body};
 pub use secret::{MissingSecret, fill_secrets, split_at_secrets};

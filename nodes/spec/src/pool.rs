@@ -17,12 +17,14 @@ use crate::tree::YamlNode;
 
 mod identity;
 pub(crate) mod machines;
+mod rented;
 pub(crate) mod sharing;
 
 pub use identity::{PoolIdentity, PoolIdentityKind, UserAssignedIdentity};
 #[cfg(test)]
 pub(crate) use identity::{SCHEMA as IDENTITY, USER_ASSIGNED};
 pub use machines::{MachineNodeSize, MachinePool};
+pub use rented::RentedPoolSpec;
 use sharing::PoolProvider;
 use sharing::PoolSharing;
 pub use sharing::{POOL_SETTINGS, pool_setting_like};
@@ -83,6 +85,9 @@ pub struct PoolSpec {
     /// Only for a pool whose nodes are machines that join.
     #[serde(skip)]
     machines: Option<MachinePool>,
+    /// Only for a pool of rented VMs.
+    #[serde(skip)]
+    rented: Option<RentedPoolSpec>,
     /// The positions of the keys, if the pool was read from YAML.
     #[serde(skip)]
     pub(crate) source_map: SourceMap,
@@ -177,9 +182,14 @@ impl PoolSpec {
             field.entries()?.into_iter().map(tag).collect()
         };
         let sharing = fields.read("tidegate", PoolSharing::read)?.unwrap_or_default();
-        let machines = match sharing.provider {
-            PoolProvider::Local => fields.read("tidegate", sharing::check_local_types).map(|_| None)?,
-            PoolProvider::Static => fields.read("tidegate", MachinePool::read)?,
+        let (machines, rented) = match &sharing.provider {
+            PoolProvider::Local => {
+                fields.read("tidegate", sharing::check_local_types).map(|_| (None, None))?
+            }
+            PoolProvider::Static => (fields.read("tidegate", MachinePool::read)?, None),
+            PoolProvider::Account(name) => {
+                (None, fields.read("tidegate", |field| RentedPoolSpec::read(field, name))?)
+            }
         };
         let pool = PoolSpec {
             name: name.name("a name")?,
@@ -202,6 +212,7 @@ impl PoolSpec {
             tidegate: fields.read("tidegate", Field::object)?,
             sharing,
             machines,
+            rented,
             source_map: SourceMap::of(root),
         };
         let (least, most) = (pool.min_instances(), pool.max_instances());
@@ -253,6 +264,11 @@ impl PoolSpec {
     /// The settings of a pool whose nodes are machines that join; `None` for a pool whose provider makes them.
     pub fn machines(&self) -> Option<&MachinePool> {
         self.machines.as_ref()
+    }
+
+    /// The settings of a pool of rented VMs; `None` for any other.
+    pub fn rented(&self) -> Option<&RentedPoolSpec> {
+        self.rented.as_ref()
     }
 
     /// The tier, dedicated by default.

@@ -123,7 +123,7 @@ pub fn unsupported_pool(pool: &PoolSpec) -> Vec<SpecError> {
     if pool.network_settings.is_some() {
         findings.add("network_settings", "virtual networks", Some("remove `network_settings`"));
     }
-    if !pool.enable_node_public_ip {
+    if !pool.enable_node_public_ip && pool.rented().is_none() {
         findings.add(
             "enable_node_public_ip",
             "nodes without public IP addresses",

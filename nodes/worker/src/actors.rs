@@ -13,7 +13,7 @@ mod sampler;
 mod watch;
 mod work;
 
-pub(crate) use agent::{AgentActor, AgentParts, Terminate};
+pub(crate) use agent::{AgentActor, AgentParts, CloudNotice, Terminate};
 pub use agent::{ExitReason, RenewCertificates};
 pub(crate) use keeper::KeeperLocation;
 pub(crate) use leave::wait_for_end;

@@ -59,6 +59,8 @@ pub(crate) struct Settings {
     pub(crate) lease: Millis,
     /// After this time without a leader and without a live attempt, the node leaves the cluster.
     pub(crate) leave_after: Millis,
+    /// After this time without a leader, it does so with live attempts too.
+    pub(crate) give_up_after: Millis,
 }
 
 /// All attempts of the node whose end is not acknowledged.
@@ -82,6 +84,8 @@ pub(crate) struct Attempts {
     next_lease_check: Option<Millis>,
     /// When the provider takes the node away, if it has announced that.
     evicted_at: Option<Millis>,
+    /// The notice came from the cloud, so the leader may not know of it.
+    has_own_notice: bool,
     leaving: bool,
     /// Attempts whose phase is still to be reported to the leader.
     unreported: BTreeSet<Fence>,
@@ -104,6 +108,7 @@ impl Attempts {
             lease: None,
             next_lease_check: None,
             evicted_at: None,
+            has_own_notice: false,
             leaving: false,
             unreported: BTreeSet::new(),
             held_ends: Vec::new(),
@@ -145,6 +150,7 @@ impl Attempts {
         let attempts = self.known.iter().filter_map(phase).collect();
         let incarnation = self.settings.incarnation;
         self.actions.push(Action::Say(FromWorker::Attach { incarnation, attempts }));
+        self.report_eviction();
         for (fence, attempt) in &self.known {
             self.actions.extend(attempt.repeated_reports(*fence).map(Action::Say));
             match &attempt.stage {

@@ -55,4 +55,4 @@ pub use link::{controller_urls, own_address};
 pub use machine::Machine;
 pub use reach::unreachable_controllers;
 pub use remove::remove_node;
-pub use run::{run, run_joined, set_version};
+pub use run::{RentedAgent, run, run_joined, set_version};

@@ -5,10 +5,10 @@ use std::{
     path::{Path, PathBuf},
     rc::Rc,
     sync::{Arc, Mutex, OnceLock},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use actix::Actor;
+use actix::{Actor, Addr};
 use tidegate_os::{env_vars, program, unix_user::Accounts};
 use tidegate_scheduler::time::Millis;
 use tidegate_store::FolderLock;
@@ -27,7 +27,7 @@ use tokio::{
 use crate::{
     WorkerConfig, WorkerError,
     actors::{
-        AgentActor, AgentParts, ControllerLinksActor, DialSettings, ExitReason, KeeperLocation,
+        AgentActor, AgentParts, CloudNotice, ControllerLinksActor, DialSettings, ExitReason, KeeperLocation,
         RenewCertificates, Terminate,
     },
     attempts::{Attempts, Settings},
@@ -67,7 +67,18 @@ pub fn set_version(version: &'static str) {
 ///
 /// Something in the configuration cannot be used, another worker uses the folder, or no keeper can be started.
 pub fn run(config: WorkerConfig) -> Result<ExitReason, WorkerError> {
-    run_joined(config, Arc::new(|| {}))
+    run_joined(config, Arc::new(|| {}), None)
+}
+
+/// What the agent of a rented VM must know.
+#[derive(Clone)]
+pub struct RentedAgent {
+    /// Without a leader for this long, an agent that has no run ends with [`ExitReason::NoController`].
+    pub idle_after: Duration,
+    /// The same for one that has.
+    pub busy_after: Duration,
+    /// When the cloud evicts the VM, once it has said so.
+    pub eviction: watch::Receiver<Option<Instant>>,
 }
 
 /// As [`run`], for a node of a machine that has joined: `renew` is called when the cluster's CA was renewed.
@@ -75,12 +86,16 @@ pub fn run(config: WorkerConfig) -> Result<ExitReason, WorkerError> {
 /// # Errors
 ///
 /// As [`run`].
-pub fn run_joined(config: WorkerConfig, renew: RenewCertificates) -> Result<ExitReason, WorkerError> {
+pub fn run_joined(
+    config: WorkerConfig,
+    renew: RenewCertificates,
+    vm: Option<RentedAgent>,
+) -> Result<ExitReason, WorkerError> {
     let node = WorkerFolder::open(&config.folder)
         .map_err(WorkerError::doing(format!("open its folder {}", config.folder.display())))?;
     let _lock = FolderLock::take(node.root())?;
     let system = actix::System::new();
-    let ended = system.block_on(run_agent(config, node, renew));
+    let ended = system.block_on(run_agent(config, node, renew, vm));
     // The next agent takes over transfers and file work that are not done yet.
     drop(system);
     ended
@@ -90,6 +105,7 @@ async fn run_agent(
     config: WorkerConfig,
     node: WorkerFolder,
     renew: RenewCertificates,
+    vm: Option<RentedAgent>,
 ) -> Result<ExitReason, WorkerError> {
     let in_folder =
         |error| WorkerError::Io { what: format!("use its folder {}", node.root().display()), error };
@@ -113,7 +129,8 @@ async fn run_agent(
         preparing_max: PREPARING_MAX,
         cores: std::thread::available_parallelism().map_or(1, usize::from),
         lease: millis(LEASE),
-        leave_after: Millis::seconds(config.leave_after),
+        leave_after: vm.as_ref().map_or(Millis::seconds(config.leave_after), |vm| millis(vm.idle_after)),
+        give_up_after: vm.as_ref().map_or(Millis::NEVER, |vm| millis(vm.busy_after)),
     };
     let mut attempts = Attempts::new(settings, clock.now());
     attempts.on_recovered(clock.now(), found);
@@ -130,6 +147,20 @@ async fn run_agent(
         let link = ControllerLinksActor::new(dialing, ctx.address()).start();
         AgentActor::new(AgentParts { attempts, clock, preparer, threads, keeper, link, checks, renew, exit })
     });
+    vm.into_iter().for_each(|vm| drop(actix::spawn(pass_on_eviction(vm, agent.clone()))));
+    until_ended(&agent, exited).await
+}
+
+async fn pass_on_eviction(mut vm: RentedAgent, agent: Addr<AgentActor>) {
+    if let Some(end) = vm.eviction.wait_for(Option::is_some).await.ok().and_then(|end| *end) {
+        agent.do_send(CloudNotice(millis(end.saturating_duration_since(Instant::now()))));
+    }
+}
+
+async fn until_ended(
+    agent: &Addr<AgentActor>,
+    exited: oneshot::Receiver<Result<ExitReason, WorkerError>>,
+) -> Result<ExitReason, WorkerError> {
     let signals = "wait for signals";
     let mut terminate = signal(SignalKind::terminate()).map_err(WorkerError::doing(signals))?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(WorkerError::doing(signals))?;

@@ -1,6 +1,7 @@
 //! What clients request, and what they get back.
 
 use super::asset::AssetCommand;
+use super::rental::RentalCommand;
 use super::settings::{PoolSettings, QuotaKey, RunLimits};
 use crate::access::{Act, Requester, UserChange};
 use crate::allowance::Allowance;
@@ -171,6 +172,8 @@ pub enum ClientCommand {
     },
     /// Changes an asset of any kind.
     Asset(Box<AssetCommand>),
+    /// Changes a provider account, one of its pools or one of its VMs.
+    Rental(Box<RentalCommand>),
 }
 
 /// A command with the user who sent it.
@@ -221,6 +224,7 @@ impl ClientCommand {
             | ClientCommand::SetSecret { .. }
             | ClientCommand::DeleteSecret { .. }
             | ClientCommand::Asset(_)
+            | ClientCommand::Rental(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::ApplyMachinePool(_)

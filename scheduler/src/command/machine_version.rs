@@ -1,7 +1,7 @@
 //! Since which machine version all controllers can read a command.
 
 use super::ClientCommand;
-use crate::access::UserChange;
+use crate::access::{Act, UserChange};
 use crate::job::RunSetting;
 use crate::version;
 
@@ -39,6 +39,7 @@ impl ClientCommand {
                 version::ENVIRONMENTS
             }
             ClientCommand::Asset(command) => command.key.kind.since.max(version::ASSETS),
+            ClientCommand::Rental(_) | ClientCommand::Act(Act::DeleteVms { .. }) => version::RENTALS,
             ClientCommand::ApplyMachinePool(_)
             | ClientCommand::AddJoinToken { .. }
             | ClientCommand::RemoveJoinToken { .. }

@@ -92,4 +92,12 @@ pub enum Observation {
         node: NodeId,
         report: Box<Report>,
     },
+    /// The cloud has made the VM of a rented node.
+    NodeCreated {
+        node: NodeId,
+        /// The cloud's id of the VM.
+        vm: String,
+        /// For how long it has been billed, at most since the node was requested.
+        ago: Millis,
+    },
 }

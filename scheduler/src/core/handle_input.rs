@@ -9,7 +9,7 @@ use crate::message::{FromWorker, Phase, StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::node_monitor::ObservedPhase;
 use crate::state::nodes::NodePhase;
-use crate::time::WallMicros;
+use crate::time::{Millis, WallMicros};
 use crate::version;
 use std::collections::BTreeSet;
 
@@ -48,7 +48,10 @@ impl Core {
     }
 
     fn on_provider(&mut self, node: NodeId, event: ProviderEvent) {
+        let is_rented = self.state.rentals().vm(node).is_some();
         self.observe(match event {
+            ProviderEvent::Created { vm, ago } if is_rented => Observation::NodeCreated { node, vm, ago },
+            ProviderEvent::Created { .. } => Observation::NodeBooting { node },
             ProviderEvent::Booting => Observation::NodeBooting { node },
             ProviderEvent::Placed { domain } => Observation::NodePlaced { node, domain },
             ProviderEvent::Refused { scarce, reason } => Observation::NodeRefused { node, scarce, reason },
@@ -92,6 +95,12 @@ impl Core {
                 self.observe(Observation::Ended { node, report });
             }
             FromWorker::Health { problem, clock } => self.on_health(node, problem, clock),
+            FromWorker::Evicted { notice } => {
+                // A notice of 0 would say that the VM is gone, but it has just spoken.
+                if self.state.rentals().vm(node).is_some() {
+                    self.observe(Observation::NodeEvicted { node, notice: notice.max(Millis(1)) });
+                }
+            }
         }
     }
 

@@ -8,7 +8,7 @@ use crate::effect::{Effect, Outcome};
 use crate::ids::{NodeId, PoolId};
 use crate::message::ToWorker;
 use crate::mutants::{self, Mutant};
-use crate::node_monitor::NodeMonitor;
+use crate::node_monitor::{NodeMonitor, boot_timeout};
 use crate::refusal::Refusal;
 use crate::state::nodes::NodePhase;
 
@@ -123,7 +123,8 @@ impl Core {
             self.observe(Observation::NodeLost { node });
         }
         for node in expired.overdue {
-            let reason = format!("its agent did not attach within {}", self.limits.boot_timeout);
+            let reason =
+                format!("its agent did not attach within {}", boot_timeout(&self.state, node, &self.limits));
             self.observe(Observation::NodeFailed { node, reason });
         }
     }

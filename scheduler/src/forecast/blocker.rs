@@ -1,6 +1,7 @@
 //! The reasons why a run waits, with their numbers.
 
 use crate::command::After;
+use crate::state::rentals::SpendingKind;
 use serde::{Deserialize, Serialize};
 
 fn one() -> u32 {
@@ -239,5 +240,19 @@ pub enum Blocker {
         node: String,
         machine: String,
         why: String,
+    },
+    /// The leader cannot list or delete the VMs of the pool's account.
+    Provider {
+        provider: String,
+        problem: String,
+    },
+    /// A limit on spending allows no more VMs.
+    Spending {
+        /// Such as `pool gpu` or `provider aws`.
+        limit_of: String,
+        kind: SpendingKind,
+        /// In VMs, or in millionths of a US dollar, as is `used`.
+        limit: u64,
+        used: u64,
     },
 }

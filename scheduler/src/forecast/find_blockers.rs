@@ -241,6 +241,10 @@ fn missing_nodes(
         let (count, for_ms) = (nodes.coming().len() as u64, present.now().since(since).0);
         reasons.push(Blocker::Booting { pool: name.clone(), nodes: count, for_ms });
     }
+    let account = state.rentals().pool(run.pool).and(state.rentals().account(&pool.settings.region));
+    if let Some((_, problem)) = account.and_then(|account| account.problem.clone()) {
+        reasons.push(Blocker::Provider { provider: pool.settings.region.clone(), problem });
+    }
     let hosts: BTreeSet<NodeId> = hosts.into_iter().map(|(node, _)| node).collect();
     reservations(present, state, id, run, &hosts, reasons);
     let missing = u64::from(members).saturating_sub(there);
@@ -346,6 +350,16 @@ fn growth_limits(
             max_instances: settings.max_instances,
             nodes: pool.nodes,
             lacks,
+        });
+    }
+    if let Some(room) = state.spending_room(id, now.wall).filter(|room| room.vms < lacks) {
+        let (what, name) =
+            if room.is_of_account { ("provider", &settings.region) } else { ("pool", &settings.name) };
+        reasons.push(Blocker::Spending {
+            limit_of: format!("{what} {name}"),
+            kind: room.kind,
+            limit: room.limit,
+            used: room.used,
         });
     }
     let needed = lacks * u64::from(pool.capacity().vcpu);

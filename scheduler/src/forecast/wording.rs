@@ -6,6 +6,7 @@ use crate::action::{Hint, UserAction};
 use crate::command::{After, DependsOn};
 use crate::duration::span_in_words;
 use crate::resources::Resources;
+use crate::state::rentals::SpendingKind;
 use std::fmt;
 
 /// The runs that must end first, by how they must end.
@@ -95,6 +96,10 @@ impl fmt::Display for Blocker {
             | Blocker::PoolDeleting { .. }
             | Blocker::PoolDrained { .. }
             | Blocker::Stopping => self.write_growth_reason(f),
+            Blocker::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
+            Blocker::Spending { limit_of, kind, limit, used } => {
+                write_spending(f, limit_of, *kind, *limit, *used)
+            }
         }?;
         self.hint().map_or(Ok(()), |hint| write!(f, "; {}", hint.text))
     }
@@ -399,6 +404,29 @@ impl Blocker {
             ),
             _ => Ok(()),
         }
+    }
+}
+
+fn write_spending(
+    f: &mut fmt::Formatter<'_>,
+    of: &str,
+    kind: SpendingKind,
+    limit: u64,
+    used: u64,
+) -> fmt::Result {
+    let (most, spent) = (money(limit), money(used));
+    match kind {
+        SpendingKind::Vms => write!(f, "{of} has {} and may have {limit} (`max_vms`)", count(used, "VM")),
+        SpendingKind::Hourly => {
+            write!(
+                f,
+                "the VMs of {of} cost {spent} an hour, and more would exceed {most} (`max_hourly_cost`)"
+            )
+        }
+        SpendingKind::Monthly => {
+            write!(f, "{of} has spent {spent} this month and may spend {most} (`max_monthly_cost`)")
+        }
+        SpendingKind::NoPrice => write!(f, "{of} has a limit in money, and the pool's VM size has no price"),
     }
 }
 

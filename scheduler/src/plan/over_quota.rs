@@ -1,16 +1,41 @@
-//! Sheds the nodes above a quota that was lowered: no run starts on them, and each is released once it is idle.
+//! Sheds the nodes above a quota that was lowered, or beyond a monthly limit in money: no run starts on them, and each is
+//! released once it is idle.
 //!
 //! Nothing is stored. Each pass chooses the nodes anew, so whichever node is idle first goes, and a quota that is raised
 //! again holds at once.
 
 use super::pass::{DrainMode, Plan, Situation};
+use crate::allowance::Period;
 use crate::command::{PlanCommand, ReleaseReason};
 use crate::ids::{NodeId, PoolId};
+use crate::index::Index;
 use crate::mutants::{self, Mutant};
 use crate::state::nodes::Node;
 use crate::state::quota::{Account, Quota};
+use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// Sheds all VMs of the pools whose money for the month is spent. A long queue would keep them busy for ever.
+pub(super) fn shed_unpaid(situation: &Situation<'_>, index: &Index, plan: &mut Plan) {
+    let state = situation.state;
+    if situation.drain != DrainMode::No || state.rentals().is_empty() {
+        return;
+    }
+    for (pool, _) in state.pools() {
+        let Some(lasts) = state.budget_lasts(pool, situation.wall) else { continue };
+        if lasts > Millis(0) {
+            plan.look_again_at(situation.now.after(lasts));
+            continue;
+        }
+        plan.look_again_at(situation.now.after(Period::Month.remaining(situation.wall)));
+        for (_, node) in index.pool_nodes(pool).into_iter().flat_map(|nodes| nodes.free()) {
+            if plan.over_quota.insert(node) && state.node(node).is_some_and(Node::is_idle) {
+                plan.commands.push(PlanCommand::ReleaseNode { node, reason: ReleaseReason::PoolShrunk });
+            }
+        }
+    }
+}
 
 /// Chooses the nodes, and releases the idle ones. Nodes of accounts that borrow come first, then those that should be free
 /// first. Machines that joined are never released.
@@ -29,7 +54,7 @@ pub(super) fn shed(situation: &Situation<'_>, plan: &mut Plan) {
     };
     let mut quota = state.quota().clone();
     let mut ready: Vec<(NodeId, &Node)> = Vec::new();
-    for (id, node) in state.nodes().filter(|(id, _)| state.machines().node(*id).is_none()) {
+    for (id, node) in state.nodes().filter(|(id, _)| !state.is_own_machine(*id)) {
         if node.is_ready() {
             ready.push((id, node));
         } else if !node.is_coming() && !node.is_cordoned() {

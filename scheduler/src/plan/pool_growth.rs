@@ -52,7 +52,7 @@ impl<'a> Growth<'a> {
             }
             let room = state.quota().room(&pool.account(), pool.capacity().vcpu.into(), situation.moment());
             let open = room.min(pool.settings.max_instances.saturating_sub(pool.nodes).into());
-            GrowthLimit { open, spare: None }
+            GrowthLimit { open: open.min(state.affordable(id, situation.wall)), spare: None }
         })
     }
 }

@@ -12,6 +12,7 @@ use crate::mutants::{self, Mutant};
 use crate::state::State;
 use crate::state::nodes::{Draining, NodePhase};
 use crate::state::pools::Pool;
+use crate::state::rentals::RentedPool;
 use crate::state::runs::Run;
 use crate::time::Millis;
 use std::collections::BTreeSet;
@@ -40,10 +41,12 @@ pub(super) fn scale(
     let release = |node, reason| PlanCommand::ReleaseNode { node, reason };
     // A machine that joined returns, unless it was revoked.
     let is_revoked = |node: &NodeId| state.machines().node(*node).is_some_and(|machine| machine.is_revoked);
-    let goes = |node: &NodeId| pool.deleting || state.machines().node(*node).is_none() || is_revoked(node);
+    let goes = |node: &NodeId| pool.deleting || !state.is_own_machine(*node) || is_revoked(node);
     plan.commands.extend(nodes.unusable().filter(goes).map(|node| release(node, ReleaseReason::Unusable)));
-    if state.machines().has_pool(id) && !pool.deleting {
-        let idle = nodes.cordoned().filter(|(is_busy, node)| !is_busy && is_revoked(node));
+    if !pool.deleting {
+        let idle = nodes
+            .cordoned()
+            .filter(|(is_busy, node)| !is_busy && (is_revoked(node) || state.is_broken_vm(*node)));
         plan.commands.extend(idle.map(|(_, node)| release(node, ReleaseReason::Unusable)));
     }
     if !mutants::is(Mutant::KeepDrained) {
@@ -93,8 +96,7 @@ pub(super) fn drain(situation: &Situation<'_>, nodes: Option<&PoolNodes>, plan: 
         |is_busy: bool| nodes.cordoned().filter(move |(busy, _)| *busy == is_busy).map(|(_, id)| id);
     let free = free.chain(nodes.unusable()).chain(nodes.drained()).chain(cordoned(false));
     // Machines that joined stay members while the cluster is stopped.
-    let machines = situation.state.machines();
-    let free = free.filter(|node| machines.node(*node).is_none());
+    let free = free.filter(|node| !situation.state.is_own_machine(*node));
     let release = |node, reason| PlanCommand::ReleaseNode { node, reason };
     plan.commands.extend(free.map(|node| release(node, ReleaseReason::Drained)));
     if situation.drain == DrainMode::Force {
@@ -128,6 +130,7 @@ fn node_requests(
 ) -> Vec<NodeRequest> {
     let serving = nodes.map_or(0, PoolNodes::serving) - released;
     let open = u64::from(pool.settings.max_instances.saturating_sub(pool.nodes));
+    let open = open.min(situation.state.affordable(id, situation.wall));
     let below = u64::from(least(pool, nodes).saturating_sub(serving));
     if open == 0
         || situation.state.pool_drain(id).is_some()
@@ -161,8 +164,10 @@ fn node_requests(
         pool.boot_failures.max(refusals) < FAILURES || retry_at.after(FAILURE_REST) <= situation.now;
     let request =
         |nodes, batch| NodeRequest { pool: id, account: account.clone(), vcpu, batch, nodes, has, may_take };
-    // After a failure a single node tests whether the provider can make nodes again.
-    if situation.state.has_failed(pool) {
+    // After a failure a single node tests whether the provider can make nodes again. So it does with a new image.
+    if situation.state.has_failed(pool)
+        || situation.state.rentals().pool(id).is_some_and(RentedPool::tries_image)
+    {
         let any = singles > 0 || extra > 0 || !batches.is_empty();
         return if any && coming == 0 { vec![request(1, 1)] } else { Vec::new() };
     }

@@ -4,7 +4,6 @@
 use super::pass::{Plan, Situation};
 use crate::command::ClientCommand;
 use crate::resources::Tier;
-use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::quota::DecayingUse;
 use crate::time::Millis;
@@ -23,7 +22,7 @@ pub(super) fn delete_unused(situation: &Situation<'_>, plan: &mut Plan) {
     let unused = UNUSED.max(situation.limits.retention);
     let empty = state.pools().filter(|(id, pool)| {
         let is_empty = pool.is_serverless() && !pool.deleting && last_use(pool, now) < now;
-        is_empty && state.pool_drain(*id).is_none() && State::is_as_created_for_runs(pool)
+        is_empty && state.pool_drain(*id).is_none() && state.is_as_created_for_runs(*id, pool)
     });
     for (id, pool) in empty {
         // Runs may still move here from a pool for which this one stands in.

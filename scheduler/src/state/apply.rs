@@ -17,6 +17,7 @@ mod moves;
 mod observed;
 mod outcome;
 mod plan;
+mod rentals;
 mod rights;
 mod run_changes;
 mod serverless;

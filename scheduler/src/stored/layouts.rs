@@ -45,6 +45,7 @@ layout!(State always {
     authority if !authority.is_empty(),
     assets if !assets.is_empty(),
     failing if !failing.is_empty(),
+    rentals if !rentals.is_empty(),
 });
 
 layout!(RunExtras always {

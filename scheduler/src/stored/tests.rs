@@ -180,8 +180,9 @@ fn a_snapshot_of_another_release_is_read_or_refused_by_name() {
     let add = crate::command::AssetCommand::add_environment("lab", "torch", None, b"{}");
     state.assets.apply(&add, 0, WallMicros(9)).unwrap();
     state.failing.insert(NodeId(1), Default::default());
+    state.rentals.cluster = "0123".into();
     let image = write(&state);
-    assert_eq!(image[2], before[2] + 9);
+    assert_eq!(image[2], before[2] + 10);
     // Add a field that this release does not know.
     let mut later = image.clone();
     later[2] += 1;

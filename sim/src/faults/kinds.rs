@@ -161,6 +161,10 @@ kinds! {
     Repeat = "worker.repeat", AtMoments, 1;
     /// All VMs of a rack disappear, and no new ones start there for a while.
     RackOut = "cloud.rack-out", AtMoments, 120;
+    /// One zone is out of stock.
+    ZoneOut = "cloud.zone-out", AtMoments, 120;
+    /// A listing of VMs fails, or is empty.
+    ListFails = "cloud.list-fails", Always, 0;
 }
 
 impl std::fmt::Display for FaultKind {

@@ -8,13 +8,14 @@ use crate::events::{ClusterEvent, ToController};
 use crate::network::SimulatedHost;
 use crate::provider::ProviderLoop;
 use tidegate_scheduler::consensus::PeerMessage;
-use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::message::ToWorker;
 use tidegate_scheduler::{Effect, Input};
 use tidegate_sim_base::Micros;
 
 /// Interval at which a provider compares orders with the cloud.
-const LOOK_EVERY: Micros = Micros::seconds(2);
+const LOOK_EVERY: Micros = Micros::seconds(1);
+/// Mean time until the cloud answers a call.
+const ANSWER: Micros = Micros::millis(200);
 /// How many old messages are kept to be sent again.
 const OLD_MESSAGES: usize = 64;
 /// Pause before a provider looks after a change.
@@ -57,8 +58,7 @@ impl SimulatedWorld {
                 }
                 self.send_worker(id, node, message);
             }
-            Effect::Provision { node } => self.order(id, node, true),
-            Effect::Release { node } => self.order(id, node, false),
+            Effect::Provision { .. } | Effect::Release { .. } => self.run_provider_soon(id),
             Effect::Reply { token, result } => self.replied(id, token, result),
             // Checked in `observe`, against the events of the other controllers.
             Effect::Record(_) => {}
@@ -122,14 +122,6 @@ impl SimulatedWorld {
         self.run_provider_soon(id);
     }
 
-    /// Passes an order for a node to the leader's provider.
-    fn order(&mut self, id: u64, node: NodeId, wanted: bool) {
-        if let Some(provider) = self.controllers.get_mut(&id).and_then(|it| it.provider.as_mut()) {
-            provider.order(node, wanted);
-        }
-        self.run_provider_soon(id);
-    }
-
     fn run_provider_soon(&mut self, id: u64) {
         let Some(controller) = self.controllers.get_mut(&id) else { return };
         if controller.provider.is_some() && !controller.looking {
@@ -145,10 +137,16 @@ impl SimulatedWorld {
         let Some(controller) = self.controllers.get_mut(&id) else { return };
         controller.looking = false;
         let (Some(provider), Some(core)) = (&mut controller.provider, &controller.core) else { return };
-        let events = provider.reconcile(now, core.state(), &mut self.cloud);
+        let events =
+            provider.reconcile(now, (core, self.reference.state()), &mut self.cloud, &mut self.problems);
+        let pause = if provider.has_answers() {
+            Micros(LOOK_SOON.0 + self.random.exponential(ANSWER.0))
+        } else {
+            LOOK_EVERY
+        };
         let life = controller.life;
         controller.looking = true;
-        self.engine.after(LOOK_EVERY, ClusterEvent::Controller { to: id, what: ToController::Look { life } });
+        self.engine.after(pause, ClusterEvent::Controller { to: id, what: ToController::Look { life } });
         self.schedule_cloud();
         for (node, event) in events {
             self.step(id, Input::Provider { node, event });

@@ -45,6 +45,8 @@ impl SimulatedWorld {
             (FaultKind::NeverBoots, cloud.never_boots),
             (FaultKind::DeleteIgnored, cloud.ignored),
             (FaultKind::StaleList, cloud.stale_lists),
+            (FaultKind::ListFails, cloud.failed_lists),
+            (FaultKind::ZoneOut, cloud.zone_out),
         ];
         for (kind, count) in counts {
             // Messages may also arrive out of order without such a fault.

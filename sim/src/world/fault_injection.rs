@@ -30,9 +30,8 @@ fn takes_effect_at_once(kind: FaultKind) -> bool {
         CrashInside | MixedVersions | Drift | Transfer | Replace => false,
         Evict | EvictPool | FalseNotice | RackOut => true,
         QuotaError | Throttled | Partial => false,
-        StockOut | Condemned | CreateTimesOut | CreatesTwice | NeverBoots | DeleteIgnored | StaleList => {
-            false
-        }
+        StockOut | ZoneOut | ListFails | Condemned | CreateTimesOut | CreatesTwice | NeverBoots
+        | DeleteIgnored | StaleList => false,
     }
 }
 
@@ -299,6 +298,10 @@ impl SimulatedWorld {
         if fault.kind == FaultKind::Poison {
             return self.send_invalid_inputs(random);
         }
+        if fault.kind == FaultKind::ZoneOut {
+            self.cloud.is_zone_out = true;
+            return Some("the first zone".into());
+        }
         let scarce = scarcity(fault.kind);
         if scarce.is_some() {
             self.cloud.set_scarce(scarce);
@@ -409,6 +412,7 @@ impl SimulatedWorld {
             }
             FaultKind::StockOut | FaultKind::QuotaError | FaultKind::Throttled => self.cloud.set_scarce(None),
             FaultKind::RackOut => self.cloud.repair_racks(),
+            FaultKind::ZoneOut => self.cloud.is_zone_out = false,
             _ => {}
         }
     }

@@ -101,7 +101,7 @@ impl ClusterNames {
                 && quota.allowance.is_some()
         });
         let regions: BTreeSet<&str> = granted.map(|quota| quota.region.as_str()).collect();
-        if !regions.is_empty() && !regions.contains(pool.location.as_str()) {
+        if pool.rental.is_none() && !regions.is_empty() && !regions.contains(pool.location.as_str()) {
             let known = listed(regions.into_iter());
             warnings.push(format!(
                 "{} has no quota in region `{}` of this pool; regions with quota: {known}",

@@ -131,7 +131,10 @@ impl Pools {
         if !self.leads {
             return self.changed.clear();
         }
-        for id in std::mem::take(&mut self.changed) {
+        // Rented VMs have a loop for each account. Above all `report_failed` must not say that they are gone.
+        for id in
+            std::mem::take(&mut self.changed).into_iter().filter(|id| state.rentals().pool(*id).is_none())
+        {
             let desired = desired_nodes(state, id);
             if let Some(actor) = self.actor(id, state, &desired) {
                 actor.do_send(desired);

@@ -7,7 +7,7 @@ use crate::links::nodes::NodeLinks;
 use crate::trust::certificate_names::node_name;
 use std::time::Duration;
 use thiserror::Error;
-use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::command::{ClientCommand, RentalCommand};
 use tidegate_scheduler::ids::{ContentId, NodeId, RequestKey};
 use tidegate_scheduler::machine::JoiningMachine;
 use tidegate_scheduler::resources::Resources;
@@ -88,7 +88,28 @@ impl Controller {
         joining: JoiningMachine,
         request: &str,
     ) -> Result<JoinedMachine, MachineError> {
-        let nodes = match self.ask_leader(Some(key), ClientCommand::JoinMachine(Box::new(joining))).await? {
+        self.join(key, ClientCommand::JoinMachine(Box::new(joining)), request).await
+    }
+
+    /// The same for a rented VM, whose node [`Controller::rented_node`] has found.
+    pub async fn join_vm(
+        &self,
+        key: RequestKey,
+        node: NodeId,
+        joining: JoiningMachine,
+        request: &str,
+    ) -> Result<JoinedMachine, MachineError> {
+        let join = RentalCommand::Join { node, key: joining.key, labels: joining.labels };
+        self.join(key, ClientCommand::Rental(Box::new(join)), request).await
+    }
+
+    async fn join(
+        &self,
+        key: RequestKey,
+        command: ClientCommand,
+        request: &str,
+    ) -> Result<JoinedMachine, MachineError> {
+        let nodes = match self.ask_leader(Some(key), command).await? {
             Outcome::Machine { nodes } => nodes,
             Outcome::Submitted { .. }
             | Outcome::Touched { .. }

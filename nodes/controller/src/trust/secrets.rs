@@ -39,6 +39,15 @@ impl Controller {
         (workspace, name): (String, String),
         value: &str,
     ) -> Result<(), SecretError> {
+        let (sealing, wrapped) = self.sealing_key().await?;
+        let value = sealing.seal(&context(&workspace, &name), value.as_bytes())?;
+        let set = ClientCommand::SetSecret { workspace, name, key: wrapped, value };
+        self.ask_leader(Some(key), set.requested_by(requester)).await?;
+        Ok(())
+    }
+
+    /// The key of all secrets, and its encrypted form. If the state has none, this is a new one for a command to store.
+    pub(crate) async fn sealing_key(&self) -> Result<(SealingKey, Vec<u8>), SecretError> {
         // Read before the state, which then has the key for this CA.
         let ca = self.authority();
         let id = id_of(&ca);
@@ -46,18 +55,12 @@ impl Controller {
             let state = core.state();
             Some((state.secrets().key()?.to_vec(), state.secrets_key(id)?.to_vec()))
         });
-        let (sealing, wrapped) = match stored.await? {
-            Some((stored, readable)) => (ca.unwrap_key(&readable)?, stored),
-            None => {
-                let new = SealingKey::generate()?;
-                let wrapped = ca.wrap_key(&new)?;
-                (new, wrapped)
-            }
-        };
-        let value = sealing.seal(&context(&workspace, &name), value.as_bytes())?;
-        let set = ClientCommand::SetSecret { workspace, name, key: wrapped, value };
-        self.ask_leader(Some(key), set.requested_by(requester)).await?;
-        Ok(())
+        if let Some((stored, readable)) = stored.await? {
+            return Ok((ca.unwrap_key(&readable)?, stored));
+        }
+        let new = SealingKey::generate()?;
+        let wrapped = ca.wrap_key(&new)?;
+        Ok((new, wrapped))
     }
 
     /// The value of a secret, for a request that the controller makes for a run of its workspace. `None` if there is no such secret.

@@ -26,6 +26,7 @@ pub(crate) fn config(data: &Path, limits: Limits) -> ControllerConfig {
         outputs_retention: None,
         log: LogOptions { reserve_bytes: 1 << 20, ..LogOptions::default() },
         catalogue: Catalogue::builtin(),
+        clouds: Default::default(),
         worker_program: ("/bin/false".into(), Vec::new()),
         set_up_node: Arc::new(|_| Err("this test must not create nodes".into())),
     }

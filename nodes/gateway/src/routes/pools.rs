@@ -1,9 +1,12 @@
 //! Lists, shows, creates, changes and deletes pools.
 
 mod agent_rights;
+pub(crate) mod costs;
 pub(crate) mod machine_pools;
 pub(crate) mod nodes;
+pub(crate) mod providers;
 pub(crate) mod quotas;
+mod rented_pools;
 pub(crate) mod sizes;
 
 use super::parameters::WorkspaceQuery;
@@ -21,6 +24,7 @@ use tidegate_controller::{InvalidSettings, LocalSettings, ProviderSettings};
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::ids::PoolId;
+use tidegate_scheduler::resources::VmSize;
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Refusal, State};
@@ -62,7 +66,7 @@ pub(crate) async fn show(
 /// nodes use; the `order` in which runs start (`fair` or `strict`); how runs share the nodes (`backfill`, `preemption`,
 /// `min_run_time`, `headroom`, `fallbacks`); and settings for the provider, such as `boot_delay_s` for the local one.
 /// With `provider: static` the nodes are machines that join: `cpus`, `memory` and `gpus` say what each offers.
-/// The pool's `name` may be omitted.
+/// With the name of an account as `provider` they are rented VMs: see `docs/clouds.md`. The pool's `name` may be omitted.
 #[utoipa::path(operation_id = "put_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
     request_body(content = Value, description = "An `amlcompute` specification as JSON"), responses(
     (status = 200, description = "The created or changed pool", body = PoolView),
@@ -100,7 +104,8 @@ pub(crate) async fn dry_run(
     let any_role = Caller(Requester { user: SERVER_USER.to_owned(), ..caller.0.clone() });
     let trial = app.try_out(&any_role, command(&app, &caller, scope.name(), &spec).await?).await?;
     let settings = |state: &State| {
-        Some(state.find_pool(state.workspace(&scope.name())?, &spec.name)?.1.settings.clone())
+        let (id, pool) = state.find_pool(state.workspace(&scope.name())?, &spec.name)?;
+        Some((pool.settings.clone(), state.rentals().pool(id).map(|rented| rented.terms.clone())))
     };
     let effect = match settings(&trial.before) {
         None => PutEffect::Created,
@@ -115,12 +120,25 @@ pub(crate) async fn dry_run(
 
 /// The command that gives a pool these settings, if the user may send it.
 async fn command(app: &App, caller: &Caller, workspace: String, spec: &PoolSpec) -> ApiResult<ClientCommand> {
+    if let Some(rented) = spec.rented() {
+        return rented_pools::command(app, caller, workspace, spec, rented).await;
+    }
     let command = match spec.machines() {
         Some(machines) => machine_pools::command(app, workspace, spec, machines).await?,
         None => {
-            let settings = settings(app, spec, workspace)?;
+            let settings = settings(
+                spec,
+                workspace,
+                catalogue_size(app, spec)?,
+                provider_settings(app, spec.provider())?,
+            );
             let compared = move |core: &Core| -> Result<PoolSettings, ApiError> {
                 machine_pools::refuse_for_machines(core.state(), &settings)?;
+                if core.state().rentals().account(&settings.region).is_some() {
+                    let detail =
+                        format!("{0} is a provider; write `provider: {0}` below `tidegate`", settings.region);
+                    return Err(ApiError::new(422, "bad-pool", "The pool is invalid", detail).at("location"));
+                }
                 Ok(as_it_was_made(core.state(), settings))
             };
             ClientCommand::ApplyPool(Box::new(app.read(compared).await??))
@@ -225,12 +243,12 @@ fn read_spec(name: String, mut body: Value) -> Result<PoolSpec, ApiError> {
     Ok(spec)
 }
 
-fn settings(app: &App, spec: &PoolSpec, workspace: String) -> Result<PoolSettings, ApiError> {
-    Ok(PoolSettings {
+fn settings(spec: &PoolSpec, workspace: String, size: VmSize, provider: Vec<u8>) -> PoolSettings {
+    PoolSettings {
         workspace,
         team: spec.team().map(str::to_owned),
         region: read_region(spec.location.as_deref()),
-        size: catalogue_size(app, spec)?,
+        size,
         tier: spec.tier().into(),
         min_instances: spec.min_instances(),
         max_instances: spec.max_instances(),
@@ -238,8 +256,8 @@ fn settings(app: &App, spec: &PoolSpec, workspace: String) -> Result<PoolSetting
         order: spec.order(),
         policy: spec.policy().clone(),
         name: spec.name.clone(),
-        provider: provider_settings(app, spec.provider())?,
-    })
+        provider,
+    }
 }
 
 /// An existing pool keeps the capacity that its VM size had at first. The catalogue of a later release may
@@ -295,8 +313,12 @@ fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
     let capacity = pool.capacity();
     let nodes = core.state().nodes().filter(|(_, node)| node.pool == id);
     let has_machines = core.state().machines().has_pool(id);
+    let rented = core.state().rentals().pool(id);
     PoolView {
-        provider: if has_machines { "static" } else { "local" }.to_owned(),
+        provider: rented
+            .map_or(if has_machines { "static" } else { "local" }, |_| &settings.region)
+            .to_owned(),
+        rental: rented.map(|rented| rented_pools::view(settings, rented)),
         name: settings.name.clone(),
         workspace: settings.workspace.clone(),
         team: settings.team.clone(),
@@ -327,6 +349,9 @@ fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
         last_failure: pool.last_failure.clone(),
         tidegate: match ProviderSettings::of(core.state(), id) {
             Ok(ProviderSettings::Machines(machines)) => machine_pools::file_settings(machines),
+            Ok(ProviderSettings::Rented(own)) => rented.map_or(Value::Null, |rented| {
+                rented_pools::file_settings(&settings.region, &own, &rented.terms)
+            }),
             // As they are stored, also if this release cannot use them.
             Ok(ProviderSettings::Local(_)) | Err(_) => {
                 serde_json::from_slice(&settings.provider).unwrap_or(Value::Null)
@@ -340,7 +365,6 @@ mod tests {
     use super::*;
     use tidegate_scheduler::command::{Command, Entry};
     use tidegate_scheduler::resources::Resources;
-    use tidegate_scheduler::resources::VmSize;
     use tidegate_scheduler::time::WallMicros;
 
     #[test]

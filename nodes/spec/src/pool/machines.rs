@@ -140,7 +140,10 @@ mod tests {
             ("tidegate:\n  provider: static\n  headroom: 1", "f.yml:5:3: tidegate.headroom: "),
             ("tidegate:\n  provider: static\n  eviction_rate: 20%/h", "tidegate.eviction_rate: "),
             ("tidegate: {provider: static, gpus: 1}", "tidegate: `cpus` and `memory`"),
-            ("tidegate: {provider: statik}", "tidegate.provider: expected one of local, static"),
+            (
+                "tidegate: {provider: aws, disk: 1}",
+                "tidegate.disk: a pool of provider aws has no such setting",
+            ),
         ] {
             let refused = refused(text);
             assert!(refused.contains(place) && refused.lines().count() == 1, "{text}: {refused}");

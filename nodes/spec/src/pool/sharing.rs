@@ -39,7 +39,13 @@ impl PoolSharing {
         let policy = &mut sharing.policy;
         for (key, value) in field.entries()? {
             match key {
-                "provider" => sharing.provider = value.choice(&PROVIDERS, str::to_lowercase)?,
+                "provider" => {
+                    sharing.provider = match value.name("the name of a provider")?.to_lowercase() {
+                        name if name == "local" => PoolProvider::Local,
+                        name if name == "static" => PoolProvider::Static,
+                        name => PoolProvider::Account(name),
+                    }
+                }
                 "team" => sharing.team = Some(value.name("the name of a team")?),
                 "order" => sharing.order = value.choice(&ORDERS, str::to_lowercase)?,
                 "backfill" => policy.backfill = value.choice(&BACKFILLS, str::to_lowercase)?,
@@ -85,12 +91,11 @@ fn pools(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
 }
 
 /// What makes the nodes of a pool.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum PoolProvider {
     #[default]
     Local,
     Static,
+    /// An account of the controller's file.
+    Account(String),
 }
-
-const PROVIDERS: [(&str, PoolProvider); 2] =
-    [("local", PoolProvider::Local), ("static", PoolProvider::Static)];

@@ -390,6 +390,20 @@ impl Handler<FindCommand> for AgentActor {
     }
 }
 
+/// The cloud evicts this VM after this time.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct CloudNotice(pub(crate) Millis);
+
+impl Handler<CloudNotice> for AgentActor {
+    type Result = ();
+
+    fn handle(&mut self, CloudNotice(notice): CloudNotice, ctx: &mut Context<AgentActor>) {
+        self.attempts.on_cloud_notice(self.clock.now(), notice);
+        self.carry_out_actions(ctx);
+    }
+}
+
 /// Ends this process, but neither the keeper nor the runs.
 #[derive(Message)]
 #[rtype(result = "()")]

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tidegate_keeper::protocol::{Cause, CommandOutcome, Exit};
 
 use super::{
-    Action, AttemptEnding, AttemptStage, Attempts, End, Fence, Millis, StopReason, ToKeeper, WallMicros,
-    stage::AgentAttempt,
+    Action, AttemptEnding, AttemptStage, Attempts, End, Fence, FromWorker, Millis, Moment, StopReason,
+    ToKeeper, WallMicros, stage::AgentAttempt,
 };
 use crate::contract::{Notice, NoticeReason};
 
@@ -27,6 +27,18 @@ impl Attempts {
                 self.order_stop(fence);
             }
         }
+    }
+
+    /// The cloud has told this VM that it is evicted. The runs learn it first, whether or not a leader is heard.
+    pub(crate) fn on_cloud_notice(&mut self, now: Moment, notice: Millis) {
+        (self.now, self.has_own_notice) = (now, true);
+        self.on_evicted(notice);
+        self.report_eviction();
+    }
+
+    pub(super) fn report_eviction(&mut self) {
+        let left = self.evicted_at.filter(|_| self.has_own_notice).map(|at| at.since(self.now.elapsed));
+        self.actions.extend(left.map(|notice| Action::Say(FromWorker::Evicted { notice })));
     }
 
     /// The time between SIGTERM and SIGKILL for an attempt. If the node is taken away, a quarter of its remaining time is kept

@@ -18,9 +18,9 @@ impl Attempts {
         if silence >= self.settings.lease {
             self.stop_disconnected();
         }
-        if silence >= self.settings.leave_after && !self.known.values().any(|attempt| attempt.stage.is_live())
-        {
-            tracing::warn!("no leader for {silence}, and no live run: leaving the cluster");
+        let is_busy = self.known.values().any(|attempt| attempt.stage.is_live());
+        if silence >= if is_busy { self.settings.give_up_after } else { self.settings.leave_after } {
+            tracing::warn!("no leader for {silence}: leaving the cluster");
             self.leave(true);
         }
     }

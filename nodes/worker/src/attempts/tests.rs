@@ -43,6 +43,7 @@ impl AttemptsBench {
             cores: 2,
             lease: Millis::seconds(3),
             leave_after: Millis::seconds(600),
+            give_up_after: Millis::NEVER,
         };
         let now = Moment { elapsed: Millis(0), wall: WallMicros(100) };
         Self { attempts: Attempts::new(settings, now), now, link: LinkId(0), term: 3 }

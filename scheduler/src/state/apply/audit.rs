@@ -3,7 +3,7 @@
 use super::{ApplyContext, State};
 use crate::access::{Act, Requester, Roles, UserChange};
 use crate::allowance::{Allowance, Period};
-use crate::command::{AssetChange, AssetCommand, ClientCommand, Outcome, RunLimits};
+use crate::command::{AssetChange, AssetCommand, ClientCommand, Outcome, RentalCommand, RunLimits};
 use crate::event::What;
 use crate::ids::ContentId;
 use crate::job::RunSetting;
@@ -106,6 +106,7 @@ impl State {
             | ClientCommand::SetSecret { .. }
             | ClientCommand::DeleteSecret { .. }
             | ClientCommand::Asset(_)
+            | ClientCommand::Rental(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::AddController { .. }
@@ -205,6 +206,7 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::ApplyPool(settings) | ClientCommand::ApplyMachinePool(settings) => {
             of("pool.apply", &settings.workspace, &settings.name)
         }
+        ClientCommand::Rental(command) => describe_rental(command),
         ClientCommand::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
         ClientCommand::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
         ClientCommand::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
@@ -236,10 +238,28 @@ fn summary(command: &ClientCommand) -> Description {
             of("run.exec", workspace, &format!("{run}: {program}"))
         }
         ClientCommand::Act(Act::TransferLeadership { to }) => cluster("controller.lead", to.clone()),
+        ClientCommand::Act(Act::DeleteVms { provider, cluster: of }) => {
+            cluster("provider.delete-vms", format!("{provider}: {of}"))
+        }
         ClientCommand::Act(Act::DrainCluster { ends: false }) => cluster("cluster.drain", String::new()),
         ClientCommand::Act(Act::DrainCluster { ends: true }) => cluster("cluster.resume", String::new()),
         ClientCommand::Requested(request) => summary(&request.command),
     }
+}
+
+fn describe_rental(command: &RentalCommand) -> Description {
+    let (action, workspace, target) = match command {
+        RentalCommand::ApplyPool { settings, .. } => {
+            ("pool.apply", Some(settings.workspace.clone()), settings.name.clone())
+        }
+        RentalCommand::ImportQuota { account, .. } => ("quota.import", None, account.clone()),
+        RentalCommand::SetAccount { account, .. } | RentalCommand::SetProblem { account, .. } => {
+            ("provider.set", None, account.clone())
+        }
+        RentalCommand::SetPrice { pool, .. } => ("pool.price", None, pool.to_string()),
+        RentalCommand::Join { node, .. } => ("node.join", None, node.to_string()),
+    };
+    Description { action: action.to_owned(), workspace, target }
 }
 
 fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Description {

@@ -75,6 +75,7 @@ impl State {
             ClientCommand::DeleteEnvironment { workspace, name, version } => {
                 self.change_environment(&AssetCommand::delete_environment(workspace, name, version))
             }
+            ClientCommand::Rental(command) => self.apply_rental(command, context),
             ClientCommand::ApplyMachinePool(settings) => self.apply_machine_pool(settings, context),
             ClientCommand::AddJoinToken { id, token } => self.add_join_token(*id, token),
             ClientCommand::RemoveJoinToken { id } => self.remove_join_token(id),
@@ -140,7 +141,7 @@ impl State {
         self.find_run(workspace, run).map(|(id, _)| id).ok_or_else(unknown)
     }
 
-    fn set_quota(
+    pub(super) fn set_quota(
         &mut self,
         key: &QuotaKey,
         allowance: Option<Allowance>,

@@ -50,7 +50,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         let can_stay = |node: &&Node| node.is_ready() || node.is_cordoned();
-        let is_away = self.machines.node(id).is_some();
+        let is_away = self.is_own_machine(id);
         let node = self.nodes.get(&id).ok_or(Refusal::UnknownNode(id))?;
         if can_stay(&node) {
             self.cordon(id, false, &shortened(reason), context);
@@ -70,7 +70,7 @@ impl State {
         }
         match &node.phase {
             NodePhase::Ready => {}
-            NodePhase::Unusable { .. } if self.machines.node(id).is_some() => {}
+            NodePhase::Unusable { .. } if self.is_own_machine(id) => {}
             NodePhase::Cordoned { .. } => {
                 let pool = self.pools.get(&node.pool).filter(|_| self.pool_drain(node.pool).is_some());
                 if let Some(pool) = pool {

@@ -61,7 +61,7 @@ impl State {
         notice: Millis,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
-        if self.machines.node(id).is_some() {
+        if self.is_own_machine(id) {
             return Err(Refusal::NotEvictable(id));
         }
         match self.nodes.get(&id).filter(|node| node.is_ready()) {
@@ -208,6 +208,9 @@ impl State {
         context.send(node, ToWorker::CheckpointKept { fence, content });
         if before != Some(Checkpoint { fence, content }) {
             context.event(What::Checkpointed { slot, fence, content });
+        }
+        if is_new {
+            self.bill_attempt(fence);
         }
     }
 

@@ -18,6 +18,12 @@ impl State {
         let is_drained = machine.drained.is_some();
         match self.nodes.get(&id).map(|node| &node.phase) {
             Some(NodePhase::Ready) => self.cordon_unhealthy(id, context),
+            // A new VM that cannot take runs counts as a failed boot: the next one would be the same.
+            Some(NodePhase::Requested | NodePhase::Booting) => {
+                if let Some(problem) = problem {
+                    self.node_failed(id, problem, context);
+                }
+            }
             // Only the check kept it from taking runs. This also replaces the reason of an earlier check.
             Some(NodePhase::Cordoned { with_pool: false, .. }) if !is_drained => {
                 self.end_cordon(id, context);

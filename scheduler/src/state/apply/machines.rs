@@ -242,6 +242,9 @@ impl State {
         }
         if self.nodes.get(&id).is_some_and(|node| !node.attempts.is_empty()) {
             self.cordon(id, false, why, context);
+        } else if self.rentals.vm(id).is_some() {
+            // It is billed until the cloud has deleted it.
+            self.node_failed(id, why, context);
         } else {
             self.node_gone(id, context);
         }

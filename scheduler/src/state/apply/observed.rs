@@ -6,14 +6,19 @@ use crate::event::{NodeChange, What};
 use crate::ids::{Fence, NodeId, PoolId};
 use crate::message::{Report, ToWorker};
 use crate::mutants::{self, Mutant};
+use crate::resources::Tier;
 use crate::state::nodes::NodePhase;
+use crate::time::Millis;
 use crate::version;
 
 impl State {
     pub(super) fn apply_observed(&mut self, observation: &Observation, context: &mut ApplyContext<'_>) {
         match observation {
             Observation::ControllerSeen { id, card } => self.controller_seen(*id, card, context),
-            Observation::NodeBooting { node } => {
+            Observation::NodeBooting { node } | Observation::NodeCreated { node, .. } => {
+                if let Observation::NodeCreated { vm, ago, .. } = observation {
+                    self.vm_created(*node, vm, *ago);
+                }
                 if self.nodes.get(node).is_some_and(|node| node.phase == NodePhase::Requested) {
                     self.set_phase(*node, NodePhase::Booting, context);
                 }
@@ -57,6 +62,7 @@ impl State {
         match node.phase {
             NodePhase::Requested | NodePhase::Booting => {
                 let (pool, took) = (node.pool, self.now.since(node.requested));
+                self.vm_ready(id, pool);
                 self.set_phase(id, NodePhase::Ready, context);
                 if let Some(node) = self.nodes.get_mut(&id) {
                     node.incarnation = incarnation;
@@ -81,7 +87,8 @@ impl State {
                 }
             }
             NodePhase::Unusable { .. }
-                if self.machines.node(id).is_some_and(|machine| !machine.is_revoked) =>
+                if self.is_own_machine(id)
+                    && self.machines.node(id).is_some_and(|machine| !machine.is_revoked) =>
             {
                 self.machine_returned(id, incarnation, context);
             }
@@ -117,6 +124,7 @@ impl State {
             if let Some(pool) = self.pools.get_mut(&pool) {
                 pool.boot_failed(now, reason.to_owned());
             }
+            self.vm_failed(id, reason);
             context.touch(IndexUpdate::Pool(pool));
         }
         self.lose_attempts(id, &format!("its node failed: {reason}"), context);
@@ -128,6 +136,11 @@ impl State {
         if !self.nodes.get(&id).is_some_and(|node| node.is_up()) {
             return;
         }
+        // A cloud may evict a VM without notice.
+        let pool = self.nodes.get(&id).and_then(|node| self.pools.get(&node.pool));
+        if self.rentals.vm(id).is_some() && pool.is_some_and(|pool| pool.settings.tier == Tier::LowPriority) {
+            return self.node_evicted(id, Millis(0), context);
+        }
         self.lose_attempts(id, "its node was silent for too long", context);
         self.set_phase(id, NodePhase::Unusable { reason: "silent for too long".into() }, context);
         self.record_node(id, NodeChange::Lost, context);
@@ -138,6 +151,7 @@ impl State {
         let (pool_id, stage, now) = (node.pool, node.stage(), self.moment());
         self.lose_attempts(id, "its node is gone", context);
         self.record_node(id, NodeChange::Gone, context);
+        self.vm_gone(id, pool_id);
         self.nodes.remove(&id);
         self.machines.remove_node(id);
         self.authority.forget(id);
@@ -226,6 +240,7 @@ impl State {
             self.pools.remove(&id);
             self.drained_pools.remove(&id);
             self.machines.remove_pool(id);
+            self.rentals.pools.remove(&id);
             context.touch(IndexUpdate::Pool(id));
             context.event(What::PoolDeleted { workspace: settings.workspace, pool: settings.name });
         }

@@ -83,7 +83,13 @@ impl State {
         source: EndSource<'_>,
         context: &mut ApplyContext<'_>,
     ) {
+        let unsaved = self.bill_attempt(fence);
         let Some(attempt) = self.remove_attempt(fence, context) else { return };
+        let is_interrupted =
+            matches!(end, End::Stopped | End::System { .. }) && attempt.stopping != Some(StopCause::Canceled);
+        if let Some(unsaved) = unsaved.filter(|_| is_interrupted) {
+            self.lose_work(&attempt, unsaved);
+        }
         if *end == End::Succeeded {
             self.record_run_time(&attempt);
         }

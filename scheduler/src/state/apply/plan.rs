@@ -85,6 +85,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> Option<Fence> {
         let (free, gpus) = self.capacity_after(slot.run, &place, None)?;
+        self.bill(place.node);
         let run = self.runs.get(slot.run)?;
         let (pool, until) = (run.pool, self.now.after(run.expected_time()));
         let capacity = *self.pools.get(&pool)?.capacity();
@@ -152,6 +153,7 @@ impl State {
         let allowed = !pool.deleting
             && self.drained_pools.get(&pool_id).is_none()
             && pool.nodes.checked_add(count).is_some_and(|nodes| nodes <= most)
+            && self.affordable(pool_id, self.wall) >= count.into()
             && self.now >= self.retry_at(pool);
         let (account, capacity, now) = (pool.account(), *pool.capacity(), self.moment());
         let skips_check = mutants::is(Mutant::SkipQuotaCheck) || mutants::is(Mutant::IgnoreQuota);
@@ -165,6 +167,7 @@ impl State {
             self.next_node += 1;
             let id = NodeId(self.next_node);
             self.nodes.insert(id, Node::requested(pool_id, capacity, self.now));
+            self.rent(id, pool_id);
             context.touch(IndexUpdate::Node(id));
             context.changes.provision.push(id);
             self.record_node(id, NodeChange::Requested, context);
@@ -174,7 +177,7 @@ impl State {
 
     fn release_node(&mut self, id: NodeId, reason: ReleaseReason, context: &mut ApplyContext<'_>) -> bool {
         if reason == ReleaseReason::Stopped {
-            if self.machines.node(id).is_some() {
+            if self.is_own_machine(id) {
                 return self.stop_runs_of_machine(id, context);
             }
             self.lose_attempts(id, "its node was stopped", context);
@@ -188,6 +191,7 @@ impl State {
         // A client may have drained the node since this was planned.
         let may_go = matches!(reason, ReleaseReason::Drained | ReleaseReason::Stopped)
             || self.machines.node(id).is_some_and(|machine| machine.is_revoked)
+            || self.is_broken_vm(id)
             || self.pools.get(&node.pool).is_none_or(|pool| pool.deleting);
         if node.is_cordoned() && !may_go {
             return false;
@@ -241,7 +245,10 @@ impl State {
         if any {
             let first = self.runs.iter().next().map_or(RunId(u64::MAX), |(run, _)| run);
             self.settings.forget_before(first);
-            runs.iter().for_each(|run| context.touch(IndexUpdate::Run(*run)));
+            for run in &runs {
+                self.rentals.ledger.runs.remove(run);
+                context.touch(IndexUpdate::Run(*run));
+            }
             context.event(What::Forgotten { runs });
         }
         any

@@ -2,7 +2,7 @@
 
 use super::State;
 use crate::access::{AccessRole, Act, SERVER_USER, UserChange};
-use crate::command::{ClientCommand, Outcome, UserRequest};
+use crate::command::{ClientCommand, Outcome, RentalCommand, UserRequest};
 use crate::ids::{ContentId, Fence, NodeId, RunId};
 use crate::machine::Admits;
 use crate::refusal::Refusal;
@@ -195,6 +195,12 @@ impl State {
             | ClientCommand::DeleteEnvironment { workspace, .. } => {
                 within(AccessRole::Contributor, workspace)
             }
+            ClientCommand::Rental(command) => match &**command {
+                RentalCommand::ApplyPool { settings, .. } => {
+                    within(AccessRole::Operator, &settings.workspace)
+                }
+                _ => cluster(AccessRole::Operator),
+            },
             ClientCommand::Asset(command) => within(command.key.kind.role, &command.key.workspace),
             ClientCommand::EvictNode { node, .. }
             | ClientCommand::DrainNode { node, .. }
@@ -217,7 +223,9 @@ impl State {
             | ClientCommand::ChangeUser(_)
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
-            | ClientCommand::Act(Act::TransferLeadership { .. }) => cluster(AccessRole::Owner),
+            | ClientCommand::Act(Act::TransferLeadership { .. } | Act::DeleteVms { .. }) => {
+                cluster(AccessRole::Owner)
+            }
             ClientCommand::JoinMachine(_) | ClientCommand::JoinController { .. } => return None,
             ClientCommand::Requested(request) => return self.right(&request.command),
         })

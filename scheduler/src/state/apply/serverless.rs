@@ -10,6 +10,7 @@ use crate::policy::{PoolPolicy, Serverless};
 use crate::refusal::{Refusal, check_limit};
 use crate::resources::{Tier, VmSize};
 use crate::state::pools::{self, Pool, SERVERLESS};
+use crate::state::rentals::RentedPool;
 use crate::time::Millis;
 
 /// How many VM sizes are fallbacks for each other.
@@ -30,7 +31,8 @@ impl State {
     ) -> Result<PoolId, Refusal> {
         let count = serverless.sizes.len() as u64;
         check_limit("the number of VM sizes to choose from", count, agreed::SIZES as u64)?;
-        let settings = |size: &VmSize| settings(&submit.workspace, serverless, size);
+        let is_rented = self.rentals.account(&serverless.region).is_some();
+        let settings = |size: &VmSize| settings(&submit.workspace, serverless, size, is_rented);
         let mut choices: Vec<PoolSettings> = serverless.sizes.iter().map(settings).collect();
         // Check everything before the first pool is created.
         choices.retain(|choice| {
@@ -53,6 +55,9 @@ impl State {
                 Some((id, _)) => id,
                 None => {
                     let id = self.add_pool(workspace, choice.clone());
+                    if is_rented {
+                        self.rentals.pools.insert(id, RentedPool::default());
+                    }
                     context.touch(IndexUpdate::Pool(id));
                     self.record_pool(&choice, context);
                     id
@@ -62,7 +67,8 @@ impl State {
         }
         let refusal = || Refusal::NoSize { need: submit.need.to_string(), tier: serverless.tier };
         let first = first.ok_or_else(refusal)?;
-        if serverless.tier == Tier::LowPriority && may_need_dedicated(&submit.scheduling) {
+        // The sizes of an account have the prices of one tier, so they say nothing about dedicated VMs.
+        if serverless.tier == Tier::LowPriority && may_need_dedicated(&submit.scheduling) && !is_rented {
             // The run may move to this pool later. If no size fits, it stays where it is.
             let dedicated = Serverless { tier: Tier::Dedicated, ..serverless.clone() };
             self.serverless_pool(workspace, submit, &dedicated, context).ok();
@@ -71,12 +77,16 @@ impl State {
     }
 
     /// Whether a pool was created here, and has its settings of then. Clients may also give such names to their own pools.
-    pub(crate) fn is_as_created_for_runs(pool: &Pool) -> bool {
+    pub(crate) fn is_as_created_for_runs(&self, id: PoolId, pool: &Pool) -> bool {
         let found = &pool.settings;
         let (region, provider) = (found.region.clone(), found.provider.clone());
         let serverless = Serverless { tier: found.tier, region, sizes: Vec::new(), provider };
         let policy = PoolPolicy { fallbacks: found.policy.fallbacks.clone(), ..PoolPolicy::default() };
-        *found == PoolSettings { policy, ..settings(&found.workspace, &serverless, &found.size) }
+        *found
+            == PoolSettings {
+                policy,
+                ..settings(&found.workspace, &serverless, &found.size, self.rentals.pool(id).is_some())
+            }
     }
 
     /// What speaks against a VM size, the worst first: quota that can never hold the run, a pool that a client drained,
@@ -102,14 +112,20 @@ fn may_need_dedicated(scheduling: &Scheduling) -> bool {
     scheduling.dedicated_after.is_some() || scheduling.deadline.is_some()
 }
 
-fn settings(workspace: &str, serverless: &Serverless, size: &VmSize) -> PoolSettings {
+fn settings(workspace: &str, serverless: &Serverless, size: &VmSize, is_rented: bool) -> PoolSettings {
     let tier = match serverless.tier {
         Tier::Dedicated => "",
         Tier::LowPriority => "-low-priority",
     };
+    // Several accounts may have a size of the same name.
+    let name = if is_rented {
+        format!("{}-{}", serverless.region, size.name.replace('.', "-"))
+    } else {
+        size.name.clone()
+    };
     PoolSettings {
         workspace: workspace.to_owned(),
-        name: format!("{SERVERLESS}{}{tier}", size.name),
+        name: format!("{SERVERLESS}{name}{tier}"),
         team: None,
         region: serverless.region.clone(),
         size: size.clone(),

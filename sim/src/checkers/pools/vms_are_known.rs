@@ -1,4 +1,5 @@
 //! S12: under a steady leader, no node has two VMs for long, and no VM stays for long that no node needs.
+//! `provider.rs` checks that none is deleted under a run, and that no node is gone before its VM.
 
 use crate::cloud::Cloud;
 use crate::coverage::{Coverage, Mark};
@@ -41,7 +42,8 @@ impl VmsAreKnown {
             if second {
                 coverage.mark(Mark::TwoVms);
             }
-            if second || unknown {
+            // Until one has joined, either may.
+            if (second && state.node(entry.node).is_some_and(|node| !node.is_coming())) || unknown {
                 surplus.insert(vm, self.surplus.get(&vm).copied().unwrap_or(now));
             }
         }

@@ -47,6 +47,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
             (Difference::default(), after.secrets().get(workspace, name).is_none())
         }
         ClientCommand::Asset(_)
+        | ClientCommand::Rental(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. } => of_asset(command, before, after),
         ClientCommand::Submit(_)

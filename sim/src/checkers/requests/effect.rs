@@ -60,6 +60,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::SetSecret { .. }
         | ClientCommand::DeleteSecret { .. }
         | ClientCommand::Asset(_)
+        | ClientCommand::Rental(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. }
         | ClientCommand::ApplyMachinePool(_)

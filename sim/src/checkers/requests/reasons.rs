@@ -66,6 +66,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         }
         ClientCommand::DeleteSecret { workspace, name } => state.secrets().get(workspace, name).is_none(),
         ClientCommand::Asset(_)
+        | ClientCommand::Rental(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. } => {
             command.asset().is_some_and(|change| super::assets::may_refuse(&change, state))

@@ -67,6 +67,7 @@ impl HoldsAreKept {
             | ClientCommand::SetSecret { .. }
             | ClientCommand::DeleteSecret { .. }
             | ClientCommand::Asset(_)
+            | ClientCommand::Rental(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::ApplyMachinePool(_)

@@ -132,6 +132,8 @@ fn page(node: &NodeView) -> String {
     pairs([
         ("name", Some(node.name.clone())),
         ("machine", node.machine.clone()),
+        ("vm", node.vm.clone()),
+        ("price", node.hourly_price.map(|price| super::cost::dollars(price) + " an hour")),
         ("labels", Some(labels(&node.labels))),
         ("pool", Some(node.pool.clone())),
         ("state", Some(format!("{}, for {}", state(node), span(node.for_seconds)))),

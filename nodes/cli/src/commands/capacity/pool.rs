@@ -1,5 +1,6 @@
 //! `tidegate pool` creates, changes, lists, drains and deletes pools.
 
+use super::cost::{dollars, spending};
 use crate::commands::cluster::status::nodes;
 use crate::commands::submit::{scalar, set_all};
 use crate::commands::warnings::ClusterNames;
@@ -263,14 +264,32 @@ fn pool_table(pool: &PoolView) -> String {
         failures => format!("{failures} times in a row: {error}"),
     });
     let on_or_off = |is_on| if is_on { "on" } else { "off" }.to_owned();
+    let rental = pool.rental.as_ref();
     let of_vms = |text: String| (!has_machines(pool)).then_some(text);
     pairs([
         ("name", Some(pool.name.clone())),
         ("workspace", Some(pool.workspace.clone())),
         ("provider", has_machines(pool).then(|| "static: the nodes are machines that joined".to_owned())),
+        ("provider", rental.map(|_| pool.provider.clone())),
         ("size", Some(format!("{} ({offers})", pool.size))),
         ("family", of_vms(pool.family.clone())),
         ("tier", of_vms(pool.tier.clone())),
+        ("image", rental.map(|rental| rental.image.clone())),
+        (
+            "new image",
+            rental.and_then(|rental| rental.image_failure.as_ref()).map(|why| format!("not used: {why}")),
+        ),
+        (
+            "price",
+            rental
+                .map(|it| it.hourly_price.map_or("unknown".into(), |price| dollars(price) + " an hour a VM")),
+        ),
+        (
+            "spending",
+            rental
+                .map(|it| spending(&it.spending))
+                .map(|[hour, month]| format!("{hour} an hour, {month} this month")),
+        ),
         ("team", pool.team.clone()),
         ("order", Some(pool.order.clone())),
         ("backfill", Some(pool.backfill.clone())),
@@ -279,7 +298,7 @@ fn pool_table(pool: &PoolView) -> String {
         ("fallbacks", Some(pool.fallbacks.join(", "))),
         ("conda", pool.tidegate["conda"].as_bool().map(on_or_off)),
         ("containers", pool.tidegate["containers"].as_bool().map(on_or_off)),
-        ("location", of_vms(pool.location.clone())),
+        ("location", of_vms(pool.location.clone()).filter(|_| rental.is_none())),
         ("instances", of_vms(format!("{} to {}", pool.min_instances, pool.max_instances))),
         ("scale-down", of_vms(format!("after {} idle", span(pool.idle_time_before_scale_down)))),
         ("nodes", Some(nodes(&pool.nodes))),

@@ -38,7 +38,7 @@ pub(crate) enum QuotaCommand {
     List,
     /// Set or remove the quota of a region, workspace or team
     Set(QuotaSetArgs),
-    /// Import the limits of an Azure subscription
+    /// Import the limits of a provider account or of an Azure subscription
     Import(QuotaImportArgs),
 }
 
@@ -63,8 +63,8 @@ pub(crate) struct QuotaSetArgs {
     /// VM tier: `dedicated` or `low_priority`
     #[arg(long, default_value = "dedicated")]
     tier: String,
-    /// Region of the pools [default: the region of local pools]
-    #[arg(long)]
+    /// Region of the pools, or the provider from which they rent [default: the region of local pools]
+    #[arg(long, visible_alias = "provider")]
     region: Option<String>,
     /// Set the quota of this workspace, not of the whole region
     #[arg(long, value_name = "WORKSPACE")]

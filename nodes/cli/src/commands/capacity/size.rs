@@ -27,6 +27,12 @@ pub(crate) struct SizeListArgs {
     /// Only list sizes of this family, by which quota is counted
     #[arg(long, value_name = "NAME")]
     family: Option<String>,
+    /// List the sizes of this cloud account
+    #[arg(long, value_name = "NAME")]
+    provider: Option<String>,
+    /// Show the provider's prices for this tier: `dedicated` or `low_priority`
+    #[arg(long, requires = "provider")]
+    tier: Option<String>,
 }
 
 impl SizeCommand {
@@ -39,7 +45,10 @@ impl SizeCommand {
 
 impl SizeListArgs {
     fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let page = client.sizes(self.family)?;
+        let page = match &self.provider {
+            Some(provider) => client.provider_sizes(provider, self.family, self.tier)?,
+            None => client.sizes(self.family)?,
+        };
         format.print(&page, |page| sizes(&page.items))
     }
 }

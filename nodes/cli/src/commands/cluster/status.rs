@@ -1,6 +1,7 @@
 //! `tidegate status` shows the state of the server.
 
 use super::controller::describe_renewal;
+use crate::commands::capacity::provider::warn_of_problems;
 use crate::error::CliError;
 use crate::output::OutputFormat;
 use crate::table::{pairs, span};
@@ -10,7 +11,10 @@ use tidegate_server::machine_pool::amounts;
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let status = client.status()?;
-    format.print(&status, |status| table(&client.server(), status))
+    format.print(&status, |status| table(&client.server(), status))?;
+    // Only users with a role for the cluster may list them, and earlier releases have none.
+    warn_of_problems(&client.providers().map(|page| page.items).unwrap_or_default());
+    Ok(())
 }
 
 fn table(server: &str, status: &StatusView) -> String {

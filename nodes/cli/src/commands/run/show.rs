@@ -122,6 +122,7 @@ fn page(details: &RunDetails) -> String {
                 .map(|most| format!("to a dedicated pool after {}", count(most.into(), "eviction"))),
         ),
         ("interrupted", interruptions(details)),
+        ("cost", details.cost.as_ref().map(crate::commands::capacity::cost::of_run)),
         ("checkpoint", details.checkpointed_at.as_ref().map(|at| format!("{} ago", between(Some(at), None)))),
         ("environment", last.and_then(|attempt| attempt.environment.clone())),
         ("limits", last.and_then(|attempt| attempt.confinement.clone())),

@@ -44,7 +44,7 @@ pub(crate) async fn join(
     let token = ContentId::from(Digest::of(&secret));
     let answer = match machine {
         Some(machine) => {
-            let joined = join_machine(&app, key, token, machine).await?;
+            let joined = join_machine(&app, key, &secret, machine).await?;
             JoinAnswer { machine: Some(member(&app, joined).await?), controller: None }
         }
         None => {
@@ -102,14 +102,23 @@ pub(crate) async fn leave(
 async fn join_machine(
     app: &App,
     key: IdempotencyKey,
-    token: ContentId,
+    secret: &[u8; 32],
     machine: MachineRequest,
 ) -> Result<JoinedMachine, ApiError> {
     let MachineRequest { name, request, has, labels } = machine;
     check_length(&request).map_err(|error| error.at("machine.request"))?;
     let capacity = resources(&has).map_err(|error| error.at("machine.has"))?;
-    let joining = JoiningMachine { token, name, key: machine_key(&request)?, capacity, labels };
-    Ok(app.controller.join_machine(key.request(), joining, &request).await?)
+    let joining = JoiningMachine {
+        token: Digest::of(secret).into(),
+        name,
+        key: machine_key(&request)?,
+        capacity,
+        labels,
+    };
+    Ok(match app.controller.rented_node(secret).await? {
+        Some(node) => app.controller.join_vm(key.request(), node, joining, &request).await?,
+        None => app.controller.join_machine(key.request(), joining, &request).await?,
+    })
 }
 
 fn check_length(request: &str) -> Result<(), ApiError> {

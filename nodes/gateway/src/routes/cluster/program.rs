@@ -5,11 +5,9 @@ use crate::body_stream::file_body;
 use crate::problem::{ApiError, ApiResult, internal};
 use actix_web::{HttpResponse, get, web};
 use std::fs::File;
-use std::io::{self, Read};
-use tidegate_store::{Digest, DigestWriter};
-
-/// Bytes to read at once for the digest.
-const CHUNK: usize = 1 << 20;
+use std::io;
+use tidegate_controller::digest_of;
+use tidegate_store::Digest;
 
 /// Returns the program `tidegate` of the answering controller. Needs no token.
 ///
@@ -35,21 +33,9 @@ pub(crate) async fn program(app: web::Data<App>) -> ApiResult {
 pub(super) async fn digest(app: &App) -> Result<Digest, ApiError> {
     let compute = || async {
         let path = app.config.program.clone();
-        blocking(move || Ok::<_, ProgramError>(digest_of(File::open(path)?)?)).await
+        blocking(move || Ok::<_, ProgramError>(digest_of(&path)?)).await
     };
     app.program_digest.get_or_try_init(compute).await.copied()
-}
-
-fn digest_of(mut file: impl Read) -> io::Result<Digest> {
-    let (mut writer, mut piece) = (DigestWriter::new(), vec![0; CHUNK]);
-    loop {
-        match file.read(&mut piece) {
-            Ok(0) => return Ok(writer.finish()),
-            Ok(count) => writer.update(&piece[..count]),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
 }
 
 /// The program's file cannot be read.

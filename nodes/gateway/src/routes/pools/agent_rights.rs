@@ -42,3 +42,14 @@ pub(super) async fn check(app: &App, caller: &Caller, wanted: &PoolSettings) -> 
     );
     Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail).at(format!("tidegate.{key}")))
 }
+
+/// An image is code that the VMs execute as root, as a setup script is. The default one is anybody's.
+pub(super) fn check_image(app: &App, caller: &Caller, workspace: &str, is_named: bool) -> ApiResult<()> {
+    let is_operator = |scope| app.controller.users().role(caller.user(), scope) >= Some(AccessRole::Operator);
+    if !is_named || is_operator(None) || !is_operator(Some(workspace)) {
+        return Ok(());
+    }
+    let detail =
+        format!("user {} needs the role `operator` for the whole cluster to set `image`", caller.user());
+    Err(ApiError::new(403, "not-allowed", "The user lacks the role", detail).at("tidegate.image"))
+}

@@ -216,7 +216,7 @@ fn view(core: &Core, id: NodeId, node: &Node) -> NodeView {
     let settings = state.pool(node.pool).map(|pool| &pool.settings);
     let (phase, reason) = vocabulary::node_state(core, id, node);
     let machine = state.machines().node(id);
-    let now = core.cluster_now();
+    let (now, vm) = (core.cluster_now(), state.rentals().vm(id));
     NodeView {
         name: id.to_string(),
         pool: settings.map(|settings| settings.name.clone()).unwrap_or_default(),
@@ -228,7 +228,9 @@ fn view(core: &Core, id: NodeId, node: &Node) -> NodeView {
         runs: node.attempts.iter().filter_map(|fence| run_on(core, *fence)).collect(),
         domain: Some(node.domain.to_string()).filter(|domain| !domain.is_empty()),
         address: Some(node.address.to_string()).filter(|address| !address.is_empty()),
-        machine: machine.map(|machine| machine.name.to_string()),
+        vm: vm.map(|vm| vm.id.clone()).filter(|id| !id.is_empty()),
+        hourly_price: vm.map(|vm| vm.price).filter(|price| *price > 0).map(super::costs::dollars),
+        machine: machine.filter(|_| vm.is_none()).map(|machine| machine.name.to_string()),
         labels: machine.map(|machine| (*machine.labels).clone()).unwrap_or_default(),
         free_vcpu: node.free.vcpu,
         free_memory_mib: node.free.memory_mib,

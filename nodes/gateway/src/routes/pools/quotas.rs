@@ -9,6 +9,7 @@ use actix_web::{HttpResponse, get, put, web};
 use tidegate_api::{
     Page, QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView, read_region, read_tier,
 };
+use tidegate_cloud::CloudAccount;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, QuotaKey};
 use tidegate_scheduler::state::machines::MACHINES_REGION;
@@ -76,8 +77,22 @@ pub(crate) async fn put(
 ) -> ApiResult {
     let QuotaPut { family, tier, region, workspace, team, limit, allowance } = wanted.into_inner().0;
     let bad = |detail: String| ApiError::new(422, "bad-quota", "The quota is invalid", detail);
+    let region = read_region(region.as_deref());
     let family = match family {
         None => None,
+        Some(family) if app.controller.accounts().contains_key(&region) => {
+            let offers = super::providers::ask(&app, &region, CloudAccount::offers).await?;
+            let known = offers
+                .into_iter()
+                .map(|offer| offer.size.family)
+                .find(|known| known.eq_ignore_ascii_case(&family));
+            let unknown = format!(
+                "provider {region} has no such VM family; `tidegate size list --provider {region}` lists all"
+            );
+            Some(known.ok_or_else(|| {
+                ApiError::new(422, "unknown-family", "There is no such VM family", unknown).at("family")
+            })?)
+        }
         Some(family) => match app.controller.catalogue().family(&family) {
             Some(known) => Some(known.to_owned()),
             None => return Err(unknown_family(&app, &family)),
@@ -92,7 +107,6 @@ pub(crate) async fn put(
         (Some(limit), None) => Some(Allowance::capped(limit)),
         (None, allowance) => allowance.map(allowance_from),
     };
-    let region = read_region(region.as_deref());
     let granted_to = QuotaKey { region, family, tier, workspace, team };
     app.ask(&caller, key, ClientCommand::SetQuota { key: granted_to.clone(), allowance: granted }).await?;
     let view = app.read(move |core| view(core.state(), &granted_to)).await?;
@@ -141,7 +155,7 @@ fn allowance_view(allowance: Allowance) -> QuotaAllowance {
     QuotaAllowance { nominal, borrowing_limit, lending_limit, weight, budget }
 }
 
-fn view(state: &State, key: &QuotaKey) -> QuotaView {
+pub(super) fn view(state: &State, key: &QuotaKey) -> QuotaView {
     let (quota, now) = (state.quota(), state.moment());
     let usage = quota.usage(key);
     let allowance = quota.allowance(key);

@@ -46,7 +46,7 @@ pub(super) fn catalogue_size(app: &App, spec: &PoolSpec) -> Result<VmSize, ApiEr
     Ok(size)
 }
 
-fn view(size: &VmSize) -> SizeView {
+pub(super) fn view(size: &VmSize) -> SizeView {
     SizeView {
         name: size.name.clone(),
         family: size.family.clone(),

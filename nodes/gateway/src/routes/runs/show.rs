@@ -45,6 +45,7 @@ pub(crate) async fn show(
     details.evictions = interruptions.evictions;
     details.preemptions = interruptions.preemptions;
     details.checkpointed_at = interruptions.saved.and_then(|ago| Timestamp::ago(ago.0));
+    details.cost = crate::routes::pools::costs::of_run(&app, run.id).await?;
     details.after = live_view::dependencies(&app, run.id).await?;
     let expire = app.controller.outputs_retention().and_then(|span| removed_after(&run, &row, span));
     details.settings.outputs_removed_after =
@@ -105,6 +106,7 @@ fn details(
         evictions: 0,
         preemptions: 0,
         checkpointed_at: None,
+        cost: None,
         attempts: attempts.iter().map(|attempt| view(run, attempt, position)).collect(),
         outputs: accepted.map(HistoryAttempt::outputs).into_iter().flatten().map(|(name, _)| name).collect(),
         notes: attempts.last().map(|attempt| attempt.notes.clone()).unwrap_or_default(),

@@ -1,4 +1,4 @@
-//! `tidegate quota import` sets the limits that `az vm list-usage` prints.
+//! `tidegate quota import` sets the limits of a provider account, or those that `az vm list-usage` prints.
 
 use super::quota_table::quota_table;
 use crate::error::CliError;
@@ -8,17 +8,18 @@ use clap::Args;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::io::Read;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tidegate_api::{Page, QuotaPut, QuotaView};
 use tidegate_client::Client;
 
 const EXAMPLES: &str = "\
 Examples:
+  tidegate quota import --provider aws      now, and whenever the cloud changes a limit
   az vm list-usage --location eastus -o json > usage.json
   tidegate quota import usage.json --region eastus
   az vm list-usage --location eastus -o json | tidegate quota import - --region eastus --dry-run
 
-The limits apply to pools in that region. Pools are in region `local` unless their file sets
+A file's limits are for pools in that region. Pools are in region `local` unless their file sets
 `location`. `cores` sets the total limit of dedicated VMs, `lowPriorityCores` that of low-priority
 VMs. Entries for other resources, and for VM families that the server does not have, are skipped.";
 
@@ -28,10 +29,14 @@ const FILE_MAX_BYTES: u64 = 16 << 20;
 #[command(after_help = EXAMPLES)]
 pub(crate) struct QuotaImportArgs {
     /// JSON output of `az vm list-usage`; `-` reads standard input
-    file: PathBuf,
+    #[arg(required_unless_present = "provider", requires = "region")]
+    file: Option<PathBuf>,
     /// Region to set the limits for; the file does not contain it
     #[arg(long)]
-    region: String,
+    region: Option<String>,
+    /// Read the limits of this cloud account, and keep them fresh
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "region"])]
+    provider: Option<String>,
     /// Only show what would be set
     #[arg(long)]
     dry_run: bool,
@@ -76,9 +81,16 @@ impl CloudAmount {
 
 impl QuotaImportArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let file = self.file.display();
-        let usages: Vec<CloudUsage> =
-            serde_json::from_str(&self.read().map_err(CliError::Local)?).map_err(|error| {
+        let (Some(path), Some(region)) = (&self.file, &self.region) else {
+            let set = client.import_quota(self.provider.as_deref().unwrap_or_default(), self.dry_run)?;
+            if self.dry_run {
+                note("nothing was set");
+            }
+            return format.print(&set, |set| quota_table(&set.items));
+        };
+        let file = path.display();
+        let usages: Vec<CloudUsage> = serde_json::from_str(&Self::read(path).map_err(CliError::Local)?)
+            .map_err(|error| {
                 CliError::Usage(format!("{file} is not what `az vm list-usage -o json` writes: {error}"))
             })?;
         let sizes = client.sizes(None)?;
@@ -90,7 +102,7 @@ impl QuotaImportArgs {
                 "{file}: the limit of {name}, `{limit}`, is not a number; nothing was set"
             )));
         }
-        let (wanted, left_out) = limits(&usages, &families, &self.region);
+        let (wanted, left_out) = limits(&usages, &families, region);
         if wanted.is_empty() {
             let known = families.len();
             return Err(CliError::Usage(format!(
@@ -107,11 +119,7 @@ impl QuotaImportArgs {
             ));
         }
         if self.dry_run {
-            note(format_args!(
-                "would set {} limits in region {}; nothing was set",
-                wanted.len(),
-                self.region
-            ));
+            note(format_args!("would set {} limits in region {}; nothing was set", wanted.len(), region));
             return format.print(&wanted, |wanted| wanted.iter().map(describe).collect());
         }
         let mut set = Vec::new();
@@ -122,18 +130,18 @@ impl QuotaImportArgs {
         format.print(&set, |set| quota_table(&set.items))
     }
 
-    fn read(&self) -> anyhow::Result<String> {
+    fn read(path: &Path) -> anyhow::Result<String> {
         let mut text = String::new();
-        let reader: Box<dyn Read> = if self.file.as_os_str() == "-" {
+        let reader: Box<dyn Read> = if path.as_os_str() == "-" {
             Box::new(std::io::stdin())
         } else {
-            let open = std::fs::File::open(&self.file);
-            Box::new(open.with_context(|| format!("cannot read {}", self.file.display()))?)
+            let open = std::fs::File::open(path);
+            Box::new(open.with_context(|| format!("cannot read {}", path.display()))?)
         };
         let read = reader.take(FILE_MAX_BYTES + 1).read_to_string(&mut text);
-        read.with_context(|| format!("cannot read {}", self.file.display()))?;
+        read.with_context(|| format!("cannot read {}", path.display()))?;
         if text.len() as u64 > FILE_MAX_BYTES {
-            return Err(anyhow!("{} is too large: more than {FILE_MAX_BYTES} bytes", self.file.display()));
+            return Err(anyhow!("{} is too large: more than {FILE_MAX_BYTES} bytes", path.display()));
         }
         Ok(text)
     }

@@ -1,0 +1,77 @@
+//! `tidegate cost` shows what rented VMs have cost.
+
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::table::table;
+use clap::Args;
+use tidegate_api::{CostReport, CostRow, CostView, SpendingView};
+use tidegate_client::Client;
+use tidegate_scheduler::state::DEFAULT_WORKSPACE;
+
+const EXAMPLES: &str = "\
+Examples:
+  tidegate cost                            this month, by pool
+  tidegate cost --by user --period 2027-03
+  tidegate cost --by run
+
+WORK is what runs had, and LOST what they did after their last checkpoint before an eviction. BOOT
+lasts until a VM is ready, and IDLE is capacity that no run had. Prices include disk and address,
+but no traffic, tax or discount. Days are in UTC.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct CostArgs {
+    /// What each row is
+    #[arg(long, default_value = "pool", value_parser = ["pool", "provider", "team", "user", "run", "day"])]
+    by: String,
+    /// A year, month or day, such as 2027-03, or `all` [default: this month]
+    #[arg(long)]
+    period: Option<String>,
+    /// Show at most this many rows, the dearest first
+    #[arg(long, default_value_t = 100, value_name = "N")]
+    limit: usize,
+}
+
+impl CostArgs {
+    pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let report = client.costs(&self.by, self.period, self.limit)?;
+        if report.omitted > 0 {
+            note(format_args!("{} more rows count in the total; --limit shows them", report.omitted));
+        }
+        format.print(&report, |report| cost_table(&self.by, report))
+    }
+}
+
+fn cost_table(by: &str, report: &CostReport) -> String {
+    let row = |name: String, cost: &CostView| {
+        let [work, lost, boot, idle, total] =
+            [cost.work, cost.lost, cost.boot, cost.idle, cost.total].map(dollars);
+        [name, format!("{:.2}", cost.vm_seconds / 3600.0), work, lost, boot, idle, total]
+    };
+    let name = |CostRow { workspace, name, .. }: &CostRow| {
+        let of = workspace.as_ref().filter(|of| *of != DEFAULT_WORKSPACE).map(|of| format!("{of}/"));
+        format!("{}{}", of.unwrap_or_default(), if name.is_empty() { "(none)" } else { name })
+    };
+    let rows = report.items.iter().map(|item| row(name(item), &item.cost));
+    let total = row(format!("total ({})", report.period), &report.total);
+    table([&by.to_uppercase(), "VM HOURS", "WORK", "LOST", "BOOT", "IDLE", "TOTAL"], rows.chain([total]))
+}
+
+/// To the cent; less than a dollar with four digits, as prices are written.
+pub(crate) fn dollars(amount: f64) -> String {
+    if amount > 0.0 && amount < 1.0 { format!("${amount:.4}") } else { format!("${amount:.2}") }
+}
+
+/// What is spent an hour and this month, each with its limit.
+pub(super) fn spending(it: &SpendingView) -> [String; 2] {
+    let of = |(spent, most): (f64, Option<f64>)| {
+        dollars(spent) + &most.map(|most| format!(" of {}", dollars(most))).unwrap_or_default()
+    };
+    [(it.hourly_cost, it.max_hourly_cost), (it.monthly_cost, it.max_monthly_cost)].map(of)
+}
+
+/// The cost of a run.
+pub(crate) fn of_run(cost: &CostView) -> String {
+    let lost = (cost.lost > 0.0).then(|| format!(", of which {} for work that was lost", dollars(cost.lost)));
+    dollars(cost.total) + &lost.unwrap_or_default()
+}

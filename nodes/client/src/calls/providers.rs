@@ -1,0 +1,58 @@
+//! Typed calls about provider accounts and cost.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::{present, segment};
+use serde_json::json;
+use std::time::Duration;
+use tidegate_api::{CostReport, ForeignVms, Page, ProviderFinding, ProviderView, QuotaView, SizeView};
+
+/// How long the server may take if it reads a cloud's price list.
+const CLOUD: Duration = Duration::from_secs(300);
+
+impl Client {
+    pub fn providers(&self) -> Result<Page<ProviderView>, ClientError> {
+        self.get("/providers", &[])
+    }
+
+    /// Tries an account, and creates nothing.
+    pub fn check_provider(&self, name: &str) -> Result<Page<ProviderFinding>, ClientError> {
+        self.get_with_wait(&format!("/providers/{}/check", segment(name)), &[], CLOUD)
+    }
+
+    /// The sizes of an account, with the prices of a tier.
+    pub fn provider_sizes(
+        &self,
+        name: &str,
+        family: Option<String>,
+        tier: Option<String>,
+    ) -> Result<Page<SizeView>, ClientError> {
+        self.get_with_wait(
+            &format!("/providers/{}/sizes", segment(name)),
+            &present([("family", family), ("tier", tier)]),
+            CLOUD,
+        )
+    }
+
+    /// Sets the quota of an account to its cloud's limits, now and when they change.
+    pub fn import_quota(&self, name: &str, dry_run: bool) -> Result<Page<QuotaView>, ClientError> {
+        self.post(
+            &format!("/providers/{}/quota", segment(name)),
+            &[("dry_run", dry_run.to_string())],
+            &json!({}),
+        )
+    }
+
+    /// Deletes what another cluster has left in an account. Returns the ids of what was still there.
+    pub fn delete_foreign_vms(&self, name: &str, which: &ForeignVms) -> Result<Page<String>, ClientError> {
+        self.post(&format!("/providers/{}/delete-vms", segment(name)), &[], which)
+    }
+
+    /// `by` and `period` are the query parameters of `GET /costs`.
+    pub fn costs(&self, by: &str, period: Option<String>, limit: usize) -> Result<CostReport, ClientError> {
+        self.get(
+            "/costs",
+            &present([("by", Some(by.to_owned())), ("period", period), ("limit", Some(limit.to_string()))]),
+        )
+    }
+}

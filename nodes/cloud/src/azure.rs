@@ -1,0 +1,263 @@
+//! VMs on Azure. Operations and fields have the names of the models of `azure-mgmt-compute`.
+
+mod api;
+mod catalogue;
+
+use crate::check::CheckFinding;
+use crate::cloud::{CloudResult, RentingCloud, TaggedVm, VmOrder, listed, refused};
+use crate::http::{items, text};
+use crate::offers::SizeOffer;
+use crate::settings::AccountSettings;
+use api::{ArmApi, COMPUTE, DISKS, NETWORK};
+use data_encoding::BASE64;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use tidegate_scheduler::command::CloudLimit;
+use tidegate_scheduler::rental::{FailureKind, ListedVm, VmState};
+use tidegate_scheduler::resources::Tier;
+
+const VMS: &str = "Microsoft.Compute/virtualMachines";
+
+/// What a VM can leave behind: the type, its version of the API, and the field that names what uses it.
+const LEFTOVERS: [(&str, &str, &str); 3] = [
+    ("Microsoft.Compute/disks", DISKS, "/managedBy"),
+    ("Microsoft.Network/networkInterfaces", NETWORK, "/properties/virtualMachine"),
+    ("Microsoft.Network/publicIPAddresses", NETWORK, "/properties/ipConfiguration"),
+];
+
+/// What the account's role must allow. `docs/azure.md` has a role with all of it.
+const ACTIONS: [&str; 8] = [
+    "Microsoft.Compute/virtualMachines/write",
+    "Microsoft.Compute/virtualMachines/delete",
+    "Microsoft.Compute/disks/delete",
+    "Microsoft.Network/networkInterfaces/write",
+    "Microsoft.Network/networkInterfaces/delete",
+    "Microsoft.Network/networkInterfaces/join/action",
+    "Microsoft.Network/publicIPAddresses/write",
+    "Microsoft.Network/publicIPAddresses/delete",
+];
+
+pub(crate) struct Azure {
+    api: ArmApi,
+}
+
+/// The state of a `VirtualMachine`, by its `instanceView.statuses`.
+fn state(vm: &Value, statuses: Option<&Value>) -> VmState {
+    let Some(statuses) = statuses.and_then(Value::as_array) else { return VmState::Live };
+    let power = statuses.iter().find_map(|status| text(&status["code"]).strip_prefix("PowerState/"));
+    match (power, text(&vm["properties"]["provisioningState"])) {
+        (Some("stopped" | "deallocated"), _) => VmState::Stopped,
+        // It has never had a host.
+        (None, "Failed" | "Deleting") => VmState::Leftover,
+        _ => VmState::Live,
+    }
+}
+
+/// An `ImageReference`, from a resource id or a URN.
+fn image_reference(image: &str) -> Value {
+    match image.split(':').collect::<Vec<_>>()[..] {
+        [publisher, offer, sku, version] => {
+            json!({"publisher": publisher, "offer": offer, "sku": sku, "version": version})
+        }
+        _ if image.to_lowercase().starts_with("/communitygalleries/") => {
+            json!({"communityGalleryImageId": image})
+        }
+        _ => json!({"id": image}),
+    }
+}
+
+/// Whether a pattern of a role, in which `*` is any text, matches an action.
+fn allows(pattern: &str, action: &str) -> bool {
+    match pattern.split_once('*') {
+        None => pattern == action,
+        Some((start, rest)) => {
+            action.strip_prefix(start).is_some_and(|end| (0..=end.len()).any(|at| allows(rest, &end[at..])))
+        }
+    }
+}
+
+impl Azure {
+    pub(crate) fn new(settings: AccountSettings) -> Azure {
+        Azure { api: ArmApi::new(settings) }
+    }
+
+    fn subnet(&self) -> String {
+        let given = self.api.settings.subnet.as_deref().unwrap_or_default();
+        match given.split('/').collect::<Vec<_>>()[..] {
+            [network, subnet] => {
+                self.api.in_group(&format!("Microsoft.Network/virtualNetworks/{network}/subnets/{subnet}"))
+            }
+            _ => given.to_owned(),
+        }
+    }
+
+    /// A `VirtualMachine`. Azure makes its network card and address in the same call, and gives its disk the VM's tags.
+    fn body(&self, order: &VmOrder) -> Value {
+        let (settings, name) = (&self.api.settings, order.name());
+        let tags: Map<String, Value> =
+            order.tags().into_iter().map(|(key, value)| (key.to_owned(), value.into())).collect();
+        let mut address = json!({"primary": true, "subnet": {"id": self.subnet()}});
+        if order.public_ip {
+            // A standard address admits nothing from outside.
+            address["publicIPAddressConfiguration"] = json!({
+                "name": name, "tags": tags, "sku": {"name": "Standard"},
+                "properties": {"deleteOption": "Delete", "publicIPAllocationMethod": "Static"},
+            });
+        }
+        let card = json!({"primary": true, "deleteOption": "Delete", "ipConfigurations": [{"name": name, "properties": address}]});
+        let key = json!({"path": "/home/tidegate/.ssh/authorized_keys", "keyData": settings.ssh_key});
+        let mut vm = json!({
+            "location": settings.region(),
+            "tags": tags,
+            "properties": {
+                "hardwareProfile": {"vmSize": order.size},
+                "storageProfile": {
+                    "imageReference": image_reference(&order.image),
+                    "osDisk": {
+                        "createOption": "FromImage", "deleteOption": "Delete", "diskSizeGB": order.disk_gb,
+                        "managedDisk": {"storageAccountType": "StandardSSD_LRS"},
+                    },
+                },
+                "osProfile": {
+                    "computerName": name, "adminUsername": "tidegate", "customData": BASE64.encode(order.user_data.as_bytes()),
+                    "linuxConfiguration": {"disablePasswordAuthentication": true, "ssh": {"publicKeys": [key]}},
+                },
+                "networkProfile": {
+                    "networkApiVersion": "2022-11-01",
+                    "networkInterfaceConfigurations": [{"name": name, "tags": tags, "properties": card}],
+                },
+                "diagnosticsProfile": {"bootDiagnostics": {"enabled": true}},
+            },
+        });
+        if !order.zone.is_empty() {
+            vm["zones"] = json!([order.zone]);
+        }
+        if let Some(identity) = &settings.vm_identity {
+            vm["identity"] = json!({"type": "UserAssigned", "userAssignedIdentities": {identity: {}}});
+        }
+        if order.tier == Tier::LowPriority {
+            // By default an evicted VM keeps its quota and its disk. With -1 no price evicts it.
+            for (key, value) in [
+                ("priority", json!("Spot")),
+                ("evictionPolicy", json!("Delete")),
+                ("billingProfile", json!({"maxPrice": -1})),
+            ] {
+                vm["properties"][key] = value;
+            }
+        }
+        vm
+    }
+
+    fn probe_permissions(&self) -> CloudResult<String> {
+        let roles = self.api.all(&self.api.in_group("Microsoft.Authorization/permissions"), "2022-04-01")?;
+        let any = |patterns: &Value, action: &str| {
+            items(patterns)
+                .iter()
+                .any(|pattern| allows(&text(pattern).to_lowercase(), &action.to_lowercase()))
+        };
+        let is_missing = |action: &&str| {
+            !roles.iter().any(|role| any(&role["actions"], action) && !any(&role["notActions"], action))
+        };
+        match ACTIONS.into_iter().filter(is_missing).collect::<Vec<_>>().join(", ") {
+            missing if missing.is_empty() => Ok("they may create and delete VMs".into()),
+            missing => Err(refused(format!("the role in the resource group lacks {missing}"))),
+        }
+    }
+}
+
+impl RentingCloud for Azure {
+    fn list(&self, _: Option<&str>, with_leftovers: bool) -> CloudResult<Vec<TaggedVm>> {
+        let vms = self.api.all(&self.api.in_group(VMS), COMPUTE)?;
+        // `list` has the tags, and only `list_all` has the power state.
+        let everywhere = format!("{}/providers/{VMS}", self.api.subscription());
+        let statuses = if vms.is_empty() {
+            Vec::new()
+        } else {
+            self.api.all(&everywhere, &format!("{COMPUTE}&statusOnly=true"))?
+        };
+        let statuses: BTreeMap<String, &Value> = statuses
+            .iter()
+            .map(|vm| (text(&vm["id"]).to_lowercase(), &vm["properties"]["instanceView"]["statuses"]))
+            .collect();
+        let mut found = Vec::new();
+        for vm in &vms {
+            let state = state(vm, statuses.get(&text(&vm["id"]).to_lowercase()).copied());
+            let mut tagged = TaggedVm::of(text(&vm["name"]), state, |key| vm["tags"][key].as_str());
+            tagged.iter_mut().for_each(|tagged| tagged.vm.zone = text(&vm["zones"][0]).to_owned());
+            found.extend(tagged);
+        }
+        for (kind, version, user) in LEFTOVERS.into_iter().filter(|_| with_leftovers) {
+            for item in self
+                .api
+                .all(&self.api.in_group(kind), version)?
+                .iter()
+                .filter(|item| item.pointer(user).is_none_or(Value::is_null))
+            {
+                let id = format!("{kind}/{}", text(&item["name"]));
+                found.extend(TaggedVm::of(&id, VmState::Leftover, |key| item["tags"][key].as_str()));
+            }
+        }
+        Ok(found)
+    }
+
+    fn create(&self, order: &VmOrder) -> CloudResult<ListedVm> {
+        let name = order.name();
+        let accepted = self.api.call(
+            "PUT",
+            &self.api.in_group(&format!("{VMS}/{name}")),
+            COMPUTE,
+            &self.body(order).to_string(),
+        )?;
+        match self.api.await_operation(&accepted) {
+            Ok(()) => Ok(ListedVm { zone: order.zone.clone(), ..listed(&name, order.node, VmState::Live) }),
+            // The VM is still being made.
+            Err(failure)
+                if matches!(failure.kind, FailureKind::Throttled { .. } | FailureKind::Uncertain) =>
+            {
+                Err(crate::cloud::uncertain(failure.message))
+            }
+            Err(failure) => {
+                // The failed VM holds quota that the next zone needs. If this call fails too, a listing finds it.
+                let _listed_later = self.delete(&name);
+                Err(failure)
+            }
+        }
+    }
+
+    fn delete(&self, id: &str) -> CloudResult<bool> {
+        let leftover = LEFTOVERS.iter().find(|(kind, ..)| id.starts_with(kind));
+        let (path, version) =
+            leftover.map_or((format!("{VMS}/{id}"), COMPUTE), |(_, version, _)| (id.to_owned(), version));
+        let response = self.api.send("DELETE", &self.api.url(&self.api.in_group(&path), version), "")?;
+        // Azure answers 204 for what does not exist.
+        if matches!(response.status, 204 | 404) { Ok(true) } else { api::checked(response).map(|_| false) }
+    }
+
+    fn boot_log(&self, id: &str) -> CloudResult<String> {
+        let path = self.api.in_group(&format!("{VMS}/{id}/retrieveBootDiagnosticsData"));
+        let found = self.api.call("POST", &path, COMPUTE, "")?.json()?;
+        self.api.fetch(text(&found["serialConsoleLogBlobUri"])).map(|response| response.text)
+    }
+
+    fn sizes(&self) -> CloudResult<Vec<SizeOffer>> {
+        Ok(catalogue::sizes())
+    }
+
+    fn price(&self, sizes: &mut [SizeOffer]) -> CloudResult<()> {
+        catalogue::price(&self.api, sizes)
+    }
+
+    fn image(&self, named: &str, has_gpus: bool) -> CloudResult<String> {
+        catalogue::image(&self.api, named, has_gpus)
+    }
+
+    fn limits(&self) -> CloudResult<Vec<CloudLimit>> {
+        catalogue::limits(&self.api)
+    }
+
+    fn probe(&self, _: &VmOrder) -> Vec<CheckFinding> {
+        let subnet = self.subnet();
+        let network = self.api.call("GET", &subnet, NETWORK, "").map(|_| format!("{subnet} exists"));
+        vec![CheckFinding::of("network", network), CheckFinding::of("permissions", self.probe_permissions())]
+    }
+}

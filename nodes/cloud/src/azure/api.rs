@@ -1,0 +1,213 @@
+//! Requests to Azure Resource Manager, and what their errors mean.
+
+use crate::cloud::{CloudResult, refused, uncertain};
+use crate::credentials::{self, Expiring};
+use crate::http::{CloudHttp, CloudResponse, MAX_PAGES, METADATA, form, items, text};
+use crate::settings::{AccountSettings, Credentials, is_loopback};
+use serde_json::Value;
+use std::thread;
+use std::time::{Duration, Instant};
+use tidegate_scheduler::rental::{CallFailure, FailureKind};
+use tidegate_scheduler::time::Millis;
+
+/// Versions of the APIs. From this one of `COMPUTE` on, a VM's request can tag its network card and address.
+pub(super) const COMPUTE: &str = "2025-04-01";
+pub(super) const DISKS: &str = "2024-03-02";
+pub(super) const NETWORK: &str = "2024-05-01";
+
+/// After this time an operation counts as unanswered, and the listing decides.
+const OPERATION: Duration = Duration::from_secs(600);
+
+pub(super) struct ArmApi {
+    pub(super) settings: AccountSettings,
+    base: String,
+    http: CloudHttp,
+    token: Expiring<String>,
+}
+
+/// A `CloudError`, or the `error` of an operation.
+fn failure(status: u16, error: &Value, wait: Millis) -> CallFailure {
+    let (code, message) = (text(&error["code"]), text(&error["message"]));
+    let kind = match code {
+        "AllocationFailed"
+        | "ZonalAllocationFailed"
+        | "OverconstrainedAllocationRequest"
+        | "OverconstrainedZonalAllocationRequest"
+        | "SkuNotAvailable"
+        | "SubnetIsFull" => FailureKind::StockOut,
+        _ if status == 429 => FailureKind::Throttled { wait },
+        "QuotaExceeded" => FailureKind::Quota,
+        // Azure has no code of its own for the quota of a family.
+        "OperationNotAllowed" if message.to_lowercase().contains("quota") => FailureKind::Quota,
+        // An earlier leader has made the VM, with other user data.
+        "PropertyChangeNotAllowed" => FailureKind::Uncertain,
+        _ if status >= 500 => FailureKind::Uncertain,
+        _ => FailureKind::Refused,
+    };
+    let code = if code.is_empty() { &format!("status {status}") } else { code };
+    CallFailure { kind, message: format!("{code}: {}", message.chars().take(700).collect::<String>()) }
+}
+
+fn retry_after(response: &CloudResponse) -> Option<Millis> {
+    response.header("Retry-After")?.parse().ok().map(Millis::seconds)
+}
+
+pub(super) fn checked(response: CloudResponse) -> CloudResult<CloudResponse> {
+    if response.is_ok() {
+        return Ok(response);
+    }
+    Err(failure(
+        response.status,
+        &response.json().unwrap_or_default()["error"],
+        retry_after(&response).unwrap_or_default(),
+    ))
+}
+
+impl ArmApi {
+    pub(super) fn new(settings: AccountSettings) -> ArmApi {
+        let base = settings.service(settings.endpoint.as_ref(), "https://management.azure.com");
+        ArmApi {
+            settings,
+            base,
+            http: CloudHttp::new(Duration::from_secs(60)),
+            token: Expiring::for_credentials(),
+        }
+    }
+
+    pub(super) fn subscription(&self) -> String {
+        format!("/subscriptions/{}", self.settings.subscription.as_deref().unwrap_or_default())
+    }
+
+    pub(super) fn in_group(&self, path: &str) -> String {
+        let group = self.settings.resource_group.as_deref().unwrap_or_default();
+        format!("{}/resourceGroups/{group}/providers/{path}", self.subscription())
+    }
+
+    pub(super) fn url(&self, path: &str, version: &str) -> String {
+        format!("{}{path}?api-version={version}", self.base)
+    }
+
+    fn read_token(&self) -> CloudResult<String> {
+        let mut found = match &self.settings.credentials {
+            Some(Credentials::Keys(file)) => credentials::from_file(file)?,
+            Some(Credentials::Command(words)) => credentials::from_command(words)?,
+            Some(Credentials::Machine) => {
+                let base = self.settings.service(self.settings.metadata.as_ref(), METADATA);
+                let query = form(&[("api-version", "2018-02-01"), ("resource", &format!("{}/", self.base))]);
+                self.http
+                    .send(
+                        "GET",
+                        &format!("{base}/metadata/identity/oauth2/token?{query}"),
+                        &[("Metadata", "true")],
+                        "",
+                    )?
+                    .json()?
+            }
+            Some(Credentials::Profile(_)) | None => Value::Null,
+        };
+        // What `az ad sp create-for-rbac` prints.
+        if let Some(secret) = found["password"].as_str() {
+            let login = self
+                .settings
+                .service(self.settings.login_endpoint.as_ref(), "https://login.microsoftonline.com");
+            let url = format!("{login}/{}/oauth2/v2.0/token", text(&found["tenant"]));
+            let scope = format!("{}/.default", self.base);
+            let body = [
+                ("grant_type", "client_credentials"),
+                ("client_id", text(&found["appId"])),
+                ("client_secret", secret),
+                ("scope", &scope),
+            ];
+            found = self
+                .http
+                .send("POST", &url, &[("Content-Type", "application/x-www-form-urlencoded")], &form(&body))?
+                .json()?;
+        }
+        match (found.get("access_token").or(found.get("accessToken")), found["error_description"].as_str()) {
+            (Some(token), _) => Ok(text(token).to_owned()),
+            (None, Some(why)) => {
+                Err(refused(format!("the login is refused: {}", why.lines().next().unwrap_or_default())))
+            }
+            (None, None) => Err(refused(
+                "the credentials have neither `appId`, `password` and `tenant`, nor `accessToken`",
+            )),
+        }
+    }
+
+    /// Only Resource Manager gets the token, whichever address an answer names.
+    pub(super) fn send(&self, method: &str, url: &str, body: &str) -> CloudResult<CloudResponse> {
+        // Its links name the default port.
+        if !url.replacen(":443/", "/", 1).starts_with(&format!("{}/", self.base)) {
+            return Err(uncertain(format!("an answer leads away from {}", self.base)));
+        }
+        let bearer = format!("Bearer {}", self.token.get(|| self.read_token())?);
+        let response = self.http.send(
+            method,
+            url,
+            &[("Authorization", &bearer), ("Content-Type", "application/json")],
+            body,
+        )?;
+        if response.status == 401 {
+            self.token.set(None);
+        }
+        Ok(response)
+    }
+
+    pub(super) fn call(
+        &self,
+        method: &str,
+        path: &str,
+        version: &str,
+        body: &str,
+    ) -> CloudResult<CloudResponse> {
+        checked(self.send(method, &self.url(path, version), body)?)
+    }
+
+    /// Reads an address that needs no token.
+    pub(super) fn fetch(&self, url: &str) -> CloudResult<CloudResponse> {
+        if !url.starts_with("https://") && !(is_loopback(url) && is_loopback(&self.base)) {
+            return Err(refused("Azure names no address with HTTPS"));
+        }
+        checked(self.http.send("GET", url, &[], "")?)
+    }
+
+    /// The items of all pages.
+    pub(super) fn all(&self, path: &str, version: &str) -> CloudResult<Vec<Value>> {
+        let (mut all, mut url) = (Vec::new(), self.url(path, version));
+        for _ in 0..MAX_PAGES {
+            let page = checked(self.send("GET", &url, "")?)?.json()?;
+            all.extend_from_slice(items(
+                page.get("value").ok_or_else(|| uncertain(format!("the answer for {path} is no list")))?,
+            ));
+            match text(&page["nextLink"]) {
+                "" => return Ok(all),
+                next => url = next.to_owned(),
+            }
+        }
+        Err(uncertain(format!("{path} has more than {MAX_PAGES} pages")))
+    }
+
+    /// An answer of 201 means "accepted". Only the operation tells whether there was a host.
+    pub(super) fn await_operation(&self, accepted: &CloudResponse) -> CloudResult<()> {
+        let Some(url) = accepted.header("Azure-AsyncOperation") else { return Ok(()) };
+        let (began, usual) = (Instant::now(), self.settings.pacing().list_busy);
+        let mut wait = retry_after(accepted);
+        while began.elapsed() < OPERATION {
+            thread::sleep(Duration::from_millis(wait.unwrap_or(usual).clamp(usual, Millis::seconds(60)).0));
+            let response = self.send("GET", url, "").map_err(|failure| uncertain(failure.message))?;
+            wait = retry_after(&response);
+            if response.status == 429 {
+                continue;
+            }
+            let operation = checked(response)
+                .and_then(|response| response.json())
+                .map_err(|failure| uncertain(failure.message))?;
+            match text(&operation["status"]) {
+                "Succeeded" => return Ok(()),
+                "Failed" | "Canceled" => return Err(failure(400, &operation["error"], Millis(0))),
+                _ => {}
+            }
+        }
+        Err(uncertain("Azure has not finished creating the VM"))
+    }
+}

@@ -1,0 +1,110 @@
+//! The sizes, prices, images and quotas of Azure.
+
+use super::api::{ArmApi, COMPUTE};
+use crate::cloud::{CloudResult, refused, uncertain};
+use crate::http::{MAX_PAGES, form, items, text};
+use crate::offers::{SizeOffer, set_price};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use tidegate_provider::Catalogue;
+use tidegate_scheduler::command::CloudLimit;
+use tidegate_scheduler::resources::{Tier, VmSize};
+
+/// The default image without and with GPUs: Canonical's Ubuntu, and Microsoft's with NVIDIA's driver.
+const IMAGES: [&str; 2] =
+    ["Canonical:ubuntu-24_04-lts:server:latest", "microsoft-dsvm:ubuntu-hpc:2204:latest"];
+
+fn in_region(api: &ArmApi, path: &str) -> String {
+    format!("{}/providers/Microsoft.Compute/locations/{}/{path}", api.subscription(), api.settings.region())
+}
+
+/// The built-in catalogue, without its prices: they are those of one region on one day.
+pub(super) fn sizes() -> Vec<SizeOffer> {
+    let catalogue = Catalogue::builtin();
+    let general: BTreeSet<&String> = catalogue.general_purpose_sizes().map(|size| &size.name).collect();
+    let offer = |size: &VmSize| SizeOffer {
+        size: VmSize { hourly_price_micros: 0, ..size.clone() },
+        low_priority_price: 0,
+        is_general: general.contains(&size.name),
+    };
+    catalogue.sizes().map(offer).collect()
+}
+
+/// From the Retail Prices API, which needs no login.
+pub(super) fn price(api: &ArmApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
+    let settings = &api.settings;
+    let filter = format!(
+        "serviceName eq 'Virtual Machines' and priceType eq 'Consumption' and armRegionName eq '{}'",
+        settings.region()
+    );
+    let base = settings.service(settings.prices_endpoint.as_ref(), "https://prices.azure.com");
+    let mut url = format!("{base}/api/retail/prices?{}", form(&[("$filter", filter)]));
+    for _ in 0..MAX_PAGES {
+        let page = api.fetch(&url)?.json()?;
+        for item in items(&page["Items"]) {
+            let (product, sku) = (text(&item["productName"]), text(&item["skuName"]));
+            // "Low Priority" is the price of Azure Batch.
+            if !product.contains("Windows")
+                && !product.replace(' ', "").contains("CloudServices")
+                && !sku.ends_with("Low Priority")
+            {
+                let tier = if sku.ends_with("Spot") { Tier::LowPriority } else { Tier::Dedicated };
+                set_price(
+                    sizes,
+                    text(&item["armSkuName"]),
+                    tier,
+                    item["retailPrice"].as_f64().unwrap_or_default(),
+                );
+            }
+        }
+        match text(&page["NextPageLink"]) {
+            "" => return Ok(()),
+            next => url = next.replace(' ', "%20"),
+        }
+    }
+    Err(uncertain(format!("it has more than {MAX_PAGES} pages")))
+}
+
+pub(super) fn image(api: &ArmApi, named: &str, has_gpus: bool) -> CloudResult<String> {
+    let named = if named.is_empty() { IMAGES[usize::from(has_gpus)] } else { named };
+    if named.starts_with("/subscriptions/") {
+        let version = if named.to_lowercase().contains("/galleries/") { "2024-03-03" } else { COMPUTE };
+        api.call("GET", named, version, "")?;
+    }
+    if named.starts_with('/') {
+        return Ok(named.to_owned());
+    }
+    let is_plain = named.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:".contains(c));
+    let (&[publisher, offer, sku, version], true) = (&named.split(':').collect::<Vec<_>>()[..], is_plain)
+    else {
+        return Err(refused(format!("`{named}` is neither PUBLISHER:OFFER:SKU:VERSION nor a resource id")));
+    };
+    let path = in_region(
+        api,
+        &format!("publishers/{publisher}/artifacttypes/vmimage/offers/{offer}/skus/{sku}/versions"),
+    );
+    let versions = api.call("GET", &path, COMPUTE, "")?.json()?;
+    let versions = items(&versions)
+        .iter()
+        .map(|image| text(&image["name"]))
+        .filter(|name| version == "latest" || *name == version);
+    let newest = versions
+        .max_by_key(|name| name.split('.').map(|part| part.parse().unwrap_or(0)).collect::<Vec<u64>>());
+    let newest =
+        newest.ok_or_else(|| refused(format!("region {} has no image {named}", api.settings.region())))?;
+    Ok(format!("{publisher}:{offer}:{sku}:{newest}"))
+}
+
+/// `UsageOperations.list`. Low-priority VMs have one quota for all families.
+pub(super) fn limits(api: &ArmApi) -> CloudResult<Vec<CloudLimit>> {
+    let catalogue = Catalogue::builtin();
+    let limit = |usage: &Value| {
+        let (family, tier) = match text(&usage["name"]["value"]) {
+            "cores" => (None, Tier::Dedicated),
+            "lowPriorityCores" => (None, Tier::LowPriority),
+            name => (Some(catalogue.family(name)?.to_owned()), Tier::Dedicated),
+        };
+        Some(CloudLimit { family, tier, vcpu: usage["limit"].as_u64()? })
+    };
+    Ok(api.all(&in_region(api, "usages"), COMPUTE)?.iter().filter_map(limit).collect())
+}

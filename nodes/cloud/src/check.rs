@@ -1,0 +1,180 @@
+//! Tries an account before its first run, and says what to mend.
+
+use crate::account::CloudAccount;
+use crate::cloud::{CloudResult, VmOrder};
+use crate::offers::SizeOffer;
+use crate::settings::{CloudKind, is_loopback};
+use std::collections::BTreeMap;
+use tidegate_provider::RentedSettings;
+use tidegate_scheduler::command::{CloudLimit, PoolSettings};
+use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::rental::{FailureKind, VmState};
+use tidegate_scheduler::resources::Tier;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckVerdict {
+    Passed,
+    Warning,
+    Failed,
+}
+
+/// The result of one check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CheckFinding {
+    pub subject: &'static str,
+    pub verdict: CheckVerdict,
+    /// What was found, and what to do.
+    pub text: String,
+}
+
+impl CheckFinding {
+    pub(crate) fn of(subject: &'static str, result: CloudResult<String>) -> CheckFinding {
+        match result {
+            Ok(text) => CheckFinding { subject, verdict: CheckVerdict::Passed, text },
+            Err(failure) => CheckFinding { subject, verdict: CheckVerdict::Failed, text: failure.message },
+        }
+    }
+
+    fn warning(subject: &'static str, text: String) -> CheckFinding {
+        CheckFinding { subject, verdict: CheckVerdict::Warning, text }
+    }
+}
+
+impl CloudAccount {
+    /// The URLs at which VMs reach the controllers. `listed` are those that the cluster lists.
+    pub fn servers(&self, listed: Vec<String>) -> CloudResult<Vec<String>> {
+        let settings = &self.settings;
+        let is_here =
+            settings.kind == CloudKind::Command || settings.endpoint.as_deref().is_some_and(is_loopback);
+        let mut servers = if settings.servers.is_empty() { listed } else { settings.servers.clone() };
+        servers.retain(|url| if is_loopback(url) { is_here } else { url.starts_with("https://") });
+        if servers.is_empty() {
+            return Err(crate::cloud::refused(
+                "no VM could reach a controller: each listens on loopback only; start it on an address that the VMs reach, \
+                 as with `tidegate up --http 0.0.0.0:8770`",
+            ));
+        }
+        Ok(servers)
+    }
+
+    /// Checks the account and its pools, each with its image. Creates nothing.
+    pub fn check(
+        &self,
+        owner: &str,
+        servers: Vec<String>,
+        pools: &[(PoolSettings, String)],
+    ) -> Vec<CheckFinding> {
+        let all = match self.list_all() {
+            Ok(all) => all,
+            Err(failure) if failure.kind == FailureKind::Uncertain => {
+                return vec![CheckFinding::of("cloud", Err(failure))];
+            }
+            Err(failure) => return vec![CheckFinding::of("credentials", Err(failure))],
+        };
+        let mut found = vec![CheckFinding::of("credentials", Ok("they may list VMs".into()))];
+        let mut others: BTreeMap<&str, usize> = BTreeMap::new();
+        for tagged in all.iter().filter(|tagged| tagged.owner != owner && tagged.vm.state != VmState::Gone) {
+            *others.entry(&tagged.owner).or_default() += 1;
+        }
+        found.extend(others.into_iter().map(|(other, count)| {
+            let advice = "if that cluster no longer exists, `tidegate provider delete-vms` deletes them";
+            CheckFinding::warning("other VMs", format!("{count} belong to {other}, and are billed; {advice}"))
+        }));
+        let reach = |urls: Vec<String>| {
+            format!("VMs must reach {} by TCP, and the port for agents by UDP", urls.join(", "))
+        };
+        found.push(CheckFinding::of("controllers", self.servers(servers).map(reach)));
+        if !self.settings.terms().limits.any() {
+            found.push(CheckFinding::warning(
+                "budget",
+                "no limit in money; set `max_hourly_cost` or `max_monthly_cost`".into(),
+            ));
+        }
+        let offers = self.refresh_offers().and_then(|()| self.offers());
+        let priced =
+            |all: &[SizeOffer]| all.iter().filter(|offer| offer.size.hourly_price_micros > 0).count();
+        found.push(CheckFinding::of(
+            "sizes",
+            offers.clone().map(|all| format!("{}, {} with a price", all.len(), priced(&all))),
+        ));
+        found.extend(self.check_quota(pools));
+        found.extend(self.check_orders(owner, offers.as_deref().unwrap_or_default(), pools));
+        found
+    }
+
+    fn check_quota(&self, pools: &[(PoolSettings, String)]) -> Vec<CheckFinding> {
+        let limits = match self.limits() {
+            Ok(limits) => limits,
+            Err(failure) => {
+                return vec![CheckFinding::warning("quota", format!("it cannot be read: {failure}"))];
+            }
+        };
+        let too_small = |(pool, _): &(PoolSettings, String)| {
+            let binds = |limit: &&CloudLimit| {
+                limit.tier == pool.tier
+                    && limit.family.as_ref().is_none_or(|family| *family == pool.size.family)
+            };
+            let least = limits.iter().filter(binds).min_by_key(|limit| limit.vcpu)?;
+            let (vcpu, family) =
+                (u64::from(pool.size.capacity.vcpu), least.family.as_deref().unwrap_or("all families"));
+            let text = format!(
+                "pool {} can have {} of its {} VMs: each has {vcpu} vCPU, and the {} quota of {family} is {}; ask the cloud for more",
+                pool.name,
+                least.vcpu / vcpu,
+                pool.max_instances,
+                pool.tier,
+                least.vcpu
+            );
+            let verdict = if least.vcpu < vcpu { CheckVerdict::Failed } else { CheckVerdict::Warning };
+            let wanted = if pool.name.starts_with("serverless-") { 1 } else { u64::from(pool.max_instances) };
+            (least.vcpu < vcpu * wanted).then_some(CheckFinding { subject: "quota", verdict, text })
+        };
+        let mut found: Vec<CheckFinding> = pools.iter().filter_map(too_small).collect();
+        if found.is_empty() {
+            let zero = limits.iter().filter(|limit| limit.vcpu == 0).count();
+            found.push(CheckFinding::of(
+                "quota",
+                Ok(format!("{} limits, {zero} of them 0; none holds a pool back", limits.len())),
+            ));
+        }
+        found
+    }
+
+    /// Tries each image, and one request with the default image.
+    fn check_orders(
+        &self,
+        owner: &str,
+        offers: &[SizeOffer],
+        pools: &[(PoolSettings, String)],
+    ) -> Vec<CheckFinding> {
+        let of_pool = |(pool, image): &(PoolSettings, String)| {
+            let image = self.image(image, pool.size.capacity.gpu_milli > 0);
+            CheckFinding::of("image", image.map(|image| format!("pool {}: {image}", pool.name)))
+        };
+        let mut found: Vec<CheckFinding> =
+            pools.iter().filter(|(_, image)| !image.is_empty()).map(of_pool).collect();
+        let image = self.image("", false);
+        let named = |image: String| {
+            format!("default: {}", if image.is_empty() { "that of the program" } else { &image })
+        };
+        found.push(CheckFinding::of("image", image.clone().map(named)));
+        let small = offers.iter().filter(|offer| offer.is_general).min_by_key(|offer| offer.size.capacity);
+        if let (Ok(image), Some(offer)) = (image, small) {
+            let usual = RentedSettings::default();
+            found.extend(self.cloud.probe(&VmOrder {
+                owner: owner.to_owned(),
+                node: NodeId(0),
+                pool: "check".into(),
+                size: offer.size.name.clone(),
+                has_gpus: false,
+                tier: Tier::Dedicated,
+                zone: self.settings.zones().first().cloned().unwrap_or_default(),
+                image,
+                disk_gb: usual.disk_gb,
+                public_ip: usual.public_ip,
+                user_data: "#!/bin/sh".into(),
+            }));
+        }
+        found
+    }
+}

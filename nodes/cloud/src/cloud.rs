@@ -1,0 +1,111 @@
+//! What every cloud can do.
+
+use crate::check::CheckFinding;
+use crate::offers::SizeOffer;
+use tidegate_scheduler::command::CloudLimit;
+use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::rental::{CallFailure, FailureKind, ListedVm, VmState};
+use tidegate_scheduler::resources::Tier;
+
+/// The tag that says whose a VM, disk, network card or address is.
+pub(crate) const OWNER_TAG: &str = "tidegate-owner";
+pub(crate) const NODE_TAG: &str = "tidegate-node";
+
+pub(crate) type CloudResult<T> = Result<T, CallFailure>;
+
+/// A call that would fail again in the same way.
+pub(crate) fn refused(message: impl Into<String>) -> CallFailure {
+    CallFailure { kind: FailureKind::Refused, message: message.into() }
+}
+
+/// A call of which it is unknown whether it took effect.
+pub(crate) fn uncertain(message: impl Into<String>) -> CallFailure {
+    CallFailure { kind: FailureKind::Uncertain, message: message.into() }
+}
+
+/// The value of the owner's tag for an account of a cluster.
+pub fn owner_tag(cluster: &str, account: &str) -> String {
+    format!("{cluster}-{account}")
+}
+
+/// The request for one VM.
+#[derive(Clone, serde::Serialize)]
+pub struct VmOrder {
+    /// From [`owner_tag`].
+    pub owner: String,
+    pub node: NodeId,
+    /// `WORKSPACE/POOL`, for the cloud's own cost reports.
+    pub pool: String,
+    pub size: String,
+    pub has_gpus: bool,
+    pub tier: Tier,
+    /// Empty if the cloud chooses.
+    pub zone: String,
+    /// Empty for the default.
+    pub image: String,
+    pub disk_gb: u32,
+    pub public_ip: bool,
+    /// A shell script, which holds the VM's join token.
+    pub user_data: String,
+}
+
+impl VmOrder {
+    /// Equal for repeats of a request, and for no other: the VM's name, and its idempotency key. At most 64 characters.
+    pub(crate) fn name(&self) -> String {
+        let cluster = self.owner.split('-').next().unwrap_or_default();
+        let zone: String =
+            self.zone.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(26).collect();
+        format!("tg-{cluster}-{}-{zone}", self.node).trim_end_matches('-').to_owned()
+    }
+
+    pub(crate) fn tags(&self) -> [(&'static str, String); 3] {
+        [
+            (OWNER_TAG, self.owner.clone()),
+            (NODE_TAG, self.node.0.to_string()),
+            ("tidegate-pool", self.pool.clone()),
+        ]
+    }
+}
+
+/// A VM or leftover of any cluster.
+#[derive(Clone, Debug)]
+pub struct TaggedVm {
+    pub owner: String,
+    pub vm: ListedVm,
+}
+
+impl TaggedVm {
+    /// `None` unless both tags are there: anything else is a stranger's.
+    pub(crate) fn of<'a>(
+        id: &str,
+        state: VmState,
+        tag: impl Fn(&str) -> Option<&'a str>,
+    ) -> Option<TaggedVm> {
+        let vm = listed(id, NodeId(tag(NODE_TAG)?.parse().ok()?), state);
+        Some(TaggedVm { owner: tag(OWNER_TAG)?.to_owned(), vm }).filter(|_| !id.is_empty())
+    }
+}
+
+pub(crate) fn listed(id: &str, node: NodeId, state: VmState) -> ListedVm {
+    ListedVm { id: id.to_owned(), node, state, zone: String::new(), address: String::new(), notice: None }
+}
+
+/// A cloud. The first three calls are all that the reconciler needs.
+pub(crate) trait RentingCloud: Send + Sync {
+    /// What has the owner's tag: with this value, or with any.
+    fn list(&self, owner: Option<&str>, with_leftovers: bool) -> CloudResult<Vec<TaggedVm>>;
+    /// Tags are part of the request. Disk, network card and address go with the VM.
+    fn create(&self, order: &VmOrder) -> CloudResult<ListedVm>;
+    /// Returns whether the cloud says that it is gone.
+    fn delete(&self, id: &str) -> CloudResult<bool>;
+    fn boot_log(&self, id: &str) -> CloudResult<String>;
+    /// The sizes on which this program runs.
+    fn sizes(&self) -> CloudResult<Vec<SizeOffer>>;
+    /// Fills in the prices of the cloud's price list.
+    fn price(&self, sizes: &mut [SizeOffer]) -> CloudResult<()>;
+    /// The id of an image that exists, with a fixed version: the named one, or the default.
+    fn image(&self, named: &str, has_gpus: bool) -> CloudResult<String>;
+    fn limits(&self) -> CloudResult<Vec<CloudLimit>>;
+    /// Tries the network and the permissions for such an order, and creates nothing.
+    fn probe(&self, order: &VmOrder) -> Vec<CheckFinding>;
+}

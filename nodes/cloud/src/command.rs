@@ -1,0 +1,170 @@
+//! A cloud behind a program of the operator: one call a process, JSON in and out. `docs/clouds.md` has the contract.
+
+use crate::check::CheckFinding;
+use crate::cloud::{CloudResult, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};
+use crate::offers::SizeOffer;
+use crate::settings::micros;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::process::Command;
+use std::time::Duration;
+use tidegate_os::command::exchange;
+use tidegate_scheduler::command::CloudLimit;
+use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::rental::{CallFailure, FailureKind, ListedVm, VmState};
+use tidegate_scheduler::resources::{Resources, VmSize};
+use tidegate_scheduler::time::Millis;
+
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The program and its first arguments.
+pub(crate) struct CommandCloud(pub(crate) Vec<String>);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CommandVm {
+    id: String,
+    owner: String,
+    node: u64,
+    state: CommandVmState,
+    #[serde(default)]
+    zone: String,
+    #[serde(default)]
+    address: String,
+    notice_s: Option<f64>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum CommandVmState {
+    Running,
+    Stopped,
+    Gone,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CommandSize {
+    name: String,
+    family: Option<String>,
+    vcpu: u32,
+    memory_mib: u64,
+    #[serde(default)]
+    gpus: u16,
+    #[serde(default)]
+    price: f64,
+    #[serde(default)]
+    low_priority_price: f64,
+}
+
+impl CommandCloud {
+    /// One field of the answer to an action. `None` if the program says that it does not have the action.
+    fn ask<T: DeserializeOwned>(&self, action: &str, input: &Value, field: &str) -> CloudResult<Option<T>> {
+        let call = format!("`{} {action}`", self.0.join(" "));
+        let mut command = Command::new(&self.0[0]);
+        let output =
+            exchange(command.args(&self.0[1..]).arg(action), input.to_string().into_bytes(), TIMEOUT);
+        let output = output.map_err(|error| match error.kind() {
+            std::io::ErrorKind::NotFound | std::io::ErrorKind::PermissionDenied => {
+                refused(format!("cannot start {call}: {error}"))
+            }
+            _ => uncertain(format!("{call}: {error}")),
+        })?;
+        let mut answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        if let Some(error) = answer["error"].as_str() {
+            let kind = match error {
+                "unsupported" => return Ok(None),
+                "stock_out" => FailureKind::StockOut,
+                "quota" => FailureKind::Quota,
+                "throttled" => FailureKind::Throttled { wait: Millis(0) },
+                "refused" => FailureKind::Refused,
+                _ => FailureKind::Uncertain,
+            };
+            return Err(CallFailure {
+                kind,
+                message: answer["message"].as_str().unwrap_or(error).to_owned(),
+            });
+        }
+        let said = String::from_utf8_lossy(&output.stderr);
+        let last = said.trim().lines().last().unwrap_or_default();
+        match answer.get_mut(field).filter(|_| output.status.success()) {
+            Some(value) => serde_json::from_value(value.take())
+                .map_err(|error| uncertain(format!("{call}: `{field}`: {error}"))),
+            None => Err(uncertain(format!(
+                "{call} printed no JSON object with `{field}` ({}): {last}",
+                output.status
+            ))),
+        }
+    }
+
+    fn require<T: DeserializeOwned>(&self, action: &str, input: &Value, field: &str) -> CloudResult<T> {
+        self.ask(action, input, field)?
+            .ok_or_else(|| refused(format!("{} must answer `{action}` with `{field}`", self.0[0])))
+    }
+}
+
+impl RentingCloud for CommandCloud {
+    fn list(&self, _: Option<&str>, _: bool) -> CloudResult<Vec<TaggedVm>> {
+        let tagged = |CommandVm { id, owner, node, state, zone, address, notice_s }| {
+            let state = match state {
+                CommandVmState::Running => VmState::Live,
+                CommandVmState::Stopped => VmState::Stopped,
+                CommandVmState::Gone => VmState::Gone,
+            };
+            let notice = notice_s.map(|seconds| Millis((seconds * 1000.0) as u64));
+            TaggedVm { owner, vm: ListedVm { id, node: NodeId(node), state, zone, address, notice } }
+        };
+        Ok(self.require::<Vec<CommandVm>>("list", &json!({}), "vms")?.into_iter().map(tagged).collect())
+    }
+
+    fn create(&self, order: &VmOrder) -> CloudResult<ListedVm> {
+        let mut input = json!(order);
+        input["name"] = order.name().into();
+        let id: String = self.require("create", &input, "id")?;
+        Ok(ListedVm { zone: order.zone.clone(), ..listed(&id, order.node, VmState::Live) })
+    }
+
+    fn delete(&self, id: &str) -> CloudResult<bool> {
+        self.require("delete", &json!({"id": id}), "gone")
+    }
+
+    fn boot_log(&self, id: &str) -> CloudResult<String> {
+        self.require("log", &json!({"id": id}), "log")
+    }
+
+    fn sizes(&self) -> CloudResult<Vec<SizeOffer>> {
+        let offer = |size: CommandSize| SizeOffer {
+            low_priority_price: micros(size.low_priority_price.min(1e6)),
+            is_general: true,
+            size: VmSize {
+                family: size.family.unwrap_or_else(|| size.name.clone()),
+                name: size.name,
+                capacity: Resources {
+                    vcpu: size.vcpu,
+                    memory_mib: size.memory_mib,
+                    gpu_milli: 1000 * u32::from(size.gpus),
+                },
+                hourly_price_micros: micros(size.price.min(1e6)),
+            },
+        };
+        Ok(self.require::<Vec<CommandSize>>("sizes", &json!({}), "sizes")?.into_iter().map(offer).collect())
+    }
+
+    /// The prices came with the sizes.
+    fn price(&self, _: &mut [SizeOffer]) -> CloudResult<()> {
+        Ok(())
+    }
+
+    fn image(&self, named: &str, _: bool) -> CloudResult<String> {
+        Ok(named.to_owned())
+    }
+
+    fn limits(&self) -> CloudResult<Vec<CloudLimit>> {
+        Ok(self.ask("quota", &json!({}), "limits")?.unwrap_or_default())
+    }
+
+    fn probe(&self, _: &VmOrder) -> Vec<CheckFinding> {
+        Vec::new()
+    }
+}

@@ -1,0 +1,142 @@
+//! Reads credentials from a file, a profile or a program, and keeps them for a while. No error repeats their text.
+
+use crate::cloud::{CloudResult, refused};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use std::{env, fs};
+use tidegate_os::{command, env_vars};
+
+/// Both clouds hand out temporary credentials that last for at least five minutes more.
+const KEPT: Duration = Duration::from_secs(240);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_BYTES: u64 = 1 << 20;
+
+/// A value that is fetched again when it is old. Callers that come meanwhile wait for it.
+pub(crate) struct Expiring<T> {
+    value: Mutex<Option<(Instant, T)>>,
+    kept: Duration,
+}
+
+impl<T: Clone> Expiring<T> {
+    pub(crate) fn new(kept: Duration) -> Expiring<T> {
+        Expiring { value: Mutex::new(None), kept }
+    }
+
+    pub(crate) fn for_credentials() -> Expiring<T> {
+        Expiring::new(KEPT)
+    }
+
+    pub(crate) fn get(&self, fetch: impl FnOnce() -> CloudResult<T>) -> CloudResult<T> {
+        let mut value = self.value.lock().unwrap_or_else(PoisonError::into_inner);
+        match &*value {
+            Some((at, known)) if at.elapsed() < self.kept => Ok(known.clone()),
+            _ => Ok(value.insert((Instant::now(), fetch()?)).1.clone()),
+        }
+    }
+
+    /// With `None`, the next caller fetches it.
+    pub(crate) fn set(&self, value: Option<T>) {
+        *self.value.lock().unwrap_or_else(PoisonError::into_inner) =
+            value.map(|value| (Instant::now(), value));
+    }
+}
+
+/// Reads a file of at most 1 MiB.
+pub(crate) fn read_small(path: &Path) -> CloudResult<String> {
+    let unreadable = |error| refused(format!("cannot read {}: {error}", path.display()));
+    if fs::metadata(path).map_err(unreadable)?.len() > MAX_BYTES {
+        return Err(refused(format!("{} has more than {MAX_BYTES} bytes", path.display())));
+    }
+    fs::read_to_string(path).map_err(unreadable)
+}
+
+pub(crate) fn from_file(path: &Path) -> CloudResult<Value> {
+    let (text, shown) = (read_small(path)?, path.display());
+    if fs::metadata(path).is_ok_and(|file| file.permissions().mode() & 0o007 != 0) {
+        return Err(refused(format!(
+            "every user of the machine can read the keys in {shown}; run `chmod 600 {shown}`"
+        )));
+    }
+    serde_json::from_str(&text).map_err(|_| refused(format!("{shown} holds no JSON")))
+}
+
+pub(crate) fn from_command(words: &[String]) -> CloudResult<Value> {
+    let (program, arguments) =
+        words.split_first().ok_or_else(|| refused("`credentials.command` names no program"))?;
+    let answer = command::ask(Command::new(program).args(arguments), COMMAND_TIMEOUT);
+    let answer =
+        answer.map_err(|error| refused(format!("cannot get credentials from {program}: {error}")))?;
+    let printed = answer.text.filter(|_| answer.succeeded).and_then(|text| serde_json::from_str(&text).ok());
+    printed.ok_or_else(|| {
+        refused(format!("{program} failed or printed no JSON; run it as the controller's user to see why"))
+    })
+}
+
+/// The keys of a profile of the AWS command line, in the form of `credential_process`.
+pub(crate) fn from_profile(name: &str) -> CloudResult<Value> {
+    let home = PathBuf::from(env::var_os(env_vars::HOME).unwrap_or_default()).join(".aws");
+    let file = |variable, usual| env::var_os(variable).map_or_else(|| home.join(usual), PathBuf::from);
+    let files = [
+        file(env_vars::AWS_CONFIG_FILE, "config"),
+        file(env_vars::AWS_SHARED_CREDENTIALS_FILE, "credentials"),
+    ];
+    let mut keys = BTreeMap::new();
+    for path in files.iter().filter(|path| path.exists()) {
+        keys.extend(section(&read_small(path)?, name));
+    }
+    match (keys.get("aws_access_key_id"), keys.get("credential_process")) {
+        (Some(id), _) if !keys.contains_key("role_arn") => Ok(json!({
+            "AccessKeyId": id, "SecretAccessKey": keys.get("aws_secret_access_key"), "SessionToken": keys.get("aws_session_token"),
+        })),
+        (None, Some(line)) => from_command(&["sh".into(), "-c".into(), line.clone()]),
+        _ => Err(refused(format!(
+            "profile {name} has no keys of its own in {}; for a role or SSO, write credentials.command = \
+             [\"aws\", \"configure\", \"export-credentials\", \"--profile\", \"{name}\"]",
+            files[1].display()
+        ))),
+    }
+}
+
+/// The keys below `[NAME]` or `[profile NAME]`.
+fn section(file: &str, name: &str) -> Vec<(String, String)> {
+    let is_heading = |line: &&str| line.starts_with('[');
+    let is_ours = |line: &&str| {
+        is_heading(line) && line.trim_matches(['[', ']']).trim_start_matches("profile ").trim() == name
+    };
+    let lines = file
+        .lines()
+        .map(str::trim)
+        .skip_while(|line| !is_ours(line))
+        .skip(1)
+        .take_while(|line| !is_heading(line));
+    lines
+        .filter_map(|line| line.split_once('='))
+        .map(|(key, value)| (key.trim().to_lowercase(), value.trim().to_owned()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_profile_ends_at_the_next_heading() {
+        let file = "[default]\r\nregion = a\r\n[profile lab]\r\nAWS_ACCESS_KEY_ID = x=y\r\n\r\n[lab2]\r\nregion=b\r\n";
+        assert_eq!(section(file, "lab"), [("aws_access_key_id".to_owned(), "x=y".to_owned())]);
+        assert_eq!(section(file, "none"), []);
+    }
+
+    #[test]
+    fn keys_that_all_can_read_are_refused_without_being_shown() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), "hunter2").unwrap();
+        assert!(!from_file(file.path()).unwrap_err().message.contains("hunter2"));
+        fs::set_permissions(file.path(), fs::Permissions::from_mode(0o644)).unwrap();
+        assert!(from_file(file.path()).unwrap_err().message.contains("chmod 600"));
+    }
+}

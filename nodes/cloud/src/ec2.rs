@@ -1,0 +1,252 @@
+//! VMs on EC2. Operations and fields have the names of botocore's model `ec2/2016-11-15`.
+
+mod api;
+mod catalogue;
+
+use crate::check::CheckFinding;
+use crate::cloud::{CloudResult, OWNER_TAG, RentingCloud, TaggedVm, VmOrder, listed, refused, uncertain};
+use crate::offers::SizeOffer;
+use crate::settings::AccountSettings;
+use api::{AwsApi, XmlNode, code};
+use data_encoding::BASE64;
+use tidegate_scheduler::command::CloudLimit;
+use tidegate_scheduler::rental::{ListedVm, VmState};
+use tidegate_scheduler::resources::Tier;
+
+/// The owner and the name of the default image, without and with GPUs: Canonical's Ubuntu, and Amazon's with NVIDIA's driver.
+const IMAGES: [(&str, &str); 2] = [
+    ("099720109477", "ubuntu/images/hvm-ssd-gp3/ubuntu-noble-24.04-*-server-*"),
+    ("amazon", "Deep Learning *Base OSS Nvidia Driver GPU AMI (Ubuntu 24.04)*"),
+];
+
+/// VMs execute the controller's own program, so they have its kind of processor.
+const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "x86_64" };
+
+type Parameters = Vec<(String, String)>;
+
+fn parameters(pairs: &[(&str, &str)]) -> Parameters {
+    pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+}
+
+fn filters(pairs: &[(&str, &str)]) -> Parameters {
+    let filter = |(number, (name, value)): (usize, &(&str, &str))| {
+        [
+            (format!("Filter.{number}.Name"), (*name).to_owned()),
+            (format!("Filter.{number}.Value.1"), (*value).to_owned()),
+        ]
+    };
+    (1..).zip(pairs).flat_map(filter).collect()
+}
+
+pub(crate) struct Ec2 {
+    api: AwsApi,
+    /// The root device of each image that was used.
+    root_devices: std::sync::Mutex<std::collections::BTreeMap<String, String>>,
+}
+
+fn tagged(item: &XmlNode, id: &str, state: VmState) -> Option<TaggedVm> {
+    let tag =
+        |key: &str| item.items("tagSet").find(|tag| tag.text("key") == key).map(|tag| tag.text("value"));
+    TaggedVm::of(item.text(id), state, tag)
+}
+
+fn placed(instance: &XmlNode, vm: ListedVm) -> ListedVm {
+    let (zone, address) = (instance.text("placement/availabilityZone"), instance.text("privateIpAddress"));
+    ListedVm { zone: zone.to_owned(), address: address.to_owned(), ..vm }
+}
+
+impl Ec2 {
+    pub(crate) fn new(settings: AccountSettings) -> Ec2 {
+        Ec2 { api: AwsApi::new(settings), root_devices: Default::default() }
+    }
+
+    fn describe_image(&self, id: &str) -> CloudResult<XmlNode> {
+        let images = self.api.all("DescribeImages", parameters(&[("ImageId.1", id)]), "imagesSet")?;
+        images
+            .into_iter()
+            .next()
+            .ok_or_else(|| refused(format!("region {} has no image {id}", self.api.settings.region())))
+    }
+
+    fn root_device(&self, image: &str) -> CloudResult<String> {
+        let mut known = self.root_devices.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if !known.contains_key(image) {
+            known.insert(image.to_owned(), self.describe_image(image)?.text("rootDeviceName").to_owned());
+        }
+        Ok(known[image].clone())
+    }
+
+    /// `RunInstancesRequest`.
+    fn request(&self, order: &VmOrder) -> CloudResult<Parameters> {
+        let settings = &self.api.settings;
+        let mut all = parameters(&[
+            ("ImageId", &order.image),
+            ("InstanceType", &order.size),
+            ("MinCount", "1"),
+            ("MaxCount", "1"),
+            ("ClientToken", &order.name()),
+            ("UserData", &BASE64.encode(order.user_data.as_bytes())),
+            // By default a VM that powers off is only stopped, and its disk is billed.
+            ("InstanceInitiatedShutdownBehavior", "terminate"),
+            ("MetadataOptions.HttpTokens", "required"),
+            ("BlockDeviceMapping.1.DeviceName", &self.root_device(&order.image)?),
+            ("BlockDeviceMapping.1.Ebs.VolumeSize", &order.disk_gb.to_string()),
+            ("BlockDeviceMapping.1.Ebs.VolumeType", "gp3"),
+            ("BlockDeviceMapping.1.Ebs.Encrypted", "true"),
+            ("BlockDeviceMapping.1.Ebs.DeleteOnTermination", "true"),
+            ("NetworkInterface.1.DeviceIndex", "0"),
+            ("NetworkInterface.1.AssociatePublicIpAddress", &order.public_ip.to_string()),
+            ("NetworkInterface.1.DeleteOnTermination", "true"),
+        ]);
+        let spot = |value| (order.tier == Tier::LowPriority).then_some(value);
+        let optional = [
+            ("Placement.AvailabilityZone", Some(order.zone.as_str()).filter(|zone| !zone.is_empty())),
+            ("NetworkInterface.1.SubnetId", settings.subnets.get(&order.zone).map(String::as_str)),
+            ("KeyName", settings.ssh_key.as_deref()),
+            ("IamInstanceProfile.Name", settings.vm_identity.as_deref()),
+            ("InstanceMarketOptions.MarketType", spot("spot")),
+            ("InstanceMarketOptions.SpotOptions.SpotInstanceType", spot("one-time")),
+            ("InstanceMarketOptions.SpotOptions.InstanceInterruptionBehavior", spot("terminate")),
+        ];
+        all.extend(
+            optional.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))),
+        );
+        all.extend(
+            (1..)
+                .zip(&settings.security_groups)
+                .map(|(n, group)| (format!("NetworkInterface.1.SecurityGroupId.{n}"), group.clone())),
+        );
+        for (kind, resource) in (1..).zip(["instance", "volume", "network-interface"]) {
+            all.push((format!("TagSpecification.{kind}.ResourceType"), resource.to_owned()));
+            for (n, (key, value)) in (1..).zip(order.tags().into_iter().chain([("Name", order.name())])) {
+                all.push((format!("TagSpecification.{kind}.Tag.{n}.Key"), key.to_owned()));
+                all.push((format!("TagSpecification.{kind}.Tag.{n}.Value"), value));
+            }
+        }
+        Ok(all)
+    }
+
+    fn probe_subnet(&self, zone: &str, id: &str) -> CloudResult<String> {
+        let subnets = self.api.all("DescribeSubnets", parameters(&[("SubnetId.1", id)]), "subnetSet")?;
+        let subnet = subnets.first().ok_or_else(|| refused(format!("there is no subnet {id}")))?;
+        match subnet.text("availabilityZone") {
+            found if found == zone => {
+                Ok(format!("{id} in {zone} has {} free addresses", subnet.text("availableIpAddressCount")))
+            }
+            found => Err(refused(format!("{id} is in {found}, but `subnets` names it for {zone}"))),
+        }
+    }
+}
+
+impl RentingCloud for Ec2 {
+    fn list(&self, owner: Option<&str>, with_leftovers: bool) -> CloudResult<Vec<TaggedVm>> {
+        let by_value = format!("tag:{OWNER_TAG}");
+        let ours = owner.map_or(("tag-key", OWNER_TAG), |owner| (&by_value, owner));
+        let mut found = Vec::new();
+        for reservation in self.api.all("DescribeInstances", filters(&[ours]), "reservationSet")? {
+            for instance in reservation.items("instancesSet") {
+                let state = match instance.text("instanceState/name") {
+                    "terminated" => VmState::Gone,
+                    "stopped" => VmState::Stopped,
+                    _ => VmState::Live,
+                };
+                found.extend(
+                    tagged(instance, "instanceId", state)
+                        .map(|it| TaggedVm { vm: placed(instance, it.vm), ..it }),
+                );
+            }
+        }
+        let kinds = [
+            ("DescribeVolumes", "volumeSet", "volumeId"),
+            ("DescribeNetworkInterfaces", "networkInterfaceSet", "networkInterfaceId"),
+        ];
+        for (action, set, id) in kinds.into_iter().filter(|_| with_leftovers) {
+            let unused = self.api.all(action, filters(&[ours, ("status", "available")]), set)?;
+            found.extend(unused.iter().filter_map(|item| tagged(item, id, VmState::Leftover)));
+        }
+        Ok(found)
+    }
+
+    fn create(&self, order: &VmOrder) -> CloudResult<ListedVm> {
+        let answer = self.api.ec2("RunInstances", &self.request(order)?)?;
+        let instance = answer.items("instancesSet").find(|instance| !instance.text("instanceId").is_empty());
+        let instance = instance.ok_or_else(|| uncertain("the answer to RunInstances names no instance"))?;
+        Ok(placed(instance, listed(instance.text("instanceId"), order.node, VmState::Live)))
+    }
+
+    fn delete(&self, id: &str) -> CloudResult<bool> {
+        let (action, key) = match id.split('-').next() {
+            Some("vol") => ("DeleteVolume", "VolumeId"),
+            Some("eni") => ("DeleteNetworkInterface", "NetworkInterfaceId"),
+            _ => ("TerminateInstances", "InstanceId.1"),
+        };
+        match self.api.ec2(action, &parameters(&[(key, id)])) {
+            Ok(answer) => {
+                Ok(answer.items("instancesSet").all(|item| item.text("currentState/name") == "terminated"))
+            }
+            Err(failure) if code(&failure).ends_with(".NotFound") => Ok(true),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    fn boot_log(&self, id: &str) -> CloudResult<String> {
+        // Only newer sizes know `Latest`; without it the output is minutes old.
+        let read =
+            |latest| self.api.ec2("GetConsoleOutput", &parameters(&[("InstanceId", id), ("Latest", latest)]));
+        let output: String =
+            read("true").or_else(|_| read("false"))?.text("output").split_whitespace().collect();
+        let bytes = BASE64
+            .decode(output.as_bytes())
+            .map_err(|error| uncertain(format!("it is not base64: {error}")))?;
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    fn sizes(&self) -> CloudResult<Vec<SizeOffer>> {
+        catalogue::sizes(&self.api)
+    }
+
+    fn price(&self, sizes: &mut [SizeOffer]) -> CloudResult<()> {
+        catalogue::price(&self.api, sizes)
+    }
+
+    fn image(&self, named: &str, has_gpus: bool) -> CloudResult<String> {
+        if !named.is_empty() {
+            return match self.describe_image(named)?.text("architecture") {
+                ARCHITECTURE => Ok(named.to_owned()),
+                other => Err(refused(format!(
+                    "image {named} is for {other}, and the controller's program for {ARCHITECTURE}"
+                ))),
+            };
+        }
+        let (owner, name) = IMAGES[usize::from(has_gpus)];
+        let mut wanted = filters(&[("name", name), ("architecture", ARCHITECTURE), ("state", "available")]);
+        wanted.push(("Owner.1".to_owned(), owner.to_owned()));
+        let images = self.api.all("DescribeImages", wanted, "imagesSet")?;
+        let newest = images
+            .iter()
+            .max_by_key(|image| image.text("creationDate"))
+            .map(|image| image.text("imageId").to_owned());
+        newest.ok_or_else(|| {
+            refused(format!("the region has no image `{name}`; name one as `image` in the pool"))
+        })
+    }
+
+    fn limits(&self) -> CloudResult<Vec<CloudLimit>> {
+        catalogue::limits(&self.api)
+    }
+
+    fn probe(&self, order: &VmOrder) -> Vec<CheckFinding> {
+        let subnets = self.api.settings.subnets.iter();
+        let mut found: Vec<_> =
+            subnets.map(|(zone, id)| CheckFinding::of("network", self.probe_subnet(zone, id))).collect();
+        let tried = self.request(order).and_then(|mut request| {
+            request.push(("DryRun".to_owned(), "true".to_owned()));
+            match self.api.ec2("RunInstances", &request) {
+                Err(failure) if code(&failure) != "DryRunOperation" => Err(failure),
+                _ => Ok(format!("a dry run of RunInstances for {} passes", order.size)),
+            }
+        });
+        found.push(CheckFinding::of("permissions", tried));
+        found
+    }
+}

@@ -1,0 +1,265 @@
+//! Signed requests to AWS, and what their errors mean.
+//!
+//! Every request is a `POST /` with the same few headers, so Signature Version 4 takes a page. `aws-sigv4` would bring the
+//! runtime of the AWS SDK. The tests compare each signature with botocore's.
+
+use super::Parameters;
+use crate::cloud::{CloudResult, refused, uncertain};
+use crate::credentials::{self, Expiring};
+use crate::http::{CloudHttp, CloudResponse, MAX_PAGES, METADATA, form, items, text};
+use crate::settings::{AccountSettings, Credentials};
+use data_encoding::HEXLOWER;
+use ring::{digest, hmac};
+use serde_json::Value;
+use std::time::Duration;
+use tidegate_scheduler::rental::{CallFailure, FailureKind};
+use tidegate_scheduler::time::Millis;
+use time::OffsetDateTime;
+
+/// Deeper elements are not read. Those of EC2 have about ten levels.
+const MAX_DEPTH: usize = 32;
+
+/// An element of an answer of EC2.
+#[derive(Clone, Debug, Default)]
+pub(super) struct XmlNode {
+    name: String,
+    text: String,
+    children: Vec<XmlNode>,
+}
+
+impl XmlNode {
+    fn parse(text: &str) -> Option<XmlNode> {
+        fn own(node: roxmltree::Node<'_, '_>, depth: usize) -> XmlNode {
+            let children = node.children().filter(|child| child.is_element() && depth < MAX_DEPTH);
+            XmlNode {
+                name: node.tag_name().name().to_owned(),
+                text: node.text().unwrap_or_default().trim().to_owned(),
+                children: children.map(|child| own(child, depth + 1)).collect(),
+            }
+        }
+        Some(own(roxmltree::Document::parse(text.trim_start()).ok()?.root_element(), 0))
+    }
+
+    fn find(&self, path: &str) -> Option<&XmlNode> {
+        path.split_terminator('/')
+            .try_fold(self, |node, name| node.children.iter().find(|child| child.name == name))
+    }
+
+    /// The text at a path such as `placement/availabilityZone`; empty if there is none.
+    pub(super) fn text(&self, path: &str) -> &str {
+        self.find(path).map_or("", |node| &node.text)
+    }
+
+    pub(super) fn items(&self, path: &str) -> impl Iterator<Item = &XmlNode> + use<'_> {
+        self.find(path).into_iter().flat_map(|set| &set.children)
+    }
+}
+
+#[derive(Clone)]
+struct AwsKeys {
+    id: String,
+    secret: String,
+    session: String,
+}
+
+pub(super) struct AwsApi {
+    pub(super) settings: AccountSettings,
+    http: CloudHttp,
+    keys: Expiring<AwsKeys>,
+}
+
+/// One service in one region.
+pub(super) struct AwsService<'a> {
+    pub(super) name: &'a str,
+    pub(super) region: &'a str,
+    pub(super) url: String,
+}
+
+/// The code of an error of AWS, with which its message begins.
+pub(super) fn code(failure: &CallFailure) -> &str {
+    failure.message.split(':').next().unwrap_or_default()
+}
+
+fn failure(action: &str, status: u16, code: &str, message: &str) -> CallFailure {
+    let kind = match code {
+        "InsufficientInstanceCapacity" | "UnfulfillableCapacity" | "InsufficientFreeAddressesInSubnet" | "InsufficientCapacity"
+        // The zone does not have the size at all.
+        | "Unsupported" | "SpotMaxPriceTooLow" => FailureKind::StockOut,
+        "VcpuLimitExceeded" | "MaxSpotInstanceCountExceeded" | "InstanceLimitExceeded" => FailureKind::Quota,
+        "RequestLimitExceeded" | "ThrottlingException" | "TooManyRequestsException" => FailureKind::Throttled { wait: Millis(0) },
+        // An earlier leader has made the VM, with other user data.
+        "IdempotentParameterMismatch" => FailureKind::Uncertain,
+        _ if status >= 500 => FailureKind::Uncertain,
+        _ => FailureKind::Refused,
+    };
+    let code = if code.is_empty() { &format!("status {status}") } else { code };
+    CallFailure {
+        kind,
+        message: format!("{code}: {} ({action})", message.chars().take(500).collect::<String>()),
+    }
+}
+
+impl AwsApi {
+    pub(super) fn new(settings: AccountSettings) -> AwsApi {
+        AwsApi { settings, http: CloudHttp::new(Duration::from_secs(60)), keys: Expiring::for_credentials() }
+    }
+
+    fn read_keys(&self) -> CloudResult<AwsKeys> {
+        let found = match &self.settings.credentials {
+            Some(Credentials::Keys(file)) => credentials::from_file(file)?,
+            Some(Credentials::Profile(name)) => credentials::from_profile(name)?,
+            Some(Credentials::Command(words)) => credentials::from_command(words)?,
+            Some(Credentials::Machine) => {
+                let base = self.settings.service(self.settings.metadata.as_ref(), METADATA);
+                let ask = |role: &str| {
+                    let found = self.http.ec2_metadata(&base, &format!("iam/security-credentials/{role}"))?;
+                    found.ok_or_else(|| refused("the controller's VM has no instance profile"))
+                };
+                serde_json::from_str(&ask(ask("")?.trim())?).unwrap_or_default()
+            }
+            None => Value::Null,
+        };
+        // `aws iam create-access-key` and `aws sts` wrap the keys.
+        let keys = ["AccessKey", "Credentials"].iter().find_map(|name| found.get(name)).unwrap_or(&found);
+        let field = |name: &str| text(&keys[name]).to_owned();
+        let keys = AwsKeys {
+            id: field("AccessKeyId"),
+            secret: field("SecretAccessKey"),
+            session: field("SessionToken") + &field("Token"),
+        };
+        if keys.id.is_empty() || keys.secret.is_empty() {
+            return Err(refused("the credentials lack `AccessKeyId` or `SecretAccessKey`"));
+        }
+        Ok(keys)
+    }
+
+    fn post(
+        &self,
+        service: &AwsService<'_>,
+        content_type: &str,
+        target: &str,
+        body: &str,
+    ) -> CloudResult<CloudResponse> {
+        let keys = self.keys.get(|| self.read_keys())?;
+        let now = OffsetDateTime::now_utc();
+        let day = format!("{:04}{:02}{:02}", now.year(), u8::from(now.month()), now.day());
+        let moment = format!("{day}T{:02}{:02}{:02}Z", now.hour(), now.minute(), now.second());
+        let host = service.url.split("://").last().unwrap_or_default();
+        // In the order of their names.
+        let headers = [
+            ("content-type", content_type),
+            ("host", host),
+            ("x-amz-date", &moment),
+            ("x-amz-security-token", &keys.session),
+            ("x-amz-target", target),
+        ];
+        let mut headers: Vec<(&str, &str)> =
+            headers.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+        let hash = |text: &str| HEXLOWER.encode(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
+        let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
+        let lines: String = headers.iter().map(|(name, value)| format!("{name}:{value}\n")).collect();
+        let request = hash(&format!("POST\n/\n\n{lines}\n{names}\n{}", hash(body)));
+        let scope = format!("{day}/{}/{}/aws4_request", service.region, service.name);
+        let signed = format!("AWS4-HMAC-SHA256\n{moment}\n{scope}\n{request}");
+        let sign = |key: Vec<u8>, text: &str| {
+            hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
+        };
+        let signature = HEXLOWER.encode(
+            &scope.split('/').chain([&*signed]).fold(format!("AWS4{}", keys.secret).into_bytes(), sign),
+        );
+        let authorization = format!(
+            "AWS4-HMAC-SHA256 Credential={}/{scope}, SignedHeaders={names}, Signature={signature}",
+            keys.id
+        );
+        headers.push(("authorization", &authorization));
+        let response = self.http.send("POST", &format!("{}/", service.url), &headers, body)?;
+        if matches!(response.status, 401 | 403) {
+            // The operator may have replaced them.
+            self.keys.set(None);
+        }
+        Ok(response)
+    }
+
+    /// One call of EC2's query protocol.
+    pub(super) fn ec2(&self, action: &str, parameters: &Parameters) -> CloudResult<XmlNode> {
+        let region = self.settings.region();
+        let url = self
+            .settings
+            .service(self.settings.endpoint.as_ref(), &format!("https://ec2.{region}.amazonaws.com"));
+        let body = format!("Action={action}&Version=2016-11-15&{}", form(parameters));
+        let response = self.post(
+            &AwsService { name: "ec2", region, url },
+            "application/x-www-form-urlencoded",
+            "",
+            &body,
+        )?;
+        let answer = XmlNode::parse(&response.text);
+        if response.is_ok() {
+            // The page of a proxy must not pass for an empty listing.
+            let answer = answer.filter(|answer| answer.name == format!("{action}Response"));
+            return answer
+                .ok_or_else(|| uncertain(format!("the answer to {action} is cut short, or not of EC2")));
+        }
+        let error = answer.unwrap_or_default();
+        Err(failure(
+            action,
+            response.status,
+            error.text("Errors/Error/Code"),
+            error.text("Errors/Error/Message"),
+        ))
+    }
+
+    /// The items of all pages.
+    pub(super) fn all(
+        &self,
+        action: &str,
+        mut parameters: Parameters,
+        set: &str,
+    ) -> CloudResult<Vec<XmlNode>> {
+        let (mut all, given) = (Vec::new(), parameters.len());
+        for _ in 0..MAX_PAGES {
+            let page = self.ec2(action, &parameters)?;
+            all.extend(page.items(set).cloned());
+            parameters.truncate(given);
+            match page.text("nextToken") {
+                "" => return Ok(all),
+                token => parameters.push(("NextToken".to_owned(), token.to_owned())),
+            }
+        }
+        Err(uncertain(format!("{action} has more than {MAX_PAGES} pages")))
+    }
+
+    /// The same for a service with the JSON protocol.
+    pub(super) fn all_json(
+        &self,
+        service: &AwsService<'_>,
+        target: &str,
+        mut body: Value,
+        list: &str,
+    ) -> CloudResult<Vec<Value>> {
+        let mut all = Vec::new();
+        for _ in 0..MAX_PAGES {
+            let response = self.post(service, "application/x-amz-json-1.1", target, &body.to_string())?;
+            if !response.is_ok() {
+                let error = response.json().unwrap_or_default();
+                let (code, message) = (
+                    text(&error["__type"]).rsplit('#').next(),
+                    error.get("message").or(error.get("Message")),
+                );
+                return Err(failure(
+                    target,
+                    response.status,
+                    code.unwrap_or_default(),
+                    message.map_or("", text),
+                ));
+            }
+            let page = response.json()?;
+            all.extend_from_slice(items(&page[list]));
+            match text(&page["NextToken"]) {
+                "" => return Ok(all),
+                token => body["NextToken"] = token.into(),
+            }
+        }
+        Err(uncertain(format!("{target} has more than {MAX_PAGES} pages")))
+    }
+}

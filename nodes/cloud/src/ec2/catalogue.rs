@@ -1,0 +1,125 @@
+//! The sizes, prices and quotas of EC2. Fields are those of botocore's models `ec2`, `pricing` and `service-quotas`.
+
+use super::api::{AwsApi, AwsService, XmlNode};
+use super::{ARCHITECTURE, parameters};
+use crate::cloud::CloudResult;
+use crate::http::text;
+use crate::offers::{SizeOffer, set_price};
+use serde_json::{Value, json};
+use tidegate_scheduler::command::CloudLimit;
+use tidegate_scheduler::resources::{Resources, Tier, VmSize};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// The groups of sizes that share a quota: the name, the first letters of its sizes, and the codes of its quotas for
+/// on-demand and for spot VMs. All other sizes are `standard`.
+const FAMILIES: [(&str, &[&str], &str, &str); 11] = [
+    ("g-vt", &["g", "gr", "vt"], "L-DB2E81BA", "L-3819A6DF"),
+    ("p", &["p"], "L-417A185B", "L-7212CCBC"),
+    ("f", &["f"], "L-74FC7D96", "L-88CF9481"),
+    ("x", &["x"], "L-7295265B", "L-E3A00192"),
+    ("inf", &["inf"], "L-1945791B", "L-B5D1601B"),
+    ("trn", &["trn"], "L-2C3B7624", "L-6B0D517C"),
+    ("dl", &["dl"], "L-6E869C2A", "L-85EED4F7"),
+    ("high-memory", &["u"], "L-43DA4232", ""),
+    ("hpc", &["hpc"], "L-F7808C92", ""),
+    ("mac", &["mac"], "", ""),
+    ("standard", &[], "L-1216C47A", "L-34B43A08"),
+];
+
+fn offer(item: &XmlNode) -> Option<SizeOffer> {
+    item.items("processorInfo/supportedArchitectures").find(|kind| kind.text("") == ARCHITECTURE)?;
+    let name = item.text("instanceType");
+    let series = name.split(|c: char| !c.is_ascii_alphabetic()).next()?;
+    let (family, ..) = FAMILIES.iter().find(|(_, all, ..)| all.is_empty() || all.contains(&series))?;
+    let nvidia = item.items("gpuInfo/gpus").filter(|gpu| gpu.text("manufacturer") == "NVIDIA");
+    let gpus: u32 = nvidia.filter_map(|gpu| gpu.text("count").parse::<u8>().ok()).map(u32::from).sum();
+    let capacity = Resources {
+        vcpu: item.text("vCpuInfo/defaultVCpus").parse().ok()?,
+        memory_mib: item.text("memoryInfo/sizeInMiB").parse().ok()?,
+        gpu_milli: 1000 * gpus,
+    };
+    let is_special =
+        ["burstablePerformanceSupported", "bareMetal"].iter().any(|key| item.text(key) == "true");
+    Some(SizeOffer {
+        size: VmSize {
+            name: name.to_owned(),
+            family: (*family).to_owned(),
+            capacity,
+            hourly_price_micros: 0,
+        },
+        low_priority_price: 0,
+        is_general: item.text("currentGeneration") == "true"
+            && !is_special
+            && (*family == "standard" || gpus > 0),
+    })
+}
+
+pub(super) fn sizes(api: &AwsApi) -> CloudResult<Vec<SizeOffer>> {
+    let all = api.all("DescribeInstanceTypes", parameters(&[("MaxResults", "100")]), "instanceTypeSet")?;
+    Ok(all.iter().filter_map(offer).collect())
+}
+
+pub(super) fn price(api: &AwsApi, sizes: &mut [SizeOffer]) -> CloudResult<()> {
+    let settings = &api.settings;
+    let url =
+        settings.service(settings.prices_endpoint.as_ref(), "https://api.pricing.us-east-1.amazonaws.com");
+    let wanted = [
+        ("regionCode", settings.region()),
+        ("operatingSystem", "Linux"),
+        ("tenancy", "Shared"),
+        ("preInstalledSw", "NA"),
+        ("capacitystatus", "Used"),
+    ];
+    let filters = wanted.map(|(field, value)| json!({"Type": "TERM_MATCH", "Field": field, "Value": value}));
+    let body = json!({"ServiceCode": "AmazonEC2", "Filters": filters, "MaxResults": 100});
+    let service = AwsService { name: "pricing", region: "us-east-1", url };
+    for product in api.all_json(&service, "AWSPriceListService.GetProducts", body, "PriceList")? {
+        // Each product is JSON within a string.
+        let product: Value = serde_json::from_str(text(&product)).unwrap_or_default();
+        let values = |map: &Value| {
+            map.as_object().into_iter().flat_map(|map| map.values().cloned()).collect::<Vec<_>>()
+        };
+        for rate in
+            values(&product["terms"]["OnDemand"]).iter().flat_map(|term| values(&term["priceDimensions"]))
+        {
+            let dollars = text(&rate["pricePerUnit"]["USD"]).parse().unwrap_or_default();
+            set_price(
+                sizes,
+                text(&product["product"]["attributes"]["instanceType"]),
+                Tier::Dedicated,
+                dollars,
+            );
+        }
+    }
+    let now = OffsetDateTime::now_utc().truncate_to_second().format(&Rfc3339).unwrap_or_default();
+    let present = parameters(&[("StartTime", &now), ("ProductDescription.1", "Linux/UNIX")]);
+    let zones = settings.zones();
+    for item in api.all("DescribeSpotPriceHistory", present, "spotPriceHistorySet")? {
+        if zones.is_empty() || zones.iter().any(|zone| zone == item.text("availabilityZone")) {
+            set_price(
+                sizes,
+                item.text("instanceType"),
+                Tier::LowPriority,
+                item.text("spotPrice").parse().unwrap_or_default(),
+            );
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn limits(api: &AwsApi) -> CloudResult<Vec<CloudLimit>> {
+    let region = api.settings.region();
+    let url = api.settings.service(None, &format!("https://servicequotas.{region}.amazonaws.com"));
+    let service = AwsService { name: "servicequotas", region, url };
+    let body = json!({"ServiceCode": "ec2", "MaxResults": 100});
+    let quotas = api.all_json(&service, "ServiceQuotasV20190624.ListServiceQuotas", body, "Quotas")?;
+    let limit = |(family, tier, code): (&str, Tier, &str)| {
+        let vcpu = quotas.iter().find(|quota| quota["QuotaCode"] == code)?["Value"].as_f64()? as u64;
+        Some(CloudLimit { family: Some(family.to_owned()), tier, vcpu })
+    };
+    let codes = FAMILIES.iter().flat_map(|(family, _, dedicated, spot)| {
+        [(*family, Tier::Dedicated, *dedicated), (*family, Tier::LowPriority, *spot)]
+    });
+    Ok(codes.filter_map(limit).collect())
+}

@@ -1,0 +1,121 @@
+//! HTTP requests to a cloud, with limits of time and size.
+
+use crate::cloud::{CloudResult, refused, uncertain};
+use crate::settings::is_loopback;
+use serde_json::Value;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_transport::tls::web::{HttpsConnector, WebTrust};
+use ureq::http::{HeaderMap, Request};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{ConnectProxyConnector, Connector, TcpConnector};
+use ureq::{Agent, Proxy};
+
+/// The address at which a VM of EC2 or Azure reaches its metadata service.
+pub(crate) const METADATA: &str = "http://169.254.169.254";
+/// A page of a price list has a few MiB.
+const MAX_BYTES: u64 = 64 << 20;
+/// The most pages of a listing. One that has more counts as failed, never as complete.
+pub(crate) const MAX_PAGES: usize = 1000;
+
+pub(crate) struct CloudResponse {
+    pub(crate) status: u16,
+    headers: HeaderMap,
+    pub(crate) text: String,
+}
+
+impl CloudResponse {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    pub(crate) fn is_ok(&self) -> bool {
+        (200..300).contains(&self.status)
+    }
+
+    pub(crate) fn json(&self) -> CloudResult<Value> {
+        serde_json::from_str(&self.text).map_err(|error| uncertain(format!("the answer is no JSON: {error}")))
+    }
+}
+
+pub(crate) struct CloudHttp {
+    direct: Agent,
+    /// Uses the proxy of `HTTPS_PROXY`, if there is one.
+    outside: Agent,
+}
+
+impl CloudHttp {
+    pub(crate) fn new(timeout: Duration) -> CloudHttp {
+        let agent = |proxy| {
+            let config = Agent::config_builder()
+                .http_status_as_error(false)
+                .timeout_global(Some(timeout))
+                .proxy(proxy)
+                .max_redirects(0)
+                .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
+            let plain = ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default());
+            let connector = plain.chain(HttpsConnector::new(WebTrust::System, Arc::new(|_| {})));
+            Agent::with_parts(config.build(), connector, DefaultResolver::default())
+        };
+        CloudHttp { direct: agent(None), outside: agent(Proxy::try_from_env()) }
+    }
+
+    pub(crate) fn send(
+        &self,
+        method: &str,
+        url: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> CloudResult<CloudResponse> {
+        // A query can hold a signature.
+        let place = url.split('?').next().unwrap_or_default();
+        let request = Request::builder().method(method).uri(url);
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let invalid = |error| refused(format!("cannot make a request for {place}: {error}"));
+        let agent =
+            if url.starts_with("https://") && !is_loopback(url) { &self.outside } else { &self.direct };
+        let response = match method {
+            "GET" | "DELETE" => agent.run(request.body(()).map_err(invalid)?),
+            _ => agent.run(request.body(body).map_err(invalid)?),
+        };
+        let lost = |error| uncertain(format!("no answer from {place}: {error}"));
+        let (head, mut body) = response.map_err(lost)?.into_parts();
+        let bytes = body.with_config().limit(MAX_BYTES).read_to_vec().map_err(lost)?;
+        Ok(CloudResponse {
+            status: head.status.as_u16(),
+            headers: head.headers,
+            text: String::from_utf8_lossy(&bytes).into_owned(),
+        })
+    }
+
+    /// Asks EC2's metadata service, version 2. `None` if it has no such entry.
+    pub(crate) fn ec2_metadata(&self, base: &str, path: &str) -> CloudResult<Option<String>> {
+        let lifetime = [("X-aws-ec2-metadata-token-ttl-seconds", "60")];
+        let mut response = self.send("PUT", &format!("{base}/latest/api/token"), &lifetime, "")?;
+        if response.is_ok() {
+            let token = [("X-aws-ec2-metadata-token", response.text.trim())];
+            response = self.send("GET", &format!("{base}/latest/meta-data/{path}"), &token, "")?;
+        }
+        match response.status {
+            200 => Ok(Some(response.text)),
+            404 => Ok(None),
+            status => Err(refused(format!("the metadata service at {base} answers with status {status}"))),
+        }
+    }
+}
+
+/// Pairs as a form, or as the query of a URL.
+pub(crate) fn form<K: AsRef<str>, V: AsRef<str>>(pairs: &[(K, V)]) -> String {
+    let pairs: Vec<(&str, &str)> = pairs.iter().map(|(key, value)| (key.as_ref(), value.as_ref())).collect();
+    serde_urlencoded::to_string(pairs).expect("pairs of strings can always be encoded")
+}
+
+/// The items of a JSON array; none for any other value.
+pub(crate) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// The text of a JSON string; empty for any other value.
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}

@@ -1,0 +1,90 @@
+//! Asks the metadata service of a VM whether it is being evicted.
+
+use crate::cloud::{CloudResult, refused};
+use crate::http::{CloudHttp, items, text};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::time::Duration;
+use time::OffsetDateTime;
+use time::format_description::well_known::{Rfc2822, Rfc3339};
+
+/// Where a VM learns of its eviction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum NoticeSource {
+    /// `spot/instance-action` of the instance metadata.
+    Ec2 { url: String },
+    /// Scheduled Events, version 2020-07-01.
+    Azure { url: String },
+}
+
+impl NoticeSource {
+    /// A function that asks once, and returns how long the VM stays if it has notice.
+    pub fn asker(self) -> impl FnMut() -> CloudResult<Option<Duration>> {
+        // Azure may take two minutes for its first answer.
+        let http = CloudHttp::new(Duration::from_secs(if matches!(self, NoticeSource::Azure { .. }) {
+            130
+        } else {
+            2
+        }));
+        let mut name = None;
+        move || {
+            let end = match &self {
+                NoticeSource::Ec2 { url } => http.ec2_metadata(url, "spot/instance-action")?.map(|notice| {
+                    let notice: Value = serde_json::from_str(&notice).unwrap_or_default();
+                    OffsetDateTime::parse(text(&notice["time"]), &Rfc3339).ok()
+                }),
+                NoticeSource::Azure { url } => {
+                    let get = |path: &str| {
+                        let response =
+                            http.send("GET", &format!("{url}/metadata/{path}"), &[("Metadata", "true")], "")?;
+                        let status = response.status;
+                        if response.is_ok() {
+                            Ok(response)
+                        } else {
+                            Err(refused(format!("{url} answers with status {status}")))
+                        }
+                    };
+                    if name.is_none() {
+                        name = Some(get("instance/compute/name?api-version=2021-02-01&format=text")?.text);
+                    }
+                    azure_end(
+                        &get("scheduledevents?api-version=2020-07-01")?.json()?,
+                        name.as_deref().unwrap_or_default(),
+                    )
+                }
+            };
+            // Without a time the eviction has begun.
+            Ok(end.map(|end| {
+                end.and_then(|end| (end - OffsetDateTime::now_utc()).try_into().ok()).unwrap_or_default()
+            }))
+        }
+    }
+}
+
+/// When the first event begins that ends the runs of this VM. A `Freeze` of some seconds does not.
+fn azure_end(document: &Value, name: &str) -> Option<Option<OffsetDateTime>> {
+    let ends_runs = |event: &&Value| {
+        ["Preempt", "Terminate", "Reboot", "Redeploy"].contains(&text(&event["EventType"]))
+            && items(&event["Resources"]).iter().any(|other| text(other).eq_ignore_ascii_case(name.trim()))
+    };
+    let events = items(&document["Events"]).iter().filter(ends_runs);
+    events.map(|event| OffsetDateTime::parse(text(&event["NotBefore"]), &Rfc2822).ok()).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn only_an_event_that_ends_this_vm_is_a_notice() {
+        let end = |kind: &str, vm: &str, time: &str| {
+            let event = json!({"EventType": kind, "Resources": [vm], "NotBefore": time});
+            azure_end(&json!({"Events": [event]}), "ours").map(|end| end.map(OffsetDateTime::unix_timestamp))
+        };
+        assert_eq!(end("Preempt", "ours", "Mon, 11 Apr 2022 22:26:58 GMT"), Some(Some(1_649_716_018)));
+        assert_eq!(end("Preempt", "ours", ""), Some(None));
+        assert_eq!((end("Preempt", "theirs", ""), end("Freeze", "ours", "")), (None, None));
+    }
+}

@@ -1,0 +1,105 @@
+//! The VM sizes of an account, with their prices.
+
+use crate::cloud::{CloudResult, refused};
+use crate::credentials::read_small;
+use crate::settings::micros;
+use std::path::Path;
+use tidegate_scheduler::resources::{Tier, VmSize};
+
+/// A size that an account can rent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SizeOffer {
+    /// With the price of a dedicated VM alone.
+    pub size: VmSize,
+    /// In millionths of a US dollar an hour; 0 if unknown.
+    pub low_priority_price: u64,
+    /// Whether it may be chosen for a run that names no size.
+    pub is_general: bool,
+}
+
+impl SizeOffer {
+    /// The size with the price of a tier and of the extras. A price that is unknown stays 0.
+    pub fn priced(&self, tier: Tier, extras: u64) -> VmSize {
+        let price =
+            if tier == Tier::Dedicated { self.size.hourly_price_micros } else { self.low_priority_price };
+        VmSize { hourly_price_micros: if price == 0 { 0 } else { price + extras }, ..self.size.clone() }
+    }
+}
+
+/// Sets the price of the size with this name. Of several prices the highest counts, so that a limit in money holds.
+pub(crate) fn set_price(sizes: &mut [SizeOffer], name: &str, tier: Tier, dollars: f64) {
+    if let Some(offer) = sizes.iter_mut().find(|offer| offer.size.name.eq_ignore_ascii_case(name)) {
+        let price = if tier == Tier::Dedicated {
+            &mut offer.size.hourly_price_micros
+        } else {
+            &mut offer.low_priority_price
+        };
+        *price = micros(dollars.clamp(0.0, 1e6)).max(*price);
+    }
+}
+
+/// Takes all prices from a file with the columns `size,dedicated,low_priority`.
+pub(crate) fn price_from_file(sizes: &mut [SizeOffer], path: &Path) -> CloudResult<()> {
+    let file = read_small(path)?;
+    for offer in &mut *sizes {
+        (offer.size.hourly_price_micros, offer.low_priority_price) = (0, 0);
+    }
+    for (number, line) in (1..).zip(file.trim_start_matches('\u{feff}').lines()) {
+        let wrong = |what: String| refused(format!("{}:{number}: {what}", path.display()));
+        let cells: Vec<&str> = line.split(',').map(|cell| cell.trim().trim_matches('"')).collect();
+        if cells.concat().is_empty()
+            || line.starts_with('#')
+            || cells == ["size", "dedicated", "low_priority"]
+        {
+            continue;
+        }
+        if !(2..=3).contains(&cells.len()) {
+            return Err(wrong("expected the columns size,dedicated,low_priority".into()));
+        }
+        if !sizes.iter().any(|offer| offer.size.name.eq_ignore_ascii_case(cells[0])) {
+            return Err(wrong(format!("the provider has no size `{}`", cells[0])));
+        }
+        for (cell, tier) in
+            cells[1..].iter().zip([Tier::Dedicated, Tier::LowPriority]).filter(|(cell, _)| !cell.is_empty())
+        {
+            let dollars = cell.parse().ok().filter(|dollars| (0.0..1e6).contains(dollars));
+            let dollars =
+                dollars.ok_or_else(|| wrong(format!("`{cell}` is no price in US dollars an hour")))?;
+            set_price(sizes, cells[0], tier, dollars);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_replaces_all_prices_or_is_refused_by_its_line() {
+        let size = VmSize {
+            name: "m5.large".into(),
+            family: "f".into(),
+            capacity: Default::default(),
+            hourly_price_micros: 7,
+        };
+        let read = |text: &str| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(file.path(), text).unwrap();
+            let mut sizes = [SizeOffer { size: size.clone(), low_priority_price: 7, is_general: true }];
+            price_from_file(&mut sizes, file.path()).map_err(|error| error.message)?;
+            Ok::<_, String>(
+                [Tier::Dedicated, Tier::LowPriority].map(|tier| sizes[0].priced(tier, 1).hourly_price_micros),
+            )
+        };
+        assert_eq!(
+            read("\u{feff}size,dedicated,low_priority\r\n\"m5.large\", 0.096,\r\n\r\n"),
+            Ok([96_001, 0])
+        );
+        for (text, said) in
+            [("\nm5.large,$1", ":2: `$1` is no price"), ("m5.larg,1", "no size"), ("m5.large;1", "columns")]
+        {
+            assert!(read(text).unwrap_err().contains(said), "{text}");
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! An account as the controller's file describes it: the table `[providers.NAME]`.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use tidegate_scheduler::command::{AccountTerms, SpendingLimits};
+use tidegate_scheduler::rental::Pacing;
+use tidegate_scheduler::time::Millis;
+
+/// What all kinds of accounts have, and the keys of each kind. `docs/clouds.md` describes them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct AccountSettings {
+    pub(crate) kind: CloudKind,
+    pub(crate) region: Option<String>,
+    pub(crate) credentials: Option<Credentials>,
+    #[serde(default)]
+    pub(crate) zones: Vec<String>,
+    /// US dollars.
+    max_hourly_cost: Option<f64>,
+    max_monthly_cost: Option<f64>,
+    #[serde(default = "default_max_vms")]
+    max_vms: u32,
+    /// The workspaces that may rent VMs; all when absent.
+    workspaces: Option<Vec<String>>,
+    /// Whether `compute: serverless` may rent here.
+    #[serde(default = "yes")]
+    pub serverless: bool,
+    /// A table of prices, in place of the cloud's price list.
+    pub(crate) prices: Option<PathBuf>,
+    /// US dollars for a GB of disk a month, and for a public address an hour.
+    pub(crate) disk_price: Option<f64>,
+    pub(crate) address_price: Option<f64>,
+    /// URLs at which VMs reach the controllers, if they differ from those that the cluster lists.
+    #[serde(default)]
+    pub servers: Vec<String>,
+    /// The instance profile or the managed identity of the VMs.
+    pub(crate) vm_identity: Option<String>,
+
+    /// EC2: a subnet for each zone.
+    #[serde(default)]
+    pub(crate) subnets: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(crate) security_groups: Vec<String>,
+    /// EC2: the name of a key pair. Azure: a public key.
+    pub(crate) ssh_key: Option<String>,
+    pub(crate) subscription: Option<String>,
+    pub(crate) resource_group: Option<String>,
+    /// Azure: `VNET/SUBNET` in the resource group, or a resource id.
+    pub(crate) subnet: Option<String>,
+    /// `command`: the program and its first arguments.
+    #[serde(default)]
+    pub(crate) program: Vec<String>,
+
+    /// In place of the cloud's own addresses.
+    pub(crate) endpoint: Option<String>,
+    pub(crate) login_endpoint: Option<String>,
+    pub(crate) prices_endpoint: Option<String>,
+    /// Where the controller asks for its own identity.
+    pub(crate) metadata: Option<String>,
+    /// Where a VM asks for eviction notices; `{node}` is the number of its node.
+    pub(crate) notices: Option<String>,
+    pub(crate) power_off: Option<Vec<String>>,
+    /// The folder of a VM below which Tidegate is installed.
+    pub(crate) root: Option<String>,
+    /// Seconds after which an idle VM that hears no controller powers off.
+    pub(crate) idle_power_off_after: Option<u64>,
+    /// Seconds between listings while VMs come or go.
+    poll: Option<f64>,
+}
+
+fn default_max_vms() -> u32 {
+    20
+}
+
+fn yes() -> bool {
+    true
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CloudKind {
+    Ec2,
+    Azure,
+    Command,
+}
+
+/// Where the credentials of an account come from. The controller's file itself holds no secret.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Credentials {
+    /// A file of JSON, as the cloud's command line has printed it.
+    Keys(PathBuf),
+    /// A profile of the AWS command line.
+    Profile(String),
+    /// A program that prints such JSON.
+    Command(Vec<String>),
+    /// The identity of the controller's own VM.
+    Machine,
+}
+
+/// An account in the controller's file cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("[providers.{name}]: {what}")]
+pub struct InvalidAccount {
+    name: String,
+    what: String,
+}
+
+/// Millionths of a US dollar.
+pub fn micros(dollars: f64) -> u64 {
+    (dollars * 1e6).round() as u64
+}
+
+impl AccountSettings {
+    /// `ec2`, `azure` or `command`.
+    pub fn kind(&self) -> &'static str {
+        match self.kind {
+            CloudKind::Ec2 => "ec2",
+            CloudKind::Azure => "azure",
+            CloudKind::Command => "command",
+        }
+    }
+
+    /// The cloud's region; empty for a program.
+    pub fn region(&self) -> &str {
+        self.region.as_deref().unwrap_or_default()
+    }
+
+    /// The zones, in order of preference. Empty if the cloud chooses.
+    pub fn zones(&self) -> Vec<String> {
+        if self.zones.is_empty() { self.subnets.keys().cloned().collect() } else { self.zones.clone() }
+    }
+
+    /// Whether a workspace may rent VMs here.
+    pub fn admits(&self, workspace: &str) -> bool {
+        self.workspaces.as_ref().is_none_or(|all| all.iter().any(|name| name == workspace))
+    }
+
+    /// What the scheduler needs to know.
+    pub fn terms(&self) -> AccountTerms {
+        let place = [
+            Some(self.kind()),
+            self.region.as_deref(),
+            self.subscription.as_deref(),
+            self.resource_group.as_deref(),
+        ];
+        AccountTerms {
+            location: place.into_iter().flatten().collect::<Vec<_>>().join(" "),
+            limits: SpendingLimits {
+                hourly: self.max_hourly_cost.map(micros),
+                monthly: self.max_monthly_cost.map(micros),
+            },
+            max_vms: self.max_vms,
+        }
+    }
+
+    pub fn pacing(&self) -> Pacing {
+        Pacing::every(Millis((self.poll.unwrap_or(5.0) * 1000.0) as u64))
+    }
+
+    /// Makes paths absolute. `folder` is that of the file.
+    pub fn resolve(&mut self, folder: &Path) {
+        let program = |words: &mut Vec<String>| {
+            if let Some(first) = words.first_mut().filter(|first| first.contains('/')) {
+                *first = folder.join(&*first).display().to_string();
+            }
+        };
+        program(&mut self.program);
+        self.prices = self.prices.take().map(|path| folder.join(path));
+        match &mut self.credentials {
+            Some(Credentials::Keys(path)) => *path = folder.join(&*path),
+            Some(Credentials::Command(words)) => program(words),
+            Some(Credentials::Profile(_) | Credentials::Machine) | None => {}
+        }
+    }
+
+    /// Refuses what is missing, and what would have no effect.
+    pub fn check(&self, name: &str) -> Result<(), InvalidAccount> {
+        let is_plain =
+            |text: &str| text.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
+        let amounts = [self.max_hourly_cost, self.max_monthly_cost, self.disk_price, self.address_price];
+        let endpoints = [&self.endpoint, &self.login_endpoint, &self.prices_endpoint];
+        let what = if !is_plain(name) || !(1..=32).contains(&name.len()) || name.starts_with('-') {
+            "a name has up to 32 lower-case letters, digits and `-`".to_owned()
+        } else if ["local", "static", "machines"].contains(&name) {
+            "this name is taken by a built-in provider; choose another".to_owned()
+        } else if let Some(what) = self.wrong_key() {
+            what
+        } else if !is_plain(self.region()) {
+            "`region` is a name such as us-east-1 or eastus".to_owned()
+        } else if amounts.into_iter().flatten().any(|amount| !(0.0..1e12).contains(&amount)) {
+            "an amount of money is a number of US dollars from 0".to_owned()
+        } else if self.poll.is_some_and(|poll| !(0.1..=60.0).contains(&poll)) {
+            "`poll` is 0.1 to 60 seconds".to_owned()
+        } else if self.power_off.as_ref().is_some_and(Vec::is_empty) {
+            "`power_off` names no program".to_owned()
+        } else if endpoints.into_iter().flatten().any(|url| !url.starts_with("https://") && !is_loopback(url))
+        {
+            "an endpoint beyond loopback must begin with https://, since it gets credentials".to_owned()
+        } else if let Some(zone) =
+            self.zones.iter().find(|zone| !self.subnets.is_empty() && !self.subnets.contains_key(*zone))
+        {
+            format!("zone {zone} has no entry in `subnets`")
+        } else if self.kind == CloudKind::Azure && matches!(self.credentials, Some(Credentials::Profile(_))) {
+            r#"Azure has no profiles; for the login of `az`, write credentials.command = ["az", "account", "get-access-token"]"#.to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(InvalidAccount { name: name.to_owned(), what })
+    }
+
+    fn wrong_key(&self) -> Option<String> {
+        use CloudKind::{Azure, Command, Ec2};
+        // Each key, whether it is given, the kinds that have it, and those that need it.
+        let keys: [(&str, bool, &[CloudKind], &[CloudKind]); 15] = [
+            ("region", self.region.is_some(), &[Ec2, Azure], &[Ec2, Azure]),
+            ("credentials", self.credentials.is_some(), &[Ec2, Azure], &[Ec2, Azure]),
+            ("subnets", !self.subnets.is_empty(), &[Ec2], &[]),
+            ("security_groups", !self.security_groups.is_empty(), &[Ec2], &[]),
+            ("subscription", self.subscription.is_some(), &[Azure], &[Azure]),
+            ("resource_group", self.resource_group.is_some(), &[Azure], &[Azure]),
+            ("subnet", self.subnet.is_some(), &[Azure], &[Azure]),
+            ("program", !self.program.is_empty(), &[Command], &[Command]),
+            ("ssh_key", self.ssh_key.is_some(), &[Ec2, Azure], &[Azure]),
+            ("vm_identity", self.vm_identity.is_some(), &[Ec2, Azure], &[]),
+            ("endpoint", self.endpoint.is_some(), &[Ec2, Azure], &[]),
+            ("login_endpoint", self.login_endpoint.is_some(), &[Azure], &[]),
+            ("prices_endpoint", self.prices_endpoint.is_some(), &[Ec2, Azure], &[]),
+            ("metadata", self.metadata.is_some(), &[Ec2, Azure], &[]),
+            ("notices", self.notices.is_some(), &[Ec2, Azure], &[]),
+        ];
+        let kind = self.kind();
+        keys.into_iter().find_map(|(key, is_given, have, need)| {
+            if is_given {
+                (!have.contains(&self.kind)).then(|| format!("kind {kind} has no key `{key}`"))
+            } else {
+                need.contains(&self.kind)
+                    .then(|| format!("kind {kind} needs the key `{key}`; see docs/clouds.md"))
+            }
+        })
+    }
+
+    /// The address of one of the cloud's other services. An account whose endpoint is a stand-in on loopback asks no other host.
+    pub(crate) fn service(&self, given: Option<&String>, usual: &str) -> String {
+        let stand_in = self.endpoint.as_ref().filter(|url| is_loopback(url));
+        given.or(stand_in).map_or(usual, |url| url.trim_end_matches('/')).to_owned()
+    }
+}
+
+/// Whether a URL leads to this machine.
+pub(crate) fn is_loopback(url: &str) -> bool {
+    let host =
+        url.parse::<ureq::http::Uri>().ok().and_then(|uri| uri.host().map(str::to_owned)).unwrap_or_default();
+    host == "localhost"
+        || host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_account_is_refused_by_the_key_that_is_wrong() {
+        let check = |name: &str, text: &str| toml::from_str::<AccountSettings>(text).unwrap().check(name);
+        let ec2 = "kind = 'ec2'\nregion = 'us-east-1'\ncredentials = 'machine'\n";
+        check("aws", ec2).unwrap();
+        for (name, text, said) in [
+            ("aws", "kind = 'ec2'\nregion = 'us-east-1'".to_owned(), "needs the key `credentials`"),
+            ("aws", format!("{ec2}subnet = 'a/b'"), "has no key `subnet`"),
+            ("aws", format!("{ec2}endpoint = 'http://example.org'"), "https://"),
+            ("aws", format!("{ec2}max_hourly_cost = -1"), "from 0"),
+            ("aws", format!("{ec2}zones = ['a']\nsubnets.b = 'subnet-1'"), "zone a has no entry"),
+            ("local", ec2.to_owned(), "built-in"),
+            ("A W S", ec2.to_owned(), "lower-case"),
+        ] {
+            let error = check(name, &text).unwrap_err().to_string();
+            assert!(error.contains(said) && error.starts_with("[providers."), "{error}");
+        }
+    }
+}

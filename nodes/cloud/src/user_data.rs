@@ -1,0 +1,74 @@
+//! The script with which a VM installs Tidegate and joins.
+
+use crate::account::CloudAccount;
+use crate::http::METADATA;
+use crate::notices::NoticeSource;
+use crate::settings::CloudKind;
+use serde::{Deserialize, Serialize};
+use tidegate_provider::RentedSettings;
+use tidegate_scheduler::ids::NodeId;
+
+const SCRIPT: &str = include_str!("user_data.sh");
+
+/// What a rented VM does that a machine does not. Only user data writes it, as `vm.json` in the machine's folder.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct VmSettings {
+    /// The command that powers the VM off.
+    pub power_off: Vec<String>,
+    /// Seconds without a leader until that, if the VM has no run.
+    pub idle_after_s: u64,
+    /// The same if it has.
+    pub busy_after_s: u64,
+    pub notices: Option<NoticeSource>,
+}
+
+/// What a VM needs from the controller.
+pub struct BootOrder<'a> {
+    pub node: NodeId,
+    pub token: &'a str,
+    /// URLs of the controllers.
+    pub servers: &'a [String],
+    /// SHA-256 of the program that they serve.
+    pub program: &'a str,
+    pub pool: &'a RentedSettings,
+}
+
+/// One word for the shell.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+fn words(all: &[String]) -> String {
+    all.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
+}
+
+impl CloudAccount {
+    /// The user data of a VM.
+    pub fn user_data(&self, order: &BootOrder<'_>) -> String {
+        let settings = &self.settings;
+        let url = settings
+            .service(settings.notices.as_ref(), METADATA)
+            .replace("{node}", &order.node.0.to_string());
+        let vm = VmSettings {
+            power_off: settings.power_off.clone().unwrap_or_else(|| vec!["poweroff".into()]),
+            idle_after_s: settings.idle_power_off_after.unwrap_or(1800).min(order.pool.power_off_after_s),
+            busy_after_s: order.pool.power_off_after_s,
+            notices: match settings.kind {
+                CloudKind::Ec2 => Some(NoticeSource::Ec2 { url }),
+                CloudKind::Azure => Some(NoticeSource::Azure { url }),
+                CloudKind::Command => None,
+            },
+        };
+        let values = [
+            ("root", settings.root.as_deref().unwrap_or("/")),
+            ("servers", &order.servers.join(" ")),
+            ("digest", order.program),
+            ("token", order.token),
+            ("vm", &serde_json::json!(vm).to_string()),
+            ("setup", order.pool.setup.as_deref().unwrap_or_default()),
+        ];
+        let values: String =
+            values.iter().map(|(name, value)| format!("{name}={}\n", quoted(value))).collect();
+        format!("#!/bin/sh\n{values}power_off() {{ {}; }}\n{SCRIPT}", words(&vm.power_off))
+    }
+}

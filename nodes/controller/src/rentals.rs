@@ -1,0 +1,191 @@
+//! Drives the core's reconciler for each provider account while this controller leads.
+
+mod orders;
+mod refresh;
+
+use crate::controller::Controller;
+use actix::Arbiter;
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_cloud::{CloudAccount, owner_tag};
+use tidegate_provider::RentedSettings;
+use tidegate_scheduler::command::{AccountTerms, ClientCommand, RentalCommand};
+use tidegate_scheduler::ids::PoolId;
+use tidegate_scheduler::rental::{CloudAnswer, CloudCall, Pacing, Reconciler, RentingPool};
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Core, Input, State, version};
+use tokio::sync::{mpsc, oneshot};
+
+pub use orders::digest_of;
+
+/// The longest pause between two steps.
+const TICK: Duration = Duration::from_millis(250);
+
+/// Does blocking work on a thread for which nothing waits when the controller stops: a call to a cloud can take minutes.
+pub async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let (done, result) = oneshot::channel();
+    // The receiver is gone if the controller has stopped.
+    std::thread::spawn(move || drop(done.send(work())));
+    result.await.expect("a call to a cloud has panicked")
+}
+
+pub(crate) fn start(thread: &Arbiter, controller: Controller) {
+    thread.spawn_fn(move || {
+        for (name, account) in controller.accounts() {
+            actix_rt::spawn(refresh::keep_fresh(controller.clone(), name.clone(), account.clone()));
+        }
+        actix_rt::spawn(lead(controller));
+    });
+}
+
+async fn lead(controller: Controller) -> Option<()> {
+    let mut leadership = controller.leadership();
+    loop {
+        leadership.wait_for(|now| now.leading).await.ok()?;
+        let known = |core: &Core| {
+            (core.term(), core.state().rentals().accounts().map(|(name, _)| name.to_owned()).collect())
+        };
+        let (term, mut names): (u64, BTreeSet<String>) = controller.read(known).await.ok()?;
+        names.extend(controller.accounts().keys().cloned());
+        if names.is_empty() {
+            leadership.changed().await.ok()?;
+        }
+        join_all(names.iter().map(|name| drive(&controller, name, term))).await;
+    }
+}
+
+/// Ends with the term.
+async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
+    let account = controller.accounts().get(name);
+    let mut reconciler =
+        Reconciler::new(account.map_or(Pacing::every(Millis::NEVER), |account| account.settings.pacing()));
+    let (answers, mut answered) = mpsc::unbounded_channel();
+    let mut first = None;
+    loop {
+        let look = move |core: &Core| {
+            (core.is_leading() && core.term() == term).then(|| (core.state().fork(), core.cluster_now()))
+        };
+        let (state, now) = controller.read(look).await.ok()??;
+        for answer in first.take().into_iter().chain(std::iter::from_fn(|| answered.try_recv().ok())) {
+            reconciler.answer(now, answer);
+        }
+        let known = state.rentals().account(name);
+        let problem = match (account, known) {
+            (Some(account), known) if is_outdated(account, &state, name) || known.is_none() => {
+                register(controller, name, account, &state).await;
+                None
+            }
+            (Some(account), Some(known)) if known.terms.location == account.settings.terms().location => {
+                let step = reconciler.step(now, &state, &pools(&state, name, account));
+                step.events.into_iter().for_each(|(node, event)| controller.0.handles.core.input(Input::Provider { node, event }));
+                for call in step.calls {
+                    let (answer, answers) = (call_cloud(controller.clone(), account.clone(), name, &state, call), answers.clone());
+                    // The receiver is gone if the term has ended.
+                    actix_rt::spawn(async move { drop(answers.send(answer.await)) });
+                }
+                reconciler.problem()
+            }
+            (_, known) => known.map(|known| {
+                format!("the leader's file has no [providers.{name}] for {}, so no VM is created or deleted there", known.terms.location)
+            }),
+        };
+        // The text of a cloud's error can differ each time, so only the first of a kind is stored.
+        let kind = |text: &str| text.split(':').take(2).collect::<String>();
+        if known.is_some_and(|known| {
+            known.problem.as_ref().map(|(_, text)| kind(text)) != problem.as_deref().map(kind)
+        }) {
+            tracing::warn!(provider = name, "{}", problem.as_deref().unwrap_or("the provider works again"));
+            send(controller, RentalCommand::SetProblem { account: name.to_owned(), problem }).await;
+        }
+        drop(state);
+        first = tokio::time::timeout(TICK, answered.recv()).await.ok().flatten();
+    }
+}
+
+/// Whether the state lacks something of the file that it would take.
+fn is_outdated(account: &CloudAccount, state: &State, name: &str) -> bool {
+    state.rentals().account(name).is_some_and(|known| {
+        let terms = account.settings.terms();
+        let location = if known.meter.vms > 0 { &known.terms.location } else { &terms.location }.clone();
+        known.terms != AccountTerms { location, ..terms }
+    })
+}
+
+async fn register(controller: &Controller, name: &str, account: &CloudAccount, state: &State) {
+    if state.version() < version::RENTALS {
+        return;
+    }
+    match controller.sealing_key().await {
+        Ok((_, key)) => {
+            let cluster = format!("{:012x}", rand::random::<u64>() >> 16);
+            send(
+                controller,
+                RentalCommand::SetAccount {
+                    account: name.to_owned(),
+                    terms: account.settings.terms(),
+                    cluster,
+                    key,
+                },
+            )
+            .await;
+        }
+        Err(error) => tracing::warn!(provider = name, %error, "the provider cannot be set up yet"),
+    }
+}
+
+/// What is refused is sent again as long as the state differs.
+async fn send(controller: &Controller, command: RentalCommand) {
+    if let Err(refusal) = controller.ask(None, ClientCommand::Rental(Box::new(command))).await {
+        tracing::warn!(%refusal, "a change of a provider was refused");
+    }
+}
+
+fn pools(state: &State, name: &str, account: &CloudAccount) -> BTreeMap<PoolId, RentingPool> {
+    let of_account = state.pools().filter(|(_, pool)| pool.settings.region == name);
+    let renting = of_account.filter_map(|(id, pool)| {
+        let boot_timeout = state.rentals().pool(id)?.terms.boot_timeout;
+        // Settings that cannot be read fail each request, with that reason.
+        let own = RentedSettings::parse(&pool.settings.provider).unwrap_or_default().zones;
+        let zones = [own, account.settings.zones()].into_iter().find(|zones| !zones.is_empty());
+        Some((id, RentingPool { zones: zones.unwrap_or_else(|| vec![String::new()]), boot_timeout }))
+    });
+    renting.collect()
+}
+
+fn call_cloud(
+    controller: Controller,
+    account: Arc<CloudAccount>,
+    name: &str,
+    state: &State,
+    call: CloudCall,
+) -> impl Future<Output = CloudAnswer> + use<> {
+    let (owner, name) = (owner_tag(state.rentals().cluster(), name), name.to_owned());
+    async move {
+        match call {
+            CloudCall::List { with_leftovers } => {
+                CloudAnswer::Listed(on_thread(move || account.list(&owner, with_leftovers)).await)
+            }
+            CloudCall::Create { node, zone } => {
+                let result = match orders::order(&controller, &account, owner, node, zone.clone()).await {
+                    Ok(order) => on_thread(move || account.create(order)).await,
+                    Err(failure) => Err(failure),
+                };
+                match &result {
+                    Ok(vm) => tracing::info!(provider = name, %node, zone, vm = vm.id, "a VM is created"),
+                    Err(failure) => {
+                        tracing::warn!(provider = name, %node, zone, %failure, "a request for a VM failed")
+                    }
+                }
+                CloudAnswer::Created { node, result }
+            }
+            CloudCall::Delete { vm } => {
+                on_thread(move || CloudAnswer::Deleted { result: account.delete(&vm), vm }).await
+            }
+            CloudCall::ReadBootLog { node, vm } => {
+                CloudAnswer::BootLog { node, result: on_thread(move || account.boot_log(&vm)).await }
+            }
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Makes the request for a node's VM, with its user data.
+
+use super::on_thread;
+use crate::controller::Controller;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use tidegate_api::JoinTokenText;
+use tidegate_cloud::{BootOrder, CloudAccount, VmOrder};
+use tidegate_provider::RentedSettings;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::rental::{CallFailure, FailureKind};
+use tidegate_store::{Digest, DigestWriter};
+
+fn refused(why: impl Display) -> CallFailure {
+    CallFailure { kind: FailureKind::Refused, message: why.to_string() }
+}
+
+pub(super) async fn order(
+    controller: &Controller,
+    account: &CloudAccount,
+    owner: String,
+    node: NodeId,
+    zone: String,
+) -> Result<VmOrder, CallFailure> {
+    let read = move |core: &Core| {
+        let state = core.state();
+        Some((state.pool(state.node(node)?.pool)?.settings.clone(), state.rentals().vm(node)?.image.clone()))
+    };
+    let (found, secret) =
+        (controller.read(read).await.map_err(refused)?, controller.vm_secret(node).await.map_err(refused)?);
+    let ((pool, image), secret) = found.zip(secret).ok_or_else(|| refused("the node is gone"))?;
+    let settings = RentedSettings::parse(&pool.provider).map_err(refused)?;
+    let servers = account.servers(controller.urls().await.map_err(refused)?)?;
+    let token =
+        JoinTokenText { servers: servers.clone(), authority: controller.authority_fingerprint(), secret };
+    let token = token.encode().map_err(refused)?;
+    let program = controller
+        .program_digest()
+        .await
+        .map_err(|error| refused(format!("cannot read the controller's program: {error}")))?;
+    let user_data = account.user_data(&BootOrder {
+        node,
+        token: &token,
+        servers: &servers,
+        program: &program.hex(),
+        pool: &settings,
+    });
+    Ok(VmOrder {
+        owner,
+        node,
+        pool: format!("{}/{}", pool.workspace, pool.name),
+        has_gpus: pool.size.capacity.gpu_milli > 0,
+        size: pool.size.name,
+        tier: pool.tier,
+        zone,
+        image,
+        disk_gb: settings.disk_gb,
+        public_ip: settings.public_ip,
+        user_data,
+    })
+}
+
+impl Controller {
+    /// The URLs of all controllers.
+    pub async fn urls(&self) -> Result<Vec<String>, crate::Stopping> {
+        let listed = |core: &Core| {
+            core.state().controllers().map(|(_, controller)| controller.card.http.clone()).collect()
+        };
+        let listed: Vec<String> = self.read(listed).await?;
+        Ok(listed.into_iter().filter(|url| !url.is_empty()).chain(self.0.clouds.local_url.clone()).collect())
+    }
+
+    async fn program_digest(&self) -> io::Result<Digest> {
+        let program = self.0.clouds.program.clone();
+        self.0.program_digest.get_or_try_init(|| on_thread(move || digest_of(&program))).await.copied()
+    }
+}
+
+/// SHA-256 of a file.
+pub fn digest_of(path: &Path) -> io::Result<Digest> {
+    let (mut file, mut writer, mut piece) = (File::open(path)?, DigestWriter::new(), vec![0; 1 << 20]);
+    loop {
+        match file.read(&mut piece) {
+            Ok(0) => return Ok(writer.finish()),
+            Ok(count) => writer.update(&piece[..count]),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+}

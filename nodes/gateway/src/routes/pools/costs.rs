@@ -1,0 +1,127 @@
+//! Reports what rented VMs have cost.
+
+use crate::app::App;
+use crate::problem::{ApiResult, bad_request};
+use actix_web::{HttpResponse, get, web};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use tidegate_api::{CostGroup, CostQuery, CostReport, CostRow, CostView, SpendingView, format_wall};
+use tidegate_controller::wall;
+use tidegate_scheduler::State;
+use tidegate_scheduler::command::SpendingLimits;
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::state::costs::{CostParts, SpendingMeter};
+use tidegate_scheduler::time::WallMicros;
+
+/// Reports what rented VMs have cost up to now: for work, lost work, boots and idle time.
+///
+/// A VM counts at the price that it had when it was requested, from its creation until the cloud confirms that it is gone. A
+/// run pays for its largest part of any resource of the VM.
+#[utoipa::path(operation_id = "report_costs", tag = "providers", params(CostQuery), responses(
+    (status = 200, description = "The report", body = CostReport),
+))]
+#[get("/api/v1/costs")]
+pub(crate) async fn report(app: web::Data<App>, query: web::Query<CostQuery>) -> ApiResult {
+    let CostQuery { workspace, by, period, limit } = query.into_inner();
+    let by = by.unwrap_or_default();
+    let period = match (period, by) {
+        (None, CostGroup::Run) => "all".to_owned(),
+        (None, _) => day(wall())[.."2027-03".len()].to_owned(),
+        (Some(period), _) if period == "all" => period,
+        (Some(_), CostGroup::Run) => {
+            return Err(bad_request("a run has one cost, and no period").at("period"));
+        }
+        (Some(period), _) if is_period(&period) => period,
+        (Some(_), _) => {
+            return Err(bad_request("give a year, month or day, such as 2027-03, or `all`").at("period"));
+        }
+    };
+    let state = app.read(|core| core.state().fork()).await?;
+    let mut rows = rows(&state, by, &period, workspace.as_deref());
+    let mut total = CostParts::default();
+    rows.iter().for_each(|(_, parts)| total += *parts);
+    let limit = limit.unwrap_or(100).clamp(1, 10_000);
+    let omitted = rows.len().saturating_sub(limit);
+    if by == CostGroup::Day {
+        rows.drain(..omitted);
+    } else {
+        rows.sort_by_key(|(_, parts)| Reverse(parts.work + parts.lost + parts.boot + parts.idle));
+        rows.truncate(limit);
+    }
+    let items = rows
+        .into_iter()
+        .map(|((workspace, name), parts)| CostRow { workspace, name, cost: view(parts) })
+        .collect();
+    Ok(HttpResponse::Ok().json(CostReport { period, items, omitted: omitted as u64, total: view(total) }))
+}
+
+/// A workspace, if the group has one, and a name.
+type RowKey = (Option<String>, String);
+
+fn rows(state: &State, by: CostGroup, period: &str, only: Option<&str>) -> Vec<(RowKey, CostParts)> {
+    let ledger = state.ledger_at(wall());
+    let is_wanted = |workspace: &str| only.is_none_or(|only| only == workspace);
+    if by == CostGroup::Run {
+        let runs = ledger.runs().filter_map(|(id, parts)| Some((state.run(id)?, parts)));
+        let named =
+            runs.map(|(run, parts)| (state.workspace_name(run.workspace), run.name.to_string(), parts));
+        return named
+            .filter(|(workspace, ..)| is_wanted(workspace))
+            .map(|(of, name, parts)| ((Some(of.to_owned()), name), parts))
+            .collect();
+    }
+    let mut rows: BTreeMap<RowKey, CostParts> = BTreeMap::new();
+    for (start, key, parts) in ledger.days().filter(|(_, key, _)| is_wanted(&key.workspace)) {
+        let (day, workspace) = (day(start), Some(key.workspace.to_string()));
+        if period == "all" || day.starts_with(period) {
+            let row = match by {
+                CostGroup::Pool | CostGroup::Run => (workspace, key.pool.to_string()),
+                CostGroup::Team => (workspace, key.team.to_string()),
+                CostGroup::Provider => (None, key.provider.to_string()),
+                CostGroup::User => (None, key.user.to_string()),
+                CostGroup::Day => (None, day),
+            };
+            *rows.entry(row).or_default() += parts;
+        }
+    }
+    rows.into_iter().collect()
+}
+
+fn day(wall: WallMicros) -> String {
+    format_wall(wall).chars().take("2027-03-01".len()).collect()
+}
+
+fn is_period(text: &str) -> bool {
+    let is_part = |(part, (digits, most)): (&str, (usize, u16))| {
+        part.len() == digits && part.parse().is_ok_and(|n: u16| (1..=most).contains(&n))
+    };
+    text.split('-').count() <= 3 && text.split('-').zip([(4, 9999), (2, 12), (2, 31)]).all(is_part)
+}
+
+fn view(CostParts { work, lost, boot, idle, vm_micros }: CostParts) -> CostView {
+    let [total, work, lost, boot, idle] =
+        [work + lost + boot + idle, work, lost, boot, idle].map(|nanos| (nanos / 1000) as f64 / 1e6);
+    CostView { total, work, lost, boot, idle, vm_seconds: (vm_micros / 1000) as f64 / 1000.0 }
+}
+
+/// What a run has cost so far; `None` if it was on no rented VM.
+pub(crate) async fn of_run(app: &App, run: RunId) -> ApiResult<Option<CostView>> {
+    if app.controller.accounts().is_empty() {
+        return app.read(move |core| core.state().rentals().ledger().run(run).map(view)).await;
+    }
+    let state = app.read(|core| core.state().fork()).await?;
+    Ok(state.ledger_at(wall()).run(run).map(view))
+}
+
+pub(super) fn dollars(micros: u64) -> f64 {
+    micros as f64 / 1e6
+}
+
+pub(super) fn spending(meter: &SpendingMeter, limits: SpendingLimits) -> SpendingView {
+    SpendingView {
+        hourly_cost: dollars(meter.hourly),
+        max_hourly_cost: limits.hourly.map(dollars),
+        monthly_cost: dollars(meter.month(wall())),
+        max_monthly_cost: limits.monthly.map(dollars),
+    }
+}

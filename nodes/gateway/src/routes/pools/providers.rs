@@ -1,0 +1,209 @@
+//! Lists and checks provider accounts, reads their sizes and quota, and deletes what another cluster has left there.
+
+use super::costs::spending;
+use super::{quotas, sizes as size_list};
+use crate::app::App;
+use crate::caller::Caller;
+use crate::idempotency_key::IdempotencyKey;
+use crate::named_fields::JsonBody;
+use crate::problem::{ApiError, ApiResult, bad_request, not_found, stopping};
+use actix_web::{HttpResponse, get, post, web};
+use serde::Deserialize;
+use std::sync::Arc;
+use tidegate_api::{
+    ForeignVms, Page, ProviderFinding, ProviderView, QuotaView, SizeView, Timestamp, read_tier,
+};
+use tidegate_cloud::{CheckFinding, CheckVerdict, CloudAccount, SizeOffer, owner_tag};
+use tidegate_controller::on_thread;
+use tidegate_scheduler::access::Act;
+use tidegate_scheduler::command::{ClientCommand, CloudLimit, QuotaKey, RentalCommand};
+use tidegate_scheduler::rental::{CallFailure, VmState};
+use utoipa::IntoParams;
+
+/// The account with this name in the file of this controller.
+pub(super) fn account(app: &App, name: &str) -> ApiResult<Arc<CloudAccount>> {
+    let accounts = app.controller.accounts();
+    accounts.get(name).cloned().ok_or_else(|| {
+        let known: String = accounts.keys().map(|name| format!(", {name}")).collect();
+        let name: String = name.chars().take(64).collect();
+        not_found(format!(
+            "the controller's file has no [providers.{name}]; there are the providers local, static{known}; docs/clouds.md says how to add one"
+        ))
+    })
+}
+
+/// Calls the cloud of an account. 424 is no status that clients retry, or take for a controller's fault.
+pub(super) async fn ask<T: Send + 'static>(
+    app: &App,
+    name: &str,
+    call: impl FnOnce(&CloudAccount) -> Result<T, CallFailure> + Send + 'static,
+) -> ApiResult<T> {
+    let account = account(app, name)?;
+    on_thread(move || call(&account)).await.map_err(|failure| {
+        let detail =
+            format!("provider {name}: {failure}; `tidegate provider check {name}` tries all that it needs");
+        ApiError::new(424, "provider-failed", "The cloud has refused or failed", detail)
+    })
+}
+
+/// Lists the accounts from which pools rent VMs.
+#[utoipa::path(operation_id = "list_providers", tag = "providers", responses(
+    (status = 200, description = "The accounts of the controller's file, and others that still have pools", body = Page<ProviderView>),
+))]
+#[get("/api/v1/providers")]
+pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
+    let state = app.read(|core| core.state().fork()).await?;
+    let has_pools = |name: &str| state.pools().any(|(_, pool)| pool.settings.region == name);
+    let accounts = state
+        .rentals()
+        .accounts()
+        .filter(|(name, _)| app.controller.accounts().contains_key(*name) || has_pools(name));
+    let views = accounts.map(|(name, account)| ProviderView {
+        name: name.to_owned(),
+        location: account.terms.location.clone(),
+        owner: owner_tag(state.rentals().cluster(), name),
+        vms: account.meter.vms,
+        max_vms: account.terms.max_vms,
+        spending: spending(&account.meter, account.terms.limits),
+        problem: account.problem.as_ref().map(|(_, problem)| problem.clone()),
+        problem_since: account.problem.as_ref().and_then(|(since, _)| Timestamp::of(*since)),
+    });
+    Ok(HttpResponse::Ok().json(Page::whole(views.collect())))
+}
+
+/// Tries the credentials, permissions, quota, images and network of an account. Creates nothing.
+#[utoipa::path(operation_id = "check_provider", tag = "providers", params(("name" = String, Path, description = "The account")), responses(
+    (status = 200, description = "One item for each check", body = Page<ProviderFinding>),
+))]
+#[get("/api/v1/providers/{name}/check")]
+pub(crate) async fn check(app: web::Data<App>, name: web::Path<String>) -> ApiResult {
+    let state = app.read(|core| core.state().fork()).await?;
+    let pools = state.pools().filter(|(_, pool)| pool.settings.region == *name);
+    let pools: Vec<_> = pools
+        .filter_map(|(id, pool)| Some((pool.settings.clone(), state.rentals().pool(id)?.terms.image.clone())))
+        .collect();
+    let (owner, servers) =
+        (owner_tag(state.rentals().cluster(), &name), app.controller.urls().await.map_err(stopping)?);
+    let mut found = ask(&app, &name, move |account| Ok(account.check(&owner, servers, &pools))).await?;
+    let problem = state.rentals().account(&name).and_then(|account| account.problem.clone());
+    found.extend(problem.map(|(_, text)| CheckFinding {
+        subject: "leader",
+        verdict: CheckVerdict::Failed,
+        text,
+    }));
+    let view = |CheckFinding { subject, verdict, text }| {
+        let result = match verdict {
+            CheckVerdict::Passed => "ok",
+            CheckVerdict::Warning => "warning",
+            CheckVerdict::Failed => "failed",
+        };
+        ProviderFinding { subject: subject.to_owned(), result: result.to_owned(), text }
+    };
+    Ok(HttpResponse::Ok().json(Page::whole(found.into_iter().map(view).collect())))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ProviderSizeQuery {
+    /// Only VM sizes of this family; case does not matter.
+    family: Option<String>,
+    /// The prices of `dedicated` (default) or of `low_priority` VMs.
+    tier: Option<String>,
+}
+
+/// Lists the VM sizes of an account, with their prices without disk and address.
+#[utoipa::path(operation_id = "list_provider_sizes", tag = "providers", params(("name" = String, Path, description = "The account"), ProviderSizeQuery), responses(
+    (status = 200, description = "All matching VM sizes", body = Page<SizeView>),
+))]
+#[get("/api/v1/providers/{name}/sizes")]
+pub(crate) async fn sizes(
+    app: web::Data<App>,
+    name: web::Path<String>,
+    query: web::Query<ProviderSizeQuery>,
+) -> ApiResult {
+    let tier = read_tier(query.tier.as_deref()).map_err(|error| bad_request(error.to_string()).at("tier"))?;
+    let wanted = |offer: &&SizeOffer| {
+        query.family.as_ref().is_none_or(|family| offer.size.family.eq_ignore_ascii_case(family))
+    };
+    let offers = ask(&app, &name, CloudAccount::offers).await?;
+    let views = offers.iter().filter(wanted).map(|offer| size_list::view(&offer.priced(tier, 0)));
+    Ok(HttpResponse::Ok().json(Page::whole(views.collect())))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct QuotaImportQuery {
+    /// `true`: only tell what would be set.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Sets the quota of an account to the limits of its cloud. From then on a limit that the cloud changes is taken over.
+#[utoipa::path(operation_id = "import_quota", tag = "providers", params(("name" = String, Path, description = "The account"), QuotaImportQuery), responses(
+    (status = 200, description = "The quotas that were set", body = Page<QuotaView>),
+))]
+#[post("/api/v1/providers/{name}/quota")]
+pub(crate) async fn import_quota(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    query: web::Query<QuotaImportQuery>,
+) -> ApiResult {
+    let limits = ask(&app, &name, CloudAccount::limits).await?;
+    if limits.is_empty() {
+        return Err(ApiError::new(
+            422,
+            "bad-quota",
+            "The quota is invalid",
+            format!("provider {name} tells no limit on vCPU"),
+        ));
+    }
+    let key_of = |limit: &CloudLimit| QuotaKey {
+        region: name.to_string(),
+        family: limit.family.clone(),
+        tier: limit.tier,
+        workspace: None,
+        team: None,
+    };
+    let keys: Vec<QuotaKey> = limits.iter().map(key_of).collect();
+    let command = ClientCommand::Rental(Box::new(RentalCommand::ImportQuota {
+        account: name.to_string(),
+        limits,
+        is_refresh: false,
+    }));
+    let after = app.try_out(&caller, command.clone()).await?.after;
+    if !query.dry_run {
+        app.ask(&caller, key, command).await?;
+    }
+    Ok(HttpResponse::Ok().json(Page::whole(keys.iter().map(|key| quotas::view(&after, key)).collect())))
+}
+
+/// Deletes the VMs, disks, network cards and addresses that another cluster has in an account, whatever runs there.
+#[utoipa::path(operation_id = "delete_foreign_vms", tag = "providers", params(("name" = String, Path, description = "The account")),
+    request_body = ForeignVms, responses(
+    (status = 200, description = "The ids of what was still there; send the request again until there is none", body = Page<String>),
+))]
+#[post("/api/v1/providers/{name}/delete-vms")]
+pub(crate) async fn delete_vms(
+    app: web::Data<App>,
+    caller: Caller,
+    name: web::Path<String>,
+    which: JsonBody<ForeignVms>,
+) -> ApiResult {
+    let (owner, cluster) =
+        (which.into_inner().0.owner, app.read(|core| core.state().rentals().cluster().to_owned()).await?);
+    account(&app, &name)?;
+    if owner.is_empty() || owner.len() > 100 || owner.starts_with(&cluster) {
+        return Err(bad_request(
+            "name the owner of another cluster's VMs; this cluster's go with their pools",
+        )
+        .at("owner"));
+    }
+    app.authorise(&caller, Act::DeleteVms { provider: name.to_string(), cluster: owner.clone() }).await?;
+    let delete = move |account: &CloudAccount| {
+        let left = account.list(&owner, true)?.into_iter().filter(|vm| vm.state != VmState::Gone);
+        left.map(|vm| account.delete(&vm.id).map(|_| vm.id)).collect::<Result<Vec<_>, _>>()
+    };
+    Ok(HttpResponse::Ok().json(Page::whole(ask(&app, &name, delete).await?)))
+}

@@ -1,0 +1,141 @@
+//! Makes and describes pools whose nodes are rented VMs.
+
+use super::costs::{dollars, spending};
+use super::{agent_rights, providers, settings};
+use crate::app::App;
+use crate::caller::Caller;
+use crate::problem::{ApiError, ApiResult};
+use serde_json::{Value, json};
+use tidegate_api::{RentalView, read_region};
+use tidegate_cloud::{CloudAccount, SizeOffer, micros};
+use tidegate_controller::RentedSettings;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::command::{ClientCommand, PoolSettings, RentalCommand, RentalTerms, SpendingLimits};
+use tidegate_scheduler::resources::VmSize;
+use tidegate_scheduler::state::rentals::RentedPool;
+use tidegate_scheduler::time::Millis;
+use tidegate_spec::{PoolSpec, RentedPoolSpec, nearest};
+
+fn bad(key: &str, detail: String) -> ApiError {
+    ApiError::new(422, "bad-pool", "The pool is invalid", detail).at(key)
+}
+
+/// The command that makes or changes such a pool. An existing pool keeps its image if the file names none.
+pub(super) async fn command(
+    app: &App,
+    caller: &Caller,
+    workspace: String,
+    spec: &PoolSpec,
+    rented: &RentedPoolSpec,
+) -> ApiResult<ClientCommand> {
+    let name = &rented.provider;
+    let account = providers::account(app, name).map_err(|error| bad("tidegate.provider", error.0.detail))?;
+    if !account.settings.admits(&workspace) {
+        return Err(bad(
+            "tidegate.provider",
+            format!("workspace {workspace} is not in the `workspaces` of [providers.{name}]"),
+        ));
+    }
+    let own = provider_settings(&account, spec, rented)?;
+    let offers = providers::ask(app, name, CloudAccount::offers).await?;
+    let size = find_size(&offers, spec, name)?.priced(spec.tier().into(), account.extras(&own));
+    let (of, pool) = (workspace.clone(), spec.name.clone());
+    let known = move |core: &Core| {
+        let (id, pool) = core.state().find_pool(core.state().workspace(&of)?, &pool)?;
+        Some((core.state().rentals().pool(id)?.terms.image.clone(), pool.settings.size.clone()))
+    };
+    let (former, known_size) = app.read(known).await?.unzip();
+    let image = match (rented.image.clone(), former) {
+        (named, Some(former)) if named.as_ref().is_none_or(|named| *named == former) => former,
+        (named, _) => {
+            agent_rights::check_image(app, caller, &workspace, named.is_some())?;
+            let has_gpus = size.capacity.gpu_milli > 0;
+            let found =
+                providers::ask(app, name, move |account| account.image(&named.unwrap_or_default(), has_gpus));
+            found.await.map_err(|error| error.at("tidegate.image"))?
+        }
+    };
+    // A size keeps what it offered at first.
+    let known_size = known_size.filter(|known| known.name == size.name);
+    let size = VmSize { hourly_price_micros: size.hourly_price_micros, ..known_size.unwrap_or(size) };
+    let settings = PoolSettings { region: name.clone(), ..settings(spec, workspace, size, own.to_json()) };
+    agent_rights::check(app, caller, &settings).await?;
+    let terms = RentalTerms {
+        limits: SpendingLimits {
+            hourly: rented.max_hourly_cost.map(micros),
+            monthly: rented.max_monthly_cost.map(micros),
+        },
+        boot_timeout: rented.boot_timeout.map_or(RentalTerms::default().boot_timeout, Millis::seconds),
+        image,
+    };
+    Ok(ClientCommand::Rental(Box::new(RentalCommand::ApplyPool { settings, terms })))
+}
+
+fn provider_settings(
+    account: &CloudAccount,
+    spec: &PoolSpec,
+    rented: &RentedPoolSpec,
+) -> ApiResult<RentedSettings> {
+    let (name, region, zones) = (&rented.provider, account.settings.region(), account.settings.zones());
+    let location = spec.location.as_deref().map(|location| read_region(Some(location)));
+    if let Some(location) = location.filter(|location| location != name && location != region) {
+        return Err(bad(
+            "location",
+            format!("provider {name} is not in {location}; remove `location`, or name another provider"),
+        ));
+    }
+    if let Some(zone) = rented.zones.iter().find(|zone| !zones.contains(zone)) {
+        return Err(bad(
+            "tidegate.zones",
+            format!("`{zone}` is not among the `zones` of [providers.{name}]: {zones:?}"),
+        ));
+    }
+    let usual = RentedSettings::default();
+    Ok(RentedSettings {
+        disk_gb: rented.disk_gb.unwrap_or(usual.disk_gb),
+        public_ip: spec.enable_node_public_ip && rented.public_ip.unwrap_or(usual.public_ip),
+        zones: rented.zones.clone(),
+        setup: rented.setup.clone(),
+        power_off_after_s: rented.power_off_after.unwrap_or(usual.power_off_after_s),
+        conda: rented.conda,
+        containers: rented.containers,
+    })
+}
+
+fn find_size<'a>(offers: &'a [SizeOffer], spec: &PoolSpec, provider: &str) -> ApiResult<&'a SizeOffer> {
+    offers.iter().find(|offer| offer.size.name.eq_ignore_ascii_case(spec.size())).ok_or_else(|| {
+        let written: String = spec.size().chars().take(64).collect();
+        let near = nearest(&written, offers.iter().map(|offer| offer.size.name.as_str()));
+        let near = near.map(|near| format!(" did you mean {near}?")).unwrap_or_default();
+        let lacks = if spec.size.is_some() {
+            format!("has no size `{written}` for the controller's kind of processor")
+        } else {
+            "needs a `size`".into()
+        };
+        let detail = format!(
+            "provider {provider} {lacks};{near} `tidegate size list --provider {provider}` lists all"
+        );
+        ApiError::new(422, "unknown-size", "There is no such VM size", detail).at("size")
+    })
+}
+
+/// The map `tidegate` of a pool file that would make the same pool again, without the settings that all pools have.
+pub(super) fn file_settings(provider: &str, own: &RentedSettings, terms: &RentalTerms) -> Value {
+    let mut all = json!({
+        "provider": provider, "image": Some(&terms.image).filter(|image| !image.is_empty()), "disk_gb": own.disk_gb,
+        "zones": own.zones, "public_ip": own.public_ip, "setup": own.setup, "conda": own.conda, "containers": own.containers,
+        "boot_timeout": format!("{}s", terms.boot_timeout.0 / 1000), "power_off_after": format!("{}s", own.power_off_after_s),
+        "max_hourly_cost": terms.limits.hourly.map(dollars), "max_monthly_cost": terms.limits.monthly.map(dollars),
+    });
+    all.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));
+    all
+}
+
+pub(super) fn view(settings: &PoolSettings, pool: &RentedPool) -> RentalView {
+    RentalView {
+        hourly_price: Some(settings.size.hourly_price_micros).filter(|price| *price > 0).map(dollars),
+        image: pool.image().to_owned(),
+        image_failure: pool.image_failure.clone(),
+        spending: spending(&pool.meter, pool.terms.limits),
+    }
+}

@@ -1,0 +1,69 @@
+//! What only a rented VM does: it asks for eviction notices, and powers off when it is of no use any more.
+
+use crate::folder::MachineFolder;
+use anyhow::{Context as _, anyhow};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+use tidegate_cloud::{NoticeSource, VmSettings};
+use tidegate_worker::RentedAgent;
+use tokio::sync::watch;
+
+/// A notice is to reach the runs within a second.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+
+pub(crate) struct RentedMachine {
+    pub(crate) agent: RentedAgent,
+    power_off: Vec<String>,
+}
+
+impl RentedMachine {
+    /// Begins to ask for notices. `None` for a machine that no provider's user data has set up.
+    pub(crate) fn start(folder: &MachineFolder) -> anyhow::Result<Option<RentedMachine>> {
+        let path = folder.path().join("vm.json");
+        if !path.exists() {
+            return Ok(None);
+        }
+        let read = || anyhow::Ok(serde_json::from_slice::<VmSettings>(&fs::read(&path)?)?);
+        let settings = read().with_context(|| format!("cannot read {}", path.display()))?;
+        let (notify, eviction) = watch::channel(None);
+        if let Some(source) = settings.notices {
+            let asking = thread::Builder::new()
+                .name("notices".to_owned())
+                .spawn(move || await_notice(source, &notify));
+            asking.context("cannot start a thread")?;
+        }
+        let [idle_after, busy_after] =
+            [settings.idle_after_s, settings.busy_after_s].map(Duration::from_secs);
+        Ok(Some(RentedMachine {
+            agent: RentedAgent { idle_after, busy_after, eviction },
+            power_off: settings.power_off,
+        }))
+    }
+
+    pub(crate) fn power_off(&self, why: &str) -> anyhow::Result<()> {
+        tracing::warn!("powering off: {why}");
+        let (program, arguments) = self.power_off.split_first().context("`power_off` names no program")?;
+        let status = Command::new(program)
+            .args(arguments)
+            .status()
+            .with_context(|| format!("cannot start {program}"))?;
+        if status.success() { Ok(()) } else { Err(anyhow!("{program} has failed: {status}")) }
+    }
+}
+
+fn await_notice(source: NoticeSource, notify: &watch::Sender<Option<Instant>>) {
+    let (mut ask, mut was_failing) = (source.asker(), false);
+    loop {
+        let answer = ask();
+        match &answer {
+            Ok(Some(left)) => return notify.send_modify(|end| *end = Instant::now().checked_add(*left)),
+            Err(failure) if !was_failing => {
+                tracing::warn!(%failure, "cannot ask for eviction notices; trying again")
+            }
+            Ok(None) | Err(_) => {}
+        }
+        was_failing = answer.is_err();
+        thread::sleep(ASK_EVERY);
+    }
+}

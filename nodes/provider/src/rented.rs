@@ -1,0 +1,53 @@
+//! The settings of a pool whose nodes are rented VMs.
+
+use serde::{Deserialize, Serialize};
+
+use crate::InvalidSettings;
+
+/// What a pool of rented VMs stores for its provider. Its account is its region; limits and image are the core's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct RentedSettings {
+    pub disk_gb: u32,
+    pub public_ip: bool,
+    /// Some of the account's zones, in order of preference; all when empty.
+    pub zones: Vec<String>,
+    /// A shell script that each VM executes as root before it joins.
+    pub setup: Option<String>,
+    /// Seconds after which a VM with runs powers off if it hears no controller.
+    pub power_off_after_s: u64,
+    /// Whether the nodes make the conda environments and packages that jobs name. If absent, the server's file decides.
+    pub conda: Option<bool>,
+    /// The same for container images.
+    pub containers: Option<bool>,
+}
+
+impl Default for RentedSettings {
+    fn default() -> RentedSettings {
+        RentedSettings {
+            disk_gb: 128,
+            public_ip: true,
+            zones: Vec::new(),
+            setup: None,
+            power_off_after_s: 12 * 3600,
+            conda: None,
+            containers: None,
+        }
+    }
+}
+
+impl RentedSettings {
+    /// Reads what a pool stores. A pool that was made for runs without one has stored nothing.
+    ///
+    /// # Errors
+    ///
+    /// Invalid JSON, an unknown key or a wrong type.
+    pub fn parse(json: &[u8]) -> Result<RentedSettings, InvalidSettings> {
+        Ok(if json.is_empty() { RentedSettings::default() } else { serde_json::from_slice(json)? })
+    }
+
+    /// The settings as JSON, as a pool stores them.
+    pub fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("strings and numbers can always be written as JSON")
+    }
+}

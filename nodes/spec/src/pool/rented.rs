@@ -1,0 +1,90 @@
+//! Pools of VMs that are rented from an account of the controller's file: `tidegate: {provider: NAME}`.
+
+use crate::error::SpecError;
+use crate::fields::Field;
+use crate::nearest::nearest;
+
+use super::POOL_SETTINGS;
+
+/// Keys of `tidegate` that a pool of rented VMs has.
+const RENTED_SETTINGS: [&str; 11] = [
+    "image",
+    "disk_gb",
+    "zones",
+    "public_ip",
+    "setup",
+    "boot_timeout",
+    "power_off_after",
+    "max_hourly_cost",
+    "max_monthly_cost",
+    "conda",
+    "containers",
+];
+
+/// EC2 takes 16 KiB of user data, of which Tidegate's own script needs a part.
+const SETUP_BYTES: usize = 8 << 10;
+
+/// The settings of a pool of rented VMs, as they are written.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct RentedPoolSpec {
+    /// The name of the account.
+    pub provider: String,
+    pub image: Option<String>,
+    pub disk_gb: Option<u32>,
+    pub zones: Vec<String>,
+    pub public_ip: Option<bool>,
+    pub setup: Option<String>,
+    /// In seconds, as is `power_off_after`.
+    pub boot_timeout: Option<u64>,
+    pub power_off_after: Option<u64>,
+    /// In US dollars, as is `max_monthly_cost`.
+    pub max_hourly_cost: Option<f64>,
+    pub max_monthly_cost: Option<f64>,
+    pub conda: Option<bool>,
+    pub containers: Option<bool>,
+}
+
+impl RentedPoolSpec {
+    /// Reads the map `tidegate`. The settings that all pools have are read elsewhere.
+    pub(super) fn read(field: &Field<'_>, provider: &str) -> Result<RentedPoolSpec, SpecError> {
+        let mut pool = RentedPoolSpec { provider: provider.to_owned(), ..RentedPoolSpec::default() };
+        for (key, value) in field.entries()?.into_iter().filter(|(_, value)| !value.node.to_json().is_null())
+        {
+            match key {
+                "image" => pool.image = Some(value.name("the id of an image")?),
+                "disk_gb" => pool.disk_gb = Some(value.integer(1, 16_000)? as u32),
+                "zones" => pool.zones = value.list()?.iter().map(Field::text).collect::<Result<_, _>>()?,
+                "public_ip" => pool.public_ip = Some(value.boolean()?),
+                "setup" if value.text()?.len() > SETUP_BYTES => {
+                    return Err(value.contradiction(format!(
+                        "it has more than {SETUP_BYTES} bytes; let it fetch a longer script"
+                    )));
+                }
+                "setup" => pool.setup = Some(value.name("a shell script")?),
+                "boot_timeout" => pool.boot_timeout = Some(value.duration(1)?),
+                "power_off_after" => pool.power_off_after = Some(value.duration(1)?),
+                "max_hourly_cost" => pool.max_hourly_cost = Some(dollars(&value)?),
+                "max_monthly_cost" => pool.max_monthly_cost = Some(dollars(&value)?),
+                "conda" => pool.conda = Some(value.boolean()?),
+                "containers" => pool.containers = Some(value.boolean()?),
+                key if POOL_SETTINGS.contains(&key) => {}
+                _ => {
+                    let known = [&POOL_SETTINGS[..], &RENTED_SETTINGS].concat();
+                    let hint = nearest(key, known.iter().copied());
+                    let hint = hint.map_or(format!("it has {}", known.join(", ")), |near| {
+                        format!("did you mean `{near}`?")
+                    });
+                    return Err(value.contradiction(format!(
+                        "a pool of provider {provider} has no such setting; {hint}"
+                    )));
+                }
+            }
+        }
+        Ok(pool)
+    }
+}
+
+fn dollars(field: &Field<'_>) -> Result<f64, SpecError> {
+    let amount = field.node.to_json().as_f64().filter(|amount| (0.0..1e12).contains(amount));
+    amount.ok_or_else(|| field.invalid("a number of US dollars from 0, without quotes or `$`"))
+}

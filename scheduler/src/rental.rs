@@ -1,0 +1,18 @@
+//! Decides which VMs a cloud creates and deletes, so that they match the nodes of the state.
+//!
+//! Each leader has one [`Reconciler`] for each provider account. Its driver passes the state to [`Reconciler::step`], makes the
+//! calls that come out, and returns their answers. The reconciler stores nothing: the next leader starts from the state and a
+//! listing. It relies on no listing being complete or fresh, and on no leader being the only one:
+//!
+//! - A VM is deleted only if its node is released or is known to have been, if it is stopped, or if another VM has joined as
+//!   its node.
+//! - A node is gone only when the cloud says so of its VM.
+//! - A VM that is missing from a listing changes nothing. If it is gone, its node falls silent and is released.
+
+mod answers;
+mod calls;
+mod reconciler;
+mod zones;
+
+pub use calls::{CallFailure, CloudAnswer, CloudCall, FailureKind, ListedVm, Pacing, VmState};
+pub use reconciler::{Reconciled, Reconciler, RentingPool};

@@ -1,0 +1,136 @@
+//! What the reconciler learns from the answers of its cloud.
+
+use super::calls::{CallFailure, CloudAnswer, FailureKind, ListedVm, VmState};
+use super::reconciler::{KnownVm, NodeRental, Reconciler};
+use crate::ids::NodeId;
+use crate::limits::agreed;
+use crate::mutants::{self, Mutant};
+use crate::policy::Scarcity;
+use crate::time::Millis;
+use std::collections::BTreeSet;
+
+impl Reconciler {
+    /// Takes the answer to a call. What follows from it comes out of the next step.
+    pub fn answer(&mut self, now: Millis, answer: CloudAnswer) {
+        let failure = match &answer {
+            CloudAnswer::Listed(result) => result.as_ref().err(),
+            CloudAnswer::Created { result, .. } => result.as_ref().err(),
+            CloudAnswer::Deleted { result, .. } => result.as_ref().err(),
+            CloudAnswer::BootLog { result, .. } => result.as_ref().err(),
+        };
+        self.limiter.answered(now, failure, &self.pacing);
+        match answer {
+            CloudAnswer::Listed(result) => self.listed(now, result),
+            CloudAnswer::Created { node, result } => self.created(now, node, result),
+            CloudAnswer::Deleted { vm, result } => self.deleted(now, vm, result),
+            CloudAnswer::BootLog { node, result } => self.read_boot_log(node, result),
+        }
+    }
+
+    fn listed(&mut self, now: Millis, result: Result<Vec<ListedVm>, CallFailure>) {
+        self.listing.is_in_flight = false;
+        let vms = match result {
+            Ok(vms) => vms,
+            Err(failure) => return self.listing.failure = Some(failure.message),
+        };
+        (self.listing.complete, self.listing.failure) = (self.listing.asked, None);
+        let listed: BTreeSet<&str> = vms.iter().map(|vm| vm.id.as_str()).collect();
+        for (_, known) in self.vms.iter_mut().filter(|(id, _)| !listed.contains(id.as_str())) {
+            // The answer to the deletion says whether it is gone, so ask now.
+            known.delete_at = known.delete_at.map(|at| if at == Millis::NEVER { at } else { now });
+            if mutants::is(Mutant::TrustListing) && known.settles <= now {
+                known.vm.state = VmState::Gone;
+            }
+        }
+        // A listing that lags must not bring back a VM that is gone.
+        let nodes = &self.nodes;
+        self.vms.retain(|id, known| {
+            known.vm.state != VmState::Gone
+                || listed.contains(id.as_str())
+                || nodes.contains_key(&known.vm.node)
+        });
+        for vm in vms {
+            // Azure lists a VM while it still looks for a host, so the answer to the request counts.
+            let is_early = |rental: &NodeRental| rental.is_in_flight || rental.answered > self.listing.asked;
+            if self.nodes.get(&vm.node).is_some_and(is_early) {
+                continue;
+            }
+            let known = self.vms.entry(vm.id.clone()).or_insert(KnownVm {
+                vm: vm.clone(),
+                settles: now,
+                delete_at: None,
+            });
+            known.settles = known.settles.min(now);
+            if known.vm.state != VmState::Gone {
+                // EC2 lists a VM that has ended without its address.
+                let address = if vm.address.is_empty() { &known.vm.address } else { &vm.address }.clone();
+                // Its node is not gone before the cloud has removed all of it.
+                let was_vm = vm.state == VmState::Leftover && known.vm.state != VmState::Leftover;
+                known.vm =
+                    ListedVm { address, state: if was_vm { VmState::Stopped } else { vm.state }, ..vm };
+            }
+        }
+    }
+
+    fn created(&mut self, now: Millis, node: NodeId, result: Result<ListedVm, CallFailure>) {
+        let pacing = self.pacing;
+        let rental = self.rental(node);
+        (rental.is_in_flight, rental.answered) = (false, Some(now));
+        let Some((market, asked)) = rental.request.clone() else { return };
+        let CallFailure { kind, message } = match result {
+            Err(failure) => failure,
+            Ok(vm) => {
+                let ago = if rental.uncertain.is_some() { Millis::NEVER } else { now.since(asked) };
+                self.announce(&vm, ago);
+                let settles = now.after(pacing.settle);
+                self.vms.entry(vm.id.clone()).or_insert(KnownVm { vm, settles, delete_at: None });
+                return;
+            }
+        };
+        // Runs are told why they wait once a request has failed for this long.
+        let is_overdue = now.since(*rental.failing_since.get_or_insert(now)) >= pacing.list_idle;
+        match kind {
+            FailureKind::StockOut => {
+                rental.failing_since = None;
+                self.zones.close(market, now.after(pacing.stock_out), message);
+            }
+            FailureKind::Quota => self.fail(node, message, Some(Scarcity::Family)),
+            FailureKind::Refused => self.fail(node, message, None),
+            FailureKind::Throttled { .. } if is_overdue => {
+                self.fail(node, message, Some(Scarcity::Throttled))
+            }
+            FailureKind::Throttled { .. } => {}
+            FailureKind::Uncertain => {
+                rental.uncertain = Some(now);
+                if is_overdue {
+                    self.fail(node, message, None);
+                }
+            }
+        }
+    }
+
+    fn deleted(&mut self, now: Millis, vm: String, result: Result<bool, CallFailure>) {
+        let Some(known) = self.vms.get_mut(&vm) else { return };
+        known.delete_at = Some(now.after(self.pacing.repeat()));
+        match result {
+            Ok(true) if known.settles <= now => known.vm.state = VmState::Gone,
+            Ok(_) => {}
+            Err(failure) => self.delete_failure = Some((vm, failure.message)),
+        }
+    }
+
+    fn read_boot_log(&mut self, node: NodeId, result: Result<String, CallFailure>) {
+        let Some(reason) = self.rental(node).failure.clone() else { return };
+        let reason = match result {
+            Ok(log) if log.trim().is_empty() => format!("{reason}; its boot log is empty"),
+            Ok(log) => {
+                let letters: Vec<char> =
+                    log.trim().chars().filter(|letter| *letter == '\n' || !letter.is_control()).collect();
+                let end: String = letters[letters.len().saturating_sub(agreed::REASON)..].iter().collect();
+                format!("{reason}; the end of its boot log:\n{end}")
+            }
+            Err(failure) => format!("{reason}; its boot log cannot be read: {failure}"),
+        };
+        self.fail(node, reason, None);
+    }
+}

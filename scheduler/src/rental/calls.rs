@@ -1,0 +1,177 @@
+//! The calls to a cloud, their answers, and how often they may be made.
+
+use crate::ids::NodeId;
+use crate::time::Millis;
+
+/// One call to a cloud. Each gets exactly one [`CloudAnswer`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CloudCall {
+    /// Lists what has the account's tag.
+    List {
+        /// Also disks, network cards and addresses without a VM.
+        with_leftovers: bool,
+    },
+    /// Creates the VM of a node. The same node and zone again are the same request.
+    Create {
+        node: NodeId,
+        /// Empty if the cloud chooses.
+        zone: String,
+    },
+    Delete {
+        vm: String,
+    },
+    /// Reads the end of the console of a VM that has not joined.
+    ReadBootLog {
+        node: NodeId,
+        vm: String,
+    },
+}
+
+/// The answer to a [`CloudCall`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CloudAnswer {
+    Listed(Result<Vec<ListedVm>, CallFailure>),
+    Created {
+        node: NodeId,
+        result: Result<ListedVm, CallFailure>,
+    },
+    Deleted {
+        vm: String,
+        /// `true` if the cloud says that the VM is gone, `false` if it has only accepted the call.
+        result: Result<bool, CallFailure>,
+    },
+    BootLog {
+        node: NodeId,
+        result: Result<String, CallFailure>,
+    },
+}
+
+/// A VM as its cloud describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedVm {
+    pub id: String,
+    /// From its tag.
+    pub node: NodeId,
+    pub state: VmState,
+    /// Empty if the cloud does not tell.
+    pub zone: String,
+    /// Its private address; empty if the cloud does not tell.
+    pub address: String,
+    /// How long it stays, if the listing announces its eviction.
+    pub notice: Option<Millis>,
+}
+
+/// The state of a VM in its cloud.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VmState {
+    /// Starting, running or shutting down.
+    Live,
+    /// Powered off. It may still be billed.
+    Stopped,
+    Gone,
+    /// No VM, but what one has left: a disk, a network card, an address, or the record of a failed allocation.
+    Leftover,
+}
+
+/// Why a call failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct CallFailure {
+    pub kind: FailureKind,
+    /// The cloud's code and text.
+    pub message: String,
+}
+
+/// What follows from a failed call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureKind {
+    /// The zone has no such VM, or its subnet no address.
+    StockOut,
+    Quota,
+    Throttled {
+        /// As the cloud asks; 0 if it does not.
+        wait: Millis,
+    },
+    /// No answer came, or one that leaves open whether the call took effect.
+    Uncertain,
+    /// The same call would be refused again.
+    Refused,
+}
+
+/// The times by which a reconciler works.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pacing {
+    /// Between listings while VMs come or go. Calls that had no effect are repeated after twice this time.
+    pub list_busy: Millis,
+    /// Between listings otherwise.
+    pub list_idle: Millis,
+    /// Between listings with leftovers.
+    pub sweep: Millis,
+    /// For so long after a creation, "not found" means "not yet".
+    pub settle: Millis,
+    /// For so long a zone is not asked again for a size that it is out of.
+    pub stock_out: Millis,
+    /// Between calls of any kind, after a burst of ten.
+    pub call: Millis,
+}
+
+impl Pacing {
+    /// The times for a cloud that is listed at this interval while VMs come or go. The usual one is 5 s.
+    pub fn every(poll: Millis) -> Pacing {
+        let times = |factor: u64| Millis(poll.0.saturating_mul(factor));
+        Pacing {
+            list_busy: poll,
+            list_idle: times(6),
+            sweep: times(60),
+            settle: times(60),
+            stock_out: times(36),
+            call: Millis(poll.0 / 25),
+        }
+    }
+
+    pub(super) fn repeat(&self) -> Millis {
+        self.list_busy.after(self.list_busy)
+    }
+}
+
+/// The one rate limiter of all calls to an account.
+#[derive(Debug, Default)]
+pub(super) struct CallLimiter {
+    in_flight: u32,
+    /// When all calls so far would have been made at the steady rate.
+    paid_until: Millis,
+    paused_until: Millis,
+    throttles: u32,
+}
+
+impl CallLimiter {
+    const IN_FLIGHT: u32 = 64;
+    const BURST: u64 = 10;
+
+    /// Counts a call, if one may be made now.
+    pub(super) fn admit(&mut self, now: Millis, pacing: &Pacing) -> bool {
+        let may = self.in_flight < Self::IN_FLIGHT
+            && self.paused_until <= now
+            && self.paid_until.since(now).0 <= pacing.call.0 * Self::BURST;
+        if may {
+            self.in_flight += 1;
+            self.paid_until = self.paid_until.max(now).after(pacing.call);
+        }
+        may
+    }
+
+    /// A throttled call pauses all others, for longer each time in a row.
+    pub(super) fn answered(&mut self, now: Millis, failure: Option<&CallFailure>, pacing: &Pacing) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+        match failure.map(|failure| failure.kind) {
+            Some(FailureKind::Throttled { wait }) => {
+                // Calls that were made together are throttled together, and count once.
+                self.throttles += u32::from(self.paused_until <= now);
+                let pause = Millis((pacing.list_busy.0 / 4) << self.throttles.min(5));
+                self.paused_until = self.paused_until.max(now.after(pause.max(wait.min(pacing.settle))));
+            }
+            _ if self.paused_until <= now => self.throttles = 0,
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,363 @@
+//! Compares the nodes of the state with the VMs that are known, and takes the next step for each.
+
+use super::calls::{CallLimiter, CloudCall, ListedVm, Pacing, VmState};
+use super::zones::{Market, ZoneHistory, market};
+use crate::command::PoolSettings;
+use crate::ids::{NodeId, PoolId};
+use crate::input::ProviderEvent;
+use crate::mutants::{self, Mutant};
+use crate::policy::Scarcity;
+use crate::resources::Tier;
+use crate::state::State;
+use crate::state::nodes::{Draining, Node, NodePhase};
+use crate::time::Millis;
+use std::collections::BTreeMap;
+
+/// A pool of the reconciler's account.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RentingPool {
+    /// In order of preference; one empty name if the cloud chooses.
+    pub zones: Vec<String>,
+    /// Time from the request for a node until it must be ready.
+    pub boot_timeout: Millis,
+}
+
+/// What follows from a step.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Reconciled {
+    pub calls: Vec<CloudCall>,
+    /// For `Input::Provider`.
+    pub events: Vec<(NodeId, ProviderEvent)>,
+}
+
+/// Keeps the VMs of one account in line with the state, for one term of one leader.
+#[derive(Debug)]
+pub struct Reconciler {
+    pub(super) pacing: Pacing,
+    pub(super) limiter: CallLimiter,
+    pub(super) zones: ZoneHistory,
+    pub(super) nodes: BTreeMap<NodeId, NodeRental>,
+    /// By the cloud's id. A VM leaves this table only after the cloud has said that it is gone.
+    pub(super) vms: BTreeMap<String, KnownVm>,
+    pub(super) listing: Listing,
+    pub(super) delete_failure: Option<(String, String)>,
+    pub(super) next: Reconciled,
+    has_stepped: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Listing {
+    pub(super) asked: Option<Millis>,
+    pub(super) is_in_flight: bool,
+    /// When the last one that succeeded was asked for.
+    pub(super) complete: Option<Millis>,
+    pub(super) failure: Option<String>,
+    swept: Option<Millis>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct NodeRental {
+    /// The last request, and when it was made.
+    pub(super) request: Option<(Market, Millis)>,
+    pub(super) is_in_flight: bool,
+    /// When it was answered.
+    pub(super) answered: Option<Millis>,
+    /// When a request was last made that may have created a VM of which nothing is known.
+    pub(super) uncertain: Option<Millis>,
+    /// When the first request failed that is being repeated.
+    pub(super) failing_since: Option<Millis>,
+    /// The state knows the VM.
+    pub(super) is_announced: bool,
+    /// The state was told that the node has failed, or will be once the boot log is read.
+    pub(super) failure: Option<String>,
+    is_evicted: bool,
+    is_gone: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct KnownVm {
+    pub(super) vm: ListedVm,
+    /// Until then the cloud may deny that it exists, unless it was listed.
+    pub(super) settles: Millis,
+    /// When to ask for its deletion again; never while that call is in flight.
+    pub(super) delete_at: Option<Millis>,
+}
+
+/// A node with its pool and its VMs, without leftovers.
+struct NodeVms<'a> {
+    id: NodeId,
+    node: &'a Node,
+    settings: &'a PoolSettings,
+    pool: &'a RentingPool,
+    vms: Vec<ListedVm>,
+}
+
+impl NodeVms<'_> {
+    fn live(&self) -> impl Iterator<Item = &ListedVm> {
+        self.vms.iter().filter(|vm| vm.state == VmState::Live)
+    }
+}
+
+impl Reconciler {
+    /// A reconciler that knows no VM.
+    pub fn new(pacing: Pacing) -> Reconciler {
+        Reconciler {
+            pacing,
+            limiter: CallLimiter::default(),
+            zones: ZoneHistory::default(),
+            nodes: BTreeMap::new(),
+            vms: BTreeMap::new(),
+            listing: Listing::default(),
+            delete_failure: None,
+            next: Reconciled::default(),
+            has_stepped: false,
+        }
+    }
+
+    /// Why the last listing failed, or the deletion of a VM that still exists.
+    pub fn problem(&self) -> Option<String> {
+        let stays = |vm: &String| self.vms.get(vm).is_some_and(|known| known.vm.state != VmState::Gone);
+        let deleting = self.delete_failure.as_ref().filter(|(vm, _)| stays(vm));
+        let listing = self.listing.failure.as_ref().map(|failure| format!("VMs cannot be listed: {failure}"));
+        listing.or(deleting.map(|(vm, failure)| format!("{vm} cannot be deleted: {failure}")))
+    }
+
+    /// Takes the next step for each node of `pools` and for each VM. Call it after each answer, and several times in
+    /// [`Pacing::list_busy`]. `now` is the cluster's time.
+    pub fn step(&mut self, now: Millis, state: &State, pools: &BTreeMap<PoolId, RentingPool>) -> Reconciled {
+        let nodes = || state.nodes().filter(|(_, node)| pools.contains_key(&node.pool));
+        if !std::mem::replace(&mut self.has_stepped, true) {
+            nodes().for_each(|(id, node)| self.inherit(now, state, id, node));
+        }
+        self.nodes.retain(|id, _| state.node(*id).is_some());
+        self.list(now, nodes().any(|(_, node)| !node.is_up() || node.phase == EVICTED));
+        let mut by_node: BTreeMap<NodeId, Vec<ListedVm>> = BTreeMap::new();
+        for vm in self.vms.values().map(|known| known.vm.clone()).collect::<Vec<_>>() {
+            if is_unwanted(state, &vm) {
+                self.delete(now, &vm);
+            } else if vm.state != VmState::Leftover {
+                by_node.entry(vm.node).or_default().push(vm);
+            }
+        }
+        // Nodes are in the order of their requests, so old ones are deleted before new ones use up the calls.
+        for (id, node) in nodes() {
+            let (Some(settings), Some(pool)) = (state.pool(node.pool), pools.get(&node.pool)) else {
+                continue;
+            };
+            let vms = by_node.remove(&id).unwrap_or_default();
+            self.step_node(now, &NodeVms { id, node, settings: &settings.settings, pool, vms });
+        }
+        std::mem::take(&mut self.next)
+    }
+
+    /// The last leader may have requested a VM for any node.
+    fn inherit(&mut self, now: Millis, state: &State, id: NodeId, node: &Node) {
+        self.rental(id).uncertain = Some(now);
+        if let Some(known) = state.rentals().vm(id).filter(|known| !known.id.is_empty()) {
+            self.rental(id).is_announced = true;
+            let (zone, address) = (node.domain.to_string(), String::new());
+            let vm = ListedVm {
+                id: known.id.clone(),
+                node: id,
+                state: VmState::Live,
+                zone,
+                address,
+                notice: None,
+            };
+            let settles = node.requested.after(self.pacing.settle);
+            self.vms.insert(vm.id.clone(), KnownVm { vm, settles, delete_at: None });
+        }
+    }
+
+    pub(super) fn rental(&mut self, node: NodeId) -> &mut NodeRental {
+        self.nodes.entry(node).or_default()
+    }
+
+    pub(super) fn tell(&mut self, node: NodeId, event: ProviderEvent) {
+        self.next.events.push((node, event));
+    }
+
+    /// Makes a call if the rate allows it. Otherwise a later step comes to the same decision.
+    fn call(&mut self, now: Millis, call: CloudCall) -> bool {
+        let may = self.limiter.admit(now, &self.pacing);
+        self.next.calls.extend(may.then_some(call));
+        may
+    }
+
+    fn list(&mut self, now: Millis, is_busy: bool) {
+        let is_deleting =
+            self.vms.values().any(|known| known.delete_at.is_some() && known.vm.state != VmState::Gone);
+        let every = if is_busy || is_deleting { self.pacing.list_busy } else { self.pacing.list_idle };
+        let is_due = |last: Option<Millis>, every| last.is_none_or(|last| now.since(last) >= every);
+        let with_leftovers = is_due(self.listing.swept, self.pacing.sweep);
+        if !self.listing.is_in_flight
+            && is_due(self.listing.asked, every)
+            && self.call(now, CloudCall::List { with_leftovers })
+        {
+            (self.listing.asked, self.listing.is_in_flight) = (Some(now), true);
+            self.listing.swept = if with_leftovers { Some(now) } else { self.listing.swept };
+        }
+    }
+
+    fn delete(&mut self, now: Millis, vm: &ListedVm) {
+        let asked = self.vms.get(&vm.id).and_then(|known| known.delete_at);
+        let is_due = asked.is_none_or(|at| at <= now && !mutants::is(Mutant::DeleteOnce));
+        if vm.state != VmState::Gone
+            && is_due
+            && self.call(now, CloudCall::Delete { vm: vm.id.clone() })
+            && let Some(known) = self.vms.get_mut(&vm.id)
+        {
+            known.delete_at = Some(Millis::NEVER);
+        }
+    }
+
+    fn step_node(&mut self, now: Millis, it: &NodeVms<'_>) {
+        if let Some(vm) = it.live().next().or(it.vms.first()).filter(|_| !self.rental(it.id).is_in_flight) {
+            self.announce(vm, Millis::NEVER);
+        }
+        match it.node.phase {
+            NodePhase::Leaving => self.release(now, it),
+            NodePhase::Unusable { .. } => {}
+            _ if self.rental(it.id).failure.is_some() => {}
+            NodePhase::Requested | NodePhase::Booting if it.vms.is_empty() => self.create(now, it),
+            NodePhase::Requested | NodePhase::Booting => self.await_join(now, it),
+            NodePhase::Ready | NodePhase::Draining { .. } | NodePhase::Cordoned { .. } => self.keep(now, it),
+        }
+    }
+
+    /// Tells the state of a node's VM, once.
+    pub(super) fn announce(&mut self, vm: &ListedVm, ago: Millis) {
+        if !std::mem::replace(&mut self.rental(vm.node).is_announced, true) {
+            self.tell(vm.node, ProviderEvent::Created { vm: vm.id.clone(), ago });
+            if !vm.zone.is_empty() {
+                self.tell(vm.node, ProviderEvent::Placed { domain: vm.zone.clone() });
+            }
+        }
+    }
+
+    fn create(&mut self, now: Millis, it: &NodeVms<'_>) {
+        let (repeat, listed) = (self.pacing.repeat(), self.listing.complete);
+        let rental = self.nodes.entry(it.id).or_default();
+        // A VM that cannot be listed could not be found again.
+        if let Some(failure) = self.listing.failure.as_ref().filter(|_| !rental.is_in_flight)
+            && now.since(it.node.requested) >= self.pacing.list_idle
+        {
+            let reason = format!("VMs cannot be listed: {failure}");
+            return self.fail(it.id, reason, None);
+        }
+        let has_looked = listed.is_some_and(|at| rental.uncertain.is_none_or(|uncertain| at >= uncertain));
+        let rests = rental.failing_since.is_some()
+            && rental.request.as_ref().is_some_and(|(_, at)| now.since(*at) < repeat);
+        if rental.is_in_flight || !has_looked || rests || self.listing.failure.is_some() {
+            return;
+        }
+        // Only the same request is safe to repeat.
+        let same =
+            rental.request.as_ref().filter(|_| rental.failing_since.is_some()).map(|((_, _, zone), _)| zone);
+        let Some(zone) = same.or(self.zones.choose(it.settings, &it.pool.zones, now)).cloned() else {
+            return self.fail(it.id, self.zones.reason(it.settings, &it.pool.zones), Some(Scarcity::Stock));
+        };
+        let request = Some((market(it.settings, &zone), now));
+        if self.call(now, CloudCall::Create { node: it.id, zone }) {
+            let rental = self.rental(it.id);
+            (rental.request, rental.is_in_flight) = (request, true);
+        }
+    }
+
+    pub(super) fn fail(&mut self, node: NodeId, reason: String, scarce: Option<Scarcity>) {
+        self.rental(node).failure = Some(reason.clone());
+        self.tell(
+            node,
+            match scarce {
+                Some(scarce) => ProviderEvent::Refused { scarce, reason },
+                None => ProviderEvent::Failed { reason },
+            },
+        );
+    }
+
+    /// Of two VMs either may join, so both stay until one has.
+    fn await_join(&mut self, now: Millis, it: &NodeVms<'_>) {
+        let Some(vm) = it.live().next().or(it.vms.first()).filter(|_| !self.rental(it.id).is_in_flight)
+        else {
+            return;
+        };
+        self.pass_on_notice(it, vm);
+        let reason = if vm.state != VmState::Live {
+            format!("VM {} stopped before it joined", vm.id)
+        } else if now.since(it.node.requested) >= it.pool.boot_timeout {
+            format!("VM {} did not join within {} (`boot_timeout`)", vm.id, it.pool.boot_timeout)
+        } else {
+            return;
+        };
+        if self.call(now, CloudCall::ReadBootLog { node: it.id, vm: vm.id.clone() }) {
+            self.rental(it.id).failure = Some(reason);
+        }
+    }
+
+    fn pass_on_notice(&mut self, it: &NodeVms<'_>, vm: &ListedVm) {
+        if let Some(notice) = vm.notice
+            && !std::mem::replace(&mut self.rental(it.id).is_evicted, true)
+        {
+            self.tell(it.id, ProviderEvent::Evicted { notice: notice.max(Millis(1)) });
+        }
+    }
+
+    fn keep(&mut self, now: Millis, it: &NodeVms<'_>) {
+        // The agent has told its address. A VM with another one is a double, whose token was used up.
+        let is_joined = |vm: &&ListedVm| {
+            mutants::is(Mutant::KeepFirstDouble)
+                || (!vm.address.is_empty() && *vm.address == *it.node.address)
+        };
+        let only = it.vms.first().filter(|vm| it.vms.len() == 1 && vm.address.is_empty());
+        let joined = it.vms.iter().find(is_joined).or(only).filter(|_| !mutants::is(Mutant::KeepDoubles));
+        let is_double = |vm: &ListedVm| {
+            joined.is_some_and(|joined| !vm.address.is_empty() && joined.address != vm.address)
+        };
+        for vm in &it.vms {
+            if is_double(vm) || vm.state == VmState::Stopped {
+                self.delete(now, vm);
+            } else if vm.state == VmState::Live {
+                self.pass_on_notice(it, vm);
+            }
+        }
+        // A double that has ended may be listed before the VM that joined.
+        let ended = joined.filter(|vm| vm.state != VmState::Live && it.live().all(is_double));
+        if let Some(vm) = ended {
+            let reason = format!("VM {} was stopped or deleted in its cloud", vm.id);
+            match it.settings.tier {
+                Tier::Dedicated => self.fail(it.id, reason, None),
+                Tier::LowPriority => {
+                    self.rental(it.id).failure = Some(reason);
+                    self.tell(it.id, ProviderEvent::Evicted { notice: Millis(0) });
+                }
+            }
+        }
+        if it.node.phase == EVICTED || ended.is_some() {
+            self.zones.note_eviction(market(it.settings, &it.node.domain), now);
+        }
+    }
+
+    fn release(&mut self, now: Millis, it: &NodeVms<'_>) {
+        it.vms.iter().for_each(|vm| self.delete(now, vm));
+        let (settle, listed) = (self.pacing.settle, self.listing.complete);
+        let rental = self.rental(it.id);
+        // A second VM that is listed later is deleted as an orphan.
+        let is_certain =
+            !it.vms.is_empty() || rental.uncertain.is_none_or(|at| listed >= Some(at.after(settle)));
+        let is_gone = it.vms.iter().all(|vm| vm.state == VmState::Gone) || mutants::is(Mutant::GoneWhenAsked);
+        if is_gone && is_certain && !rental.is_in_flight && !std::mem::replace(&mut rental.is_gone, true) {
+            self.tell(it.id, ProviderEvent::Gone);
+        }
+    }
+}
+
+const EVICTED: NodePhase = NodePhase::Draining { why: Draining::Evicted };
+
+/// Whether no node needs this VM or leftover. A node that this state has not reached may be one of a later leader.
+fn is_unwanted(state: &State, vm: &ListedVm) -> bool {
+    match state.node(vm.node) {
+        Some(node) => vm.state == VmState::Leftover && !node.is_coming(),
+        None if state.has_been(vm.node) => !mutants::is(Mutant::KeepOrphans),
+        None => vm.state == VmState::Stopped || mutants::is(Mutant::DeleteUnknown),
+    }
+}

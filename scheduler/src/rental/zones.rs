@@ -1,0 +1,62 @@
+//! Chooses the zone of the next VM.
+
+use crate::command::PoolSettings;
+use crate::resources::Tier;
+use crate::time::Millis;
+use std::collections::BTreeMap;
+
+/// For so long a zone that has evicted a VM is the last choice for its size.
+const AFTER_EVICTION: Millis = Millis::seconds(3600);
+
+/// A VM size, its tier and a zone. A cloud has stock of each separately.
+pub(super) type Market = (String, Tier, String);
+
+pub(super) fn market(pool: &PoolSettings, zone: &str) -> Market {
+    (pool.size.name.clone(), pool.tier, zone.to_owned())
+}
+
+/// Recent stock-outs and evictions.
+#[derive(Debug, Default)]
+pub(super) struct ZoneHistory {
+    /// Until when, and what the cloud said.
+    closed: BTreeMap<Market, (Millis, String)>,
+    evicted: BTreeMap<Market, Millis>,
+}
+
+impl ZoneHistory {
+    pub(super) fn close(&mut self, market: Market, until: Millis, reason: String) {
+        self.closed.insert(market, (until, reason));
+    }
+
+    pub(super) fn note_eviction(&mut self, market: Market, now: Millis) {
+        self.evicted.insert(market, now);
+    }
+
+    /// The first zone that is open and has not evicted lately, or else the open one that evicted longest ago. So the VMs of
+    /// a gang are in one zone as long as it has them.
+    pub(super) fn choose<'a>(
+        &self,
+        pool: &PoolSettings,
+        zones: &'a [String],
+        now: Millis,
+    ) -> Option<&'a String> {
+        let is_open =
+            |zone: &&String| self.closed.get(&market(pool, zone)).is_none_or(|(until, _)| *until <= now);
+        let evicted = |zone: &&String| {
+            self.evicted.get(&market(pool, zone)).filter(|at| now.since(**at) < AFTER_EVICTION)
+        };
+        zones.iter().filter(is_open).min_by_key(evicted)
+    }
+
+    /// Why no zone is open.
+    pub(super) fn reason(&self, pool: &PoolSettings, zones: &[String]) -> String {
+        let last = zones.iter().filter_map(|zone| self.closed.get(&market(pool, zone))).max();
+        let place = if zones.concat().is_empty() {
+            "the region".to_owned()
+        } else {
+            format!("zone {}", zones.join(", "))
+        };
+        let said = last.map_or("", |(_, reason)| reason);
+        format!("{} {} is out of stock in {place}: {said}", pool.tier, pool.size.name)
+    }
+}

@@ -1,0 +1,238 @@
+//! Applies what happens to provider accounts, to their pools and to their VMs.
+
+use super::client::CommandReply;
+use super::machines::check_labels;
+use super::{ApplyContext, IndexUpdate, State};
+use crate::allowance::Allowance;
+use crate::command::{AccountTerms, CloudLimit, Outcome, PoolSettings, QuotaKey, RentalCommand, RentalTerms};
+use crate::ids::{ContentId, NodeId, PoolId};
+use crate::limits::agreed;
+use crate::machine::Labels;
+use crate::refusal::Refusal;
+use crate::state::costs::SpendingMeter;
+use crate::state::machines::MachineNode;
+use crate::state::names::check_name;
+use crate::state::quota;
+use crate::state::rentals::{RentedPool, RentedVm};
+use crate::time::{Millis, WallMicros};
+use std::sync::Arc;
+
+/// After so many rounds of VMs that were billed and did not join, the pool pauses for longer than usual.
+const FAILED_BOOTS: u32 = 3;
+/// The longest such pause.
+const LONGEST_PAUSE: Millis = Millis::seconds(3600);
+
+impl State {
+    pub(super) fn apply_rental(
+        &mut self,
+        command: &RentalCommand,
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
+        match command {
+            RentalCommand::SetAccount { account, terms, cluster, key } => {
+                check_name("provider", account)?;
+                check_name("id of the cluster", cluster)?;
+                self.secrets.set_key(key)?;
+                self.set_account(account, terms, cluster, context);
+            }
+            RentalCommand::SetProblem { account, problem } => {
+                if let Some(account) = self.rentals.accounts.get_mut(account) {
+                    let since = account.problem.as_ref().map_or(self.wall, |(since, _)| *since);
+                    account.problem =
+                        problem.as_ref().map(|text| (since, text.chars().take(agreed::REASON).collect()));
+                }
+            }
+            RentalCommand::ImportQuota { account, limits, is_refresh } => {
+                self.import_quota(account, limits, *is_refresh, context)?;
+            }
+            RentalCommand::ApplyPool { settings, terms } => {
+                self.apply_rented_pool(settings, terms, context)?
+            }
+            RentalCommand::SetPrice { pool, price } => {
+                if let Some(known) =
+                    self.pools.get_mut(pool).filter(|_| self.rentals.pools.get(pool).is_some())
+                {
+                    known.settings.size.hourly_price_micros = *price;
+                    context.touch(IndexUpdate::Pool(*pool));
+                }
+            }
+            RentalCommand::Join { node, key, labels } => return self.join_vm(*node, *key, labels),
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn set_account(
+        &mut self,
+        name: &str,
+        terms: &AccountTerms,
+        cluster: &str,
+        context: &mut ApplyContext<'_>,
+    ) {
+        if self.rentals.cluster.is_empty() {
+            self.rentals.cluster = cluster.to_owned();
+        }
+        let account = self.rentals.accounts.entry(name.to_owned()).or_default();
+        let location = if account.meter.vms > 0 { &account.terms.location } else { &terms.location }.clone();
+        account.terms = AccountTerms { location, ..terms.clone() };
+        self.rentals.pools.iter().for_each(|(pool, _)| context.touch(IndexUpdate::Pool(pool)));
+    }
+
+    fn known_account(&self, name: &str) -> Result<&AccountTerms, Refusal> {
+        let unknown =
+            || Refusal::Unavailable(format!("the leader has not read provider {name} from its file"));
+        self.rentals.account(name).map(|account| &account.terms).ok_or_else(unknown)
+    }
+
+    fn import_quota(
+        &mut self,
+        name: &str,
+        limits: &[CloudLimit],
+        is_refresh: bool,
+        context: &mut ApplyContext<'_>,
+    ) -> Result<(), Refusal> {
+        self.known_account(name)?;
+        let before = self.rentals.account(name).map(|account| account.imported.clone()).unwrap_or_default();
+        let mut wanted = Vec::new();
+        for CloudLimit { family, tier, vcpu } in
+            limits.iter().filter(|limit| !is_refresh || !before.contains(limit))
+        {
+            let key = QuotaKey {
+                region: name.to_owned(),
+                family: family.clone(),
+                tier: *tier,
+                workspace: None,
+                team: None,
+            };
+            let budget = self.quota.allowance(&key).and_then(|known| known.budget);
+            let allowance = Allowance { budget, ..Allowance::limited(*vcpu) };
+            quota::check(&key, Some(&allowance))?;
+            wanted.push((key, allowance));
+        }
+        for (key, allowance) in wanted {
+            self.set_quota(&key, Some(allowance), context)?;
+        }
+        if let Some(account) = self.rentals.accounts.get_mut(name) {
+            account.imported = Arc::new(limits.to_vec());
+        }
+        Ok(())
+    }
+
+    fn apply_rented_pool(
+        &mut self,
+        settings: &PoolSettings,
+        terms: &RentalTerms,
+        context: &mut ApplyContext<'_>,
+    ) -> Result<(), Refusal> {
+        let bad = |reason: String| Err(Refusal::BadPool { pool: settings.name.clone(), reason });
+        let find =
+            |state: &State| Some(state.find_pool(state.workspace(&settings.workspace)?, &settings.name)?.0);
+        if find(self).is_some_and(|id| self.rentals.pool(id).is_none()) {
+            return bad("it exists with another provider; choose another name".into());
+        }
+        let (size, price) = (&settings.size.name, settings.size.hourly_price_micros);
+        let limits = [terms.limits, self.known_account(&settings.region)?.limits];
+        if price == 0 && limits.iter().any(|limits| limits.any()) {
+            return bad(format!(
+                "a limit in money applies, but {size} has no {} price; add one to the provider's `prices` file",
+                settings.tier
+            ));
+        }
+        if limits.iter().any(|limits| limits.hourly.is_some_and(|limit| limit < price)) {
+            let price = price as f64 / 1e6;
+            return bad(format!(
+                "one {size} costs ${price:.4} an hour, which is more than `max_hourly_cost` allows"
+            ));
+        }
+        self.apply_pool(settings, context)?;
+        if let Some(id) = find(self) {
+            let known = self.rentals.pool(id).cloned().unwrap_or_default();
+            // Whoever applies a pool again has mended something.
+            let pool = RentedPool { terms: terms.clone(), image_failure: None, failed_boots: 0, ..known };
+            self.rentals.pools.insert(id, pool);
+        }
+        Ok(())
+    }
+
+    /// The token of a VM works once. The same key again gets the same answer, since the first may have been lost.
+    fn join_vm(&mut self, id: NodeId, key: ContentId, labels: &Labels) -> CommandReply {
+        check_labels(labels)?;
+        let is_awaited =
+            self.rentals.vm(id).is_some() && self.nodes.get(&id).is_some_and(|node| node.is_coming());
+        match self.machines.node(id) {
+            Some(known) if known.key == key && !known.is_revoked => {}
+            None if is_awaited && self.machines.nodes_with_key(key).is_empty() => {
+                let (name, labels) = (format!("vm-{id}").into(), Arc::new(labels.clone()));
+                self.machines.add_node(
+                    id,
+                    MachineNode { name, key, labels, drained: None, is_revoked: false, problem: None },
+                );
+                self.begin_billing(id, Millis::NEVER);
+            }
+            Some(_) | None => return Err(Refusal::BadJoinToken),
+        }
+        Ok(Outcome::Machine { nodes: vec![id] })
+    }
+
+    /// Changes the meters of a pool and of its account.
+    fn meter(&mut self, pool: PoolId, change: impl Fn(&mut SpendingMeter)) -> Option<()> {
+        change(&mut self.rentals.pools.get_mut(&pool)?.meter);
+        change(&mut self.rentals.accounts.get_mut(&self.pools.get(&pool)?.settings.region)?.meter);
+        Some(())
+    }
+
+    /// Notes the image and the price of a node that was just requested, if its pool rents VMs.
+    pub(super) fn rent(&mut self, id: NodeId, pool: PoolId) -> Option<()> {
+        let image = self.rentals.pool(pool)?.image().to_owned();
+        let price = self.pools.get(&pool)?.settings.size.hourly_price_micros;
+        self.rentals.vms.insert(id, RentedVm { image, price, requested: self.wall, ..RentedVm::default() });
+        self.meter(pool, |meter| meter.request(price))
+    }
+
+    pub(super) fn vm_created(&mut self, id: NodeId, vm: &str, ago: Millis) -> Option<()> {
+        self.rentals.vms.get_mut(&id)?.id = vm.chars().take(agreed::REASON).collect();
+        self.begin_billing(id, ago)
+    }
+
+    fn begin_billing(&mut self, id: NodeId, ago: Millis) -> Option<()> {
+        let (pool, wall) = (self.nodes.get(&id)?.pool, self.wall);
+        let vm = self.rentals.vms.get_mut(&id).filter(|vm| vm.billed_until.is_none())?;
+        let from = WallMicros(wall.0.saturating_sub(ago.0.saturating_mul(1000))).max(vm.requested);
+        vm.billed_until = Some(from);
+        let price = vm.price;
+        self.meter(pool, |meter| meter.begin(price, from, wall))
+    }
+
+    pub(super) fn vm_ready(&mut self, id: NodeId, pool: PoolId) -> Option<()> {
+        self.bill(id);
+        let vm = self.rentals.vms.get_mut(&id)?;
+        vm.was_ready = true;
+        let pool = self.rentals.pools.get_mut(&pool)?;
+        pool.failed_boots = 0;
+        if vm.image == pool.image() {
+            pool.proven_image = Some(vm.image.clone());
+        }
+        Some(())
+    }
+
+    /// A VM that was billed did not become ready. Unlike a stock-out, each further try costs money.
+    pub(super) fn vm_failed(&mut self, id: NodeId, reason: &str) -> Option<()> {
+        let vm = self.rentals.vms.get(&id).filter(|vm| vm.billed_until.is_some())?;
+        let node = self.nodes.get(&id)?;
+        let pool = self.rentals.pools.get_mut(&node.pool)?;
+        if pool.tries_image() && vm.image == pool.terms.image {
+            pool.image_failure = Some(reason.to_owned());
+        } else if node.requested >= pool.failed_at {
+            (pool.failed_boots, pool.failed_at) = (pool.failed_boots + 1, self.now);
+        }
+        let doublings = pool.failed_boots.checked_sub(FAILED_BOOTS)?.min(16);
+        let pause = Millis(agreed::BOOT_RETRY_MAX.0 << doublings).min(LONGEST_PAUSE);
+        self.pools.get_mut(&node.pool)?.retry_at = self.now.after(pause);
+        Some(())
+    }
+
+    pub(super) fn vm_gone(&mut self, id: NodeId, pool: PoolId) -> Option<()> {
+        self.bill(id);
+        let (vm, wall) = (self.rentals.vms.remove(&id)?, self.wall);
+        self.meter(pool, |meter| meter.end(vm.price, vm.billed_until.is_some(), wall))
+    }
+}

@@ -1,0 +1,234 @@
+//! What rented VMs cost, and what they did for it. Clouds bill by the wall clock, also while no controller leads.
+
+use super::State;
+use super::runs::Attempt;
+use crate::allowance::Period;
+use crate::ids::{Fence, NodeId, PoolId, RunId};
+use crate::limits::agreed;
+use crate::page_map::PageMap;
+use crate::time::WallMicros;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A whole node, as `Resources::dominant_part` counts it.
+const WHOLE: u64 = 1_000_000;
+
+/// Billionths of a US dollar for this long at an hourly price in millionths. A short attempt costs less than a millionth.
+fn nanos(price: u64, micros: u64) -> u64 {
+    u64::try_from(u128::from(price) * u128::from(micros) / 3_600_000).unwrap_or(u64::MAX)
+}
+
+/// The VMs of a pool or of an account, and what they have cost this month.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SpendingMeter {
+    /// VMs that exist or were requested.
+    pub vms: u32,
+    /// The sum of their prices, in millionths of a US dollar an hour.
+    pub hourly: u64,
+    /// The same for those that exist.
+    billed: u64,
+    at: WallMicros,
+    /// Billionths of a US dollar from the start of the month of `at`.
+    spent: u64,
+}
+
+impl SpendingMeter {
+    /// The cost of the month up to `wall`, in millionths of a US dollar.
+    pub fn month(&self, wall: WallMicros) -> u64 {
+        self.at(wall).spent / 1000
+    }
+
+    fn at(mut self, wall: WallMicros) -> SpendingMeter {
+        let (month, _) = Period::Month.around(wall);
+        if self.at < month {
+            (self.at, self.spent) = (month, 0);
+        }
+        self.spent = self.spent.saturating_add(nanos(self.billed, wall.0.saturating_sub(self.at.0)));
+        self.at = self.at.max(wall);
+        self
+    }
+
+    pub(super) fn request(&mut self, price: u64) {
+        self.vms += 1;
+        self.hourly += price;
+    }
+
+    /// A VM has been billed since `from`.
+    pub(super) fn begin(&mut self, price: u64, from: WallMicros, wall: WallMicros) {
+        *self = self.at(wall);
+        self.spent = self.spent.saturating_add(nanos(price, wall.0.saturating_sub(from.0)));
+        self.billed += price;
+    }
+
+    pub(super) fn end(&mut self, price: u64, was_billed: bool, wall: WallMicros) {
+        *self = self.at(wall);
+        self.vms -= 1;
+        self.hourly -= price;
+        self.billed -= if was_billed { price } else { 0 };
+    }
+}
+
+/// Cost is counted separately for each of these.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CostKey {
+    pub provider: Box<str>,
+    pub workspace: Box<str>,
+    pub pool: Box<str>,
+    /// That of the run, or else that of the pool; may be empty.
+    pub team: Box<str>,
+    /// Empty for boots and idle time.
+    pub user: Box<str>,
+}
+
+/// Amounts in billionths of a US dollar.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CostParts {
+    pub work: u64,
+    /// Work since the last checkpoint of attempts that were interrupted.
+    pub lost: u64,
+    /// From the creation of VMs until they were ready, or were deleted without having been.
+    pub boot: u64,
+    /// All capacity of ready VMs that no run had, until they were gone.
+    pub idle: u64,
+    /// Microseconds for which VMs were billed. An attempt counts with its part of the VM.
+    pub vm_micros: u64,
+}
+
+impl std::ops::AddAssign for CostParts {
+    fn add_assign(&mut self, other: CostParts) {
+        self.work = self.work.saturating_add(other.work);
+        self.lost = self.lost.saturating_add(other.lost);
+        self.boot = self.boot.saturating_add(other.boot);
+        self.idle = self.idle.saturating_add(other.idle);
+        self.vm_micros = self.vm_micros.saturating_add(other.vm_micros);
+    }
+}
+
+impl CostParts {
+    /// Counts up to this much work as lost; returns how much that was.
+    fn lose(&mut self, amount: u64) -> u64 {
+        let moved = amount.min(self.work);
+        self.work -= moved;
+        self.lost += moved;
+        moved
+    }
+}
+
+/// Cost by day, for as long as use is remembered, and by run, for as long as the run is.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct CostLedger {
+    days: Arc<BTreeMap<WallMicros, Arc<BTreeMap<CostKey, CostParts>>>>,
+    pub(super) runs: PageMap<RunId, CostParts>,
+}
+
+impl CostLedger {
+    /// Each entry, with the start of its day in UTC.
+    pub fn days(&self) -> impl Iterator<Item = (WallMicros, &CostKey, CostParts)> {
+        self.days.iter().flat_map(|(day, all)| all.iter().map(|(key, parts)| (*day, key, *parts)))
+    }
+
+    /// Each run that was on a rented VM.
+    pub fn runs(&self) -> impl Iterator<Item = (RunId, CostParts)> {
+        self.runs.iter().map(|(run, parts)| (run, *parts))
+    }
+
+    /// `None` for a run that was on no rented VM.
+    pub fn run(&self, run: RunId) -> Option<CostParts> {
+        self.runs.get(&run).copied()
+    }
+
+    fn add(&mut self, day: WallMicros, key: CostKey, parts: CostParts) {
+        let days = Arc::make_mut(&mut self.days);
+        *Arc::make_mut(days.entry(day).or_default()).entry(key).or_default() += parts;
+        let oldest = WallMicros(day.0.saturating_sub(agreed::USAGE_KEPT.0 * 1000));
+        while let Some(first) = days.first_entry().filter(|first| *first.key() < oldest) {
+            first.remove();
+        }
+    }
+}
+
+impl State {
+    /// The ledger with what the VMs have cost until `wall`. That of the state ends at the last change of each VM.
+    pub fn ledger_at(&self, wall: WallMicros) -> CostLedger {
+        let mut state = State { wall, ..self.fork() };
+        self.rentals.vms.iter().for_each(|(node, _)| state.bill(node));
+        state.rentals.ledger
+    }
+
+    fn cost_key(&self, pool: PoolId, run: Option<RunId>) -> Option<CostKey> {
+        let settings = &self.pool(pool)?.settings;
+        let team = run.and_then(|run| self.run(run)).map(|run| run.team()).filter(|team| !team.is_empty());
+        Some(CostKey {
+            provider: settings.region.as_str().into(),
+            workspace: settings.workspace.as_str().into(),
+            pool: settings.name.as_str().into(),
+            team: team.or(settings.team.as_deref()).unwrap_or_default().into(),
+            user: run.map_or("", |run| self.owner(run)).into(),
+        })
+    }
+
+    /// Books a VM's cost up to now. Call it before the node's attempts change, and before the node becomes ready.
+    pub(super) fn bill(&mut self, id: NodeId) {
+        let Some(mut from) = self.rentals.vm(id).and_then(|vm| vm.billed_until) else { return };
+        while from < self.wall {
+            let (day, next) = Period::Day.around(from);
+            let until = next.min(self.wall);
+            self.bill_span(id, day, until.0 - from.0);
+            from = until;
+        }
+        if let Some(vm) = self.rentals.vms.get_mut(&id) {
+            vm.billed_until = Some(from);
+        }
+    }
+
+    /// Each attempt pays for its largest part of any resource. If these add up to more than the VM, all pay less.
+    fn bill_span(&mut self, id: NodeId, day: WallMicros, micros: u64) -> Option<()> {
+        let (node, vm) = (self.nodes.get(&id)?, self.rentals.vm(id)?);
+        let (pool, capacity, price, was_ready) =
+            (node.pool, self.pool(node.pool)?.capacity(), vm.price, vm.was_ready);
+        let attempts = node.attempts.iter().filter_map(|fence| Some((*fence, self.attempts.get(fence)?)));
+        let parts: Vec<(Fence, RunId, u64)> = attempts
+            .map(|(fence, attempt)| (fence, attempt.slot.run, attempt.resources.dominant_part(capacity)))
+            .collect();
+        let all = parts.iter().map(|(_, _, part)| part).sum::<u64>().max(WHOLE);
+        let mut left = micros;
+        for (fence, run, part) in parts {
+            let vm_micros = (u128::from(micros) * u128::from(part) / u128::from(all)) as u64;
+            let cost = CostParts { work: nanos(price, vm_micros), vm_micros, ..CostParts::default() };
+            left -= vm_micros;
+            let key = self.cost_key(pool, Some(run))?;
+            let ledger = &mut self.rentals.ledger;
+            ledger.add(day, key, cost);
+            let mut of_run = ledger.run(run).unwrap_or_default();
+            of_run += cost;
+            ledger.runs.insert(run, of_run);
+            *self.rentals.vms.get_mut(&id)?.unsaved.entry(fence).or_default() += cost.work;
+        }
+        let (boot, idle) = if was_ready { (0, nanos(price, left)) } else { (nanos(price, left), 0) };
+        let key = self.cost_key(pool, None)?;
+        self.rentals.ledger.add(day, key, CostParts { boot, idle, vm_micros: left, ..CostParts::default() });
+        Some(())
+    }
+
+    /// Books an attempt's cost up to now, and returns what it has cost since this was last called.
+    pub(super) fn bill_attempt(&mut self, fence: Fence) -> Option<u64> {
+        let node = self.attempts.get(&fence)?.node;
+        self.rentals.vm(node)?;
+        self.bill(node);
+        self.rentals.vms.get_mut(&node)?.unsaved.remove(&fence)
+    }
+
+    /// Counts the last work of an attempt as lost, on the days on which it was done.
+    pub(super) fn lose_work(&mut self, attempt: &Attempt, mut amount: u64) -> Option<()> {
+        let key = self.cost_key(self.nodes.get(&attempt.node)?.pool, Some(attempt.slot.run))?;
+        self.rentals.ledger.runs.get_mut(&attempt.slot.run)?.lose(amount);
+        for day in Arc::make_mut(&mut self.rentals.ledger.days).values_mut().rev() {
+            if amount == 0 {
+                break;
+            }
+            amount -= Arc::make_mut(day).get_mut(&key).map_or(0, |parts| parts.lose(amount));
+        }
+        Some(())
+    }
+}

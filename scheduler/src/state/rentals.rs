@@ -1,0 +1,206 @@
+//! Provider accounts, the pools that rent VMs from them, and those VMs.
+//!
+//! An account counts as a region: it has quota and shortages of its own, and the `region` of its pools is its name.
+
+use super::State;
+use super::costs::{CostLedger, SpendingMeter};
+use crate::allowance::Period;
+use crate::command::{AccountTerms, CloudLimit, RentalTerms, SpendingLimits};
+use crate::ids::{Fence, NodeId, PoolId};
+use crate::page_map::PageMap;
+use crate::time::{Millis, WallMicros};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Everything that is rented.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Rentals {
+    /// A random id in the tags of all VMs; empty until there is an account.
+    pub(crate) cluster: String,
+    pub(super) accounts: BTreeMap<String, ProviderAccount>,
+    pub(super) pools: PageMap<PoolId, RentedPool>,
+    pub(super) vms: PageMap<NodeId, RentedVm>,
+    pub(super) ledger: CostLedger,
+}
+
+/// An account with a cloud.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ProviderAccount {
+    pub terms: AccountTerms,
+    pub meter: SpendingMeter,
+    /// Since when the leader cannot list or delete VMs, and why.
+    pub problem: Option<(WallMicros, String)>,
+    /// The cloud's limits at the last import; empty if quota does not follow them.
+    pub imported: Arc<Vec<CloudLimit>>,
+}
+
+/// A pool of rented VMs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct RentedPool {
+    pub terms: RentalTerms,
+    pub meter: SpendingMeter,
+    /// The image of the last VM that joined.
+    pub proven_image: Option<String>,
+    /// Why the VM that tried `terms.image` did not join. The pool goes on with the proven image.
+    pub image_failure: Option<String>,
+    /// Rounds in a row in which VMs were billed and did not join.
+    pub failed_boots: u32,
+    /// When the last such round failed.
+    pub failed_at: Millis,
+}
+
+/// The VM of a rented node, from the request until the cloud confirms that it is gone.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct RentedVm {
+    /// The cloud's id; empty until the VM is made.
+    pub id: String,
+    /// As in [`RentalTerms::image`].
+    pub image: String,
+    /// In millionths of a US dollar an hour; 0 if unknown.
+    pub price: u64,
+    /// Part of the join token: a cluster that is restored gives the same node number again, but not at the same time.
+    pub requested: WallMicros,
+    /// The ledger has the VM's cost up to this moment; absent until the VM is made.
+    pub(super) billed_until: Option<WallMicros>,
+    pub(super) was_ready: bool,
+    /// What each attempt has cost since its last checkpoint.
+    pub(super) unsaved: BTreeMap<Fence, u64>,
+}
+
+/// A limit of a pool or of an account, and how many more VMs it allows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SpendingRoom {
+    pub vms: u64,
+    pub is_of_account: bool,
+    pub kind: SpendingKind,
+    /// In VMs, or in millionths of a US dollar, as is `used`.
+    pub limit: u64,
+    pub used: u64,
+}
+
+/// What a limit on spending counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SpendingKind {
+    Vms,
+    Hourly,
+    Monthly,
+    /// A limit in money applies, and the size has no price.
+    NoPrice,
+}
+
+impl RentedPool {
+    /// The image of the next VM.
+    pub fn image(&self) -> &str {
+        self.proven_image.as_ref().filter(|_| self.image_failure.is_some()).unwrap_or(&self.terms.image)
+    }
+
+    /// Whether the image is new, so that one VM tries it before others are requested.
+    pub fn tries_image(&self) -> bool {
+        self.proven_image.as_ref().is_some_and(|proven| proven != self.image())
+    }
+}
+
+impl Rentals {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.cluster.is_empty()
+    }
+
+    /// The random id in the tags of all VMs; empty until there is an account.
+    pub fn cluster(&self) -> &str {
+        &self.cluster
+    }
+
+    /// The account with this name.
+    pub fn account(&self, name: &str) -> Option<&ProviderAccount> {
+        self.accounts.get(name)
+    }
+
+    /// All accounts that a leader's file has ever named.
+    pub fn accounts(&self) -> impl Iterator<Item = (&str, &ProviderAccount)> {
+        self.accounts.iter().map(|(name, account)| (name.as_str(), account))
+    }
+
+    /// `None` for a pool that rents no VMs.
+    pub fn pool(&self, id: PoolId) -> Option<&RentedPool> {
+        self.pools.get(&id)
+    }
+
+    /// `None` for a node that is not rented.
+    pub fn vm(&self, node: NodeId) -> Option<&RentedVm> {
+        self.vms.get(&node)
+    }
+
+    /// What the VMs have cost.
+    pub fn ledger(&self) -> &CostLedger {
+        &self.ledger
+    }
+}
+
+impl State {
+    /// The provider accounts, with their pools and VMs.
+    pub fn rentals(&self) -> &Rentals {
+        &self.rentals
+    }
+
+    /// Whether a node is on a machine that joined with an operator's token. Unlike a rented VM it is never released.
+    pub fn is_own_machine(&self, node: NodeId) -> bool {
+        self.machines.node(node).is_some() && self.rentals.vm(node).is_none()
+    }
+
+    /// Whether a rented VM was revoked, or fails a health check. Unless a client has drained it, it is not worth its price.
+    pub(crate) fn is_broken_vm(&self, node: NodeId) -> bool {
+        let machine = self.machines.node(node).filter(|_| self.rentals.vm(node).is_some());
+        machine.is_some_and(|machine| {
+            machine.is_revoked || (machine.problem.is_some() && machine.drained.is_none())
+        })
+    }
+
+    /// The limits in money of a pool and of its account, each with its meter and whether it is the account's.
+    fn meters(&self, id: PoolId) -> Option<[(&SpendingLimits, &SpendingMeter, bool); 2]> {
+        let pool = self.rentals.pool(id)?;
+        let account = self.rentals.account(&self.pool(id)?.settings.region)?;
+        Some([(&pool.terms.limits, &pool.meter, false), (&account.terms.limits, &account.meter, true)])
+    }
+
+    /// The limit that allows a pool the fewest more VMs; `None` for a pool that rents none.
+    pub fn spending_room(&self, id: PoolId, wall: WallMicros) -> Option<SpendingRoom> {
+        let meters = self.meters(id)?;
+        let settings = &self.pool(id)?.settings;
+        let (price, account) = (settings.size.hourly_price_micros, self.rentals.account(&settings.region)?);
+        let (limit, used) = (u64::from(account.terms.max_vms), u64::from(account.meter.vms));
+        let vms = limit.saturating_sub(used);
+        let mut least = SpendingRoom { vms, is_of_account: true, kind: SpendingKind::Vms, limit, used };
+        for (limits, meter, is_of_account) in meters {
+            let room = |vms, kind, limit, used| SpendingRoom { vms, is_of_account, kind, limit, used };
+            if price == 0 && limits.any() {
+                return Some(room(0, SpendingKind::NoPrice, 0, 0));
+            }
+            let spent = meter.month(wall);
+            if let Some(limit) = limits.monthly.filter(|limit| spent >= *limit) {
+                return Some(room(0, SpendingKind::Monthly, limit, spent));
+            }
+            let hourly = limits.hourly.map(|limit| (limit.saturating_sub(meter.hourly) / price, limit));
+            if let Some((vms, limit)) = hourly.filter(|(vms, _)| *vms < least.vms) {
+                least = room(vms, SpendingKind::Hourly, limit, meter.hourly);
+            }
+        }
+        Some(least)
+    }
+
+    /// How many more VMs the limits on spending allow a pool.
+    pub(crate) fn affordable(&self, id: PoolId, wall: WallMicros) -> u64 {
+        self.spending_room(id, wall).map_or(u64::MAX, |room| room.vms)
+    }
+
+    /// How long the monthly limits of a pool last at the present prices, at most until the month ends; `None` without one.
+    pub(crate) fn budget_lasts(&self, id: PoolId, wall: WallMicros) -> Option<Millis> {
+        let lasts = |(limits, meter, _): (&SpendingLimits, &SpendingMeter, bool)| {
+            let left = u128::from(limits.monthly?.saturating_sub(meter.month(wall)));
+            let millis = (left * 3_600_000).div_ceil(meter.hourly.max(1).into());
+            Some(Millis(u64::try_from(millis).unwrap_or(u64::MAX)).min(Period::Month.remaining(wall)))
+        };
+        self.meters(id)?.into_iter().filter_map(lasts).min()
+    }
+}
