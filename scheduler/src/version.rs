@@ -69,6 +69,9 @@ pub const ASSETS: u32 = 3;
 /// and a failing node is set aside.
 pub const PAST_ATTEMPTS: u32 = 3;
 
+/// From this version on a forced drain asks attempts to stop, and waits for their last checkpoints.
+pub const DRAIN_WITH_NOTICE: u32 = 3;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;
 

@@ -38,7 +38,7 @@ pub enum DrainMode {
     No,
     /// Nothing starts; nodes are released once they are idle.
     Wait,
-    /// Nothing starts; nodes are released now.
+    /// Nothing starts; attempts are stopped, and nodes are released then.
     Force,
 }
 

@@ -100,9 +100,25 @@ pub(super) fn drain(situation: &Situation<'_>, nodes: Option<&PoolNodes>, plan: 
     if situation.drain == DrainMode::Force {
         let idle: BTreeSet<_> = nodes.idle().map(|(_, node)| node).chain(nodes.drained()).collect();
         let up = nodes.free().map(|(_, node)| node).chain(nodes.draining()).chain(cordoned(true));
-        let busy = up.filter(|node| !idle.contains(node));
-        plan.commands.extend(busy.map(|node| release(node, ReleaseReason::Stopped)));
+        for node in up.filter(|node| !idle.contains(node)) {
+            match stopped_by(situation, node).filter(|by| *by > situation.now) {
+                Some(by) => plan.look_again_at(by),
+                None => plan.commands.push(release(node, ReleaseReason::Stopped)),
+            }
+        }
     }
+}
+
+/// Until when a forced drain waits for a node's attempts. `None` if one is still to be asked, or the node cannot answer.
+fn stopped_by(situation: &Situation<'_>, node: NodeId) -> Option<Millis> {
+    /// The time after the grace period in which results are stored.
+    const STORING: Millis = Millis::seconds(120);
+    let state = situation.state;
+    if state.version() < crate::version::DRAIN_WITH_NOTICE || situation.silent.contains(&node) {
+        return None;
+    }
+    let mut attempts = state.node(node)?.attempts.iter().filter_map(|fence| state.attempt(*fence));
+    attempts.try_fold(Millis(0), |by, attempt| attempt.stopping.map(|_| by.max(attempt.until.after(STORING))))
 }
 
 /// The least number of nodes for the pool: its minimum, or the busy ones and its headroom if that is more.

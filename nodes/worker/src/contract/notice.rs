@@ -48,11 +48,10 @@ impl NoticeReason {
     /// Whether another attempt continues where this one stops, however its command ends.
     pub(crate) fn will_be_resumed(self) -> bool {
         match self {
-            NoticeReason::Evicted | NoticeReason::Preempted | NoticeReason::Gang => true,
-            NoticeReason::Canceled
-            | NoticeReason::Superseded
-            | NoticeReason::Leaving
-            | NoticeReason::Disconnected => false,
+            NoticeReason::Evicted | NoticeReason::Preempted | NoticeReason::Gang | NoticeReason::Leaving => {
+                true
+            }
+            NoticeReason::Canceled | NoticeReason::Superseded | NoticeReason::Disconnected => false,
         }
     }
 }

@@ -269,7 +269,8 @@ fn requeue_reason(attempt: &Attempt, end: &End) -> String {
         Some(StopCause::Preempted) => "a more entitled run needed its resources",
         Some(StopCause::GangBroken) => "its gang starts again",
         Some(StopCause::Postponed) => "it is ahead of its deadline and returns to cheaper VMs",
-        Some(StopCause::Canceled | StopCause::Superseded | StopCause::NodeLeaving) | None => {
+        Some(StopCause::NodeLeaving) => "the cluster was stopped",
+        Some(StopCause::Canceled | StopCause::Superseded) | None => {
             return end.to_string();
         }
     };

@@ -5,7 +5,7 @@ use crate::command::{Place, PlanCommand, ReleaseReason};
 use crate::event::{NodeChange, What};
 use crate::gpus::Gpus;
 use crate::ids::{Fence, NodeId, PoolId, RunId, Slot};
-use crate::message::{Assignment, ToWorker};
+use crate::message::{Assignment, StopCause, ToWorker};
 use crate::mutants::{self, Mutant};
 use crate::resources::Resources;
 use crate::state::elements::ElementState;
@@ -174,6 +174,10 @@ impl State {
 
     fn release_node(&mut self, id: NodeId, reason: ReleaseReason, context: &mut ApplyContext<'_>) -> bool {
         if reason == ReleaseReason::Stopped {
+            // Attempts are first asked to stop. They are given up only if the planner says so again.
+            if self.version >= crate::version::DRAIN_WITH_NOTICE && self.ask_all_to_stop(id, context) {
+                return true;
+            }
             if self.machines.node(id).is_some() {
                 return self.stop_runs_of_machine(id, context);
             }
@@ -208,6 +212,17 @@ impl State {
         }
         self.record_node(id, NodeChange::Released { reason }, context);
         true
+    }
+
+    /// Returns whether the node has an attempt that was not asked before.
+    fn ask_all_to_stop(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> bool {
+        let mut fences: Vec<Fence> =
+            self.nodes.get(&id).map(|node| node.attempts.iter().copied().collect()).unwrap_or_default();
+        fences.retain(|fence| self.attempts.get(fence).is_some_and(|attempt| attempt.stopping.is_none()));
+        for fence in &fences {
+            self.ask_to_stop(*fence, StopCause::NodeLeaving, context);
+        }
+        !fences.is_empty()
     }
 
     fn promote(&mut self, runs: &[RunId], context: &mut ApplyContext<'_>) -> bool {
