@@ -143,6 +143,13 @@ impl RunControl {
         };
         // Listed first: what a handler of the signal starts must not get it too.
         let others = terminate::processes_of(pid, self.group.as_deref(), self.mark.as_deref());
+        let (tees, mut rest): (Vec<Pid>, Vec<Pid>) =
+            others.iter().flatten().partition(|one| terminate::is_tee(**one));
+        if !tees.is_empty() && rest.contains(&pid) {
+            // A signal to the group would reach them. The shell comes first, or it would start its next command.
+            rest.sort_by_key(|one| *one != pid);
+            return terminate::outside_groups(&rest, &[]);
+        }
         group_signal(pid, Signal::TERM)?;
         // A stopped process handles SIGTERM only after SIGCONT.
         group_signal(pid, Signal::CONT)?;

@@ -45,6 +45,14 @@ fn is_launcher_of_ranks(pid: i32) -> bool {
     matches!(words[..], [.., b"ranks", b"run", _, b""]) && !words.contains(&SCRIPT_NAME.as_bytes())
 }
 
+/// Whether a process is a `tee` that reads a pipe. It ends by itself after the writer, whose last lines it must pass on.
+pub(super) fn is_tee(pid: Pid) -> bool {
+    let pid = pid.as_raw_nonzero();
+    fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"tee\n")
+        && fs::read_link(format!("/proc/{pid}/fd/0"))
+            .is_ok_and(|input| input.to_string_lossy().starts_with("pipe:"))
+}
+
 /// A process, the session that it leads, the processes in `more`, and all their descendants.
 pub fn family(leader: i32, mut more: Vec<i32>) -> io::Result<Vec<Pid>> {
     let all = procfs::processes()?;

@@ -9,7 +9,7 @@ use rustix::fs::{AtFlags, Timespec, Timestamps, UTIME_OMIT, statat, utimensat};
 use crate::{Digest, FolderTree, TreeEntry, TreeError, TreeKind, beneath};
 
 const NANOS: i64 = 1_000_000_000;
-/// Top-level names with a dot are never part of a checkpoint, so this one is free.
+/// Top-level names with a dot, but for `.metadata`, are never part of a checkpoint, so this one is free.
 const IN_CHECKPOINT: &str = ".tidegate-times";
 
 /// Nanoseconds since 1970, in the order of the tree's entries.

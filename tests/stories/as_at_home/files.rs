@@ -12,7 +12,8 @@ use tidegate_tests::{TestCluster, wait};
 use super::submit_in_project;
 
 const TRAIN: &str = "mkdir -p runs/0 __pycache__; seq 9000 > data.csv; touch -d 2020-01-01 data.csv; echo x > __pycache__/a.pyc
-echo weights > model.pt; echo 1 > runs/0/loss; ln -s $PWD/model.pt runs/0/last; echo new > notes; echo kept > outputs/o";
+echo weights > model.pt; echo 1 > runs/0/loss; ln -s $PWD/model.pt runs/0/last; echo new > notes; echo kept > outputs/o
+ln -s ../model.pt outputs/best";
 
 #[test]
 fn files_beside_the_outputs_are_kept_or_named() -> Result<()> {
@@ -26,9 +27,9 @@ fn files_beside_the_outputs_are_kept_or_named() -> Result<()> {
     assert!(!typed.stderr.contains("not kept"), "{typed}");
     submit_in_project(&cluster, &["--like", "typed", "--name", "again", "--wait"])?.succeeded()?;
     cluster.tidegate(["run", "download", "again"])?.succeeded()?;
-    let files = ["model.pt", "runs/0/last", "notes", "outputs/o"]
+    let files = ["model.pt", "runs/0/last", "notes", "outputs/o", "outputs/best"]
         .map(|path| fetched("again", path).unwrap_or_default());
-    assert_eq!(files, ["weights\n", "weights\n", "new\n", "kept\n"]);
+    assert_eq!(files, ["weights\n", "weights\n", "new\n", "kept\n", "weights\n"]);
     assert_eq!([fetched("again", "train.sh"), fetched("again", "__pycache__/a.pyc")], [None, None]);
 
     let small = ["--like", "typed", "--name", "small", "--set", "tidegate.keep_files=1Ki", "--wait"];
@@ -42,7 +43,7 @@ fn files_beside_the_outputs_are_kept_or_named() -> Result<()> {
 
     cluster.home().write("project/job.yml", "{command: sh train.sh, code: .}")?;
     let told = submit_in_project(&cluster, &["job.yml", "--name", "file", "--wait"])?.succeeded()?;
-    for part in ["`model.pt` (8 B)", "`runs/` (2 files", "keep_files"] {
+    for part in ["`model.pt` (8 B)", "`runs/` (2 files", "keep_files", "`outputs/best` was not kept"] {
         assert!(told.stderr.contains(part), "{told}");
     }
     cluster.tidegate(["run", "download", "file"])?.succeeded()?;

@@ -74,9 +74,10 @@ impl FileStamp {
     }
 }
 
-/// Whether a top-level name is that of an incomplete file or folder.
+/// Whether a top-level name is that of an incomplete file or folder. `torch.distributed.checkpoint` cannot load its files
+/// without `.metadata`.
 fn is_draft(name: &Path) -> bool {
-    name.as_os_str().as_encoded_bytes().starts_with(b".")
+    name.as_os_str().as_encoded_bytes().starts_with(b".") && !name.starts_with(".metadata")
 }
 
 fn add(root: &Path, inner: &Path, stamps: &mut Vec<FileStamp>) -> io::Result<()> {

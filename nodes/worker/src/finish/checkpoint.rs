@@ -50,7 +50,8 @@ pub(super) fn collect(
         let late = snapshot.stamps().written_since(doubtful, (root.mtime(), root.mtime_nsec()));
         if let Some(file) = late.first().filter(|_| !finish.ending.returned) {
             notes.push(format!(
-                "the checkpoint stored before its end is used: `{}` was still being written when the command was killed",
+                "the checkpoint stored before its end is used: `{}` was still being written when the command was killed, \
+                 and may be incomplete; write under a name that begins with a dot, and rename it",
                 file.display()
             ));
             return Ok(None);

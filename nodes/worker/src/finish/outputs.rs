@@ -54,6 +54,7 @@ pub(super) fn collect_default(
         collector.add(&folder.work().join(kept), kept, contents);
     }
     collector.add_files(&folder.work(), beside, contents);
+    collector.add_links_between_folders(&folder.work());
     let mut entries = collector.finish("", notes);
     let brought = leave_out_code_files(code, &folder.work(), &mut entries);
     if brought > 0 {

@@ -39,6 +39,8 @@ pub(super) struct TreeCollector {
     bytes: usize,
     left_out: Vec<String>,
     more: usize,
+    /// What was left out of its own folder, and why. A link among these may lead to another part of the tree.
+    undecided: Vec<(String, String)>,
 }
 
 impl TreeCollector {
@@ -85,8 +87,29 @@ impl TreeCollector {
         }
     }
 
+    /// Adds the links that leave their folder and lead to an entry of this tree, whose top is `root`.
+    pub(super) fn add_links_between_folders(&mut self, root: &Path) {
+        let Some(real) = root.canonicalize().ok().filter(|_| !self.undecided.is_empty()) else { return };
+        let kept: BTreeSet<_> = self.entries.iter().map(|entry| real.join(&entry.path)).collect();
+        for (path, reason) in std::mem::take(&mut self.undecided) {
+            let has_room =
+                self.entries.len() < ENTRIES && self.bytes + path.len() + ENTRY_BYTES <= MAX_TREE_BYTES;
+            let link = root.join(&path);
+            let is_kept = link.is_symlink() && link.canonicalize().is_ok_and(|target| kept.contains(&target));
+            let target =
+                relative_target(root, Path::new(&path)).and_then(|way| way.to_str().map(str::to_owned));
+            match target.filter(|_| is_kept && has_room && obstacle(&path).is_none()) {
+                Some(target) => self.push(path, TreeKind::Symlink { target }),
+                None => self.leave_out(&path, &reason),
+            }
+        }
+    }
+
     /// Returns the entries, and adds a note for each file that was left out. Notes put `shown` before the path.
-    pub(super) fn finish(self, shown: &str, notes: &mut Vec<String>) -> Vec<TreeEntry> {
+    pub(super) fn finish(mut self, shown: &str, notes: &mut Vec<String>) -> Vec<TreeEntry> {
+        for (path, reason) in std::mem::take(&mut self.undecided) {
+            self.leave_out(&path, &reason);
+        }
         notes.extend(self.left_out.iter().map(|reason| format!("`{shown}{reason}")));
         if self.more > 0 {
             notes.push(format!("{} more files were not kept", self.more));
@@ -117,7 +140,7 @@ impl TreeCollector {
             self.push(join(path, &entry.path), entry.kind.clone());
         }
         for (name, reason) in &scanned.left_out {
-            self.leave_out(&join(path, name), reason);
+            self.undecided.push((join(path, name), (*reason).to_owned()));
         }
     }
 
@@ -147,6 +170,7 @@ impl TreeCollector {
             } else {
                 match read_entry(&entry.path(), contents) {
                     Ok(kind) => self.push(inner, kind),
+                    Err(error @ EntryNotKept::LinkLeaves) => self.undecided.push((inner, error.to_string())),
                     Err(error) => self.leave_out(&inner, &error.to_string()),
                 }
             }
