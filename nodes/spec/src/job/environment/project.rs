@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use toml::{Table, Value};
 
+use super::requirements::{RELATIVE_INDEX, is_relative};
 use super::{InlineEnvironment, PythonProject};
 use crate::error::{ErrorLocation, SpecError, SpecProblem};
 use crate::load::read_source;
@@ -26,15 +27,22 @@ pub(super) fn read(folder: &Path) -> Result<InlineEnvironment, SpecError> {
         let what = "its packages are in Poetry's own table; run `poetry export -o requirements.txt`, and name that file";
         return Err(refuse(&project, what.to_owned()));
     }
-    let mut files = BTreeMap::new();
+    let (mut files, lock) = (BTreeMap::new(), folder.join("uv.lock"));
+    // A lock file says itself where each package is.
+    if !lock.exists() {
+        check_indexes(&project, whole.get("tool").and_then(|tool| tool.get("uv")?.as_table()))?;
+    }
     for name in FURTHER_FILES.into_iter().filter(|name| folder.join(name).exists()) {
-        files.insert(name.to_owned(), read_source(&folder.join(name))?.text.clone());
+        let source = read_source(&folder.join(name))?;
+        if name == "uv.toml" && !lock.exists() {
+            check_indexes(&source, Some(&table(&source)?))?;
+        }
+        files.insert(name.to_owned(), source.text.clone());
     }
     let with_lock = |lock: String| {
         let project = Some(PythonProject { pyproject: project.text.clone(), lock });
         InlineEnvironment { project, files, ..InlineEnvironment::default() }
     };
-    let lock = folder.join("uv.lock");
     if !lock.exists() {
         return check_unlocked(&project, &whole).map(|()| with_lock(String::new()));
     }
@@ -90,8 +98,10 @@ fn check_sources(lock: &Arc<SourceText>) -> Result<(), SpecError> {
     for package in packages {
         let Some(source) = package.get("source").and_then(Value::as_table) else { continue };
         let local = ["editable", "virtual", "directory", "path"].iter().find_map(|key| source.get(*key));
-        let registry = source.get("registry").filter(|at| at.as_str().is_some_and(|at| !at.contains("://")));
-        let Some(place) = local.or(registry).and_then(Value::as_str).filter(|place| *place != ".") else {
+        if let Some(index) = source.get("registry").and_then(Value::as_str).filter(|at| is_relative(at)) {
+            return Err(refuse(lock, format!("`{index}` {RELATIVE_INDEX}; then {LOCK}")));
+        }
+        let Some(place) = local.and_then(Value::as_str).filter(|place| *place != ".") else {
             continue;
         };
         let name = package.get("name").and_then(Value::as_str).unwrap_or_default();
@@ -104,6 +114,17 @@ fn check_sources(lock: &Arc<SourceText>) -> Result<(), SpecError> {
         ));
     }
     Ok(())
+}
+
+/// Refuses settings of `uv` with an index that a node would pass over.
+fn check_indexes(source: &SourceText, settings: Option<&Table>) -> Result<(), SpecError> {
+    let named = ["index", "index-url", "extra-index-url", "find-links"]
+        .into_iter()
+        .filter_map(|key| settings?.get(key));
+    let indexes = named.flat_map(|one| one.as_array().map_or(std::slice::from_ref(one), Vec::as_slice));
+    let relative =
+        indexes.filter_map(|index| index.get("url").unwrap_or(index).as_str()).find(|at| is_relative(at));
+    relative.map_or(Ok(()), |index| Err(refuse(source, format!("`{index}` {RELATIVE_INDEX}"))))
 }
 
 /// Refuses a project without `uv.lock` that a node cannot lock, since it does not have the project's other files.

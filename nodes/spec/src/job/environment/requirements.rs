@@ -19,6 +19,9 @@ use crate::source::SourceText;
 const LINE_ENDS: [char; 10] =
     ['\n', '\r', '\u{b}', '\u{c}', '\u{1c}', '\u{1d}', '\u{1e}', '\u{85}', '\u{2028}', '\u{2029}'];
 
+pub(super) const RELATIVE_INDEX: &str = "names an index by a relative path, which a node does not have; give its URL, or \
+                                         `file:///PATH` if every node has the folder there";
+
 /// The lines of a list so far.
 pub(super) struct Requirements<'a> {
     lines: Vec<String>,
@@ -77,6 +80,9 @@ impl<'a> Requirements<'a> {
             if let Some(named) = option(line, short, long).filter(|named| !self.files.contains_key(*named)) {
                 return self.include(short, named, folder, refuse);
             }
+        }
+        if names_relative_index(line) {
+            return Err(refuse(format!("`{line}` {RELATIVE_INDEX}")));
         }
         let is_local = match (option(line, "-e", "--editable"), option(line, "-f", "--find-links")) {
             (Some(package), _) => is_local(package) || !package.contains("://"),
@@ -172,6 +178,20 @@ fn option<'a>(line: &'a str, short: &str, long: &str) -> Option<&'a str> {
     let value = value.trim();
     let unquoted = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
     Some(unquoted('"').or_else(|| unquoted('\'')).unwrap_or(value))
+}
+
+/// pip would pass over such an index on a node, and take packages of the same names from another one.
+fn names_relative_index(line: &str) -> bool {
+    const EXTRA: &str = "--extra-index-url";
+    let options = [line].into_iter().chain(line.match_indices(" -").map(|(at, _)| &line[at + 1..]));
+    let mut indexes =
+        options.filter_map(|rest| option(rest, "-i", "--index-url").or(option(rest, EXTRA, EXTRA)));
+    line.starts_with('-') && indexes.any(|rest| rest.split_whitespace().next().is_some_and(is_relative))
+}
+
+/// Whether the address of an index is no URL, absolute path or variable.
+pub(super) fn is_relative(index: &str) -> bool {
+    !index.contains(":/") && !index.trim_start_matches(['"', '\'']).starts_with(['/', '$'])
 }
 
 /// Whether a package is a local file or folder, and not a name or a URL.
