@@ -3,13 +3,19 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Outputs of one element, from the attempt that was accepted as its result.
+/// Outputs of one element, from the attempt that was accepted as its result unless another was asked for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OutputList {
     /// The run's name.
     pub run: String,
     /// Index of the element.
     pub element: u32,
+    /// Number of the attempt that the outputs are from. Absent while the element has no result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<u32>,
+    /// The other attempts that have stored outputs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_attempts: Vec<u32>,
     /// The outputs. `default` holds the folders `outputs/` and `logs/`; the job names the others.
     pub items: Vec<OutputView>,
     /// The newest checkpoint, unless the element has completed. Its tree also has the file `.tidegate-times`.

@@ -7,6 +7,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use tidegate_api::{ElementView, RunDetails, RunState};
 use tidegate_client::Client;
+use tidegate_spec::ArrayIndices;
 
 /// Causes are read for this many failed elements at most.
 const MAX_ELEMENTS: usize = 1000;
@@ -62,6 +63,13 @@ fn grouped(failed: Vec<ElementView>) -> Vec<FailureGroup> {
 }
 
 impl FailureGroup {
+    /// The group for people: with the indices of its elements.
+    pub(crate) fn by_index(&self, run: &RunDetails) -> FailureGroup {
+        let indices = ArrayIndices::of_job(&run.job);
+        let elements = self.elements.iter().map(|element| indices.index(*element)).collect();
+        FailureGroup { result: self.result.clone(), elements }
+    }
+
     /// The first elements of the group, such as `3, 7, 9 and 4 more`.
     fn listed(&self) -> String {
         let first: Vec<String> = self.elements.iter().take(MAX_LISTED).map(u32::to_string).collect();

@@ -82,9 +82,13 @@ pub(crate) fn conclude(client: &Client, status: &RunStatus) -> Result<(), CliErr
     if status.state == RunState::Failed {
         crate::checkpoint::note_after_end(client, &status.name);
     }
-    if status.count > 1 && status.elements.failed > 0 {
-        let part = details.as_ref().map_or("element", part_name);
-        let line = |group: &FailureGroup| group.sentence(&status.name, part, &client.workspace_option());
+    if status.count > 1
+        && status.elements.failed > 0
+        && let Some(run) = &details
+    {
+        let line = |group: &FailureGroup| {
+            group.by_index(run).sentence(&status.name, part_name(run), &client.workspace_option())
+        };
         failures_of(client, &status.name)
             .unwrap_or_default()
             .iter()

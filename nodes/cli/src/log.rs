@@ -4,6 +4,7 @@ use crate::error::CliError;
 use crate::failures::{part_name, processes_per_instance};
 use crate::output;
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
+use tidegate_spec::ArrayIndices;
 
 mod printer;
 mod rank_filter;
@@ -13,15 +14,15 @@ use printer::LogPrinter;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct LogTarget<'a> {
     pub(crate) name: &'a str,
-    /// Index in an array, or number of an instance; 0 if absent.
+    /// Number of an element or an instance; 0 if absent.
     pub(crate) element: Option<u32>,
     /// Only the lines of this rank, in the log of an instance with several.
     pub(crate) rank: Option<u32>,
     pub(crate) attempts: LogAttempts,
     /// Only the last lines of what is there at first.
     pub(crate) tail: Option<usize>,
-    /// Each line begins with the number of the element.
-    pub(crate) is_labelled: bool,
+    /// Each line begins with this index.
+    pub(crate) label: Option<u32>,
 }
 
 /// The log that has the output of a rank.
@@ -90,8 +91,10 @@ pub(crate) fn note_other_logs(client: &Client, target: LogTarget<'_>) -> Result<
     if target.element.is_none() && count > 1 {
         let option = part_name(&run);
         let one = if run.gang.is_some() { "instance" } else { "element" };
+        let first = ArrayIndices::of_job(&run.job).index(0);
+        let which = if first == 0 { "0".to_owned() } else { format!("{first}, the first") };
         output::note(format_args!(
-            "this is {one} 0 of {count}; use `{logs} --{option} N` for another one, or --all"
+            "this is {one} {which} of {count}; use `{logs} --{option} N` for another one, or --all"
         ));
     }
     if let [_, .., last] = run.attempts.as_slice()

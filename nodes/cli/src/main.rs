@@ -2,6 +2,7 @@
 
 mod args;
 
+mod array_index;
 mod checkpoint;
 mod cluster;
 mod commands;

@@ -8,6 +8,7 @@ use tidegate_scheduler::forecast::money;
 use tidegate_scheduler::ids::{Fence, NodeId, RunId, Slot};
 use tidegate_scheduler::message::{End, Report};
 use tidegate_scheduler::time::{Millis, WallMicros};
+use tidegate_spec::ArrayIndices;
 use tidegate_store::{AttemptRow, Digest, EventFilter, RunHistory, RunRow};
 use tidegate_wire::artifacts::{Artifacts, StoredLog};
 use tidegate_wire::bulk::LogStream;
@@ -43,6 +44,13 @@ pub(crate) async fn run(app: &App, run: RunId) -> Result<(RunRow, Vec<u8>), ApiE
     })
 }
 
+/// The index by which people know an element.
+fn index_of(history: &RunHistory, slot: Slot) -> Result<u32, ApiError> {
+    let job =
+        history.body(slot.run)?.map(|body| serde_json::from_slice(&body)).transpose().map_err(internal)?;
+    Ok(ArrayIndices::of_job(&job.unwrap_or_default()).index(slot.element))
+}
+
 /// Notes on what happened to a run while it was queued, oldest first.
 pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, ApiError> {
     query(app, move |history| {
@@ -67,7 +75,7 @@ pub(crate) async fn queue_notes(app: &App, run: RunId) -> Result<Vec<String>, Ap
                     let subject = if slot.element == 0 {
                         "the run".to_owned()
                     } else {
-                        format!("element {}", slot.element)
+                        format!("element {}", index_of(history, slot)?)
                     };
                     lines.push(format!("{subject} was stopped for run {name} and queued again ({at})"));
                 }
@@ -118,11 +126,14 @@ pub(crate) async fn missing_result_notes(app: &App, run: RunId, count: u32) -> R
         let mut lines = Vec::new();
         for attempt in history.accepted_attempts_with_words(run, &RUN_NOTE_WORDS, MAX_ELEMENTS)? {
             let notes = attempt.report.map(|report| report.notes).unwrap_or_default();
-            let element = attempt.slot.element;
             for note in notes.into_iter().filter(|note| RUN_NOTE_WORDS.iter().any(|word| note.contains(word)))
             {
                 let of_all = count == 1 || note.contains(FIRST_FAILURE);
-                let line = if of_all { note } else { format!("element {element}: {note}") };
+                let line = if of_all {
+                    note
+                } else {
+                    format!("element {}: {note}", index_of(history, attempt.slot)?)
+                };
                 if !lines.contains(&line) {
                     lines.push(line);
                 }

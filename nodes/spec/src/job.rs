@@ -24,7 +24,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 pub use container_options::{ContainerOptions, UnknownContainerOption};
 pub use distribution::{Distribution, DistributionKind};
 pub use environment::{Build, CondaFile, EnvironmentRef, InlineEnvironment, PythonProject, read_environment};
-pub use extension::{After, ArrayElements, DependsOn, OnDisconnect, TidegateSettings};
+pub use extension::{After, ArrayElements, ArrayIndices, DependsOn, OnDisconnect, TidegateSettings};
 pub use identity::{JobIdentity, JobIdentityKind};
 pub use input::{DataInput, DataKind, InputMode, JobInput};
 use labels::labels;

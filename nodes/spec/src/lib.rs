@@ -55,10 +55,10 @@ pub use fuzz::fuzz_read;
 pub use ignored::ignored;
 pub use image_name::ImageName;
 pub use job::{
-    After, ArrayElements, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind, DependsOn,
-    Distribution, DistributionKind, DockerArgs, EnvironmentRef, GpuAmount, InlineEnvironment, InputMode,
-    JobIdentity, JobIdentityKind, JobInput, JobLimits, JobOutput, JobResources, JobTier, OnDisconnect,
-    OutputMode, Priority, PythonProject, QueueSettings, Service, ServiceKind, TidegateSettings,
+    After, ArrayElements, ArrayIndices, Build, CommandJob, CondaFile, ContainerOptions, DataInput, DataKind,
+    DependsOn, Distribution, DistributionKind, DockerArgs, EnvironmentRef, GpuAmount, InlineEnvironment,
+    InputMode, JobIdentity, JobIdentityKind, JobInput, JobLimits, JobOutput, JobResources, JobTier,
+    OnDisconnect, OutputMode, Priority, PythonProject, QueueSettings, Service, ServiceKind, TidegateSettings,
     UnknownContainerOption, compute_name, read_environment,
 };
 pub use literal::Literal;

@@ -89,3 +89,27 @@ fn what_a_program_below_a_shell_saves_when_it_is_cancelled_goes_to_the_same_inde
     assert_eq!(again.succeeded()?.stdout, "seed2\n");
     Ok(())
 }
+
+#[test]
+fn a_forced_stop_gives_notice_and_keeps_what_a_program_saves_then() -> Result<()> {
+    let mut cluster = TestCluster::up()?;
+    // Without its `tee`, the program dies of its first line after SIGTERM. The line `ready` has passed through it.
+    let program = "cd $TIDEGATE_CHECKPOINT_DIR; cat .metadata 2>/dev/null && exit; \
+        trap \"sleep 0.1; echo saving; cp $TIDEGATE_NOTICE_FILE .new; mv .new .metadata; exit\" TERM; \
+        sleep 1000 & echo ready; wait";
+    let file = cluster.job(&format!("command: |\n  sh -c '{program}' | tee outputs/log\n"))?;
+    cluster.tidegate(["submit", &file, "--name", "train"])?.succeeded()?;
+    let log = || Ok(cluster.tidegate(["logs", "train"])?.stdout);
+    wait::until_value("the program", log, |log| log == "ready\n")?;
+    cluster.tidegate(["down", "--force"])?.succeeded()?;
+    assert!(cluster.wait_for_end()?.success());
+    cluster.restart()?;
+    assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
+    assert_eq!(cluster.tidegate(["logs", "train"])?.stdout, "{\"why\":\"leaving\",\"seconds\":30}\n");
+    cluster.tidegate(["download", "train", "--attempt", "1"])?.succeeded()?;
+    assert_eq!(
+        fs::read_to_string(cluster.home().path().join("train-attempt-1/outputs/log"))?,
+        "ready\nsaving\n"
+    );
+    Ok(())
+}

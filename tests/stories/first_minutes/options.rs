@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use serde_json::json;
-use tidegate_tests::TestCluster;
+use tidegate_tests::{TestCluster, wait};
 
 use super::{printed, says, sh};
 
@@ -25,7 +25,8 @@ fn options_set_the_keys_of_a_job_and_lists_show_them() -> Result<()> {
     let list = printed(&cluster, "tidegate list | tr -s ' '")?;
     says(&list, &["OWNER GPUS WAITS FOR COMMAND\n", " 1 held python3 train.py\n", " - dependency"]);
     says(&printed(&cluster, "tidegate show next")?, &["it waits:\n  - ", "held"]);
-    printed(&cluster, "tidegate submit --hold -p gpus --gpus V100:1 -- true")?;
+    printed(&cluster, "tidegate submit --hold -p gpus --gres gpu:V100:1 -- true")?;
+    says(&printed(&cluster, "tidegate show last")?, &["no vCPU reserved, no memory limit, 1 GPU"]);
     says(&printed(&cluster, "tidegate submit --dry-run --spot --gpus T4:1 -- true")?, &["_T4_"]);
     says(&sh(&cluster, "tidegate submit -p gpus --gpus A100:1 -- true")?.stderr, &["it requires labels"]);
 
@@ -42,7 +43,7 @@ fn an_array_takes_ranges_or_values() -> Result<()> {
     let cluster = TestCluster::up()?;
     printed(&cluster, r"printf 'two words\r\n\n1e-05\n' > ../lines")?;
     for (option, logs) in [
-        ("--array 7,10-15:5%2", "0: 7=7\n1: 10=10\n2: 15=15\n"),
+        ("--array 7,10-15:5%2", "7: 7=7\n10: 10=10\n15: 15=15\n"),
         ("--each 0.10,b", "0: 0=0.10\n1: 1=b\n"),
         ("--each-line ../lines", "0: 0=two words\n1: 1=1e-05\n"),
     ] {
@@ -51,6 +52,60 @@ fn an_array_takes_ranges_or_values() -> Result<()> {
         assert_eq!(printed(&cluster, "tidegate logs last --all --prefix")?, logs);
     }
     assert_eq!(printed(&cluster, "tidegate logs last")?, "0=two words");
+    Ok(())
+}
+
+#[test]
+fn elements_are_named_by_their_index_and_each_attempt_has_its_outputs() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let script = "echo $TIDEGATE_ARRAY_INDEX.$TIDEGATE_ATTEMPT | tee outputs/id; ln -s /etc outputs/etc
+                  case $TIDEGATE_ARRAY_INDEX.$TIDEGATE_ATTEMPT in 7.1) exit 3;; 7.2) sleep 1000;; esac";
+    cluster.home().write("project/seed.sh", script)?;
+    let ended =
+        sh(&cluster, "tidegate submit -J seeds -c 1 --array 5-7:2 --wait -- sh seed.sh")?.ended_with(1)?;
+    says(&ended.stderr, &["logs seeds --element 7`", "element 7: `outputs/etc` was not kept"]);
+    says(&printed(&cluster, "tidegate show seeds")?, &["attempts of element 7", "--element 7`"]);
+    assert_eq!(cluster.json(["show", "seeds", "--element", "7"])?["element"], 1);
+    says(&sh(&cluster, "tidegate logs seeds --element 6")?.ended_with(2)?.stderr, &["its indices are 5-7:2"]);
+    says(&sh(&cluster, "tidegate submit --array 1-5,3 -- true")?.ended_with(2)?.stderr, &["do not overlap"]);
+
+    printed(&cluster, "tidegate run retry seeds --element 7")?;
+    let log = || printed(&cluster, "tidegate logs seeds --element 7");
+    wait::until_value("the second attempt", log, |log| log == "7.2\n")?;
+    says(&printed(&cluster, "tidegate top last")?, &["seeds[7]"]);
+    let inside = "tidegate run exec seeds --element 7 -- cat outputs/id; tidegate cancel seeds --element 7";
+    assert_eq!(printed(&cluster, inside)?, "7.2\n");
+    cluster.wait_for_end_of("seeds")?;
+    let hint = "tidegate run download seeds --attempt 1 --element 7";
+    says(&sh(&cluster, "tidegate download seeds")?.succeeded()?.stderr, &[hint]);
+    let files =
+        printed(&cluster, &format!("{hint} >&2; cat seeds/[57]/outputs/id seeds-attempt-1/outputs/id"))?;
+    assert_eq!(files, "5.1\n7.2\n7.1\n");
+    says(&sh(&cluster, &hint.replace('1', "9"))?.ended_with(3)?.stderr, &["no attempt 9"]);
+    Ok(())
+}
+
+#[test]
+fn an_index_of_packages_needs_an_absolute_address() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let submit = |file: &str, text: &str| {
+        cluster.home().write(&format!("project/{file}"), text)?;
+        sh(&cluster, &format!("tidegate submit --hold --environment {file} -- true"))
+    };
+    let project = "project = { name = 'p', version = '1' }\ntool.uv.index = [{ url = '../idx' }]";
+    let lock = "[[package]]\nname = 'lib'\nsource = { registry = '../idx' }";
+    for (file, text, absolute) in [
+        ("requirements.txt", "--pre --extra-index-url ../idx\nlib", "file:///idx"),
+        ("pyproject.toml", project, "file:///idx"),
+        // uv writes a `file://` index as a path.
+        ("uv.lock", lock, "/idx"),
+    ] {
+        says(
+            &submit(file, text)?.ended_with(2)?.stderr,
+            &[file, "../idx` names an index by a relative path"],
+        );
+        submit(file, &text.replace("../idx", absolute))?.succeeded()?;
+    }
     Ok(())
 }
 

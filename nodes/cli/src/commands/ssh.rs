@@ -4,6 +4,7 @@
 mod real_host;
 
 use super::run::exec::exit_with;
+use crate::array_index::element_at;
 use crate::error::CliError;
 use crate::exec::{CommandStreams, EnteredRun, LocalSignals, exec};
 use crate::global_options::GlobalOptions;
@@ -154,6 +155,7 @@ impl SshProxyArgs {
             };
             return Ok(client.run(run.name, None).inspect_err(no_run).map(drop)?);
         }
+        let run = EnteredRun { element: element_at(client, run.name, run.element)?, ..run };
         let command = vec!["inside".to_owned(), "ssh".to_owned()];
         let start = ExecStart { command, tidegate: true, terminal: None };
         exit_with(exec(client, &run, start, CommandStreams::own(), LocalSignals::KeepConnection)?)

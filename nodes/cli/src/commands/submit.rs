@@ -85,7 +85,7 @@ pub(crate) struct SubmitArgs {
     #[arg(long, value_name = "RUN")]
     from_checkpoint: Option<String>,
     /// Name of the run; overrides the name in the file [default: a random name]
-    #[arg(short, long)]
+    #[arg(short, long, short_alias = 'J', alias = "job-name")]
     name: Option<String>,
     /// Make the run an array with this number of elements
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -284,7 +284,7 @@ impl SubmitArgs {
                 rank: None,
                 attempts: LogAttempts::All,
                 tail: None,
-                is_labelled: false,
+                label: None,
             };
             let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
             if self.count.is_some_and(|count| count > 1) || job.tidegate.array.is_some() {

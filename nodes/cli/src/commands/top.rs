@@ -1,5 +1,7 @@
 //! `tidegate top` shows what runs and nodes use, again and again.
 
+use crate::array_index::indices_of;
+use crate::commands::run::names::{NameUse, resolve_name};
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat};
@@ -8,11 +10,12 @@ use crate::table::{between, table};
 use crate::use_text::{UNKNOWN, gpu_cells, memory_of, node_cells};
 use clap::Args;
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 use tidegate_api::{GaugeView, NodeView, Page, TopItem};
 use tidegate_client::{Client, ClientError, NodeSelection};
+use tidegate_spec::ArrayIndices;
 
 /// The largest page of the server.
 const PAGE: usize = 10_000;
@@ -38,6 +41,9 @@ pub(crate) struct TopArgs {
 struct TopScreen {
     nodes: Vec<NodeView>,
     runs: Vec<TopItem>,
+    /// Of the arrays, by workspace and name.
+    #[serde(skip)]
+    indices: BTreeMap<(String, String), ArrayIndices>,
 }
 
 fn interval(text: &str) -> Result<Duration, &'static str> {
@@ -45,7 +51,8 @@ fn interval(text: &str) -> Result<Duration, &'static str> {
 }
 
 impl TopArgs {
-    pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    pub(crate) fn run(mut self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        self.name.as_mut().map(|name| resolve_name(client, name, NameUse::Read)).transpose()?;
         // A name that does not exist is an error, not an empty table.
         self.name.as_ref().map(|name| client.run_status(name)).transpose()?;
         let first = self.fetch(client)?;
@@ -79,7 +86,13 @@ impl TopArgs {
             let used: BTreeSet<&String> = runs.iter().map(|item| &item.node).collect();
             nodes.retain(|node| used.contains(&node.name));
         }
-        Ok(TopScreen { nodes, runs })
+        let arrays = runs.iter().filter(|item| item.element.is_some());
+        let mut indices = BTreeMap::new();
+        for (workspace, run) in arrays.map(|item| (&item.workspace, &item.run)).collect::<BTreeSet<_>>() {
+            let found = indices_of(&client.in_workspace(Some(workspace.clone())), run)?;
+            indices.insert((workspace.clone(), run.clone()), found);
+        }
+        Ok(TopScreen { nodes, runs, indices })
     }
 }
 
@@ -107,7 +120,10 @@ impl TopScreen {
         );
         let runs = table(
             ["RUN", "OWNER", "NODE", "TIME", "CPU", "MEMORY", "GPU LOAD", "GPU MEMORY"],
-            self.runs.iter().take(rows - node_rows).map(run_row),
+            self.runs
+                .iter()
+                .take(rows - node_rows)
+                .map(|item| run_row(item, self.indices.get(&(item.workspace.clone(), item.run.clone())))),
         );
         let rest = |all: usize, shown: usize| match all.saturating_sub(shown) {
             0 => String::new(),
@@ -139,8 +155,9 @@ fn node_row(node: &NodeView) -> [String; 8] {
     ]
 }
 
-fn run_row(item: &TopItem) -> [String; 8] {
-    let name = item.element.map_or_else(|| item.run.clone(), |element| format!("{}[{element}]", item.run));
+fn run_row(item: &TopItem, indices: Option<&ArrayIndices>) -> [String; 8] {
+    let index = item.element.zip(indices).map(|(element, indices)| indices.index(element));
+    let name = index.map_or_else(|| item.run.clone(), |index| format!("{}[{index}]", item.run));
     let (usage, reserved) = (item.usage.as_ref(), &item.reserved);
     let of_vcpu = if reserved.vcpu > 0 { format!("/{}", reserved.vcpu) } else { String::new() };
     let cpu = usage

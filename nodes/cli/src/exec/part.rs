@@ -1,6 +1,7 @@
 //! The options that choose the part of a run in which a command is started.
 
 use super::EnteredRun;
+use crate::array_index::element_at;
 use crate::error::CliError;
 use crate::log::instance_of_rank;
 use clap::Args;
@@ -8,7 +9,7 @@ use tidegate_client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct PartOptions {
-    /// Index of an element of an array, or number of an instance [default: 0]
+    /// Index of an element of an array, or number of an instance [default: the first]
     #[arg(long, value_name = "N", visible_alias = "instance")]
     element: Option<u32>,
     /// The instance that has the process with this rank
@@ -20,7 +21,7 @@ impl PartOptions {
     pub(crate) fn of<'a>(&self, client: &Client, name: &'a str) -> Result<EnteredRun<'a>, CliError> {
         let element = match self.rank {
             Some(rank) => Some(instance_of_rank(client, name, rank)?.0),
-            None => self.element,
+            None => element_at(client, name, self.element)?,
         };
         Ok(EnteredRun { name, element })
     }

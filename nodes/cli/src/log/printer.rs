@@ -48,7 +48,7 @@ impl<'a> LogPrinter<'a> {
 
     /// Prints what is there and was not printed yet; with `follow` also what comes later.
     pub(super) fn print(mut self, follow: bool) -> Result<(), CliError> {
-        let LogTarget { tail, rank, is_labelled, .. } = self.lines.target;
+        let LogTarget { tail, rank, label, .. } = self.lines.target;
         // The server does not know which of the last lines are those of a rank. And only the length of the whole log tells where
         // to follow it.
         let is_read_whole = follow || rank.is_some();
@@ -66,7 +66,7 @@ impl<'a> LogPrinter<'a> {
         } else if !self.has_printed_present {
             self.log.read_present(tail, print)?;
         }
-        if is_labelled && lines.is_within_line { lines.write(b"\n") } else { Ok(()) }
+        if label.is_some() && lines.is_within_line { lines.write(b"\n") } else { Ok(()) }
     }
 
     /// Reads what is there, and keeps the lines that are wanted. With `asked`, the server sends only that many.
@@ -113,13 +113,13 @@ impl PrintedLines<'_> {
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         let mut labelled = Vec::new();
-        for line in bytes.split_inclusive(|byte| *byte == b'\n').take_while(|_| self.target.is_labelled) {
+        for line in bytes.split_inclusive(|byte| *byte == b'\n').take_while(|_| self.target.label.is_some()) {
             if !std::mem::replace(&mut self.is_within_line, !line.ends_with(b"\n")) {
-                labelled.extend(format!("{}: ", self.target.element.unwrap_or(0)).bytes());
+                labelled.extend(format!("{}: ", self.target.label.unwrap_or(0)).bytes());
             }
             labelled.extend(line);
         }
-        let bytes = if self.target.is_labelled { &labelled } else { bytes };
+        let bytes = if self.target.label.is_some() { &labelled } else { bytes };
         match self.stream {
             RunOutputStream::Stdout => output::bytes(bytes, &mut io::stdout()),
             RunOutputStream::Stderr => output::bytes(bytes, &mut io::stderr()),

@@ -138,7 +138,19 @@ impl Client {
     }
 
     pub fn outputs(&self, name: &str, element: Option<u32>) -> Result<OutputList, ClientError> {
-        self.get(&format!("/runs/{}/outputs", segment(name)), &of_element(element))
+        self.outputs_of_attempt(name, element, None)
+    }
+
+    /// Servers of earlier releases ignore `attempt`; the answer names the attempt only if they do not.
+    pub fn outputs_of_attempt(
+        &self,
+        name: &str,
+        element: Option<u32>,
+        attempt: Option<u32>,
+    ) -> Result<OutputList, ClientError> {
+        let query = [of_element(element), present([("attempt", attempt.map(|attempt| attempt.to_string()))])]
+            .concat();
+        self.get(&format!("/runs/{}/outputs", segment(name)), &query)
     }
 
     /// Cancels one element, or the whole run.

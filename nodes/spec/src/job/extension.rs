@@ -4,7 +4,7 @@ mod after;
 mod array;
 
 pub use after::{After, DependsOn};
-pub use array::ArrayElements;
+pub use array::{ArrayElements, ArrayIndices};
 
 use serde::Serialize;
 use tidegate_scheduler::job::JobSettings;

@@ -1,6 +1,7 @@
 //! `tidegate run cancel` cancels runs by name or by filter.
 
 use super::control::for_each;
+use crate::array_index::element_at;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::prompt;
@@ -90,7 +91,7 @@ impl RunCancelArgs {
     }
 
     fn cancel(&self, client: &Client, name: &str) -> Result<Touched, CliError> {
-        let touched = client.cancel_run(name, self.element)?;
+        let touched = client.cancel_run(name, element_at(client, name, self.element)?)?;
         match touched.elements {
             0 => note(format_args!("run {name} is already being cancelled")),
             1 if let Some(element) = self.element => {

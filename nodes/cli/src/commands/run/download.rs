@@ -3,6 +3,7 @@
 mod outputs;
 
 use self::outputs::{DownloadOutput, OutputSelection, tree_of};
+use crate::array_index::element_at;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::size;
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_api::RunDetails;
 use tidegate_client::{Client, ServerBlobs};
+use tidegate_spec::ArrayIndices;
 use tidegate_store::{DOWNLOAD_MARK, MissingEntries};
 
 const EXAMPLES: &str = "\
@@ -22,7 +24,7 @@ Examples:
   tidegate run download NAME --output-name model
   tidegate run download NAME --checkpoint            its last checkpoint, to ./NAME/checkpoint
 
-Each element of an array gets its own folder: NAME/0, NAME/1 and so on. To continue an interrupted
+Each element of an array gets a folder with its index, such as NAME/0. To continue an interrupted
 download, repeat the command. Existing files with different content are never replaced.";
 
 #[derive(Debug, Args)]
@@ -45,12 +47,16 @@ pub(crate) struct RunDownloadArgs {
     /// Index of an element of an array, or rank of an instance
     #[arg(long, value_name = "N", visible_aliases = ["rank", "instance"])]
     element: Option<u32>,
+    /// Download the outputs of this attempt, to ./NAME-attempt-N [default: the last attempt]
+    #[arg(long, value_name = "N", conflicts_with = "checkpoint")]
+    attempt: Option<u32>,
 }
 
 impl RunDownloadArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let run = client.run(&self.name, None)?;
-        let folder = self.path.clone().unwrap_or_else(|| PathBuf::from(&run.summary.name));
+        let attempt = self.attempt.map(|attempt| format!("-attempt-{attempt}")).unwrap_or_default();
+        let folder = self.path.clone().unwrap_or_else(|| format!("{}{attempt}", run.summary.name).into());
         let found = self.find(client, &run, &folder)?;
         let trees = found.iter().map(|found| tree_of(client, found)).collect::<Result<Vec<_>, _>>()?;
         // Check all outputs before any file is written.
@@ -90,19 +96,22 @@ impl RunDownloadArgs {
             None => OutputSelection::Default,
         };
         let (mut found, mut names) = (Vec::new(), BTreeSet::new());
-        if self.element.is_none() && run.summary.count > 1 && run.gang.is_none() {
-            for element in 0..run.summary.count {
-                let place = folder.join(element.to_string());
-                found.extend(wanted.of_element(
-                    client,
-                    &run.summary.name,
-                    Some(element),
-                    &place,
-                    &mut names,
-                )?);
+        let (name, indices, mut told) = (&run.summary.name, ArrayIndices::of_job(&run.job), false);
+        for (element, place) in self.places(client, run, folder)? {
+            let list = client.outputs_of_attempt(name, element, self.attempt)?;
+            if self.attempt.is_some() && list.attempt != self.attempt {
+                return Err(CliError::Usage("--attempt needs a server of a later release".to_owned()));
             }
-        } else {
-            found.extend(wanted.of_element(client, &run.summary.name, self.element, folder, &mut names)?);
+            if let Some(other) = list.other_attempts.last().filter(|_| self.attempt.is_none() && !told) {
+                let part = element.map(|element| format!(" --element {}", indices.index(element)));
+                let options = part.unwrap_or_default() + &client.workspace_option();
+                note(format_args!(
+                    "earlier attempts have outputs of their own; `tidegate run download {name} --attempt {other}{options}` \
+                     fetches those of one"
+                ));
+                told = true;
+            }
+            found.extend(wanted.of_element(list, element, &place, &mut names));
         }
         let checkpoints = found.iter().filter(|found| found.is_checkpoint).count();
         if self.checkpoint && !self.all && checkpoints == 0 {
@@ -126,10 +135,34 @@ impl RunDownloadArgs {
         }
     }
 
+    /// The elements to download, and the folder for each.
+    fn places(
+        &self,
+        client: &Client,
+        run: &RunDetails,
+        folder: &Path,
+    ) -> Result<Vec<(Option<u32>, PathBuf)>, CliError> {
+        if self.element.is_some() || run.summary.count == 1 || run.gang.is_some() {
+            return Ok(vec![(element_at(client, &self.name, self.element)?, folder.to_owned())]);
+        }
+        if self.attempt.is_some() {
+            return Err(CliError::Usage(
+                "each element of an array has its own attempts; add --element N".to_owned(),
+            ));
+        }
+        let indices = ArrayIndices::of_job(&run.job);
+        let place = |element| (Some(element), folder.join(indices.index(element).to_string()));
+        Ok((0..run.summary.count).map(place).collect())
+    }
+
     /// Reports the downloaded outputs on standard error.
     fn report(&self, run: &RunDetails, found: &[DownloadOutput]) {
         let (name, count) = (&run.summary.name, run.summary.count);
-        if found.is_empty() {
+        if found.is_empty()
+            && let Some(attempt) = self.attempt
+        {
+            note(format_args!("attempt {attempt} of run {name} has stored no output files"));
+        } else if found.is_empty() {
             let yet = if run.summary.state.is_over() { "" } else { " yet" };
             note(format_args!("run {name} has no output files{yet}"));
         }

@@ -1,5 +1,6 @@
 //! `tidegate run logs` prints logs.
 
+use crate::array_index::{element_at, indices_of};
 use crate::error::CliError;
 use crate::interrupt;
 use crate::log::{self, LogTarget};
@@ -14,7 +15,7 @@ Examples:
   tidegate run logs -f NAME              keep printing until the run ends
   tidegate run logs NAME --tail 100      print the last 100 lines; with -f, new ones too
   tidegate run logs NAME --element 7     an element of an array
-  tidegate run logs NAME --all --prefix  all elements, each line with the number of its element
+  tidegate run logs NAME --all --prefix  all elements, each line with the index of its element
   tidegate run logs NAME --rank 2        a process of a distributed run
   tidegate run logs NAME --attempt 1     an earlier attempt
   tidegate run logs NAME --only stderr
@@ -30,13 +31,13 @@ pub(crate) struct RunLogsArgs {
     /// Keep printing new output until the run ends
     #[arg(short, long)]
     follow: bool,
-    /// Index of an element of an array, or number of an instance [default: 0]
+    /// Index of an element of an array, or number of an instance [default: the first]
     #[arg(long, value_name = "N", visible_alias = "instance")]
     element: Option<u32>,
     /// Print the logs of all elements or instances, one after the other
     #[arg(short, long, visible_alias = "all-elements", conflicts_with_all = ["element", "rank", "attempt"])]
     all: bool,
-    /// Begin each line with the number of its element
+    /// Begin each line with the index of its element
     #[arg(long, requires = "all")]
     prefix: bool,
     /// Only print the output of the process with this rank
@@ -82,16 +83,19 @@ impl RunLogsArgs {
         let attempts = self.attempt.map_or(LogAttempts::Latest, LogAttempts::Only);
         let target = LogTarget {
             name: &self.name,
-            element: self.element,
+            element: element_at(client, &self.name, self.element)?,
             rank: None,
             attempts,
             tail: self.tail,
-            is_labelled: self.prefix,
+            label: None,
         };
         if self.all {
             let mut elements = 0..client.run_status(&self.name)?.count;
-            return elements
-                .try_for_each(|element| self.print(client, LogTarget { element: Some(element), ..target }));
+            let indices = indices_of(client, &self.name)?;
+            return elements.try_for_each(|element| {
+                let label = self.prefix.then(|| indices.index(element));
+                self.print(client, LogTarget { element: Some(element), label, ..target })
+            });
         }
         let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
         log::note_other_logs(client, target)?;

@@ -1,5 +1,6 @@
 //! `tidegate run retry` queues ended elements again.
 
+use crate::array_index::element_at;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
@@ -20,7 +21,7 @@ impl RunRetryArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let mut all = Touched::default();
         for name in &self.names {
-            let touched = client.retry_run(name, self.element)?;
+            let touched = client.retry_run(name, element_at(client, name, self.element)?)?;
             match touched.elements {
                 1 => note(format_args!("run {name} is queued again")),
                 many => note(format_args!("{many} elements of run {name} are queued again")),

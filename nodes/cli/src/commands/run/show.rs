@@ -1,5 +1,6 @@
 //! `tidegate run show` shows the details of a run.
 
+use crate::array_index::element_at;
 use crate::commands::submit::commit_of;
 use crate::error::CliError;
 use crate::failures::{FailureGroup, failure_table, failures_of, part_name};
@@ -16,20 +17,20 @@ use tidegate_api::{
 };
 use tidegate_client::Client;
 use tidegate_scheduler::forecast::in_workspace;
-use tidegate_spec::{CommandJob, CommandReference, Literal, Template};
+use tidegate_spec::{ArrayIndices, CommandJob, CommandReference, Literal, Template};
 
 #[derive(Debug, Args)]
 pub(crate) struct RunShowArgs {
     /// Name of the run
     pub(super) name: String,
-    /// Show attempts and outputs of this element of an array, or instance of this rank [default: 0]
+    /// Show attempts and outputs of this element of an array, or instance of this rank [default: the first]
     #[arg(long, value_name = "N", visible_aliases = ["rank", "instance"])]
     element: Option<u32>,
 }
 
 impl RunShowArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let details = client.run(&self.name, self.element)?;
+        let details = client.run(&self.name, element_at(client, &self.name, self.element)?)?;
         let waits = match format {
             OutputFormat::Table if details.summary.elements.queued > 0 => why_it_waits(client, &self.name)?,
             _ => String::new(),
@@ -48,7 +49,8 @@ impl RunShowArgs {
         };
         format.print(&RunWithFailures { details, failures }, |run| {
             let part = part_name(&run.details);
-            let failures = failure_table(&run.failures, &self.name, part, &client.workspace_option());
+            let groups: Vec<_> = run.failures.iter().map(|group| group.by_index(&run.details)).collect();
+            let failures = failure_table(&groups, &self.name, part, &client.workspace_option());
             format!("{}\n\n{failures}", page(&run.details))
         })
     }
@@ -63,8 +65,8 @@ fn why_it_waits(client: &Client, name: &str) -> Result<String, CliError> {
 
 /// The value of the element that is shown, if its array has a list or a range.
 fn array_value(details: &RunDetails) -> Option<String> {
-    let (_, value) = CommandJob::from_json(&details.job).ok()?.tidegate.array?.get(details.element)?;
-    Some(format!("{} (element {})", one_line(&value), details.element))
+    let (index, value) = CommandJob::from_json(&details.job).ok()?.tidegate.array?.get(details.element)?;
+    Some(format!("{} (element {index})", one_line(&value)))
 }
 
 /// An array or distributed run, with the causes of its failures.
@@ -134,7 +136,7 @@ fn page(details: &RunDetails) -> String {
     }
     let of = if run.count > 1 {
         let one = if details.gang.is_some() { "instance" } else { "element" };
-        format!("attempts of {one} {}", details.element)
+        format!("attempts of {one} {}", ArrayIndices::of_job(&details.job).index(details.element))
     } else {
         "attempts".to_owned()
     };
@@ -271,7 +273,8 @@ fn need(need: &NeedView) -> String {
     }
     let memory = if need.memory_mib == 0 { "no memory limit".to_owned() } else { mib(need.memory_mib) };
     let gpus = if need.gpus > 0.0 { format!(", {} GPU", need.gpus) } else { String::new() };
-    format!("{} vCPU, {memory}{gpus}", need.vcpu)
+    let vcpu = if need.vcpu == 0 { "no vCPU reserved".to_owned() } else { format!("{} vCPU", need.vcpu) };
+    format!("{vcpu}, {memory}{gpus}")
 }
 
 #[cfg(test)]

@@ -18,13 +18,14 @@ pub(super) struct JobKeyOptions {
     #[arg(short, long, value_name = "NAME", alias = "partition")]
     pool: Option<String>,
     /// vCPU of each node that the run gets; overrides the number in the file
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, short_alias = 'c', alias = "cpus-per-task", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     cpus: Option<u32>,
     /// Memory on each node, such as `16Gi`; overrides the amount in the file
     #[arg(long, value_name = "AMOUNT", alias = "mem")]
     memory: Option<MemorySize>,
     /// GPUs of each node, or a part of one, such as 0.5; `A100:2` also requires the label `gpu=A100`
-    #[arg(long, value_name = "[MODEL:]N")]
+    #[arg(long, value_name = "[MODEL:]N", alias = "gres")]
     gpus: Option<String>,
     /// Number of nodes that start the command together
     #[arg(short = 'N', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]

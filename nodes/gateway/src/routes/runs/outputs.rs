@@ -2,7 +2,7 @@
 
 use crate::app::App;
 use crate::body_stream::blob_body;
-use crate::history_view;
+use crate::history_view::{self, HistoryAttempt};
 use crate::live_view;
 use crate::problem::{self, ApiError, ApiResult};
 use crate::request_memory::TakenMemory;
@@ -19,9 +19,11 @@ use utoipa::IntoParams;
 pub(crate) struct OutputQuery {
     /// Index of the element; 0 if absent.
     element: Option<u32>,
+    /// Number of an attempt; the accepted one if absent.
+    attempt: Option<u32>,
 }
 
-/// Lists the outputs of an element. They come from the accepted attempt, even if it failed.
+/// Lists the outputs of an element. Without `attempt` they come from the accepted one, even if it failed.
 #[utoipa::path(operation_id = "list_outputs", tag = "runs", params(("name" = String, Path, description = "The run"), OutputQuery, WorkspaceQuery), responses(
     (status = 200, description = "The outputs", body = OutputList),
 ))]
@@ -32,15 +34,23 @@ pub(crate) async fn list(
     query: web::Query<OutputQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
-    let (run, slot, outputs) = outputs(&app, name.into_inner(), &query, &scope).await?;
+    let (run, slot, chosen, other_attempts) = attempts(&app, name.into_inner(), &query, &scope).await?;
     let mut items = Vec::new();
-    for (name, digest) in outputs {
+    for (name, digest) in chosen.iter().flat_map(HistoryAttempt::outputs) {
         let (tree, _memory) = tree(&app, digest).await?;
         let (files, bytes) = (tree.files().count() as u64, tree.total_bytes());
         items.push(OutputView { name, tree: digest.to_string(), files, bytes });
     }
     let checkpoint = checkpoint(&app, slot).await?;
-    Ok(HttpResponse::Ok().json(OutputList { run, element: slot.element, items, checkpoint }))
+    let attempt = chosen.map(|chosen| chosen.attempt);
+    Ok(HttpResponse::Ok().json(OutputList {
+        run,
+        element: slot.element,
+        attempt,
+        other_attempts,
+        items,
+        checkpoint,
+    }))
 }
 
 async fn checkpoint(app: &App, slot: Slot) -> ApiResult<Option<OutputView>> {
@@ -70,7 +80,8 @@ pub(crate) async fn file(
 ) -> ApiResult {
     let (name, path) = at.into_inner();
     let (output, file) = path.split_once('/').unwrap_or((&path, ""));
-    let (run, _, outputs) = outputs(&app, name, &query, &scope).await?;
+    let (run, _, chosen, _) = attempts(&app, name, &query, &scope).await?;
+    let outputs = chosen.map(|chosen| chosen.outputs()).unwrap_or_default();
     let Some((_, digest)) = outputs.iter().find(|(name, _)| name == output) else {
         let names: Vec<&str> = outputs.iter().map(|(name, _)| name.as_str()).collect();
         let has =
@@ -95,9 +106,10 @@ pub(crate) async fn file(
     Ok(HttpResponse::Ok().content_type("application/octet-stream").no_chunking(length).streaming(body))
 }
 
-type Outputs = (String, Slot, Vec<(String, Digest)>);
+/// The run, the element, the attempt that is asked for, and the other attempts with outputs.
+type Outputs = (String, Slot, Option<HistoryAttempt>, Vec<u32>);
 
-async fn outputs(
+async fn attempts(
     app: &App,
     name: String,
     query: &OutputQuery,
@@ -106,8 +118,15 @@ async fn outputs(
     let run = live_view::run(app, scope.name(), name).await?;
     let slot = live_view::element(&run, query.element)?;
     let attempts = history_view::attempts(app, slot).await?;
-    let outputs = live_view::accepted(&attempts).map(|attempt| attempt.outputs()).unwrap_or_default();
-    Ok((run.name, slot, outputs))
+    let numbered = |number| {
+        let last = attempts.last().map_or(0, |last| last.attempt);
+        let unknown = || problem::not_found(format!("there is no attempt {number}; the latest is {last}"));
+        attempts.iter().rfind(|attempt| attempt.attempt == number).ok_or_else(unknown)
+    };
+    let chosen = query.attempt.map(numbered).transpose()?.or(live_view::accepted(&attempts));
+    let others = attempts.iter().filter(|other| chosen.is_none_or(|chosen| chosen.fence != other.fence));
+    let others = others.filter(|other| !other.outputs().is_empty()).map(|other| other.attempt).collect();
+    Ok((run.name, slot, chosen.cloned(), others))
 }
 
 async fn tree(app: &App, digest: Digest) -> Result<(FolderTree, TakenMemory), ApiError> {

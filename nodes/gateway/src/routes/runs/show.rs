@@ -52,7 +52,8 @@ pub(crate) async fn show(
     details.notes.splice(0..0, history_view::queue_notes(&app, run.id).await?);
     if run.count > 1 && query.element.is_none() {
         let mut others = history_view::missing_result_notes(&app, run.id, run.count).await?;
-        others.retain(|line| !details.notes.contains(line) && !line.starts_with("element 0: "));
+        let of_first = format!("element {}: ", tidegate_spec::ArrayIndices::of_job(&details.job).index(0));
+        others.retain(|line| !details.notes.contains(line) && !line.starts_with(&of_first));
         details.notes.extend(others);
     }
     details.notes.extend(live_view::storage_note(&app, run.state));

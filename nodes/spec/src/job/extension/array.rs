@@ -28,6 +28,14 @@ impl ArrayElements {
         if array.count() == 0 {
             return Err(field.invalid("indices such as 1-100 or 1,5,10-50:10, or a list of values"));
         }
+        // An index must name one element.
+        if let Self::Indices(text) = &array {
+            let mut ranges: Vec<IndexRange> = text.split(',').filter_map(range).collect();
+            ranges.sort_by_key(|range| range.first);
+            if ranges.windows(2).any(|pair| pair[0].last() >= pair[1].first) {
+                return Err(field.invalid("indices and ranges that do not overlap"));
+            }
+        }
         Ok(array)
     }
 
@@ -58,10 +66,47 @@ impl ArrayElements {
     }
 }
 
+/// Translates between the numbers of elements, which the API counts from 0, and the indices by which people know them.
+#[derive(Debug, Clone, Default)]
+pub struct ArrayIndices(Option<String>);
+
+impl ArrayIndices {
+    /// Those of a job as it was accepted. Only ranges have indices that differ from the numbers.
+    pub fn of_job(job: &serde_json::Value) -> Self {
+        Self(job.pointer("/tidegate/array").and_then(|array| array.as_str()).map(str::to_owned))
+    }
+
+    pub fn index(&self, element: u32) -> u32 {
+        let found = self.0.clone().and_then(|text| ArrayElements::Indices(text).get(element));
+        found.map_or(element, |(index, _)| index)
+    }
+
+    /// The number of the element with this index. The error is the array's indices, if it is none of them.
+    pub fn element(&self, index: u32) -> Result<u32, &str> {
+        let Some(text) = &self.0 else { return Ok(index) };
+        let mut before = 0;
+        for range in text.split(',').map_while(range) {
+            if (range.first..=range.last()).contains(&index)
+                && (index - range.first).is_multiple_of(range.step)
+            {
+                return Ok(before + (index - range.first) / range.step);
+            }
+            before += range.count;
+        }
+        Err(text)
+    }
+}
+
 struct IndexRange {
     first: u32,
     step: u32,
     count: u32,
+}
+
+impl IndexRange {
+    fn last(&self) -> u32 {
+        self.first + (self.count - 1) * self.step
+    }
 }
 
 /// Reads `N`, `FIRST-LAST` or `FIRST-LAST:STEP`.

@@ -6,7 +6,7 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use tidegate_api::OutputView;
+use tidegate_api::{OutputList, OutputView};
 use tidegate_client::{BlobDownload, Client};
 use tidegate_store::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES};
 
@@ -15,7 +15,7 @@ use tidegate_store::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES};
 pub(super) struct DownloadOutput {
     #[serde(flatten)]
     pub(super) output: OutputView,
-    /// Index of the element if the run is an array.
+    /// Number of the element if the run is an array.
     #[serde(skip_serializing_if = "Option::is_none")]
     element: Option<u32>,
     #[serde(rename = "folder")]
@@ -39,13 +39,11 @@ impl OutputSelection<'_> {
     /// outputs to `names`.
     pub(super) fn of_element(
         self,
-        client: &Client,
-        run: &str,
+        list: OutputList,
         element: Option<u32>,
         folder: &Path,
         names: &mut BTreeSet<String>,
-    ) -> Result<Vec<DownloadOutput>, CliError> {
-        let list = client.outputs(run, element)?;
+    ) -> Vec<DownloadOutput> {
         names.extend(list.items.iter().map(|output| output.name.clone()));
         let has_default = list.items.iter().any(|output| output.name == "default");
         let is_wanted = |output: &OutputView| match self {
@@ -68,7 +66,7 @@ impl OutputSelection<'_> {
             place: folder.join("checkpoint"),
             is_checkpoint: true,
         };
-        Ok(found.chain(list.checkpoint.map(checkpoint)).collect())
+        found.chain(list.checkpoint.map(checkpoint)).collect()
     }
 }
 
