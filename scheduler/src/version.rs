@@ -69,6 +69,9 @@ pub const ASSETS: u32 = 3;
 /// and a failing node is set aside.
 pub const PAST_ATTEMPTS: u32 = 3;
 
+/// From this version on a forced drain asks attempts to stop, and waits for their last checkpoints.
+pub const DRAIN_WITH_NOTICE: u32 = 3;
+
 /// From this version on pools rent VMs from provider accounts.
 pub const RENTALS: u32 = 3;
 
