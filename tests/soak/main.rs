@@ -11,6 +11,7 @@ mod large_data;
 mod large_requests;
 mod mpi;
 mod ray;
+mod rented;
 mod torch;
 mod virtual_machine;
 

@@ -118,6 +118,14 @@ impl Replicas {
         Ok(at)
     }
 
+    /// Adds tables to the file of each controller, for its next start.
+    pub fn configure(&self, tables: &str) -> Result<()> {
+        for member in &self.members {
+            fs::write(&member.config, fs::read_to_string(&member.config)? + tables)?;
+        }
+        Ok(())
+    }
+
     /// Sets after how many seconds of silence the runs of a node are queued again. Only for controllers that were
     /// not started yet.
     pub fn lost_after(&mut self, seconds: u64) -> Result<()> {

@@ -14,7 +14,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use tidegate_tests::{TestCluster, tidegate_binary};
+use tidegate_tests::{StandInCloud, TestCluster, TestHome, tidegate_binary};
 
 /// Ends a page at its first command that fails, and reads its files. `+ PAGE:LINE: COMMAND` comes before each output.
 const PRELUDE: &str = r#"
@@ -71,7 +71,25 @@ fn run(page: &str) -> Result<()> {
         return check_output(&text, &said)
             .with_context(|| format!("{page} shows what its commands do not print"));
     }
+    if let Some(kind) = ["ec2", "azure"].into_iter().find(|kind| page == format!("docs/{kind}.md")) {
+        return on_stand_in(kind, page, &text);
+    }
     follow(&TestCluster::up()?, page, &text)
+}
+
+/// Follows the page of a cloud. The server has the page's first file, with the keys and addresses of a stand-in.
+fn on_stand_in(kind: &'static str, page: &str, text: &str) -> Result<()> {
+    let Some(cloud) = StandInCloud::start(page, kind)? else { return Ok(()) };
+    let home = TestHome::new()?;
+    fs::copy(cloud.keys(), home.path().join("keys.json"))?;
+    let account = text
+        .split("```toml\n")
+        .nth(1)
+        .and_then(|rest| rest.split("```").next())
+        .context("the page has no account")?;
+    let file = home.write("server.toml", account.to_owned() + &cloud.addresses())?;
+    follow(&TestCluster::options().argument("--config").argument(file).up()?, page, text)?;
+    cloud.wait_until_clean().map(drop)
 }
 
 /// Types the commands of a page in the folder `reader`.
@@ -151,6 +169,9 @@ macro_rules! pages {
 }
 
 pages! {
+    azure: "docs/azure.md",
+    clouds: "docs/clouds.md",
+    ec2: "docs/ec2.md",
     benchmarks: "docs/benchmarks.md",
     capacity_planner: "docs/capacity-planner.md",
     checkpoints: "docs/checkpoints.md",

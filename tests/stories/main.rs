@@ -5,6 +5,7 @@ mod azure;
 mod bad_input;
 mod basics;
 mod capacity;
+mod clouds;
 mod content_access;
 mod distributed;
 mod docs;

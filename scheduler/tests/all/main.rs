@@ -23,6 +23,7 @@ mod preemption;
 mod promised_names;
 mod queue;
 mod regressions;
+mod rentals;
 mod replication;
 mod retention;
 mod serverless;

@@ -1,0 +1,185 @@
+//! Pools of rented VMs: what they cost, their limits in money, and VMs that do not join.
+
+use crate::manual_cluster::{ManualCluster, pool, run, vcpu};
+use tidegate_scheduler::command::{
+    AccountTerms, ClientCommand, PoolSettings, RentalCommand, RentalTerms, SpendingLimits,
+};
+use tidegate_scheduler::ids::{ContentId, NodeId, PoolId};
+use tidegate_scheduler::message::{End, FromWorker};
+use tidegate_scheduler::resources::{Need, Tier};
+use tidegate_scheduler::state::costs::CostParts;
+use tidegate_scheduler::state::rentals::SpendingKind;
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Input, Outcome, ProviderEvent, Refusal};
+
+/// $3.60 an hour is a tenth of a cent a second.
+const PRICE: u64 = 3_600_000;
+
+fn rent(cluster: &mut ManualCluster, command: RentalCommand) -> Result<Outcome, Refusal> {
+    cluster.execute(ClientCommand::Rental(Box::new(command)))
+}
+
+fn with_account(limits: SpendingLimits) -> ManualCluster {
+    let mut cluster = ManualCluster::new();
+    let terms = AccountTerms { location: "here".into(), limits, max_vms: 4 };
+    let account =
+        RentalCommand::SetAccount { account: "sky".into(), terms, cluster: "c".into(), key: vec![1] };
+    rent(&mut cluster, account).unwrap();
+    cluster
+}
+
+fn apply(
+    cluster: &mut ManualCluster,
+    name: &str,
+    price: u64,
+    terms: RentalTerms,
+) -> Result<Outcome, Refusal> {
+    let mut settings = PoolSettings { region: "sky".into(), tier: Tier::LowPriority, ..pool(name, 4, 0, 9) };
+    settings.size.hourly_price_micros = price;
+    rent(cluster, RentalCommand::ApplyPool { settings, terms })
+}
+
+fn tell(cluster: &mut ManualCluster, node: u64, event: ProviderEvent) {
+    cluster.step(Input::Provider { node: NodeId(node), event });
+    cluster.sync_all();
+}
+
+fn created(cluster: &mut ManualCluster, node: u64) {
+    tell(cluster, node, ProviderEvent::Created { vm: format!("i-{node}"), ago: Millis::NEVER });
+}
+
+/// Submits without booting a node.
+fn submit(cluster: &mut ManualCluster, name: &str, count: u32, need: Need) {
+    cluster.automatic = false;
+    cluster.send(ClientCommand::Submit(Box::new(run(name, count, need))));
+    cluster.sync_all();
+}
+
+fn wait(cluster: &mut ManualCluster, seconds: u64) {
+    for _ in 0..seconds {
+        cluster.advance(Millis::seconds(1));
+        cluster.sync_all();
+    }
+}
+
+fn nodes(cluster: &ManualCluster) -> usize {
+    cluster.core.state().nodes().count()
+}
+
+#[test]
+fn the_parts_of_a_bill_add_up_to_the_time_of_the_vm() {
+    let mut cluster = with_account(SpendingLimits::default());
+    apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
+    submit(&mut cluster, "half", 1, vcpu(2));
+    created(&mut cluster, 1);
+    wait(&mut cluster, 100);
+    cluster.boot(NodeId(1));
+    cluster.sync_all();
+    // A new price is that of the next VM.
+    cluster.send(ClientCommand::Rental(Box::new(RentalCommand::SetPrice { pool: PoolId(1), price: 1 })));
+    wait(&mut cluster, 200);
+    let (node, fence) = cluster.attempt_of("half");
+    cluster
+        .step(Input::Worker { node, message: FromWorker::Checkpoint { fence, content: ContentId([1; 32]) } });
+    cluster.sync_all();
+    wait(&mut cluster, 40);
+    tell(&mut cluster, 1, ProviderEvent::Evicted { notice: Millis(0) });
+    wait(&mut cluster, 10);
+    tell(&mut cluster, 1, ProviderEvent::Gone);
+    wait(&mut cluster, 50);
+
+    let ledger = cluster.core.state().ledger_at(cluster.moment.wall);
+    let mut all = CostParts::default();
+    ledger.days().for_each(|(_, _, parts)| all += parts);
+    // In tenths of a cent: 100 s of boot; half of 200 s and of 40 s; the other half of these, and 10 s until it was gone.
+    let tenths =
+        |parts: CostParts| [parts.boot, parts.work, parts.lost, parts.idle].map(|nanos| nanos / 1_000_000);
+    assert_eq!((tenths(all), all.vm_micros), ([100, 100, 20, 130], 350_000_000));
+    assert_eq!(ledger.runs().map(|(_, parts)| tenths(parts)).collect::<Vec<_>>(), [[0, 100, 20, 0]]);
+    let account = cluster.core.state().rentals().account("sky").unwrap();
+    assert_eq!(account.meter.month(cluster.moment.wall), 350_000);
+}
+
+#[test]
+fn limits_of_the_pool_and_of_the_account_bound_the_vms() {
+    let hourly = |vms: u64| SpendingLimits { hourly: Some(vms * PRICE + 1), monthly: None };
+    for (of_account, of_pool, vms, kind) in
+        [(3, 2, 2, SpendingKind::Hourly), (3, 9, 3, SpendingKind::Hourly), (9, 9, 4, SpendingKind::Vms)]
+    {
+        let mut cluster = with_account(hourly(of_account));
+        let terms = RentalTerms { limits: hourly(of_pool), ..RentalTerms::default() };
+        assert!(
+            apply(&mut cluster, "free", 0, terms.clone())
+                .unwrap_err()
+                .to_string()
+                .contains("has no low_priority price")
+        );
+        apply(&mut cluster, "spot", PRICE, terms).unwrap();
+        cluster.submit(run("many", 9, Need::WholeNode));
+        let room = cluster.core.state().spending_room(PoolId(1), cluster.moment.wall).unwrap();
+        assert_eq!((nodes(&cluster), room.vms, room.kind), (vms, 0, kind));
+    }
+}
+
+#[test]
+fn once_the_month_is_spent_runs_end_and_no_other_starts() {
+    let mut cluster = with_account(SpendingLimits { hourly: Some(PRICE), monthly: Some(60_000) });
+    apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
+    cluster.submit(run("queue", 5, Need::WholeNode));
+    created(&mut cluster, 1);
+    for (seconds, executions) in [(59, 2), (2, 2)] {
+        wait(&mut cluster, seconds);
+        let (node, fence) = cluster.running()[0];
+        cluster.end(node, fence, End::Succeeded);
+        assert_eq!(cluster.executions.len(), executions);
+    }
+    assert_eq!(nodes(&cluster), 0);
+    cluster.advance(Millis::seconds(32 * 24 * 3600));
+    assert_eq!(cluster.executions.len(), 3);
+}
+
+#[test]
+fn a_token_works_for_one_key_and_a_silent_spot_vm_counts_as_evicted() {
+    let mut cluster = with_account(SpendingLimits::default());
+    apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
+    submit(&mut cluster, "train", 1, Need::WholeNode);
+    let join = |cluster: &mut ManualCluster, key: u8| {
+        let join =
+            RentalCommand::Join { node: NodeId(1), key: ContentId([key; 32]), labels: Default::default() };
+        let token = cluster.send(ClientCommand::Rental(Box::new(join)));
+        cluster.sync_all();
+        cluster.replies[&token].is_ok()
+    };
+    assert_eq!([1, 2, 1].map(|key| join(&mut cluster, key)), [true, false, true]);
+    cluster.boot(NodeId(1));
+    cluster.sync_all();
+    cluster.workers.clear();
+    wait(&mut cluster, 62);
+    let state = cluster.core.state();
+    assert_eq!(state.pool(PoolId(1)).unwrap().evictions, 1);
+    assert!(cluster.releasing.contains(&NodeId(1)), "unlike a machine it does not return");
+}
+
+#[test]
+fn one_vm_tries_a_new_image_and_failed_boots_pause_the_pool_for_longer() {
+    let mut cluster = with_account(SpendingLimits::default());
+    let image = |image: &str| RentalTerms { image: image.into(), ..RentalTerms::default() };
+    apply(&mut cluster, "spot", PRICE, image("old")).unwrap();
+    cluster.submit(run("first", 1, Need::WholeNode));
+    apply(&mut cluster, "spot", PRICE, image("new")).unwrap();
+    submit(&mut cluster, "more", 3, Need::WholeNode);
+    let mut seen = Vec::new();
+    for node in 2..7 {
+        let state = cluster.core.state();
+        assert_eq!(nodes(&cluster), 2);
+        let image = state.rentals().vm(NodeId(node)).unwrap().image.clone();
+        created(&mut cluster, node);
+        tell(&mut cluster, node, ProviderEvent::Failed { reason: "no network".into() });
+        tell(&mut cluster, node, ProviderEvent::Gone);
+        let state = cluster.core.state();
+        let pause = state.pool(PoolId(1)).unwrap().retry_at.since(state.now()).0 / 1000;
+        seen.push(format!("{image} {pause}"));
+        wait(&mut cluster, pause + 1);
+    }
+    assert_eq!(seen, ["new 1", "old 2", "old 4", "old 60", "old 120"]);
+}

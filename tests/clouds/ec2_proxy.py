@@ -1,0 +1,199 @@
+"""EC2: moto behind a proxy that adds what moto lacks, and checks each request with botocore's signer and models."""
+
+import base64
+import json
+import logging
+import re
+import time
+import urllib.error
+import urllib.request
+from typing import Any
+from urllib.parse import parse_qsl, urlencode
+
+import boto3
+import botocore.session
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+from botocore.validate import ParamValidator
+from hosts import Answer, Cloud, Vm
+from moto.server import ThreadedMotoServer
+
+KEY, SECRET, REGION = "AKIAMADEUP", "made-up-secret", "us-east-1"
+PRICES = {"m5.large": 0.096, "m5.xlarge": 0.192, "c5.large": 0.085, "c5.xlarge": 0.17, "g4dn.xlarge": 0.526}
+# moto's images are older than the default ones.
+IMAGES = {"099720109477": ("099720109477", "ubuntu/images/*"), "amazon": ("898082745236", "Deep Learning*")}
+MODELS = botocore.session.get_session()
+
+
+def error(status: int, code: str, message: str = "") -> Answer:
+    body = f"<Response><Errors><Error><Code>{code}</Code><Message>{message or code}</Message></Error></Errors></Response>"
+    return status, {}, body.encode()
+
+
+def is_in_model(shape: Any, parts: list[str], value: str) -> bool:
+    """Whether the query protocol has this parameter, and allows its value."""
+    if shape.type_name == "list":
+        return bool(parts) and parts[0].isdigit() and is_in_model(shape.member, parts[1:], value)
+    if shape.type_name != "structure":
+        return not parts and value in (getattr(shape, "enum", None) or [value])
+    for name, member in shape.members.items():
+        written = member.serialization.get("queryName") or member.serialization.get("name", name)
+        if parts and written[0].upper() + written[1:] == parts[0]:
+            return is_in_model(member, parts[1:], value)
+    return False
+
+
+def is_signed(path: str, headers: dict[str, str], body: bytes) -> bool:
+    found = re.match(
+        r"AWS4-HMAC-SHA256 Credential=(\w+)/\d+/(.+)/(.+)/aws4_request, SignedHeaders=(.+), Signature=(.+)",
+        headers.get("authorization", ""),
+    )
+    if not found or found[1] != KEY:
+        return False
+    request = AWSRequest("POST", f"http://{headers['host']}{path}", {name: headers[name] for name in found[4].split(";")}, body)
+    request.context["timestamp"] = headers["x-amz-date"]
+    signer = SigV4Auth(Credentials(KEY, SECRET), found[3], found[2])
+    return bool(signer.signature(signer.string_to_sign(request, signer.canonical_request(request)), request) == found[5])
+
+
+class Ec2(Cloud):
+    def start(self) -> None:
+        logging.getLogger("werkzeug").setLevel(logging.ERROR)
+        moto = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
+        moto.start()
+        self.moto = "http://{}:{}".format(*moto.get_host_and_port())
+        self.client = boto3.client("ec2", REGION, endpoint_url=self.moto, aws_access_key_id=KEY, aws_secret_access_key=SECRET)
+        self.model = MODELS.get_service_model("ec2")
+        self.tokens: dict[str, tuple[dict[str, str], Answer]] = {}
+        self.catalogue: dict[str, Answer] = {}
+        image = self.client.describe_images(Owners=["099720109477"])["Images"][0]["ImageId"]
+        stranger = self.client.run_instances(ImageId=image, MinCount=1, MaxCount=1)["Instances"][0]["InstanceId"]
+        self.vms[stranger] = Vm(stranger, {}, "", "", False, self.folder / stranger)
+
+    def forward(self, parameters: dict[str, str]) -> Answer:
+        headers = {"Authorization": f"AWS4-HMAC-SHA256 Credential={KEY}/20200101/{REGION}/ec2/aws4_request"}
+        request = urllib.request.Request(self.moto, urlencode(parameters).encode(), headers)
+        with self.lock:
+            try:
+                with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+                    return 200, {}, response.read()
+            except urllib.error.HTTPError as failure:
+                return failure.code, {}, failure.read()
+
+    def remove(self, vm: Vm) -> None:
+        with self.lock:
+            if not vm.ended:
+                self.client.terminate_instances(InstanceIds=[vm.id])
+                vm.end()
+
+    def leftovers(self) -> list[str]:
+        ours = [{"Name": "tag-key", "Values": ["tidegate-owner"]}]
+        with self.lock:
+            volumes = self.client.describe_volumes(Filters=ours)["Volumes"]
+            if self.take("leave_disk"):
+                tags = next(vm.tags for vm in self.vms.values() if vm.tags and vm.ended)
+                tagged = [{"ResourceType": "volume", "Tags": [{"Key": key, "Value": value} for key, value in tags.items()]}]
+                volumes.append(self.client.create_volume(Size=1, AvailabilityZone=REGION + "a", TagSpecifications=tagged))
+        return [volume["VolumeId"] for volume in volumes]
+
+    def answer(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Answer | None:
+        if "/latest/" in path:
+            return self.metadata(path, headers)
+        if not is_signed(path, headers, body):
+            return error(401, "AuthFailure", "AWS was not able to validate the provided access credentials")
+        if "x-amz-target" in headers:
+            return self.other_service(headers["x-amz-target"], json.loads(body))
+        parameters = dict(parse_qsl(body.decode()))
+        action = parameters["Action"]
+        shape = self.model.operation_model(action).input_shape
+        given = [(name, value) for name, value in parameters.items() if name not in ("Action", "Version")]
+        self.violations += [f"{action} {name}" for name, value in given if not is_in_model(shape, name.split("."), value)]
+        if self.take("throttle"):
+            return error(503, "RequestLimitExceeded")
+        if action == "RunInstances" and "DryRun" not in parameters:
+            answer = self.run(parameters)
+            self.hold("create")
+            return None if answer[0] == 200 and self.take("lose_answers") else answer
+        if action == "TerminateInstances" and (vm := self.vms.get(parameters["InstanceId.1"])):
+            self.hold("delete")
+            self.remove(vm)
+        if action == "GetConsoleOutput":
+            output = base64.b64encode(self.vms[parameters["InstanceId"]].console())
+            return 200, {}, b"<GetConsoleOutputResponse><output>%s</output></GetConsoleOutputResponse>" % output
+        return self.describe(action, parameters)
+
+    def describe(self, action: str, parameters: dict[str, str]) -> Answer:
+        if action == "DescribeImages" and "Owner.1" in parameters:
+            parameters["Owner.1"], parameters["Filter.1.Value.1"] = IMAGES[parameters["Owner.1"]]
+        if action in ("DescribeInstanceTypes", "DescribeSpotPriceHistory"):
+            with self.lock:
+                if action not in self.catalogue:
+                    status, headers, body = self.forward(parameters)
+                    self.catalogue[action] = status, headers, re.sub(rb"<spotPrice>[^<]*", b"<spotPrice>0.036", body)
+            return self.catalogue[action]
+        if action == "DescribeInstances" and self.faults.get("empty_lists"):
+            return 200, {}, b"<DescribeInstancesResponse><reservationSet/></DescribeInstancesResponse>"
+        status, headers, body = self.forward(parameters)
+        # All VMs are on loopback, and the agent of the one that has joined says so.
+        for vm in list(self.vms.values()) if action == "DescribeInstances" else []:
+            if (vm.folder / "var/lib/tidegate-worker/machine.toml").exists():
+                address = rb"(<instanceId>%s<(?:(?!<instanceId>).)*?<privateIpAddress>)[^<]*" % vm.id.encode()
+                body = re.sub(address, rb"\g<1>127.0.0.1", body, count=1, flags=re.DOTALL)
+        return status, headers, body
+
+    def run(self, parameters: dict[str, str]) -> Answer:
+        zone, size = parameters.get("Placement.AvailabilityZone", REGION + "a"), parameters["InstanceType"]
+        with self.lock:
+            before = self.tokens.get(parameters["ClientToken"])
+            if before and not self.faults.get("forget_tokens"):
+                return before[1] if before[0] == parameters else error(400, "IdempotentParameterMismatch")
+            if zone in self.faults["stock_out"] or size in self.faults["stock_out"]:
+                return error(500, "InsufficientInstanceCapacity", f"We currently do not have sufficient {size} capacity")
+            if self.faults.get("over_quota"):
+                return error(400, "VcpuLimitExceeded", "You have requested more vCPU capacity than your current vCPU limit")
+            # moto needs a subnet where EC2 takes the default one.
+            subnets = self.client.describe_subnets(Filters=[{"Name": "availability-zone", "Values": [zone]}])["Subnets"]
+            answer = self.forward({"NetworkInterface.1.SubnetId": subnets[0]["SubnetId"]} | parameters)
+            if made := re.search(r"<instanceId>([^<]+)", answer[2].decode()):
+                self.tokens[parameters["ClientToken"]] = parameters, answer
+                keys = [name for name in parameters if re.fullmatch(r"TagSpecification\.1\.Tag\.\d\.Key", name)]
+                tags = {parameters[name]: parameters[name.replace("Key", "Value")] for name in keys}
+                spot = "InstanceMarketOptions.MarketType" in parameters
+                vm = self.vms[made[1]] = Vm(made[1], tags, zone, size, spot, self.folder / made[1])
+                vm.boot(base64.b64decode(parameters["UserData"]), self.remove)
+            return answer
+
+    def other_service(self, target: str, request: dict[str, Any]) -> Answer:
+        prefix, operation = target.split(".")
+        model = MODELS.get_service_model("pricing" if operation == "GetProducts" else "service-quotas")
+        report = ParamValidator().validate(request, model.operation_model(operation).input_shape)
+        if report.has_errors() or prefix != model.metadata["targetPrefix"]:
+            self.violations.append(f"{target}: {report.generate_report()}")
+        if operation == "ListServiceQuotas":
+            limits = {"L-1216C47A": self.faults["quota"], "L-34B43A08": self.faults["quota"], "L-DB2E81BA": 0, "L-3819A6DF": 8}
+            quotas = [{"QuotaCode": code, "Value": float(value)} for code, value in limits.items()]
+            return 200, {}, json.dumps({"Quotas": quotas}).encode()
+        # One product a page.
+        at = int(request.get("NextToken", 0))
+        size, price = list(PRICES.items())[at]
+        terms = {"OnDemand": {"a": {"priceDimensions": {"b": {"pricePerUnit": {"USD": f"{price:.10f}"}}}}}}
+        page = {"PriceList": [json.dumps({"product": {"attributes": {"instanceType": size}}, "terms": terms})]}
+        return 200, {}, json.dumps(page | ({"NextToken": str(at + 1)} if at + 1 < len(PRICES) else {})).encode()
+
+    def metadata(self, path: str, headers: dict[str, str]) -> Answer:
+        if path.endswith("/api/token"):
+            return 200, {}, b"session"
+        if headers.get("x-aws-ec2-metadata-token") != "session":
+            return 401, {}, b""
+        if "/iam/" in path:
+            return (
+                200,
+                {},
+                (json.dumps({"AccessKeyId": KEY, "SecretAccessKey": SECRET}) if path.endswith("role") else "role").encode(),
+            )
+        vm = self.of_node(path.split("/")[2])
+        if not vm or not vm.evicted_at:
+            return 404, {}, b""
+        end = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(vm.evicted_at))
+        return 200, {}, json.dumps({"action": "terminate", "time": end}).encode()

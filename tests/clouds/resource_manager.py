@@ -1,0 +1,188 @@
+"""Azure: a stand-in for Resource Manager. Microsoft's client uses it first, and its models check each VM that is requested."""
+
+import base64
+import enum
+import json
+import re
+import time
+from email.utils import formatdate
+from typing import Any
+from urllib.parse import parse_qsl, urlsplit
+
+from azure.core.pipeline.policies import HeadersPolicy
+from azure.mgmt.compute import ComputeManagementClient, models
+from hosts import Answer, Cloud, Vm
+
+SUBSCRIPTION, GROUP, SECRET = "00000000-0000-0000-0000-000000000000", "tidegate", "made-up-secret"
+VMS = f"/subscriptions/{SUBSCRIPTION}/resourceGroups/{GROUP}/providers/Microsoft.Compute/virtualMachines"
+PRICES = {"Standard_D2s_v5": 0.096, "Standard_D4s_v5": 0.192, "Standard_F2s_v2": 0.085, "Standard_NC4as_T4_v3": 0.526}
+
+
+def reply(body: object, status: int = 200, **headers: str) -> Answer:
+    named = {name.replace("_", "-"): value for name, value in headers.items()}
+    return status, {"Content-Type": "application/json"} | named, json.dumps(body).encode()
+
+
+def error(status: int, code: str, message: str, **headers: str) -> Answer:
+    return reply({"error": {"code": code, "message": message}}, status, **headers)
+
+
+def violations(model: Any, given: Any, path: str) -> list[str]:
+    """The fields that a model does not have, and the values that its enums do not."""
+    if isinstance(given, list):
+        return [found for item, raw in zip(model, given, strict=True) for found in violations(item, raw, path)]
+    if not hasattr(model, "_attr_to_rest_field"):
+        return []
+    names = {field._rest_name: name for name, field in model._attr_to_rest_field.items()}
+    found = [f"{path}.{key}" for key in given if key not in names]
+    for key in given.keys() & names.keys():
+        written = next(str(kind.__annotations__[names[key]]) for kind in type(model).__mro__ if names[key] in kind.__annotations__)
+        kinds = [getattr(models, name) for name in re.findall(r"_models\.(\w+)", written)]
+        if any(issubclass(kind, enum.Enum) and given[key] not in [it.value for it in kind] for kind in kinds):
+            found.append(f"{path}.{key} = {given[key]}")
+        found += violations(getattr(model, names[key]), given[key], f"{path}.{key}")
+    return found
+
+
+class Azure(Cloud):
+    def start(self) -> None:
+        self.bodies: dict[str, dict[str, Any]] = {}
+        self.failed: set[str] = set()
+        self.disks: dict[str, dict[str, str]] = {}
+        signed = HeadersPolicy({"Authorization": "Bearer token"})
+        client = ComputeManagementClient(object(), SUBSCRIPTION, self.url, authentication_policy=signed, polling_interval=0)
+        vms = client.virtual_machines
+        body = {"location": "eastus", "properties": {"hardwareProfile": {"vmSize": "Standard_D2s_v5"}}}
+        for name in ("stranger", "second"):
+            assert vms.begin_create_or_update(GROUP, name, body).result().name == name
+        assert [vm.name for vm in vms.list(GROUP)] == ["stranger", "second"]
+        assert [vm.instance_view.statuses[0].code for vm in vms.list_all(status_only="true")] == ["PowerState/stopped"] * 2
+        vms.begin_delete(GROUP, "second").result()
+        assert [vm.name for vm in vms.list(GROUP)] == ["stranger"]
+        del self.vms["second"]
+        assert violations(models.VirtualMachine({}), {"zone": 1}, "") == [".zone"]
+        wrong = {"properties": {"priority": "Cheap"}}
+        assert violations(models.VirtualMachine(wrong), wrong, "") == [".properties.priority = Cheap"]
+
+    def remove(self, vm: Vm) -> None:
+        vm.end()
+        self.bodies.pop(vm.id, None)
+
+    def leftovers(self) -> list[str]:
+        if self.take("leave_disk"):
+            self.disks["left"] = next(vm.tags for vm in list(self.vms.values()) if vm.tags and vm.ended)
+        return [*self.disks, *(self.failed & self.bodies.keys())]
+
+    def answer(self, method: str, path: str, headers: dict[str, str], body: bytes) -> Answer | None:
+        query, path = dict(parse_qsl(urlsplit(path).query)), urlsplit(path).path
+        if path.endswith("/oauth2/v2.0/token"):
+            is_known = dict(parse_qsl(body.decode()))["client_secret"] == SECRET
+            return reply({"access_token": "token"} if is_known else {"error_description": "AADSTS7000215: Invalid client secret"})
+        if "/metadata/" in path:
+            return self.metadata(path) if headers.get("metadata") == "true" else error(400, "BadRequest", "no header")
+        if path == "/api/retail/prices":
+            kinds = [("", "", 1), ("", " Spot", 0.25), (" Windows", "", 2), ("", " Low Priority", 0.2)]
+            items = [
+                {
+                    "armSkuName": size,
+                    "productName": f"Virtual Machines{product}",
+                    "skuName": size + sku,
+                    "retailPrice": price * part,
+                }
+                for size, price in PRICES.items()
+                for product, sku, part in kinds
+            ]
+            return reply({"Items": items, "NextPageLink": None})
+        if path.startswith("/console/"):
+            return 200, {}, self.vms[path.split("/")[2]].console()
+        if headers.get("authorization") != "Bearer token" or "api-version" not in query:
+            return error(401, "AuthenticationFailed", "Authentication failed.")
+        if self.take("throttle"):
+            return error(429, "TooManyRequests", "Too many requests.", Retry_After="1")
+        if path.startswith(VMS + "/"):
+            return self.one_vm(method, *path.removeprefix(VMS + "/").split("/"), body=body)
+        if path.endswith("/virtualMachines"):
+            # Two VMs a page.
+            names, at = [] if self.faults.get("empty_lists") else list(self.bodies), int(query.get("page", 0))
+            more = f"{self.url}{path}?api-version=1&page={at + 2}" if at + 2 < len(names) else None
+            return reply({"value": [self.describe(name, path != VMS) for name in names[at : at + 2]], "nextLink": more})
+        return self.other_resource(method, path)
+
+    def describe(self, name: str, status_only: bool) -> dict[str, Any]:
+        vm = {"id": f"{VMS}/{name}", "name": name, "location": "eastus"}
+        if name in self.failed:
+            state, code = "Failed", "ProvisioningState/failed/AllocationFailed"
+        else:
+            state, code = "Succeeded", "PowerState/running" if self.vms[name].is_on() else "PowerState/stopped"
+        if status_only:
+            return vm | {"id": vm["id"].upper(), "properties": {"instanceView": {"statuses": [{"code": code}]}}}
+        return self.bodies.get(name, {}) | vm | {"properties": {"provisioningState": state}}
+
+    def one_vm(self, method: str, name: str, action: str = "", *, body: bytes) -> Answer | None:
+        operation = f"{self.url}/operations/{method}/{name}?api-version=1"
+        if action == "retrieveBootDiagnosticsData":
+            return reply({"serialConsoleLogBlobUri": f"{self.url}/console/{name}?sig=secret"})
+        if method == "PUT":
+            if self.faults.get("over_quota"):
+                return error(409, "OperationNotAllowed", "Operation results in exceeding approved Cores quota.")
+            self.create(name, json.loads(body))
+            self.hold("create")
+            answer = reply(self.describe(name, False) | {"properties": {}}, 201, Azure_AsyncOperation=operation)
+            return None if self.take("lose_answers") else answer
+        if name not in self.bodies:
+            return (204, {}, b"") if method == "DELETE" else error(404, "ResourceNotFound", name)
+        if method == "GET":
+            return reply(self.describe(name, False))
+        self.hold("delete")
+        self.bodies.pop(name, None)
+        if name in self.vms:
+            self.remove(self.vms[name])
+        return 202, {"Azure-AsyncOperation": operation}, b""
+
+    def create(self, name: str, body: dict[str, Any]) -> None:
+        self.violations += violations(models.VirtualMachine(body), body, "vm")
+        given = body["properties"]
+        zone, size = body.get("zones", [""])[0], given["hardwareProfile"]["vmSize"]
+        with self.lock:
+            if name in self.bodies:
+                return
+            self.bodies[name] = body
+            if zone in self.faults["stock_out"] or size in self.faults["stock_out"]:
+                self.failed.add(name)
+                return
+            vm = self.vms[name] = Vm(name, body.get("tags", {}), zone, size, given.get("priority") == "Spot", self.folder / name)
+            if "osProfile" in given:
+                # A VM that powers off stays, and is billed.
+                vm.boot(base64.b64decode(given["osProfile"]["customData"]), lambda _: None)
+
+    def other_resource(self, method: str, path: str) -> Answer:
+        kind, name = path.split("/")[-2:]
+        if path.startswith("/operations/"):
+            failure = {"status": "Failed", "error": {"code": "ZonalAllocationFailed", "message": "Allocation failed."}}
+            return reply(failure if kind == "PUT" and name in self.failed else {"status": "Succeeded"})
+        if kind == "disks" and method == "DELETE":
+            return (202, {}, b"") if self.disks.pop(name, None) else (204, {}, b"")
+        limits = {"cores": 100, "lowPriorityCores": self.faults["quota"], "standardDSv5Family": self.faults["quota"]}
+        lists: dict[str, list[object]] = {
+            "disks": [{"name": name, "tags": tags} for name, tags in self.disks.items()],
+            "networkInterfaces": [],
+            "publicIPAddresses": [],
+            "usages": [{"name": {"value": name}, "limit": limit} for name, limit in (limits | {"availabilitySets": 9}).items()],
+            "permissions": [{"actions": ["Microsoft.Compute/*", "Microsoft.Network/*"], "notActions": []}],
+        }
+        if name == "versions":
+            return reply([{"name": "24.04.202609090"}, {"name": "24.04.202611120"}])
+        if name in lists or path.endswith("/virtualNetworks/tidegate/subnets/nodes"):
+            return reply({"value": lists.get(name)})
+        return error(404, "ResourceNotFound", f"{path} was not found.")
+
+    def metadata(self, path: str) -> Answer:
+        if "/identity/" in path:
+            return reply({"access_token": "token"})
+        vm = self.of_node(path.split("/")[2])
+        if not vm or path.endswith("/name"):
+            return 200, {}, vm.id.encode() if vm else b""
+        events = [{"EventType": "Preempt", "Resources": ["another"], "NotBefore": formatdate(time.time(), usegmt=True)}]
+        if vm.evicted_at:
+            events.append({"EventType": "Preempt", "Resources": [vm.id], "NotBefore": formatdate(vm.evicted_at, usegmt=True)})
+        return reply({"DocumentIncarnation": len(events), "Events": events})

@@ -1,0 +1,73 @@
+"""A cloud on loopback, whose VMs execute their user data: `python stand_in.py ec2|azure FOLDER`. Needs root.
+
+It prints its URL, and ends with its standard input. `POST /control` sets faults or evicts a VM, and tells what there is. An
+account for it has `endpoint = "URL"`, `notices = "URL/vm/{node}"`, `root = "."` and `power_off = ["sh", "-c", "echo >$POWER"]`.
+"""
+
+import json
+import os
+import sys
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+from hosts import Cloud
+
+
+def control(cloud: Cloud, wanted: dict[str, Any]) -> dict[str, Any]:
+    if "evict" in wanted:
+        cloud.evict(cloud.vms[wanted.pop("evict")], wanted.pop("notice_s"))
+    cloud.faults.update(wanted)
+    vms = [
+        {"id": vm.id, "ours": "tidegate-owner" in vm.tags, "zone": vm.zone, "size": vm.size, "spot": vm.spot}
+        | {"on": vm.is_on(), "ended": bool(vm.ended), "seconds": (vm.ended or time.time()) - vm.created}
+        for vm in list(cloud.vms.values())
+    ]
+    return {"vms": vms, "held": cloud.held, "violations": cloud.violations, "leftovers": cloud.leftovers()}
+
+
+def serve(cloud: Cloud) -> None:
+    class Handler(BaseHTTPRequestHandler):
+        def answer(self) -> None:
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            headers = {name.lower(): value for name, value in self.headers.items()}
+            if self.path == "/control":
+                answer = 200, {}, json.dumps(control(cloud, json.loads(body or "{}"))).encode()
+            else:
+                answer = cloud.answer(self.command, self.path, headers, body)
+            if answer:
+                status, headers, body = answer
+                self.send_response(status)
+                for name, value in {**headers, "Content-Length": str(len(body)), "Connection": "close"}.items():
+                    self.send_header(name, value)
+                self.end_headers()
+                self.wfile.write(body)
+
+        do_GET = do_PUT = do_POST = do_DELETE = answer
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    ThreadingHTTPServer.request_queue_size = 256
+    server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    cloud.url = f"http://127.0.0.1:{server.server_port}"
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    cloud.start()
+    print(cloud.url, flush=True)
+    sys.stdin.read()
+    for vm in list(cloud.vms.values()):
+        vm.end()
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    if sys.argv[1] == "ec2":
+        from ec2_proxy import Ec2
+
+        serve(Ec2(Path(sys.argv[2])))
+    else:
+        from resource_manager import Azure
+
+        serve(Azure(Path(sys.argv[2])))

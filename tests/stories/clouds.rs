@@ -1,0 +1,181 @@
+//! Rented VMs on stand-ins for EC2 and Azure. Each VM executes its real user data, and joins.
+
+mod accounts;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tidegate_tests::{Replicas, StandInCloud, wait};
+
+/// Three controllers with the account `sky`, and its pools `spot` and `other`.
+struct RentingCluster {
+    cluster: Replicas,
+    cloud: StandInCloud,
+    sizes: [&'static str; 2],
+    zones: [&'static str; 2],
+}
+
+impl RentingCluster {
+    fn json(&self, line: &str) -> Result<Value> {
+        let words: Vec<&str> = ["-o", "json"].into_iter().chain(line.split(' ')).collect();
+        self.cluster.tidegate(self.cluster.running()[0], &words)?.succeeded()?.json()
+    }
+
+    fn pool(&self, name: &str, size: &str, mut settings: Value) -> Result<()> {
+        settings["provider"] = "sky".into();
+        let pool = json!({"size": size, "tier": "low_priority", "max_instances": 5, "idle_time_before_scale_down": 0, "tidegate": settings});
+        self.cluster.caller(self.cluster.running()[0]).apply_pool(name, &pool)
+    }
+
+    fn submit(&self, name: &str, pool: &str, command: &str, count: u32) -> Result<()> {
+        let job = json!({"command": command, "compute": pool});
+        let file = self.cluster.home().write(&format!("{name}/job.json"), job.to_string())?;
+        self.json(&format!("submit {} --name {name} --count {count}", file.display())).map(drop)
+    }
+
+    fn wait_for(&self, line: &str, wanted: impl Fn(&Value) -> bool) -> Result<Value> {
+        wait::until_value(&format!("another answer to `{line}`"), || self.json(line), wanted)
+    }
+
+    /// Waits until a run has completed, and all VMs are gone.
+    fn finish(&self, name: &str) -> Result<Value> {
+        let run = self.wait_for(&format!("run show {name}"), |run| run["state"] == "Completed")?;
+        self.wait_for("node list", |nodes| nodes["items"] == json!([]))?;
+        self.cloud.wait_until_clean()?;
+        Ok(run)
+    }
+
+    /// A command that ends once this file exists.
+    fn until(&self, file: &str) -> String {
+        format!("until [ -e {} ]; do sleep 0.1; done", self.cluster.home().path().join(file).display())
+    }
+
+    fn grows_and_shrinks(&self) -> Result<()> {
+        let checks = self.json("provider check sky")?;
+        ensure!(checks["items"].to_string().contains("permissions"), "{checks}");
+        self.cloud.set(json!({"throttle": 4}))?;
+        self.submit("five", "spot", &self.until("five-end"), 5)?;
+        self.wait_for("pool show spot", |pool| pool["nodes"]["running"] == 5)?;
+        let report = self.cloud.set(json!({"empty_lists": true}))?;
+        ensure!(
+            report.vms.len() == 6 && report.billed().all(|vm| vm.spot && vm.zone == self.zones[0]),
+            "{report:?}"
+        );
+        self.cluster.home().write("five-end", "")?;
+        let run = self.finish("five")?;
+        ensure!(
+            run["cost"]["work"].as_f64() > Some(0.0) && run["attempts"].as_array().map(Vec::len) == Some(1),
+            "{run}"
+        );
+        self.cloud.set(json!({"empty_lists": false, "leave_disk": 1})).map(drop)
+    }
+
+    fn survives_lost_answers(&self) -> Result<()> {
+        // The listing shows the VM only after the request was repeated.
+        let before =
+            self.cloud.set(json!({"lose_answers": 1, "forget_tokens": true, "empty_lists": true}))?.vms.len();
+        self.submit("lost", "spot", &self.until("lost-end"), 1)?;
+        self.cloud.wait_until("a VM", |now| now.vms.len() > before)?;
+        self.wait_for("run show lost", |run| run["state"] == "Running")?;
+        self.cloud.set(json!({"forget_tokens": false, "empty_lists": false}))?;
+        self.cloud.wait_until("one VM", |now| now.billed().count() == 1)?;
+        self.cluster.home().write("lost-end", "")?;
+        let run = self.finish("lost")?;
+        ensure!(run["attempts"].as_array().map(Vec::len) == Some(1), "{run}");
+        Ok(())
+    }
+
+    fn replace_leader(&mut self) -> Result<()> {
+        let leader = self.cluster.leader()?;
+        self.cluster.kill(leader.at)?;
+        self.cloud.set(json!({"hold": null}))?;
+        self.cluster.wait_for_lead_after(leader.term)?;
+        self.cluster.start(leader.at)?;
+        self.cluster.wait_for_all().map(drop)
+    }
+
+    fn survives_its_leaders(&mut self) -> Result<()> {
+        let held = self.cloud.set(json!({"hold": "create"}))?.held;
+        self.submit("led", "spot", &self.until("led-end"), 1)?;
+        self.cloud.wait_until("a creation", |now| now.held > held)?;
+        self.replace_leader()?;
+        self.wait_for("run show led", |run| run["state"] == "Running")?;
+        self.replace_leader()?;
+        let held = self.cloud.set(json!({"hold": "delete"}))?.held;
+        self.cluster.home().write("led-end", "")?;
+        self.cloud.wait_until("a deletion", |now| now.held > held)?;
+        self.replace_leader()?;
+        let run = self.finish("led")?;
+        ensure!(run["attempts"].as_array().map(Vec::len) == Some(1), "{run}");
+        Ok(())
+    }
+
+    fn goes_on_after_an_eviction(&self) -> Result<()> {
+        let train = "cd $TIDEGATE_CHECKPOINT_DIR; [ -e saved ] && exit; \
+                     trap 'grep -q evicted $TIDEGATE_NOTICE_FILE && touch .new && mv .new saved; exit' TERM; sleep 600 & wait";
+        self.submit("train", "spot", train, 1)?;
+        self.wait_for("run show train", |run| run["state"] == "Running")?;
+        let nodes = self.json("node list")?;
+        let before = self.cloud.set(json!({"evict": nodes["items"][0]["vm"], "notice_s": 30}))?.vms.len();
+        let run = self.finish("train")?;
+        ensure!(run["evictions"] == 1 || run["attempts"].to_string().contains("taken away"), "{run}");
+        let report = self.cloud.set(json!({}))?;
+        ensure!(
+            report.vms[before].zone == self.zones[1],
+            "the zone that has evicted is the last choice: {report:?}"
+        );
+        Ok(())
+    }
+
+    fn moves_on_from_stock_outs(&self) -> Result<()> {
+        self.cloud.set(json!({"stock_out": [self.zones[1]]}))?;
+        self.submit("zone", "spot", "true", 1)?;
+        self.finish("zone")?;
+        let report = self.cloud.set(json!({"stock_out": [self.sizes[0]]}))?;
+        ensure!(report.vms.last().is_some_and(|vm| vm.zone == self.zones[0]), "{report:?}");
+        self.submit("size", "spot", "true", 1)?;
+        ensure!(self.finish("size")?["pool"] == "other");
+        let failure = self.json("pool show spot")?["last_failure"].to_string();
+        ensure!(failure.contains("out of stock in zone"), "{failure}");
+        Ok(())
+    }
+
+    fn tells_why_no_vm_comes(&self) -> Result<()> {
+        self.pool("broken", self.sizes[1], json!({"setup": "echo 'no such package' >&2; exit 7"}))?;
+        self.submit("never", "broken", "true", 1)?;
+        self.wait_for("run explain never", |why| why.to_string().contains("no such package"))?;
+        self.cloud.set(json!({"over_quota": true}))?;
+        self.pool("broken", self.sizes[1], json!({}))?;
+        self.wait_for("run explain never", |why| why.to_string().contains(r#""scarce""#))?;
+        self.cloud.set(json!({"over_quota": false}))?;
+        self.finish("never").map(drop)
+    }
+}
+
+fn life_of_a_pool(kind: &'static str, sizes: [&'static str; 2], zones: [&'static str; 2]) -> Result<()> {
+    let Some(cloud) = StandInCloud::start(&format!("a pool on {kind}"), kind)? else { return Ok(()) };
+    let mut cluster = Replicas::found(3)?;
+    cluster.configure(&cloud.account())?;
+    cluster.start_all()?;
+    let mut it = RentingCluster { cluster, cloud, sizes, zones };
+    it.wait_for("provider list", |all| all["items"][0]["name"] == "sky")?;
+    it.json("size list --provider sky")?;
+    it.pool("other", sizes[1], json!({}))?;
+    it.pool("spot", sizes[0], json!({"fallbacks": ["other"]}))?;
+    it.grows_and_shrinks().context("0, 5, 0")?;
+    it.survives_its_leaders().context("leaders")?;
+    it.survives_lost_answers().context("lost answers")?;
+    it.goes_on_after_an_eviction().context("eviction")?;
+    it.moves_on_from_stock_outs().context("stock-outs")?;
+    it.tells_why_no_vm_comes().context("failures")?;
+    it.cluster.finish()
+}
+
+#[test]
+fn a_pool_on_ec2_leaks_nothing() -> Result<()> {
+    life_of_a_pool("ec2", ["m5.large", "c5.large"], ["us-east-1a", "us-east-1b"])
+}
+
+#[test]
+fn a_pool_on_azure_leaks_nothing() -> Result<()> {
+    life_of_a_pool("azure", ["Standard_D2s_v5", "Standard_F2s_v2"], ["1", "2"])
+}

@@ -1,0 +1,121 @@
+//! An account's credentials, quota and limits, and its VMs when their cluster is gone.
+
+use std::fs;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+use tidegate_tests::{StandInCloud, TestCluster, TestHome, wait};
+
+fn up(home: &TestHome, name: &str, tables: &str) -> Result<TestCluster> {
+    let cluster = TestCluster::options()
+        .variable("HOME", home.path())
+        .argument("--config")
+        .argument(home.write(name, tables)?)
+        .up()?;
+    wait::until_value(
+        "a provider",
+        || cluster.json(["provider", "list"]),
+        |all| all["items"][0].is_object(),
+    )?;
+    Ok(cluster)
+}
+
+#[test]
+fn each_kind_of_credentials_works_and_wrong_ones_are_told() -> Result<()> {
+    let Some(cloud) = StandInCloud::start("credentials", "ec2")? else { return Ok(()) };
+    let home = TestHome::new()?;
+    home.write(
+        ".aws/credentials",
+        "[lab]\naws_access_key_id = AKIAMADEUP\naws_secret_access_key = made-up-secret\n",
+    )?;
+    let kinds = [
+        ("profile", ".profile = 'lab'".to_owned()),
+        ("program", format!(".command = ['cat', '{}']", cloud.keys())),
+        ("identity", " = 'machine'".to_owned()),
+        (
+            "wrong",
+            r#".command = ['echo', '{"AccessKeyId": "AKIAMADEUP", "SecretAccessKey": "hunter2"}']"#
+                .to_owned(),
+        ),
+    ];
+    let table = |(name, how): &(&str, String)| {
+        format!(
+            "[providers.{name}]\nkind = 'ec2'\nregion = 'us-east-1'\ncredentials{how}\n{}",
+            cloud.addresses()
+        )
+    };
+    let cluster = up(&home, "server.toml", &kinds.iter().map(table).collect::<String>())?;
+    for name in ["profile", "program", "identity"] {
+        cluster.tidegate(["quota", "import", "--provider", name, "--dry-run"])?.succeeded()?;
+    }
+    let said = cluster.tidegate(["provider", "check", "wrong"])?.ended_with(1)?.stdout;
+    ensure!(said.starts_with("failed   credentials  AuthFailure"), "{said}");
+    wait::until_value(
+        "a warning",
+        || Ok(cluster.tidegate(["status"])?.stderr),
+        |said| said.contains("cannot be listed"),
+    )?;
+    ensure!(!cluster.log().contains("hunter2") && !cluster.log().contains("made-up-secret"));
+    Ok(())
+}
+
+#[test]
+fn quota_follows_the_cloud_and_runs_without_a_pool_get_the_cheapest_size() -> Result<()> {
+    let Some(cloud) = StandInCloud::start("serverless", "azure")? else { return Ok(()) };
+    let home = TestHome::new()?;
+    home.write("prices.csv", "Standard_D4s_v5,0.1\n")?;
+    let cheap = cloud.account().replace("providers.sky", "providers.cheap")
+        + "prices = 'prices.csv'\nmax_monthly_cost = 100\n";
+    let cluster = up(&home, "server.toml", &(cloud.account() + &cheap))?;
+    cluster.json(["quota", "import", "--provider", "sky"])?;
+    cloud.set(json!({"quota": 1}))?;
+    cluster.apply("{name: d2, type: amlcompute, size: Standard_D2s_v5, tidegate: {provider: sky}}")?;
+    let said = cluster.tidegate(["provider", "check", "sky"])?.ended_with(1)?.stdout;
+    ensure!(said.contains("pool d2 can have 0 of its 4 VMs"), "{said}");
+    let refused =
+        cluster.apply("{name: f2, type: amlcompute, size: Standard_F2s_v2, tidegate: {provider: cheap}}");
+    ensure!(format!("{:#}", refused.err().context("it has no price")?).contains("has no dedicated price"));
+
+    let job = cluster.job("command: 'true'\ncompute: serverless\n")?;
+    cluster.tidegate(["submit", &job, "--name", "any"])?.succeeded()?;
+    cluster.wait_for_state("any", "Completed")?;
+    ensure!(cluster.run("any")?["pool"] == "serverless-cheap-Standard_D4s_v5");
+    let node = &cluster.json(["node", "list"])?["items"][0];
+    ensure!(node["hourly_price"] == 0.119027, "the size, 128 GB and an address: {node}");
+    let has_followed = |all: &serde_json::Value| {
+        all["items"].as_array().is_some_and(|all| all.iter().any(|it| it["limit"] == 1))
+    };
+    wait::until_value("the new quota", || cluster.json(["quota", "list"]), has_followed)?;
+    cluster.tidegate(["down"])?.succeeded()?;
+    cloud.wait_until_clean().map(drop)
+}
+
+#[test]
+fn vms_without_their_cluster_power_off_and_the_next_cluster_finds_them() -> Result<()> {
+    let Some(cloud) = StandInCloud::start("power off", "azure")? else { return Ok(()) };
+    let home = TestHome::new()?;
+    let mut first = up(&home, "server.toml", &(cloud.account() + "idle_power_off_after = 5\n"))?;
+    first.apply("{name: two, type: amlcompute, size: Standard_D2s_v5, min_instances: 2, tidegate: {provider: sky, power_off_after: 8s}}")?;
+    first
+        .tidegate(["submit", &first.job("command: sleep 600\ncompute: two\n")?, "--name", "nap"])?
+        .succeeded()?;
+    first.wait_for_state("nap", "Running")?;
+    wait::until_value("an idle node", || first.nodes("two", Some("idle")), |idle| idle.len() == 1)?;
+    let owner =
+        first.json(["provider", "list"])?["items"][0]["owner"].as_str().context("an owner")?.to_owned();
+    let own = first.tidegate(["provider", "delete-vms", "sky", "--owner", &owner])?.ended_with(3)?;
+    ensure!(own.stderr.contains("another cluster"), "{own}");
+    first.kill_controller()?;
+    fs::remove_dir_all(first.data())?;
+    cloud.wait_until("both VMs to power off", |now| now.billed().filter(|vm| !vm.on).count() == 2)?;
+
+    let second = up(&home, "server.toml", &cloud.account())?;
+    let said = second.tidegate(["provider", "check", "sky", "--vm", "Standard_D2s_v5"])?.succeeded()?.stdout;
+    ensure!(
+        said.contains(&format!("2 belong to {owner}")) && said.contains("it joined and ran a command"),
+        "{said}"
+    );
+    ensure!(cloud.set(json!({}))?.billed().count() == 2, "they are not this cluster's");
+    second.tidegate(["provider", "delete-vms", "sky", "--owner", &owner])?.succeeded()?;
+    cloud.wait_until_clean().map(drop)
+}
