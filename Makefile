@@ -49,7 +49,7 @@ test: $(TOOLS)/nextest ## Run all checks: format, lints, docs and tests; prints 
 	.ci/needs test
 	.ci/phases lint test-build test-doc test-run
 
-test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(REGISTRY) ## Run the tests with large outside programs: podman, Open MPI, uv, generated clients
+test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(REGISTRY) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, generated clients
 	.ci/needs test clients
 	.ci/phases test-build test-clients-run
 
@@ -66,6 +66,7 @@ test-run:
 	$(NEXTEST_RUN); status=0; wait $$! || status=$$?; cat $(TARGET)/seeds.log; exit $$status
 
 test-clients-run:
+	[ ! -e $(PYTHON_TOOLS) ] || $(TOOLS)/python/bin/ruff check --no-cache --config tests/clouds/ruff.toml tests/clouds examples/uml_provider.py
 	$(NEXTEST_RUN) --profile clients
 
 SIMULATE = $(TARGET)/debug/tidegate sim fuzz --seeds $(SEEDS) --first $(FIRST_SEED)

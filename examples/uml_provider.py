@@ -18,7 +18,7 @@ sh /dev/user-data & exec sleep infinity"""
 
 
 def describe(folder: Path) -> dict[str, Any]:
-    is_on = subprocess.run(["pgrep", "-f", f"umid={folder.name} "], capture_output=True).returncode == 0
+    is_on = subprocess.run(["pgrep", "-f", f"umid={folder.name} "], capture_output=True, check=False).returncode == 0
     return {**json.loads((folder / "vm.json").read_text()), "state": "running" if is_on else "stopped"}
 
 
@@ -39,9 +39,9 @@ def create(name: str, owner: str, node: int, user_data: str, **_: object) -> dic
 
 
 def delete(id: str) -> dict[str, Any]:
-    is_on = subprocess.run(["pkill", "-KILL", "-f", f"umid={id} "]).returncode == 0
+    is_on = subprocess.run(["pkill", "-KILL", "-f", f"umid={id} "], check=False).returncode == 0
     if not is_on and (vms / id).exists():
-        subprocess.run(["ip", "link", "delete", f"tg{describe(vms / id)['node']}"], capture_output=True)
+        subprocess.run(["ip", "link", "delete", f"tg{describe(vms / id)['node']}"], capture_output=True, check=False)
         shutil.rmtree(vms / id)
     return {"gone": not is_on}
 
