@@ -37,7 +37,8 @@ def violations(model: Any, given: Any, path: str) -> list[str]:
     found = [f"{path}.{key}" for key in given if key not in names]
     for key in given.keys() & names.keys():
         written = next(str(kind.__annotations__[names[key]]) for kind in type(model).__mro__ if names[key] in kind.__annotations__)
-        kinds = [getattr(models, name) for name in re.findall(r"_models\.(\w+)", written)]
+        # The model says that its list of sizes is no longer updated.
+        kinds = [getattr(models, name) for name in re.findall(r"_models\.(\w+)", written) if name != "VirtualMachineSizeTypes"]
         if any(issubclass(kind, enum.Enum) and given[key] not in [it.value for it in kind] for kind in kinds):
             found.append(f"{path}.{key} = {given[key]}")
         found += violations(getattr(model, names[key]), given[key], f"{path}.{key}")

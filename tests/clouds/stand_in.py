@@ -4,6 +4,7 @@ It prints its URL, and ends with its standard input. `POST /control` sets faults
 account for it has `endpoint = "URL"`, `notices = "URL/vm/{node}"`, `root = "."` and `power_off = ["sh", "-c", "echo >$POWER"]`.
 """
 
+import contextlib
 import json
 import os
 import sys
@@ -42,8 +43,10 @@ def serve(cloud: Cloud) -> None:
                 self.send_response(status)
                 for name, value in {**headers, "Content-Length": str(len(body)), "Connection": "close"}.items():
                     self.send_header(name, value)
-                self.end_headers()
-                self.wfile.write(body)
+                # A controller may have been killed meanwhile.
+                with contextlib.suppress(ConnectionError):
+                    self.end_headers()
+                    self.wfile.write(body)
 
         do_GET = do_PUT = do_POST = do_DELETE = answer
 

@@ -69,11 +69,12 @@ fn the_example_provider_boots_guests() -> Result<()> {
     }
     let Some(machines) = TestMachines::installed(test, &["host"])? else { return Ok(()) };
     let host = machines.get("host")?;
-    let page = include_str!("../../docs/clouds.md");
+    let repository = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let page = std::fs::read_to_string(repository.join("docs/clouds.md"))?;
     let block = |start: &str| {
         page.split_once(start).and_then(|(_, rest)| rest.split("```").next()).context("the page has changed")
     };
-    std::fs::write(host.disk().join("root/uml_provider.py"), include_str!("../../examples/uml_provider.py"))?;
+    std::fs::copy(repository.join("examples/uml_provider.py"), host.disk().join("root/uml_provider.py"))?;
     std::fs::write(host.disk().join("root/uml.toml"), block("# uml.toml\n")?.replace("examples/", ""))?;
     let commands =
         block("<!-- not run: `make soak` runs it; it needs root and User-Mode Linux -->\n```sh\n")?;

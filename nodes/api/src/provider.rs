@@ -80,10 +80,10 @@ pub struct ForeignVms {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CostGroup {
-    /// Each pool.
+    /// One row for each pool.
     #[default]
     Pool,
-    /// Each account.
+    /// One row for each account.
     Provider,
     /// Each team of a workspace.
     Team,
@@ -131,7 +131,7 @@ pub struct CostRow {
     pub workspace: Option<String>,
     /// The pool, provider, team, user, run or day. Empty for what belongs to no team or user.
     pub name: String,
-    /// Its cost.
+    /// What it has cost in the period.
     pub cost: CostView,
 }
 

@@ -31,7 +31,7 @@ pub fn owner_tag(cluster: &str, account: &str) -> String {
 /// The request for one VM.
 #[derive(Clone, serde::Serialize)]
 pub struct VmOrder {
-    /// From [`owner_tag`].
+    /// As [`owner_tag`] gives it.
     pub owner: String,
     pub node: NodeId,
     /// `WORKSPACE/POOL`, for the cloud's own cost reports.

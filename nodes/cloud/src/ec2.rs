@@ -76,7 +76,7 @@ impl Ec2 {
         Ok(known[image].clone())
     }
 
-    /// `RunInstancesRequest`.
+    /// The fields of `RunInstancesRequest`.
     fn request(&self, order: &VmOrder) -> CloudResult<Parameters> {
         let settings = &self.api.settings;
         let mut all = parameters(&[

@@ -16,7 +16,7 @@ pub struct AccountSettings {
     pub(crate) credentials: Option<Credentials>,
     #[serde(default)]
     pub(crate) zones: Vec<String>,
-    /// US dollars.
+    /// In US dollars.
     max_hourly_cost: Option<f64>,
     max_monthly_cost: Option<f64>,
     #[serde(default = "default_max_vms")]

@@ -26,7 +26,7 @@ pub struct RentingPool {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Reconciled {
     pub calls: Vec<CloudCall>,
-    /// For `Input::Provider`.
+    /// Each goes to the core as `Input::Provider`.
     pub events: Vec<(NodeId, ProviderEvent)>,
 }
 
@@ -89,6 +89,7 @@ struct NodeVms<'a> {
     node: &'a Node,
     settings: &'a PoolSettings,
     pool: &'a RentingPool,
+    evicted: Option<&'a BTreeMap<String, Millis>>,
     vms: Vec<ListedVm>,
 }
 
@@ -145,7 +146,8 @@ impl Reconciler {
                 continue;
             };
             let vms = by_node.remove(&id).unwrap_or_default();
-            self.step_node(now, &NodeVms { id, node, settings: &settings.settings, pool, vms });
+            let evicted = state.rentals().pool(node.pool).map(|rented| &rented.evicted);
+            self.step_node(now, &NodeVms { id, node, settings: &settings.settings, pool, evicted, vms });
         }
         std::mem::take(&mut self.next)
     }
@@ -220,7 +222,7 @@ impl Reconciler {
             NodePhase::Unusable { .. } => {}
             _ if self.rental(it.id).failure.is_some() => {}
             NodePhase::Requested | NodePhase::Booting if it.vms.is_empty() => self.create(now, it),
-            NodePhase::Requested | NodePhase::Booting => self.await_join(now, it),
+            NodePhase::Requested | NodePhase::Booting => self.expect_join(now, it),
             NodePhase::Ready | NodePhase::Draining { .. } | NodePhase::Cordoned { .. } => self.keep(now, it),
         }
     }
@@ -254,7 +256,8 @@ impl Reconciler {
         // Only the same request is safe to repeat.
         let same =
             rental.request.as_ref().filter(|_| rental.failing_since.is_some()).map(|((_, _, zone), _)| zone);
-        let Some(zone) = same.or(self.zones.choose(it.settings, &it.pool.zones, now)).cloned() else {
+        let Some(zone) = same.or(self.zones.choose(it.settings, &it.pool.zones, it.evicted, now)).cloned()
+        else {
             return self.fail(it.id, self.zones.reason(it.settings, &it.pool.zones), Some(Scarcity::Stock));
         };
         let request = Some((market(it.settings, &zone), now));
@@ -276,7 +279,7 @@ impl Reconciler {
     }
 
     /// Of two VMs either may join, so both stay until one has.
-    fn await_join(&mut self, now: Millis, it: &NodeVms<'_>) {
+    fn expect_join(&mut self, now: Millis, it: &NodeVms<'_>) {
         let Some(vm) = it.live().next().or(it.vms.first()).filter(|_| !self.rental(it.id).is_in_flight)
         else {
             return;
@@ -331,9 +334,6 @@ impl Reconciler {
                     self.tell(it.id, ProviderEvent::Evicted { notice: Millis(0) });
                 }
             }
-        }
-        if it.node.phase == EVICTED || ended.is_some() {
-            self.zones.note_eviction(market(it.settings, &it.node.domain), now);
         }
     }
 

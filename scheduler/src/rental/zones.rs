@@ -5,7 +5,7 @@ use crate::resources::Tier;
 use crate::time::Millis;
 use std::collections::BTreeMap;
 
-/// For so long a zone that has evicted a VM is the last choice for its size.
+/// For so long a zone that has evicted a VM is the last choice of its pool.
 const AFTER_EVICTION: Millis = Millis::seconds(3600);
 
 /// A VM size, its tier and a zone. A cloud has stock of each separately.
@@ -15,21 +15,16 @@ pub(super) fn market(pool: &PoolSettings, zone: &str) -> Market {
     (pool.size.name.clone(), pool.tier, zone.to_owned())
 }
 
-/// Recent stock-outs and evictions.
+/// The zones that are out of stock.
 #[derive(Debug, Default)]
 pub(super) struct ZoneHistory {
     /// Until when, and what the cloud said.
     closed: BTreeMap<Market, (Millis, String)>,
-    evicted: BTreeMap<Market, Millis>,
 }
 
 impl ZoneHistory {
     pub(super) fn close(&mut self, market: Market, until: Millis, reason: String) {
         self.closed.insert(market, (until, reason));
-    }
-
-    pub(super) fn note_eviction(&mut self, market: Market, now: Millis) {
-        self.evicted.insert(market, now);
     }
 
     /// The first zone that is open and has not evicted lately, or else the open one that evicted longest ago. So the VMs of
@@ -38,13 +33,12 @@ impl ZoneHistory {
         &self,
         pool: &PoolSettings,
         zones: &'a [String],
+        evicted: Option<&BTreeMap<String, Millis>>,
         now: Millis,
     ) -> Option<&'a String> {
         let is_open =
             |zone: &&String| self.closed.get(&market(pool, zone)).is_none_or(|(until, _)| *until <= now);
-        let evicted = |zone: &&String| {
-            self.evicted.get(&market(pool, zone)).filter(|at| now.since(**at) < AFTER_EVICTION)
-        };
+        let evicted = |zone: &&String| evicted?.get(*zone).filter(|at| now.since(**at) < AFTER_EVICTION);
         zones.iter().filter(is_open).min_by_key(evicted)
     }
 

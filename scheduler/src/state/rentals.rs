@@ -38,6 +38,8 @@ pub struct ProviderAccount {
 /// A pool of rented VMs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RentedPool {
+    /// When each zone last evicted one of its VMs.
+    pub evicted: BTreeMap<String, Millis>,
     pub terms: RentalTerms,
     pub meter: SpendingMeter,
     /// The image of the last VM that joined.

@@ -318,13 +318,7 @@ impl SimulatedWorld {
                 self.schedule_cloud();
             }
             FaultKind::RackOut => self.fail_rack_of(id)?,
-            FaultKind::Condemned => {
-                self.vms.get_mut(&id)?.condemned = true;
-                if random.flip() {
-                    let leader = self.leader()?;
-                    self.report_retired_host(leader, id);
-                }
-            }
+            FaultKind::Condemned => self.condemn(id, random)?,
             FaultKind::Zombie => self.cut(fault, alone, SimulatedWorld::controller_hosts(), true),
             FaultKind::LoseLeaderLink => {
                 let leader = HostSet::from([SimulatedHost::Controller(self.leader()?)]);
@@ -363,6 +357,15 @@ impl SimulatedWorld {
             _ => return None,
         }
         Some(format!("VM {id}"))
+    }
+
+    fn condemn(&mut self, id: u64, random: &mut Random) -> Option<()> {
+        self.vms.get_mut(&id)?.condemned = true;
+        if random.flip() {
+            let leader = self.leader()?;
+            self.report_retired_host(leader, id);
+        }
+        Some(())
     }
 
     /// The rack of a VM fails.

@@ -26,8 +26,7 @@ impl State {
     ) -> CommandReply {
         match command {
             ClientCommand::Submit(submit) => {
-                let inherits = mutants::is(Mutant::InheritSettings);
-                let before = self.settings.newest().filter(|_| inherits).cloned();
+                let before = self.settings.newest().filter(|_| mutants::is(Mutant::InheritSettings)).cloned();
                 self.submit(submit, &before.unwrap_or_default(), context)
             }
             ClientCommand::SubmitJob(job) => self.submit(&job.submit, &job.settings, context),

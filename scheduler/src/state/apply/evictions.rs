@@ -28,6 +28,9 @@ impl State {
         if let Some(pool) = self.pools.get_mut(&node.pool).filter(|_| is_new) {
             pool.evictions += 1;
         }
+        if let Some(pool) = self.rentals.pools.get_mut(&node.pool) {
+            pool.evicted.insert(node.domain.to_string(), self.now);
+        }
         context.send(id, ToWorker::Evicted { notice });
         self.record_node(id, NodeChange::Evicted { notice_ms: notice.0 }, context);
         self.drain_node(id, Draining::Evicted, context);

@@ -146,7 +146,7 @@ impl State {
         self.apply_pool(settings, context)?;
         if let Some(id) = find(self) {
             let known = self.rentals.pool(id).cloned().unwrap_or_default();
-            // Whoever applies a pool again has mended something.
+            // A pool is applied again after something was mended.
             let pool = RentedPool { terms: terms.clone(), image_failure: None, failed_boots: 0, ..known };
             self.rentals.pools.insert(id, pool);
         }

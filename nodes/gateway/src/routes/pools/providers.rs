@@ -39,6 +39,14 @@ pub(super) async fn ask<T: Send + 'static>(
     call: impl FnOnce(&CloudAccount) -> Result<T, CallFailure> + Send + 'static,
 ) -> ApiResult<T> {
     let account = account(app, name)?;
+    // A script's first command comes before a new leader has stored its accounts.
+    for _ in 0..30 {
+        let name = name.to_owned();
+        if app.read(move |core| core.state().rentals().account(&name).is_some()).await? {
+            break;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
     on_thread(move || call(&account)).await.map_err(|failure| {
         let detail =
             format!("provider {name}: {failure}; `tidegate provider check {name}` tries all that it needs");
