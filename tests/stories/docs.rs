@@ -88,7 +88,8 @@ fn on_stand_in(kind: &'static str, page: &str, text: &str) -> Result<()> {
         .and_then(|rest| rest.split("```").next())
         .context("the page has no account")?;
     let file = home.write("server.toml", account.to_owned() + &cloud.addresses())?;
-    follow(&TestCluster::options().argument("--config").argument(file).up()?, page, text)?;
+    let cluster = TestCluster::options().argument("--config").argument(file).up()?;
+    follow(&cluster, page, text)?;
     cloud.wait_until_clean().map(drop)
 }
 
