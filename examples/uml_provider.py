@@ -23,7 +23,7 @@ def describe(folder: Path) -> dict[str, Any]:
 
 
 def create(name: str, owner: str, node: int, user_data: str, **_: object) -> dict[str, Any]:
-    folder, tap, address = vms / name, f"tg{node}", f"10.77.{1 + node // 250 % 250}.{1 + node % 250}"
+    folder, tap, address = vms / name, f"tg{node}", f"10.79.{1 + node // 250 % 250}.{1 + node % 250}"
     if not folder.exists():  # The same name again is the same VM.
         folder.mkdir(mode=0o700, parents=True)
         (folder / "vm.json").write_text(json.dumps({"id": name, "owner": owner, "node": node, "address": address}))
@@ -33,7 +33,7 @@ def create(name: str, owner: str, node: int, user_data: str, **_: object) -> dic
         subprocess.run(f"ip tuntap add {tap} mode tap && ip link set {tap} master {bridge} up", shell=True, check=True)
         kernel = f"linux.uml umid={name} mem=1G rootfstype=hostfs ro init={folder}/init con=null con0=null,fd:1 quiet"
         with (folder / "console").open("w") as log:
-            words = [*kernel.split(), f"vec0:transport=tap,ifname={tap}"]
+            words = [*kernel.split(), f"vec0:transport=tap,ifname={tap},gro=1"]
             subprocess.Popen(words, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
     return {"id": name}
 

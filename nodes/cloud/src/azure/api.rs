@@ -165,7 +165,7 @@ impl ArmApi {
 
     /// Reads an address that needs no token.
     pub(super) fn fetch(&self, url: &str) -> CloudResult<CloudResponse> {
-        if !url.starts_with("https://") && !(is_loopback(url) && is_loopback(&self.base)) {
+        if !(url.starts_with("https://") || is_loopback(url) && is_loopback(&self.base)) {
             return Err(refused("Azure names no address with HTTPS"));
         }
         checked(self.http.send("GET", url, &[], "")?)

@@ -170,6 +170,7 @@ impl Rig {
             ProviderEvent::Failed { reason } => Some(reason),
             ProviderEvent::Refused { reason, .. } => Some(reason),
             ProviderEvent::Booting
+            | ProviderEvent::Created { .. }
             | ProviderEvent::Placed { .. }
             | ProviderEvent::Evicted { .. }
             | ProviderEvent::Gone => None,
