@@ -37,6 +37,11 @@ impl RunningLimit {
         self.all
     }
 
+    /// How many more elements any run may have.
+    pub(super) fn unreserved(&self) -> u32 {
+        self.all.saturating_sub(self.gang.map_or(0, |gang| gang.members))
+    }
+
     /// How many more elements this run may have.
     pub(super) fn of(&self, state: &State, run: RunId) -> u32 {
         let Some(gang) = self.gang.filter(|gang| gang.run != run) else { return self.all };

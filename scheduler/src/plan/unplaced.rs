@@ -67,7 +67,8 @@ impl Unplaced {
 
     /// Elements that start one by one, within the limit of the workspace: the largest first.
     pub(super) fn singles_within(&self, state: &State, limit: &RunningLimit) -> BTreeMap<Need, u64> {
-        let most = self.first_single(state).map_or(limit.all(), |first| limit.of(state, first));
+        // An unfinished pass may have looked at no run.
+        let most = self.first_single(state).map_or(limit.unreserved(), |first| limit.of(state, first));
         let mut singles = self.singles.clone();
         cut(&mut singles, most);
         singles
