@@ -15,8 +15,8 @@ export TIDEGATE_SHARED ?= $(abspath ..)/shared
 # An environment with the Python tools of tests/requirements.txt, which some tests start.
 PYTHON_TOOLS := $(TOOLS)/python/installed
 
-# A registry of container images, which some tests start.
-REGISTRY := $(TOOLS)/bin/docker-registry
+# Servers from Debian that some tests start: a registry of container images, and Prometheus.
+SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus
 
 # Where `make install` puts the program, and which one.
 PREFIX ?= /usr/local
@@ -49,7 +49,7 @@ test: $(TOOLS)/nextest ## Run all checks: format, lints, docs and tests; prints 
 	.ci/needs test
 	.ci/phases lint test-build test-doc test-run
 
-test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(REGISTRY) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, generated clients
+test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(SERVERS) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, generated clients
 	.ci/needs test clients
 	.ci/phases test-build test-clients-run
 
@@ -120,7 +120,7 @@ deb: $(PROGRAM) ## Make a Debian package, in target/
 	.ci/needs deb
 	packaging/deb.sh '$(PROGRAM)' '$(TARGET)'
 
-bench: $(REGISTRY) ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
+bench: $(SERVERS) ## Measure a real server; results also go to target/bench/NAME.json (ONLY="name..." selects some)
 	.ci/needs test clients venv
 	cargo build --release --locked -p tidegate -p tidegate-bench
 	$(TARGET)/release/tidegate-bench $(ONLY)
@@ -179,14 +179,14 @@ $(PYTHON_TOOLS): tests/requirements.txt
 		echo "the tools of tests/requirements.txt cannot be installed; tests that need them are skipped" >&2; \
 	fi
 
-# The package is only unpacked: installing it would start a registry for the whole network.
-$(REGISTRY):
-	mkdir -p $(TOOLS)/bin $(TOOLS)/registry
-	cd $(TOOLS)/registry && if { apt-get download -qq docker-registry || { apt-get update -qq && apt-get download -qq docker-registry; }; } && \
-		dpkg-deb --extract docker-registry_*.deb .; then \
-		cp usr/bin/docker-registry $@; \
+# A package is only unpacked: installing it would start its server for the whole network.
+$(SERVERS):
+	mkdir -p $(TOOLS)/bin $(TOOLS)/$(@F)
+	cd $(TOOLS)/$(@F) && if { apt-get download -qq $(@F) || { apt-get update -qq && apt-get download -qq $(@F); }; } && \
+		dpkg-deb --extract $(@F)_*.deb .; then \
+		cp usr/bin/$(@F) $@; \
 	else \
-		echo "Debian's docker-registry cannot be fetched; tests that need it are skipped" >&2; \
+		echo "Debian's $(@F) cannot be fetched; tests that need it are skipped" >&2; \
 	fi
 
 $(TOOLS)/deny:

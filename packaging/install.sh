@@ -22,7 +22,7 @@ declare -A completions=(
 )
 
 if [ "$2" = --remove ]; then
-  rm -f "$program" "$man"/tidegate{,-*}.1 "${completions[@]}"
+  rm -f "$program" "$man"/tidegate{,-*}.1 "${completions[@]}" "$root"/share/tidegate/{alerts.yml,dashboard.json}
   for unit in "$(dirname "$0")"/*.service; do rm -f "$units/${unit##*/}"; done
   exit
 fi
@@ -39,6 +39,8 @@ for shell in "${!completions[@]}"; do
   mkdir -p "$(dirname "${completions[$shell]}")"
   "$program" completions "$shell" >"${completions[$shell]}"
 done
+
+install -D -m 644 -t "$root/share/tidegate" "$(dirname "$0")"/monitoring/*
 
 mkdir -p "$units"
 for unit in "$(dirname "$0")"/*.service; do

@@ -17,6 +17,7 @@ mod first_minutes;
 mod into;
 mod kill;
 mod machines;
+mod monitoring;
 mod packaging;
 mod releases;
 mod replicas;

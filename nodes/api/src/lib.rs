@@ -28,6 +28,7 @@ mod status;
 mod submit;
 mod times;
 mod user;
+mod vitals;
 mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
@@ -67,4 +68,5 @@ pub use user::{
     AuditEntry, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,
     UserTokenCreate, UserView,
 };
+pub use vitals::{DiskView, NodeVitalsView, VitalsView};
 pub use workspace::{WorkspaceLimits, WorkspaceView};

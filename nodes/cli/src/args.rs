@@ -2,7 +2,7 @@
 
 use crate::commands::access::{audit, context, login, secret, token, usage, user, workspace};
 use crate::commands::capacity::{cost, node, pool, provider, quota, size};
-use crate::commands::cluster::{controller, down, drill, server_drain, status, up, worker};
+use crate::commands::cluster::{controller, doctor, down, drill, server_drain, status, up, worker};
 use crate::commands::internal::{contained, inside, keeper, ranks};
 use crate::commands::top::TopArgs;
 use crate::commands::{apply, assets, completions, man, plan, progress, run, sim, spec, ssh, submit};
@@ -106,6 +106,9 @@ pub(crate) enum CliCommand {
     Context(context::ContextCommand),
     /// Show the state of the server
     Status,
+    /// Check the controllers, nodes and providers, and say how to mend what is wrong
+    #[command(after_help = doctor::HELP)]
+    Doctor,
     /// Start no more runs on the whole server
     Drain(server_drain::DrainArgs),
     /// Let runs start again after `tidegate drain`
@@ -172,6 +175,7 @@ impl Cli {
             CliCommand::Controller(controller) => controller.run(format, &global),
             CliCommand::Login(login) => login.run(format, &global),
             CliCommand::Context(context) => context.run(format),
+            CliCommand::Doctor => doctor::run(format, &client()?),
             CliCommand::Status => status::run(format, &client()?),
             CliCommand::Drain(drain) => drain.run(format, &client()?),
             CliCommand::Resume => server_drain::resume(format, &client()?),

@@ -5,9 +5,17 @@ use std::io::IsTerminal;
 use tidegate_os::env_vars;
 use tracing_subscriber::EnvFilter;
 
-/// Writes log lines to standard error. `RUST_LOG` selects which.
+/// Writes log lines to standard error. `RUST_LOG` selects which, and `TIDEGATE_LOG_FORMAT` their form.
 pub(crate) fn log_to_stderr() {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn,tidegate=info"));
     let colour = std::io::stderr().is_terminal() && std::env::var_os(env_vars::NO_COLOR).is_none();
-    tracing_subscriber::fmt().with_env_filter(filter).with_ansi(colour).with_writer(std::io::stderr).init();
+    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    match std::env::var(env_vars::TIDEGATE_LOG_FORMAT).unwrap_or_default().as_str() {
+        "json" => log.json().flatten_event(true).with_current_span(false).init(),
+        "" | "text" => log.with_ansi(colour).init(),
+        other => {
+            log.with_ansi(colour).init();
+            tracing::warn!("TIDEGATE_LOG_FORMAT is `{other}`, but must be `text` or `json`; text is written");
+        }
+    }
 }

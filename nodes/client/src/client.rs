@@ -60,6 +60,13 @@ impl Client {
         Client { sender, ..self }
     }
 
+    /// The same client for one controller of its cluster, which is asked only once.
+    pub fn at(&self, url: &str) -> Result<Client, ClientError> {
+        let mut client = self.clone().without_retries();
+        client.sender.servers = Arc::new(Servers::parse(url)?);
+        Ok(client)
+    }
+
     /// The workspace that requests name, if any.
     pub fn workspace(&self) -> Option<String> {
         self.workspace.clone()

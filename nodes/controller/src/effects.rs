@@ -120,6 +120,9 @@ impl Effects {
         if let What::Submitted { submit, .. } = &event.what {
             self.handles.job_specs.put(submit.digest, &submit.body);
         }
+        if self.pools.leads() {
+            self.handles.process.events.count(&event.what);
+        }
         let event: Arc<Event> = Arc::from(event);
         self.handles.history_writer.do_send(RecordEvent(event.clone()));
         // Sending fails when nothing subscribes to events.

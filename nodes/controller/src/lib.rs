@@ -35,6 +35,7 @@ mod start;
 mod stop_signals;
 mod transfer_error;
 mod trust;
+mod vitals;
 
 pub use blobs::upload_receipts::Uploader;
 pub use clock::wall;
@@ -70,3 +71,4 @@ pub use trust::secrets::SecretError;
 
 /// The program name and version that a controller sends in each handshake.
 pub(crate) const BUILD: &str = concat!("tidegate ", env!("CARGO_PKG_VERSION"));
+pub use vitals::ControllerVitals;

@@ -1,5 +1,6 @@
 //! What the processes of this controller and of the leader say about themselves, beside their cores.
 
+use crate::vitals::EventCounters;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -33,6 +34,7 @@ pub fn set_commit(commit: &'static str) {
 pub(crate) struct Process {
     started: Instant,
     data: PathBuf,
+    pub(crate) events: EventCounters,
     pub(crate) environments: OnceLock<Vec<String>>,
     /// The server ends when the present drain is done, so no client may end the drain.
     pub(crate) is_ending: AtomicBool,
@@ -45,6 +47,7 @@ impl Process {
         Process {
             started: Instant::now(),
             data: data.to_owned(),
+            events: EventCounters::default(),
             environments: OnceLock::new(),
             is_ending: AtomicBool::new(false),
             leader: watch::Sender::new(ProcessView::default()),

@@ -8,6 +8,7 @@ use crate::problem::{self, ApiError, no_leader, stopping};
 use crate::request_memory::RequestMemory;
 use actix_web::web;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_admission::{Admission, AdmissionConfig};
@@ -29,6 +30,8 @@ pub(crate) struct App {
     pub(crate) admission: Admission,
     pub(crate) config: GatewayConfig,
     pub(crate) guard: Guard,
+    /// The files of the operator's certificate for HTTPS, and of its key.
+    pub(crate) https_files: Option<(PathBuf, PathBuf)>,
     pub(crate) memory: RequestMemory,
     pub(crate) openapi: Arc<OpenApi>,
     /// SHA-256 of the program for machines, once it was needed.
@@ -54,6 +57,7 @@ impl App {
         App {
             admission: Admission::new(controller.clone(), admission),
             guard: Guard::new(listen, secure, &config),
+            https_files: None,
             memory: RequestMemory::default(),
             openapi: Arc::new(openapi),
             program_digest: OnceCell::new(),

@@ -33,7 +33,8 @@ use tidegate_controller::{LEADER_TIMEOUT, LeaderWatch, NotCaughtUp};
 use tokio::time::timeout;
 
 /// Paths that every controller answers itself, even if it knows no leader.
-const LOCAL_PATHS: [&str; 4] = ["/healthz", "/readyz", "/openapi.json", "/api/v1/program"];
+const LOCAL_PATHS: [&str; 6] =
+    ["/healthz", "/readyz", "/openapi.json", "/api/v1/program", "/api/v1/vitals", "/metrics"];
 
 /// Answers a client's request.
 pub(crate) async fn relay(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {

@@ -15,7 +15,7 @@ pub(crate) mod unmatched;
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
 use access::{audit, secrets, usage, users, workspaces};
-use cluster::{ca, controllers, drain, health, join, program, status, tokens};
+use cluster::{ca, controllers, drain, health, join, metrics, program, status, tokens, vitals};
 use content::{blobs, folders};
 use pools::{costs, nodes, providers, quotas, sizes};
 use runs::{
@@ -64,7 +64,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     ],
     InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::top, costs::report],
     InWorkspaces(Operator) => [audit::list, tokens::list],
-    InCluster(Reader) => [users::list, providers::list],
+    InCluster(Reader) => [users::list, providers::list, vitals::vitals, metrics::metrics],
     InCluster(Operator) => [
         quotas::put, workspaces::put, drain::drain, drain::resume, providers::check, providers::import_quota,
     ],

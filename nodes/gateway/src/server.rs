@@ -147,11 +147,12 @@ impl Gateway {
         }
         let (url, secure) = (socket.url(), socket.is_secure());
         let GatewaySocket { listener, address, https, startup_responder } = socket;
-        let ca = controller.watch_authority();
+        let (ca, https_files) = (controller.watch_authority(), https.files.clone());
         let certificates = secure.then(|| PortCertificates::open(https, address, &controller.authority()));
         let certificates = certificates.transpose().map_err(io::Error::other)?;
         controller.set_environments(config.environments.clone());
-        let app = web::Data::new(App::new(controller, config, (address, secure), openapi()));
+        let app =
+            web::Data::new(App { https_files, ..App::new(controller, config, (address, secure), openapi()) });
         let forwarded_requests = ForwardedRequests::start(app.clone(), address);
         // Clients that connect now wait in the port's queue, because the port stays open.
         drop(startup_responder);

@@ -61,6 +61,8 @@ names! {
     AWS_CONFIG_FILE, AWS_SHARED_CREDENTIALS_FILE;
     /// A base directory of XDG. Contexts and default data folders are there, and the files of podman.
     XDG_CONFIG_HOME, XDG_DATA_HOME, XDG_RUNTIME_DIR;
+    /// `json` makes servers and agents write each line of their logs as an object.
+    TIDEGATE_LOG_FORMAT;
     /// Turns colours off.
     NO_COLOR;
     /// What is logged, and whether panics print a backtrace. Passed on to local agents.

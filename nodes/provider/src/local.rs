@@ -109,6 +109,7 @@ impl LocalConfig {
             env_vars::TZ,
             env_vars::TMPDIR,
             env_vars::RUST_LOG,
+            env_vars::TIDEGATE_LOG_FORMAT,
             env_vars::RUST_BACKTRACE,
             env_vars::TIDEGATE_UNIX_USER,
             // By these, podman and docker find their images, settings and logins.

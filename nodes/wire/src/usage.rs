@@ -3,7 +3,7 @@
 //! Each controller asks once on each link, with `BulkRequest::Samples`, so one of an earlier release gets nothing. The node then
 //! sends a [`NodeSample`] on that stream whenever it has a new one. Samples are never written to the log.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::SystemTime};
 
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,26 @@ pub struct NodeSample {
     pub gpu_problem: Option<String>,
     /// The attempts whose command has run for a second, by fencing number.
     pub attempts: BTreeMap<u64, AttemptUsage>,
+    /// Absent from agents of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vitals: Option<NodeVitals>,
+}
+
+/// What can keep a node from working. Times are seconds since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeVitals {
+    /// The node's clock when it sent the sample. The controller replaces it by how far that is ahead of its own.
+    pub clock: i64,
+    /// The free and all bytes of the disk of its folder.
+    pub disk: Option<(u64, u64)>,
+    pub certificate_expires: Option<i64>,
+    /// Why the memory of runs is not limited, as text for people.
+    pub unlimited: Option<String>,
+}
+
+/// A time as [`NodeVitals`] has it.
+pub fn unix_seconds(time: SystemTime) -> i64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64)
 }
 
 /// What all processes of a machine use.

@@ -170,7 +170,7 @@ pub(super) fn has_uri(cert: &CertificateDer<'_>, is_wanted: fn(&str) -> bool) ->
     names.value.general_names.iter().any(|name| matches!(name, GeneralName::URI(uri) if is_wanted(uri)))
 }
 
-fn not_after(cert: &CertificateDer<'_>) -> Result<SystemTime, TlsError> {
+pub(super) fn not_after(cert: &CertificateDer<'_>) -> Result<SystemTime, TlsError> {
     let seconds = u64::try_from(parse(cert)?.validity().not_after.timestamp()).unwrap_or(0);
     Ok(UNIX_EPOCH + Duration::from_secs(seconds))
 }

@@ -117,6 +117,11 @@ impl WebIdentity {
         Ok(Self { key, issued: None })
     }
 
+    /// When the certificate expires; `None` if it cannot be parsed.
+    pub fn not_after(&self) -> Option<SystemTime> {
+        super::identity::not_after(self.key.cert.first()?).ok()
+    }
+
     /// Whether a certificate of the cluster must be replaced: a third of its validity is left, it was made while the
     /// clock was wrong, or `authority` did not issue it as it is now.
     pub fn is_due(&self, authority: &ClusterCa, now: SystemTime) -> bool {

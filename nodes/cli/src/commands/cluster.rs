@@ -1,6 +1,7 @@
 //! Commands that start servers and machines, and that show or drain a whole cluster.
 
 pub(crate) mod controller;
+pub(crate) mod doctor;
 pub(crate) mod down;
 pub(crate) mod drill;
 pub(crate) mod server_drain;

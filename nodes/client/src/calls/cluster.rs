@@ -7,12 +7,17 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use tidegate_api::{
     AuthorityView, ControllerView, CreatedToken, Drain, DrainView, Invite, JoinAnswer, JoinRequest, Page,
-    RenewAnswer, RenewRequest, StatusView, TokenCreate, TokenView,
+    RenewAnswer, RenewRequest, StatusView, TokenCreate, TokenView, VitalsView,
 };
 
 impl Client {
     pub fn status(&self) -> Result<StatusView, ClientError> {
         self.get("/status", &[])
+    }
+
+    /// What one controller observes.
+    pub fn vitals(&self) -> Result<VitalsView, ClientError> {
+        self.get("/vitals", &[])
     }
 
     /// Starts no more runs in the whole cluster.

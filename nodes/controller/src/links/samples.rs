@@ -3,11 +3,12 @@
 use crate::controller::Controller;
 use crate::links::nodes::NodeLinks;
 use std::sync::Arc;
+use std::time::SystemTime;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_transport::error::BulkError;
 use tidegate_transport::link::Link;
 use tidegate_wire::bulk::BulkRequest;
-use tidegate_wire::usage::NodeSample;
+use tidegate_wire::usage::{NodeSample, unix_seconds};
 
 /// Asks a node for its samples, and takes them until the link closes.
 pub(crate) async fn receive(node: NodeId, link: Link, links: NodeLinks) {
@@ -20,7 +21,12 @@ pub(crate) async fn receive(node: NodeId, link: Link, links: NodeLinks) {
 async fn take(node: NodeId, link: &Link, links: &NodeLinks) -> Result<(), BulkError> {
     let mut stream = link.open_bulk(&BulkRequest::Samples).await?;
     loop {
-        links.set_sample(node, stream.recv.message().await?);
+        let mut sample: NodeSample = stream.recv.message().await?;
+        if let Some(vitals) = &mut sample.vitals {
+            vitals.clock = vitals.clock.saturating_sub(unix_seconds(SystemTime::now()));
+            vitals.unlimited = vitals.unlimited.take().map(|why| why.chars().take(500).collect());
+        }
+        links.set_sample(node, sample);
     }
 }
 

@@ -12,6 +12,8 @@ use tidegate_transport::tls::{ClusterCa, Identity, PeerRole};
 /// not valid yet.
 const BACKDATED_BY: Duration = Duration::from_secs(24 * 3600);
 
+pub(crate) const FILE: &str = "controller.pem";
+
 pub(crate) struct Certificate {
     identity: Identity,
     path: PathBuf,
@@ -22,7 +24,7 @@ impl Certificate {
     /// Loads the certificate of the last start, unless it must be renewed. QUIC reset tokens are derived from the
     /// certificate, so the nodes of a killed controller notice at once after its restart that their connections are gone.
     pub(crate) fn open(folder: &Path, authority: &ClusterCa, id: u64) -> Result<Certificate, TlsError> {
-        let path = folder.join("controller.pem");
+        let path = folder.join(FILE);
         if path.exists() {
             let certificate = Certificate { identity: Identity::load(&path)?, path: path.clone(), id };
             // A crash can have left one of the former CA.

@@ -5,6 +5,8 @@ pub(crate) mod controllers;
 pub(crate) mod drain;
 pub(crate) mod health;
 pub(crate) mod join;
+pub(crate) mod metrics;
 pub(crate) mod program;
 pub(crate) mod status;
 pub(crate) mod tokens;
+pub(crate) mod vitals;

@@ -308,7 +308,7 @@ fn word(choice: &impl serde::Serialize) -> String {
     serde_json::to_value(choice).ok().and_then(|word| word.as_str().map(str::to_owned)).unwrap_or_default()
 }
 
-fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
+pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
     let settings = &pool.settings;
     let capacity = pool.capacity();
     let nodes = core.state().nodes().filter(|(_, node)| node.pool == id);

@@ -73,6 +73,7 @@ pub(crate) struct AgentActor {
     keeper_is_outdated: bool,
     /// Which limits are enforced, as a sentence for display.
     pub(super) confinement: String,
+    pub(super) limits_memory: bool,
     /// Cancel preparations in progress.
     pub(super) preparing: HashMap<Fence, oneshot::Sender<()>>,
     /// Attempts that are watched while they run. To drop a sender ends the watching.
@@ -125,6 +126,7 @@ impl AgentActor {
             keeper_pid: None,
             keeper_is_outdated: false,
             confinement: String::new(),
+            limits_memory: false,
             preparing: HashMap::new(),
             watched: HashMap::new(),
             sample: None,
@@ -315,7 +317,7 @@ impl AgentActor {
     }
 
     fn keeper_up(&mut self, now: Moment, orders: KeeperOrders, list: Vec<AttemptStatus>) {
-        self.confinement = orders.confinement;
+        (self.confinement, self.limits_memory) = (orders.confinement, orders.limits_memory);
         self.keeper_pid = Some(orders.pid);
         self.keeper_is_outdated = orders.is_outdated;
         self.orders = Some(orders.sender);

@@ -33,6 +33,7 @@ pub(super) struct KeeperOrders {
     /// Process id of the keeper.
     pub(super) pid: u32,
     pub(super) confinement: String,
+    pub(super) limits_memory: bool,
     /// It is of an earlier release, or runs as another user than this agent. Another one must replace it when no run needs it.
     pub(super) is_outdated: bool,
 }
@@ -70,7 +71,7 @@ async fn tell(agent: &Addr<AgentActor>, event: AgentEvent) {
 }
 
 async fn talk(handle: KeeperHandle, agent: &Addr<AgentActor>) {
-    let confinement = sentence(&handle.confinement);
+    let (confinement, limits_memory) = (sentence(&handle.confinement), handle.confinement.memory);
     let (pid, knows_users) = (handle.pid, handle.version >= START_AS && handle.has_our_user);
     let is_outdated = handle.version < VERSION || !handle.has_our_user;
     let version = handle.version;
@@ -78,7 +79,7 @@ async fn talk(handle: KeeperHandle, agent: &Addr<AgentActor>) {
     let Some((list, rest)) = list(&orders, &mut messages).await else { return };
     let (sender, waiting) = mpsc::unbounded_channel();
     actix::spawn(forward(orders, waiting, agent.clone(), knows_users, version));
-    let orders = KeeperOrders { sender, pid, confinement, is_outdated };
+    let orders = KeeperOrders { sender, pid, confinement, limits_memory, is_outdated };
     tell(agent, AgentEvent::KeeperUp { orders, list }).await;
     tell(agent, AgentEvent::KeeperMessages(rest)).await;
     let mut batch = Vec::new();

@@ -4,20 +4,22 @@
 
 use std::{
     io,
+    path::PathBuf,
     sync::Arc,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use actix::{Addr, Context, Handler, Message, MessageResult};
 use tidegate_scheduler::message::Assignment;
-use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link};
-use tidegate_wire::usage::{AttemptUsage, NodeSample};
+use tidegate_transport::{bulk::BulkStream, error::BulkError, link::Link, tls::Identity};
+use tidegate_wire::usage::{AttemptUsage, NodeSample, NodeVitals, unix_seconds};
 use tokio::{sync::watch, task::JoinHandle, time::sleep};
 
 use super::agent::AgentActor;
 use crate::{
     attempts::Finish,
     clock::AgentClock,
+    folder::DiskSpace,
     gpus::NodeGpus,
     threads::detached,
     usage::{GpuQueryError, MeasuredCommand, NodeMeter, QueriedGpu, query_gpus},
@@ -30,6 +32,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The intervals of `nvidia-smi`, while a run holds a GPU and while none does.
 const GPU_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_GPU_INTERVAL: Duration = Duration::from_secs(10);
+const VITALS_INTERVAL: Duration = Duration::from_secs(10);
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// A slow reading is followed by a pause that is so many times as long, up to `LONGEST_PAUSE`.
 const PAUSE_FACTOR: u32 = 20;
@@ -102,8 +105,9 @@ impl AgentActor {
         let meter = NodeMeter::open(self.preparer.node.usage());
         let (samples, latest) = watch::channel(Arc::new(meter.sample.clone()));
         self.sample = Some(latest);
+        let files = [config.folder.clone(), config.identity.clone()];
         actix::spawn(async move {
-            if let Err(error) = sample(meter, gpus, &samples, agent).await {
+            if let Err(error) = sample(meter, gpus, files, &samples, agent).await {
                 tracing::error!(%error, "what runs use is no longer measured; restart the agent");
                 samples.send_replace(Arc::default());
             }
@@ -123,15 +127,17 @@ impl AgentActor {
 async fn sample(
     mut meter: NodeMeter,
     mut gpus: GpuPoller,
+    files: [PathBuf; 2],
     samples: &watch::Sender<Arc<NodeSample>>,
     agent: Addr<AgentActor>,
 ) -> io::Result<()> {
     let (mut next_reading, mut next_idle_reading, mut next_save) =
         (Instant::now(), Instant::now(), Instant::now());
+    let mut next_vitals = Instant::now();
     loop {
         sleep(INTERVAL).await;
         let Ok(listed) = agent.send(ListMeasured).await else { return Ok(()) };
-        let Some(commands) = listed else { continue };
+        let Some((commands, unlimited)) = listed else { continue };
         let (began, is_busy) = (Instant::now(), !commands.is_empty());
         if began >= next_reading
             && (is_busy || began >= next_idle_reading || !meter.sample.attempts.is_empty())
@@ -150,10 +156,26 @@ async fn sample(
                 (read, began + pause(INTERVAL, took), began + IDLE_INTERVAL);
             next_save = if saves { began + SAVE_INTERVAL } else { next_save };
         }
+        if began >= next_vitals {
+            let files = files.clone();
+            meter.sample.vitals = Some(detached(move || read_vitals(&files, unlimited)).await?);
+            next_vitals = began + VITALS_INTERVAL;
+        }
         gpus.poll(&mut meter, &commands).await;
         if **samples.borrow() != meter.sample {
             samples.send_replace(Arc::new(meter.sample.clone()));
         }
+    }
+}
+
+/// What cannot be read is left out: the health check and the links report such failures.
+fn read_vitals([folder, identity]: &[PathBuf; 2], unlimited: Option<String>) -> NodeVitals {
+    NodeVitals {
+        // It changes, so that an idle node sends a sample too.
+        clock: unix_seconds(SystemTime::now()),
+        disk: DiskSpace::of(folder).ok().map(|disk| (disk.free_bytes(), disk.total_bytes())),
+        certificate_expires: Identity::load(identity).ok().map(|identity| unix_seconds(identity.not_after())),
+        unlimited,
     }
 }
 
@@ -165,8 +187,9 @@ pub(super) async fn send_samples(
 ) -> Result<(), BulkError> {
     let Ok(Some(mut latest)) = agent.send(WatchSamples).await else { return Ok(()) };
     loop {
-        let sample = latest.borrow_and_update().clone();
-        stream.send.message(&*sample).await?;
+        let mut sample = NodeSample::clone(&latest.borrow_and_update());
+        sample.vitals.iter_mut().for_each(|vitals| vitals.clock = unix_seconds(SystemTime::now()));
+        stream.send.message(&sample).await?;
         tokio::select! {
             Ok(()) = latest.changed() => {}
             _ = link.closed() => return Ok(()),
@@ -174,9 +197,9 @@ pub(super) async fn send_samples(
     }
 }
 
-/// Asks for the commands to measure; `None` until the keeper has said which ones run.
+/// Asks for the commands to measure, and why their memory is not limited; `None` until the keeper has said which ones run.
 #[derive(Message)]
-#[rtype(result = "Option<Vec<MeasuredCommand>>")]
+#[rtype(result = "Option<(Vec<MeasuredCommand>, Option<String>)>")]
 struct ListMeasured;
 
 impl Handler<ListMeasured> for AgentActor {
@@ -195,7 +218,8 @@ impl Handler<ListMeasured> for AgentActor {
             gpus: assignment.devices.iter().collect(),
             has_whole_gpus: assignment.resources.gpu_milli >= 1000,
         };
-        MessageResult(Some(old.map(|(assignment, pid, _)| measured(assignment, pid)).collect()))
+        let unlimited = (!self.limits_memory).then(|| self.confinement.clone());
+        MessageResult(Some((old.map(|(assignment, pid, _)| measured(assignment, pid)).collect(), unlimited)))
     }
 }
 

@@ -29,6 +29,10 @@ impl DiskSpace {
         Ok(Self { folder: folder.to_owned(), free_bytes, total_bytes })
     }
 
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.free_bytes
+    }
+
     /// The size of the file system.
     pub(crate) fn total_bytes(&self) -> u64 {
         self.total_bytes

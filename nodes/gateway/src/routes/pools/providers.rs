@@ -61,6 +61,10 @@ pub(super) async fn ask<T: Send + 'static>(
 #[get("/api/v1/providers")]
 pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
     let state = app.read(|core| core.state().fork()).await?;
+    Ok(HttpResponse::Ok().json(Page::whole(views(&app, &state))))
+}
+
+pub(crate) fn views(app: &App, state: &tidegate_scheduler::State) -> Vec<ProviderView> {
     let has_pools = |name: &str| state.pools().any(|(_, pool)| pool.settings.region == name);
     let accounts = state
         .rentals()
@@ -76,7 +80,7 @@ pub(crate) async fn list(app: web::Data<App>) -> ApiResult {
         problem: account.problem.as_ref().map(|(_, problem)| problem.clone()),
         problem_since: account.problem.as_ref().and_then(|(since, _)| Timestamp::of(*since)),
     });
-    Ok(HttpResponse::Ok().json(Page::whole(views.collect())))
+    views.collect()
 }
 
 /// Tries the credentials, permissions, quota, images and network of an account. Creates nothing.

@@ -155,7 +155,7 @@ fn allowance_view(allowance: Allowance) -> QuotaAllowance {
     QuotaAllowance { nominal, borrowing_limit, lending_limit, weight, budget }
 }
 
-pub(super) fn view(state: &State, key: &QuotaKey) -> QuotaView {
+pub(crate) fn view(state: &State, key: &QuotaKey) -> QuotaView {
     let (quota, now) = (state.quota(), state.moment());
     let usage = quota.usage(key);
     let allowance = quota.allowance(key);

@@ -1,0 +1,451 @@
+//! Finds what is wrong in the answers of the controllers, each with its remedy.
+
+use crate::commands::capacity::cost::dollars;
+use crate::table::{count, size, span};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::{ControllerRole, DiskView, NodeState, NodeVitalsView, SpendingView, VitalsView};
+
+pub(super) const CHECKS: [&str; 10] = [
+    "majority",
+    "ports",
+    "versions",
+    "clocks",
+    "certificates",
+    "disks",
+    "nodes",
+    "cgroups",
+    "pools",
+    "providers",
+];
+
+/// Readings have whole seconds, and take time to arrive.
+const CLOCK_SECONDS: u64 = 5;
+/// Certificates of the cluster are renewed when ten days or more are left.
+const EXPIRY_SECONDS: i64 = 7 * 86_400;
+const SET_CLOCK: &str = "there: `timedatectl set-ntp true`";
+/// So many machines with the same trouble are named.
+const NAMED: usize = 5;
+
+pub(super) enum ControllerAnswer {
+    Given(Box<VitalsView>),
+    /// The controller's number, and the reason.
+    Missing(u64, String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Severity {
+    /// Work is held up, or a part of the cluster is down.
+    Failed,
+    Warning,
+}
+use Severity::{Failed, Warning};
+
+#[derive(Debug, Serialize)]
+pub(super) struct DoctorFinding {
+    pub(super) check: &'static str,
+    pub(super) result: Severity,
+    pub(super) text: String,
+    pub(super) remedy: String,
+}
+
+struct Examination<'a> {
+    answers: Vec<&'a VitalsView>,
+    /// The answer of the leader, or else the most recent one.
+    cluster: &'a VitalsView,
+    findings: Vec<DoctorFinding>,
+}
+
+/// The findings, failures first.
+pub(super) fn check(all: &[ControllerAnswer]) -> Vec<DoctorFinding> {
+    let (mut answers, mut missing) = (Vec::new(), BTreeMap::new());
+    for answer in all {
+        match answer {
+            ControllerAnswer::Given(vitals) => answers.push(&**vitals),
+            ControllerAnswer::Missing(id, why) => missing.extend([(*id, why.as_str())]),
+        }
+    }
+    answers.sort_by_key(|it| it.controller);
+    let Some(cluster) =
+        answers.iter().copied().max_by_key(|it| (it.leader == Some(it.controller), it.applied))
+    else {
+        return Vec::new();
+    };
+    let mut it = Examination { answers, cluster, findings: Vec::new() };
+    it.majority();
+    it.links(&missing);
+    it.controllers();
+    it.nodes();
+    it.capacity();
+    it.findings.sort_by_key(|finding| finding.result);
+    it.findings
+}
+
+impl Examination<'_> {
+    fn add(
+        &mut self,
+        check: &'static str,
+        result: Severity,
+        text: impl Into<String>,
+        remedy: impl Into<String>,
+    ) {
+        self.findings.push(DoctorFinding { check, result, text: text.into(), remedy: remedy.into() });
+    }
+
+    fn majority(&mut self) {
+        let cluster = self.cluster;
+        let voters: Vec<u64> = cluster
+            .controllers
+            .iter()
+            .filter(|it| it.role == ControllerRole::Voter)
+            .map(|it| it.id)
+            .collect();
+        if self.answers.iter().all(|it| it.leader.is_none()) {
+            let away = voters.iter().filter(|id| **id != cluster.controller && !cluster.peers.contains(id));
+            let away: Vec<String> = away.map(|id| format!("c{id}")).collect();
+            let why = if away.is_empty() {
+                "an election is under way".to_owned()
+            } else {
+                format!(
+                    "{} of {} voters are needed, and c{} has no link to {}",
+                    voters.len() / 2 + 1,
+                    voters.len(),
+                    cluster.controller,
+                    away.join(", ")
+                )
+            };
+            let remedy =
+                "start the missing controllers, or mend the network. Nodes and pools below are as last known";
+            self.add("majority", Failed, format!("no controller leads: {why}"), remedy);
+        } else if voters.len().is_multiple_of(2) {
+            let text = format!(
+                "{} voters survive no more failures than {}",
+                voters.len(),
+                voters.len().saturating_sub(1)
+            );
+            self.add("majority", Warning, text, "add one: `tidegate token create --for controller`");
+        }
+        for other in &cluster.controllers {
+            if let Some(why) = &other.waiting {
+                self.add(
+                    "majority",
+                    Warning,
+                    format!("c{} is {}: {why}", other.id, other.role),
+                    "see `tidegate controller list`",
+                );
+            }
+        }
+    }
+
+    fn links(&mut self, missing: &BTreeMap<u64, &str>) {
+        for other in self.cluster.controllers.iter().filter(|it| it.role != ControllerRole::Leaving) {
+            let (id, others) = (other.id, || self.answers.iter().filter(|it| it.controller != other.id));
+            let is_linked = others().any(|it| it.peers.contains(&id));
+            let cut: Vec<String> = others()
+                .filter(|it| !it.peers.contains(&id) && it.controller < id)
+                .map(|it| format!("c{}", it.controller))
+                .collect();
+            match missing.get(&id) {
+                Some(why) if is_linked => {
+                    let text = format!("c{id} is up, but cannot be asked from here at {}: {why}", other.http);
+                    self.add(
+                        "ports",
+                        Warning,
+                        text,
+                        "open that TCP port for clients, or correct `http_url` in its file",
+                    );
+                }
+                Some(_) => {
+                    let text = format!(
+                        "c{id} is down: it answers neither at {} nor at {} (UDP)",
+                        other.http, other.address
+                    );
+                    let remedy = format!(
+                        "there: `systemctl restart tidegate-controller`. If it is lost: `tidegate controller remove {id}`"
+                    );
+                    self.add("majority", Failed, text, remedy);
+                }
+                None if !cut.is_empty() => {
+                    let text = format!("c{id} is up, but has no link to {}", cut.join(", "));
+                    self.add(
+                        "ports",
+                        Failed,
+                        text,
+                        format!("let UDP through between the controllers; c{id} has {}", other.address),
+                    );
+                }
+                None => {}
+            }
+        }
+    }
+
+    fn controllers(&mut self) {
+        let cluster = self.cluster;
+        // The median, so that the one wrong clock is named even if it is the leader's.
+        let mut clocks: Vec<i64> = self.answers.iter().map(|it| it.clock).collect();
+        clocks.sort_unstable();
+        for it in self.answers.clone() {
+            let name = format!("c{}", it.controller);
+            if it.version != cluster.version {
+                let text = format!(
+                    "{name} runs {}, and c{} runs {}",
+                    it.version, cluster.controller, cluster.version
+                );
+                self.add(
+                    "versions",
+                    Warning,
+                    text,
+                    "install the same release on all controllers, and restart one after another",
+                );
+            }
+            if let Some(off) = offset(it.clock - clocks[clocks.len() / 2]) {
+                self.add(
+                    "clocks",
+                    Warning,
+                    format!("the clock of {name} is {off} the other controllers"),
+                    SET_CLOCK,
+                );
+            }
+            let own = (
+                it.certificate_expires,
+                "certificate",
+                "it is renewed by itself: check the clock and the log there, and restart it",
+            );
+            let https = (
+                it.https_certificate_expires,
+                "`http.certificate`",
+                "replace its files; they are read again within 15 seconds",
+            );
+            for (expires, what, remedy) in [own, https] {
+                if let Some((result, when)) = expiry(expires, it.clock) {
+                    self.add("certificates", result, format!("the {what} of {name} {when}"), remedy);
+                }
+            }
+            if let Some(free) = shortage(it.disk) {
+                let remedy =
+                    "free space there, or shorten `[retention]`; `tidegate run delete` removes ended runs";
+                self.add("disks", Warning, format!("{name} has {free} for {}", it.data), remedy);
+            }
+        }
+        if let Some(why) = &cluster.refusing {
+            self.add(
+                "disks",
+                Failed,
+                format!("new runs are refused: {why}"),
+                "free space there; nothing has to be repaired",
+            );
+        }
+    }
+
+    /// One finding for all nodes with the same text.
+    fn each_node(
+        &mut self,
+        check: &'static str,
+        remedy: &str,
+        find: impl Fn(&NodeVitalsView) -> Option<(Severity, String)>,
+    ) {
+        let mut found: BTreeMap<(Severity, String), BTreeSet<&str>> = BTreeMap::new();
+        for (node, finding) in self.cluster.nodes.iter().filter_map(|node| Some((node, find(node)?))) {
+            found.entry(finding).or_default().insert(node.machine.as_deref().unwrap_or(&node.name));
+        }
+        for ((result, text), names) in found {
+            let named: Vec<&str> = names.iter().copied().take(NAMED).collect();
+            let more = if names.len() > NAMED {
+                format!(" and {} more", names.len() - NAMED)
+            } else {
+                String::new()
+            };
+            self.add(
+                check,
+                result,
+                format!("{}{more}: {text}", named.join(", ")),
+                remedy.replace("NODE", named[0]),
+            );
+        }
+    }
+
+    fn nodes(&mut self) {
+        let cluster = self.cluster;
+        let remedy = "there: `tidegate worker status` and `journalctl -u tidegate-worker`. Here: `tidegate node show NODE`";
+        self.each_node("nodes", remedy, |node| {
+            let reason = node.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            matches!(node.state, NodeState::Silent | NodeState::Unusable)
+                .then(|| (Failed, format!("{}{reason}", node.state)))
+        });
+        let release = cluster.version.split(' ').next().unwrap_or_default();
+        self.each_node(
+            "versions",
+            "there: install the controllers' release, and `systemctl restart tidegate-worker`",
+            |node| {
+                let version = node
+                    .version
+                    .as_ref()
+                    .filter(|version| !version.split([' ', '/']).any(|word| word == release))?;
+                Some((
+                    Warning,
+                    format!("the agent runs {version}, and c{} runs {release}", cluster.controller),
+                ))
+            },
+        );
+        self.each_node("clocks", SET_CLOCK, |node| {
+            Some((Warning, format!("the clock is {} c{}", offset(node.clock_offset?)?, cluster.controller)))
+        });
+        let remedy = "it is renewed over HTTPS: `tidegate worker status` there tries the controllers' URLs";
+        self.each_node("certificates", remedy, |node| {
+            expiry(node.certificate_expires, cluster.clock)
+                .map(|(result, when)| (result, format!("the certificate {when}")))
+        });
+        self.each_node(
+            "disks",
+            "free space there; `tidegate node drain NODE` keeps runs away meanwhile",
+            |node| Some((Warning, shortage(node.disk)?)),
+        );
+        self.each_node("cgroups", "start Tidegate there as root, or by its systemd unit", |node| {
+            Some((Warning, format!("a run can take all memory: {}", node.unlimited.as_ref()?)))
+        });
+    }
+
+    fn capacity(&mut self) {
+        if self.cluster.draining {
+            self.add("pools", Warning, "the cluster is drained, so no run starts", "`tidegate resume`");
+        }
+        for pool in &self.cluster.pools {
+            let name = format!(
+                "{}{}",
+                pool.name,
+                if pool.workspace == "default" {
+                    String::new()
+                } else {
+                    format!(" --workspace {}", pool.workspace)
+                }
+            );
+            let subject = format!("pool {}", name.replace(" --workspace ", " of workspace "));
+            if let Some(why) =
+                pool.last_failure.as_ref().filter(|_| pool.boot_failures > 0 && pool.queued_elements > 0)
+            {
+                let text = format!("{subject} gets no node: {}", why.lines().next().unwrap_or_default());
+                self.add("pools", Failed, text, format!("`tidegate pool show {name}` has the whole reason"));
+            }
+            if pool.drained.is_some() && pool.open_runs > 0 {
+                let text =
+                    format!("{subject} is drained, and has {}", count(pool.open_runs as usize, "open run"));
+                self.add("pools", Warning, text, format!("`tidegate pool resume {name}`"));
+            }
+            if let Some(spent) = pool.rental.as_ref().and_then(|rental| spent(&rental.spending)) {
+                self.add(
+                    "pools",
+                    Failed,
+                    format!("{subject} {spent}"),
+                    "raise `max_monthly_cost` in its file, and `tidegate pool apply` it",
+                );
+            }
+        }
+        for provider in &self.cluster.providers {
+            let name = &provider.name;
+            if let Some(problem) = &provider.problem {
+                self.add(
+                    "providers",
+                    Failed,
+                    format!("{name}: {problem}"),
+                    format!("`tidegate provider check {name}`"),
+                );
+            }
+            if let Some(spent) = spent(&provider.spending) {
+                self.add(
+                    "providers",
+                    Failed,
+                    format!("{name} {spent}"),
+                    "raise `max_monthly_cost` in the controllers' files, and restart them",
+                );
+            }
+        }
+    }
+}
+
+fn offset(seconds: i64) -> Option<String> {
+    let side = if seconds > 0 { "ahead of" } else { "behind" };
+    (seconds.unsigned_abs() > CLOCK_SECONDS)
+        .then(|| format!("{} {side}", span(seconds.unsigned_abs() as f64)))
+}
+
+fn expiry(expires: Option<i64>, now: i64) -> Option<(Severity, String)> {
+    match expires?.saturating_sub(now) {
+        ..=0 => Some((Failed, "has expired".to_owned())),
+        left @ 1..EXPIRY_SECONDS => Some((Warning, format!("expires in {}", span(left as f64)))),
+        _ => None,
+    }
+}
+
+/// Less than a twentieth, or less than 1 GiB.
+fn shortage(disk: Option<DiskView>) -> Option<String> {
+    let DiskView { free_bytes, total_bytes } = disk?;
+    (free_bytes < (total_bytes / 20).max(1 << 30))
+        .then(|| format!("{} free of {}", size(free_bytes), size(total_bytes)))
+}
+
+fn spent(spending: &SpendingView) -> Option<String> {
+    let limit = spending.max_monthly_cost.filter(|limit| spending.monthly_cost >= *limit)?;
+    Some(format!("has spent its {} of this month, so no run starts there", dollars(limit)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    /// What is found once `change` has broken something in the answers of three controllers.
+    fn found(change: impl FnOnce(&mut [Value; 3])) -> String {
+        let controllers = [1, 2, 3].map(|id| {
+            json!({"id": id, "address": format!("h{id}:8771"), "http": format!("https://h{id}:8770"), "role": "voter", "leader": id == 1, "supports": 3})
+        });
+        let node = |id: u32| json!({"name": format!("n{id}"), "machine": format!("w{id}"), "workspace": "default", "pool": "lab", "state": "idle", "version": "1.0"});
+        let mut all = [1, 2, 3].map(|id| {
+            let peers = [1, 2, 3].into_iter().filter(|other| *other != id).collect();
+            let own = VitalsView {
+                controller: id,
+                version: "1.0".into(),
+                data: "/data".into(),
+                leader: Some(1),
+                peers,
+                ..VitalsView::default()
+            };
+            let mut own = json!(own);
+            (own["controllers"], own["nodes"]) = (json!(controllers), (1..8).map(node).collect());
+            own
+        });
+        change(&mut all);
+        let answer = |(id, own): (u64, Value)| match own {
+            Value::Null => ControllerAnswer::Missing(id, "no answer".into()),
+            own => ControllerAnswer::Given(serde_json::from_value(own).unwrap()),
+        };
+        super::super::text(&check(&(1..).zip(all).map(answer).collect::<Vec<_>>()))
+    }
+
+    #[test]
+    fn each_fault_is_named_with_its_remedy() {
+        let all = [
+            found(|_| ()),
+            found(|all| all[2] = Value::Null),
+            found(|all| (all[0]["peers"], all[2]["peers"]) = (json!([2]), json!([2]))),
+            found(|all| {
+                (all[0]["leader"], all[0]["peers"], all[1], all[2]) =
+                    (Value::Null, json!([]), Value::Null, Value::Null)
+            }),
+            found(|all| all[0]["controllers"][2]["role"] = json!("learner")),
+            found(|all| (all[0]["clock"], all[0]["nodes"][1]["clock_offset"]) = (json!(90), json!(-600))),
+            found(|all| (all[1]["version"], all[0]["nodes"][0]["version"]) = (json!("0.9"), json!("0.8"))),
+            found(|all| {
+                (all[1]["https_certificate_expires"], all[0]["nodes"][0]["certificate_expires"]) =
+                    (json!(-1), json!(7200))
+            }),
+            found(|all| {
+                all[0]["nodes"][2]["disk"] = json!({"free_bytes": 4u64 << 30, "total_bytes": 100u64 << 30})
+            }),
+            found(|all| {
+                (0..7).for_each(|at| all[0]["nodes"][at]["unlimited"] = json!("no limit is enforced (none)"))
+            }),
+        ];
+        insta::assert_snapshot!(all.join("\n"));
+    }
+}

@@ -1,0 +1,73 @@
+//! What a controller observes of itself, with or without a leader.
+
+use crate::controller::Controller;
+use crate::process::ProcessView;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::SystemTime;
+use tidegate_scheduler::event::{Ending, What};
+use tidegate_transport::tls::Identity;
+
+/// The kinds of events that are counted.
+const COUNTED: [&str; 7] = [
+    "run_submitted",
+    "run_completed",
+    "run_failed",
+    "run_canceled",
+    "attempt_started",
+    "attempt_requeued",
+    "attempt_preempted",
+];
+
+/// How many events of each kind this process has applied as the leader.
+#[derive(Default)]
+pub(crate) struct EventCounters([AtomicU64; COUNTED.len()]);
+
+impl EventCounters {
+    pub(crate) fn count(&self, what: &What) {
+        let ended = |wanted| matches!(what, What::RunEnded { ending, .. } if *ending == wanted);
+        let kinds = [
+            matches!(what, What::Submitted { .. }),
+            ended(Ending::Completed),
+            ended(Ending::Failed),
+            ended(Ending::Canceled),
+            matches!(what, What::Started { .. }),
+            matches!(what, What::Requeued { .. }),
+            matches!(what, What::Preempted { .. }),
+        ];
+        if let Some(kind) = kinds.iter().position(|is| *is) {
+            self.0[kind].fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The readings of one controller. What cannot be read is absent.
+#[derive(Debug)]
+pub struct ControllerVitals {
+    pub process: ProcessView,
+    /// The other controllers to which it has a link.
+    pub peers: Vec<u64>,
+    /// The free and all bytes of the disk of its data folder.
+    pub disk: Option<(u64, u64)>,
+    pub certificate_expires: Option<SystemTime>,
+    pub events: [(&'static str, u64); COUNTED.len()],
+}
+
+impl Controller {
+    /// Reads files, so it blocks.
+    pub fn vitals(&self) -> ControllerVitals {
+        let handles = &self.0.handles;
+        let disk = rustix::fs::statvfs(self.folder()).ok();
+        let certificate = self.0.lock.tls().join(crate::trust::certificate::FILE);
+        ControllerVitals {
+            process: handles.process_view(),
+            peers: handles.peers.ids().into_iter().filter(|id| handles.peers.link(*id).is_some()).collect(),
+            disk: disk.map(|disk| {
+                (disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize))
+            }),
+            certificate_expires: Identity::load(&certificate).ok().map(|identity| identity.not_after()),
+            events: std::array::from_fn(|kind| {
+                (COUNTED[kind], handles.process.events.0[kind].load(Ordering::Relaxed))
+            }),
+        }
+    }
+}

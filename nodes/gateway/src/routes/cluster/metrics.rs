@@ -1,0 +1,203 @@
+//! Serves the controller's readings in the text format of Prometheus. `docs/monitoring.md` has each name.
+
+use super::vitals;
+use crate::app::App;
+use crate::problem::ApiResult;
+use actix_web::{HttpResponse, get, web};
+use std::collections::BTreeMap;
+use tidegate_api::{ControllerRole, NodeState, SpendingView, VitalsView};
+
+const STATES: [NodeState; 9] = {
+    use NodeState::{Booting, Drained, Draining, Idle, Leaving, Requested, Running, Silent, Unusable};
+    [Requested, Booting, Idle, Running, Silent, Draining, Unusable, Leaving, Drained]
+};
+
+/// Each name after `tidegate_`, with its meaning. A name that ends in `_total` is a counter, and any other a gauge.
+const FAMILIES: [(&str, &str); 29] = [
+    ("build_info", "1, with the controller's number and release"),
+    ("has_leader", "Whether a majority has just confirmed a leader"),
+    ("is_leader", "Whether this controller leads"),
+    ("raft_term", "The Raft term, which rises with every election"),
+    ("raft_applied_index", "The last log entry that this controller has applied"),
+    ("disk_free_bytes", "Free space on the disk of the data folder"),
+    ("disk_size_bytes", "Size of the disk of the data folder"),
+    ("certificate_expiry_timestamp_seconds", "When a certificate of this controller expires"),
+    ("events_total", "Events that this controller has applied as the leader"),
+    ("refusing", "Whether new runs are refused for lack of disk space"),
+    ("draining", "Whether the whole cluster is drained"),
+    ("controller_up", "Whether the leader hears a controller"),
+    ("controller_lag_entries", "Log entries that a controller lacks"),
+    ("pool_nodes", "Nodes of a pool by state"),
+    ("pool_open_runs", "Runs that are queued or running"),
+    ("pool_queued_elements", "Runs and elements of arrays that wait"),
+    ("pool_boot_failures", "Failures in a row to create a node"),
+    ("pool_evictions_total", "Nodes that the provider has evicted"),
+    ("machine_up", "Whether a machine that joined can be used"),
+    ("machine_clock_offset_seconds", "How far a machine's clock is ahead of the leader's"),
+    ("machine_disk_free_bytes", "Free space on the disk of a machine's folder"),
+    ("machine_disk_size_bytes", "Size of the disk of a machine's folder"),
+    ("quota_limit_vcpus", "The limit of a quota"),
+    ("quota_used_vcpus", "What counts against a quota"),
+    ("provider_up", "Whether the VMs of an account can be listed and deleted"),
+    ("provider_vms", "VMs of an account that exist or were requested"),
+    ("hourly_cost_dollars", "The sum of the hourly prices of the VMs of an account or pool"),
+    ("monthly_cost_dollars", "The cost of an account or pool in this month"),
+    ("monthly_cost_limit_dollars", "The limit on the cost of an account or pool in a month"),
+];
+
+/// Returns metrics for Prometheus. Each controller tells of itself, and the leader also of the cluster.
+#[utoipa::path(tag = "server", responses(
+    (status = 200, description = "The text format of Prometheus", content_type = "text/plain", body = String),
+))]
+#[get("/metrics")]
+pub(crate) async fn metrics(app: web::Data<App>) -> ApiResult {
+    let text = render(&vitals::read(&app).await?);
+    Ok(HttpResponse::Ok().content_type("text/plain; version=0.0.4; charset=utf-8").body(text))
+}
+
+/// The values by name and labels. Several nodes of a machine give one series, with the least value.
+#[derive(Default)]
+struct MetricSeries(BTreeMap<&'static str, BTreeMap<String, f64>>);
+
+impl MetricSeries {
+    fn add(&mut self, name: &'static str, labels: &[(&str, &str)], value: f64) {
+        debug_assert!(FAMILIES.iter().any(|(known, _)| *known == name), "{name}");
+        let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+        let labels: Vec<String> =
+            labels.iter().map(|(key, text)| format!("{key}=\"{}\"", escape(text))).collect();
+        let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
+        let known = self.0.entry(name).or_default().entry(labels).or_insert(value);
+        *known = known.min(value);
+    }
+
+    fn add_own(&mut self, it: &VitalsView) {
+        self.add(
+            "build_info",
+            &[("controller", &format!("c{}", it.controller)), ("version", &it.version)],
+            1.0,
+        );
+        self.add("has_leader", &[], it.leader.is_some().into());
+        self.add("is_leader", &[], (it.leader == Some(it.controller)).into());
+        self.add("raft_term", &[], it.term as f64);
+        self.add("raft_applied_index", &[], it.applied as f64);
+        if let Some(disk) = it.disk {
+            self.add("disk_free_bytes", &[], disk.free_bytes as f64);
+            self.add("disk_size_bytes", &[], disk.total_bytes as f64);
+        }
+        for (kind, expires) in
+            [("controller", it.certificate_expires), ("https", it.https_certificate_expires)]
+        {
+            if let Some(expires) = expires {
+                self.add("certificate_expiry_timestamp_seconds", &[("kind", kind)], expires as f64);
+            }
+        }
+        for (kind, count) in &it.events {
+            self.add("events_total", &[("kind", kind)], *count as f64);
+        }
+    }
+
+    fn add_members(&mut self, it: &VitalsView) {
+        self.add("refusing", &[], it.refusing.is_some().into());
+        self.add("draining", &[], it.draining.into());
+        for other in it.controllers.iter().filter(|other| other.role != ControllerRole::Leaving) {
+            let labels = [("controller", &*format!("c{}", other.id))];
+            self.add("controller_up", &labels, (other.heard == Some(true)).into());
+            self.add("controller_lag_entries", &labels, other.lag.unwrap_or_default() as f64);
+        }
+        for (node, machine) in it.nodes.iter().filter_map(|node| Some((node, node.machine.as_deref()?))) {
+            let labels = [("workspace", &*node.workspace), ("pool", &node.pool), ("machine", machine)];
+            self.add(
+                "machine_up",
+                &labels,
+                (!matches!(node.state, NodeState::Silent | NodeState::Unusable)).into(),
+            );
+            if let Some(offset) = node.clock_offset {
+                self.add("machine_clock_offset_seconds", &labels, offset as f64);
+            }
+            if let Some(disk) = node.disk {
+                self.add("machine_disk_free_bytes", &labels, disk.free_bytes as f64);
+                self.add("machine_disk_size_bytes", &labels, disk.total_bytes as f64);
+            }
+        }
+    }
+
+    fn add_capacity(&mut self, it: &VitalsView) {
+        let mut nodes = std::collections::HashMap::new();
+        for node in &it.nodes {
+            *nodes.entry((&node.workspace, &node.pool, node.state)).or_insert(0.0) += 1.0;
+        }
+        for pool in &it.pools {
+            let labels = [("workspace", &*pool.workspace), ("pool", &pool.name)];
+            for state in STATES {
+                let count = nodes.get(&(&pool.workspace, &pool.name, state)).copied().unwrap_or_default();
+                self.add("pool_nodes", &[labels[0], labels[1], ("state", &state.to_string())], count);
+            }
+            self.add("pool_open_runs", &labels, pool.open_runs as f64);
+            self.add("pool_queued_elements", &labels, pool.queued_elements as f64);
+            self.add("pool_boot_failures", &labels, pool.boot_failures.into());
+            self.add("pool_evictions_total", &labels, pool.evictions as f64);
+            if let Some(rental) = &pool.rental {
+                self.add_spending(&[("scope", "pool"), labels[0], labels[1]], &rental.spending);
+            }
+        }
+        for provider in &it.providers {
+            let label = ("provider", &*provider.name);
+            self.add("provider_up", &[label], provider.problem.is_none().into());
+            self.add("provider_vms", &[label], provider.vms.into());
+            self.add_spending(&[("scope", "provider"), label], &provider.spending);
+        }
+        for (quota, limit) in it.quotas.iter().filter_map(|quota| Some((quota, quota.limit?))) {
+            let [family, workspace, team] = [&quota.family, &quota.workspace, &quota.team]
+                .map(|text| text.as_deref().unwrap_or_default());
+            let labels = [
+                ("region", &*quota.region),
+                ("tier", &quota.tier),
+                ("family", family),
+                ("workspace", workspace),
+                ("team", team),
+            ];
+            self.add("quota_limit_vcpus", &labels, limit as f64);
+            self.add("quota_used_vcpus", &labels, quota.used as f64);
+        }
+    }
+
+    fn add_spending(&mut self, labels: &[(&str, &str)], spending: &SpendingView) {
+        self.add("hourly_cost_dollars", labels, spending.hourly_cost);
+        self.add("monthly_cost_dollars", labels, spending.monthly_cost);
+        if let Some(limit) = spending.max_monthly_cost {
+            self.add("monthly_cost_limit_dollars", labels, limit);
+        }
+    }
+}
+
+fn render(it: &VitalsView) -> String {
+    let mut all = MetricSeries::default();
+    all.add_own(it);
+    // From one controller alone, so that sums are right.
+    if it.leader == Some(it.controller) {
+        all.add_members(it);
+        all.add_capacity(it);
+    }
+    let family = |(name, help): (&str, &str)| {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        let series = all.0.get(name).into_iter().flatten();
+        let series: String =
+            series.map(|(labels, value)| format!("tidegate_{name}{labels} {value}\n")).collect();
+        format!("# HELP tidegate_{name} {help}.\n# TYPE tidegate_{name} {kind}\n{series}")
+    };
+    FAMILIES.map(family).concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_label_stays_text() {
+        let text = render(&VitalsView { version: "a\"} 1\n\\".to_owned(), ..VitalsView::default() });
+        assert!(
+            text.contains("\ntidegate_build_info{controller=\"c0\",version=\"a\\\"} 1\\n\\\\\"} 1\n"),
+            "{text}"
+        );
+    }
+}

@@ -1,0 +1,91 @@
+//! Tells what this controller observes, for `tidegate doctor` and for the metrics.
+
+use super::controllers;
+use crate::app::App;
+use crate::problem::ApiResult;
+use crate::routes::pools::{self, providers, quotas};
+use crate::vocabulary::node_state;
+use actix_web::{HttpResponse, get, web};
+use std::time::SystemTime;
+use tidegate_api::{DiskView, NodeVitalsView, VitalsView};
+use tidegate_controller::{Controller, on_thread};
+use tidegate_scheduler::Core;
+use tidegate_scheduler::ids::NodeId;
+use tidegate_scheduler::state::nodes::Node;
+use tidegate_transport::tls::web::WebIdentity;
+use tidegate_wire::usage::unix_seconds;
+
+/// Returns what this controller observes of itself and of the cluster. It answers without a leader too.
+#[utoipa::path(tag = "server", responses(
+    (status = 200, description = "The readings of the controller that was asked", body = VitalsView),
+))]
+#[get("/api/v1/vitals")]
+pub(crate) async fn vitals(app: web::Data<App>) -> ApiResult {
+    Ok(HttpResponse::Ok().json(read(&app).await?))
+}
+
+pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
+    let is_confirmed = app.refresh_users().await;
+    let (controller, files) = (app.controller.clone(), app.https_files.clone());
+    let https =
+        move || files.and_then(|(certificate, key)| WebIdentity::load(&certificate, &key).ok()?.not_after());
+    let (own, https) = on_thread(move || (controller.vitals(), https())).await;
+    let controller = app.controller.clone();
+    let (cluster, state) = app.read(move |core| (cluster(core, &controller), core.state().fork())).await?;
+    let limited = state.quota().keys().filter(|key| state.quota().allowance(key).is_some());
+    Ok(VitalsView {
+        version: own.process.version
+            + &own.process.commit.map(|commit| format!(" ({commit})")).unwrap_or_default(),
+        data: own.process.data,
+        disk: own.disk.map(disk),
+        certificate_expires: own.certificate_expires.map(unix_seconds),
+        https_certificate_expires: https.map(unix_seconds),
+        peers: own.peers,
+        leader: cluster.leader.filter(|_| is_confirmed),
+        events: own.events.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),
+        providers: providers::views(app, &state),
+        quotas: limited.map(|key| quotas::view(&state, &key)).collect(),
+        clock: unix_seconds(SystemTime::now()),
+        ..cluster
+    })
+}
+
+fn disk((free_bytes, total_bytes): (u64, u64)) -> DiskView {
+    DiskView { free_bytes, total_bytes }
+}
+
+fn cluster(core: &Core, controller: &Controller) -> VitalsView {
+    let (state, leader) = (core.state(), core.leader_status());
+    VitalsView {
+        controller: core.id().0,
+        leader: core.leader().map(|leader| leader.0),
+        term: core.term(),
+        applied: state.applied(),
+        refusing: leader.pressure,
+        draining: leader.is_draining,
+        controllers: controllers::views(core),
+        nodes: state.nodes().filter_map(|(id, it)| node(core, controller, id, it)).collect(),
+        pools: state.pools().map(|(id, pool)| pools::view(core, id, pool)).collect(),
+        ..VitalsView::default()
+    }
+}
+
+fn node(core: &Core, controller: &Controller, id: NodeId, node: &Node) -> Option<NodeVitalsView> {
+    let (cluster, (state, reason)) = (core.state(), node_state(core, id, node));
+    let pool = &cluster.pool(node.pool)?.settings;
+    let agent = controller.node_sample(id).and_then(|sample| sample.vitals.clone());
+    let machine = cluster.machines().node(id).filter(|_| cluster.is_own_machine(id));
+    Some(NodeVitalsView {
+        name: id.to_string(),
+        machine: machine.map(|machine| machine.name.to_string()),
+        workspace: pool.workspace.clone(),
+        pool: pool.name.clone(),
+        state,
+        reason,
+        version: controller.agent_version(id),
+        clock_offset: agent.as_ref().map(|agent| agent.clock),
+        disk: agent.as_ref().and_then(|agent| agent.disk).map(disk),
+        certificate_expires: agent.as_ref().and_then(|agent| agent.certificate_expires),
+        unlimited: agent.and_then(|agent| agent.unlimited),
+    })
+}

@@ -1,0 +1,80 @@
+# Alert rules for Prometheus. `tidegate doctor` says how to mend what they report; docs/monitoring.md has the metrics.
+groups:
+  - name: tidegate
+    rules:
+      - alert: TidegateNoLeader
+        expr: max by (job) (tidegate_has_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No controller leads: a majority of them is down or cut off, and no run starts."
+      - alert: TidegateAbsent
+        expr: absent(tidegate_has_leader)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No controller can be scraped."
+      - alert: TidegateControllerDown
+        expr: min by (job, controller) (tidegate_controller_up) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader does not hear controller {{ $labels.controller }}."
+      - alert: TidegateLeaderFlaps
+        expr: max by (job) (delta(tidegate_raft_term[15m])) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "Elections are frequent: look at the network and the disks of the controllers."
+      - alert: TidegateNodeSilent
+        expr: sum by (job, workspace, pool) (tidegate_pool_nodes{state=~"silent|unusable"}) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Pool {{ $labels.pool }} has {{ $value }} silent or unusable nodes."
+      - alert: TidegateRefusesRuns
+        expr: max by (job) (tidegate_refusing) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "New runs are refused for lack of disk space."
+      - alert: TidegateControllerDiskLow
+        expr: tidegate_disk_free_bytes / tidegate_disk_size_bytes < 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of the controller at {{ $labels.instance }} is nearly full."
+      - alert: TidegateMachineDiskLow
+        expr: min by (job, machine) (tidegate_machine_disk_free_bytes / tidegate_machine_disk_size_bytes) < 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of machine {{ $labels.machine }} is nearly full."
+      - alert: TidegateMachineClockWrong
+        expr: max by (job, machine) (abs(tidegate_machine_clock_offset_seconds)) > 5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of machine {{ $labels.machine }} differs from the leader's."
+      - alert: TidegateCertificateExpires
+        expr: tidegate_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.kind }} certificate at {{ $labels.instance }} expires within a week."
+      - alert: TidegatePoolCannotGrow
+        expr: max by (job, workspace, pool) (tidegate_pool_boot_failures > 0 and tidegate_pool_queued_elements > 0)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Runs wait in pool {{ $labels.pool }}, which gets no node."
+      - alert: TidegateProviderFails
+        expr: min by (job, provider) (tidegate_provider_up) == 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "VMs of provider {{ $labels.provider }} cannot be listed or deleted, and may go on costing."
+      - alert: TidegateMoneyNearlySpent
+        expr: max without (instance) (tidegate_monthly_cost_dollars / tidegate_monthly_cost_limit_dollars) > 0.9
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.scope }} {{ $labels.pool }}{{ $labels.provider }} has spent nine tenths of its money for this month."

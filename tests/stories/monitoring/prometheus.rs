@@ -1,0 +1,119 @@
+//! A real Prometheus scrapes three controllers, with the shipped rules and the queries of the dashboard.
+
+use std::{
+    fs,
+    net::{SocketAddr, TcpListener},
+    path::Path,
+    process::{Child, Command, Stdio},
+};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tidegate_tests::{Replicas, TestCaller, has_programs, wait};
+
+use super::{BROKEN_PROVIDER, silence_a_node};
+
+struct Prometheus(Child, SocketAddr);
+
+fn shipped(path: &str) -> Result<String> {
+    Ok(fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path))?)
+}
+
+impl Prometheus {
+    /// Alerts fire at once.
+    fn start(cluster: &Replicas, token: &str) -> Result<Prometheus> {
+        let rules = shipped("packaging/monitoring/alerts.yml")?;
+        let rules: Vec<&str> = rules.lines().filter(|line| !line.trim_start().starts_with("for:")).collect();
+        let targets: Vec<String> =
+            cluster.callers().iter().map(|caller| caller.address().to_string()).collect();
+        let settings = json!({
+            "global": {"scrape_interval": "3s", "scrape_timeout": "3s", "evaluation_interval": "1s"},
+            "rule_files": [cluster.home().write("alerts.yml", rules.join("\n"))?],
+            "scrape_configs": [{"job_name": "lab", "authorization": {"credentials": token}, "static_configs": [{"targets": targets}]}],
+        });
+        let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+        cluster.home().write("prometheus.yml", settings.to_string())?;
+        let mut command = Command::new("prometheus");
+        command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--log.level=error"]);
+        command
+            .arg(format!("--web.listen-address={address}"))
+            .current_dir(cluster.home().path())
+            .stdin(Stdio::null());
+        Ok(Prometheus(command.spawn()?, address))
+    }
+
+    /// Waits until a query has a result.
+    fn wait_for(&self, query: &str) -> Result<()> {
+        let encoded: String = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        let ask = || {
+            let answer =
+                TestCaller::new(self.1, "none").send(&format!("GET /api/v1/query?query={encoded}"), b"");
+            // It may not listen yet.
+            Ok(answer
+                .and_then(|answer| answer.json::<Value>())
+                .unwrap_or_else(|error| error.to_string().into()))
+        };
+        wait::until_value(query, ask, |answer| answer["data"]["result"][0].is_object()).map(drop)
+    }
+
+    fn wait_for_alert(&self, name: &str) -> Result<()> {
+        self.wait_for(&format!("ALERTS{{alertname='{name}',alertstate='firing'}}"))
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        if let Err(error) = self.0.kill().and_then(|()| self.0.wait()) {
+            eprintln!("cannot stop Prometheus: {error}");
+        }
+    }
+}
+
+#[test]
+fn it_answers_the_dashboard_and_fires_alerts() -> Result<()> {
+    if !has_programs("it_answers_the_dashboard_and_fires_alerts", &["prometheus"], "prometheus")? {
+        return Ok(());
+    }
+    let mut cluster = Replicas::found(3)?;
+    cluster.configure(BROKEN_PROVIDER)?;
+    cluster.start_all()?;
+    let user: Value = cluster
+        .tidegate(0, &["user", "create", "prometheus", "--role", "reader", "-o", "json"])?
+        .succeeded()?
+        .json()?;
+    cluster.tidegate(0, &["quota", "set", "standardDSv5Family", "8"])?.succeeded()?;
+    let prometheus = Prometheus::start(&cluster, user["token"].as_str().context("a token")?)?;
+    let frozen = silence_a_node(&cluster)?;
+    prometheus.wait_for_alert("TidegateNodeSilent")?;
+    drop(frozen);
+    prometheus.wait_for_alert("TidegateProviderFails")?;
+    prometheus.wait_for("count(tidegate_events_total{kind='run_failed'} == 0) == 3")?;
+
+    let dashboard = shipped("packaging/monitoring/dashboard.json")?;
+    let panels: Value = serde_json::from_str(&dashboard)?;
+    for panel in panels["panels"].as_array().context("panels")? {
+        for target in panel["targets"].as_array().context("queries")? {
+            prometheus.wait_for(&target["expr"].as_str().context("a query")?.replace("$job", "lab"))?;
+        }
+    }
+    let (served, manual) =
+        (cluster.caller(0).send("GET /metrics", b"")?.body, shipped("docs/monitoring.md")?);
+    let names: Vec<&str> =
+        served.lines().filter_map(|line| line.strip_prefix("# TYPE tidegate_")?.split(' ').next()).collect();
+    ensure!(
+        !names.is_empty() && names.iter().all(|name| manual.contains(&format!("`{name}`"))),
+        "the manual lacks one of {names:?}"
+    );
+    for rest in shipped("packaging/monitoring/alerts.yml")?.split("tidegate_").skip(1) {
+        let name = rest
+            .split(|letter: char| !letter.is_ascii_lowercase() && letter != '_')
+            .next()
+            .unwrap_or_default();
+        ensure!(names.contains(&name), "a rule asks for tidegate_{name}");
+    }
+
+    cluster.kill(2)?;
+    prometheus.wait_for_alert("TidegateControllerDown")?;
+    cluster.kill(1)?;
+    prometheus.wait_for_alert("TidegateNoLeader")
+}
