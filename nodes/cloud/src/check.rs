@@ -77,7 +77,14 @@ impl CloudAccount {
             *others.entry(&tagged.owner).or_default() += 1;
         }
         found.extend(others.into_iter().map(|(other, count)| {
-            let advice = "if that cluster no longer exists, `tidegate provider delete-vms` deletes them";
+            let advice = match other.split_once('-').filter(|(cluster, _)| owner.starts_with(cluster)) {
+                Some((_, name)) => format!(
+                    "they are this cluster's, which deletes them only while its file has [providers.{name}]"
+                ),
+                None => {
+                    "if that cluster no longer exists, `tidegate provider delete-vms` deletes them".to_owned()
+                }
+            };
             CheckFinding::warning("other VMs", format!("{count} belong to {other}, and are billed; {advice}"))
         }));
         let reach = |urls: Vec<String>| {
@@ -89,6 +96,9 @@ impl CloudAccount {
                 "budget",
                 "no limit in money; set `max_hourly_cost` or `max_monthly_cost`".into(),
             ));
+        }
+        if self.settings.terms().max_vms == 0 {
+            found.push(CheckFinding::warning("budget", "`max_vms` is 0, so no VM is rented".into()));
         }
         let offers = self.refresh_offers().and_then(|()| self.offers());
         let priced =
@@ -134,7 +144,10 @@ impl CloudAccount {
             let zero = limits.iter().filter(|limit| limit.vcpu == 0).count();
             found.push(CheckFinding::of(
                 "quota",
-                Ok(format!("{} limits, {zero} of them 0; none holds a pool back", limits.len())),
+                Ok(format!(
+                    "the cloud has {} limits, {zero} of them 0; none of these holds a pool back",
+                    limits.len()
+                )),
             ));
         }
         found

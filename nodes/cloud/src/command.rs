@@ -26,7 +26,8 @@ pub(crate) struct CommandCloud(pub(crate) Vec<String>);
 struct CommandVm {
     id: String,
     owner: String,
-    node: u64,
+    /// A number, or its digits as a cloud's tag has them.
+    node: Value,
     state: CommandVmState,
     #[serde(default)]
     zone: String,
@@ -113,9 +114,23 @@ impl RentingCloud for CommandCloud {
                 CommandVmState::Gone => VmState::Gone,
             };
             let notice = notice_s.map(|seconds| Millis((seconds * 1000.0) as u64));
-            TaggedVm { owner, vm: ListedVm { id, node: NodeId(node), state, zone, address, notice } }
+            let number = node.as_u64().or_else(|| node.as_str()?.parse().ok());
+            let node =
+                NodeId(number.ok_or_else(|| {
+                    uncertain(format!("`node` of VM {id} is {node}, not what `create` got"))
+                })?);
+            Ok(TaggedVm { owner, vm: ListedVm { id, node, state, zone, address, notice } })
         };
-        Ok(self.require::<Vec<CommandVm>>("list", &json!({}), "vms")?.into_iter().map(tagged).collect())
+        let all: Vec<Value> = self.require("list", &json!({}), "vms")?;
+        // A VM without an owner is a stranger's.
+        let ours = all.iter().filter(|vm| vm.get("owner") != Some(&Value::Null));
+        ours.map(|vm| {
+            tagged(
+                CommandVm::deserialize(vm)
+                    .map_err(|error| uncertain(format!("VM {} of `list`: {error}", vm["id"])))?,
+            )
+        })
+        .collect()
     }
 
     fn create(&self, order: &VmOrder) -> CloudResult<ListedVm> {
@@ -130,7 +145,8 @@ impl RentingCloud for CommandCloud {
     }
 
     fn boot_log(&self, id: &str) -> CloudResult<String> {
-        self.require("log", &json!({"id": id}), "log")
+        self.ask("log", &json!({"id": id}), "log")?
+            .ok_or_else(|| refused("the provider's program has no action `log`"))
     }
 
     fn sizes(&self) -> CloudResult<Vec<SizeOffer>> {

@@ -53,8 +53,8 @@ pub(crate) fn price_from_file(sizes: &mut [SizeOffer], path: &Path) -> CloudResu
         {
             continue;
         }
-        if !(2..=3).contains(&cells.len()) {
-            return Err(wrong("expected the columns size,dedicated,low_priority".into()));
+        if !(2..=3).contains(&cells.len()) || cells[0] == "size" {
+            return Err(wrong("expected the columns size,dedicated,low_priority, in this order".into()));
         }
         if !sizes.iter().any(|offer| offer.size.name.eq_ignore_ascii_case(cells[0])) {
             return Err(wrong(format!("the provider has no size `{}`", cells[0])));

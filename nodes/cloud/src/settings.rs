@@ -202,6 +202,16 @@ impl AccountSettings {
             self.zones.iter().find(|zone| !self.subnets.is_empty() && !self.subnets.contains_key(*zone))
         {
             format!("zone {zone} has no entry in `subnets`")
+        } else if let Some(zone) =
+            self.zones().iter().find(|zone| self.kind == CloudKind::Ec2 && !zone.starts_with(self.region()))
+        {
+            format!("zone {zone} is not in the region {}", self.region())
+        } else if let Some(url) = self
+            .servers
+            .iter()
+            .find(|url| !(url.starts_with("https://") || url.starts_with("http://") && is_loopback(url)))
+        {
+            format!("`{url}` in `servers` is no URL such as https://10.0.0.1:8770")
         } else if self.kind == CloudKind::Azure && matches!(self.credentials, Some(Credentials::Profile(_))) {
             r#"Azure has no profiles; for the login of `az`, write credentials.command = ["az", "account", "get-access-token"]"#.to_owned()
         } else {
@@ -271,6 +281,8 @@ mod tests {
             ("aws", format!("{ec2}endpoint = 'http://example.org'"), "https://"),
             ("aws", format!("{ec2}max_hourly_cost = -1"), "from 0"),
             ("aws", format!("{ec2}zones = ['a']\nsubnets.b = 'subnet-1'"), "zone a has no entry"),
+            ("aws", format!("{ec2}zones = ['us-west-2b']"), "not in the region"),
+            ("aws", format!("{ec2}servers = ['127.0.0.1:1']"), "no URL"),
             ("local", ec2.to_owned(), "built-in"),
             ("A W S", ec2.to_owned(), "lower-case"),
         ] {

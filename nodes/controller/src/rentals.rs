@@ -15,7 +15,7 @@ use tidegate_scheduler::command::{AccountTerms, ClientCommand, RentalCommand};
 use tidegate_scheduler::ids::PoolId;
 use tidegate_scheduler::rental::{CloudAnswer, CloudCall, Pacing, Reconciler, RentingPool};
 use tidegate_scheduler::time::Millis;
-use tidegate_scheduler::{Core, Input, State, version};
+use tidegate_scheduler::{Core, Input, Refusal, State, version};
 use tokio::sync::{mpsc, oneshot};
 
 pub use orders::digest_of;
@@ -87,8 +87,13 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
                 }
                 reconciler.problem()
             }
+            (Some(account), Some(known)) => Some(format!(
+                "it has VMs in {}, but the leader's file now says {}, so no VM is created or deleted; change the file back until they are gone",
+                known.terms.location,
+                account.settings.terms().location
+            )),
             (_, known) => known.map(|known| {
-                format!("the leader's file has no [providers.{name}] for {}, so no VM is created or deleted there", known.terms.location)
+                format!("the leader's file has no [providers.{name}] for {}, so no VM is created or deleted there; put that table back", known.terms.location)
             }),
         };
         // The text of a cloud's error can differ each time, so only the first of a kind is stored.
@@ -137,7 +142,9 @@ async fn register(controller: &Controller, name: &str, account: &CloudAccount, s
 
 /// What is refused is sent again as long as the state differs.
 async fn send(controller: &Controller, command: RentalCommand) {
-    if let Err(refusal) = controller.ask(None, ClientCommand::Rental(Box::new(command))).await {
+    let answer = controller.ask(None, ClientCommand::Rental(Box::new(command))).await;
+    // Of several accounts that are set up at once, one makes the key.
+    if let Some(refusal) = answer.err().filter(|refusal| *refusal != Refusal::OtherSecretsKey) {
         tracing::warn!(%refusal, "a change of a provider was refused");
     }
 }

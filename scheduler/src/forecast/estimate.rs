@@ -215,10 +215,7 @@ impl fmt::Display for UnknownStart {
                  (`tidegate.expected_time`)"
             ),
             UnknownStart::Provider => {
-                write!(
-                    f,
-                    "its start cannot be estimated: the provider refuses VMs now, and is asked again later"
-                )
+                write!(f, "its start cannot be estimated: the pool gets no VM now, and tries again later")
             }
             UnknownStart::Never => write!(f, "it cannot start unless something changes"),
         }

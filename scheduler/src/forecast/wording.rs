@@ -394,7 +394,7 @@ impl Blocker {
             ),
             Blocker::Scarce { region, family: Some(family), error, retry_in_ms } => write!(
                 f,
-                "the provider has no {family} VMs left in {region}: {error}; next try in {}",
+                "the provider gives no more {family} VMs in {region}: {error}; next try in {}",
                 span_in_words(*retry_in_ms)
             ),
             Blocker::Scarce { region, family: None, error, retry_in_ms } => write!(
@@ -420,11 +420,14 @@ fn write_spending(
         SpendingKind::Hourly => {
             write!(
                 f,
-                "the VMs of {of} cost {spent} an hour, and more would exceed {most} (`max_hourly_cost`)"
+                "the VMs of {of} cost {spent} an hour, and those that the run needs would take that above {most} (`max_hourly_cost`)"
             )
         }
         SpendingKind::Monthly => {
-            write!(f, "{of} has spent {spent} this month and may spend {most} (`max_monthly_cost`)")
+            write!(
+                f,
+                "{of} has spent {spent} this month and may spend {most}; raise `max_monthly_cost`, or wait for the next month"
+            )
         }
         SpendingKind::NoPrice => write!(f, "{of} has a limit in money, and the pool's VM size has no price"),
     }

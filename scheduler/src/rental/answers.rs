@@ -124,10 +124,11 @@ impl Reconciler {
         let reason = match result {
             Ok(log) if log.trim().is_empty() => format!("{reason}; its boot log is empty"),
             Ok(log) => {
+                // A reason is shown in one line.
                 let letters: Vec<char> =
-                    log.trim().chars().filter(|letter| *letter == '\n' || !letter.is_control()).collect();
+                    log.trim().replace('\n', " | ").chars().filter(|letter| !letter.is_control()).collect();
                 let end: String = letters[letters.len().saturating_sub(agreed::REASON)..].iter().collect();
-                format!("{reason}; the end of its boot log:\n{end}")
+                format!("{reason}; the end of its boot log: {end}")
             }
             Err(failure) => format!("{reason}; its boot log cannot be read: {failure}"),
         };

@@ -3,6 +3,7 @@
 use super::State;
 use super::runs::Attempt;
 use crate::allowance::Period;
+use crate::command::PoolSettings;
 use crate::ids::{Fence, NodeId, PoolId, RunId};
 use crate::limits::agreed;
 use crate::page_map::PageMap;
@@ -154,6 +155,15 @@ impl State {
         let mut state = State { wall, ..self.fork() };
         self.rentals.vms.iter().for_each(|(node, _)| state.bill(node));
         state.rentals.ledger
+    }
+
+    /// What deleted pools of this name have spent this month, so that a new one does not escape its limit.
+    pub(super) fn former_meter(&self, pool: &PoolSettings) -> SpendingMeter {
+        let (month, _) = Period::Month.around(self.wall);
+        let entries = self.rentals.ledger.days.range(month..).flat_map(|(_, all)| all.iter());
+        let own = entries.filter(|(key, _)| *key.workspace == pool.workspace && *key.pool == pool.name);
+        let parts = own.flat_map(|(_, parts)| [parts.work, parts.lost, parts.boot, parts.idle]);
+        SpendingMeter { at: self.wall, spent: parts.fold(0, u64::saturating_add), ..SpendingMeter::default() }
     }
 
     fn cost_key(&self, pool: PoolId, run: Option<RunId>) -> Option<CostKey> {

@@ -4,8 +4,8 @@
 
 use super::State;
 use super::costs::{CostLedger, SpendingMeter};
-use crate::allowance::Period;
-use crate::command::{AccountTerms, CloudLimit, RentalTerms, SpendingLimits};
+use crate::allowance::{Allowance, Period};
+use crate::command::{AccountTerms, CloudLimit, QuotaKey, RentalTerms, SpendingLimits};
 use crate::ids::{Fence, NodeId, PoolId};
 use crate::page_map::PageMap;
 use crate::time::{Millis, WallMicros};
@@ -33,6 +33,8 @@ pub struct ProviderAccount {
     pub problem: Option<(WallMicros, String)>,
     /// The cloud's limits at the last import; empty if quota does not follow them.
     pub imported: Arc<Vec<CloudLimit>>,
+    /// Quotas that an operator has set, and that a lower limit of the cloud has replaced until it rises again.
+    pub(super) replaced: BTreeMap<QuotaKey, Allowance>,
 }
 
 /// A pool of rented VMs.

@@ -1,8 +1,10 @@
 //! Pools of rented VMs: what they cost, their limits in money, and VMs that do not join.
 
 use crate::manual_cluster::{ManualCluster, pool, run, vcpu};
+use tidegate_scheduler::allowance::Allowance;
 use tidegate_scheduler::command::{
-    AccountTerms, ClientCommand, PoolSettings, RentalCommand, RentalTerms, SpendingLimits,
+    AccountTerms, ClientCommand, CloudLimit, PoolSettings, QuotaKey, RentalCommand, RentalTerms,
+    SpendingLimits,
 };
 use tidegate_scheduler::ids::{ContentId, NodeId, PoolId};
 use tidegate_scheduler::message::{End, FromWorker};
@@ -182,4 +184,40 @@ fn one_vm_tries_a_new_image_and_failed_boots_pause_the_pool_for_longer() {
         wait(&mut cluster, pause + 1);
     }
     assert_eq!(seen, ["new 1", "old 2", "old 4", "old 60", "old 120"]);
+}
+
+#[test]
+fn a_quota_is_the_lower_of_the_clouds_and_the_operators() {
+    let mut cluster = with_account(SpendingLimits::default());
+    let key =
+        QuotaKey { region: "sky".into(), family: None, tier: Tier::Dedicated, workspace: None, team: None };
+    let import = |cluster: &mut ManualCluster, vcpu| {
+        let limits = vec![CloudLimit { family: None, tier: Tier::Dedicated, vcpu }];
+        rent(cluster, RentalCommand::ImportQuota { account: "sky".into(), limits, is_refresh: vcpu != 64 })
+            .unwrap();
+        cluster.core.state().quota().allowance(&key).unwrap().most().unwrap()
+    };
+    assert_eq!([64, 128].map(|vcpu| import(&mut cluster, vcpu)), [64, 128]);
+    cluster
+        .execute(ClientCommand::SetQuota { key: key.clone(), allowance: Some(Allowance::limited(8)) })
+        .unwrap();
+    assert_eq!([256, 64, 8, 4, 2, 48].map(|vcpu| import(&mut cluster, vcpu)), [8, 8, 8, 4, 2, 8]);
+}
+
+#[test]
+fn a_pool_that_is_made_again_has_spent_what_it_had() {
+    let mut cluster = with_account(SpendingLimits::default());
+    apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
+    submit(&mut cluster, "train", 1, Need::WholeNode);
+    created(&mut cluster, 1);
+    wait(&mut cluster, 10);
+    cluster
+        .execute(ClientCommand::DeletePool { workspace: "default".into(), pool: "spot".into(), force: true })
+        .unwrap();
+    tell(&mut cluster, 1, ProviderEvent::Gone);
+    apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
+    assert_eq!(
+        cluster.core.state().rentals().pool(PoolId(2)).unwrap().meter.month(cluster.moment.wall),
+        10_000
+    );
 }

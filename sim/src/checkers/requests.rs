@@ -278,11 +278,11 @@ impl Requests {
 }
 
 /// Whether the log has the request of a client. While some controllers run an older release, the settings of
-/// a run are left out.
+/// a run are left out, and an environment is logged by the commands of that release.
 fn is_same(logged: &ClientCommand, asked: &ClientCommand) -> bool {
     match (logged.submission(), asked.submission()) {
         (Some(logged), Some(asked)) => logged == asked,
-        _ => logged == asked,
+        _ => logged == asked || (logged.asset().is_some() && logged.asset() == asked.asset()),
     }
 }
 

@@ -77,6 +77,11 @@ fn quota_follows_the_cloud_and_runs_without_a_pool_get_the_cheapest_size() -> Re
     ensure!(format!("{:#}", refused.err().context("it has no price")?).contains("has no dedicated price"));
 
     let job = cluster.job("command: 'true'\ncompute: serverless\n")?;
+    let spot = &cluster.json(["submit", &job, "--spot", "--dry-run"])?["price"];
+    ensure!(
+        spot["hourly"] == 0.067027 && spot["is_dedicated_price"] == false,
+        "$0.048, 128 GB and an address: {spot}"
+    );
     cluster.tidegate(["submit", &job, "--name", "any"])?.succeeded()?;
     cluster.wait_for_state("any", "Completed")?;
     ensure!(cluster.run("any")?["pool"] == "serverless-cheap-Standard_D4s_v5");
@@ -105,6 +110,7 @@ fn vms_without_their_cluster_power_off_and_the_next_cluster_finds_them() -> Resu
         first.json(["provider", "list"])?["items"][0]["owner"].as_str().context("an owner")?.to_owned();
     let own = first.tidegate(["provider", "delete-vms", "sky", "--owner", &owner])?.ended_with(3)?;
     ensure!(own.stderr.contains("another cluster"), "{own}");
+    first.tidegate(["provider", "delete-vms", "sky", "--owner", &owner[..12]])?.ended_with(3)?;
     first.kill_controller()?;
     fs::remove_dir_all(first.data())?;
     cloud.wait_until("both VMs to power off", |now| now.billed().filter(|vm| !vm.on).count() == 2)?;

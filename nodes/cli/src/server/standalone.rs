@@ -65,7 +65,17 @@ async fn serve_until_stopped(
             server.drain(force).await;
             Ok(())
         };
-        stop_runs(signal, options, signals, active as u64, drain).await
+        stop_runs(signal, options, signals, active as u64, drain).await?;
+        let rented = |core: &Core| {
+            core.state().rentals().accounts().map(|(_, account)| account.meter.vms as usize).sum()
+        };
+        if let Ok(vms @ 1..) = server.running.controller.read(rented).await {
+            note(format_args!(
+                "warning: the next start finds {}, billed meanwhile",
+                crate::table::count(vms, "rented VM")
+            ));
+        }
+        Ok(())
     };
     tokio::select! {
         stopped = stop => stopped,

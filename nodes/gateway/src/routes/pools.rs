@@ -126,12 +126,11 @@ async fn command(app: &App, caller: &Caller, workspace: String, spec: &PoolSpec)
     let command = match spec.machines() {
         Some(machines) => machine_pools::command(app, workspace, spec, machines).await?,
         None => {
-            let settings = settings(
-                spec,
-                workspace,
-                catalogue_size(app, spec)?,
-                provider_settings(app, spec.provider())?,
-            );
+            // A mistyped `provider` is told before a size that only a cloud has.
+            let provider =
+                provider_settings(app, spec.provider()).map_err(|error| with_accounts(app, error))?;
+            let size = catalogue_size(app, spec).map_err(|error| with_accounts(app, error))?;
+            let settings = settings(spec, workspace, size, provider);
             let compared = move |core: &Core| -> Result<PoolSettings, ApiError> {
                 machine_pools::refuse_for_machines(core.state(), &settings)?;
                 if core.state().rentals().account(&settings.region).is_some() {
@@ -275,6 +274,16 @@ fn as_it_was_made(state: &State, mut settings: PoolSettings) -> PoolSettings {
 
 /// Converts the provider's error about its part of a pool's settings. An unknown key may be a misspelt setting of
 /// the pool itself.
+/// Adds the accounts to an error about a pool of local nodes, whose file may lack its `provider`.
+fn with_accounts(app: &App, mut error: ApiError) -> ApiError {
+    let names: Vec<&str> = app.controller.accounts().keys().map(String::as_str).collect();
+    if !names.is_empty() {
+        error.0.detail +=
+            &format!("; a pool that rents VMs has `provider: {}` below `tidegate`", names.join("` or `"));
+    }
+    error
+}
+
 fn settings_error(error: &InvalidSettings, keys: &[String]) -> ApiError {
     let (key_path, detail) = match keys.iter().find(|key| !LocalSettings::KEYS.contains(&key.as_str())) {
         None => ("tidegate".to_owned(), error.to_string()),

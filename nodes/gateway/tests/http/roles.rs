@@ -76,7 +76,9 @@ fn every_route_refuses_every_user_who_lacks_its_role() {
                     let got = status(
                         &mut server.begin(&(head(server, token, &method, &target) + "\nContent-Length: 9")),
                     );
-                    let is_right = got == 403 || (others.contains(spelling) && matches!(got, 404 | 405));
+                    let is_right = got == 403
+                        || (others.contains(spelling) && matches!(got, 404 | 405))
+                        || (!spelling.starts_with('/') && got == 400);
                     assert!(is_right, "{method} {spelling} as {rank:?} in {place}: {got}");
                     refused += 1;
                 }

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use std::sync::mpsc;
 
 /// Routes about the controller that answers, or that answer with a stream.
-const OWN: [&str; 6] = ["/healthz", "/readyz", "/openapi.json", "/program", "/logs", "/exec"];
+const OWN: [&str; 8] =
+    ["/vitals", "/metrics", "/healthz", "/readyz", "/openapi.json", "/program", "/logs", "/exec"];
 /// Keys whose values change from one moment to the next.
 const MOMENTARY: [&str; 6] = ["uptime_seconds", "applied", "matched", "lag", "heard", "ends_in_s"];
 

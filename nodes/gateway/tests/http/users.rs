@@ -113,7 +113,8 @@ fn a_user_sees_nothing_outside_its_workspaces() {
     ];
     let mut refused = 0;
     for (template, operations) in api["paths"].as_object().unwrap() {
-        if operations.get("get").is_none() || open.contains(&template.as_str()) {
+        // `roles.rs` covers the metrics, which are outside the API's paths.
+        if operations.get("get").is_none() || open.contains(&template.as_str()) || template == "/metrics" {
             continue;
         }
         let path = template.trim_start_matches("/api/v1").replace("{name}", "theirs").replace("{path}", "x");
@@ -122,8 +123,8 @@ fn a_user_sees_nothing_outside_its_workspaces() {
         if for_all.contains(&template.as_str()) {
             assert_eq!(status, 200, "{path}: {text}")
         } else {
-            let unknown_node = template.contains("/nodes/") && status == 404;
-            assert!(status == 403 || unknown_node, "{path}: {text}");
+            let is_unknown = (template.contains("/nodes/") || template.ends_with("}/sizes")) && status == 404;
+            assert!(status == 403 || is_unknown, "{path}: {text}");
             refused += 1;
         }
     }

@@ -83,6 +83,7 @@ impl State {
         self.rentals.account(name).map(|account| &account.terms).ok_or_else(unknown)
     }
 
+    /// Each quota becomes the cloud's limit, unless an operator has set a lower one.
     fn import_quota(
         &mut self,
         name: &str,
@@ -91,7 +92,8 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> Result<(), Refusal> {
         self.known_account(name)?;
-        let before = self.rentals.account(name).map(|account| account.imported.clone()).unwrap_or_default();
+        let mut account = self.rentals.account(name).cloned().unwrap_or_default();
+        let before = std::mem::replace(&mut account.imported, Arc::new(limits.to_vec()));
         let mut wanted = Vec::new();
         for CloudLimit { family, tier, vcpu } in
             limits.iter().filter(|limit| !is_refresh || !before.contains(limit))
@@ -103,17 +105,24 @@ impl State {
                 workspace: None,
                 team: None,
             };
-            let budget = self.quota.allowance(&key).and_then(|known| known.budget);
-            let allowance = Allowance { budget, ..Allowance::limited(*vcpu) };
+            let known = self.quota.allowance(&key);
+            let last =
+                before.iter().find(|last| (&last.family, last.tier) == (family, *tier)).map(|last| last.vcpu);
+            let replaced = account.replaced.remove(&key);
+            let own = if known.is_some_and(|known| known.most() == last) { replaced } else { known };
+            let of_cloud =
+                Allowance { budget: known.and_then(|known| known.budget), ..Allowance::limited(*vcpu) };
+            let allowance = own.filter(|own| own.most().is_some_and(|most| most < *vcpu)).unwrap_or(of_cloud);
+            account
+                .replaced
+                .extend(own.filter(|own| own.most() >= Some(*vcpu)).map(|own| (key.clone(), own)));
             quota::check(&key, Some(&allowance))?;
             wanted.push((key, allowance));
         }
         for (key, allowance) in wanted {
             self.set_quota(&key, Some(allowance), context)?;
         }
-        if let Some(account) = self.rentals.accounts.get_mut(name) {
-            account.imported = Arc::new(limits.to_vec());
-        }
+        self.rentals.accounts.insert(name.to_owned(), account);
         Ok(())
     }
 
@@ -145,7 +154,11 @@ impl State {
         }
         self.apply_pool(settings, context)?;
         if let Some(id) = find(self) {
-            let known = self.rentals.pool(id).cloned().unwrap_or_default();
+            let known = self.rentals.pool(id).cloned();
+            let known = known.unwrap_or_else(|| RentedPool {
+                meter: self.former_meter(settings),
+                ..RentedPool::default()
+            });
             // A pool is applied again after something was mended.
             let pool = RentedPool { terms: terms.clone(), image_failure: None, failed_boots: 0, ..known };
             self.rentals.pools.insert(id, pool);

@@ -504,7 +504,7 @@ pub(super) const SITUATIONS: &[WaitSituation] = &[
     ),
     case(
         "a pool out of stock without a fallback",
-        &["could not get a node", "the provider refuses VMs now"],
+        &["could not get a node", "the pool gets no VM now"],
         &["1 times", "two times"],
         |cloud| {
             cloud.pool(ProviderBehaviour { stock: 0, ..FAST }.of(pool("main", 4, 0, 4)));

@@ -38,14 +38,23 @@ impl CostArgs {
         if report.omitted > 0 {
             note(format_args!("{} more rows count in the total; --limit shows them", report.omitted));
         }
+        if report.items.iter().any(|row| has_no_price(&row.cost)) {
+            note(
+                "warning: VMs without a price count as $0 in the total; give their provider a `prices` file",
+            );
+        }
         format.print(&report, |report| cost_table(&self.by, report))
     }
 }
 
 fn cost_table(by: &str, report: &CostReport) -> String {
     let row = |name: String, cost: &CostView| {
+        let digits = if report.total.total < 10.0 { 4 } else { 2 };
+        let amount = |amount: f64| {
+            if has_no_price(cost) { "no price".to_owned() } else { format!("${amount:.digits$}") }
+        };
         let [work, lost, boot, idle, total] =
-            [cost.work, cost.lost, cost.boot, cost.idle, cost.total].map(dollars);
+            [cost.work, cost.lost, cost.boot, cost.idle, cost.total].map(amount);
         [name, format!("{:.2}", cost.vm_seconds / 3600.0), work, lost, boot, idle, total]
     };
     let name = |CostRow { workspace, name, .. }: &CostRow| {
@@ -55,6 +64,17 @@ fn cost_table(by: &str, report: &CostReport) -> String {
     let rows = report.items.iter().map(|item| row(name(item), &item.cost));
     let total = row(format!("total ({})", report.period), &report.total);
     table([&by.to_uppercase(), "VM HOURS", "WORK", "LOST", "BOOT", "IDLE", "TOTAL"], rows.chain([total]))
+}
+
+/// A VM with a price costs more than a billionth of a dollar in a second.
+fn has_no_price(cost: &CostView) -> bool {
+    cost.total == 0.0 && cost.vm_seconds >= 1.0
+}
+
+/// Says so if the money of the month is spent.
+pub(crate) fn spent(spending: &SpendingView) -> Option<String> {
+    let limit = spending.max_monthly_cost.filter(|limit| spending.monthly_cost >= *limit)?;
+    Some(format!("has spent its {} of this month, so no run starts there", dollars(limit)))
 }
 
 /// To the cent; less than a dollar with four digits, as prices are written.
@@ -72,6 +92,9 @@ pub(super) fn spending(it: &SpendingView) -> [String; 2] {
 
 /// The cost of a run.
 pub(crate) fn of_run(cost: &CostView) -> String {
+    if has_no_price(cost) {
+        return "unknown: its VM size has no price".to_owned();
+    }
     let lost = (cost.lost > 0.0).then(|| format!(", of which {} for work that was lost", dollars(cost.lost)));
     dollars(cost.total) + &lost.unwrap_or_default()
 }

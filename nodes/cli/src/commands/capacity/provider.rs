@@ -1,6 +1,6 @@
 //! `tidegate provider` lists and checks the cloud accounts of the controller's file.
 
-use super::cost::{dollars, spending};
+use super::cost::{dollars, spending, spent};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{between, span, table};
@@ -65,7 +65,9 @@ impl ProviderCommand {
             ProviderCommand::DeleteVms(DeleteVmsArgs { name, owner }) => {
                 let deleted = client.delete_foreign_vms(&name, &ForeignVms { owner })?;
                 note(match deleted.items.len() {
-                    0 => "this owner has nothing left in the account".to_owned(),
+                    0 => format!(
+                        "this owner has nothing in the account; `tidegate provider check {name}` names those that have"
+                    ),
                     _ => {
                         "the cloud is deleting these; run the command again until nothing is left".to_owned()
                     }
@@ -87,9 +89,12 @@ fn row(provider: &ProviderView) -> [String; 5] {
     ]
 }
 
-/// Says for how long the VMs of an account have been out of sight.
+/// Says for how long the VMs of an account have been out of sight, and whether its money is spent.
 pub(crate) fn warn_of_problems(providers: &[ProviderView]) {
-    for ProviderView { name, problem, problem_since, .. } in providers {
+    for ProviderView { name, problem, problem_since, spending, .. } in providers {
+        if let Some(spent) = spent(spending) {
+            note(format_args!("warning: provider {name} {spent}"));
+        }
         if let Some(problem) = problem {
             note(format_args!(
                 "warning: provider {name}, for {}: {problem}",

@@ -7,10 +7,11 @@ use crate::table::count;
 use anyhow::Context as _;
 use clap::Args;
 use rustix::process::{Pid, Signal, kill_process};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
-use tidegate_api::Drain;
+use tidegate_api::{Drain, ProviderView};
 use tidegate_client::Client;
 
 const POLL_PAUSE: Duration = Duration::from_millis(200);
@@ -51,7 +52,25 @@ impl DownArgs {
             }
             std::thread::sleep(POLL_PAUSE);
         }
+        let mut warned = BTreeSet::new();
         while holder(&lock) == Some(process) {
+            // A server that has just ended does not answer.
+            let providers =
+                client.clone().without_retries().providers().map(|page| page.items).unwrap_or_default();
+            for ProviderView { name, vms, problem, .. } in
+                providers.into_iter().filter(|provider| provider.vms > 0)
+            {
+                if warned.insert((name.clone(), problem.is_some())) {
+                    let vms = count(vms as usize, "VM");
+                    note(match problem {
+                        None => format!("waiting until provider {name} has deleted {vms}"),
+                        Some(problem) => format!(
+                            "warning: provider {name} has {vms}: {problem}. `kill -KILL {}` ends the server; they are billed until one deletes them",
+                            process.as_raw_nonzero()
+                        ),
+                    });
+                }
+            }
             std::thread::sleep(POLL_PAUSE);
         }
         note(format_args!("the server at {server} has stopped"));

@@ -1,9 +1,10 @@
 //! `tidegate status` shows the state of the server.
 
 use super::controller::describe_renewal;
+use crate::commands::capacity::cost::spent;
 use crate::commands::capacity::provider::warn_of_problems;
 use crate::error::CliError;
-use crate::output::OutputFormat;
+use crate::output::{OutputFormat, note};
 use crate::table::{pairs, span};
 use tidegate_api::{ControllerRole, ControllerView, NodeCounts, StatusView};
 use tidegate_client::Client;
@@ -13,7 +14,15 @@ pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError>
     let status = client.status()?;
     format.print(&status, |status| table(&client.server(), status))?;
     // Only users with a role for the cluster may list them, and earlier releases have none.
-    warn_of_problems(&client.providers().map(|page| page.items).unwrap_or_default());
+    let providers = client.providers().map(|page| page.items).unwrap_or_default();
+    warn_of_problems(&providers);
+    if !providers.is_empty() {
+        for pool in client.pools()?.items {
+            if let Some(spent) = pool.rental.and_then(|rental| spent(&rental.spending)) {
+                note(format_args!("warning: pool {} {spent}", pool.name));
+            }
+        }
+    }
     Ok(())
 }
 

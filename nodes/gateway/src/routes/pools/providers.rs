@@ -206,11 +206,19 @@ pub(crate) async fn delete_vms(
     let (owner, cluster) =
         (which.into_inner().0.owner, app.read(|core| core.state().rentals().cluster().to_owned()).await?);
     account(&app, &name)?;
-    if owner.is_empty() || owner.len() > 100 || owner.starts_with(&cluster) {
-        return Err(bad_request(
-            "name the owner of another cluster's VMs; this cluster's go with their pools",
-        )
-        .at("owner"));
+    let wrong = |detail: String| Err(bad_request(detail).at("owner"));
+    match owner.split_once('-').filter(|_| owner.len() <= 100) {
+        None => {
+            return wrong(format!(
+                "an owner has the form CLUSTER-ACCOUNT; `tidegate provider check {name}` names those that have VMs"
+            ));
+        }
+        Some((of, account)) if of == cluster => {
+            return wrong(format!(
+                "name the owner of another cluster's VMs; this cluster's go with their pools, as long as its file has [providers.{account}]"
+            ));
+        }
+        Some(_) => {}
     }
     app.authorise(&caller, Act::DeleteVms { provider: name.to_string(), cluster: owner.clone() }).await?;
     let delete = move |account: &CloudAccount| {

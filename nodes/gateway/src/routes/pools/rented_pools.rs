@@ -42,7 +42,7 @@ pub(super) async fn command(
     let (of, pool) = (workspace.clone(), spec.name.clone());
     let known = move |core: &Core| {
         let (id, pool) = core.state().find_pool(core.state().workspace(&of)?, &pool)?;
-        Some((core.state().rentals().pool(id)?.terms.image.clone(), pool.settings.size.clone()))
+        Some((core.state().rentals().pool(id)?.image().to_owned(), pool.settings.size.clone()))
     };
     let (former, known_size) = app.read(known).await?.unzip();
     let image = match (rented.image.clone(), former) {
@@ -88,6 +88,12 @@ fn provider_settings(
         return Err(bad(
             "tidegate.zones",
             format!("`{zone}` is not among the `zones` of [providers.{name}]: {zones:?}"),
+        ));
+    }
+    if rented.public_ip == Some(true) && !spec.enable_node_public_ip {
+        return Err(bad(
+            "tidegate.public_ip",
+            "`enable_node_public_ip` says the opposite; remove one of them".into(),
         ));
     }
     let usual = RentedSettings::default();

@@ -33,9 +33,17 @@ pub(crate) async fn dry_run(
     let AdmittedJob { job, warnings } = submissions.admit(request, || key.run_name(0)).await?;
     let fork = app.read(explain::forecast_fork).await?;
     let workspace = job.submit.workspace.clone();
+    let account = job.submit.scheduling.serverless.as_ref().map(|serverless| serverless.region.clone());
     let preview = blocking(move || forecast::dry_run_job(fork, *job)).await?;
+    let state = app.read(|core| core.state().fork()).await?;
+    let pool = state.workspace(&workspace).and_then(|workspace| state.find_pool(workspace, &preview.pool));
+    let region = pool.map(|(_, pool)| pool.settings.region.clone()).or(account);
     let low_priority_price = match preview.price.tier {
         Tier::Dedicated => None,
+        // A rented size has the price of its tier.
+        Tier::LowPriority if region.is_some_and(|region| state.rentals().account(&region).is_some()) => {
+            Some((1, 1))
+        }
         Tier::LowPriority => app.controller.catalogue().low_priority_price(&preview.price.size),
     };
     Ok(HttpResponse::Ok().json(Preview {

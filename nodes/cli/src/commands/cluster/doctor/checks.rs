@@ -1,10 +1,10 @@
 //! Finds what is wrong in the answers of the controllers, each with its remedy.
 
-use crate::commands::capacity::cost::dollars;
+use crate::commands::capacity::cost::spent;
 use crate::table::{count, size, span};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_api::{ControllerRole, DiskView, NodeState, NodeVitalsView, SpendingView, VitalsView};
+use tidegate_api::{ControllerRole, DiskView, NodeState, NodeVitalsView, VitalsView};
 
 pub(super) const CHECKS: [&str; 10] = [
     "majority",
@@ -158,7 +158,7 @@ impl Examination<'_> {
                 }
                 Some(_) => {
                     let text = format!(
-                        "c{id} is down: it answers neither at {} nor at {} (UDP)",
+                        "c{id} is down or cut off: it answers neither at {} nor at {} (UDP)",
                         other.http, other.address
                     );
                     let remedy = format!(
@@ -382,11 +382,6 @@ fn shortage(disk: Option<DiskView>) -> Option<String> {
     let DiskView { free_bytes, total_bytes } = disk?;
     (free_bytes < (total_bytes / 20).max(1 << 30))
         .then(|| format!("{} free of {}", size(free_bytes), size(total_bytes)))
-}
-
-fn spent(spending: &SpendingView) -> Option<String> {
-    let limit = spending.max_monthly_cost.filter(|limit| spending.monthly_cost >= *limit)?;
-    Some(format!("has spent its {} of this month, so no run starts there", dollars(limit)))
 }
 
 #[cfg(test)]
