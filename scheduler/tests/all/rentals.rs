@@ -76,6 +76,7 @@ fn the_parts_of_a_bill_add_up_to_the_time_of_the_vm() {
     created(&mut cluster, 1);
     wait(&mut cluster, 100);
     cluster.boot(NodeId(1));
+    cluster.run_effects();
     cluster.sync_all();
     // A new price is that of the next VM.
     cluster.send(ClientCommand::Rental(Box::new(RentalCommand::SetPrice { pool: PoolId(1), price: 1 })));
@@ -211,10 +212,10 @@ fn a_pool_that_is_made_again_has_spent_what_it_had() {
     submit(&mut cluster, "train", 1, Need::WholeNode);
     created(&mut cluster, 1);
     wait(&mut cluster, 10);
+    cluster.automatic = true;
     cluster
         .execute(ClientCommand::DeletePool { workspace: "default".into(), pool: "spot".into(), force: true })
         .unwrap();
-    tell(&mut cluster, 1, ProviderEvent::Gone);
     apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
     assert_eq!(
         cluster.core.state().rentals().pool(PoolId(2)).unwrap().meter.month(cluster.moment.wall),

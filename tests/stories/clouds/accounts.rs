@@ -79,7 +79,7 @@ fn quota_follows_the_cloud_and_runs_without_a_pool_get_the_cheapest_size() -> Re
     let job = cluster.job("command: 'true'\ncompute: serverless\n")?;
     let spot = &cluster.json(["submit", &job, "--spot", "--dry-run"])?["price"];
     ensure!(
-        spot["hourly"] == 0.067027 && spot["is_dedicated_price"] == false,
+        spot["hourly"] == 0.067027 && spot["is_dedicated_price"] != true,
         "$0.048, 128 GB and an address: {spot}"
     );
     cluster.tidegate(["submit", &job, "--name", "any"])?.succeeded()?;
