@@ -14,6 +14,18 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No controller can be scraped."
+      - alert: TidegateScrapeFails
+        expr: up == 0 and on (job, instance) max_over_time(tidegate_build_info[1d])
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The controller at {{ $labels.instance }} cannot be scraped. If it leads, the alerts of its cluster are blind."
+      - alert: TidegateControllerClockWrong
+        expr: abs(tidegate_clock_timestamp_seconds - timestamp(tidegate_clock_timestamp_seconds)) > 5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of the controller at {{ $labels.instance }} differs from that of Prometheus."
       - alert: TidegateControllerDown
         expr: min by (job, controller) (tidegate_controller_up) == 0
         for: 5m
@@ -60,9 +72,12 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The {{ $labels.kind }} certificate at {{ $labels.instance }} expires within a week."
+          summary: "The {{ $labels.kind }} certificate at {{ $labels.instance }} expires within a week, or its files cannot be used."
       - alert: TidegatePoolCannotGrow
-        expr: max by (job, workspace, pool) (tidegate_pool_boot_failures > 0 and tidegate_pool_queued_elements > 0)
+        expr: >-
+          max by (job, workspace, pool) (tidegate_pool_queued_elements) > 0
+          and (max by (job, workspace, pool) (tidegate_pool_boot_failures) > 0
+            or sum by (job, workspace, pool) (tidegate_pool_nodes{state=~"requested|booting|idle|running"}) == 0)
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -41,7 +41,7 @@ fn doctor_names_what_is_broken() -> Result<()> {
     wait_for_finding(&cluster, 0, ["failed   providers", "sky: VMs cannot be listed"])?;
     wait_for_finding(&cluster, 0, ["ok ", "majority, ports, versions, clocks, certificates"])?;
     cluster.clock(1)?.set(-600.0)?;
-    wait_for_finding(&cluster, 0, ["warning  clocks", "of c2 is"])?;
+    wait_for_finding(&cluster, 0, ["  clocks", "of c2 is"])?;
     cluster.clock(1)?.set(0.0)?;
 
     let frozen = silence_a_node(&cluster)?;
@@ -52,6 +52,13 @@ fn doctor_names_what_is_broken() -> Result<()> {
     cluster.tidegate(0, &["submit", &job.display().to_string()])?.succeeded()?;
     wait_for_finding(&cluster, 0, ["warning  pools", "pool one is drained, and has 1 open run"])?;
 
+    cluster.tidegate(0, &["quota", "set", "standardDSv5Family", "1"])?.succeeded()?;
+    wait_for_finding(&cluster, 0, ["pool one can have no node", "each has 2 vCPU, and its quota is 1"])?;
+
+    cluster.caller(0).apply_pool("none", &json!({"size": "Standard_F2s_v2", "max_instances": 0}))?;
+    cluster.tidegate(0, &["submit", &job.display().to_string(), "--pool", "none"])?.succeeded()?;
+    wait_for_finding(&cluster, 0, ["failed   pools", "pool none has waiting runs"])?;
+
     cluster.kill(2)?;
     wait_for_finding(&cluster, 0, ["failed   majority", "c3 is down"])?;
     cluster.kill(1)?;
@@ -61,6 +68,7 @@ fn doctor_names_what_is_broken() -> Result<()> {
         ["no controller leads", "2 of 3 voters are needed, and c1 has no link to c2, c3"],
     )?;
     let found: Value = cluster.tidegate(0, &["doctor", "-o", "json"])?.ended_with(1)?.json()?;
+    ensure!(found["passed"] == json!([]) && found["unknown"][0].is_string(), "{found}");
     ensure!(found["items"][0]["result"] == "failed" && found["items"][0]["remedy"].is_string(), "{found}");
     Ok(())
 }

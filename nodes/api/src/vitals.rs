@@ -22,6 +22,8 @@ pub struct VitalsView {
     pub certificate_expires: Option<i64>,
     /// When the certificate of `http.certificate` expires, if there is one.
     pub https_certificate_expires: Option<i64>,
+    /// Why the files of `http.certificate` cannot be used now.
+    pub https_problem: Option<String>,
     /// The other controllers to which it has a link.
     pub peers: Vec<u64>,
     /// The leader, if a majority has just confirmed one.

@@ -4,11 +4,11 @@ use crate::controller::Controller;
 use crate::process::ProcessView;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
-use tidegate_scheduler::event::{Ending, What};
+use tidegate_scheduler::event::{Ending, NodeChange, What};
 use tidegate_transport::tls::Identity;
 
 /// The kinds of events that are counted.
-const COUNTED: [&str; 7] = [
+const COUNTED: [&str; 10] = [
     "run_submitted",
     "run_completed",
     "run_failed",
@@ -16,6 +16,9 @@ const COUNTED: [&str; 7] = [
     "attempt_started",
     "attempt_requeued",
     "attempt_preempted",
+    "node_requested",
+    "node_failed",
+    "node_lost",
 ];
 
 /// How many events of each kind this process has applied as the leader.
@@ -33,6 +36,9 @@ impl EventCounters {
             matches!(what, What::Started { .. }),
             matches!(what, What::Requeued { .. }),
             matches!(what, What::Preempted { .. }),
+            matches!(what, What::Node { change: NodeChange::Requested, .. }),
+            matches!(what, What::Node { change: NodeChange::Failed { .. }, .. }),
+            matches!(what, What::Node { change: NodeChange::Lost, .. }),
         ];
         if let Some(kind) = kinds.iter().position(|is| *is) {
             self.0[kind].fetch_add(1, Ordering::Relaxed);

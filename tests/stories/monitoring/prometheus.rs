@@ -114,6 +114,7 @@ fn it_answers_the_dashboard_and_fires_alerts() -> Result<()> {
 
     cluster.kill(2)?;
     prometheus.wait_for_alert("TidegateControllerDown")?;
+    prometheus.wait_for_alert("TidegateScrapeFails")?;
     cluster.kill(1)?;
     prometheus.wait_for_alert("TidegateNoLeader")
 }

@@ -4,11 +4,11 @@ mod checks;
 
 use crate::error::CliError;
 use crate::output::OutputFormat;
-use checks::{CHECKS, ControllerAnswer, DoctorFinding, Severity};
+use checks::{ControllerAnswer, DoctorFinding, DoctorReport, Severity};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
-use tidegate_api::{ControllerRole, Page, VitalsView};
-use tidegate_client::Client;
+use tidegate_api::{ControllerRole, ControllerView, VitalsView};
+use tidegate_client::{Client, ClientError};
 
 pub(crate) const HELP: &str = "\
 It changes nothing, works without a leader, and needs the role `reader` for the whole cluster.
@@ -19,9 +19,9 @@ const PATIENCE: Duration = Duration::from_secs(8);
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let first = client.clone().without_retries().vitals()?;
-    let findings = Page::whole(checks::check(&ask_all(client, first)));
-    format.print(&findings, |findings| text(&findings.items))?;
-    let has_failed = findings.items.iter().any(|finding| finding.result == Severity::Failed);
+    let report = checks::check(&ask_all(client, first));
+    format.print(&report, text)?;
+    let has_failed = report.items.iter().any(|finding| finding.result == Severity::Failed);
     if has_failed { Err(CliError::Command(1)) } else { Ok(()) }
 }
 
@@ -33,37 +33,49 @@ fn ask_all(client: &Client, first: VitalsView) -> Vec<ControllerAnswer> {
         .iter()
         .filter(|other| other.id != first.controller && other.role != ControllerRole::Leaving);
     let asked = others.map(|other| {
-        let (sender, answer) = mpsc::channel();
-        // The token goes without TLS only where it did so already.
-        let is_safe = other.http.starts_with("https://")
-            || client.servers().iter().all(|url| url.starts_with("http://"));
-        let client = client.at(&other.http).ok().filter(|_| is_safe);
-        std::thread::spawn(move || {
-            let mut vitals = client?.vitals();
-            vitals.iter_mut().for_each(|vitals| vitals.clock -= began.elapsed().as_secs() as i64);
-            sender.send(vitals).ok()
-        });
-        (other.id, answer)
+        let ((sender, answer), client, other) = (mpsc::channel(), client.clone(), other.clone());
+        let id = other.id;
+        // The receiver is gone if the answer comes too late.
+        std::thread::spawn(move || drop(sender.send(ask(&client, &other, began))));
+        (id, answer)
     });
-    let others: Vec<_> = asked.collect();
-    let answer = |(id, answer): (u64, mpsc::Receiver<_>)| match answer
-        .recv_timeout(PATIENCE.saturating_sub(began.elapsed()))
-    {
-        Ok(Ok(vitals)) => ControllerAnswer::Given(Box::new(vitals)),
-        Ok(Err(tidegate_client::ClientError::Refused(problem))) => {
-            ControllerAnswer::Missing(id, problem.detail)
-        }
-        Ok(Err(_)) | Err(_) => ControllerAnswer::Missing(id, "no answer".to_owned()),
-    };
-    [ControllerAnswer::Given(Box::new(first))].into_iter().chain(others.into_iter().map(answer)).collect()
+    let answers = asked.collect::<Vec<_>>().into_iter().map(|(id, answer)| {
+        let answer = answer.recv_timeout(PATIENCE.saturating_sub(began.elapsed()));
+        answer.unwrap_or_else(|_| ControllerAnswer::Missing(id, "no answer".to_owned()))
+    });
+    [ControllerAnswer::Given(Box::new(first))].into_iter().chain(answers).collect()
 }
 
-fn text(findings: &[DoctorFinding]) -> String {
+fn ask(client: &Client, other: &ControllerView, began: Instant) -> ControllerAnswer {
+    let missing = |why: String| ControllerAnswer::Missing(other.id, why);
+    if !other.http.starts_with("https://") && client.servers().iter().any(|url| url.starts_with("https://")) {
+        return missing("it has no TLS, so it is not sent the token".to_owned());
+    }
+    match client.at(&other.http).and_then(|client| client.vitals()) {
+        Ok(vitals) if vitals.controller != other.id => {
+            missing(format!("c{} answers there", vitals.controller))
+        }
+        Ok(vitals) => {
+            let clock = vitals.clock - began.elapsed().as_secs() as i64;
+            ControllerAnswer::Given(Box::new(VitalsView { clock, ..vitals }))
+        }
+        Err(ClientError::Unreachable { .. }) => missing("no answer".to_owned()),
+        Err(error) => missing(error.to_string()),
+    }
+}
+
+fn text(report: &DoctorReport) -> String {
     let line = |DoctorFinding { check, result, text, remedy }: &DoctorFinding| {
         let word = if *result == Severity::Failed { "failed" } else { "warning" };
         format!("{word:<8} {check:<13} {text}\n{:23}{remedy}\n", "")
     };
-    let fine: Vec<&str> =
-        CHECKS.into_iter().filter(|check| findings.iter().all(|finding| finding.check != *check)).collect();
-    findings.iter().map(line).collect::<String>() + &format!("{:<8} {}\n", "ok", fine.join(", "))
+    let rest = [("ok", &report.passed), ("unknown", &report.unknown)]
+        .into_iter()
+        .filter(|(_, checks)| !checks.is_empty());
+    report
+        .items
+        .iter()
+        .map(line)
+        .chain(rest.map(|(word, checks)| format!("{word:<8} {}\n", checks.join(", "))))
+        .collect()
 }

@@ -13,12 +13,13 @@ const STATES: [NodeState; 9] = {
 };
 
 /// Each name after `tidegate_`, with its meaning. A name that ends in `_total` is a counter, and any other a gauge.
-const FAMILIES: [(&str, &str); 29] = [
+const FAMILIES: [(&str, &str); 30] = [
     ("build_info", "1, with the controller's number and release"),
     ("has_leader", "Whether a majority has just confirmed a leader"),
     ("is_leader", "Whether this controller leads"),
     ("raft_term", "The Raft term, which rises with every election"),
     ("raft_applied_index", "The last log entry that this controller has applied"),
+    ("clock_timestamp_seconds", "The clock of this controller"),
     ("disk_free_bytes", "Free space on the disk of the data folder"),
     ("disk_size_bytes", "Size of the disk of the data folder"),
     ("certificate_expiry_timestamp_seconds", "When a certificate of this controller expires"),
@@ -78,15 +79,17 @@ impl MetricSeries {
         );
         self.add("has_leader", &[], it.leader.is_some().into());
         self.add("is_leader", &[], (it.leader == Some(it.controller)).into());
+        self.add("clock_timestamp_seconds", &[], it.clock as f64);
         self.add("raft_term", &[], it.term as f64);
         self.add("raft_applied_index", &[], it.applied as f64);
         if let Some(disk) = it.disk {
             self.add("disk_free_bytes", &[], disk.free_bytes as f64);
             self.add("disk_size_bytes", &[], disk.total_bytes as f64);
         }
-        for (kind, expires) in
-            [("controller", it.certificate_expires), ("https", it.https_certificate_expires)]
-        {
+        for (kind, expires) in [
+            ("controller", it.certificate_expires),
+            ("https", it.https_certificate_expires.or(it.https_problem.as_ref().map(|_| 0))),
+        ] {
             if let Some(expires) = expires {
                 self.add("certificate_expiry_timestamp_seconds", &[("kind", kind)], expires as f64);
             }
@@ -109,7 +112,8 @@ impl MetricSeries {
             self.add(
                 "machine_up",
                 &labels,
-                (!matches!(node.state, NodeState::Silent | NodeState::Unusable)).into(),
+                (node.version.is_some() && !matches!(node.state, NodeState::Silent | NodeState::Unusable))
+                    .into(),
             );
             if let Some(offset) = node.clock_offset {
                 self.add("machine_clock_offset_seconds", &labels, offset as f64);

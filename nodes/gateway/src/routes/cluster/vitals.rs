@@ -27,8 +27,7 @@ pub(crate) async fn vitals(app: web::Data<App>) -> ApiResult {
 pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
     let is_confirmed = app.refresh_users().await;
     let (controller, files) = (app.controller.clone(), app.https_files.clone());
-    let https =
-        move || files.and_then(|(certificate, key)| WebIdentity::load(&certificate, &key).ok()?.not_after());
+    let https = move || files.map(|(certificate, key)| WebIdentity::load(&certificate, &key));
     let (own, https) = on_thread(move || (controller.vitals(), https())).await;
     let controller = app.controller.clone();
     let (cluster, state) = app.read(move |core| (cluster(core, &controller), core.state().fork())).await?;
@@ -39,7 +38,11 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
         data: own.process.data,
         disk: own.disk.map(disk),
         certificate_expires: own.certificate_expires.map(unix_seconds),
-        https_certificate_expires: https.map(unix_seconds),
+        https_certificate_expires: https
+            .as_ref()
+            .and_then(|read| read.as_ref().ok()?.not_after())
+            .map(unix_seconds),
+        https_problem: https.and_then(Result::err).map(|error| error.to_string()),
         peers: own.peers,
         leader: cluster.leader.filter(|_| is_confirmed),
         events: own.events.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),

@@ -4,9 +4,9 @@ use crate::commands::capacity::cost::spent;
 use crate::table::{count, size, span};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_api::{ControllerRole, DiskView, NodeState, NodeVitalsView, VitalsView};
+use tidegate_api::{ControllerRole, DiskView, NodeState, NodeVitalsView, PoolView, QuotaView, VitalsView};
 
-pub(super) const CHECKS: [&str; 10] = [
+const CHECKS: [&str; 10] = [
     "majority",
     "ports",
     "versions",
@@ -50,15 +50,26 @@ pub(super) struct DoctorFinding {
     pub(super) remedy: String,
 }
 
+/// The findings, failures first, and the checks that have found nothing.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct DoctorReport {
+    pub(super) items: Vec<DoctorFinding>,
+    pub(super) passed: Vec<&'static str>,
+    /// Without a leader, what the controllers know is old or a part.
+    pub(super) unknown: Vec<&'static str>,
+}
+
 struct Examination<'a> {
+    /// The median of the controllers' clocks, so that the one wrong clock is named even if it is the leader's.
+    clock: i64,
+    has_leader: bool,
     answers: Vec<&'a VitalsView>,
     /// The answer of the leader, or else the most recent one.
     cluster: &'a VitalsView,
     findings: Vec<DoctorFinding>,
 }
 
-/// The findings, failures first.
-pub(super) fn check(all: &[ControllerAnswer]) -> Vec<DoctorFinding> {
+pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
     let (mut answers, mut missing) = (Vec::new(), BTreeMap::new());
     for answer in all {
         match answer {
@@ -70,16 +81,23 @@ pub(super) fn check(all: &[ControllerAnswer]) -> Vec<DoctorFinding> {
     let Some(cluster) =
         answers.iter().copied().max_by_key(|it| (it.leader == Some(it.controller), it.applied))
     else {
-        return Vec::new();
+        return DoctorReport::default();
     };
-    let mut it = Examination { answers, cluster, findings: Vec::new() };
+    let mut clocks: Vec<i64> = answers.iter().map(|it| it.clock).collect();
+    clocks.sort_unstable();
+    // Of two that differ, nothing tells which is right.
+    let clock = if clocks.len() < 3 { cluster.clock } else { clocks[clocks.len() / 2] };
+    let has_leader = answers.iter().any(|it| it.leader.is_some());
+    let mut it = Examination { clock, has_leader, answers, cluster, findings: Vec::new() };
     it.majority();
     it.links(&missing);
     it.controllers();
     it.nodes();
     it.capacity();
     it.findings.sort_by_key(|finding| finding.result);
-    it.findings
+    let rest = CHECKS.into_iter().filter(|check| it.findings.iter().all(|finding| finding.check != *check));
+    let (passed, unknown) = rest.partition(|_| has_leader);
+    DoctorReport { items: it.findings, passed, unknown }
 }
 
 impl Examination<'_> {
@@ -101,7 +119,7 @@ impl Examination<'_> {
             .filter(|it| it.role == ControllerRole::Voter)
             .map(|it| it.id)
             .collect();
-        if self.answers.iter().all(|it| it.leader.is_none()) {
+        if !self.has_leader {
             let away = voters.iter().filter(|id| **id != cluster.controller && !cluster.peers.contains(id));
             let away: Vec<String> = away.map(|id| format!("c{id}")).collect();
             let why = if away.is_empty() {
@@ -115,14 +133,15 @@ impl Examination<'_> {
                     away.join(", ")
                 )
             };
-            let remedy =
-                "start the missing controllers, or mend the network. Nodes and pools below are as last known";
+            let remedy = "start the missing controllers, or mend the network. If their folders are lost: docs/controllers.md, \"What survives what\"";
             self.add("majority", Failed, format!("no controller leads: {why}"), remedy);
-        } else if voters.len().is_multiple_of(2) {
+        } else if voters.len().is_multiple_of(2)
+            && cluster.controllers.iter().all(|it| it.role != ControllerRole::Joining)
+        {
             let text = format!(
-                "{} voters survive no more failures than {}",
+                "there are {} voters, and the loss of {} stops the cluster",
                 voters.len(),
-                voters.len().saturating_sub(1)
+                voters.len() / 2
             );
             self.add("majority", Warning, text, "add one: `tidegate token create --for controller`");
         }
@@ -147,33 +166,37 @@ impl Examination<'_> {
                 .map(|it| format!("c{}", it.controller))
                 .collect();
             match missing.get(&id) {
-                Some(why) if is_linked => {
-                    let text = format!("c{id} is up, but cannot be asked from here at {}: {why}", other.http);
-                    self.add(
-                        "ports",
-                        Warning,
-                        text,
-                        "open that TCP port for clients, or correct `http_url` in its file",
+                Some(_) if other.address.is_empty() => {
+                    let remedy = format!(
+                        "there: `tidegate controller run`. To give it up: `tidegate controller remove {id}`"
                     );
+                    self.add("majority", Warning, format!("c{id} has never started"), remedy);
+                }
+                Some(why) if is_linked => {
+                    let text = format!(
+                        "c{id} has a link to the others, but cannot be asked at {}: {why}",
+                        other.http
+                    );
+                    let remedy = "check its `http_url` and `http_tls`, and that TCP port. One that has just died looks so for 15 seconds";
+                    self.add("ports", Warning, text, remedy);
                 }
                 Some(_) => {
                     let text = format!(
                         "c{id} is down or cut off: it answers neither at {} nor at {} (UDP)",
                         other.http, other.address
                     );
-                    let remedy = format!(
-                        "there: `systemctl restart tidegate-controller`. If it is lost: `tidegate controller remove {id}`"
-                    );
-                    self.add("majority", Failed, text, remedy);
+                    let removal = format!(". If it is lost: `tidegate controller remove {id}`");
+                    let remedy =
+                        "start it again; under systemd: `systemctl restart tidegate-controller`".to_owned();
+                    self.add("majority", Failed, text, remedy + if self.has_leader { &removal } else { "" });
                 }
                 None if !cut.is_empty() => {
                     let text = format!("c{id} is up, but has no link to {}", cut.join(", "));
-                    self.add(
-                        "ports",
-                        Failed,
-                        text,
-                        format!("let UDP through between the controllers; c{id} has {}", other.address),
+                    let remedy = format!(
+                        "let UDP through between them, and check `advertise` of each; c{id} has {}",
+                        other.address
                     );
+                    self.add("ports", Failed, text, remedy);
                 }
                 None => {}
             }
@@ -182,9 +205,6 @@ impl Examination<'_> {
 
     fn controllers(&mut self) {
         let cluster = self.cluster;
-        // The median, so that the one wrong clock is named even if it is the leader's.
-        let mut clocks: Vec<i64> = self.answers.iter().map(|it| it.clock).collect();
-        clocks.sort_unstable();
         for it in self.answers.clone() {
             let name = format!("c{}", it.controller);
             if it.version != cluster.version {
@@ -199,29 +219,26 @@ impl Examination<'_> {
                     "install the same release on all controllers, and restart one after another",
                 );
             }
-            if let Some(off) = offset(it.clock - clocks[clocks.len() / 2]) {
-                self.add(
-                    "clocks",
-                    Warning,
-                    format!("the clock of {name} is {off} the other controllers"),
-                    SET_CLOCK,
-                );
-            }
-            let own = (
-                it.certificate_expires,
-                "certificate",
-                "it is renewed by itself: check the clock and the log there, and restart it",
-            );
-            let https = (
-                it.https_certificate_expires,
-                "`http.certificate`",
-                "replace its files; they are read again within 15 seconds",
-            );
-            for (expires, what, remedy) in [own, https] {
-                if let Some((result, when)) = expiry(expires, it.clock) {
-                    self.add("certificates", result, format!("the {what} of {name} {when}"), remedy);
+            if let Some(off) = offset(it.clock - self.clock) {
+                let text = format!("the clock of {name} is {off} the other controllers");
+                // Machines refuse runs from a leader with another time.
+                match self
+                    .answers
+                    .iter()
+                    .find(|other| offset(other.clock - self.clock).is_none())
+                    .filter(|_| it.leader == Some(it.controller))
+                {
+                    Some(other) => {
+                        let remedy = format!(
+                            "{SET_CLOCK}. Meanwhile: `tidegate controller lead {}`",
+                            other.controller
+                        );
+                        self.add("clocks", Failed, text + ", and it leads", remedy);
+                    }
+                    None => self.add("clocks", Warning, text, SET_CLOCK),
                 }
             }
+            self.certificates(it, &name);
             if let Some(free) = shortage(it.disk) {
                 let remedy =
                     "free space there, or shorten `[retention]`; `tidegate run delete` removes ended runs";
@@ -235,6 +252,29 @@ impl Examination<'_> {
                 format!("new runs are refused: {why}"),
                 "free space there; nothing has to be repaired",
             );
+        }
+    }
+
+    fn certificates(&mut self, it: &VitalsView, name: &str) {
+        if let Some(problem) = &it.https_problem {
+            let text =
+                format!("{name} cannot use its `http.certificate`, and serves the former one: {problem}");
+            self.add("certificates", Failed, text, "replace both files; the next start fails otherwise");
+        }
+        let own = (
+            it.certificate_expires,
+            "certificate",
+            "it is renewed by itself: check the clock and the log there, and restart it",
+        );
+        let https = (
+            it.https_certificate_expires,
+            "`http.certificate`",
+            "replace its files; they are read again within 15 seconds",
+        );
+        for (expires, what, remedy) in [own, https] {
+            if let Some((result, when)) = expiry(expires, it.clock) {
+                self.add("certificates", result, format!("the {what} of {name} {when}"), remedy);
+            }
         }
     }
 
@@ -267,12 +307,17 @@ impl Examination<'_> {
 
     fn nodes(&mut self) {
         let cluster = self.cluster;
-        let remedy = "there: `tidegate worker status` and `journalctl -u tidegate-worker`. Here: `tidegate node show NODE`";
-        self.each_node("nodes", remedy, |node| {
-            let reason = node.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            matches!(node.state, NodeState::Silent | NodeState::Unusable)
-                .then(|| (Failed, format!("{}{reason}", node.state)))
-        });
+        let of_machine = "there: `tidegate worker status` and the agent's log, then restart it. If it is lost: `tidegate node revoke NODE`";
+        for (is_machine, remedy) in
+            [(true, of_machine), (false, "its pool replaces it; `tidegate node show NODE` has its runs")]
+        {
+            self.each_node("nodes", remedy, |node| {
+                let reason = node.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+                let is_out = matches!(node.state, NodeState::Silent | NodeState::Unusable);
+                (is_out && node.machine.is_some() == is_machine)
+                    .then(|| (Failed, format!("{}{reason}", node.state)))
+            });
+        }
         let release = cluster.version.split(' ').next().unwrap_or_default();
         self.each_node(
             "versions",
@@ -288,10 +333,14 @@ impl Examination<'_> {
                 ))
             },
         );
+        let ahead = cluster.clock - self.clock;
         self.each_node("clocks", SET_CLOCK, |node| {
-            Some((Warning, format!("the clock is {} c{}", offset(node.clock_offset?)?, cluster.controller)))
+            Some((
+                Warning,
+                format!("the clock is {} the controllers", offset(node.clock_offset?.saturating_add(ahead))?),
+            ))
         });
-        let remedy = "it is renewed over HTTPS: `tidegate worker status` there tries the controllers' URLs";
+        let remedy = "it is renewed by itself over HTTPS: let the machine reach the controllers' TCP ports";
         self.each_node("certificates", remedy, |node| {
             expiry(node.certificate_expires, cluster.clock)
                 .map(|(result, when)| (result, format!("the certificate {when}")))
@@ -302,7 +351,10 @@ impl Examination<'_> {
             |node| Some((Warning, shortage(node.disk)?)),
         );
         self.each_node("cgroups", "start Tidegate there as root, or by its systemd unit", |node| {
-            Some((Warning, format!("a run can take all memory: {}", node.unlimited.as_ref()?)))
+            Some((
+                Warning,
+                format!("a run can take all memory: {}", node.unlimited.as_ref()?.split(';').next()?),
+            ))
         });
     }
 
@@ -310,37 +362,7 @@ impl Examination<'_> {
         if self.cluster.draining {
             self.add("pools", Warning, "the cluster is drained, so no run starts", "`tidegate resume`");
         }
-        for pool in &self.cluster.pools {
-            let name = format!(
-                "{}{}",
-                pool.name,
-                if pool.workspace == "default" {
-                    String::new()
-                } else {
-                    format!(" --workspace {}", pool.workspace)
-                }
-            );
-            let subject = format!("pool {}", name.replace(" --workspace ", " of workspace "));
-            if let Some(why) =
-                pool.last_failure.as_ref().filter(|_| pool.boot_failures > 0 && pool.queued_elements > 0)
-            {
-                let text = format!("{subject} gets no node: {}", why.lines().next().unwrap_or_default());
-                self.add("pools", Failed, text, format!("`tidegate pool show {name}` has the whole reason"));
-            }
-            if pool.drained.is_some() && pool.open_runs > 0 {
-                let text =
-                    format!("{subject} is drained, and has {}", count(pool.open_runs as usize, "open run"));
-                self.add("pools", Warning, text, format!("`tidegate pool resume {name}`"));
-            }
-            if let Some(spent) = pool.rental.as_ref().and_then(|rental| spent(&rental.spending)) {
-                self.add(
-                    "pools",
-                    Failed,
-                    format!("{subject} {spent}"),
-                    "raise `max_monthly_cost` in its file, and `tidegate pool apply` it",
-                );
-            }
-        }
+        self.cluster.pools.iter().for_each(|pool| self.pool(pool));
         for provider in &self.cluster.providers {
             let name = &provider.name;
             if let Some(problem) = &provider.problem {
@@ -359,6 +381,55 @@ impl Examination<'_> {
                     "raise `max_monthly_cost` in the controllers' files, and restart them",
                 );
             }
+        }
+    }
+
+    fn pool(&mut self, pool: &PoolView) {
+        let (option, of) = match pool.workspace.as_str() {
+            "default" => Default::default(),
+            other => (format!(" --workspace {other}"), format!(" of workspace {other}")),
+        };
+        let (name, subject, found) =
+            (pool.name.clone() + &option, format!("pool {}{of}", pool.name), self.findings.len());
+        let explain = format!("`tidegate run explain RUN{option}` says what would start a run of it");
+        if let Some(why) =
+            pool.last_failure.as_ref().filter(|_| pool.boot_failures > 0 && pool.queued_elements > 0)
+        {
+            self.add("pools", Failed, format!("{subject} gets no node: {why}"), &explain);
+        }
+        let binds = |quota: &&QuotaView| {
+            (&quota.region, &quota.tier, &quota.team) == (&pool.location, &pool.tier, &None)
+                && quota.family.as_ref().is_none_or(|family| *family == pool.family)
+                && quota.workspace.as_ref().is_none_or(|workspace| *workspace == pool.workspace)
+        };
+        let limit = self.cluster.quotas.iter().filter(binds).filter_map(|quota| quota.limit).min();
+        if let Some(limit) = limit.filter(|limit| *limit < pool.vcpu.into() && pool.provider != "static") {
+            let text =
+                format!("{subject} can have no node: each has {} vCPU, and its quota is {limit}", pool.vcpu);
+            let result = if pool.queued_elements > 0 { Failed } else { Warning };
+            self.add("pools", result, text, "see `tidegate quota list`; `tidegate quota set` raises a quota, and a cloud its own on request");
+        }
+        if pool.drained.is_some() && pool.open_runs > 0 {
+            let text =
+                format!("{subject} is drained, and has {}", count(pool.open_runs as usize, "open run"));
+            self.add("pools", Warning, text, format!("`tidegate pool resume {name}`"));
+        }
+        if let Some(spent) = pool.rental.as_ref().and_then(|rental| spent(&rental.spending)) {
+            self.add(
+                "pools",
+                Failed,
+                format!("{subject} {spent}"),
+                "raise `max_monthly_cost` in its file, and `tidegate pool apply` it",
+            );
+        }
+        let has_nodes = pool.nodes.coming + pool.nodes.idle + pool.nodes.running > 0;
+        if self.findings.len() == found && pool.queued_elements > 0 && !has_nodes && !self.cluster.draining {
+            self.add(
+                "pools",
+                Failed,
+                format!("{subject} has waiting runs, and no usable node is there or coming"),
+                explain,
+            );
         }
     }
 }
@@ -421,6 +492,7 @@ mod tests {
     fn each_fault_is_named_with_its_remedy() {
         let all = [
             found(|_| ()),
+            found(|all| all[1]["https_problem"] = json!("h.pem with h.key: KeyMismatch")),
             found(|all| all[2] = Value::Null),
             found(|all| (all[0]["peers"], all[2]["peers"]) = (json!([2]), json!([2]))),
             found(|all| {
