@@ -180,10 +180,10 @@ pub enum Mutant {
     BlameAnyNode,
     /// The attempts of an element are numbered from 1 again after a client's retry.
     NumberAnew,
-    /// A leader deletes the VMs of nodes that it does not know, which may be those of its successor.
-    DeleteUnknown,
-    /// The VM of a node that is gone is not deleted.
-    KeepOrphans,
+    /// A VM is deleted as soon as it has notice of its eviction.
+    DeleteAtNotice,
+    /// A zone that was out of stock is never asked again.
+    CloseZoneForEver,
     /// The second VM of a node is not deleted.
     KeepDoubles,
     /// Of two VMs of a node the first one stays, although the other has joined.
@@ -287,8 +287,8 @@ impl Mutant {
         Mutant::KeepBadNode,
         Mutant::BlameAnyNode,
         Mutant::NumberAnew,
-        Mutant::DeleteUnknown,
-        Mutant::KeepOrphans,
+        Mutant::DeleteAtNotice,
+        Mutant::CloseZoneForEver,
         Mutant::KeepDoubles,
         Mutant::KeepFirstDouble,
         Mutant::DeleteOnce,

@@ -92,7 +92,9 @@ impl Reconciler {
         match kind {
             FailureKind::StockOut => {
                 rental.failing_since = None;
-                self.zones.close(market, now.after(pacing.stock_out), message);
+                let span =
+                    if mutants::is(Mutant::CloseZoneForEver) { Millis::NEVER } else { pacing.stock_out };
+                self.zones.close(market, now.after(span), message);
             }
             FailureKind::Quota => self.fail(node, message, Some(Scarcity::Family)),
             FailureKind::Refused => self.fail(node, message, None),

@@ -317,7 +317,8 @@ impl Reconciler {
             joined.is_some_and(|joined| !vm.address.is_empty() && joined.address != vm.address)
         };
         for vm in &it.vms {
-            if is_double(vm) || vm.state == VmState::Stopped {
+            let is_early = vm.notice.is_some() && mutants::is(Mutant::DeleteAtNotice);
+            if is_double(vm) || vm.state == VmState::Stopped || is_early {
                 self.delete(now, vm);
             } else if vm.state == VmState::Live {
                 self.pass_on_notice(it, vm);
@@ -338,7 +339,8 @@ impl Reconciler {
     }
 
     fn release(&mut self, now: Millis, it: &NodeVms<'_>) {
-        it.vms.iter().for_each(|vm| self.delete(now, vm));
+        let most = if mutants::is(Mutant::KeepDoubles) { 1 } else { usize::MAX };
+        it.vms.iter().take(most).for_each(|vm| self.delete(now, vm));
         let (settle, listed) = (self.pacing.settle, self.listing.complete);
         let rental = self.rental(it.id);
         // A second VM that is listed later is deleted as an orphan.
@@ -357,7 +359,6 @@ const EVICTED: NodePhase = NodePhase::Draining { why: Draining::Evicted };
 fn is_unwanted(state: &State, vm: &ListedVm) -> bool {
     match state.node(vm.node) {
         Some(node) => vm.state == VmState::Leftover && !node.is_coming(),
-        None if state.has_been(vm.node) => !mutants::is(Mutant::KeepOrphans),
-        None => vm.state == VmState::Stopped || mutants::is(Mutant::DeleteUnknown),
+        None => state.has_been(vm.node) || vm.state == VmState::Stopped,
     }
 }

@@ -8,6 +8,7 @@ use tidegate_scheduler::command::{
 };
 use tidegate_scheduler::ids::{ContentId, NodeId, PoolId};
 use tidegate_scheduler::message::{End, FromWorker};
+use tidegate_scheduler::rental::{CloudAnswer, CloudCall, ListedVm, Pacing, Reconciler, VmState};
 use tidegate_scheduler::resources::{Need, Tier};
 use tidegate_scheduler::state::costs::CostParts;
 use tidegate_scheduler::state::rentals::SpendingKind;
@@ -221,4 +222,30 @@ fn a_pool_that_is_made_again_has_spent_what_it_had() {
         cluster.core.state().rentals().pool(PoolId(2)).unwrap().meter.month(cluster.moment.wall),
         10_000
     );
+}
+
+#[test]
+fn the_vm_of_a_former_node_is_deleted_and_that_of_a_later_leader_is_not() {
+    let mut cluster = with_account(SpendingLimits::default());
+    apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
+    submit(&mut cluster, "train", 1, Need::WholeNode);
+    cluster.automatic = true;
+    let delete = ClientCommand::DeletePool { workspace: "default".into(), pool: "spot".into(), force: true };
+    cluster.execute(delete).unwrap();
+    assert_eq!(nodes(&cluster), 0);
+    let mut reconciler = Reconciler::new(Pacing::every(Millis::seconds(5)));
+    let step = |reconciler: &mut Reconciler| {
+        reconciler.step(Millis(0), cluster.core.state(), &Default::default()).calls
+    };
+    assert_eq!(step(&mut reconciler), [CloudCall::List { with_leftovers: true }]);
+    let vm = |node| ListedVm {
+        id: format!("i-{node}"),
+        node: NodeId(node),
+        state: VmState::Live,
+        zone: String::new(),
+        address: String::new(),
+        notice: None,
+    };
+    reconciler.answer(Millis(0), CloudAnswer::Listed(Ok(vec![vm(1), vm(2)])));
+    assert_eq!(step(&mut reconciler), [CloudCall::Delete { vm: "i-1".into() }]);
 }
