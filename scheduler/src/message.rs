@@ -36,6 +36,8 @@ pub enum ToWorker {
     },
     /// The time limit of an attempt that runs, in place of the one with which it began. 0 is no limit.
     TimeLimit { fence: Fence, limit: Millis },
+    /// Precedes `Renewed` with the same `sent`: the attempts that are valid under that lease. Only these may be thawed.
+    Valid { sent: Millis, fences: Vec<Fence> },
 }
 
 /// One attempt of an element, as its agent gets it.

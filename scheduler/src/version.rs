@@ -26,6 +26,8 @@ pub const SECRETS: u32 = 2;
 /// From this version on machines join, and runs can require labels.
 pub const MACHINES: u32 = 2;
 
+/// From this version on a machine that was revoked says when its runs have stopped.
+pub const STOPPED_MACHINES: u32 = 3;
 /// From this version on there are users with roles, and an audit log.
 pub const USERS: u32 = 2;
 

@@ -48,6 +48,8 @@ struct SimulatedAttempt {
     /// It begins once its machine has a lease.
     waits: bool,
     stopped: bool,
+    /// Since when its command is frozen.
+    frozen: Option<Micros>,
     /// The newest checkpoint.
     saved: Option<SavedCheckpoint>,
     report: Option<Report>,
@@ -86,6 +88,10 @@ pub struct SimulatedAgent {
     lease: Option<MachineLease>,
     /// Whether this agent was granted the lease, and not one before it.
     knows_lease: bool,
+    /// The attempts that the leader has named for its next answer, and those that `lease` names.
+    valid: Vec<Fence>,
+    named: Vec<Fence>,
+    thaws: u64,
 }
 
 fn wall(at: Micros) -> WallMicros {
@@ -107,6 +113,9 @@ impl SimulatedAgent {
             executions: 0,
             lease: None,
             knows_lease: false,
+            valid: Vec::new(),
+            named: Vec::new(),
+            thaws: 0,
         }
     }
 
@@ -126,7 +135,10 @@ impl SimulatedAgent {
 
     /// Attempts whose command runs.
     pub fn running(&self) -> impl Iterator<Item = &Assignment> {
-        self.attempts.values().filter(|one| one.phase == Phase::Running).map(|one| &one.assignment)
+        self.attempts
+            .values()
+            .filter(|one| one.phase == Phase::Running && one.frozen.is_none())
+            .map(|one| &one.assignment)
     }
 
     /// Number of attempts that were started.
@@ -160,6 +172,10 @@ impl SimulatedAgent {
         match message {
             ToWorker::Attach { .. } => Vec::new(),
             ToWorker::Renewed { sent, lost_after } => self.renewed(now, sent, lost_after),
+            ToWorker::Valid { fences, .. } => {
+                self.valid = fences;
+                Vec::new()
+            }
             ToWorker::Start(assignment) => self.start(now, *assignment, script),
             // Each attempt gets a stop message of its own.
             ToWorker::Evicted { .. } => Vec::new(),
@@ -235,6 +251,7 @@ impl SimulatedAgent {
             due,
             waits,
             stopped: false,
+            frozen: None,
             saved: None,
             report: None,
         };
@@ -266,7 +283,8 @@ impl SimulatedAgent {
     pub fn wake(&mut self, now: Micros, fence: Fence) -> Vec<AgentAction> {
         self.end_with_lease(now, fence);
         let is_due = |attempt: &&mut SimulatedAttempt| {
-            attempt.report.is_none() && attempt.due <= now && (attempt.stopped || !attempt.waits)
+            let is_held = attempt.waits || attempt.frozen.is_some();
+            attempt.report.is_none() && attempt.due <= now && (attempt.stopped || !is_held)
         };
         let Some(attempt) = self.attempts.get_mut(&fence).filter(is_due) else {
             return Vec::new();
@@ -285,6 +303,7 @@ impl SimulatedAgent {
             return self.finish(now, fence);
         };
         (attempt.phase, attempt.since, attempt.due) = (phase, now, now.after(span));
+        attempt.frozen = None;
         let at = attempt.due;
         let mut actions = self.say_phase(fence);
         actions.push(AgentAction::Wake { at, fence });
@@ -329,8 +348,10 @@ impl SimulatedAgent {
     /// Saves the checkpoints that are due.
     fn save(&mut self, now: Micros) -> Vec<FromWorker> {
         let mut messages = Vec::new();
-        for (fence, attempt) in
-            self.attempts.iter_mut().filter(|(_, attempt)| attempt.phase == Phase::Running)
+        for (fence, attempt) in self
+            .attempts
+            .iter_mut()
+            .filter(|(_, attempt)| attempt.phase == Phase::Running && attempt.frozen.is_none())
         {
             let (number, last) = attempt.saved.map_or((0, attempt.started), |saved| (saved.number, saved.at));
             if attempt.script.saves.is_some_and(|every| now.since(last) >= every) {
@@ -382,7 +403,7 @@ impl SimulatedAgent {
         for (fence, attempt) in self.attempts.iter_mut().filter(|(_, attempt)| attempt.report.is_none()) {
             let end = End::System { reason: "the keeper is gone, and what it ran with it".into() };
             attempt.report = Some(report(*fence, end, attempt.started, now));
-            attempt.phase = Phase::Finalizing;
+            (attempt.phase, attempt.frozen) = (Phase::Finalizing, None);
         }
     }
 

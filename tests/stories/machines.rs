@@ -4,6 +4,7 @@
 
 mod agents;
 mod controllers;
+mod frozen;
 mod gang;
 mod halves;
 mod leaving;

@@ -242,7 +242,10 @@ impl HistoryAttempt {
 
     /// How the attempt ended. `in_words` knows the limits of its run.
     pub(crate) fn result_by(&self, in_words: impl Fn(&End) -> String) -> Option<String> {
-        self.reason.clone().or_else(|| self.end.as_ref().map(in_words))
+        let result = self.reason.clone().or_else(|| self.end.as_ref().map(in_words))?;
+        let has_failed = matches!(self.end, Some(End::Exited { .. } | End::Signaled { .. }));
+        let was_full = self.artifacts.as_ref().is_some_and(|artifacts| artifacts.disk_was_full);
+        Some(if has_failed && was_full { format!("{result}: the node's disk was full") } else { result })
     }
 
     /// The state according to history. The core knows the exact state of an attempt that still runs.

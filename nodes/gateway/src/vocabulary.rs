@@ -55,6 +55,10 @@ pub(crate) fn run_state(core: &Core, run: &Run) -> RunState {
     if let Some(ending) = run.elements.ending() {
         return ending_state(ending);
     }
+    // The failure of one member stops the others as a cancel does.
+    if run.cancel_requested && run.gang().is_some() && run.elements.counts().failed > 0 {
+        return RunState::Finalizing;
+    }
     if run.cancel_requested {
         return RunState::CancelRequested;
     }

@@ -18,7 +18,7 @@ use tidegate_frame::Decoder;
 
 use super::{
     KeeperState, orders,
-    protocol::{FRAME_MAX_BYTES, FromKeeper, ToKeeper, VERSION},
+    protocol::{Confinement, FRAME_MAX_BYTES, FREEZER, FromKeeper, ToKeeper, VERSION},
 };
 
 /// A new connection must say hello within this time.
@@ -109,5 +109,6 @@ fn serve(keeper: &Arc<KeeperState>, agent: &Arc<UnixStream>, number: u64) -> io:
 
 fn welcome(keeper: &KeeperState, agents: u32) -> FromKeeper {
     let (version, pid) = (VERSION.min(agents), std::process::id());
-    FromKeeper::Welcome { version, pid, confinement: keeper.confinement.clone() }
+    let freezer = keeper.confinement.freezer && version >= FREEZER;
+    FromKeeper::Welcome { version, pid, confinement: Confinement { freezer, ..keeper.confinement.clone() } }
 }

@@ -17,6 +17,7 @@ use super::{
     spawn::SpawnCommand,
 };
 
+mod freezer;
 mod mounts;
 mod none;
 mod v1;
@@ -184,6 +185,15 @@ impl Cgroup {
         }
     }
 
+    /// Stops or resumes all processes inside, without a signal.
+    pub(super) fn set_frozen(&self, is_frozen: bool) -> io::Result<()> {
+        match self {
+            Self::V1(group) => group.set_frozen(is_frozen),
+            Self::V2(group) => group.set_frozen(is_frozen),
+            Self::None(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
     /// Kills the processes inside until none is left.
     pub(super) fn kill_until_empty(&self) -> io::Result<()> {
         let deadline = Instant::now() + DEATH;
@@ -232,6 +242,7 @@ pub(super) fn remove_tree(folder: &Path) -> io::Result<()> {
     let deadline = Instant::now() + DEATH;
     loop {
         kill_members(&folder.join("cgroup.procs"))?;
+        freezer::release_killed(folder)?;
         match fs::remove_dir(folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             Err(error) if error.raw_os_error() == Some(libc::EBUSY) && Instant::now() < deadline => {

@@ -1,5 +1,7 @@
-//! Ends leased runs before the lease of the machine ends, after which they may start elsewhere. The agent does that with a
-//! notice; this is for an agent that is dead or hangs.
+//! Keeps leased runs from executing after the lease of the machine, when they may start elsewhere.
+//!
+//! A run that the lease names is frozen. It is thawed by a later lease that names it, and killed by one that does not. Other
+//! runs are stopped. The agent does that with a notice; here it is done for an agent that is dead or hangs.
 //!
 //! If the keeper dies, the next one kills its runs. Until then, if the agent is dead too, only the kernel helps: it kills
 //! each command at once, but not the processes that the command started.
@@ -23,6 +25,7 @@ use super::{
     KeeperState, orders,
     protocol::{Cause, Lease},
     run::RunProcess,
+    slot,
 };
 
 /// Pause until processes are killed again that are still there after the end.
@@ -31,8 +34,8 @@ const AGAIN_MS: u64 = 50;
 /// The lease of the machine, and the timer for the next run that it ends.
 #[derive(Debug)]
 pub(super) struct LeaseWatch {
-    /// `None` until the agent has sent one.
-    lease: Mutex<Option<Lease>>,
+    /// `None` until the agent has sent one. With the fences that it names.
+    lease: Mutex<Option<(Lease, Vec<u64>)>>,
     /// Set only while `lease` is locked, so that no change is missed.
     timer: OwnedFd,
 }
@@ -43,18 +46,18 @@ impl LeaseWatch {
         Ok(Self { lease: Mutex::default(), timer })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Lease>> {
+    fn lock(&self) -> MutexGuard<'_, Option<(Lease, Vec<u64>)>> {
         self.lease.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether leased runs may start.
     pub(super) fn is_valid(&self) -> bool {
-        self.lock().is_some_and(|lease| boot_us() / 1000 < lease.end_ms)
+        self.lock().as_ref().is_some_and(|(lease, _)| boot_us() / 1000 < lease.end_ms)
     }
 
-    pub(super) fn renew(&self, lease: Lease) {
+    pub(super) fn renew(&self, lease: Lease, named: Vec<u64>) {
         let mut held = self.lock();
-        *held = Some(lease);
+        *held = Some((lease, named));
         self.wake_at(Some(0));
     }
 
@@ -76,12 +79,12 @@ impl LeaseWatch {
     }
 }
 
-/// Ends each leased run in time; never returns.
+/// Freezes or ends each leased run in time; never returns.
 pub(super) fn watch(keeper: &KeeperState) -> ! {
     let LeaseWatch { timer, .. } = &keeper.lease;
     loop {
         let held = keeper.lease.lock();
-        keeper.lease.wake_at(held.and_then(|lease| end_runs(keeper, lease)));
+        keeper.lease.wake_at(held.as_ref().and_then(|(lease, named)| enforce(keeper, *lease, named)));
         drop(held);
         if let Err(error) = rustix::io::retry_on_intr(|| rustix::io::read(timer, &mut [0; 8])) {
             tracing::error!(%error, "cannot wait for the end of the lease");
@@ -90,11 +93,50 @@ pub(super) fn watch(keeper: &KeeperState) -> ! {
     }
 }
 
-/// Ends the runs whose time has come. Returns when the next one is due.
-fn end_runs(keeper: &KeeperState, lease: Lease) -> Option<u64> {
+/// Does what is due for each run. Returns when the next step is due.
+fn enforce(keeper: &KeeperState, lease: Lease, named: &[u64]) -> Option<u64> {
     let leased = |run: &&Arc<RunProcess>| run.request.is_leased;
     let runs: Vec<Arc<RunProcess>> = keeper.live().values().filter(leased).cloned().collect();
-    runs.iter().map(|run| end_if_due(keeper, run, lease)).min()
+    let next = |run: &Arc<RunProcess>| {
+        if named.contains(&run.request.fence) {
+            freeze_if_due(keeper, run, lease)
+        } else if run.is_frozen() {
+            orders::stop(keeper, run, 0, Cause::LeaseEnded);
+            None
+        } else {
+            Some(end_if_due(keeper, run, lease))
+        }
+    };
+    runs.iter().filter_map(next).min()
+}
+
+fn freeze_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> Option<u64> {
+    let (now, fence) = (boot_us() / 1000, run.request.fence);
+    let (ask_ms, freeze_ms) = (lease.stop_ms(u64::MAX), lease.freeze_ms());
+    orders::log_failure(fence, "ask for a checkpoint of", run.ask_for_checkpoint(now >= ask_ms));
+    if run.is_frozen() {
+        if now >= freeze_ms {
+            return None;
+        }
+        tracing::info!(fence, "a new lease names the run: thawing it");
+        orders::log_failure(fence, "thaw", run.thaw());
+        slot::arm_timeout(keeper, run, 0);
+    }
+    if now < freeze_ms {
+        return Some(if now < ask_ms { ask_ms } else { freeze_ms });
+    }
+    match run.freeze() {
+        Ok(true) => {
+            tracing::warn!(
+                fence,
+                "the lease of this machine ends: the run is frozen until a leader is heard"
+            );
+            return None;
+        }
+        Ok(false) => {}
+        Err(error) => tracing::error!(fence, %error, "cannot freeze a run"),
+    }
+    Some(end_if_due(keeper, run, lease))
 }
 
 fn end_if_due(keeper: &KeeperState, run: &RunProcess, lease: Lease) -> u64 {

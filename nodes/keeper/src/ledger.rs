@@ -223,6 +223,7 @@ mod tests {
             cpu_us: 3,
             max_rss_kib: 4,
             log_truncated: false,
+            frozen: None,
         }
     }
 

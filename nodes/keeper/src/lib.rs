@@ -33,6 +33,7 @@ pub mod counters;
 mod deadlines;
 mod descriptors;
 pub mod folder;
+mod freezes;
 mod journal;
 mod lease;
 mod ledger;
@@ -60,6 +61,7 @@ pub mod terminate;
 mod tests;
 
 pub use cgroup::join_command;
+pub use freezes::checkpoint_request;
 pub use main_loop::run;
 pub use output_order::order_file;
 pub use protocol::Confinement;

@@ -124,7 +124,7 @@ fn take_over(config: &KeeperConfig, folder: &KeeperFolder) -> Result<Arc<KeeperS
     let name = format!("tidegate-{}-{id}", file_name(&config.node));
     let (root, confinement) = cgroup::detect(&name, config.cgroups);
     let mut opened = || {
-        recover::report_lost(&mut ledger, &inheritance.unfinished)?;
+        recover::report_lost(&mut ledger, &inheritance)?;
         ledger.begin(JournalRecord::Opened { boot_id: procfs::boot_id()?, cgroup_roots: root.folders() })
     };
     opened().map_err(KeeperError::cannot("write its journal"))?;
@@ -179,7 +179,11 @@ fn serve(
         wait = do_chores(keeper, &live);
         if keeper.is_shutting_down() {
             if !std::mem::replace(&mut stopping, true) {
-                live.iter().for_each(|run| orders::stop(keeper, run, run.request.grace_ms, Cause::Stopped));
+                for run in &live {
+                    // A frozen run must not execute, so it cannot use a grace period.
+                    let grace_ms = if run.is_frozen() { 0 } else { run.request.grace_ms };
+                    orders::stop(keeper, run, grace_ms, Cause::Stopped);
+                }
             }
             if live.is_empty() {
                 return Ok(());

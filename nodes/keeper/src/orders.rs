@@ -26,7 +26,8 @@ pub(super) fn execute(keeper: &Arc<KeeperState>, order: ToKeeper) {
         ToKeeper::Forget { fences } => forget(keeper, fences),
         ToKeeper::List => list(keeper),
         ToKeeper::Shutdown => keeper.shut_down(),
-        ToKeeper::Lease(lease) => keeper.lease.renew(lease),
+        ToKeeper::Lease(lease) => keeper.lease.renew(lease, Vec::new()),
+        ToKeeper::NamingLease { lease, fences } => keeper.lease.renew(lease, fences),
         ToKeeper::Timeout { fence, timeout_ms } => {
             let run = keeper.live().get(&fence).cloned();
             if let Some(run) = run {

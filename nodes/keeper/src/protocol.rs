@@ -10,13 +10,15 @@ use tidegate_os::unix_user::RunUser;
 
 /// The version of this protocol. Raise it with each change that an older keeper would misread. A keeper answers an older agent in
 /// that agent's version, and an agent sends an older keeper nothing that it does not know.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 4;
 
 /// From this version on keepers know [`ToKeeper::StartAs`].
 pub const START_AS: u32 = 2;
 
 /// From this version on keepers know [`ToKeeper::Timeout`].
 pub const TIMEOUT_ORDER: u32 = 3;
+/// From this version on agents read [`Confinement::freezer`].
+pub const FREEZER: u32 = 4;
 
 /// The largest frame that either side accepts.
 pub const FRAME_MAX_BYTES: usize = 4 << 20;
@@ -55,6 +57,9 @@ pub enum ToKeeper {
     Lease(Lease),
     /// Replaces [`StartRequest::timeout_ms`] of an attempt. The time still counts from the start of its command.
     Timeout { fence: u64, timeout_ms: Option<u64> },
+    /// A lease that names the attempts that are valid under it. Those are frozen at its end, and thawed if they are frozen. A
+    /// lease of either kind kills the frozen attempts that it does not name. Only for a keeper with [`Confinement::freezer`].
+    NamingLease { lease: Lease, fences: Vec<u64> },
 }
 
 /// Until when attempts with [`StartRequest::is_leased`] may run.
@@ -70,6 +75,11 @@ impl Lease {
     /// When an attempt with this grace period must be told to stop.
     pub fn stop_ms(&self, grace_ms: u64) -> u64 {
         self.end_ms.saturating_sub(grace_ms.min(self.grace_max_ms))
+    }
+
+    /// When attempts are frozen. With cgroup v1 each of their processes takes a moment.
+    pub fn freeze_ms(&self) -> u64 {
+        self.end_ms.saturating_sub(self.grace_max_ms / 5)
     }
 }
 
@@ -172,6 +182,16 @@ pub struct Exit {
     /// Standard output or error grew past its limit. Its middle is a hole that reads as zeros. On a file system without
     /// holes the file is whole, and the reader must cut it.
     pub log_truncated: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub frozen: Option<FrozenTime>,
+}
+
+/// The time for which an attempt was frozen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FrozenTime {
+    pub total_ms: u64,
+    /// From its last thaw to its end; `None` if it has ended frozen.
+    pub thawed_for_ms: Option<u64>,
 }
 
 /// How a command ended.
@@ -257,6 +277,9 @@ pub struct Confinement {
     pub pids: bool,
     /// Why a limit is not enforced, one sentence each.
     pub notes: Vec<String>,
+    /// Whether attempts can be frozen.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub freezer: bool,
 }
 
 #[cfg(test)]

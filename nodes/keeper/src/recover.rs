@@ -51,15 +51,16 @@ pub(super) fn clear(inheritance: &DeadKeeperState, folder_id: &str) -> io::Resul
 }
 
 /// Records the unfinished attempts as lost.
-pub(super) fn report_lost(ledger: &mut AttemptLedger, unfinished: &[OrphanedAttempt]) -> io::Result<()> {
-    for attempt in unfinished {
+pub(super) fn report_lost(ledger: &mut AttemptLedger, inheritance: &DeadKeeperState) -> io::Result<()> {
+    let reason = if inheritance.boot_id == Some(procfs::boot_id()?) {
+        "the node's keeper died while the attempt ran; its remaining processes have been killed"
+    } else {
+        "its machine lost power or was rebooted while the attempt ran"
+    };
+    for attempt in &inheritance.unfinished {
         let lost = Exit {
             fence: attempt.fence,
-            outcome: CommandOutcome::Lost {
-                reason:
-                    "the node's keeper died while the attempt ran; its remaining processes have been killed"
-                        .to_owned(),
-            },
+            outcome: CommandOutcome::Lost { reason: reason.to_owned() },
             cause: Cause::Natural,
             oom_killed: false,
             started_unix_us: attempt.spawned.map_or(0, |(_, _, started_unix_us)| started_unix_us),
@@ -67,6 +68,7 @@ pub(super) fn report_lost(ledger: &mut AttemptLedger, unfinished: &[OrphanedAtte
             cpu_us: 0,
             max_rss_kib: 0,
             log_truncated: false,
+            frozen: None,
         };
         ledger.write(&JournalRecord::Ended(lost))?;
     }
@@ -111,5 +113,32 @@ fn session_of(attempt: &OrphanedAttempt, process: &ProcfsProcess, all: &[ProcfsP
     match all.iter().find(|one| one.pid == pid as i32) {
         Some(leader) => leader.started_boot_us + tick > before && leader.started_boot_us <= after,
         None => process.started_boot_us + tick > before,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{journal::Journal, protocol::KeeperPhase};
+
+    #[test]
+    fn a_reboot_is_not_blamed_on_the_keeper() {
+        for (boot_id, told) in
+            [("another".to_owned(), "lost power"), (procfs::boot_id().unwrap(), "keeper died")]
+        {
+            let folder = tempfile::tempdir().unwrap();
+            let journal = Journal::open(&folder.path().join("j")).unwrap().journal;
+            let opened = JournalRecord::Opened { boot_id, cgroup_roots: Vec::new() };
+            let (mut ledger, left) =
+                AttemptLedger::load(journal, vec![opened, JournalRecord::Intent { fence: 1 }]);
+            report_lost(&mut ledger, &left).unwrap();
+            let KeeperPhase::Exited(exit) = ledger.status(1).unwrap().phase else {
+                panic!("it has not ended")
+            };
+            assert!(
+                matches!(&exit.outcome, CommandOutcome::Lost { reason } if reason.contains(told)),
+                "{exit:?}"
+            );
+        }
     }
 }

@@ -14,6 +14,7 @@ use tidegate_os::{clock::boot_us, env_vars, unix_user::RunUser};
 
 use super::{
     cgroup::Cgroup,
+    freezes::Freezes,
     log_limit::LogLimit,
     protocol::{Cause, StartRequest},
     reaper, terminate,
@@ -49,6 +50,7 @@ pub(super) struct RunControl {
     pub(super) timeout_ms: Option<u64>,
     /// The value of `TIDEGATE_RUN_MARK`, where there are no cgroups.
     pub(super) mark: Option<String>,
+    pub(super) freezes: Freezes,
 }
 
 /// A stop in progress.
@@ -84,9 +86,15 @@ impl RunProcess {
     }
 
     /// The time until a limit can pass; 0 if one has. That of the command counts from the end of the job's preparation.
+    /// No limit passes while the run is frozen.
     pub(super) fn time_left_ms(&self) -> Option<u64> {
+        if self.is_frozen() {
+            return None;
+        }
+        let frozen_ms = |since| self.control().freezes.ms_since(since);
         let timeout_ms = self.control().timeout_ms;
         let age_ms = self.started_boot_us().map_or(0, |started| boot_us().saturating_sub(started) / 1000);
+        let age_ms = age_ms.saturating_sub(frozen_ms(SystemTime::UNIX_EPOCH));
         let used_ms = match ScriptOutcome::of_preparation(&self.request.cwd).state() {
             ScriptState::None => age_ms,
             ScriptState::Incomplete { .. } => {
@@ -95,7 +103,7 @@ impl RunProcess {
             }
             ScriptState::Done(end) => {
                 let used = SystemTime::now().duration_since(end).unwrap_or_default();
-                u64::try_from(used.as_millis()).unwrap_or(u64::MAX)
+                u64::try_from(used.as_millis()).unwrap_or(u64::MAX).saturating_sub(frozen_ms(end))
             }
         };
         timeout_ms.map(|limit| limit.saturating_sub(used_ms))

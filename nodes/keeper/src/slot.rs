@@ -166,6 +166,7 @@ fn wait_for_end(
         cpu_us: used.cpu_us,
         max_rss_kib: used.max_rss_kib,
         log_truncated: run.logs.truncated(),
+        frozen: run.control().freezes.summary(),
     }
 }
 

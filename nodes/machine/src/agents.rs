@@ -5,7 +5,7 @@
 
 use crate::error::MemberError;
 use crate::folder::MachineFolder;
-use crate::leaving::remove_nodes;
+use crate::leaving::{remove_nodes, remove_nodes_and_tell};
 use crate::rented::RentedMachine;
 use crate::standing::{MachineStanding, refresh};
 use anyhow::{Context as _, anyhow};
@@ -60,7 +60,12 @@ pub fn run(folder: MachineFolder) -> Result<(), MemberError> {
     match ended {
         AgentsEnd::BySignal => Ok(()),
         AgentsEnd::Left(why) => {
-            let removed = remove_nodes(&folder);
+            // A rented VM is billed until it is off, so it waits for no controller.
+            let removed = if rented.is_some() {
+                remove_nodes(&folder)
+            } else {
+                remove_nodes_and_tell(&folder, &member)
+            };
             rented.map_or(Ok(()), |rented| rented.power_off(&why)).and(removed)?;
             Err(MemberError::Left(format!("this machine has left cluster {}: {why}", member.cluster)))
         }

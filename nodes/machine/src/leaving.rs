@@ -52,6 +52,24 @@ fn tell_controllers(folder: &MachineFolder, member: &MachineFile, note: Notify) 
     }
 }
 
+/// As [`remove_nodes`], and tells the controllers, so that the runs start elsewhere before the lease ends.
+pub(crate) fn remove_nodes_and_tell(folder: &MachineFolder, member: &MachineFile) -> anyhow::Result<()> {
+    // The key goes with the nodes.
+    let prepare = || -> Result<_, MemberError> {
+        let client =
+            controller_client(folder.controller_urls(member), folder.authority()?.fingerprint().0, drop)?;
+        Ok((client, folder.key()?.request(&member.name).map_err(anyhow::Error::from)?))
+    };
+    let prepared = prepare();
+    remove_nodes(folder)?;
+    let told =
+        prepared.and_then(|(client, request)| Ok(client.machine_stopped(boot(), &RenewRequest { request })?));
+    if let Err(error) = told {
+        tracing::warn!("the runs of this machine start elsewhere only when its lease has ended: {error}");
+    }
+    Ok(())
+}
+
 /// Stops what still runs on the machine's nodes, and deletes all files. No agent may run.
 pub(crate) fn remove_nodes(folder: &MachineFolder) -> anyhow::Result<()> {
     for node in folder.nodes()? {

@@ -41,6 +41,8 @@ names! {
     TIDEGATE_CHECKPOINT_DIR;
     /// Set for a run: a file that appears when the command must stop.
     TIDEGATE_NOTICE_FILE;
+    /// Set for a run: a file that appears when the command should save a checkpoint, and go on.
+    TIDEGATE_CHECKPOINT_REQUEST;
     /// Set for a run: a file for its progress, which `tidegate progress` writes.
     TIDEGATE_PROGRESS_FILE;
     /// Set for a run with a preparation: the seconds that it may take. The keeper enforces them.

@@ -28,6 +28,9 @@ pub struct Artifacts {
     /// Peak and mean, if the command ran long enough to be measured.
     #[serde(skip)]
     pub usage: Option<AttemptUsage>,
+    /// The node's disk was full while the attempt ran. Encoded as a third value.
+    #[serde(skip)]
+    pub disk_was_full: bool,
 }
 
 /// A stored log.
@@ -44,8 +47,11 @@ impl Artifacts {
     /// Encodes the value for `Report::artifacts`.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = rmp_serde::to_vec(self).expect("every type of Artifacts can be encoded");
-        if self.order.is_some() || self.usage.is_some() {
+        if self.order.is_some() || self.usage.is_some() || self.disk_was_full {
             stored::append(&(&self.order, &self.usage), &mut bytes);
+        }
+        if self.disk_was_full {
+            stored::append(&true, &mut bytes);
         }
         bytes
     }
@@ -55,8 +61,9 @@ impl Artifacts {
         let mut artifacts =
             if bytes.is_empty() { Artifacts::default() } else { rmp_serde::from_read(&mut bytes)? };
         if !bytes.is_empty() {
-            (artifacts.order, artifacts.usage) =
-                stored::read_first(bytes).map_err(|error| Error::Syntax(error.to_string()))?.0;
+            ((artifacts.order, artifacts.usage), bytes) =
+                stored::read_first(bytes).map_err(|error| Error::Syntax(error.to_string()))?;
+            artifacts.disk_was_full = stored::read_first(bytes).is_ok_and(|(was_full, _)| was_full);
         }
         Ok(artifacts)
     }
@@ -76,7 +83,7 @@ mod tests {
     fn earlier_releases_read_artifacts_that_have_an_order() {
         let log = Some(StoredLog { digest: Digest::of(b"4 4\n"), kept: 4, written: 4 });
         let earlier = Artifacts { stdout: log.clone(), ..Artifacts::default() };
-        let now = Artifacts { order: log, ..earlier.clone() };
+        let now = Artifacts { order: log, disk_was_full: true, ..earlier.clone() };
         assert_eq!(Artifacts::decode(&now.encode()).unwrap(), now);
         assert_eq!(rmp_serde::from_slice::<Artifacts>(&now.encode()).unwrap(), earlier);
     }

@@ -30,7 +30,7 @@ pub enum ToNode {
     RenewCertificates,
 }
 
-/// From this protocol version of a link on, its agent reads `Assignment::settings` and `ToWorker::TimeLimit`.
+/// From this protocol version of a link on, its agent reads `Assignment::settings`, `ToWorker::TimeLimit` and `Valid`.
 pub const ATTEMPT_SETTINGS_PROTOCOL: u32 = 6;
 
 /// Precedes a URL in [`ToNode::Controllers`]. Agents of earlier releases would refuse another field, but take this for a comment.

@@ -80,6 +80,11 @@ pub(crate) struct Attempts {
     keeper_ready: bool,
     /// The last one that a leader has granted, on the clock of `now`.
     lease: Option<Lease>,
+    /// The attempts that the leader has named, and the time of the request that it has answered.
+    valid: (Millis, Vec<Fence>),
+    /// The attempts that the keeper freezes at the end of `lease`.
+    named: Vec<Fence>,
+    keeper_freezes: bool,
     /// When the driver will call `on_lease_check`.
     next_lease_check: Option<Millis>,
     /// When the provider takes the node away, if it has announced that.
@@ -106,6 +111,9 @@ impl Attempts {
             last_heard: now.elapsed,
             keeper_ready: false,
             lease: None,
+            valid: (Millis(0), Vec::new()),
+            named: Vec::new(),
+            keeper_freezes: false,
             next_lease_check: None,
             evicted_at: None,
             has_own_notice: false,
@@ -196,6 +204,7 @@ impl Attempts {
             ToWorker::Acknowledge { fence } => self.on_acknowledged(fence),
             ToWorker::Leave => self.leave(false),
             ToWorker::Renewed { sent, lost_after } => self.on_renewed(sent, lost_after),
+            ToWorker::Valid { sent, fences } => self.valid = (sent, fences),
             ToWorker::TimeLimit { fence, limit } => self.on_time_limit(fence, limit),
             // Handled above, for any controller.
             ToWorker::Attach { .. } => {}

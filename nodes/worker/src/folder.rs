@@ -145,7 +145,6 @@ impl WorkerFolder {
     /// Deletes an attempt's folder, or keeps it as a spare one if its run has not changed it.
     pub(crate) fn release(&self, folder: &AttemptFolder) -> io::Result<()> {
         remove::report(folder)?;
-        folder.unlink_temporary()?;
         let kept = match self.spares.put(&self.spare(), folder) {
             // There was no spare folder before.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

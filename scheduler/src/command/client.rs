@@ -156,6 +156,10 @@ pub enum ClientCommand {
         /// One of its nodes.
         node: NodeId,
     },
+    /// The machine of this node was revoked, and has stopped its runs. So they may start elsewhere at once.
+    MachineStopped {
+        node: NodeId,
+    },
     /// A command that a user sent. It is refused if the user lacks the right, and is part of the audit log.
     Requested(Box<UserRequest>),
     ChangeUser(UserChange),
@@ -233,6 +237,7 @@ impl ClientCommand {
             | ClientCommand::JoinMachine(_)
             | ClientCommand::JoinController { .. }
             | ClientCommand::RevokeMachine { .. }
+            | ClientCommand::MachineStopped { .. }
             | ClientCommand::ChangeUser(_)
             | ClientCommand::Act(_)
             | ClientCommand::RenewAuthority(_)

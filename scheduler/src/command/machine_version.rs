@@ -46,6 +46,7 @@ impl ClientCommand {
             | ClientCommand::JoinMachine(_)
             | ClientCommand::JoinController { .. }
             | ClientCommand::RevokeMachine { .. } => version::MACHINES,
+            ClientCommand::MachineStopped { .. } => version::STOPPED_MACHINES,
             // All controllers must be able to read the command inside, too.
             ClientCommand::Requested(request) => request.command.since().max(version::USERS),
             ClientCommand::ChangeUser(

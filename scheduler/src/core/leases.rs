@@ -28,6 +28,9 @@ impl Core {
 
     pub(super) fn renew_lease(&mut self, request: &LeaseRequest) {
         if self.leading_term() == Some(request.term) {
+            let attempts = self.state.node(request.node).into_iter().flat_map(|node| &node.attempts);
+            let message = ToWorker::Valid { sent: request.sent, fences: attempts.copied().collect() };
+            self.effects.push_back(Effect::SendWorker { node: request.node, message });
             let message = ToWorker::Renewed { sent: request.sent, lost_after: self.limits.lost_after };
             self.effects.push_back(Effect::SendWorker { node: request.node, message });
         }

@@ -251,7 +251,10 @@ impl ManualCluster {
                 }
             }
             ToWorker::Stop { fence, .. } => drop(worker.stopping.insert(fence)),
-            ToWorker::Evicted { .. } | ToWorker::CheckpointKept { .. } | ToWorker::TimeLimit { .. } => {}
+            ToWorker::Evicted { .. }
+            | ToWorker::CheckpointKept { .. }
+            | ToWorker::TimeLimit { .. }
+            | ToWorker::Valid { .. } => {}
             ToWorker::Acknowledge { fence } => {
                 worker.ended.remove(&fence);
                 worker.stopping.remove(&fence);

@@ -1,7 +1,8 @@
 //! The lease of a machine that joined, as a real agent and its keeper keep it. Commands use all the time that they get: they are
-//! killed at the end.
+//! frozen at the end if the lease names them, and killed otherwise.
 
 use super::{AgentAction, SimulatedAgent, SimulatedAttempt};
+use tidegate_scheduler::command::OnDisconnect;
 use tidegate_scheduler::ids::Fence;
 use tidegate_scheduler::message::{FromWorker, Phase};
 use tidegate_scheduler::time::Millis;
@@ -31,7 +32,12 @@ impl SimulatedAgent {
         self.knows_lease && self.lease.is_some_and(|lease| now < lease.last_start)
     }
 
-    /// Ends a leased attempt at the end of the lease, or if it is only now prepared and there is none.
+    /// How often an attempt was thawed.
+    pub fn thaws(&self) -> u64 {
+        self.thaws
+    }
+
+    /// Freezes or ends a leased attempt at the end of the lease, or if it is only now prepared and there is none.
     pub(super) fn end_with_lease(&mut self, now: Micros, fence: Fence) {
         let (is_over, has_lease) = (self.lease.is_some_and(|lease| now >= lease.end), self.has_lease(now));
         let leased = |attempt: &&mut SimulatedAttempt| {
@@ -39,7 +45,13 @@ impl SimulatedAgent {
         };
         let Some(attempt) = self.attempts.get_mut(&fence).filter(leased) else { return };
         let cannot_begin = attempt.phase == Phase::Preparing && attempt.due <= now && !has_lease;
-        if is_over || cannot_begin {
+        // Every fourth machine has no freezer.
+        let freezes = !self.node.0.is_multiple_of(4)
+            && self.named.contains(&fence)
+            && attempt.assignment.on_disconnect != OnDisconnect::Stop;
+        if is_over && freezes && attempt.phase == Phase::Running && !attempt.stopped {
+            attempt.frozen.get_or_insert(now);
+        } else if is_over || cannot_begin {
             (attempt.stopped, attempt.due) = (true, now);
         }
     }
@@ -53,6 +65,7 @@ impl SimulatedAgent {
         let end = Micros::millis(sent.0 + lost_after.0 - lost_after.0 / MARGIN);
         self.lease = Some(MachineLease { end, last_start: end.since(Micros::millis(lost_after.0 / GRACE)) });
         self.knows_lease = true;
+        self.named = std::mem::take(&mut self.valid);
         let has_lease = self.has_lease(now);
         let fences: Vec<Fence> = self.leased().collect();
         let mut actions = Vec::new();
@@ -61,6 +74,15 @@ impl SimulatedAgent {
             if has_lease && std::mem::take(&mut attempt.waits) {
                 attempt.due = now.after(attempt.script.prepare);
                 actions.push(AgentAction::Wake { at: attempt.due, fence });
+            }
+            if let Some(since) = attempt.frozen {
+                if !self.named.contains(&fence) {
+                    (attempt.stopped, attempt.due) = (true, now);
+                } else if now < end {
+                    (attempt.frozen, attempt.due) = (None, attempt.due.after(now.since(since)));
+                    self.thaws += 1;
+                }
+                actions.push(AgentAction::Wake { at: attempt.due.max(now), fence });
             }
             actions.push(AgentAction::Wake { at: end, fence });
         }

@@ -19,7 +19,7 @@ const REST: Micros = Micros::seconds(1200);
 
 #[test]
 fn no_two_attempts_of_a_leased_run_overlap() {
-    let (mut lost, mut overlaps) = (0, 0);
+    let (mut lost, mut overlaps, mut thaws) = (0, 0, 0);
     for seed in 0..12 {
         let mut cluster = MachineCluster::new(seed);
         cluster.run_until(FAULTS);
@@ -33,10 +33,23 @@ fn no_two_attempts_of_a_leased_run_overlap() {
         assert!(cluster.has_ended(), "seed {seed}: not ended: {open}\n{}", cluster.log());
         lost += cluster.lost();
         overlaps += cluster.allowed_overlaps();
+        thaws += cluster.thaws();
     }
     // Otherwise the faults were too mild to prove anything.
     assert!(lost > 20, "only {lost} attempts were lost");
     assert!(overlaps > 0, "no run that survives silence has overlapped");
+    assert!(thaws > 5, "only {thaws} attempts were thawed");
+}
+
+#[test]
+fn a_lease_that_names_lost_attempts_is_found() {
+    let overlaps = |seed| {
+        let mut cluster = MachineCluster::new(seed);
+        cluster.names_lost_attempts = true;
+        cluster.run_until(FAULTS);
+        cluster.problems().iter().any(|problem| problem.contains("runs as"))
+    };
+    assert!((0..12).any(overlaps));
 }
 
 fn waiting(state: &State) -> String {

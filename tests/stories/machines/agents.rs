@@ -42,3 +42,15 @@ fn wait_for_agent(lab: &Lab, machine: &TestMachine) -> Result<()> {
     wait::until("the agent to run again", || Ok((!agents(machine)?.is_empty()).then_some(())))?;
     lab.wait_for_node(machine.name(), &["running"])
 }
+
+/// The link to the controller outlives the change, so the agent does not attach again.
+pub(crate) fn a_new_address_is_reported(lab: &Lab, name: &str) -> Result<()> {
+    let machine = lab.machines().get(name)?;
+    let (old, [a, b, c, _]) = (machine.address(), machine.address().octets());
+    let new = format!("{a}.{b}.{c}.250");
+    machine.run(&format!(
+        "set -- $(ip -o -4 address | grep ' {old}/'); ip address del $4 dev $2; ip address add {new}/${{4#*/}} dev $2"
+    ))?;
+    let address = || Ok(lab.node(name)?["address"].clone());
+    wait::until_value("the new address", address, |address| *address == new).map(drop)
+}

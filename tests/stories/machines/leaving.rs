@@ -36,6 +36,8 @@ pub(crate) fn a_revoked_machine_loses_its_run_and_its_place(lab: &Lab) -> Result
         Ok(lab.nodes()?.iter().all(|known| known["name"] != node).then_some(()))
     })?;
     lab.client()?.run("tidegate run wait revoked")?;
+    let shown = lab.client()?.run("tidegate run show revoked")?;
+    ensure!(!shown.contains("silent") && !shown.contains("lease has ended"), "{shown}");
 
     machine.run("systemctl disable --now tidegate-worker")?;
     machine.run("rm /usr/bin/tidegate /usr/lib/systemd/system/tidegate*.service")?;

@@ -81,4 +81,9 @@ impl Client {
         // In the query, because controllers of earlier releases refuse a field of the body that they do not know.
         self.command_with("/leave", &[("boot", boot)], request)
     }
+
+    /// Says that a machine that was removed has stopped its runs.
+    pub fn machine_stopped(&self, boot: String, request: &RenewRequest) -> Result<(), ClientError> {
+        self.command_with("/leave", &[("boot", boot), ("stopped", "true".to_owned())], request)
+    }
 }

@@ -102,6 +102,7 @@ impl Handler<SendToNode> for NodeLinkActor {
                 ToWorker::TimeLimit { fence, .. } => {
                     return tracing::warn!(node = %self.node, %fence, "the agent is too old to change a time limit");
                 }
+                ToWorker::Valid { .. } => return,
                 _ => {}
             }
         }

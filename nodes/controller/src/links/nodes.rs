@@ -13,7 +13,10 @@ use tidegate_wire::usage::NodeSample;
 
 /// The link of each connected node. Clones share the table.
 #[derive(Clone, Default)]
-pub(crate) struct NodeLinks(Arc<DashMap<NodeId, NodeLink>>);
+pub(crate) struct NodeLinks(Arc<DashMap<NodeId, NodeLink>>, RevokedBoots);
+
+/// The boot with which each node of a revoked machine was connected, while the node has runs.
+type RevokedBoots = Arc<DashMap<NodeId, String>>;
 
 impl NodeLinks {
     /// Adds a node's link. An earlier link of the same node is closed. A copy of a connected machine is refused.
@@ -29,16 +32,27 @@ impl NodeLinks {
 
     /// Closes the links of those of these nodes that were removed from the cluster.
     pub(crate) fn close_removed(&self, state: &State, nodes: impl IntoIterator<Item = NodeId>) {
+        self.1.retain(|node, _| state.node(*node).is_some());
         for node in nodes {
             let Some(NodeLink { link, machine, .. }) = self.0.get(&node).map(|link| link.clone()) else {
                 continue;
             };
             match refuse_removed(state, node, machine.as_ref()) {
-                Err(LinkRefusal { code, reason }) => link.close(code, &reason),
+                Err(LinkRefusal { code, reason }) => {
+                    if let Some(hello) = machine {
+                        self.1.insert(node, hello.boot);
+                    }
+                    link.close(code, &reason);
+                }
                 Ok(()) if may_transfer(state, node) => {}
                 Ok(()) => link.close(CloseCode::Done, "the node was released"),
             }
         }
+    }
+
+    /// Whether a node was connected with this boot when it was revoked. A copy of its machine has another one.
+    pub(crate) fn was_revoked_in(&self, node: NodeId, boot: &str) -> bool {
+        self.1.get(&node).is_some_and(|known| *known == boot)
     }
 
     /// The nodes that are connected.

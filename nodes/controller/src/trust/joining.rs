@@ -147,6 +147,24 @@ impl Controller {
         Ok(())
     }
 
+    /// The revoked machine that has signed `request` has stopped its runs. That counts only if it was the connected one.
+    pub async fn machine_stopped(&self, request: &str, boot: &str) -> Result<(), MachineError> {
+        let key = machine_key(request)?;
+        let revoked = move |core: &Core| -> Vec<NodeId> {
+            let nodes = core.state().machines().nodes();
+            nodes
+                .filter(|(_, machine)| machine.key == key && machine.is_revoked)
+                .map(|(node, _)| node)
+                .collect()
+        };
+        for node in self.read(revoked).await? {
+            if self.0.handles.node_links.was_revoked_in(node, boot) {
+                self.ask_leader(None, ClientCommand::MachineStopped { node }).await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn certify(&self, nodes: Vec<NodeId>, request: &str) -> Result<JoinedMachine, MachineError> {
         let first = *nodes.first().ok_or(MachineError::Unknown)?;
         let ca = self.authority();

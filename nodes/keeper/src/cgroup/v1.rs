@@ -13,7 +13,9 @@ use std::{
     },
 };
 
-use super::{CgroupLimits, Confinement, kill_members, members, mounts::Mounts, remove_tree, set};
+use super::{
+    CgroupLimits, Confinement, freezer::Freezer, kill_members, members, mounts::Mounts, remove_tree, set,
+};
 
 /// One period of the CPU limit, in microseconds: the kernel's default.
 const CPU_PERIOD_US: u64 = 100_000;
@@ -24,6 +26,7 @@ const CPU_QUOTA_MIN_US: u64 = 1_000;
 #[derive(Debug)]
 pub(in super::super) struct CgroupRoot {
     folders: ControllerFolders,
+    freezer: Option<Freezer>,
 }
 
 /// A folder for each controller.
@@ -38,6 +41,7 @@ struct ControllerFolders {
 #[derive(Debug)]
 pub(in super::super) struct Cgroup {
     folders: ControllerFolders,
+    freezer: Option<Freezer>,
     /// The limits in force.
     limits: Mutex<CgroupLimits>,
     /// `pids.max` is 0 since the processes inside were killed, whatever `limits` says.
@@ -78,18 +82,22 @@ impl CgroupRoot {
             pids: make("pids", "pids.max"),
         };
         folders.all().next()?;
+        // In a hierarchy that it shares with a limit, it would freeze the slot's thread too.
+        let freezer = Freezer::all(mounts, name).find(|one| folders.all().all(|other| other != one.folder()));
         let confinement = Confinement {
+            freezer: freezer.is_some(),
             mechanism: "cgroup v1".to_owned(),
             memory: folders.memory.is_some(),
             cpu: folders.cpu.is_some(),
             pids: folders.pids.is_some(),
             notes: Vec::new(),
         };
-        Some((Self { folders }, confinement))
+        Some((Self { folders, freezer }, confinement))
     }
 
     pub(super) fn folders(&self) -> Vec<PathBuf> {
-        self.folders.all().map(Path::to_owned).collect()
+        // The freezer comes first: frozen processes would keep the others from being removed.
+        self.freezer.iter().map(Freezer::folder).chain(self.folders.all()).map(Path::to_owned).collect()
     }
 
     pub(super) fn group(&self, number: u64) -> io::Result<Cgroup> {
@@ -108,6 +116,7 @@ impl CgroupRoot {
         let count =
             folders.pids.as_ref().map(|folder| File::open(folder.join("pids.current"))).transpose()?;
         let group = Cgroup {
+            freezer: self.freezer.as_ref().map(|root| root.below(&format!("slot-{number}"))),
             folders,
             limits: Mutex::default(),
             sealed: AtomicBool::new(false),
@@ -141,7 +150,15 @@ impl Cgroup {
     }
 
     pub(super) fn folders(&self) -> impl Iterator<Item = &Path> {
-        self.folders.all()
+        self.folders.all().chain(self.freezer.iter().map(Freezer::folder))
+    }
+
+    pub(super) fn set_frozen(&self, is_frozen: bool) -> io::Result<()> {
+        match (&self.freezer, self.folders.all().next()) {
+            (Some(freezer), Some(folder)) if is_frozen => freezer.freeze(&folder.join("cgroup.procs")),
+            _ if is_frozen => Err(io::ErrorKind::Unsupported.into()),
+            (freezer, _) => freezer.as_ref().map_or(Ok(()), Freezer::thaw),
+        }
     }
 
     pub(super) fn limits(&self) -> CgroupLimits {
@@ -149,6 +166,7 @@ impl Cgroup {
     }
 
     pub(super) fn limit(&self, limits: &CgroupLimits) -> io::Result<()> {
+        self.set_frozen(false)?;
         let mut now = self.limits.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(folder) = &self.folders.memory
             && now.memory_bytes != limits.memory_bytes
@@ -202,7 +220,8 @@ impl Cgroup {
             self.sealed.store(true, Ordering::Relaxed);
         }
         kill_members(&folder.join("cgroup.procs"))?;
-        Ok(())
+        // With SIGKILL pending they execute nothing more.
+        self.set_frozen(false)
     }
 
     pub(super) fn new_oom_kills(&self) -> io::Result<u64> {

@@ -40,7 +40,7 @@ pub(in super::super) struct Cgroup {
     events: File,
     enforced: Confinement,
     limits: Mutex<CgroupLimits>,
-    /// The cgroup is frozen since the processes inside were killed.
+    /// The cgroup is frozen. After a kill it stays so until the next run.
     frozen: AtomicBool,
     oom_kills: AtomicU64,
 }
@@ -178,6 +178,7 @@ fn confinement(offered: &[&str]) -> Confinement {
     let missing = CONTROLLERS.iter().filter(|name| !offered.contains(name));
     Confinement {
         mechanism: "cgroup v2".to_owned(),
+        freezer: true,
         memory: offered.contains(&"memory"),
         cpu: offered.contains(&"cpu"),
         pids: offered.contains(&"pids"),
@@ -238,9 +239,13 @@ impl Cgroup {
     /// `clone3` creates in the cgroup, and this one is used again. A frozen cgroup cannot fork, and its processes can
     /// still be killed. The next run thaws it.
     pub(super) fn kill(&self) -> io::Result<()> {
-        self.frozen.store(true, Ordering::Relaxed);
-        set(&self.folder.join("cgroup.freeze"), 1)?;
+        self.set_frozen(true)?;
         super::kill_members(&self.folder.join("cgroup.procs")).map(drop)
+    }
+
+    pub(super) fn set_frozen(&self, is_frozen: bool) -> io::Result<()> {
+        self.frozen.store(is_frozen, Ordering::Relaxed);
+        set(&self.folder.join("cgroup.freeze"), u8::from(is_frozen))
     }
 
     pub(super) fn new_oom_kills(&self) -> io::Result<u64> {

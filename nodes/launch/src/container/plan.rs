@@ -54,7 +54,7 @@ pub struct ContainerPlan {
     /// The NVIDIA driver, if the node's CDI file describes it. `None`: the launcher looks for its files.
     #[serde(default)]
     pub driver: Option<GpuDriver>,
-    /// The host's link to the run's temporary folder. The command finds the folder at that path.
+    /// The host's short path to the run's temporary folder. The command finds the folder at that path.
     #[serde(default)]
     pub temporary: Option<PathBuf>,
 }

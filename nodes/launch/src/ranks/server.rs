@@ -26,6 +26,9 @@ const UNPROVEN_MAX: usize = 256;
 /// When to tell the user which instances have not come.
 const REPORT_ABSENT: Duration = Duration::from_secs(20);
 
+/// When the first instance tries its own address, if no other one has come.
+const CHECK_OWN_ADDRESS: Duration = Duration::from_secs(120);
+
 /// The sockets of the first instance.
 #[derive(Debug)]
 pub(super) struct HubSockets {
@@ -81,7 +84,7 @@ pub(super) async fn serve(
 ) {
     let HubSockets { hub, first_rank } = sockets;
     let (events, mut received) = mpsc::channel(64);
-    let accepting = tokio::spawn(accept(hub, key, plan.instances(), events));
+    let accepting = tokio::spawn(accept(hub, key, plan.clone(), events));
     let mut switch = Switch::new(plan.instances());
     switch.come(0, host, end.tell);
     let alone_at = plan.may_start_alone.then(|| Instant::now() + ALONE_AFTER);
@@ -188,7 +191,14 @@ async fn reached(listener: Option<&TcpListener>) {
 }
 
 /// Accepts connections until the hub has ended, and then waits until its last messages are sent.
-async fn accept(listener: TcpListener, key: Arc<SealingKey>, count: u32, events: mpsc::Sender<HubEvent>) {
+async fn accept(
+    listener: TcpListener,
+    key: Arc<SealingKey>,
+    plan: RanksPlan,
+    events: mpsc::Sender<HubEvent>,
+) {
+    let count = plan.instances();
+    let mut check_at = Some(Instant::now() + CHECK_OWN_ADDRESS);
     let unproven = Arc::new(Semaphore::new(UNPROVEN_MAX));
     let mut links = JoinSet::new();
     loop {
@@ -196,7 +206,16 @@ async fn accept(listener: TcpListener, key: Arc<SealingKey>, count: u32, events:
         let (permit, accepted) = tokio::select! {
             next = next => next,
             () = events.closed() => break,
+            () = at(check_at) => {
+                check_at = None;
+                if let Some(why) = leads_elsewhere(plan.first_address(), plan.port.saturating_sub(HUB_PORT_BELOW)).await {
+                    // A hub that has ended need not know.
+                    let _gone = events.send(HubEvent::Said { instance: 0, message: ToHub::Tried { problem: Some(why) } }).await;
+                }
+                continue;
+            }
         };
+        check_at = None;
         let (stream, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -218,6 +237,17 @@ async fn accept(listener: TcpListener, key: Arc<SealingKey>, count: u32, events:
         while links.try_join_next().is_some() {}
     }
     while links.join_next().await.is_some() {}
+}
+
+/// Why the hub's address is not its own. The others would take the refusals of another host for a hub that is not ready yet.
+async fn leads_elsewhere(address: &str, port: u16) -> Option<String> {
+    let error = time::timeout(PROOF, TcpStream::connect((address, port))).await.ok()?.err()?;
+    (error.kind() == io::ErrorKind::ConnectionRefused).then(|| {
+        format!(
+            "no instance has reached instance 0, whose address {address} leads to another host; correct `address` in the \
+             worker.toml of its node, or remove it"
+        )
+    })
 }
 
 /// A connection whose other end has the key.
@@ -286,4 +316,19 @@ pub(super) fn keep_alive(stream: &TcpStream) -> io::Result<()> {
 pub(super) async fn resolve(address: &str, port: u16) -> io::Result<SocketAddr> {
     let none = || io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     lookup_host((address, port)).await?.next().ok_or_else(none)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_that_refuses_the_hub_itself_is_another_hosts() {
+        let hub = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = hub.local_addr().unwrap().port();
+        assert_eq!(leads_elsewhere("127.0.0.1", port).await, None);
+        assert!(
+            leads_elsewhere("127.0.0.2", port).await.unwrap().contains("127.0.0.2 leads to another host")
+        );
+    }
 }

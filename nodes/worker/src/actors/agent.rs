@@ -322,6 +322,7 @@ impl AgentActor {
         self.keeper_is_outdated = orders.is_outdated;
         self.orders = Some(orders.sender);
         let is_idle = list.is_empty();
+        self.attempts.set_keeper_freezes(orders.freezes);
         self.attempts.on_keeper_up(now, list);
         // Not earlier: a controller that connects asks for all attempts, and only the keeper knows which of them run.
         if !self.awaits_check(is_idle) {

@@ -34,6 +34,7 @@ pub(super) struct KeeperOrders {
     pub(super) pid: u32,
     pub(super) confinement: String,
     pub(super) limits_memory: bool,
+    pub(super) freezes: bool,
     /// It is of an earlier release, or runs as another user than this agent. Another one must replace it when no run needs it.
     pub(super) is_outdated: bool,
 }
@@ -74,12 +75,12 @@ async fn talk(handle: KeeperHandle, agent: &Addr<AgentActor>) {
     let (confinement, limits_memory) = (sentence(&handle.confinement), handle.confinement.memory);
     let (pid, knows_users) = (handle.pid, handle.version >= START_AS && handle.has_our_user);
     let is_outdated = handle.version < VERSION || !handle.has_our_user;
-    let version = handle.version;
+    let (version, freezes) = (handle.version, handle.confinement.freezer);
     let (orders, mut messages) = handle.split();
     let Some((list, rest)) = list(&orders, &mut messages).await else { return };
     let (sender, waiting) = mpsc::unbounded_channel();
     actix::spawn(forward(orders, waiting, agent.clone(), knows_users, version));
-    let orders = KeeperOrders { sender, pid, confinement, limits_memory, is_outdated };
+    let orders = KeeperOrders { sender, pid, confinement, limits_memory, freezes, is_outdated };
     tell(agent, AgentEvent::KeeperUp { orders, list }).await;
     tell(agent, AgentEvent::KeeperMessages(rest)).await;
     let mut batch = Vec::new();
@@ -172,7 +173,7 @@ mod tests {
     #[test]
     fn enforced_limits_are_described_in_a_sentence() {
         let all =
-            Confinement { mechanism: "cgroup v2".into(), memory: true, cpu: true, pids: true, notes: vec![] };
+            Confinement { mechanism: "cgroup v2".into(), memory: true, cpu: true, ..Confinement::default() };
         assert_eq!(sentence(&all), "limits of CPU and memory are enforced (cgroup v2)");
         let none = Confinement {
             mechanism: "none".into(),

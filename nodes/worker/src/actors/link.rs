@@ -56,6 +56,8 @@ pub(crate) struct ControllerLinksActor {
     sender: Option<LeaderSender>,
     /// The error found when the address file was last read, so that each error is logged once.
     file_error: Option<String>,
+    /// The address that the leader was told last.
+    reported: Option<String>,
 }
 
 /// Whether the actor connects to controllers.
@@ -80,6 +82,7 @@ impl ControllerLinksActor {
             links_opened: 0,
             sender: None,
             file_error: None,
+            reported: None,
         }
     }
 
@@ -147,6 +150,10 @@ impl Actor for ControllerLinksActor {
             }
         });
         ctx.run_interval(READ_INTERVAL, |actor, ctx| {
+            // A QUIC connection outlives a change of this machine's address.
+            if actor.reported.is_some() && actor.address().is_some_and(|now| Some(now) != actor.reported) {
+                actor.report_address();
+            }
             actor.dialing.certificates.follow(&actor.dialing.endpoint);
             actor.read_addresses(&ctx.address());
         });
@@ -248,14 +255,25 @@ impl Handler<ReportAddress> for ControllerLinksActor {
     type Result = ();
 
     fn handle(&mut self, _: ReportAddress, _: &mut Context<ControllerLinksActor>) {
+        self.report_address();
+    }
+}
+
+impl ControllerLinksActor {
+    fn address(&self) -> Option<String> {
+        let here = || own_address(self.open.get(&self.sender.as_ref()?.id())?.0);
+        self.dialing.reachable.clone().or_else(here)
+    }
+
+    fn report_address(&mut self) {
         let Some(sender) = &self.sender else { return };
-        let here = || own_address(self.open.get(&sender.id())?.0);
-        match self.dialing.reachable.clone().or_else(here) {
-            Some(address) => sender.send(FromNode::Say(FromWorker::Reachable { address })),
-            None => {
-                tracing::warn!("cannot find out at which address other nodes reach this one: set `address`")
-            }
-        }
+        let Some(address) = self.address() else {
+            return tracing::warn!(
+                "cannot find out at which address other nodes reach this one: set `address`"
+            );
+        };
+        sender.send(FromNode::Say(FromWorker::Reachable { address: address.clone() }));
+        self.reported = Some(address);
     }
 }
 

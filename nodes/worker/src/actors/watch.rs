@@ -110,7 +110,7 @@ pub(super) async fn watch(
             let segments = segments.clone();
             let checking = move || {
                 // Programs that clean `/tmp` may remove the link of a long run.
-                watched.folder.link_temporary();
+                watched.folder.temporary_link();
                 if let Some(Err(error)) = lock(&segments).as_mut().map(RunSegments::look) {
                     tracing::debug!(%error, "cannot look for the shared memory of an attempt");
                 }

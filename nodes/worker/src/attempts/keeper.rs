@@ -94,8 +94,10 @@ impl Attempts {
                 if exit.cause == Cause::LeaseEnded {
                     attempt.stopping.get_or_insert(StopReason::LeaseEnds);
                 }
-                let noticed = attempt.noticed;
-                self.finish(fence, ending(exit, noticed));
+                attempt.frozen = exit.frozen;
+                let mut ending = ending(exit, attempt.noticed);
+                attempt.excuse_after_thaw(&mut ending.end);
+                self.finish(fence, ending);
             }
         }
     }

@@ -2,13 +2,16 @@
 //!
 //! They start elsewhere once the leader has not heard this machine for `lost_after`. Its messages prove nothing about that,
 //! because a network may fail in one direction. So the lease counts from when the last request was sent that the leader has
-//! answered. The keeper gets each new lease, and ends the attempts if this agent does not.
+//! answered. The keeper gets each new lease. It freezes the attempts that the lease names, and ends the others if this agent
+//! does not.
 
 use std::sync::Arc;
 
 use tidegate_keeper::protocol::Lease;
 
-use super::{Action, AttemptStage, Attempts, Fence, FromWorker, Millis, Moment, StopReason, ToKeeper};
+use super::{
+    Action, AttemptStage, Attempts, Fence, FromWorker, Millis, Moment, OnDisconnect, StopReason, ToKeeper,
+};
 
 /// The part of `lost_after` that is left at the end: killed processes take a moment to die, and clocks differ a little.
 const MARGIN: u64 = 20;
@@ -42,6 +45,15 @@ impl Attempts {
     pub(super) fn on_renewed(&mut self, sent: Millis, lost_after: Millis) {
         let end = sent.after(Millis(lost_after.0 - lost_after.0 / MARGIN));
         self.lease = Some(Lease { end_ms: end.0, grace_max_ms: lost_after.0 / GRACE });
+        // A leader of an earlier release names none.
+        let (asked, mut named) = std::mem::take(&mut self.valid);
+        let may_freeze = |fence: &Fence| {
+            self.known
+                .get(fence)
+                .is_some_and(|attempt| attempt.assignment.on_disconnect != OnDisconnect::Stop)
+        };
+        named.retain(|fence| asked == sent && may_freeze(fence));
+        self.named = named;
         self.order_lease();
         self.prepare_next();
         self.check_lease();
@@ -50,8 +62,18 @@ impl Attempts {
     /// Passes the lease on to the keeper, which must have it before it starts a leased attempt.
     pub(super) fn order_lease(&mut self) {
         if let Some(lease) = self.lease.filter(|_| self.keeper_ready) {
-            self.actions.push(Action::Order(Arc::new(ToKeeper::Lease(lease))));
+            let order = if self.keeper_freezes {
+                ToKeeper::NamingLease { lease, fences: self.named.iter().map(|fence| fence.0).collect() }
+            } else {
+                ToKeeper::Lease(lease)
+            };
+            self.actions.push(Action::Order(Arc::new(order)));
         }
+    }
+
+    /// Says whether the keeper can freeze attempts. Call it before `on_keeper_up`.
+    pub(crate) fn set_keeper_freezes(&mut self, can: bool) {
+        self.keeper_freezes = can;
     }
 
     /// [`Action::CheckLease`] has asked for this call.
@@ -69,7 +91,9 @@ impl Attempts {
         for (fence, attempt) in &self.known {
             // An attempt that waits has no process, and may begin once the lease is renewed.
             let may_run = attempt.stage.is_live() && !matches!(attempt.stage, AttemptStage::Waiting);
-            if !attempt.assignment.is_leased || !may_run || attempt.stopping.is_some() {
+            let has_command = !matches!(attempt.stage, AttemptStage::Preparing | AttemptStage::Removing(_));
+            let freezes = self.keeper_freezes && has_command && self.named.contains(fence);
+            if !attempt.assignment.is_leased || !may_run || freezes || attempt.stopping.is_some() {
                 continue;
             }
             let stop_at = Millis(lease.stop_ms(attempt.assignment.grace.0));

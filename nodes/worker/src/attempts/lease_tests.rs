@@ -93,3 +93,46 @@ fn each_keeper_gets_the_lease_and_a_new_agent_asks_for_one() {
     bench.attempts.on_keeper_down(bench.now);
     assert_eq!(bench.keeper_up(list()), LEASE);
 }
+
+/// Attempt 1 runs, and a lease since second 0 names it.
+fn named(assignment: Assignment, keeper_freezes: bool) -> (AttemptsBench, String) {
+    let mut bench = running(assignment, 60);
+    bench.attempts.set_keeper_freezes(keeper_freezes);
+    bench.says(ToWorker::Valid { sent: Millis(0), fences: vec![Fence(1)] });
+    let order = renewed(&mut bench, 0, 60);
+    (bench, order)
+}
+
+#[test]
+fn only_a_named_attempt_is_left_to_a_keeper_that_can_freeze() {
+    let (mut bench, order) = named(leased(1, 20), true);
+    assert!(order.contains("fences: [1]"), "{order}");
+    assert_eq!(check(&mut bench, 100_000), "");
+    // The names of an earlier answer do not count for this one.
+    bench.says(ToWorker::Valid { sent: Millis(0), fences: vec![Fence(1)] });
+    assert!(renewed(&mut bench, 100, 60).contains("fences: []"));
+
+    let stops = Assignment { on_disconnect: OnDisconnect::Stop, ..leased(1, 20) };
+    for (mut bench, _) in [named(leased(1, 20), false), named(stops, true)] {
+        assert_eq!(check(&mut bench, 42_000), "notify 1 Disconnected 15000; order stop 1 15000");
+    }
+}
+
+#[test]
+fn a_gang_that_fails_soon_after_a_thaw_has_failed_by_the_system() {
+    let gang = Some(tidegate_scheduler::message::Rendezvous { addresses: Vec::new(), port: 1 });
+    for (gang, thawed_for_ms, is_excused) in
+        [(gang.clone(), 5000, true), (gang, 9_000_000, false), (None, 5000, false)]
+    {
+        let (mut bench, _) = named(Assignment { gang, ..leased(1, 20) }, true);
+        let frozen = Some(tidegate_keeper::protocol::FrozenTime {
+            total_ms: 9000,
+            thawed_for_ms: Some(thawed_for_ms),
+        });
+        let exit = Exit { frozen, ..exit(1, CommandOutcome::Code(1), Cause::Natural) };
+        bench.attempts.on_keeper(bench.now, FromKeeper::Exited(exit));
+        let ended = bench.done();
+        assert_eq!(ended.contains("system failure"), is_excused, "{ended}");
+        assert!(ended.contains("frozen for 9"), "{ended}");
+    }
+}

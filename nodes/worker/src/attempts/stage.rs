@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use tidegate_keeper::protocol::FrozenTime;
 use tidegate_scheduler::{
     ids::ContentId,
     message::{Assignment, End, Phase, Progress, StopCause},
-    time::WallMicros,
+    time::{Millis, WallMicros},
 };
 use tracing::Span;
 
@@ -14,6 +15,9 @@ use super::{
     action::{AttemptEnding, AttemptRecord},
 };
 use crate::contract::NoticeReason;
+
+/// How long after a thaw the failure of a gang is blamed on the freeze. PyTorch waits up to half an hour for another rank.
+const THAW_BLAME_MS: u64 = 3_600_000;
 
 #[derive(Debug)]
 pub(super) enum AttemptStage {
@@ -67,6 +71,8 @@ pub(super) struct AgentAttempt {
     pub(super) saved: Option<ContentId>,
     pub(super) record: Option<Arc<AttemptRecord>>,
     pub(super) disk_full: bool,
+    /// Known once its command has ended.
+    pub(super) frozen: Option<FrozenTime>,
     /// Process id of its command, once that was started.
     pub(super) pid: Option<u32>,
     /// Puts the run and the fence on each log line about the attempt.
@@ -87,6 +93,7 @@ impl AgentAttempt {
             saved: None,
             record: None,
             disk_full: false,
+            frozen: None,
             pid: None,
         }
     }
@@ -102,13 +109,29 @@ impl AgentAttempt {
         !over && self.stopping != Some(StopReason::Asked(StopCause::Superseded))
     }
 
+    /// Makes the failure of a gang's member after a thaw one of the system, which costs no retry: ranks take a freeze for a timeout.
+    pub(super) fn excuse_after_thaw(&self, end: &mut End) {
+        let is_recent =
+            self.frozen.and_then(|frozen| frozen.thawed_for_ms).is_some_and(|ms| ms < THAW_BLAME_MS);
+        let has_failed = matches!(end, End::Exited { .. } | End::Signaled { out_of_memory: false, .. });
+        if is_recent && has_failed && self.assignment.gang.is_some() {
+            *end = End::System { reason: format!("the distributed run failed after it was frozen ({end})") };
+        }
+    }
+
     /// Notes for the user about the attempt.
     pub(super) fn notes(&self, ending: &AttemptEnding) -> Vec<String> {
         let mut notes = self.record.as_ref().map(|record| record.notes.clone()).unwrap_or_default();
         if self.stopping == Some(StopReason::Unheard) {
             notes.push("stopped because no controller was heard (on_disconnect: stop)".to_owned());
         }
-        if self.stopping == Some(StopReason::LeaseEnds) {
+        if let Some(FrozenTime { total_ms, .. }) = self.frozen {
+            let time = Millis::seconds(total_ms.div_ceil(1000));
+            notes.push(format!("frozen for {time} because its machine heard no controller"));
+        }
+        if self.stopping == Some(StopReason::LeaseEnds)
+            && self.frozen.is_none_or(|frozen| frozen.thawed_for_ms.is_some())
+        {
             let note = "stopped because its machine heard no controller for too long; with `on_disconnect: continue` it would have \
                         gone on";
             notes.push(note.to_owned());

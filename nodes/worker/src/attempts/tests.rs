@@ -212,6 +212,7 @@ fn exit(fence: u64, outcome: CommandOutcome, cause: Cause) -> Exit {
         cpu_us: 5,
         max_rss_kib: 6,
         log_truncated: false,
+        frozen: None,
     }
 }
 

@@ -22,7 +22,8 @@ pub(super) fn keep_ends_of_logs(found: &mut CollectedResults, folder: &AttemptFo
     };
     let (stdout, stderr) = (log(&folder.stdout()), log(&folder.stderr()));
     let Artifacts { environment, confinement, .. } = std::mem::take(&mut found.artifacts);
-    found.artifacts = Artifacts { environment, confinement, stdout, stderr, ..Artifacts::default() };
+    found.artifacts =
+        Artifacts { environment, confinement, stdout, stderr, disk_was_full: true, ..Artifacts::default() };
     found.contents = contents;
     found.notes.push(format!(
         "the run filled the disk, so its results could not be stored: {refused}. Only the start and the end of its logs \

@@ -93,7 +93,9 @@ pub(crate) fn collect(
         return if found.too_much { Err(found.finish) } else { Ok(found) };
     };
     // Check the disk first: reading may take long, and there may be free space again afterwards.
-    let disk_space = if effort == Effort::Full { DiskSpace::of(folder.root()).ok() } else { None };
+    let has_failed = matches!(found.finish.ending.end, End::Exited { .. } | End::Signaled { .. });
+    let disk_space =
+        if effort == Effort::Full || has_failed { DiskSpace::of(folder.root()).ok() } else { None };
     found.collect_logs(&folder, log_limit_bytes, effort);
     let has_beside = record.knows_code_files && found.finish.ending.started.0 > 0 && !folder.has_only_kept();
     let code = if effort == Effort::Full { folder.read_code_files() } else { Ok(CodeFiles::default()) };
@@ -170,6 +172,7 @@ impl CollectedResults {
     fn note_full_disk(&mut self, disk_space: Option<DiskSpace>) {
         let noted = self.notes.iter().any(|note| note.contains("disk was full"));
         let is_full = disk_space.as_ref().is_some_and(DiskSpace::is_exhausted);
+        self.artifacts.disk_was_full = is_full || noted;
         self.has_filled_disk = is_full && self.contents.bytes() >= FILLED_BYTES;
         if let Some(disk_space) = disk_space.filter(|disk_space| disk_space.is_exhausted() && !noted)
             && self.contents.bytes() >= AFFECTED_BYTES

@@ -10,7 +10,6 @@ use super::{AttemptFolder, WorkerFolder};
 /// attempts leave; then, if there is more, everything.
 pub(super) fn attempt(folder: &AttemptFolder) -> io::Result<()> {
     report(folder)?;
-    folder.unlink_temporary()?;
     for file in [folder.assignment(), folder.stdout(), folder.stderr()] {
         ignore_absent(fs::remove_file(file))?;
     }
@@ -43,10 +42,9 @@ pub(super) fn clear(node: &WorkerFolder, keep_runs: bool) -> io::Result<()> {
     }
     for entry in fs::read_dir(node.runs())? {
         let path = entry?.path();
-        let folder = AttemptFolder::new(path, node.spares.clone());
-        AttemptFolder { files: folder.root.join(super::OWN), ..folder.clone() }.unlink_temporary()?;
-        attempt(&folder)?;
+        attempt(&AttemptFolder::new(path, node.spares.clone()))?;
     }
+    node.unlink_temporary()?;
     ignore_absent(fs::remove_dir(node.runs()))?;
     for file in ["setup.log", "setup.done", "setup.outcome", "apt.conf", "usage", "incarnation", "lock"] {
         ignore_absent(fs::remove_file(root.join(file)))?;

@@ -1,7 +1,8 @@
 //! A short path for the `TMPDIR` of a run.
 //!
 //! The path of a Unix socket has at most 107 bytes, of which Ray takes 68 below `TMPDIR`. So a link with a short name leads to
-//! the run's temporary folder, which stays on the node's disk. The name follows from the folder, so a later agent finds it.
+//! the node's folder of runs, which stays on the node's disk. A link for each run would cost a fifth of a short run's time.
+//! The name follows from the folder, so a later agent finds it.
 
 use std::{
     fs, io,
@@ -11,32 +12,37 @@ use std::{
 
 use tidegate_store::Digest;
 
-use super::{AttemptFolder, plain::PlainLink};
+use super::{AttemptFolder, WorkerFolder, plain::PlainLink};
 
 const PLACES: [&str; 2] = ["/tmp", "/var/tmp"];
+/// Bytes of the folder's digest in the link's name. They leave 12 digits to a fence.
+const NAME_BYTES: usize = 5;
+
+fn links(runs: &Path) -> impl Iterator<Item = PlainLink> {
+    let digest = Digest::of(runs.as_os_str().as_bytes());
+    let digits: String =
+        digest.as_bytes().iter().take(NAME_BYTES).map(|byte| format!("{byte:02x}")).collect();
+    PLACES
+        .into_iter()
+        .map(move |place| PlainLink::new(Path::new(place).join(format!("tg-{digits}")), runs.to_owned()))
+}
 
 impl AttemptFolder {
-    fn temporary_links(&self) -> impl Iterator<Item = PlainLink> {
-        let target = self.temporary();
-        let digest = Digest::of(target.as_os_str().as_bytes());
-        let digits: String = digest.as_bytes().iter().take(6).map(|byte| format!("{byte:02x}")).collect();
-        PLACES
-            .into_iter()
-            .map(move |place| PlainLink::new(Path::new(place).join(format!("tg-{digits}")), target.clone()))
-    }
-
-    /// Makes the link, unless it exists. Returns whether it does now.
-    pub(crate) fn link_temporary(&self) -> bool {
-        self.temporary_links().any(|link| link.make().is_ok())
-    }
-
-    /// The link to the temporary folder, if one could be made.
+    /// The short path of the temporary folder. Makes the link if it is missing; `None` if that fails.
     pub(crate) fn temporary_link(&self) -> Option<PathBuf> {
-        self.temporary_links().find_map(|link| link.existing().map(Path::to_owned))
+        let (runs, temporary) = (self.root.parent()?, self.temporary());
+        let below = temporary.strip_prefix(runs).ok()?;
+        let path = |link: &PlainLink| link.existing().map(|place| place.join(below));
+        links(runs).find_map(|link| path(&link).or_else(|| link.make().ok().and_then(|()| path(&link))))
     }
+}
 
+impl WorkerFolder {
     pub(super) fn unlink_temporary(&self) -> io::Result<()> {
-        super::remove::ignore_absent(self.temporary_link().map_or(Ok(()), fs::remove_file))
+        let runs = self.runs();
+        links(&runs).try_for_each(|link| {
+            super::remove::ignore_absent(link.existing().map_or(Ok(()), fs::remove_file))
+        })
     }
 }
 
@@ -46,7 +52,8 @@ pub(super) fn remove_dangling_links() {
     for entry in PLACES.into_iter().filter_map(|place| fs::read_dir(place).ok()).flatten().flatten() {
         let name = entry.file_name();
         let digits = name.as_bytes().strip_prefix(b"tg-");
-        if digits.is_some_and(|digits| digits.len() == 12 && digits.iter().all(u8::is_ascii_hexdigit))
+        if digits
+            .is_some_and(|digits| digits.len() == 2 * NAME_BYTES && digits.iter().all(u8::is_ascii_hexdigit))
             && entry.metadata().is_ok_and(|found| found.is_symlink() && found.uid() == user)
             && entry.path().try_exists().is_ok_and(|exists| !exists)
             && let Err(error) = super::remove::ignore_absent(fs::remove_file(entry.path()))

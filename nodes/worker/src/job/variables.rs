@@ -87,12 +87,16 @@ pub(crate) fn variables(
     }
     // Shells report this path, which may be plainer than the one that the system reports.
     all.set(env_vars::PWD, folder.work().display().to_string());
-    all.set(
-        env_vars::TMPDIR,
-        folder.temporary_link().unwrap_or_else(|| folder.temporary()).display().to_string(),
-    );
+    let temporary = folder.temporary_link().unwrap_or_else(|| {
+        tracing::warn!(
+            "cannot make a link in /tmp or /var/tmp: the run's TMPDIR may be too long for Unix sockets"
+        );
+        folder.temporary()
+    });
+    all.set(env_vars::TMPDIR, temporary.display().to_string());
     for (name, place) in [
         (env_vars::TIDEGATE_CHECKPOINT_DIR, folder.checkpoint()),
+        (env_vars::TIDEGATE_CHECKPOINT_REQUEST, tidegate_keeper::checkpoint_request(&folder.work())),
         (env_vars::TIDEGATE_NOTICE_FILE, folder.notice()),
         (env_vars::TIDEGATE_PROGRESS_FILE, folder.progress()),
     ] {

@@ -61,11 +61,6 @@ impl Preparer {
         if let Some(checkpoint) = job.checkpoint(assignment) {
             contents.write_checkpoint(checkpoint, &folder.checkpoint())?;
         }
-        if !folder.link_temporary() {
-            tracing::warn!(
-                "cannot make a link in /tmp or /var/tmp: the run's TMPDIR may be too long for Unix sockets"
-            );
-        }
         let paths = write_inputs(self, job, contents, &folder)?;
         make_outputs(job, &folder).map_err(in_folder)?;
         let layered =

@@ -79,6 +79,7 @@ impl State {
             ClientCommand::EvictNode { node, .. }
             | ClientCommand::DrainNode { node, .. }
             | ClientCommand::ResumeNode { node }
+            | ClientCommand::MachineStopped { node }
             | ClientCommand::RevokeMachine { node } => plain.within(self.workspace_of_node(*node)),
             ClientCommand::AddJoinToken { token, .. } => plain.of_join_token(Some(token)),
             ClientCommand::RemoveJoinToken { id } => plain.of_join_token(self.machines.token(id)),
@@ -225,6 +226,7 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::DrainNode { node, .. } => cluster("node.drain", node.to_string()),
         ClientCommand::ResumeNode { node } => cluster("node.resume", node.to_string()),
         ClientCommand::RevokeMachine { node } => cluster("node.revoke", node.to_string()),
+        ClientCommand::MachineStopped { node } => cluster("node.stopped", node.to_string()),
         ClientCommand::AddController { .. } => cluster("controller.invite", String::new()),
         ClientCommand::JoinController { .. } => cluster("controller.join", String::new()),
         ClientCommand::RemoveController { id } => cluster("controller.remove", id.to_string()),

@@ -81,6 +81,7 @@ impl State {
             ClientCommand::JoinMachine(joining) => self.join_machine(joining, context),
             ClientCommand::JoinController { token } => self.join_controller(token, context),
             ClientCommand::RevokeMachine { node } => self.revoke_machine(*node, context),
+            ClientCommand::MachineStopped { node } => self.machine_stopped(*node, context),
             ClientCommand::Requested(request) => self.apply_client(&request.command, context),
             ClientCommand::ChangeUser(change) => self.change_user(change),
             ClientCommand::Act(act) => self.permit(act),

@@ -233,6 +233,14 @@ impl State {
         Ok(Outcome::Done)
     }
 
+    pub(super) fn machine_stopped(&mut self, node: NodeId, context: &mut ApplyContext<'_>) -> CommandReply {
+        if self.machines.node(node).is_some_and(|machine| machine.is_revoked) {
+            self.lose_attempts(node, "its machine was removed from the cluster", context);
+            self.end_membership(node, "the machine was revoked", context);
+        }
+        Ok(Outcome::Done)
+    }
+
     /// Removes a node of a machine, or drains it until its runs are lost: they may go on for a while, and start elsewhere only
     /// when they must have ended.
     fn end_membership(&mut self, id: NodeId, why: &str, context: &mut ApplyContext<'_>) {

@@ -141,7 +141,13 @@ impl State {
         if self.rentals.vm(id).is_some() && pool.is_some_and(|pool| pool.settings.tier == Tier::LowPriority) {
             return self.node_evicted(id, Millis(0), context);
         }
-        self.lose_attempts(id, "its node was silent for too long", context);
+        let is_revoked = self.machines.node(id).is_some_and(|machine| machine.is_revoked);
+        let reason = if is_revoked && self.version >= version::STOPPED_MACHINES {
+            "its machine was removed from the cluster, and its lease has ended"
+        } else {
+            "its node was silent for too long"
+        };
+        self.lose_attempts(id, reason, context);
         self.set_phase(id, NodePhase::Unusable { reason: "silent for too long".into() }, context);
         self.record_node(id, NodeChange::Lost, context);
     }

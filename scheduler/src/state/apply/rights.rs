@@ -205,6 +205,7 @@ impl State {
             ClientCommand::EvictNode { node, .. }
             | ClientCommand::DrainNode { node, .. }
             | ClientCommand::ResumeNode { node }
+            | ClientCommand::MachineStopped { node }
             | ClientCommand::RevokeMachine { node } => on_node(node),
             ClientCommand::AddJoinToken { token, .. } => match &token.admits {
                 Admits::Workers { workspace, .. } => within(AccessRole::Operator, workspace),

@@ -68,6 +68,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         | ClientCommand::JoinMachine(_)
         | ClientCommand::JoinController { .. }
         | ClientCommand::RevokeMachine { .. }
+        | ClientCommand::MachineStopped { .. }
         | ClientCommand::Requested(_)
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)

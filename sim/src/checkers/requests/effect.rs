@@ -69,6 +69,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::JoinMachine(_)
         | ClientCommand::JoinController { .. }
         | ClientCommand::RevokeMachine { .. }
+        | ClientCommand::MachineStopped { .. }
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
         | ClientCommand::RenewAuthority(_)

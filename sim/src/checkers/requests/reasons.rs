@@ -79,6 +79,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::JoinMachine(_)
         | ClientCommand::JoinController { .. }
         | ClientCommand::RevokeMachine { .. }
+        | ClientCommand::MachineStopped { .. }
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
         | ClientCommand::RenewAuthority(_)

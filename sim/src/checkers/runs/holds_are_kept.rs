@@ -76,6 +76,7 @@ impl HoldsAreKept {
             | ClientCommand::JoinMachine(_)
             | ClientCommand::JoinController { .. }
             | ClientCommand::RevokeMachine { .. }
+            | ClientCommand::MachineStopped { .. }
             | ClientCommand::ChangeUser(_)
             | ClientCommand::Act(_)
             | ClientCommand::RenewAuthority(_)

@@ -51,6 +51,8 @@ pub(crate) struct MachineCluster {
     /// Attempts that were given up without a report.
     lost: BTreeSet<Fence>,
     allowed_overlaps: u64,
+    /// A deliberate bug, which the check of overlaps must find.
+    pub(crate) names_lost_attempts: bool,
     pub(super) problems: Vec<String>,
     /// What happened last, for a failed test.
     log: VecDeque<String>,
@@ -89,6 +91,7 @@ impl MachineCluster {
             asked: None,
             lost: BTreeSet::new(),
             allowed_overlaps: 0,
+            names_lost_attempts: false,
             problems: Vec::new(),
             log: VecDeque::new(),
         };
@@ -128,6 +131,10 @@ impl MachineCluster {
 
     pub(crate) fn allowed_overlaps(&self) -> u64 {
         self.allowed_overlaps
+    }
+
+    pub(crate) fn thaws(&self) -> u64 {
+        self.machines.values().map(|machine| machine.agent.thaws()).sum()
     }
 
     /// Runs until a moment, or until something is wrong.
@@ -273,10 +280,15 @@ impl MachineCluster {
         let mut note = String::new();
         let actions = match what {
             ToMachine::Attempt(fence) => machine.agent.wake(now, fence),
-            ToMachine::Message { controller, link, message } => {
+            ToMachine::Message { controller, link, mut message } => {
                 let is_open = machine.links.get(&controller).is_some_and(|known| known.number == link);
                 if machine.hangs || !is_open {
                     return;
+                }
+                if let ToWorker::Valid { fences, .. } = &mut message
+                    && self.names_lost_attempts
+                {
+                    fences.extend(&self.lost);
                 }
                 note = match &message {
                     ToWorker::Start(start) => format!("{node} gets {}", start.fence),

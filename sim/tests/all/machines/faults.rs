@@ -39,7 +39,7 @@ impl MachineCluster {
         let controller = HostSet::from([SimulatedHost::Controller(id)]);
         let all: HostSet = FOUNDERS.map(SimulatedHost::Controller).into();
         let others: HostSet = all.difference(&controller).copied().collect();
-        let fault = match self.random.below(10) {
+        let fault = match self.random.below(11) {
             0 => self.cut(&machine, &all, true),
             1 => self.cut(&machine, &all, false),
             2 => self.cut(&all, &machine, false),
@@ -50,6 +50,8 @@ impl MachineCluster {
             6 => self.kill(id),
             7 => self.stop(id),
             8 => self.put_to_sleep(node),
+            // No majority is left.
+            9 => self.cut(&all, &all, true),
             _ => self.hang(node),
         };
         let lost_after = self.limits.lost_after.0;

@@ -25,8 +25,17 @@ pub(crate) struct DrainArgs {
 impl DrainArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let drain = client.drain(&Drain { force: self.force })?;
-        let nodes = count(drain.nodes as usize, "node");
-        note(format_args!("the server is drained: no run starts until `tidegate resume`; {nodes} left"));
+        let status = client.status()?;
+        let runs = count(status.running_elements as usize, "run");
+        let (nodes, machines) = (count(drain.nodes as usize, "node"), status.idle_machines);
+        let kept = if machines > 0 {
+            format!("; machines that joined stay ({machines} idle)")
+        } else {
+            String::new()
+        };
+        note(format_args!(
+            "the server is drained: no run starts until `tidegate resume`; {runs} and {nodes} still have to end{kept}"
+        ));
         format.print(&drain, |_| String::new())
     }
 }

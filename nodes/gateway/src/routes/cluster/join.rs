@@ -79,6 +79,8 @@ pub(crate) struct LeaveQuery {
     /// The machine's boot, as its agents name it. While the machine is connected with another one, the sender is a copy,
     /// and is refused.
     boot: Option<String>,
+    /// The machine was removed, and has stopped its runs. They start elsewhere at once, and not at the end of its lease.
+    stopped: Option<bool>,
 }
 
 /// Ends the membership of the machine that sends this. Needs no client token.
@@ -95,7 +97,12 @@ pub(crate) async fn leave(
     wanted: JsonBody<RenewRequest>,
 ) -> ApiResult {
     check_length(&wanted.request)?;
-    app.controller.leave_machine(key.request(), &wanted.request, query.boot.as_deref()).await?;
+    let boot = query.boot.as_deref();
+    if query.stopped == Some(true) {
+        app.controller.machine_stopped(&wanted.request, boot.unwrap_or_default()).await?;
+    } else {
+        app.controller.leave_machine(key.request(), &wanted.request, boot).await?;
+    }
     Ok(HttpResponse::NoContent().finish())
 }
 

@@ -81,3 +81,56 @@ async fn no_leased_run_starts_without_a_lease() {
     assert!(node.failed(2).await.contains("lease"));
     assert!(!node.path("ran").exists());
 }
+
+async fn name(node: &KeeperNode, left_ms: u64, fences: &[u64]) {
+    let lease = Lease { end_ms: boot_ms() + left_ms, grace_max_ms: left_ms / 2 };
+    node.agent.send(&ToKeeper::NamingLease { lease, fences: fences.to_vec() }).await.unwrap();
+}
+
+fn is_frozen(pid: u32) -> bool {
+    let read = |path: String| std::fs::read_to_string(path).unwrap_or_default();
+    let (mounts, groups) = (read("/proc/mounts".to_owned()), read(format!("/proc/{pid}/cgroup")));
+    let paths: Vec<&str> = groups.lines().filter_map(|line| line.rsplit(':').next()).collect();
+    let mounts =
+        mounts.lines().filter(|line| line.contains(" cgroup")).filter_map(|line| line.split(' ').nth(1));
+    mounts.flat_map(|mount| paths.iter().map(move |path| format!("{mount}{path}"))).any(|group| {
+        read(format!("{group}/cgroup.events")).contains("frozen 1")
+            || read(format!("{group}/freezer.state")) == "FROZEN\n"
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn named_runs_freeze_and_only_those_that_are_named_again_go_on() {
+    let Some(mut node) = KeeperNode::confined("named_runs_freeze").await else { return };
+    if !node.agent.confinement.freezer {
+        return tidegate_skip::skipped("named_runs_freeze", "no freezer may be used");
+    }
+    name(&node, 3_600_000, &[1, 2]).await;
+    std::fs::create_dir(node.path("wd")).unwrap();
+    let cwd = node.path("wd");
+    let kept =
+        StartRequest { cwd: cwd.clone(), ..leased(&node, 1, "until [ -e go ]; do sleep 0.05; done; exit 7") };
+    node.start(kept).await;
+    let line = "trap 'touch executed' TERM; until [ -e go ]; do sleep 0.05; done; touch executed";
+    let replaced = StartRequest { cwd, ..leased(&node, 2, line) };
+    node.start(replaced).await;
+    let (kept, replaced) = (node.started(1).await, node.started(2).await);
+    name(&node, 100, &[1, 2]).await;
+    until("both are frozen", || is_frozen(kept) && is_frozen(replaced));
+    assert!(node.path("checkpoint-request").exists());
+
+    // While the first is frozen, another run lasts longer than its new time limit.
+    node.agent.send(&ToKeeper::Timeout { fence: 1, timeout_ms: Some(4000) }).await.unwrap();
+    std::fs::write(node.path("wd/go"), "").unwrap();
+    let clock = StartRequest { timeout_ms: Some(4000), ..node.shell(3, "exec sleep 1000") };
+    node.start(clock).await;
+    assert_eq!(node.exit(3).await.cause, Cause::TimedOut);
+
+    name(&node, 3_600_000, &[1]).await;
+    let (kept, replaced) = (node.exit(1).await, node.exit(2).await);
+    assert_eq!((kept.outcome, kept.cause), (CommandOutcome::Code(7), Cause::Natural));
+    assert!(kept.frozen.unwrap().thawed_for_ms.is_some());
+    assert_eq!((replaced.cause, replaced.frozen.unwrap().thawed_for_ms), (Cause::LeaseEnded, None));
+    assert!(!node.path("wd/executed").exists(), "the replaced run has executed");
+    assert!(!node.path("checkpoint-request").exists());
+}

@@ -1,0 +1,128 @@
+//! Freezes the processes of a v1 cgroup.
+//!
+//! Such a cgroup also holds a thread of the keeper, which must go on. So the processes move into a cgroup of another hierarchy,
+//! and only when they are to be frozen: ordinary runs pay nothing.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use super::{members, mounts::Mounts, set};
+
+/// The file that freezes a cgroup, with the values for frozen and thawed.
+type FreezerSwitch = (&'static str, &'static str, &'static str);
+
+const UNIFIED: FreezerSwitch = ("cgroup.freeze", "1", "0");
+/// Its processes cannot even die until they are thawed, so it is the second choice.
+const LEGACY: FreezerSwitch = ("freezer.state", "FROZEN", "THAWED");
+
+/// A cgroup that can be frozen. Its folder exists from the first use on.
+#[derive(Debug)]
+pub(super) struct Freezer {
+    folder: PathBuf,
+    switch: FreezerSwitch,
+    is_frozen: AtomicBool,
+}
+
+impl Freezer {
+    /// The freezers that this process may use, the better one first.
+    pub(super) fn all(mounts: &Mounts, name: &str) -> impl Iterator<Item = Self> {
+        let places = [(mounts.unified(), UNIFIED), (mounts.v1("freezer"), LEGACY)];
+        places.into_iter().filter_map(move |(parent, switch)| {
+            let folder = parent?.join(name);
+            let is_made = fs::create_dir(&folder).is_ok();
+            let works = set(&folder.join(switch.0), switch.2).is_ok();
+            let is_clean = !is_made || fs::remove_dir(&folder).is_ok();
+            (works && is_clean).then(|| Self { folder, switch, is_frozen: AtomicBool::new(false) })
+        })
+    }
+
+    pub(super) fn below(&self, name: &str) -> Self {
+        Self { folder: self.folder.join(name), switch: self.switch, is_frozen: AtomicBool::new(false) }
+    }
+
+    pub(super) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    /// Freezes the processes that the file `procs` lists. One that has moved forks no more, so the rounds end.
+    pub(super) fn freeze(&self, procs: &Path) -> io::Result<()> {
+        fs::create_dir_all(&self.folder)?;
+        self.is_frozen.store(true, Ordering::Relaxed);
+        set(&self.folder.join(self.switch.0), self.switch.1)?;
+        let own = self.folder.join("cgroup.procs");
+        let mut moved = members(&own)?;
+        loop {
+            let mut rest = members(procs)?;
+            rest.retain(|pid| !moved.contains(pid));
+            if rest.is_empty() {
+                return Ok(());
+            }
+            for pid in rest {
+                if let Err(error) = set(&own, pid.as_raw_nonzero())
+                    && members(procs)?.contains(&pid)
+                {
+                    return Err(error);
+                }
+                moved.push(pid);
+            }
+        }
+    }
+
+    pub(super) fn thaw(&self) -> io::Result<()> {
+        if self.is_frozen.load(Ordering::Relaxed) {
+            set(&self.folder.join(self.switch.0), self.switch.2)?;
+            self.is_frozen.store(false, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
+
+/// Lets the processes of a cgroup die that have got SIGKILL.
+pub(super) fn release_killed(folder: &Path) -> io::Result<()> {
+    let file = folder.join(LEGACY.0);
+    if file.exists() { set(&file, LEGACY.2) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{Read, Write},
+        process::{Command, Stdio},
+    };
+
+    use super::*;
+
+    #[test]
+    fn each_freezer_stops_a_process_lets_it_go_on_and_lets_it_die() {
+        let name = format!("tidegate-freezer-{}", std::process::id());
+        let roots: Vec<Freezer> = Freezer::all(&Mounts::read().unwrap(), &name).collect();
+        if roots.is_empty() {
+            tidegate_skip::skipped("each_freezer_stops_a_process", "no freezer may be used");
+        }
+        for root in roots {
+            let freezer = root.below("slot");
+            let mut cat = Command::new("cat").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+            let procs = tempfile::NamedTempFile::new().unwrap();
+            fs::write(&procs, format!("{}\n", cat.id())).unwrap();
+            let freeze = || {
+                freezer.freeze(procs.path()).unwrap();
+                let read = |file| fs::read_to_string(freezer.folder.join(file)).unwrap_or_default();
+                while !read("cgroup.events").contains("frozen 1") && read(LEGACY.0) != "FROZEN\n" {
+                    std::thread::yield_now();
+                }
+            };
+            freeze();
+            cat.stdin.as_ref().unwrap().write_all(b"x").unwrap();
+            assert_eq!(rustix::io::ioctl_fionread(cat.stdin.as_ref().unwrap()).unwrap(), 1, "it has read");
+            freezer.thaw().unwrap();
+            cat.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+            freeze();
+            // As the successor of a dead keeper does. That may reap the process too.
+            super::super::remove_tree(root.folder()).unwrap();
+            assert!(!cat.wait().is_ok_and(|status| status.success()));
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Asks a run for a checkpoint, freezes it and thaws it. `lease.rs` says when.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use tidegate_os::clock::boot_us;
+
+use super::{protocol::FrozenTime, run::RunProcess};
+
+/// The file that asks the command with this working folder for a checkpoint. It is not the notice file, at which programs exit.
+pub fn checkpoint_request(work: &Path) -> PathBuf {
+    work.with_file_name("checkpoint-request")
+}
+
+/// When a run was frozen.
+#[derive(Debug, Default)]
+pub(super) struct Freezes {
+    is_asked: bool,
+    spans: Vec<FrozenSpan>,
+}
+
+#[derive(Debug)]
+struct FrozenSpan {
+    wall: SystemTime,
+    /// Milliseconds of the boot clock.
+    from_ms: u64,
+    until_ms: Option<u64>,
+}
+
+fn now_ms() -> u64 {
+    boot_us() / 1000
+}
+
+impl Freezes {
+    /// How long the run was frozen after this moment.
+    pub(super) fn ms_since(&self, moment: SystemTime) -> u64 {
+        let spans = self.spans.iter().filter(|span| span.wall >= moment);
+        spans.map(|span| span.until_ms.unwrap_or_else(now_ms) - span.from_ms).sum()
+    }
+
+    pub(super) fn summary(&self) -> Option<FrozenTime> {
+        let thawed_for_ms = self.spans.last()?.until_ms.map(|until| now_ms() - until);
+        Some(FrozenTime { total_ms: self.ms_since(SystemTime::UNIX_EPOCH), thawed_for_ms })
+    }
+}
+
+impl RunProcess {
+    pub(super) fn is_frozen(&self) -> bool {
+        self.control().freezes.spans.last().is_some_and(|span| span.until_ms.is_none())
+    }
+
+    /// Makes or removes the request, once for each change. The command may remove it when it has saved.
+    pub(super) fn ask_for_checkpoint(&self, is_wanted: bool) -> io::Result<()> {
+        if std::mem::replace(&mut self.control().freezes.is_asked, is_wanted) == is_wanted {
+            return Ok(());
+        }
+        // The folder may be another user's. Neither call follows a link.
+        let path = checkpoint_request(&self.request.cwd);
+        match if is_wanted { fs::File::create_new(path).map(drop) } else { fs::remove_file(path) } {
+            Err(error) if matches!(error.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::NotFound) => {
+                Ok(())
+            }
+            done => done,
+        }
+    }
+
+    /// Returns `false` if the command has not started, has ended, or is being stopped.
+    pub(super) fn freeze(&self) -> io::Result<bool> {
+        let mut control = self.control();
+        let Some(group) = control.group.as_ref().filter(|_| control.pid.is_some() && control.stop.is_none())
+        else {
+            return Ok(false);
+        };
+        group.set_frozen(true)?;
+        control.freezes.spans.push(FrozenSpan { wall: SystemTime::now(), from_ms: now_ms(), until_ms: None });
+        Ok(true)
+    }
+
+    pub(super) fn thaw(&self) -> io::Result<()> {
+        let mut control = self.control();
+        // Once the command is reaped, the cgroup may be another run's.
+        if let (Some(group), Some(_)) = (&control.group, control.pid) {
+            group.set_frozen(false)?;
+        }
+        if let Some(span) = control.freezes.spans.last_mut() {
+            span.until_ms = Some(now_ms());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,83 @@
+//! Runs are frozen while their machine hears no controller.
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use tidegate_tests::{
+    lab::{Lab, LabPlan},
+    wait,
+};
+
+const WORKERS: [&str; 2] = ["w1", "w2"];
+
+/// Notes each step of each attempt in a file that all machines share, and answers a request for a checkpoint.
+fn training(lab: &Lab) -> String {
+    let step = r#"echo "$TIDEGATE_ATTEMPT" >> /shared/$TIDEGATE_RUN
+        if rm "$TIDEGATE_CHECKPOINT_REQUEST" 2>/dev/null; then echo saved; fi; sleep 0.1"#;
+    lab.journal().until_released("all").replace("sleep 0.1", step)
+}
+
+/// The attempts that have written, once for each stretch of lines.
+fn writers(lab: &Lab, run: &str) -> Result<Vec<String>> {
+    let text = std::fs::read_to_string(lab.machines().shared().join(run))?;
+    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
+    lines.dedup();
+    Ok(lines)
+}
+
+fn wait_for_keeper(lab: &Lab, machine: &str, says: &str) -> Result<()> {
+    let count = format!("find /var/lib/tidegate -name keeper.log | xargs grep -q '{says}'");
+    wait::until(says, || Ok(lab.machines().get(machine)?.output(&count)?.status.success().then_some(())))
+}
+
+#[test]
+fn runs_outlast_the_only_controller_and_a_replaced_attempt_never_executes_again() -> Result<()> {
+    let test = "runs_outlast_the_only_controller_and_a_replaced_attempt_never_executes_again";
+    let plan = LabPlan { controllers: &["c1"], workers: &WORKERS, lost_after: 8, ..LabPlan::default() };
+    let Some(lab) = Lab::start(test, plan)? else { return Ok(()) };
+    // These machines have no systemd that delegates cgroups.
+    for name in WORKERS {
+        let machine = lab.machines().get(name)?;
+        machine.run("systemctl stop tidegate-worker")?;
+        machine.processes(" keeper ")?.iter().try_for_each(|keeper| keeper.kill())?;
+        machine.run(
+            "sed -i '/^User=/d' $(find /etc/systemd /usr/lib/systemd -type f -name tidegate-worker.service)",
+        )?;
+        machine.run("systemctl start tidegate-worker")?;
+    }
+    let client = lab.client()?;
+    let mut places = Vec::new();
+    for run in ["a", "b"] {
+        lab.submit(run, &training(&lab), json!({}))?;
+        places.push(lab.wait_for_attempt(run, 0, 1)?.name());
+    }
+    let controller = lab.machines().get("c1")?;
+    // Only a lease from after their start is sure to name the runs.
+    for run in ["a", "b"] {
+        let lines = || Ok(std::fs::read_to_string(lab.machines().shared().join(run))?.lines().count());
+        wait::until_value("the run to make thirty steps", lines, |lines| *lines > 30)?;
+    }
+    controller.lose_power()?;
+    WORKERS.iter().try_for_each(|name| wait_for_keeper(&lab, name, "is frozen"))?;
+    controller.boot()?;
+    WORKERS.iter().try_for_each(|name| wait_for_keeper(&lab, name, "thawing"))?;
+    ensure!(writers(&lab, "a")? == ["1"] && writers(&lab, "b")? == ["1"]);
+
+    client.run("tidegate run cancel b")?;
+    lab.machines().cut(&[places[0]], &["c1"])?;
+    ensure!(lab.wait_for_attempt("a", 0, 2)?.name() == places[1]);
+    let first = lab.machines().get(places[0])?;
+    ensure!(!first.processes("released-all")?.is_empty(), "the first attempt was not frozen");
+    lab.machines().heal()?;
+    wait::until("the first attempt to be killed", || {
+        Ok(first.processes("released-all")?.is_empty().then_some(()))
+    })?;
+    lab.journal().release("all")?;
+    client.run("tidegate run wait a")?;
+    ensure!(writers(&lab, "a")? == ["1", "2"], "{:?}", writers(&lab, "a")?);
+    let shown: Value = client.tidegate("run show b")?;
+    ensure!(shown.to_string().contains("frozen for"), "{shown}");
+    ensure!(client.run("tidegate run logs b")?.contains("saved"));
+    super::agents::a_new_address_is_reported(&lab, places[0])?;
+    lab.finish();
+    Ok(())
+}
