@@ -25,7 +25,7 @@ fn writers(lab: &Lab, run: &str) -> Result<Vec<String>> {
 }
 
 fn wait_for_keeper(lab: &Lab, machine: &str, says: &str) -> Result<()> {
-    let count = format!("find /var/lib/tidegate -name keeper.log | xargs grep -q '{says}'");
+    let count = format!("find /var/lib/tidegate-worker -name keeper.log | xargs grep -q '{says}'");
     wait::until(says, || Ok(lab.machines().get(machine)?.output(&count)?.status.success().then_some(())))
 }
 
