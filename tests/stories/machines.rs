@@ -6,6 +6,7 @@ mod agents;
 mod controllers;
 mod gang;
 mod halves;
+mod installed;
 mod leaving;
 mod many_agents;
 

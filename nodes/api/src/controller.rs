@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
 
+/// If a user's request has this header, the answer has it too: the HTTPS URLs of the other controllers, separated by commas.
+pub const CONTROLLERS_HEADER: &str = "tidegate-controllers";
+
 /// A controller of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ControllerView {

@@ -33,7 +33,9 @@ mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
 pub use asset::{AssetPut, AssetView, PutEffect, PutPreview};
-pub use controller::{ControllerRole, ControllerView, Drain, DrainView, Invite, MissingData};
+pub use controller::{
+    CONTROLLERS_HEADER, ControllerRole, ControllerView, Drain, DrainView, Invite, MissingData,
+};
 pub use exec::{ExecEvent, ExecRequest, ExecStart, ExecTerminal, STDERR_BYTE, STDOUT_BYTE, TerminalSize};
 pub use folder::UploadedFolder;
 pub use join::{

@@ -41,12 +41,13 @@ pub(crate) fn suggest(failure: CliError, global: &GlobalOptions) -> CliError {
 }
 
 fn only_other(global: &GlobalOptions) -> Option<String> {
-    let asked = global.client().ok().filter(|client| !client.is_any_ready())?;
+    let asked = global.client().ok()?;
     let contexts = Contexts::of_user().ok()?.all().ok()?;
     let is_other = |context: &Context| !context.has_any_of(asked.servers()) && answers(context);
     let mut others = contexts.into_iter().filter(is_other);
     let other = others.next()?;
-    others.next().is_none().then(|| other.servers.join(","))
+    // Last, because it waits for each server that is off.
+    (others.next().is_none() && !asked.is_any_ready()).then(|| other.servers.join(","))
 }
 
 fn answers(context: &Context) -> bool {

@@ -6,7 +6,7 @@ mod standalone;
 mod stopping;
 
 pub(crate) use announce::{Retention, login as announce_login, up as announce_up};
-pub(crate) use clustered::run_controller;
+pub(crate) use clustered::{REMOVED, run_controller};
 pub(crate) use standalone::run_standalone;
 pub(crate) use stopping::{OnSigterm, StopOptions, stop_runs};
 pub(crate) use tidegate_server::{Signals, StopSignal};

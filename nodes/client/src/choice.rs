@@ -70,7 +70,7 @@ fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
             choice.token.map(str::to_owned).filter(|token| !is_variable(env_vars::TIDEGATE_TOKEN, token));
         let token = typed.or_else(|| Some(context.token.clone()));
         return Ok(ChosenCluster {
-            servers: Servers::new(context.servers.clone())?,
+            servers: remembering(Servers::new(context.servers.clone())?, Some(&context), true)?,
             token,
             context: Some(context),
         });
@@ -80,18 +80,30 @@ fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
             let servers = Servers::parse(server)?;
             let is_needed = choice.token.is_none() || servers.has_https();
             let known = contexts.as_ref().filter(|_| is_needed);
-            let context = known.map(|contexts| contexts.find(servers.all())).transpose()?.flatten();
-            (servers, context)
+            let context = known.map(|contexts| contexts.find_known(servers.all())).transpose()?.flatten();
+            (remembering(servers, context.as_ref(), false)?, context)
         }
         (None, contexts) => {
             let current = contexts.as_ref().map(Contexts::current).transpose()?.flatten();
             let servers = current.as_ref().map(|current| current.servers.clone());
-            (Servers::new(servers.unwrap_or_else(|| vec![DEFAULT_SERVER.to_owned()]))?, current)
+            let servers = Servers::new(servers.unwrap_or_else(|| vec![DEFAULT_SERVER.to_owned()]))?;
+            (remembering(servers, current.as_ref(), true)?, current)
         }
     };
     let token =
         choice.token.map(str::to_owned).or_else(|| context.as_ref().map(|context| context.token.clone()));
     Ok(ChosenCluster { servers, token, context })
+}
+
+/// Lets the servers of a login use what earlier commands have learned. Other controllers are used only if the user has not
+/// named servers for this command, and if the cluster's CA proves them.
+fn remembering(
+    servers: Servers,
+    context: Option<&Context>,
+    may_learn: bool,
+) -> Result<Servers, ContextError> {
+    let Some(login) = context.filter(|context| context.data.is_none()) else { return Ok(servers) };
+    Ok(servers.remembering(Contexts::of_user()?.known_file(login)?, may_learn && login.fingerprint.is_some()))
 }
 
 /// `--server` and `--context` each name a cluster. A typed option is stronger than the variable of the other.

@@ -6,6 +6,8 @@
 
 use crate::error::ContextError;
 use crate::fingerprint::{InvalidFingerprint, parse_fingerprint};
+use crate::known_servers::KnownServers;
+use crate::servers::joined;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::fs;
@@ -127,6 +129,33 @@ impl Contexts {
         Ok(self.all()?.into_iter().find(|context| context.has_any_of(servers)))
     }
 
+    /// The file with what commands have learned about the servers of a context.
+    pub(crate) fn known_file(&self, context: &Context) -> Result<PathBuf, ContextError> {
+        Ok(KnownServers::path(&self.0.join(context.file_name()?)))
+    }
+
+    /// The servers of a context, and the other controllers that they have named.
+    pub fn servers_of(&self, context: &Context) -> Vec<String> {
+        let known = self.known_file(context).map(|path| KnownServers::load(&path)).unwrap_or_default();
+        joined(&context.servers, &known.learned)
+    }
+
+    /// As [`Contexts::find`], also by a controller that was learned.
+    pub(crate) fn find_known(&self, servers: &[String]) -> Result<Option<Context>, ContextError> {
+        let knows = |context: &Context| self.servers_of(context).iter().any(|url| servers.contains(url));
+        match self.find(servers)? {
+            None => Ok(self.all()?.into_iter().find(knows)),
+            found => Ok(found),
+        }
+    }
+
+    fn forget_servers(&self, context: &Context) -> Result<(), ContextError> {
+        let path = self.known_file(context)?;
+        fs::remove_file(&path).or_else(|error| {
+            if is_absent(&error) { Ok(()) } else { Err(ContextError::io("remove", &path)(error)) }
+        })
+    }
+
     /// The context with this name, or with a server of this URL.
     pub fn named(&self, name: &str) -> Result<Option<Context>, ContextError> {
         let is_it =
@@ -147,7 +176,7 @@ impl Contexts {
         for path in files {
             fs::remove_file(&path).map_err(ContextError::io("remove", &path))?;
         }
-        Ok(())
+        self.forget_servers(context)
     }
 
     /// All contexts, the last written first. Broken files are skipped.
@@ -204,6 +233,8 @@ impl Contexts {
         made.map_err(ContextError::io("create", &self.0))?;
         let name = context.file_name()?;
         let path = self.0.join(&name);
+        // Another cluster may have the address now.
+        self.forget_servers(context)?;
         context.save(&path)?;
         write(&self.0.join(CURRENT), name.as_bytes())?;
         Ok(path)

@@ -14,6 +14,8 @@ mod context;
 mod error;
 mod fingerprint;
 mod follow;
+mod keepalive;
+mod known_servers;
 mod log_reader;
 mod request;
 mod retry;

@@ -1,6 +1,7 @@
 //! Sends a request to the servers of a cluster until one of them answers.
 
 use crate::error::{ClientError, ConnectAdvice, ConnectFailure};
+use crate::keepalive::KeepaliveConnector;
 use crate::request::ApiRequest;
 use crate::retry::{RetryState, RetryStep};
 use crate::servers::Servers;
@@ -8,13 +9,13 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_api::Problem;
+use tidegate_api::{CONTROLLERS_HEADER, Problem};
 use tidegate_transport::error::{RefusedServer, WebError};
 use tidegate_transport::tls::web::{HttpsConnector, LearnAuthority, WebTrust};
 use ureq::http::request::Builder;
 use ureq::http::{Response, StatusCode, header};
 use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{Connector, TcpConnector};
+use ureq::unversioned::transport::Connector;
 use ureq::{Agent, AsSendBody, Body, SendBody};
 
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,7 +30,7 @@ pub(crate) fn agent(trust: WebTrust, learn: LearnAuthority) -> Agent {
         .proxy(None)
         .max_redirects(0)
         .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
-    let connector = ().chain(TcpConnector::default()).chain(HttpsConnector::new(trust, learn));
+    let connector = KeepaliveConnector.chain(HttpsConnector::new(trust, learn));
     Agent::with_parts(config.build(), connector, DefaultResolver::default())
 }
 
@@ -138,7 +139,10 @@ impl RequestSender {
         retry: &mut RetryState,
         take: impl Fn(Response<Body>) -> Result<T, ureq::Error>,
     ) -> Result<T, ServerFailure> {
-        let head = request.head(server, self.token.as_deref());
+        let mut head = request.head(server, self.token.as_deref());
+        if self.servers.wants_others() {
+            head = head.header(CONTROLLERS_HEADER, "?");
+        }
         let timeout = retry.answer_timeout().map(|timeout| timeout + request.server_wait);
         let answer = match &request.body {
             None => self.run(head, (), timeout, None),
@@ -156,6 +160,10 @@ impl RequestSender {
         let answer = answer.map_err(|error| self.unreachable(server, error))?;
         if !answer.status().is_success() {
             return Err(self.refusal(server, answer));
+        }
+        let others = answer.headers().get(CONTROLLERS_HEADER).and_then(|urls| urls.to_str().ok());
+        if let Err(error) = self.servers.record_answer(server, others) {
+            (self.notify)(format!("warning: the controllers' addresses are not saved: {error}"));
         }
         take(answer).map_err(|error| match error {
             ureq::Error::Json(cause) if !cause.is_io() => {

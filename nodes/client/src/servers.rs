@@ -1,7 +1,13 @@
 //! The servers of a cluster, of which one is in use.
 
-use crate::error::ClientError;
+use crate::error::{ClientError, ContextError};
+use crate::known_servers::KnownServers;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Mutex, OnceLock, PoisonError};
+
+/// No cluster has more controllers.
+const MAX_LEARNED: usize = 32;
 
 /// The URLs of the controllers of one cluster.
 pub struct Servers {
@@ -9,6 +15,17 @@ pub struct Servers {
     at: AtomicUsize,
     /// Whether any of them did not refuse a connection.
     contacted: AtomicBool,
+    /// Takes the place of `all` once a server has named the others. It begins with `all`, so indexes stay valid.
+    extended: OnceLock<Vec<String>>,
+    memory: Option<ServerMemory>,
+}
+
+/// Keeps what this command learns for the next one.
+struct ServerMemory {
+    path: PathBuf,
+    known: Mutex<KnownServers>,
+    /// How many of the servers the user has named, if others may be learned.
+    named: Option<usize>,
 }
 
 impl Servers {
@@ -17,7 +34,49 @@ impl Servers {
         if all.is_empty() {
             return Err(ClientError::NoServer);
         }
-        Ok(Servers { all, at: AtomicUsize::new(0), contacted: AtomicBool::new(false) })
+        Ok(Servers {
+            all,
+            at: AtomicUsize::new(0),
+            contacted: AtomicBool::new(false),
+            extended: OnceLock::new(),
+            memory: None,
+        })
+    }
+
+    /// Begins with the server that has answered last, as the file says. If it `learns`, it also uses the cluster's other
+    /// controllers.
+    pub(crate) fn remembering(mut self, path: PathBuf, learns: bool) -> Servers {
+        let (known, named) = (KnownServers::load(&path), learns.then_some(self.all.len()));
+        if learns {
+            self.all = joined(&self.all, &known.learned);
+        }
+        self.at = self.all.iter().position(|server| *server == known.answered).unwrap_or(0).into();
+        Servers { memory: Some(ServerMemory { path, known: Mutex::new(known), named }), ..self }
+    }
+
+    /// Whether a server is still to name the others.
+    pub(crate) fn wants_others(&self) -> bool {
+        self.memory.as_ref().is_some_and(|memory| memory.named.is_some()) && self.extended.get().is_none()
+    }
+
+    /// Records that `server` has answered, and the other controllers if it has named them.
+    pub(crate) fn record_answer(&self, server: &str, others: Option<&str>) -> Result<(), ContextError> {
+        let Some(memory) = &self.memory else { return Ok(()) };
+        let mut known = memory.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut now = KnownServers { answered: server.to_owned(), ..known.clone() };
+        if let Some((others, named)) = others.zip(memory.named) {
+            let urls = others.split(',').chain([server]).filter_map(|url| normalized(url).ok());
+            // The token must not be sent without TLS.
+            let urls = urls.filter(|url| url.starts_with("https://") && !self.all[..named].contains(url));
+            now.learned = urls.take(MAX_LEARNED).collect();
+            now.learned.sort();
+            self.extended.get_or_init(|| joined(&self.all, &now.learned));
+        }
+        if now == *known {
+            return Ok(());
+        }
+        *known = now;
+        if self.all().len() > 1 { known.save(&memory.path) } else { Ok(()) }
     }
 
     /// Parses `http://HOST:PORT` or `https://HOST:PORT`, or several of them separated by commas.
@@ -33,7 +92,7 @@ impl Servers {
     }
 
     pub fn all(&self) -> &[String] {
-        &self.all
+        self.extended.get().unwrap_or(&self.all)
     }
 
     pub fn has_https(&self) -> bool {
@@ -42,13 +101,13 @@ impl Servers {
 
     /// The server to ask now, with its index.
     pub(crate) fn current(&self) -> (usize, &str) {
-        let at = self.at.load(Ordering::Relaxed) % self.all.len();
-        (at, &self.all[at])
+        let at = self.at.load(Ordering::Relaxed) % self.all().len();
+        (at, &self.all()[at])
     }
 
     /// Moves on from server `at` to the next one, unless another thread has done so already.
     pub(crate) fn switch_from(&self, at: usize) {
-        let next = (at + 1) % self.all.len();
+        let next = (at + 1) % self.all().len();
         // If the exchange fails, another thread has moved on.
         let _ = self.at.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
     }
@@ -65,8 +124,13 @@ impl Servers {
 
     /// All URLs as text.
     pub(crate) fn list(&self) -> String {
-        self.all.join(", ")
+        self.all().join(", ")
     }
+}
+
+/// `first`, and then those of `more` that are new.
+pub(crate) fn joined(first: &[String], more: &[String]) -> Vec<String> {
+    first.iter().chain(more.iter().filter(|url| !first.contains(url))).cloned().collect()
 }
 
 /// Adds `http://` if needed and refuses everything after the port.
@@ -105,6 +169,19 @@ mod tests {
             );
         }
         assert!(Servers::new(Vec::new()).is_err());
+    }
+
+    #[test]
+    fn the_next_command_knows_the_other_controllers_and_begins_with_the_one_that_answered() {
+        let folder = tempfile::tempdir().unwrap();
+        let next = || Servers::parse("https://a:1").unwrap().remembering(folder.path().join("known"), true);
+        let first = next();
+        first.record_answer("https://a:1", Some("https://b:1,http://plain:1,https://c:1")).unwrap();
+        assert_eq!(first.list(), "https://a:1, https://b:1, https://c:1");
+        assert!(!first.wants_others() && next().wants_others());
+        next().record_answer("https://c:1", Some("https://a:1")).unwrap();
+        assert_eq!(next().list(), "https://a:1, https://c:1", "b was removed");
+        assert_eq!(next().current().1, "https://c:1");
     }
 
     #[test]

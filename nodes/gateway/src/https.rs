@@ -7,6 +7,7 @@ mod machine;
 mod plain_http;
 mod port_certificates;
 
+pub use machine::addresses as machine_addresses;
 pub(crate) use machine::{address_for_others, host_name};
 pub(crate) use port_certificates::PortCertificates;
 

@@ -31,6 +31,7 @@ mod log_position;
 mod log_tail;
 mod machine_state;
 mod named_fields;
+mod other_controllers;
 mod problem;
 mod relay;
 mod request_memory;
@@ -46,4 +47,5 @@ mod vocabulary;
 mod websocket;
 
 pub use config::{BodyLimits, GatewayConfig, HttpsConfig, ListenError};
+pub use https::machine_addresses;
 pub use server::{Gateway, GatewaySocket, local_url, openapi, url_for_others};

@@ -201,7 +201,7 @@ async fn guard_request<B: MessageBody + 'static>(
         Some(app) => admit(&app, &request).instrument(span.clone()).await,
         None => Err(internal("the gateway was started without its state")),
     };
-    let response = match verdict {
+    let mut response = match verdict {
         Ok(caller) => {
             request_span::name_user(&span, caller.as_ref());
             if let Some(caller) = caller {
@@ -214,6 +214,7 @@ async fn guard_request<B: MessageBody + 'static>(
             request.into_response(problem.error_response()).map_into_right_body()
         }
     };
+    crate::other_controllers::tell(&mut response).await;
     tracing::debug!(parent: &span, status = response.status().as_u16(), "answered");
     Ok(response)
 }

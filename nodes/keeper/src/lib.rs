@@ -12,7 +12,7 @@
 //!   processes that still run, and reports their runs as lost.
 //!
 //! The worker's systemd unit needs `KillMode=process`, or an upgrade of the agent kills the keeper and all runs. It needs
-//! `Delegate=yes` for limits under cgroup v2. `packaging/tidegate.service` sets both.
+//! `Delegate=yes` and a slice that its user may write to for limits under cgroup v2. The units in `packaging/` have these.
 
 use std::{
     io,

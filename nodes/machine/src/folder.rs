@@ -67,7 +67,7 @@ impl MachineFolder {
     }
 
     /// Whether the systemd unit uses this folder.
-    pub(crate) fn is_of_system(&self) -> bool {
+    pub fn is_of_system(&self) -> bool {
         self.0 == Path::new(SYSTEM_FOLDER)
     }
 

@@ -9,6 +9,7 @@ mod joining;
 mod leaving;
 mod node_files;
 mod rented;
+mod service;
 mod standing;
 mod start_help;
 
@@ -17,7 +18,8 @@ pub use error::MemberError;
 pub use folder::{MachineFile, MachineFolder};
 pub use joining::{JoinOptions, ask_to_join, join};
 pub use leaving::leave;
-pub use start_help::{how_to_start, unit};
+pub use service::{SystemdUnit, add_service_user};
+pub use start_help::how_to_start;
 
 /// Takes the notices for people, such as that a request is being retried.
 pub type Notify = fn(String);

@@ -83,7 +83,8 @@ pub enum ServerError {
     #[error(
         "{cause}\ncontroller c{id} must not be started on this folder again, since the folder has lost data that the other \
          controllers rely on. If there are others, replace this one: run `tidegate controller add --replaces {id} --out \
-         c.join`, and then `tidegate controller run --join c.join` with an empty folder"
+         c.join`, and then `tidegate controller run --join c.join` with an empty folder. Under systemd, `tidegate token \
+         create --for controller --replaces {id}` prints one line that does all"
     )]
     Damaged { id: u64, cause: Box<StartError> },
     #[error("cannot create the default pool: {0}")]

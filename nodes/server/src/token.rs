@@ -36,7 +36,7 @@ pub fn save(path: &Path, token: &str) -> Result<(), ServerError> {
 }
 
 /// Returns `None` if the file does not exist.
-pub(crate) fn load(path: &Path) -> Result<Option<String>, ServerError> {
+pub fn load(path: &Path) -> Result<Option<String>, ServerError> {
     match fs::read_to_string(path) {
         Ok(token) => {
             let mode =

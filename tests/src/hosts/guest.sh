@@ -16,6 +16,15 @@ ip link set lo up
 ip address add "$ADDRESS/24" dev vec0
 ip link set vec0 up
 
+if [ "${SYSTEMD:-}" ]; then
+  # The real one becomes the first process, and runs the loop below. Nothing of the host's set-up is to be mounted.
+  : >/etc/fstab
+  mkdir -p /run/systemd/system/multi-user.target.wants
+  { echo '#!/bin/bash'; echo "export PATH=$PATH HOME=/root"; sed -n '/^shopt/,$p' "$0"; } >/run/tasks
+  printf '[Service]\nExecStart=/bin/bash /run/tasks\n' >/run/systemd/system/tasks.service
+  ln -s ../tasks.service /run/systemd/system/multi-user.target.wants/
+  exec /lib/systemd/systemd --unit=multi-user.target
+fi
 systemctl boot
 shopt -s nullglob
 while :; do

@@ -114,12 +114,25 @@ impl TestMachines {
     /// Boots a Linux kernel on a machine that is running and has no other use. Returns `None` and reports the test as skipped
     /// if User-Mode Linux is not installed.
     pub fn boot_kernel(&self, test: &str, name: &str) -> Result<Option<VirtualMachine<'_>>> {
+        self.boot_guest(test, name, false)
+    }
+
+    /// As [`TestMachines::boot_kernel`], with the real systemd as the first process.
+    pub fn boot_systemd(&self, test: &str, name: &str) -> Result<Option<VirtualMachine<'_>>> {
+        if !requirements::has(test, &["systemd-run"], "systemd")? {
+            return Ok(None);
+        }
+        self.get(name)?.run("rm -f /usr/local/sbin/systemctl")?;
+        self.boot_guest(test, name, true)
+    }
+
+    fn boot_guest(&self, test: &str, name: &str, with_systemd: bool) -> Result<Option<VirtualMachine<'_>>> {
         if !requirements::has(test, &["linux.uml"], "user-mode-linux")? {
             return Ok(None);
         }
         // The kernel's network driver takes no packets that are joined into a large one.
         self.network.split_packets_to(self.index(name)?)?;
-        VirtualMachine::boot(self.get(name)?).map(Some)
+        VirtualMachine::boot(self.get(name)?, with_systemd).map(Some)
     }
 
     /// Call this at the end of a successful test: suppresses the printing of the logs.

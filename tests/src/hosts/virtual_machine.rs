@@ -31,7 +31,7 @@ pub struct VirtualMachine<'a> {
 
 impl<'a> VirtualMachine<'a> {
     /// Boots a kernel on a machine that is running and has no other use. Programs that are installed there are there too.
-    pub(super) fn boot(machine: &'a TestMachine) -> Result<VirtualMachine<'a>> {
+    pub(super) fn boot(machine: &'a TestMachine, with_systemd: bool) -> Result<VirtualMachine<'a>> {
         let folder = machine.disk().join(FOLDER);
         // Scripts of an earlier boot must not run again.
         if folder.exists() {
@@ -46,9 +46,10 @@ impl<'a> VirtualMachine<'a> {
         let line = format!(
             "chmod +x /{FOLDER}/init && umask 0 && exec linux.uml mem={MEMORY} root=/dev/root rootfstype=hostfs rootflags=/ rw \
              init=/{FOLDER}/init ubd0=/{DISK} vec0:transport=raw,ifname=eth0,depth=64 con=null con0=null,fd:1 uml_dir=/run quiet panic=1 \
-             NAME={} ADDRESS={}",
+             NAME={} ADDRESS={} SYSTEMD={}",
             machine.name(),
-            machine.address()
+            machine.address(),
+            if with_systemd { "yes" } else { "" }
         );
         let mut command = machine.command(&line)?;
         let log = fs::File::create(machine.disk().join("var/log/kernel.log"))?;
@@ -65,9 +66,10 @@ impl<'a> VirtualMachine<'a> {
             |kind: &str| -> PathBuf { self.machine.disk().join(FOLDER).join(format!("{number}.{kind}")) };
         fs::write(file("new"), format!("{text}\n"))?;
         fs::rename(file("new"), file("sh"))?;
-        let status = wait::until(&format!("`{text}` on {}", self.machine.name()), || {
-            Ok(file("status").exists().then(|| fs::read_to_string(file("status"))))
-        })??;
+        let status =
+            wait::until_within(3 * wait::DEADLINE, &format!("`{text}` on {}", self.machine.name()), || {
+                Ok(file("status").exists().then(|| fs::read_to_string(file("status"))))
+            })??;
         let output = fs::read_to_string(file("output"))?;
         ensure!(
             status.trim() == "0",

@@ -1,4 +1,4 @@
-//! Installs a cluster on machines, by the commands that `docs/cluster.md` shows.
+//! Installs a cluster on machines, step by step, so that each controller has its settings before it starts.
 
 use std::thread;
 
@@ -97,12 +97,13 @@ END"
     /// The commands by which each of `count` machines becomes a worker.
     pub fn worker_join_commands(&self, count: usize) -> Result<String> {
         let token = self.token(&format!("--for worker --pool {POOL} --uses {}", count.max(1)))?;
-        Ok(format!("tidegate worker join {token} && systemctl enable --now tidegate-worker"))
+        Ok(format!("tidegate worker join {token} --install"))
     }
 
     /// As [`Lab::worker_join_commands`], for one machine on which the program is not installed.
     pub fn worker_install_command(&self) -> Result<String> {
-        let created = self.client()?.output(&format!("tidegate token create --for worker --pool {POOL}"))?;
+        let created =
+            self.client()?.output(&format!("tidegate token create --for worker --pool {POOL} --install"))?;
         let said = String::from_utf8_lossy(&created.stderr);
         let line = said.lines().find(|line| line.starts_with("curl "));
         Ok(line.with_context(|| format!("no command for empty machines in: {said}"))?.to_owned())

@@ -1,7 +1,7 @@
 //! A page about several machines: each block runs on the machines that the line above it names, as in `<!-- on c1 w1 -->`.
 //!
 //! The machines have the addresses 10.77.0.1, 10.77.0.2 and so on, in the order in which the page first names them. At first
-//! each has nothing of Tidegate but its package in `/root`, where all commands run. A reader copies some words from what
+//! each has nothing of Tidegate but its package in `/root`, where all commands run. A reader copies some lines from what
 //! earlier commands have printed: see [`COPIED`].
 
 use std::{fs, path::Path, process::Command};
@@ -13,15 +13,8 @@ use tidegate_tests::{
     tidegate_binary,
 };
 
-/// Recognises a printed word.
-type WordForm = fn(&str) -> bool;
-
-/// Words in commands that stand for the last printed word of some form.
-const COPIED: [(&str, WordForm); 3] = [
-    (" TOKEN", |word| word.starts_with("tdg1.")),
-    (" FINGERPRINT", |word| word.len() == 95 && word.split(':').all(|part| part.len() == 2)),
-    (" CLIENT_TOKEN", |word| word.len() == 43 && word.bytes().all(|byte| byte.is_ascii_alphanumeric())),
-];
+/// Words that stand for printed ones. A command with one of them is a line to paste: the last one that was printed in this form.
+const COPIED: [&str; 2] = ["TOKEN", "FINGERPRINT"];
 
 /// Names the command that fails. The lines of a block keep their numbers.
 const PRELUDE: &str =
@@ -77,7 +70,7 @@ pub(super) fn run(test: &str, page: &str) -> Result<Option<String>> {
     let mut said = String::new();
     for block in blocks {
         // Copied once for all machines of the block.
-        let text = with_copied_words(&block.text, &said)?;
+        let text = with_copied_lines(&block.text, &said)?;
         for name in &block.machines {
             let printed = run_block(&block, &text, machines.get(name)?)
                 .with_context(|| format!("the block in line {} on {name}", block.line))?;
@@ -88,17 +81,24 @@ pub(super) fn run(test: &str, page: &str) -> Result<Option<String>> {
     Ok(Some(said))
 }
 
-/// Puts printed words in the places where a reader would.
-fn with_copied_words(text: &str, said: &str) -> Result<String> {
-    let mut text = text.to_owned();
-    for (name, has_form) in COPIED {
-        if text.contains(name) {
-            let found = said.split([' ', '=', '\n']).rfind(|word| has_form(word));
-            let found = found.with_context(|| format!("no command has printed what{name} stands for"))?;
-            text = text.replace(name, &format!(" {found}"));
+/// Puts printed lines in the places where a reader would.
+fn with_copied_lines(text: &str, said: &str) -> Result<String> {
+    let paste = |line: &str| {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        if !words.iter().any(|word| COPIED.contains(word)) {
+            return Ok(line.to_owned());
         }
-    }
-    Ok(text)
+        let fits = |printed: &&str| {
+            let printed: Vec<&str> = printed.split_whitespace().collect();
+            printed.len() == words.len()
+                && words.iter().zip(printed).all(|(word, printed)| *word == printed || COPIED.contains(word))
+        };
+        said.lines()
+            .rfind(fits)
+            .map(str::to_owned)
+            .with_context(|| format!("no command has printed `{line}`"))
+    };
+    Ok(text.lines().map(paste).collect::<Result<Vec<_>>>()?.join("\n"))
 }
 
 fn run_block(block: &ManualBlock<'_>, text: &str, machine: &TestMachine) -> Result<String> {
@@ -143,14 +143,12 @@ fn blocks_name_their_machines() -> Result<()> {
 }
 
 #[test]
-fn readers_copy_the_last_word_of_each_form() -> Result<()> {
-    let fingerprint = ["ab"; 32].join(":");
-    let said = format!("join: tdg1.old\njoin: tdg1.new\nsha256 Fingerprint={fingerprint}\n");
+fn readers_copy_the_last_line_of_each_form() -> Result<()> {
+    let said = "worker join old\n  worker join new\ncontroller join other\n";
     assert_eq!(
-        with_copied_words("join TOKEN; echo TIDEGATE_TOKEN", &said)?,
-        "join tdg1.new; echo TIDEGATE_TOKEN"
+        with_copied_lines("worker join TOKEN\necho A_TOKEN", said)?,
+        "  worker join new\necho A_TOKEN"
     );
-    assert_eq!(with_copied_words("login FINGERPRINT", &said)?, format!("login {fingerprint}"));
-    assert!(with_copied_words("login <<< CLIENT_TOKEN", &said).is_err(), "it was not printed");
+    assert!(with_copied_lines("worker join TOKEN --install", said).is_err(), "it was not printed");
     Ok(())
 }

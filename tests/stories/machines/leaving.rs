@@ -40,8 +40,6 @@ pub(crate) fn a_revoked_machine_loses_its_run_and_its_place(lab: &Lab) -> Result
     machine.run("systemctl disable --now tidegate-worker")?;
     machine.run("rm /usr/bin/tidegate /usr/lib/systemd/system/tidegate*.service")?;
     machine.run(&lab.worker_install_command()?)?;
-    machine.run("tidegate worker unit > /etc/systemd/system/tidegate-worker.service")?;
-    machine.run("systemctl enable --now tidegate-worker")?;
     lab.wait_until_ready(&[machine.name()])?;
     ensure!(lab.node_name(machine.name())? != node, "the revoked node is back");
     Ok(())

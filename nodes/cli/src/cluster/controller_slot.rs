@@ -6,6 +6,7 @@ use super::process_end::ProcessEnd;
 use super::supervisor::{Supervisor, ask};
 use crate::error::CliError;
 use crate::output::note;
+use crate::server::REMOVED;
 use anyhow::Context as _;
 use std::fs;
 use std::rc::Rc;
@@ -44,7 +45,7 @@ pub(super) async fn supervise(supervisor: Rc<Supervisor>, number: u32) -> Result
         let last_line = process::last_log_line(&slot.log(supervisor.path()));
         supervisor.record_exit(number, restarts.exits(), last_line.clone());
         match end {
-            ProcessEnd::Exited if was_removed(&supervisor, slot.id).await => {
+            ProcessEnd::Exited if was_removed(&supervisor, &slot).await => {
                 supervisor.change(number, |slot| slot.removed = true)?;
                 note(format_args!(
                     "c{number} (controller c{}) was removed from the cluster and is not started again",
@@ -79,11 +80,14 @@ fn report_exit(number: u32, how: &str, pause: Duration, last_line: Option<&str>)
     note(format_args!("c{number} {how} and {when}{last_line}"));
 }
 
-/// Whether the cluster no longer lists the controller. If the cluster does not answer, the controller
-/// counts as listed.
-async fn was_removed(supervisor: &Supervisor, id: u64) -> bool {
+/// Whether the controller has said that it was removed. One of an earlier release does not: then the cluster is asked, and
+/// without an answer the controller counts as listed.
+async fn was_removed(supervisor: &Supervisor, slot: &ControllerSlot) -> bool {
+    if slot.data(supervisor.path()).join(REMOVED).exists() {
+        return true;
+    }
     let listed = ask(supervisor.client(), |client| client.controllers()).await;
-    listed.is_ok_and(|list| !list.items.iter().any(|controller| controller.id == id))
+    listed.is_ok_and(|list| !list.items.iter().any(|controller| controller.id == slot.id))
 }
 
 /// Makes sure that the data folder belongs to a controller: the current one, or a new one that replaces it.

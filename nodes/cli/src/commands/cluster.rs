@@ -4,6 +4,7 @@ pub(crate) mod controller;
 pub(crate) mod doctor;
 pub(crate) mod down;
 pub(crate) mod drill;
+mod majority;
 pub(crate) mod server_drain;
 pub(crate) mod status;
 pub(crate) mod up;

@@ -4,11 +4,15 @@ use super::Signals;
 use super::announce::login;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat, note};
+use crate::private_file::write_private;
 use serde::Serialize;
 use std::path::Path;
 use tidegate_controller::Membership;
 use tidegate_server::{ControllerFile, MemberOptions, RunningServer, token};
 use tokio::sync::oneshot;
+
+/// By this file in its data folder, a controller tells its supervisor that it was removed.
+pub(crate) const REMOVED: &str = "removed";
 
 /// Printed for programs when a controller has started.
 #[derive(Serialize)]
@@ -77,10 +81,15 @@ async fn serve_until_stopped(
     tokio::select! {
         _ = signals.next() => note(format_args!("c{id} stops; its nodes continue")),
         () = supervisor_ended(supervised) => note(format_args!("c{id} stops, since its supervisor has ended; its nodes continue")),
-        () = server.running.removed.happened() => note(format_args!(
-            "controller c{id} was removed from cluster {cluster} and stops; its data folder {} is no longer needed",
-            data.display()
-        )),
+        () = server.running.removed.happened() => {
+            note(format_args!(
+                "controller c{id} was removed from cluster {cluster} and stops; its data folder {} is no longer needed",
+                data.display()
+            ));
+            if supervised {
+                write_private(&data.join(REMOVED), b"")?;
+            }
+        }
         failure = server.failure() => return Err(failure.into()),
     }
     Ok(())

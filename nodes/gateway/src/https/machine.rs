@@ -33,7 +33,7 @@ pub(super) fn names(listen: SocketAddr, configured: &[String]) -> Vec<String> {
 }
 
 /// The addresses of all interfaces, without those that only this machine or its link can use.
-fn addresses() -> Vec<IpAddr> {
+pub fn addresses() -> Vec<IpAddr> {
     let Ok(interfaces) = getifaddrs() else { return Vec::new() };
     let is_local = |ip: &IpAddr| match ip {
         IpAddr::V4(ip) => ip.is_loopback() || ip.is_link_local(),

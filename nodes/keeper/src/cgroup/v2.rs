@@ -69,8 +69,8 @@ fn is_limited(group: &Path) -> bool {
 /// No cgroup may have the keeper's below it. Has the error of each that was tried.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "cannot use cgroup v2: {}. To limit the runs of a systemd unit, let it run as root, and set MemoryMax= and \
-     CPUQuota= for its slice instead of the unit",
+    "cannot use cgroup v2: {}. Start Tidegate by one of its own systemd units or as root, and set MemoryMax= and \
+     CPUQuota= for the slice instead of the unit",
     .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
 )]
 pub(super) struct NoUsableParent(Vec<io::Error>);

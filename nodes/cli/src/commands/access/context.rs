@@ -95,7 +95,10 @@ fn known(contexts: &Contexts, name: &str) -> Result<Context, CliError> {
 fn list(format: OutputFormat, contexts: &Contexts) -> Result<(), CliError> {
     // A broken file must not hide the others.
     let current = contexts.current().ok().flatten();
-    let view = |context: &Context| ContextView::of(context, current.as_ref() == Some(context));
+    let view = |context: &Context| ContextView {
+        servers: contexts.servers_of(context),
+        ..ContextView::of(context, current.as_ref() == Some(context))
+    };
     let page = Page::whole(contexts.all()?.iter().map(view).collect());
     format.print(&page, |page| {
         let row = |view: &ContextView| {

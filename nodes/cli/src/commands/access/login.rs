@@ -8,7 +8,8 @@ use crate::prompt;
 use clap::Args;
 use std::net::IpAddr;
 use tidegate_client::{
-    Client, ClientError, Context, Contexts, ServerTrust, Servers, parse_fingerprint, untrusted_ca,
+    Client, ClientError, ClusterChoice, Context, Contexts, ServerTrust, Servers, parse_fingerprint,
+    untrusted_ca,
 };
 use tidegate_transport::tls::Fingerprint;
 
@@ -79,6 +80,11 @@ impl LoginArgs {
         // With the same first URL it has the same file.
         if let Some(known) = replaced.filter(|known| known.servers.first() != context.servers.first()) {
             contexts.delete(&known)?;
+        }
+        if context.fingerprint.is_some() {
+            // The first answer in a context names the other controllers, and this one may be down at the next command.
+            client = Client::choose(ClusterChoice::default(), note)?;
+            client.status()?;
         }
         note(format_args!("commands now use {}, at {}", context.label(), client.server()));
         format.print(&ContextView::of(&context, true), |_| String::new())

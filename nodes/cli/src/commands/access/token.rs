@@ -1,5 +1,6 @@
 //! `tidegate token` creates, lists and deletes the tokens with which machines and controllers join.
 
+use crate::commands::cluster::controller::controller_number;
 use crate::duration::duration;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -16,6 +17,7 @@ Examples:
   tidegate token create --for worker --pool lab --uses 6     let six machines join the pool `lab`
   tidegate token create --for worker --pool gpu --cpus 8 --memory 60Gi --gpus 1
   tidegate token create --for controller                     let a controller join the cluster
+  tidegate token create --for controller --replaces 2        and take the place of c2
 
 The command prints a line to run on the machine. Keep the line secret until the token has expired.
 The pool is made for the first machine. Each of its nodes offers what the options say, or else what
@@ -76,6 +78,12 @@ pub(crate) struct TokenCreateArgs {
     /// Let a controller replicate the data without a vote
     #[arg(long, conflicts_with = "pool")]
     learner: bool,
+    /// Print a line that also sets up and starts the machine's systemd unit
+    #[arg(long)]
+    install: bool,
+    /// Print a line that installs a controller, and then removes this one
+    #[arg(long, value_name = "ID", value_parser = controller_number, conflicts_with_all = ["pool", "learner"])]
+    replaces: Option<u64>,
     /// URL at which machines reach a controller, such as https://HOST:PORT; can be repeated [default: those of
     /// `tidegate controller list`]
     #[arg(long, value_name = "URL")]
@@ -83,7 +91,18 @@ pub(crate) struct TokenCreateArgs {
 }
 
 impl TokenCreateArgs {
-    fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    fn run(mut self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        if let Some(old) = self.replaces {
+            let all = client.controllers()?.items;
+            if !all.iter().any(|known| known.id == old) {
+                return Err(CliError::Usage(format!("--replaces: `tidegate controller list` has no c{old}")));
+            }
+            if self.url.is_empty() {
+                // The machine would wait for each one that is off.
+                let heard = all.into_iter().filter(|known| known.heard == Some(true));
+                self.url = heard.map(|known| known.http).filter(|url| url.starts_with("https://")).collect();
+            }
+        }
         let gpus = f64::from(self.gpus.unwrap_or(0));
         let node = self.cpus.zip(self.memory);
         let wanted = TokenCreate {
@@ -112,34 +131,37 @@ impl TokenCreateArgs {
                 created.view.expires_at.as_ref().map_or("", |end| &end.0)
             ));
         }
-        format.print(&created, join_command)?;
+        let line = match self.replaces {
+            Some(old) => format!("{} --replaces {old}", join_command(&created, true)),
+            None => join_command(&created, self.install),
+        };
+        format.print(&created, |_| line.clone())?;
         if format == OutputFormat::Table {
-            note(format_args!("on a machine without `tidegate`, instead:\n{}", install_command(&created)));
+            note(format_args!(
+                "on a machine without `tidegate`, instead:\n{} && /usr/local/bin/{line}",
+                download_command(&created)
+            ));
         }
         Ok(())
     }
 }
 
-/// The line that uses the token on a machine with this program.
-fn join_command(created: &CreatedToken) -> String {
-    match created.view.joins {
-        Joins::Worker => format!("tidegate worker join {}", created.token),
-        Joins::Controller => {
-            format!("tidegate controller join {} --data /var/lib/tidegate/controller", created.token)
-        }
-    }
+/// The line that uses the token on a machine with this program. With `install` it starts the unit too.
+pub(crate) fn join_command(created: &CreatedToken, install: bool) -> String {
+    let options = match created.view.joins {
+        _ if install => " --install",
+        Joins::Worker => "",
+        Joins::Controller => " --data /var/lib/tidegate/controller",
+    };
+    format!("tidegate {} join {}{options}", created.view.joins, created.token)
 }
 
-/// As [`join_command`], for a machine that has to download the program. Its digest comes from a controller that this command
-/// trusts, so the download itself needs no checked certificate.
-fn install_command(created: &CreatedToken) -> String {
-    let program = &created.program;
+/// The line that installs the program. Its digest comes from a controller that this command trusts, so the download itself
+/// needs no checked certificate.
+pub(crate) fn download_command(created: &CreatedToken) -> String {
     format!(
-        "curl -fsSk -o tidegate {} && echo '{}  tidegate' | sha256sum -c --quiet && install tidegate /usr/local/bin/ && \
-         /usr/local/bin/{}",
-        program.url,
-        program.sha256,
-        join_command(created)
+        "curl -fsSk -o tidegate {} && echo '{}  tidegate' | sha256sum -c --quiet && install tidegate /usr/local/bin/",
+        created.program.url, created.program.sha256
     )
 }
 
@@ -191,10 +213,11 @@ mod tests {
             });
             serde_json::from_value::<CreatedToken>(created).unwrap()
         };
-        assert_eq!(join_command(&created("worker")), "tidegate worker join tdg1.abc");
+        assert_eq!(join_command(&created("worker"), false), "tidegate worker join tdg1.abc");
+        assert_eq!(join_command(&created("controller"), true), "tidegate controller join tdg1.abc --install");
         insta::assert_snapshot!(
-            install_command(&created("controller")),
-            @"curl -fsSk -o tidegate https://h:1/api/v1/program && echo '00ff  tidegate' | sha256sum -c --quiet && install tidegate /usr/local/bin/ && /usr/local/bin/tidegate controller join tdg1.abc --data /var/lib/tidegate/controller"
+            download_command(&created("controller")),
+            @"curl -fsSk -o tidegate https://h:1/api/v1/program && echo '00ff  tidegate' | sha256sum -c --quiet && install tidegate /usr/local/bin/"
         );
     }
 }

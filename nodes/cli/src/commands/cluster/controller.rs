@@ -1,25 +1,32 @@
 //! `tidegate controller` manages the controllers of a cluster.
 
 mod init;
+mod install;
 mod join;
 mod members;
 mod renew_authority;
 mod run;
+mod service;
 
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::OutputFormat;
 use clap::Subcommand;
 use init::ControllerInitArgs;
+use install::ControllerInstallArgs;
 use join::ControllerJoinArgs;
 use members::{ControllerAddArgs, ControllerLeadArgs, ControllerRemoveArgs, list};
 use renew_authority::ControllerRenewAuthorityArgs;
 use run::ControllerRunArgs;
 
+pub(crate) use members::number as controller_number;
+pub(super) use members::warn_of_two;
 pub(super) use renew_authority::describe as describe_renewal;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ControllerCommand {
+    /// Make this machine the first controller of a new cluster, run by systemd
+    Install(ControllerInstallArgs),
     /// Create the join bundles of a new cluster
     Init(ControllerInitArgs),
     /// Run a controller in the foreground
@@ -42,6 +49,7 @@ impl ControllerCommand {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         let client = || global.client();
         match self {
+            ControllerCommand::Install(install) => install.run(format),
             ControllerCommand::Init(init) => init.run(format),
             ControllerCommand::Run(run) => run.run(format),
             ControllerCommand::Join(join) => join.run(format),

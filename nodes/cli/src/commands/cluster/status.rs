@@ -1,6 +1,6 @@
 //! `tidegate status` shows the state of the server.
 
-use super::controller::describe_renewal;
+use super::controller::{describe_renewal, warn_of_two};
 use crate::commands::capacity::cost::spent;
 use crate::commands::capacity::provider::warn_of_problems;
 use crate::error::CliError;
@@ -11,8 +11,9 @@ use tidegate_client::Client;
 use tidegate_server::machine_pool::amounts;
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    let status = client.status()?;
+    let status = super::majority::status(client)?;
     format.print(&status, |status| table(&client.server(), status))?;
+    warn_of_two(&status.controllers);
     // Only users with a role for the cluster may list them, and earlier releases have none.
     let providers = client.providers().map(|page| page.items).unwrap_or_default();
     warn_of_problems(&providers);

@@ -9,7 +9,7 @@ use crate::tracing_setup::log_to_stderr;
 use clap::{Args, Subcommand};
 use join::WorkerJoinArgs;
 use std::path::PathBuf;
-use tidegate_machine::{self as machine, MachineFolder};
+use tidegate_machine::{self as machine, MachineFolder, SystemdUnit};
 use tidegate_os::env_vars;
 use tidegate_worker::WorkerConfig;
 
@@ -31,6 +31,8 @@ pub(crate) enum WorkerCommand {
     Leave(MachineDataArgs),
     /// Print a systemd unit that runs the agents
     Unit,
+    /// Add the user of the systemd units, with subordinate ids for podman
+    AddUser,
 }
 
 impl WorkerCommand {
@@ -40,7 +42,8 @@ impl WorkerCommand {
             WorkerCommand::Run(worker) => worker.run(),
             WorkerCommand::Status(data) => status::run(format, &data.folder()?),
             WorkerCommand::Leave(data) => leave(&data.folder()?),
-            WorkerCommand::Unit => output::line(machine::unit()?.trim_end()),
+            WorkerCommand::Unit => output::line(SystemdUnit::WORKER.text()?.trim_end()),
+            WorkerCommand::AddUser => Ok(machine::add_service_user().map(drop)?),
         }
     }
 }

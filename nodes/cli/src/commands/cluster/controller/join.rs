@@ -1,28 +1,30 @@
 //! `tidegate controller join` installs the bundle that a token gets.
 
+use super::members::{number, warn_of_two};
+use super::service::{CONFIG, ControllerService, DATA, POLL, PORT, check_ports, public_http, write_folder};
 use crate::error::CliError;
 use crate::join_token;
 use crate::output::{OutputFormat, note};
 use anyhow::{Context as _, anyhow};
 use clap::Args;
 use serde::Serialize;
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use tidegate_controller::{JoinBundle, membership};
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use tidegate_api::{ControllerRole, JoinTokenText};
+use tidegate_client::{Client, ServerTrust, Servers};
+use tidegate_controller::{JoinBundle, Membership, membership};
 use tidegate_machine::ask_to_join;
-use tidegate_server::{ControllerFile, DEFAULT_HTTP, ServerConfig};
+use tidegate_server::DEFAULT_HTTP;
 use tidegate_worker::own_address;
-
-/// The port of controllers in all examples.
-const PORT: u16 = 8771;
 
 const EXAMPLES: &str = "\
 Examples:
-  tidegate controller join tdg1.k5Ox... --data /srv/tidegate
+  tidegate controller join tdg1.k5Ox... --install
+  tidegate controller join tdg1.k5Ox... --install --replaces 2
   tidegate controller join - --data /srv/tidegate --listen 10.0.0.4:8771 < token.txt
 
 The token is from `tidegate token create --for controller`. The command writes the data folder with
-a configuration file, and says how to start the controller. The folder contains the cluster's
+a configuration file, and starts the controller or says how to. The folder contains the cluster's
 private key and the clients' token: protect it.";
 
 #[derive(Debug, Args)]
@@ -32,15 +34,21 @@ pub(crate) struct ControllerJoinArgs {
     #[arg(value_name = "TOKEN")]
     join_token: String,
     /// Data folder of the new controller; it must be empty or not exist
-    #[arg(long, value_name = "FOLDER")]
-    data: PathBuf,
+    #[arg(long, value_name = "FOLDER", required_unless_present = "install")]
+    data: Option<PathBuf>,
     /// UDP address for other controllers and agents [default: port 8771 of the address at which this machine reaches the
     /// others]
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<SocketAddr>,
-    /// Address for clients
-    #[arg(long, value_name = "ADDRESS", default_value_t = DEFAULT_HTTP)]
-    http: SocketAddr,
+    /// Address for clients [default: 127.0.0.1:8770; with --install, port 8770 of all addresses]
+    #[arg(long, value_name = "ADDRESS")]
+    http: Option<SocketAddr>,
+    /// Use /var/lib/tidegate/controller, and set up and start the systemd unit `tidegate-controller`; needs root
+    #[arg(long)]
+    install: bool,
+    /// Then remove this controller. If its files are on this machine, they are moved aside
+    #[arg(long, value_name = "ID", value_parser = number, requires = "install")]
+    replaces: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -52,35 +60,149 @@ struct JoinedController {
 
 impl ControllerJoinArgs {
     pub(crate) fn run(self, format: OutputFormat) -> Result<(), CliError> {
-        let data =
-            std::path::absolute(&self.data).with_context(|| format!("cannot use {}", self.data.display()))?;
+        let data = self.data.as_deref().unwrap_or(Path::new(DATA));
+        let data = std::path::absolute(data).with_context(|| format!("cannot use {}", data.display()))?;
+        let joined = if self.install { self.join_and_install(&data)? } else { self.join(&data)? };
+        format.print(&joined, |_| String::new())
+    }
+
+    fn join(&self, data: &Path) -> Result<JoinedController, CliError> {
         // Before the token is used.
-        if let Some(known) = membership(&data).map_err(anyhow::Error::from)? {
-            return Err(CliError::Usage(format!(
-                "{} already belongs to controller c{} of cluster {}; use another folder",
-                data.display(),
-                known.id,
-                known.cluster
-            )));
+        if let Some(known) = membership(data).map_err(anyhow::Error::from)? {
+            return Err(taken(data, &known, "use another folder"));
         }
-        let token = join_token::read(&self.join_token)?;
-        let joined = ask_to_join(&token, None, note)?.controller;
-        let joined = joined.ok_or_else(|| anyhow!("the controllers have sent no join bundle"))?;
-        let bundle: JoinBundle =
-            serde_json::from_value(joined.bundle).context("the join bundle is not valid")?;
+        let (bundle, clients_token) = ask(&join_token::read(&self.join_token)?)?;
         let listen = self.listen.map_or_else(|| listen_address(&bundle), Ok)?;
-        tidegate_server::install_bundle(&data, &bundle, Some(&joined.clients_token))?;
-        let file = ControllerFile::new(data.clone(), listen, self.http, ServerConfig::default());
-        let config = data.join("controller.toml");
-        crate::private_file::write_private(&config, file.to_toml()?.as_bytes())?;
+        let config = write_folder(data, &bundle, &clients_token, listen, self.http.unwrap_or(DEFAULT_HTTP))?;
+        if bundle.peers.len() == 1 {
+            note("warning: two controllers that vote tolerate no loss; add a third");
+        }
         note(format_args!(
             "c{} is let into cluster {}; start it:\ntidegate controller run --config {}",
             bundle.id,
             bundle.cluster,
             config.display()
         ));
-        format.print(&JoinedController { id: bundle.id, cluster: bundle.cluster, config }, |_| String::new())
+        Ok(JoinedController { id: bundle.id, cluster: bundle.cluster, config })
     }
+
+    /// Each step is skipped if it is done, so the command can be repeated.
+    fn join_and_install(&self, data: &Path) -> Result<JoinedController, CliError> {
+        if data != Path::new(DATA) {
+            let text =
+                format!("--install: the unit uses {DATA}; leave out --data, or mount another disk there");
+            return Err(CliError::Usage(text));
+        }
+        let token = join_token::read(&self.join_token)?;
+        let service = ControllerService::prepare(
+            "Without a unit: give `--data FOLDER` in place of --install and --replaces",
+        )?;
+        // The files of a controller that is replaced may be damaged.
+        let known = service.member().or_else(|error| self.replaces.map(|_| None).ok_or(error))?;
+        if known.is_none_or(|known| Some(known.id) == self.replaces) {
+            self.install_folder(&service, &token)?;
+        }
+        let installed = service.installed()?;
+        let member = &installed.member;
+        installed.check_same(self.listen, self.http)?;
+        let cluster = Client::of(Servers::new(token.servers)?, Some(installed.token.clone()));
+        let cluster = cluster.trusting(ServerTrust::Fingerprint(token.authority))?.notifying(note);
+        let is_listed =
+            || Ok::<_, CliError>(cluster.controllers()?.items.iter().any(|it| it.id == member.id));
+        if installed.fingerprint.0 != token.authority || !is_listed()? {
+            let advice = format!(
+                "that is no member of the token's cluster. To give it up, run `systemctl stop tidegate-controller`, move {DATA} \
+                 away, and repeat the command"
+            );
+            return Err(taken(data, member, &advice));
+        }
+        let client = service.start(&installed)?;
+        if let Some(old) = self.replaces {
+            replace(&client, old, member.id)?;
+        }
+        warn_of_two(&client.controllers()?.items);
+        Ok(JoinedController { id: member.id, cluster: installed.member.cluster, config: data.join(CONFIG) })
+    }
+
+    fn install_folder(&self, service: &ControllerService, token: &JoinTokenText) -> Result<(), CliError> {
+        let listen = self.listen.or_else(|| address_towards(&token.servers)).ok_or_else(|| {
+            CliError::Usage(format!(
+                "no route leads to {}; check the network, or give --listen",
+                token.servers.join(", ")
+            ))
+        })?;
+        let http = self.http.unwrap_or_else(|| public_http(listen));
+        let has_former = self.replaces.is_some() && !service.is_empty()?;
+        if has_former {
+            service.stop_former(token.authority)?;
+            check_ports(listen, http)?;
+        } else {
+            service.check_free(listen, http)?;
+        }
+        // The former files stay in place unless the cluster works without them.
+        let (bundle, clients_token) = ask(token)?;
+        let set_aside = if has_former { service.set_aside() } else { Ok(()) };
+        let written = set_aside.and_then(|()| service.write(&bundle, &clients_token, listen, http));
+        Ok(written.with_context(|| {
+            format!(
+                "c{0} is let in, but not installed: run `tidegate controller remove {0}`, and join again",
+                bundle.id
+            )
+        })?)
+    }
+}
+
+fn taken(data: &Path, known: &Membership, advice: &str) -> CliError {
+    let Membership { id, cluster, .. } = known;
+    CliError::Usage(format!(
+        "{} already belongs to controller c{id} of cluster {cluster}; {advice}",
+        data.display()
+    ))
+}
+
+/// Uses the token. Returns the new controller's bundle, and the clients' token.
+fn ask(token: &JoinTokenText) -> Result<(JoinBundle, String), CliError> {
+    let joined = ask_to_join(token, None, note)?.controller;
+    let joined = joined.ok_or_else(|| anyhow!("the controllers have sent no join bundle"))?;
+    Ok((serde_json::from_value(joined.bundle).context("the join bundle is not valid")?, joined.clients_token))
+}
+
+/// Removes controller `old`. While it works, it stays until `new` has caught up.
+fn replace(client: &Client, old: u64, new: u64) -> Result<(), CliError> {
+    let mut told = false;
+    loop {
+        let all = client.controllers()?.items;
+        let Some(former) = all.iter().find(|it| it.id == old) else {
+            note(format_args!("the cluster has no controller c{old}, so none is removed"));
+            return Ok(());
+        };
+        let is_joining = all.iter().any(|it| it.id == new && it.role == ControllerRole::Joining);
+        if former.heard != Some(true) || !is_joining {
+            client.remove_controller(old)?;
+            note(format_args!(
+                "c{old} is being removed; `tidegate controller list` says what that waits for"
+            ));
+            return Ok(());
+        }
+        if !std::mem::replace(&mut told, true) {
+            note(format_args!(
+                "c{old} is removed once c{new} has all data; after Ctrl-C, repeat this command"
+            ));
+        }
+        std::thread::sleep(5 * POLL);
+    }
+}
+
+/// The address of this machine on the way to one of these URLs.
+fn address_towards(servers: &[String]) -> Option<SocketAddr> {
+    let resolve = |url: &String| {
+        let host = url.split_once("://")?.1.trim_end_matches('/');
+        host.to_socket_addrs().or_else(|_| format!("{host}:443").to_socket_addrs()).ok()
+    };
+    // On a controller's machine, Debian resolves the machine's own name to loopback.
+    let peers = servers.iter().filter_map(resolve).flatten().filter(|peer| !peer.ip().is_loopback());
+    let own = peers.filter_map(own_address).find_map(|own| own.parse().ok())?;
+    Some(SocketAddr::new(own, PORT))
 }
 
 /// The address of this machine on the way to another controller.

@@ -115,7 +115,10 @@ struct NewLeader {
 
 impl ControllerRemoveArgs {
     pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let mut others = client.controllers()?.items;
+        others.retain(|other| other.id != self.id);
         client.remove_controller(self.id)?;
+        warn_of_two(&others);
         note(format_args!(
             "controller c{} is being removed; its process will end by itself once the others have all files and history. \
              Keep its folder until then: `tidegate controller list` says what the removal waits for",
@@ -135,11 +138,23 @@ impl ControllerLeadArgs {
 
 pub(crate) fn list(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let page = client.controllers()?;
+    warn_of_two(&page.items);
     format.print(&page, |page| {
         let headings = ["NAME", "ROLE", "STATE", "BEHIND", "ADDRESS", "HTTP", "MISSING"];
         let table = table(headings, page.items.iter().map(row));
         [table].into_iter().chain(remarks(&page.items)).collect::<Vec<_>>().join("\n")
     })
+}
+
+/// Warns of a cluster that is more likely to stop than one with a single controller.
+pub(crate) fn warn_of_two(controllers: &[ControllerView]) {
+    let votes = |it: &&ControllerView| matches!(it.role, ControllerRole::Voter | ControllerRole::Joining);
+    if controllers.iter().filter(votes).count() == 2 {
+        note(
+            "warning: with two controllers, the loss of either stops the cluster; add a third with `tidegate token create --for \
+             controller --install`",
+        );
+    }
 }
 
 /// What changes of members wait for, and what cannot be copied.
@@ -192,7 +207,7 @@ fn row(controller: &ControllerView) -> [String; 7] {
 }
 
 /// Parses a controller's number, with or without the `c` that lists show.
-fn number(text: &str) -> Result<u64, InvalidArgument> {
+pub(crate) fn number(text: &str) -> Result<u64, InvalidArgument> {
     let digits = text.strip_prefix('c').unwrap_or(text);
     digits.parse().map_err(|_| InvalidArgument::Expected("a controller's number, such as 2 or c2"))
 }

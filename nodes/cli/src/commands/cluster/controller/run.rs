@@ -6,7 +6,8 @@ use crate::server::run_controller;
 use crate::tracing_setup::log_to_stderr;
 use anyhow::Context as _;
 use clap::Args;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use tidegate_controller::membership;
 use tidegate_os::program;
 use tidegate_server::{ControllerFile, MemberOptions};
 
@@ -17,7 +18,7 @@ Examples:
 
 On SIGTERM or Ctrl-C, the controller hands over leadership and stops; nodes and runs continue. A
 join bundle is removed after its use. A controller that has lost its data folder must not start
-again with its old number: replace it with `tidegate controller add --replaces ID`.
+again with its old number: replace it with `tidegate token create --for controller --replaces ID`.
 
 Exit codes: 0 stopped by a signal, or removed from the cluster; 1 the data folder has lost data and
 must not be used again; 2 any other error.
@@ -42,7 +43,7 @@ pub(crate) struct ControllerRunArgs {
     /// Configuration file of the controller
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
-    /// Join bundle for the first start with an empty data folder
+    /// Join bundle for the first start with an empty data folder, or the folder that has it
     #[arg(long, value_name = "BUNDLE")]
     join: Option<PathBuf>,
     /// File for a record of all inputs of the core, for `tidegate sim replay --record`
@@ -58,7 +59,31 @@ impl ControllerRunArgs {
         log_to_stderr();
         let file = ControllerFile::load(&self.config)?;
         let program = program::program().context("cannot find the `tidegate` program to start agents")?;
-        let options = MemberOptions { file, join: self.join, record: self.record, program };
+        let join = match self.join {
+            Some(folder) if folder.is_dir() => bundle_in(&folder, &file.data)?,
+            bundle => bundle,
+        };
+        let options = MemberOptions { file, join, record: self.record, program };
         actix_rt::System::new().block_on(run_controller(options, self.supervised, format))
     }
+}
+
+/// The bundle in `folder` that `data` needs: the only one, or that of the first founder.
+fn bundle_in(folder: &Path, data: &Path) -> anyhow::Result<Option<PathBuf>> {
+    if membership(data)?.is_some() {
+        return Ok(None);
+    }
+    let read =
+        || folder.read_dir()?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<PathBuf>>>();
+    let mut bundles = read().with_context(|| format!("cannot read {}", folder.display()))?;
+    bundles.retain(|path| path.extension().is_some_and(|ending| ending == "join"));
+    if let Some(first) = bundles.iter().find(|path| path.ends_with("c1.join")) {
+        return Ok(Some(first.clone()));
+    }
+    anyhow::ensure!(
+        bundles.len() < 2,
+        "{} has several join bundles; keep only this controller's",
+        folder.display()
+    );
+    Ok(bundles.pop())
 }

@@ -5,13 +5,17 @@ use crate::error::CliError;
 use crate::join_token;
 use crate::output::{OutputFormat, note};
 use crate::table::count;
+use anyhow::Context as _;
 use clap::Args;
 use std::collections::BTreeMap;
-use tidegate_machine::{self as machine, JoinOptions};
+use std::process::Command;
+use tidegate_machine::{self as machine, JoinOptions, MachineFolder, SystemdUnit};
+use tidegate_os::program::program;
 
 const EXAMPLES: &str = "\
 Examples:
   tidegate worker join tdg1.k5Ox...                  join with a token from `tidegate token create`
+  tidegate worker join tdg1.k5Ox... --install        and run the agents, now and at each boot
   tidegate worker join - < token.txt                 read the token from standard input
   tidegate worker join tdg1.k5Ox... --label room=b12
 
@@ -36,12 +40,21 @@ pub(crate) struct WorkerJoinArgs {
     /// Become another machine than before, with a new key; needed on a copy of a machine that has joined
     #[arg(long)]
     new: bool,
+    /// Also set up and start the systemd unit `tidegate-worker`; needs root
+    #[arg(long)]
+    install: bool,
+    /// The parent process starts the unit afterwards
+    #[arg(long, hide = true)]
+    installing: bool,
     #[command(flatten)]
     data: MachineDataArgs,
 }
 
 impl WorkerJoinArgs {
     pub(super) fn run(self, format: OutputFormat) -> Result<(), CliError> {
+        if self.install {
+            return self.join_and_install();
+        }
         let folder = self.data.folder()?;
         let token = join_token::read(&self.join_token)?;
         let labels: BTreeMap<String, String> = self.label.into_iter().collect();
@@ -62,10 +75,30 @@ impl WorkerJoinArgs {
         ));
         if folder.is_running()? {
             note("its agents are running already");
-        } else {
+        } else if !self.installing {
             note(format_args!("start its agents:\n{}", machine::how_to_start(&folder)));
         }
         format.print(&member, |_| String::new())
+    }
+
+    /// A child process joins, because it becomes the owner of the data folder, and starting the unit needs root.
+    fn join_and_install(&self) -> Result<(), CliError> {
+        let unit = SystemdUnit::WORKER;
+        if self.data.data.is_some() && !MachineFolder::choose(self.data.data.as_deref())?.is_of_system() {
+            let text = "--install: the unit uses /var/lib/tidegate-worker; leave out --data, or mount another disk there";
+            return Err(CliError::Usage(text.to_owned()));
+        }
+        unit.prepare("Without a unit: leave out --install, and then start `tidegate worker run`")?;
+        let words = std::env::args_os().skip(1);
+        let words = words.map(|word| if word == "--install" { "--installing".into() } else { word });
+        let joined = program().and_then(|program| Command::new(program).args(words).status());
+        let joined = joined.context("cannot start `tidegate worker join`")?;
+        if !joined.success() {
+            return Err(CliError::Command(joined.code().and_then(|code| code.try_into().ok()).unwrap_or(2)));
+        }
+        unit.enable()?;
+        note(format_args!("{0} runs, now and at each boot; its log: journalctl -u {0}", unit.name));
+        Ok(())
     }
 }
 

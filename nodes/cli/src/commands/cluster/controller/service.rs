@@ -1,0 +1,245 @@
+//! The controller that the systemd unit runs: its data folder, its start, and a client for it.
+//!
+//! Runs may execute as the unit's user, and could put links into that user's home. So root uses all files there with the user's
+//! rights.
+
+use crate::error::CliError;
+use crate::output::note;
+use crate::private_file::write_private;
+use anyhow::{Context as _, anyhow};
+use std::fs::{self, DirBuilder};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tidegate_client::{Client, ConnectAdvice, ServerTrust, Servers};
+use tidegate_controller::{JoinBundle, Membership, membership};
+use tidegate_gateway::local_url;
+use tidegate_machine::SystemdUnit;
+use tidegate_os::unix_user::FileUser;
+use tidegate_server::{ControllerFile, DEFAULT_HTTP, ServerConfig, token};
+use tidegate_transport::tls::{CaCert, Fingerprint};
+
+pub(super) const DATA: &str = "/var/lib/tidegate/controller";
+/// The port of controllers in all examples.
+pub(super) const PORT: u16 = 8771;
+pub(super) const CONFIG: &str = "controller.toml";
+pub(super) const POLL: Duration = Duration::from_millis(100);
+const UNIT: SystemdUnit = SystemdUnit::CONTROLLER;
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct ControllerService {
+    user: FileUser,
+}
+
+/// What the data folder says about its controller.
+pub(super) struct InstalledController {
+    pub(super) member: Membership,
+    pub(super) file: ControllerFile,
+    pub(super) token: String,
+    pub(super) fingerprint: Fingerprint,
+}
+
+impl ControllerService {
+    /// Makes the user and the unit. `otherwise` says how to do without them.
+    pub(super) fn prepare(otherwise: &str) -> Result<ControllerService, CliError> {
+        Ok(ControllerService { user: UNIT.prepare(otherwise)? })
+    }
+
+    fn as_user<T>(&self, work: impl FnOnce(&Path) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let _acting = self.user.act().context("cannot use files as the user tidegate")?;
+        work(Path::new(DATA))
+    }
+
+    /// The controller that the folder belongs to, if any.
+    pub(super) fn member(&self) -> anyhow::Result<Option<Membership>> {
+        let read = self.as_user(|data| Ok(membership(data)?));
+        read.with_context(|| {
+            format!("the user tidegate must be able to use {DATA}; `chown -R tidegate: {DATA}` allows that")
+        })
+    }
+
+    pub(super) fn installed(&self) -> anyhow::Result<InstalledController> {
+        let member = self.member()?.ok_or_else(|| anyhow!("{DATA} belongs to no controller"))?;
+        self.as_user(|data| {
+            let file = ControllerFile::load(&data.join(CONFIG))?;
+            let path = file.token.clone().unwrap_or_else(|| file.data.join(token::FILE));
+            let token = token::load(&path)?.ok_or_else(|| anyhow!("{} is missing", path.display()))?;
+            let fingerprint = CaCert::load(&file.data.join("tls/ca.pem"))?.fingerprint();
+            Ok(InstalledController { member, file, token, fingerprint })
+        })
+    }
+
+    pub(super) fn is_empty(&self) -> anyhow::Result<bool> {
+        self.as_user(|data| Ok(entries(data)?.is_empty()))
+    }
+
+    /// Refuses what would keep a new controller from starting.
+    pub(super) fn check_free(&self, listen: SocketAddr, http: SocketAddr) -> Result<(), CliError> {
+        if !self.is_empty()? {
+            return Err(CliError::Usage(format!(
+                "{DATA} has files, but belongs to no controller; move them away, and repeat the command"
+            )));
+        }
+        check_ports(listen, http)
+    }
+
+    pub(super) fn write(
+        &self,
+        bundle: &JoinBundle,
+        token: &str,
+        listen: SocketAddr,
+        http: SocketAddr,
+    ) -> anyhow::Result<()> {
+        self.as_user(|data| write_folder(data, bundle, token, listen, http).map(drop))
+    }
+
+    /// Stops the unit of a controller that is to be replaced, unless it works or belongs to another cluster.
+    pub(super) fn stop_former(&self, authority: [u8; 32]) -> Result<(), CliError> {
+        // What cannot be read does not work.
+        if let Ok(former) = self.installed() {
+            let Membership { id, cluster, .. } = &former.member;
+            if former.fingerprint.0 != authority {
+                let text = format!(
+                    "--replaces: c{id} of {cluster} in {DATA} has another authority than the token; move the folder away first"
+                );
+                return Err(CliError::Usage(text));
+            }
+            if former.client()?.without_retries().vitals().is_ok() {
+                let text = format!(
+                    "--replaces: c{id} runs here; if it is to go, run `systemctl stop {}` first",
+                    UNIT.name
+                );
+                return Err(CliError::Usage(text));
+            }
+        }
+        UNIT.stop()?;
+        note(format_args!("{} is stopped", UNIT.name));
+        Ok(())
+    }
+
+    /// Empties the folder of a controller that is replaced, and keeps what it had.
+    pub(super) fn set_aside(&self) -> anyhow::Result<()> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
+        self.as_user(|data| {
+            // Inside, since the folder may be a disk of its own.
+            let (files, aside) = (entries(data)?, data.join(format!("{REPLACED}{now}")));
+            fs::create_dir(&aside).with_context(|| format!("cannot create {}", aside.display()))?;
+            for name in files {
+                let moved = fs::rename(data.join(&name), aside.join(&name));
+                moved.with_context(|| format!("cannot move {} to {}", name.display(), aside.display()))?;
+            }
+            note(format_args!(
+                "the former controller's files are in {}; delete them when it is off the list",
+                aside.display()
+            ));
+            Ok(())
+        })
+    }
+
+    /// Starts the unit, and waits until the cluster knows the controller's addresses.
+    pub(super) fn start(&self, installed: &InstalledController) -> Result<Client, CliError> {
+        UNIT.enable()?;
+        let (InstalledController { member, file, .. }, client) = (installed, installed.client()?);
+        let (once, began) = (client.clone().without_retries(), Instant::now());
+        loop {
+            let why = match once.controllers() {
+                Ok(all) if all.items.iter().any(|it| it.id == member.id && !it.http.is_empty()) => break,
+                Ok(_) => "the cluster does not list its address".to_owned(),
+                Err(error) => error.with_advice(ConnectAdvice::None).to_string(),
+            };
+            if began.elapsed() > START_TIMEOUT {
+                return Err(CliError::Unreachable(format!(
+                    "c{} is installed, but not ready after {} s: {why}. `journalctl -u {}` says why; controllers must reach each \
+                     other by UDP. Then repeat this command",
+                    member.id,
+                    START_TIMEOUT.as_secs(),
+                    UNIT.name
+                )));
+            }
+            std::thread::sleep(POLL);
+        }
+        note(format_args!(
+            "controller c{} of cluster {} runs at {}, now and at each boot; its log: journalctl -u {}",
+            member.id, member.cluster, file.listen, UNIT.name
+        ));
+        Ok(client)
+    }
+}
+
+/// The beginning of the name of a folder with the files of a replaced controller.
+const REPLACED: &str = "replaced-";
+
+/// The names in a data folder, without those that are no part of a controller.
+fn entries(data: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    if !data.exists() {
+        return Ok(Vec::new());
+    }
+    let read =
+        || fs::read_dir(data)?.map(|entry| Ok(entry?.file_name().into())).collect::<std::io::Result<_>>();
+    let mut names: Vec<PathBuf> = read().with_context(|| format!("cannot read {}", data.display()))?;
+    names.retain(|name| name != Path::new("lost+found") && !name.to_string_lossy().starts_with(REPLACED));
+    Ok(names)
+}
+
+pub(super) fn check_ports(listen: SocketAddr, http: SocketAddr) -> Result<(), CliError> {
+    let refused = |option: &'static str, address: SocketAddr| {
+        move |error| {
+            CliError::Usage(format!(
+                "cannot listen at {address}: {error}; name another address with {option}"
+            ))
+        }
+    };
+    UdpSocket::bind(listen).map_err(refused("--listen", listen))?;
+    TcpListener::bind(http).map_err(refused("--http", http))?;
+    Ok(())
+}
+
+/// The usual port for clients, at all addresses of the same family as `listen`.
+pub(super) fn public_http(listen: SocketAddr) -> SocketAddr {
+    let any = if listen.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    SocketAddr::new(any, DEFAULT_HTTP.port())
+}
+
+/// Makes `data` the folder of the bundle's controller, and returns the path of its configuration.
+pub(super) fn write_folder(
+    data: &Path,
+    bundle: &JoinBundle,
+    token: &str,
+    listen: SocketAddr,
+    http: SocketAddr,
+) -> anyhow::Result<PathBuf> {
+    let made = DirBuilder::new().recursive(true).mode(0o700).create(data);
+    made.with_context(|| format!("cannot create {}", data.display()))?;
+    let (config, file) =
+        (data.join(CONFIG), ControllerFile::new(data.to_owned(), listen, http, ServerConfig::default()));
+    write_private(&config, file.to_toml()?.as_bytes())?;
+    // Last, because it makes the folder valid.
+    tidegate_server::install_bundle(data, bundle, Some(token))?;
+    Ok(config)
+}
+
+impl InstalledController {
+    fn client(&self) -> Result<Client, CliError> {
+        let servers = Servers::parse(&local_url(self.file.http, self.file.http_tls))?;
+        Ok(Client::of(servers, Some(self.token.clone()))
+            .trusting(ServerTrust::Fingerprint(self.fingerprint.0))?)
+    }
+
+    /// Refuses options that a repeated command would ignore.
+    pub(super) fn check_same(
+        &self,
+        listen: Option<SocketAddr>,
+        http: Option<SocketAddr>,
+    ) -> Result<(), CliError> {
+        for (key, wanted, known) in [("listen", listen, self.file.listen), ("http", http, self.file.http)] {
+            if wanted.is_some_and(|wanted| wanted != known) {
+                return Err(CliError::Usage(format!(
+                    "--{key}: c{} is installed with {known}; change `{key}` in {DATA}/{CONFIG}, and `systemctl restart {}`",
+                    self.member.id, UNIT.name
+                )));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,78 @@
+//! Asks for the status, and finds out meanwhile whether waiting for a leader is useless.
+
+use crate::error::CliError;
+use anyhow::anyhow;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::{Duration, Instant};
+use tidegate_api::{ControllerRole, ControllerView, StatusView, VitalsView};
+use tidegate_client::Client;
+
+/// An election takes less.
+const USUAL: Duration = Duration::from_secs(1);
+/// A controller without a leader takes one second for its vitals.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The status, or an error that names the controllers that are missing for a majority.
+pub(super) fn status(client: &Client) -> Result<StatusView, CliError> {
+    let ((sender, answer), asking) = (mpsc::channel(), client.clone());
+    // The receiver is gone if the majority is.
+    thread::spawn(move || drop(sender.send(asking.status())));
+    let mut wait = USUAL;
+    let mut lost = None;
+    loop {
+        match answer.recv_timeout(wait) {
+            Ok(status) => return Ok(status?),
+            Err(RecvTimeoutError::Disconnected) => {
+                return Err(anyhow!("the request for the status has failed").into());
+            }
+            Err(RecvTimeoutError::Timeout) => lost.map_or(Ok(()), |text| Err(CliError::Unreachable(text)))?,
+        }
+        lost = lost_majority(client);
+        wait = if lost.is_some() { Duration::ZERO } else { USUAL };
+    }
+}
+
+/// What is missing, if the controllers that answer have no leader and cannot elect one.
+fn lost_majority(client: &Client) -> Option<String> {
+    let answers = ask_all(client);
+    if answers.iter().any(|vitals| vitals.leader.is_some()) {
+        return None;
+    }
+    let seen = answers.iter().max_by_key(|vitals| vitals.peers.len())?;
+    // The link to a controller that has lost its power stays for some seconds, so its silence here counts too.
+    let is_silent = |it: &ControllerView| {
+        client.servers().contains(&it.http) && answers.iter().all(|vitals| vitals.controller != it.id)
+    };
+    let is_missing =
+        |it: &&ControllerView| it.id != seen.controller && (!seen.peers.contains(&it.id) || is_silent(it));
+    let voters = seen
+        .controllers
+        .iter()
+        .filter(|it| matches!(it.role, ControllerRole::Voter | ControllerRole::Leaving));
+    let needed = voters.clone().count() / 2 + 1;
+    let missing: Vec<String> =
+        voters.clone().filter(is_missing).map(|it| format!("c{} ({})", it.id, it.address)).collect();
+    (!missing.is_empty() && voters.clone().count() - missing.len() < needed).then(|| {
+        format!(
+            "the cluster has no majority: {needed} of {} controllers are needed, and c{} misses {}. Start them, or mend the \
+             network; `tidegate doctor` says more",
+            voters.count(),
+            seen.controller,
+            missing.join(", ")
+        )
+    })
+}
+
+/// The answers that come in time. All servers are asked at once, since each that is off costs seconds.
+fn ask_all(client: &Client) -> Vec<VitalsView> {
+    let ((sender, answers), began) = (mpsc::channel(), Instant::now());
+    for one in client.servers().iter().filter_map(|url| client.at(url).ok()) {
+        let sender = sender.clone();
+        thread::spawn(move || drop(sender.send(one.vitals())));
+    }
+    drop(sender);
+    std::iter::from_fn(|| answers.recv_timeout(PATIENCE.saturating_sub(began.elapsed())).ok())
+        .flatten()
+        .collect()
+}

@@ -1,0 +1,113 @@
+//! TCP connections that end when the server's machine is gone. The HTTP library sets no keep-alive, so a request that waits
+//! for a log or a run would never learn of a power cut, a reboot or a new route.
+
+use crate::send::CONNECT_TIMEOUT;
+use rustix::net::sockopt;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+use ureq::unversioned::transport::{
+    Buffers, ConnectionDetails, Connector, LazyBuffers, NextTimeout, Transport,
+};
+
+/// The kernel probes a quiet connection this often.
+const PROBE: Duration = Duration::from_secs(3);
+/// A connection ends when neither data nor probes were acknowledged for this long.
+const DEAD_MS: u32 = 15_000;
+/// The same during an upload. The kernel also counts the time in which a busy server reads nothing.
+const UPLOAD_DEAD_MS: u32 = 120_000;
+/// A request of more bytes is an upload.
+const UPLOAD_BYTES: usize = 64 << 10;
+
+#[derive(Debug)]
+pub(crate) struct KeepaliveConnector;
+
+#[derive(Debug)]
+pub(crate) struct KeepaliveTransport {
+    stream: TcpStream,
+    buffers: LazyBuffers,
+    /// Bytes that were sent since the server has last sent any.
+    unanswered: usize,
+}
+
+impl Connector for KeepaliveConnector {
+    type Out = KeepaliveTransport;
+
+    fn connect(
+        &self,
+        details: &ConnectionDetails<'_>,
+        _: Option<()>,
+    ) -> Result<Option<Self::Out>, ureq::Error> {
+        // The addresses of a name share the time.
+        let limit = details.timeout.not_zero().map_or(CONNECT_TIMEOUT, |limit| *limit);
+        let each = (limit / details.addrs.len().max(1) as u32).max(Duration::from_millis(10));
+        let mut connected = Err(io::Error::from(ErrorKind::AddrNotAvailable));
+        for address in details.addrs.iter() {
+            connected = match (connected, TcpStream::connect_timeout(address, each)) {
+                // A refusal says more than that another address of the name has no route.
+                (Err(earlier), Err(_)) if earlier.kind() == ErrorKind::ConnectionRefused => Err(earlier),
+                (_, latest) => latest,
+            };
+            if connected.is_ok() {
+                break;
+            }
+        }
+        let stream = connected?;
+        keep_alive(&stream)?;
+        let buffers =
+            LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
+        Ok(Some(KeepaliveTransport { stream, buffers, unanswered: 0 }))
+    }
+}
+
+fn keep_alive(stream: &TcpStream) -> io::Result<()> {
+    sockopt::set_socket_keepalive(stream, true)?;
+    sockopt::set_tcp_keepidle(stream, PROBE)?;
+    sockopt::set_tcp_keepintvl(stream, PROBE)?;
+    sockopt::set_tcp_user_timeout(stream, DEAD_MS)?;
+    stream.set_nodelay(true)
+}
+
+/// A socket's own time limit ends a call with `WouldBlock`.
+fn failure(error: io::Error, timeout: NextTimeout) -> ureq::Error {
+    if error.kind() == ErrorKind::WouldBlock { ureq::Error::Timeout(timeout.reason) } else { error.into() }
+}
+
+impl Transport for KeepaliveTransport {
+    fn buffers(&mut self) -> &mut dyn Buffers {
+        &mut self.buffers
+    }
+
+    fn transmit_output(&mut self, amount: usize, timeout: NextTimeout) -> Result<(), ureq::Error> {
+        let timeout = timeout.for_write();
+        self.unanswered += amount;
+        if self.unanswered > UPLOAD_BYTES {
+            sockopt::set_tcp_user_timeout(&self.stream, UPLOAD_DEAD_MS).map_err(io::Error::from)?;
+        }
+        self.stream.set_write_timeout(timeout.not_zero().map(|limit| *limit))?;
+        self.stream.write_all(&self.buffers.output()[..amount]).map_err(|error| failure(error, timeout))
+    }
+
+    fn await_input(&mut self, timeout: NextTimeout) -> Result<bool, ureq::Error> {
+        let timeout = timeout.for_read();
+        self.stream.set_read_timeout(timeout.not_zero().map(|limit| *limit))?;
+        let amount = loop {
+            match self.stream.read(self.buffers.input_append_buf()) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                read => break read.map_err(|error| failure(error, timeout))?,
+            }
+        };
+        self.buffers.input_appended(amount);
+        if std::mem::take(&mut self.unanswered) > UPLOAD_BYTES {
+            sockopt::set_tcp_user_timeout(&self.stream, DEAD_MS).map_err(io::Error::from)?;
+        }
+        Ok(amount > 0)
+    }
+
+    /// A connection can be used again only if nothing has arrived on it, not even its end.
+    fn is_open(&mut self) -> bool {
+        let peeked = self.stream.set_nonblocking(true).and_then(|()| self.stream.peek(&mut [0]));
+        peeked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+            && self.stream.set_nonblocking(false).is_ok()
+    }
+}

@@ -1,0 +1,38 @@
+//! What commands have learned about the cluster of a context: its other controllers, and which one has answered last.
+//!
+//! This has a file beside that of the context, so that no command writes an old token over that of a new login.
+
+use crate::error::ContextError;
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
+
+const FILE_MAX_BYTES: u64 = 64 << 10;
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownServers {
+    /// URLs that the login has not named.
+    pub(crate) learned: Vec<String>,
+    pub(crate) answered: String,
+}
+
+impl KnownServers {
+    /// The file that belongs to that of a context.
+    pub(crate) fn path(context: &Path) -> PathBuf {
+        context.with_extension("servers")
+    }
+
+    /// Nothing is known if the file is missing or damaged: the next answer replaces it.
+    pub(crate) fn load(path: &Path) -> KnownServers {
+        let text = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_MAX_BYTES)));
+        text.ok().and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
+    }
+
+    pub(crate) fn save(&self, path: &Path) -> Result<(), ContextError> {
+        let text = serde_json::to_vec(self).map_err(io::Error::from);
+        text.and_then(|text| atomic_file::write(path, text, PRIVATE, Durability::Unsynced))
+            .map_err(ContextError::io("write", path))
+    }
+}
