@@ -54,7 +54,8 @@ fn controllers_are_installed_found_by_clients_and_replaced_by_one_command() -> R
 
     machines.cut_off("a")?;
     a.lose_power()?;
-    says(laptop, "tidegate doctor", 1, &["c1 "])?;
+    // A warning at first, and a failure once its links have timed out.
+    says(laptop, "tidegate doctor || [ $? = 1 ]", 0, &["c1 ", "at https://10.77.0.1:8770"])?;
     says(
         laptop,
         "cat /root/.config/tidegate/contexts/*.servers",
