@@ -7,6 +7,7 @@ mod controllers;
 mod frozen;
 mod gang;
 mod halves;
+mod installed;
 mod leaving;
 mod many_agents;
 
