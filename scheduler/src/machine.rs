@@ -28,7 +28,7 @@ pub enum Admits {
         workspace: String,
         /// Made for the first machine that joins, if it does not exist.
         pool: String,
-        /// What a node of a new pool offers; all that the first machine has when absent.
+        /// What a node of a new pool offers. When absent, each machine is one node with what it has.
         node: Option<Resources>,
     },
     Controllers {

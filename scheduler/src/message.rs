@@ -95,6 +95,15 @@ pub enum StopCause {
     GangBroken,
     /// The run is ahead of its deadline and can continue on cheaper VMs.
     Postponed,
+    /// The deadline of its node's drain has passed.
+    Drained,
+}
+
+impl StopCause {
+    /// The cause that an agent is told. Those of earlier releases cannot read `Drained`.
+    pub(crate) fn for_agent(self) -> StopCause {
+        if self == StopCause::Drained { StopCause::NodeLeaving } else { self }
+    }
 }
 
 /// A message from an agent.

@@ -8,6 +8,7 @@ pub mod authority;
 mod band_promotion;
 mod copies;
 mod deadlines;
+mod drain_deadlines;
 mod excluded_nodes;
 mod fair_share_drain;
 mod fair_share_order;
@@ -42,7 +43,7 @@ use crate::index::{Index, TakenCapacity};
 #[doc(hidden)]
 pub use crate::packing as pack;
 pub(crate) use deadlines::behind_at;
-pub(crate) use node_count::elements_per_node;
+pub(crate) use node_count::{elements_on, elements_per_node};
 pub use pass::{DrainMode, Plan, REPLAN_INTERVAL, ReservedNodes, Situation};
 use place::PoolPlacement;
 use pool_growth::{Growth, PoolsView};
@@ -71,8 +72,7 @@ pub(crate) fn plan_ahead(
     dirty: &BTreeSet<PoolId>,
 ) -> (Plan, Vec<TakenCapacity>) {
     let mut plan = Plan::default();
-    let mut taken = Vec::new();
-    let mut requests = Vec::new();
+    let (mut taken, mut requests) = (Vec::new(), Vec::new());
     let mut limits = RunningLimits::default();
     let mut growth = Growth::of(situation);
     over_quota::shed(situation, &mut plan);
@@ -82,6 +82,7 @@ pub(crate) fn plan_ahead(
         let Some(pool) = situation.state.pool(*id) else {
             continue;
         };
+        drain_deadlines::vacate(situation, index.pool_nodes(*id), &mut plan);
         if situation.drain > DrainMode::No {
             scale::drain(situation, index.pool_nodes(*id), &mut plan);
             continue;

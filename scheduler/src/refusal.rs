@@ -165,6 +165,13 @@ pub enum Refusal {
     AssetNameTaken { kind: AssetKind, name: String },
     #[error("{kind} {name} has changed since it was read{hint}", hint = self.ending())]
     AssetChanged { kind: AssetKind, name: String },
+    #[error(
+        "the run needs {}, and no machine of pool {pool} has that; the largest: {}{hint}",
+        asked(.need),
+        .largest.join(", "),
+        hint = self.ending()
+    )]
+    NoMachineFits { pool: String, need: String, largest: Vec<String> },
 }
 
 /// Environments have refusals of their own, which clients and controllers of machine version 2 know.

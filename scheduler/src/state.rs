@@ -299,6 +299,24 @@ impl State {
         &self.machines
     }
 
+    /// The machines of a pool with the most vCPU, memory and GPUs, each with what it has. Only for a pool of unequal machines.
+    pub(crate) fn largest_machines(&self, pool: PoolId) -> Vec<String> {
+        let of_pool = self.nodes.iter().filter(|(_, node)| node.pool == pool);
+        let all: Vec<_> =
+            of_pool.filter_map(|(id, node)| Some((node.size?, &self.machines.node(id)?.name))).collect();
+        let mut largest = Vec::new();
+        for most in [
+            all.iter().max_by_key(|(size, _)| *size),
+            all.iter().max_by_key(|(size, _)| (size.memory_mib, *size)),
+            all.iter().max_by_key(|(size, _)| (size.gpu_milli, *size)),
+        ] {
+            largest.extend(
+                most.map(|(size, name)| format!("{name} ({size})")).filter(|it| !largest.contains(it)),
+            );
+        }
+        largest
+    }
+
     /// Whether a node has the labels that a run requires.
     pub(crate) fn fulfils(&self, node: NodeId, run: RunId) -> bool {
         let required = self.settings(run).map(|settings| &settings.require).filter(|all| !all.is_empty());

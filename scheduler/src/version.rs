@@ -74,6 +74,12 @@ pub const DRAIN_WITH_NOTICE: u32 = 3;
 
 /// From this version on pools rent VMs from provider accounts.
 pub const RENTALS: u32 = 3;
+/// From this version on a new pool of machines without a stated size takes each machine as one node with what it has.
+pub const UNEQUAL_MACHINES: u32 = 3;
+/// From this version on the drain of a node can have a deadline.
+pub const DRAIN_DEADLINES: u32 = 3;
+/// From this version on an attempt that an unhealthy machine has not started uses up no try.
+pub const REFUSED_STARTS: u32 = 3;
 
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;

@@ -97,6 +97,8 @@ marks! {
     RunHeld = "a client held a run", true;
     NodeDrained = "a client drained a node", true;
     NodeSetAside = "a failing node was set aside", true;
+    UnequalMachines = "a run started in a pool of unequal machines", true;
+    DrainDeadline = "a run was stopped at the deadline of a drain", true;
     NeverFits = "a run that fits nowhere was refused", true;
     Forgotten = "an old run was forgotten", true;
     PlanRefused = "a planned command no longer fitted", false;

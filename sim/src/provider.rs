@@ -58,7 +58,12 @@ impl ProviderLoop {
             zones: ZONES.map(str::to_owned).into(),
             boot_timeout: Millis(core.limits().boot_timeout.0 - 5_000 * u64::from(number % 2)),
         };
-        let pools: BTreeMap<_, _> = core.state().pools().map(|(id, _)| (id, pool(id.0))).collect();
+        let pools: BTreeMap<_, _> = core
+            .state()
+            .pools()
+            .filter(|(id, _)| !core.state().machines().has_pool(*id))
+            .map(|(id, _)| (id, pool(id.0)))
+            .collect();
         let step = self.reconciler.step(core.cluster_now(), core.state(), &pools);
         for call in step.calls {
             let answer = self.call(now, call, committed, cloud, problems);

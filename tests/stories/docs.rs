@@ -173,6 +173,7 @@ pages! {
     azure: "docs/azure.md",
     clouds: "docs/clouds.md",
     ec2: "docs/ec2.md",
+    machines: "docs/machines.md",
     monitoring: "docs/monitoring.md",
     benchmarks: "docs/benchmarks.md",
     capacity_planner: "docs/capacity-planner.md",

@@ -25,5 +25,6 @@ mod rest_client;
 mod rig;
 mod secrets;
 mod support;
+mod unequal;
 mod unix_users;
 mod usage;

@@ -42,7 +42,8 @@ fn in_place_of_this_machine(state: &State, workspace: &str) -> Option<String> {
 fn is_for_this_machine(state: &State, workspace: &str, part: &Resources, members: u64) -> bool {
     let Some(workspace) = state.workspace(workspace) else { return false };
     let holds = |pool: &Pool| {
-        pool.capacity().times(part).saturating_mul(pool.settings.max_instances.into()) >= members
+        pool.can_hold(&Need::Part(*part))
+            && pool.capacity().times(part).saturating_mul(pool.settings.max_instances.into()) >= members
     };
     let machine = state.find_pool(workspace, THIS_MACHINE);
     machine.is_some_and(|(_, machine)| {

@@ -49,7 +49,8 @@ pub struct TokenCreate {
     /// The pool that machines join. It is made for the first one. Needed for a worker's token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<String>,
-    /// What a node of a new pool offers. If absent, all that the first machine has. A machine that has more is several nodes.
+    /// What a node of a new pool offers; a machine that has more is several nodes. If absent, each machine is one node with
+    /// what it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeOffer>,
     /// `true` (default): a controller votes once it has caught up. `false`: it only receives the log.

@@ -42,10 +42,10 @@ pub use join::{
 };
 pub use join_token::{JoinTokenError, JoinTokenText, read_secret, write_secret};
 pub use keep::{KeepAnswer, KeepRequest};
-pub use node::{Eviction, NodeState, NodeView};
+pub use node::{Eviction, NodeDrain, NodeState, NodeView};
 pub use output::{OutputList, OutputView};
 pub use page::Page;
-pub use pool::{NodeCounts, PoolDelete, PoolView, SizeView};
+pub use pool::{MachineSizeView, NodeCounts, PoolDelete, PoolView, SizeView};
 pub use problem::{Finding, Problem};
 pub use provider::{
     CostGroup, CostQuery, CostReport, CostRow, CostView, ForeignVms, ProviderFinding, ProviderView,

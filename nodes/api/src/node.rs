@@ -1,6 +1,7 @@
 //! Types of the node routes.
 
 use crate::resource_use::NodeUseView;
+use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -53,12 +54,34 @@ pub struct NodeView {
     /// Number of GPUs that the node offers.
     #[serde(default)]
     pub gpus: f64,
+    /// Number of vCPU that the node offers.
+    #[serde(default)]
+    pub vcpu: u32,
+    /// Memory that the node offers, in MiB.
+    #[serde(default)]
+    pub memory_mib: u64,
+    /// When the runs that are still on the drained node are stopped and queued again. Absent if its drain has no deadline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_deadline: Option<Timestamp>,
     /// What is in use now. Only while the node's agent is connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<NodeUseView>,
     /// Version of the node's agent. Only while it is connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+}
+
+/// Why a node is drained, and how long its runs may go on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NodeDrain {
+    /// Lists and explanations show it. May be empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// Seconds after which runs that are still there get a notice, and are queued again without losing a try. If absent,
+    /// they end by themselves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deadline_s: Option<u64>,
 }
 
 /// How to evict a node in a drill.

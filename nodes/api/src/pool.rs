@@ -42,12 +42,15 @@ pub struct PoolView {
     pub family: String,
     /// `dedicated` or `low_priority`.
     pub tier: String,
-    /// Number of vCPU per node.
+    /// Number of vCPU per node; with `machine_sizes`, the most that any has.
     pub vcpu: u32,
-    /// Memory per node in MiB.
+    /// Memory per node in MiB; with `machine_sizes`, the most that any has.
     pub memory_mib: u64,
-    /// Number of GPUs per node.
+    /// Number of GPUs per node; with `machine_sizes`, the most that any has.
     pub gpus: f64,
+    /// Only for a pool in which each machine is one node with what it has: their sizes, the smallest first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine_sizes: Option<Vec<MachineSizeView>>,
     /// The pool never shrinks below this number of nodes.
     pub min_instances: u32,
     /// The pool never grows above this number of nodes.
@@ -82,6 +85,19 @@ pub struct PoolView {
     /// Settings for the pool's provider, as they were given.
     #[serde(default, skip_serializing_if = "serde_json::Value::is_null")]
     pub tidegate: serde_json::Value,
+}
+
+/// The machines of a pool that have the same size.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct MachineSizeView {
+    /// Number of such machines.
+    pub count: u32,
+    /// Number of vCPU of each.
+    pub vcpu: u32,
+    /// Memory of each in MiB.
+    pub memory_mib: u64,
+    /// Number of GPUs of each.
+    pub gpus: f64,
 }
 
 /// Number of nodes in a pool by state.

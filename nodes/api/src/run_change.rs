@@ -25,7 +25,7 @@ pub struct RunChange {
     pub timeout: Option<u64>,
 }
 
-/// Why a node or a pool is drained.
+/// Why a pool is drained.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DrainReason {

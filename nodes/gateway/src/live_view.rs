@@ -60,6 +60,15 @@ impl LiveRun {
     pub(crate) fn of(core: &Core, id: RunId, run: &Run) -> LiveRun {
         let state = core.state();
         let terms = run.terms.as_ref();
+        // What a whole one of unequal machines offers is known only while the run is there.
+        let placed = || state.attempt(run.elements.placed().next()?.1).map(|attempt| attempt.resources);
+        let takes = state
+            .pool(run.pool)
+            .and_then(|pool| match run.need {
+                Need::WholeNode if pool.is_unequal() => placed(),
+                need => Some(need.on(pool.capacity())),
+            })
+            .unwrap_or_default();
         LiveRun {
             id,
             name: run.name.to_string(),
@@ -73,8 +82,8 @@ impl LiveRun {
             count: run.elements.count(),
             elements: vocabulary::counts(run.elements.counts()),
             need: run.need,
-            memory_mib: state.pool(run.pool).map_or(0, |pool| run.need.on(pool.capacity()).memory_mib),
-            gpu_milli: state.pool(run.pool).map_or(0, |pool| run.need.on(pool.capacity()).gpu_milli),
+            memory_mib: takes.memory_mib,
+            gpu_milli: takes.gpu_milli,
             priority: run.priority,
             band: vocabulary::band(run.band),
             team: Some(run.team()).filter(|team| !team.is_empty()).map(str::to_owned),

@@ -192,7 +192,7 @@ impl From<Refusal> for ApiError {
             NoPool => (409, "no-pool", "No pool exists"),
             PoolDeleting(_) => (409, "pool-deleting", "The pool is being deleted"),
             PoolInUse { .. } => (409, "pool-in-use", "The pool still has runs"),
-            NeverFits { .. } => (422, "never-fits", "The run can never fit"),
+            NeverFits { .. } | NoMachineFits { .. } => (422, "never-fits", "The run can never fit"),
             NoSize { .. } => (422, "no-size", "No VM size fits"),
             UnknownNode(_) => (404, "unknown-node", "There is no such node"),
             BadRun { .. } => (422, "bad-run", "The run is invalid"),

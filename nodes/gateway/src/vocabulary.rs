@@ -4,6 +4,7 @@ use crate::machine_state::machine_state;
 use tidegate_api::{BandName, DependsOnName, ElementCounts, NodeCounts, NodeState, RunState};
 use tidegate_scheduler::Core;
 use tidegate_scheduler::command::DependsOn;
+use tidegate_scheduler::duration::span;
 use tidegate_scheduler::event::Ending;
 use tidegate_scheduler::forecast::in_workspace;
 use tidegate_scheduler::ids::{Fence, NodeId};
@@ -131,6 +132,13 @@ pub(crate) fn node_state(core: &Core, id: NodeId, node: &Node) -> (NodeState, Op
                     in_workspace(&ends, &pool.settings.workspace)
                 }
                 None => format!("`tidegate node resume {id}` ends this"),
+            };
+            let ends = match node.drain_deadline.filter(|_| !node.attempts.is_empty()) {
+                Some(at) => match at.0.saturating_sub(tidegate_controller::wall().0) {
+                    0 => format!("its deadline has passed, and its runs are being stopped; {ends}"),
+                    left => format!("its runs are stopped in {}; {ends}", span(left as f64 / 1e6)),
+                },
+                None => ends,
             };
             let why = if reason.is_empty() { ends } else { format!("{reason}; {ends}") };
             return (NodeState::Drained, Some(why));

@@ -17,7 +17,7 @@ use tidegate_api::{
 use tidegate_client::{ClientError, ConnectAdvice};
 use tidegate_scheduler::gpus::Gpus;
 use tidegate_scheduler::machine::{GPU_LABEL, Labels};
-use tidegate_worker::{Machine, remove_node, unreachable_controllers};
+use tidegate_worker::{Capacity, HealthCheckSettings, Machine, remove_node, unreachable_controllers};
 
 /// How long the controllers may take to answer. Another five seconds may go into their UDP port.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(9);
@@ -31,6 +31,18 @@ pub struct JoinOptions {
     pub address: Option<String>,
     /// This machine is a copy of another one, and needs a key of its own.
     pub is_new: bool,
+    pub node: NodeOptions,
+}
+
+/// What the operator says about the nodes of a machine.
+#[derive(Debug, Default)]
+pub struct NodeOptions {
+    /// Default: all cores.
+    pub vcpu: Option<u32>,
+    /// Default: all memory.
+    pub memory_mib: Option<u64>,
+    /// Default: the one that the machine had before, if any.
+    pub health_check: Option<HealthCheckSettings>,
 }
 
 /// Makes this machine a member of the token's cluster. A machine that is one already gets new certificates.
@@ -55,7 +67,7 @@ pub fn join(
     let request = MachineRequest {
         request: folder.key_or_new()?.request(&name).map_err(anyhow::Error::from)?,
         name: name.clone(),
-        has: NodeOffer { vcpu: machine.cores, memory_mib: machine.memory_mib, gpus: f64::from(gpus) },
+        has: offer(folder, Machine { gpus, ..machine }, &options.node, note)?,
         labels,
     };
     let member = ask_to_join(token, Some(request), note)?.machine;
@@ -73,13 +85,48 @@ pub fn join(
         }
     };
     remove_former_nodes(folder, &member)?;
-    folder.install(&name, &token.servers, &member, Some(&OwnSettings { gpus, address: options.address }))?;
+    let own = OwnSettings { gpus, address: options.address, health_check: options.node.health_check };
+    folder.install(&name, &token.servers, &member, Some(&own))?;
     let joined = folder.joined()?;
     // Agents that are running have shown that the controllers can be reached.
     if !folder.is_running()? {
         check_port(folder, &joined, note)?;
     }
     Ok(joined)
+}
+
+/// What the machine offers. Agents read their size and their health check when they start, so those stay while they run.
+fn offer(
+    folder: &MachineFolder,
+    machine: Machine,
+    options: &NodeOptions,
+    note: Notify,
+) -> Result<NodeOffer, MemberError> {
+    let NodeOptions { vcpu, memory_mib, health_check } = options;
+    let member = if folder.is_running()? { folder.member()? } else { None };
+    if member.is_some() && (vcpu.is_some() || memory_mib.is_some() || health_check.is_some()) {
+        return Err(MemberError::Refused(
+            "the agents of this machine are running, so its size and its health check cannot change; end `tidegate worker \
+             run` first, for example with `systemctl stop tidegate-worker`".to_owned(),
+        ));
+    }
+    // Several nodes are parts of the machine, and their pool states their size.
+    if let Some([node]) = member.as_ref().map(|member| &member.nodes[..]) {
+        let Capacity { vcpu, memory_mib, gpu_milli } = folder.worker(*node)?.capacity;
+        return Ok(NodeOffer { vcpu, memory_mib, gpus: f64::from(gpu_milli) / 1000.0 });
+    }
+    let Machine { cores, memory_mib: memory, gpus } = machine;
+    let offer = NodeOffer {
+        vcpu: vcpu.unwrap_or(cores),
+        memory_mib: memory_mib.unwrap_or(memory),
+        gpus: f64::from(gpus),
+    };
+    if offer.vcpu > cores || offer.memory_mib > memory {
+        note(format!(
+            "this machine offers more than its {cores} cores and {memory} MiB, so its runs compete for them"
+        ));
+    }
+    Ok(offer)
 }
 
 /// Sends the secret of a token to the controllers, with a machine or, for a controller, without.

@@ -15,7 +15,7 @@ mod start_help;
 pub use agents::run;
 pub use error::MemberError;
 pub use folder::{MachineFile, MachineFolder};
-pub use joining::{JoinOptions, ask_to_join, join};
+pub use joining::{JoinOptions, NodeOptions, ask_to_join, join};
 pub use leaving::leave;
 pub use start_help::{how_to_start, unit};
 

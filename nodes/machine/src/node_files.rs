@@ -9,7 +9,7 @@ use tidegate_api::{MachineMember, MemberNode};
 use tidegate_scheduler::resources::Resources;
 use tidegate_server::NodeSettings;
 use tidegate_transport::tls::{CaCert, Identity, MachineKey};
-use tidegate_worker::{Machine, MachineGpus, WorkerConfig, controller_urls};
+use tidegate_worker::{HealthCheckSettings, Machine, MachineGpus, WorkerConfig, controller_urls};
 
 /// A certificate is renewed when it is valid for less than this: a third of its 30 days.
 const RENEWED_BEFORE_END: Duration = Duration::from_secs(10 * 24 * 3600);
@@ -22,6 +22,8 @@ pub(crate) struct OwnSettings {
     pub(crate) gpus: u32,
     /// The address at which other nodes reach it, if it differs from the one that controllers see.
     pub(crate) address: Option<String>,
+    /// Replaces the health check that its nodes have.
+    pub(crate) health_check: Option<HealthCheckSettings>,
 }
 
 impl MachineFolder {
@@ -76,6 +78,7 @@ impl MachineFolder {
         config.environments_folder = Some(self.environments());
         if let Some(own) = own {
             config.address = own.address.clone();
+            config.health_check = own.health_check.clone().or(config.health_check);
             Machine::pass_gpu_limits(&mut config.pass_environment);
             config.machine_gpus = (own.gpus > 0).then(|| MachineGpus {
                 count: own.gpus as usize,
@@ -179,7 +182,7 @@ mod tests {
         let folder = MachineFolder::choose(Some(temp.path())).unwrap();
         let ca = ClusterCa::create("sea").unwrap();
         let key = folder.key_or_new().unwrap();
-        let own = OwnSettings { gpus: 2, address: Some("gpu1".into()) };
+        let own = OwnSettings { gpus: 2, address: Some("gpu1".into()), health_check: None };
         folder.install("m1", &[], &member(&ca, &key, DAY * 30), Some(&own)).unwrap();
         let config = folder.worker(6).unwrap();
         assert_eq!((config.node, config.machine_gpus.as_ref().unwrap().count), (6, 2));

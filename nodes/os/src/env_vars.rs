@@ -47,6 +47,8 @@ names! {
     TIDEGATE_PREPARE_TIMEOUT;
     /// Set for a distributed run: the addresses of all instances, separated by commas.
     TIDEGATE_ADDRESSES;
+    /// Set for a machine's health check: `start`, `before` or `after`, and the numbers of the run's GPUs on its node.
+    TIDEGATE_HEALTH_CHECK, TIDEGATE_GPUS;
 
     /// Internal: marks the agent and the keeper of a local node with the id of the node's folder.
     TIDEGATE_NODE_MARK;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tidegate_os::search_path::resolve_program;
 use tidegate_scheduler::resources::Resources;
 
-use crate::error::WorkerError;
+use crate::{error::WorkerError, health::HealthCheckSettings};
 
 mod preparation;
 
@@ -81,6 +81,9 @@ pub struct WorkerConfig {
     /// Which environments the node makes for jobs that describe one.
     #[serde(default, skip_serializing_if = "PreparationSettings::is_default")]
     pub preparation: PreparationSettings,
+    /// The operator's command that checks the machine before and after each run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health_check: Option<HealthCheckSettings>,
 }
 
 /// What a node offers.
@@ -196,6 +199,7 @@ impl WorkerConfig {
             pass_environment: Vec::new(),
             environments: BTreeMap::new(),
             preparation: PreparationSettings::default(),
+            health_check: None,
         }
     }
 

@@ -3,12 +3,15 @@
 
 mod disk;
 mod gpu;
+mod operator;
 
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::Arc};
 
 use crate::link::Cache;
 use disk::DiskCheck;
 use gpu::GpuCheck;
+pub use operator::HealthCheckSettings;
+pub(crate) use operator::{CheckOccasion, OperatorCheck};
 
 /// The checks of one node.
 #[derive(Debug)]
@@ -17,6 +20,8 @@ pub(crate) struct HealthChecks {
     gpu: GpuCheck,
     /// Emptied before the disk counts as full.
     cache: Cache,
+    /// Made for each run, and not with the others.
+    pub(crate) operator: Option<Arc<OperatorCheck>>,
 }
 
 impl HealthChecks {
@@ -27,8 +32,10 @@ impl HealthChecks {
         keep_free: u64,
         gpus: (usize, crate::gpus::GpuLimits),
         cache: Cache,
+        operator: Option<OperatorCheck>,
     ) -> Self {
-        Self { disk: DiskCheck::new(folder, keep_free), gpu: GpuCheck::new(gpus.0, gpus.1), cache }
+        let operator = operator.map(Arc::new);
+        Self { disk: DiskCheck::new(folder, keep_free), gpu: GpuCheck::new(gpus.0, gpus.1), cache, operator }
     }
 
     /// Makes all checks. Returns why no run can start here.

@@ -50,6 +50,7 @@ pub use config::{Capacity, MachineGpus, MappedEnvironment, PreparationSettings, 
 pub use contract::progress;
 pub use environments::HOST_PROGRAMS;
 pub use error::WorkerError;
+pub use health::HealthCheckSettings;
 pub use host::boot;
 pub use link::{controller_urls, own_address};
 pub use machine::Machine;

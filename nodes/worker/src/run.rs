@@ -10,7 +10,7 @@ use std::{
 
 use actix::{Actor, Addr};
 use tidegate_os::{env_vars, program, unix_user::Accounts};
-use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{ids::NodeId, time::Millis};
 use tidegate_store::FolderLock;
 use tidegate_transport::{
     config::Config,
@@ -35,7 +35,7 @@ use crate::{
     environments::NodeEnvironments,
     folder::WorkerFolder,
     gpus::{GpuLimits, NodeGpus},
-    health::HealthChecks,
+    health::{HealthChecks, OperatorCheck},
     host,
     job::{JobCache, NodeVariables},
     keeper_client::KeeperLaunch,
@@ -138,7 +138,7 @@ async fn run_agent(
     let program = own_program(&config)?;
     node.install_program(&program).map_err(WorkerError::doing("offer its own program to commands"))?;
     let keeper = keeper_location(&config, &program, &node);
-    let is_machine = config.joined;
+    let is_machine = config.joined || config.health_check.is_some();
     let preparer = Arc::new(preparer(config, node, LeaderClient::new(link)));
     let checks = is_machine.then(|| health_checks(&preparer));
     let (exit, exited) = oneshot::channel();
@@ -208,7 +208,11 @@ fn health_checks(preparer: &Preparer) -> HealthChecks {
     let all = config.machine_gpus.as_ref().map_or(offered, |gpus| gpus.count);
     let gpus = (if offered > 0 { all } else { 0 }, GpuLimits::of(&config.passed_variables()));
     let folder = preparer.node.root().to_owned();
-    HealthChecks::new(folder, config.keep_free_mib << 20, gpus, preparer.cache.clone())
+    let operator = config
+        .health_check
+        .clone()
+        .map(|check| OperatorCheck::new(check, NodeId(config.node), folder.clone()));
+    HealthChecks::new(folder, config.keep_free_mib << 20, gpus, preparer.cache.clone(), operator)
 }
 
 fn own_program(config: &WorkerConfig) -> Result<PathBuf, WorkerError> {

@@ -135,6 +135,7 @@ pub enum ClientCommand {
         version: String,
     },
     /// Creates a pool whose nodes are machines that join, or changes one. The number of its nodes follows from them.
+    /// If the size has no capacity, each machine of a new pool is one node with what it has.
     ApplyMachinePool(Box<PoolSettings>),
     AddJoinToken {
         /// Digest of the token's secret.
@@ -174,6 +175,12 @@ pub enum ClientCommand {
     Asset(Box<AssetCommand>),
     /// Changes a provider account, one of its pools or one of its VMs.
     Rental(Box<RentalCommand>),
+    /// As [`ClientCommand::DrainNode`], but runs that are still there after `time` are stopped and queued again.
+    DrainNodeWithin {
+        node: NodeId,
+        reason: String,
+        time: Millis,
+    },
 }
 
 /// A command with the user who sent it.
@@ -218,6 +225,7 @@ impl ClientCommand {
             | ClientCommand::SetRun { .. }
             | ClientCommand::DeleteRun { .. }
             | ClientCommand::DrainNode { .. }
+            | ClientCommand::DrainNodeWithin { .. }
             | ClientCommand::ResumeNode { .. }
             | ClientCommand::DrainPool { .. }
             | ClientCommand::ResumePool { .. }

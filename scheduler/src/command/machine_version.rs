@@ -40,6 +40,8 @@ impl ClientCommand {
             }
             ClientCommand::Asset(command) => command.key.kind.since.max(version::ASSETS),
             ClientCommand::Rental(_) | ClientCommand::Act(Act::DeleteVms { .. }) => version::RENTALS,
+            ClientCommand::DrainNodeWithin { .. } => version::DRAIN_DEADLINES,
+            ClientCommand::ApplyMachinePool(settings) if !settings.has_size() => version::UNEQUAL_MACHINES,
             ClientCommand::ApplyMachinePool(_)
             | ClientCommand::AddJoinToken { .. }
             | ClientCommand::RemoveJoinToken { .. }

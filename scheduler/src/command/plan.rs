@@ -78,6 +78,10 @@ pub enum PlanCommand {
     Forget {
         runs: Vec<RunId>,
     },
+    /// Stops the runs on a drained node whose deadline has passed.
+    Vacate {
+        node: NodeId,
+    },
 }
 
 /// The node and the GPUs for a member of a gang.

@@ -1,7 +1,7 @@
 //! What clients set for pools, workspaces and quotas.
 
 use crate::policy::PoolPolicy;
-use crate::resources::{Tier, VmSize};
+use crate::resources::{Resources, Tier, VmSize};
 use crate::time::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +48,13 @@ pub struct PoolSettings {
     /// Settings for the provider, opaque to the scheduler.
     #[serde(with = "serde_bytes")]
     pub provider: Vec<u8>,
+}
+
+impl PoolSettings {
+    /// Whether they say what a node offers. Only those of a pool of machines need not.
+    pub fn has_size(&self) -> bool {
+        self.size.capacity != Resources::default()
+    }
 }
 
 /// What an allowance applies to: vCPU of one family and tier in a region, for the whole region, a workspace

@@ -156,7 +156,7 @@ impl Core {
         };
         match stop {
             Some(cause) => {
-                let message = ToWorker::Stop { fence, cause };
+                let message = ToWorker::Stop { fence, cause: cause.for_agent() };
                 self.effects.push_back(Effect::SendWorker { node, message });
             }
             None => self.watch.set_phase(fence, ObservedPhase { phase, at }),

@@ -86,6 +86,9 @@ pub enum Blocker {
         /// Labels that the run requires, such as `gpu: A100`. Only nodes with all of them count.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         labels: Vec<String>,
+        /// Machines that are too small for the run are not counted.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        large_only: bool,
     },
     /// The instances start together, and there is not enough free capacity for all.
     Gang {
@@ -254,5 +257,12 @@ pub enum Blocker {
         /// In VMs, or in millionths of a US dollar, as is `used`.
         limit: u64,
         used: u64,
+    },
+    /// No machine of the pool could hold an element, even if it were empty.
+    TooLarge {
+        pool: String,
+        need: String,
+        /// The machines with the most vCPU, memory and GPUs, each with what it has.
+        largest: Vec<String>,
     },
 }

@@ -11,7 +11,7 @@ use crate::command::{ClientCommand, Outcome, Submit};
 use crate::event::{Event, What};
 use crate::ids::RunId;
 use crate::job::Job;
-use crate::plan::elements_per_node;
+use crate::plan::{elements_on, elements_per_node};
 use crate::refusal::Refusal;
 use crate::resources::Tier;
 use crate::state::State;
@@ -140,12 +140,23 @@ fn as_if_submitted(mut advice: Advice) -> Advice {
 fn price(state: &State, run: RunId) -> Option<Price> {
     let run = state.run(run)?;
     let pool = state.pool(run.pool)?;
-    let (settings, elements_per_node) = (&pool.settings, elements_per_node(pool.capacity(), &run.need));
+    // Of unequal machines it fills the most if it gets the small ones.
+    let each = pool
+        .sizes
+        .iter()
+        .flatten()
+        .map(|(size, nodes)| (elements_on(size, &run.need), *nodes))
+        .filter(|(each, _)| *each > 0);
+    let (least, large) =
+        (each.clone().map(|(each, _)| each).min(), each.map(|(_, nodes)| nodes).sum::<u32>());
+    let (settings, elements_per_node) =
+        (&pool.settings, least.unwrap_or_else(|| elements_per_node(pool.capacity(), &run.need)));
     let most = run.terms.as_ref().and_then(|terms| terms.max_concurrent).unwrap_or(u32::MAX);
     let elements = run.elements.count();
     let nodes = elements.min(most).div_ceil(elements_per_node);
     // A gang has all of its nodes or none.
     let nodes = if run.gang().is_some() { nodes } else { nodes.min(settings.max_instances.max(1)) };
+    let nodes = if large > 0 { nodes.min(large) } else { nodes };
     let hour = settings.size.hourly_price_micros;
     let time = run.expected_time();
     // Rounded up to whole nodes: an element that has a node for itself pays for all of it.

@@ -63,7 +63,9 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     if position.by_share {
         reasons.push(team_shares(present, &state, found, pool));
     }
-    if let Some(missing) = missing_labels(&state, run, (found, pool)) {
+    if let Some(missing) =
+        too_large(&state, found, pool).or_else(|| missing_labels(&state, run, (found, pool)))
+    {
         reasons.push(missing);
         return reasons;
     }
@@ -200,7 +202,10 @@ fn missing_nodes(
     let mut hosts = nodes.hosts(&demand.need);
     hosts.retain(|(node, _)| !present.fork.silent.contains(node) && state.fulfils(*node, id));
     let there: u64 = hosts.iter().map(|(_, times)| u64::from(*times)).sum();
-    let is_usable = |node: &NodeId| !present.fork.silent.contains(node) && state.fulfils(*node, id);
+    let holds = |size: &Resources| size.fits(&demand.need.on(size));
+    let is_large = |node: &NodeId| state.node(*node).and_then(|node| node.size.as_ref()).is_none_or(holds);
+    let is_usable =
+        |node: &NodeId| !present.fork.silent.contains(node) && state.fulfils(*node, id) && is_large(node);
     let usable = || nodes.free().filter(|(_, node)| is_usable(node));
     let (members, ready) = (demand.members, usable().count() as u64);
     if there < members.into() {
@@ -218,7 +223,8 @@ fn missing_nodes(
             let (runs, others) = runs_on_nodes(state, usable().map(|(_, node)| node));
             let best_free = best.as_ref().map(|free| free_for(free, &demand.need));
             let labels = required_labels(state, id);
-            Blocker::Capacity { pool: name.clone(), need, ready, best_free, runs, others, labels }
+            let large_only = pool.sizes.as_ref().is_some_and(|sizes| !sizes.keys().all(holds));
+            Blocker::Capacity { pool: name.clone(), need, ready, best_free, runs, others, labels, large_only }
         });
     } else if demand.topology == Topology::Required && members > 1 {
         reasons.extend(domain(state, name, members, &hosts));
@@ -241,14 +247,17 @@ fn missing_nodes(
         let (count, for_ms) = (nodes.coming().len() as u64, present.now().since(since).0);
         reasons.push(Blocker::Booting { pool: name.clone(), nodes: count, for_ms });
     }
-    let account = state.rentals().pool(run.pool).and(state.rentals().account(&pool.settings.region));
-    if let Some((_, problem)) = account.and_then(|account| account.problem.clone()) {
-        reasons.push(Blocker::Provider { provider: pool.settings.region.clone(), problem });
-    }
+    reasons.extend(provider_problem(state, run.pool, pool));
     let hosts: BTreeSet<NodeId> = hosts.into_iter().map(|(node, _)| node).collect();
     reservations(present, state, id, run, &hosts, reasons);
     let missing = u64::from(members).saturating_sub(there);
     missing.div_ceil(elements_per_node(pool.capacity(), &demand.need).into()).max(1)
+}
+
+fn provider_problem(state: &State, id: PoolId, pool: &Pool) -> Option<Blocker> {
+    let account = state.rentals().pool(id).and(state.rentals().account(&pool.settings.region))?;
+    let (_, problem) = account.problem.clone()?;
+    Some(Blocker::Provider { provider: pool.settings.region.clone(), problem })
 }
 
 /// Nodes whose machines are away or fail a health check, with the machine's name and what is wrong.
@@ -263,6 +272,16 @@ fn unfit_machines<'a>(state: &'a State, nodes: &PoolNodes) -> Vec<(NodeId, &'a s
         Some((id, &*machine.name, why.as_str()))
     });
     unfit.collect()
+}
+
+/// What a run needs, if no machine of its pool has that: it came before the machines, or the large ones have left.
+fn too_large(state: &State, run: &Run, pool: &Pool) -> Option<Blocker> {
+    let Need::Part(part) = &run.need else { return None };
+    (!pool.can_hold(&run.need)).then(|| Blocker::TooLarge {
+        pool: pool.settings.name.clone(),
+        need: amount(part),
+        largest: state.largest_machines(run.pool),
+    })
 }
 
 /// The labels that a run requires.

@@ -96,6 +96,13 @@ impl fmt::Display for Blocker {
             | Blocker::PoolDeleting { .. }
             | Blocker::PoolDrained { .. }
             | Blocker::Stopping => self.write_growth_reason(f),
+            Blocker::TooLarge { pool, need, largest } => {
+                write!(
+                    f,
+                    "it needs {need}, and no machine of pool {pool} has that; the largest: {}",
+                    largest.join(", ")
+                )
+            }
             Blocker::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
             Blocker::Spending { limit_of, kind, limit, used } => {
                 write_spending(f, limit_of, *kind, *limit, *used)
@@ -118,7 +125,7 @@ impl Blocker {
             Blocker::Unfit { nodes: nodes @ 2.., .. } => {
                 Hint::around(&format!("{} more cannot either, see ", nodes - 1), UserAction::list("node"), "")
             }
-            Blocker::Machines { pool, .. } => {
+            Blocker::Machines { pool, .. } | Blocker::TooLarge { pool, .. } => {
                 let create =
                     UserAction::CreateJoinToken { admits: Some("worker".into()), pool: Some(pool.clone()) };
                 Hint::around("", create, " lets machines join")
@@ -202,13 +209,15 @@ impl Blocker {
     /// Reasons that lie in the free capacity of nodes.
     fn write_capacity_reason(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Blocker::Capacity { pool, need, ready: 0, .. } => {
-                write!(f, "it needs {need}, and pool {pool} has no node that is ready")
+            Blocker::Capacity { pool, need, ready: 0, large_only, .. } => {
+                let large = if *large_only { " and large enough" } else { "" };
+                write!(f, "it needs {need}, and pool {pool} has no node that is ready{large}")
             }
-            Blocker::Capacity { pool, need, ready, best_free, runs, others, labels } => {
+            Blocker::Capacity { pool, need, ready, best_free, runs, others, labels, large_only } => {
                 let free = best_free.as_deref().unwrap_or("nothing");
                 let with = if labels.is_empty() { "" } else { " with " };
-                let pool = format!("{pool}{with}{}", labels.join(" and "));
+                let large = if *large_only { " that can hold it" } else { "" };
+                let pool = format!("{pool}{with}{}{large}", labels.join(" and "));
                 let there = match ready {
                     1 => {
                         write!(f, "it needs {need}; the only ready node of pool {pool} has {free} free")?;
@@ -222,14 +231,7 @@ impl Blocker {
                         "on them"
                     }
                 };
-                match (runs.as_slice(), others) {
-                    ([], _) => Ok(()),
-                    ([run], 0) => write!(f, " ({run} is {there})"),
-                    ([runs @ .., last], 0) => write!(f, " ({} and {last} are {there})", runs.join(", ")),
-                    (runs, others) => {
-                        write!(f, " ({} and {} are {there})", runs.join(", "), count(*others, "other run"))
-                    }
-                }
+                write_occupants(f, runs, *others, there)
             }
             Blocker::Gang { pool, members, need, room, idle, hour_micros } => {
                 let lacks = match u64::from(*members) - room {
@@ -404,6 +406,15 @@ impl Blocker {
             ),
             _ => Ok(()),
         }
+    }
+}
+
+fn write_occupants(f: &mut fmt::Formatter<'_>, runs: &[String], others: u64, there: &str) -> fmt::Result {
+    match (runs, others) {
+        ([], _) => Ok(()),
+        ([run], 0) => write!(f, " ({run} is {there})"),
+        ([runs @ .., last], 0) => write!(f, " ({} and {last} are {there})", runs.join(", ")),
+        (runs, others) => write!(f, " ({} and {} are {there})", runs.join(", "), count(others, "other run")),
     }
 }
 

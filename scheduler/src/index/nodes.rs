@@ -8,6 +8,7 @@ use crate::page_map::PageMap;
 use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::nodes::{Node, NodePhase};
+use crate::state::pools::Pool;
 use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +66,8 @@ impl IndexedNode {
 pub struct PoolNodes {
     rooms: CapacityIndex<FragmentationAware>,
     idle: BTreeSet<(Millis, NodeId)>,
+    /// Only of unequal machines: the idle ones by GPUs, vCPU and memory.
+    idle_by_size: BTreeSet<((u32, u64, u64), NodeId)>,
     clearing: BTreeSet<(Clearing, NodeId)>,
     coming: BTreeSet<(Millis, NodeId)>,
     draining: BTreeSet<(bool, NodeId)>,
@@ -75,14 +78,15 @@ pub struct PoolNodes {
 
 impl Default for PoolNodes {
     fn default() -> PoolNodes {
-        PoolNodes::new(TaskMix::of([]))
+        PoolNodes::new(FragmentationAware::new(TaskMix::of([])))
     }
 }
 
 impl PoolNodes {
-    fn new(mix: TaskMix) -> PoolNodes {
+    fn new(rule: FragmentationAware) -> PoolNodes {
         PoolNodes {
-            rooms: CapacityIndex::new(FragmentationAware::new(mix)),
+            rooms: CapacityIndex::new(rule),
+            idle_by_size: BTreeSet::new(),
             idle: BTreeSet::new(),
             clearing: BTreeSet::new(),
             coming: BTreeSet::new(),
@@ -90,6 +94,30 @@ impl PoolNodes {
             cordoned: BTreeSet::new(),
             unusable: BTreeSet::new(),
             leaving: BTreeSet::new(),
+        }
+    }
+
+    /// Whether each node has a size of its own.
+    pub(crate) fn are_unequal(&self) -> bool {
+        self.rooms.rule().are_nodes_unequal()
+    }
+
+    /// The idle nodes in the order in which runs get them whole: the smallest of unequal ones first, otherwise the one
+    /// that has been idle for the shortest time, so that the others can be released.
+    fn whole(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let equal = (!self.are_unequal()).then(|| self.idle.iter().rev().map(|(_, node)| *node));
+        self.idle_by_size.iter().map(|(_, node)| *node).chain(equal.into_iter().flatten())
+    }
+
+    /// Adds a node to `idle_by_size` or removes it, if it belongs there.
+    fn list_by_size(&mut self, id: NodeId, node: &ReadyNode, is_listed: bool) {
+        if node.idle.is_some() && self.are_unequal() {
+            let entry = ((node.room.gpus.milli(), node.room.cpu, node.room.memory_mib), id);
+            if is_listed {
+                self.idle_by_size.insert(entry)
+            } else {
+                self.idle_by_size.remove(&entry)
+            };
         }
     }
 
@@ -154,14 +182,10 @@ impl PoolNodes {
     }
 
     /// The best node and devices for `need`, except for the nodes in `without`: where the fewest GPUs become useless,
-    /// or on the fullest node. For a whole node it is the one that has been idle for the shortest time, so that the
-    /// others can be released.
+    /// or on the fullest node.
     pub(crate) fn best_fit(&mut self, need: &Need, without: &BTreeSet<NodeId>) -> Option<(NodeId, Devices)> {
         match need {
-            Need::WholeNode => {
-                let idle = self.idle.iter().rev().map(|(_, node)| *node);
-                self.devices_on(idle.into_iter().find(|node| !without.contains(node))?, need)
-            }
+            Need::WholeNode => self.devices_on(self.whole().find(|node| !without.contains(node))?, need),
             Need::Part(_) if mutants::is(Mutant::WorstFit) => {
                 let fits = |(_, node): &(Resources, NodeId)| {
                     !without.contains(node) && self.devices_on(*node, need).is_some()
@@ -188,7 +212,7 @@ impl PoolNodes {
     /// How many times `need` fits on each ready node; nodes where it does not fit are left out.
     pub(crate) fn hosts(&self, need: &Need) -> Vec<(NodeId, u32)> {
         match need {
-            Need::WholeNode => self.idle.iter().rev().map(|(_, node)| (*node, 1)).collect(),
+            Need::WholeNode => self.whole().map(|node| (node, 1)).collect(),
             Need::Part(part) => {
                 let Some(shape) = packing::task_shape(part) else { return Vec::new() };
                 let times = self.rooms.iter().map(|(node, room)| (node, room.times(&shape)));
@@ -204,6 +228,7 @@ impl PoolNodes {
                 self.idle.extend(ready.idle.map(|since| (since, id)));
                 self.clearing.insert((ready.clearing(), id));
                 self.rooms.put(id, ready.room);
+                self.list_by_size(id, &ready, true);
             }
             IndexedNode::Draining(busy) => drop(self.draining.insert((busy, id))),
             IndexedNode::Cordoned(busy) => drop(self.cordoned.insert((busy, id))),
@@ -221,6 +246,7 @@ impl PoolNodes {
                 }
                 self.clearing.remove(&(ready.clearing(), id));
                 self.rooms.remove(id);
+                self.list_by_size(id, &ready, false);
             }
             IndexedNode::Draining(busy) => drop(self.draining.remove(&(busy, id))),
             IndexedNode::Cordoned(busy) => drop(self.cordoned.remove(&(busy, id))),
@@ -231,6 +257,8 @@ impl PoolNodes {
 
     /// Does the same as `take` and `put`, but touches only what differs.
     fn change(&mut self, id: NodeId, was: ReadyNode, is: ReadyNode) {
+        self.list_by_size(id, &was, false);
+        self.list_by_size(id, &is, true);
         if was.idle != is.idle {
             if let Some(since) = was.idle {
                 self.idle.remove(&(since, id));
@@ -284,7 +312,7 @@ impl Nodes {
         if let Some(pool) = node.map(|node| node.pool)
             && !self.pools.contains_key(&pool)
         {
-            self.pools.insert(pool, PoolNodes::new(mix(pool, state)));
+            self.pools.insert(pool, PoolNodes::new(rule(pool, state)));
         }
         let before = self.entries.get(&id).map(|(pool, _)| *pool);
         self.set(id, node.map(|node| (node.pool, IndexedNode::of(node))));
@@ -297,7 +325,7 @@ impl Nodes {
     /// Packs a pool for its present mix of typical tasks.
     pub(super) fn repack(&mut self, pool: PoolId, state: &State) {
         if let Some(nodes) = self.pools.get_mut(&pool) {
-            nodes.rooms.set_rule(FragmentationAware::new(mix(pool, state)));
+            nodes.rooms.set_rule(rule(pool, state));
         }
     }
 
@@ -360,8 +388,10 @@ impl Nodes {
     }
 }
 
-fn mix(pool: PoolId, state: &State) -> TaskMix {
-    state.pool(pool).map_or_else(|| TaskMix::of([]), |pool| pool.typical.mix())
+fn rule(pool: PoolId, state: &State) -> FragmentationAware {
+    let pool = state.pool(pool);
+    let rule = FragmentationAware::new(pool.map_or_else(|| TaskMix::of([]), |pool| pool.typical.mix()));
+    if pool.is_some_and(Pool::is_unequal) { rule.on_unequal_nodes() } else { rule }
 }
 
 /// A node before capacity was taken from it.

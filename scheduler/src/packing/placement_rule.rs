@@ -48,6 +48,8 @@ pub trait PlacementRule {
 /// three published workloads exact gains leave 0.1 to 1.5 points more of the GPUs unused, while steps of 60 to 125
 /// thousandths differ by 0.4 among themselves.
 const STEP: i64 = 80;
+/// No two gains differ by this much: all GPUs of a node are 200 steps.
+const BEYOND_ANY_GAIN: i32 = 1000;
 
 /// Places a task where the free GPUs that typical tasks cannot use grow least, or shrink most. At equal gain a task
 /// with GPUs takes the first node, which keeps later ones whole; one without GPUs avoids free GPUs and takes the
@@ -55,12 +57,24 @@ const STEP: i64 = 80;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FragmentationAware {
     mix: TaskMix,
+    are_nodes_unequal: bool,
 }
 
 impl FragmentationAware {
     /// A rule for this mix of tasks.
     pub fn new(mix: TaskMix) -> FragmentationAware {
-        FragmentationAware { mix }
+        FragmentationAware { mix, are_nodes_unequal: false }
+    }
+
+    /// The rule for nodes of different sizes. A task without GPUs goes to a node with as few GPUs as possible, even if
+    /// they are all in use now. At equal gain every task takes the fullest node, which keeps large ones whole.
+    #[must_use]
+    pub fn on_unequal_nodes(self) -> FragmentationAware {
+        FragmentationAware { are_nodes_unequal: true, ..self }
+    }
+
+    pub(crate) fn are_nodes_unequal(&self) -> bool {
+        self.are_nodes_unequal
     }
 
     /// The tasks that are typical.
@@ -76,9 +90,11 @@ impl PlacementRule for FragmentationAware {
 
     fn rate(&self, room: &FreeCapacity, counted: i64, shape: &TaskShape) -> Option<RatedPlacement> {
         let unit = STEP * (self.mix.weight() as i64).max(1);
-        let fullest = shape.gpu == GpuNeed::None || self.mix.weight() == 0;
+        let fullest = shape.gpu == GpuNeed::None || self.mix.weight() == 0 || self.are_nodes_unequal;
+        let spares_gpus = self.are_nodes_unequal && shape.gpu == GpuNeed::None;
+        let penalty = if spares_gpus { room.gpus.free().len() as i32 * BEYOND_ANY_GAIN } else { 0 };
         let rated = room.ways(shape).map(|(devices, left)| {
-            let gain = (counted - self.mix.fragments(&left) + unit / 2).div_euclid(unit) as i32;
+            let gain = (counted - self.mix.fragments(&left) + unit / 2).div_euclid(unit) as i32 - penalty;
             let rating = if fullest { Rating::fullest(gain, &left) } else { Rating::plain(gain) };
             RatedPlacement { rating, devices }
         });

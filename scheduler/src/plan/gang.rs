@@ -79,6 +79,10 @@ pub(super) fn choose(
     for (mut hosts, mut share) in domains.into_iter().zip(shares) {
         // The fullest nodes first. The sort is stable, so that equal nodes keep their order.
         hosts.sort_by_key(|(_, times)| *times);
+        if nodes.are_unequal() {
+            // Members go to machines with more GPUs only if the others are full.
+            hosts.sort_by_cached_key(|(node, _)| state.node(*node).map(|node| node.gpus.free().len()));
+        }
         let begins = chosen.len();
         for (node, times) in hosts {
             let taken = times.min(share);

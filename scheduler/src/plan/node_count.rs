@@ -1,7 +1,10 @@
 //! Counts the nodes that waiting elements would fill, without walking the elements: large needs first, each into the
 //! first node with enough free capacity.
 
+use crate::ids::NodeId;
 use crate::resources::{Need, Resources};
+use crate::state::State;
+use crate::state::pools::Pool;
 use std::collections::BTreeMap;
 
 /// How many empty nodes hold all elements that start one by one, counted up to `most`.
@@ -41,6 +44,17 @@ pub(super) fn nodes_for(singles: &BTreeMap<Need, u64>, capacity: &Resources, mos
 
 /// How many times `need` fits on an empty node; at least once, since the pool accepted it.
 pub(crate) fn elements_per_node(capacity: &Resources, need: &Need) -> u32 {
+    elements_on(capacity, need).max(1)
+}
+
+/// How many times `need` fits on this node of the pool when it is empty; `None` stands for a new node.
+pub(super) fn room_on(state: &State, pool: &Pool, node: Option<NodeId>, need: &Need) -> u64 {
+    let own = node.filter(|_| pool.is_unequal()).and_then(|node| state.node(node)?.size);
+    own.map_or_else(|| elements_per_node(pool.capacity(), need), |size| elements_on(&size, need)).into()
+}
+
+/// How many times `need` fits on an empty node of this size.
+pub(crate) fn elements_on(capacity: &Resources, need: &Need) -> u32 {
     let times = match need {
         Need::WholeNode => 1,
         Need::Part(part) => match part.gpu_milli {
@@ -52,7 +66,7 @@ pub(crate) fn elements_per_node(capacity: &Resources, need: &Need) -> u32 {
             _ => capacity.times(part),
         },
     };
-    u32::try_from(times).unwrap_or(u32::MAX).max(1)
+    u32::try_from(times).unwrap_or(u32::MAX)
 }
 
 /// How often `part` fits into the free capacity of a node. A share must fit on one GPU, but only the sum over all GPUs

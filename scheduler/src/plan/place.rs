@@ -17,7 +17,7 @@ use crate::ids::{NodeId, PoolId, RunId, Slot};
 use crate::index::{Nodes, PoolNodes, Queue, Rank, Ranked, ShapeQueue, TakenCapacity};
 use crate::mutants::{self, Mutant};
 use crate::policy::{Backfill, Topology};
-use crate::resources::Need;
+use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::elements::Waiting;
 use crate::state::pools::Pool;
@@ -344,7 +344,7 @@ impl<'a> PoolPlacement<'a> {
             let Some(element) = group.element(self.situation.state, run, is_suspect) else {
                 return PlaceResult::Placed(placed);
             };
-            let takes = need.on(self.pool.capacity());
+            let takes = self.takes(&need, node);
             let Some(undo) = self.nodes.take_capacity(node, &takes, devices, until) else {
                 return PlaceResult::Blocked(placed);
             };
@@ -352,6 +352,12 @@ impl<'a> PoolPlacement<'a> {
             plan.commands.push(PlanCommand::Start { slot: Slot { run, element }, node, devices });
         }
         PlaceResult::Placed(most)
+    }
+
+    /// What an element takes of a node.
+    fn takes(&self, need: &Need, node: NodeId) -> Resources {
+        let own = self.pool.is_unequal().then(|| self.situation.state.node(node)?.size).flatten();
+        need.on(own.as_ref().unwrap_or(self.pool.capacity()))
     }
 
     /// Places all members of a gang, or none.
@@ -366,9 +372,10 @@ impl<'a> PoolPlacement<'a> {
             }
             return false;
         };
-        let (takes, until) = (demand.need.on(self.pool.capacity()), self.situation.now.after(demand.time));
+        let until = self.situation.now.after(demand.time);
         let mut places = Vec::with_capacity(chosen.len());
         for node in chosen {
+            let takes = self.takes(&demand.need, node);
             let found = self.nodes.pool(self.id).and_then(|nodes| nodes.devices_on(node, &demand.need));
             let taken = found.and_then(|(node, devices)| {
                 Some((devices, self.nodes.take_capacity(node, &takes, devices, until)?))

@@ -1,7 +1,7 @@
 //! Preemption: the first waiting run gets nodes of less entitled runs, if nothing else frees capacity for it soon. A
 //! pool makes one decision at a time and then rests, and runs that are stopping count as gone.
 
-use super::node_count::elements_per_node;
+use super::node_count::room_on;
 use super::pass::{Plan, Situation};
 use super::team_share;
 use super::unplaced::Unplaced;
@@ -93,13 +93,17 @@ fn would_be_reserved(
 ) -> bool {
     let Some(run) = situation.state.run(run) else { return false };
     let demand = run.demand();
-    let count = demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)) as usize;
+
     let is_patient = run.queued.after(situation.limits.patience) <= situation.now;
-    let clear = nodes.clearing().filter(|(clears, node)| {
+    let mut clear = nodes.clearing().filter(|(clears, node)| {
         let is_known = *clears != Millis::NEVER || freed.contains(node);
         (is_known || is_patient) && !unplaced.excluded.contains(node)
     });
-    clear.take(count).count() == count
+    let mut room = 0;
+    clear.any(|(_, node)| {
+        room += room_on(situation.state, pool, Some(node), &demand.need);
+        room >= demand.members.into()
+    })
 }
 
 /// The attempts to stop for a run: none if it fits once stopping attempts have ended, and `None` if it does not fit

@@ -68,7 +68,7 @@ impl ProjectedQuota {
         };
         let is_late = until <= self.now.time;
         let gives_way = node.gives_way() && !self.gone.contains(&id);
-        let (account, stage, vcpu) = (pool.account(), node.stage(), pool.capacity().vcpu.into());
+        let (account, stage, vcpu) = (pool.account(), node.stage(), node.capacity(pool).vcpu.into());
         let refund = |quota: &mut Quota| quota.refund(&account, stage, vcpu, self.now);
         match (gives_way, is_late) {
             (true, true) => self.slow.entry(node.pool).or_default().push(id),

@@ -5,7 +5,7 @@
 //! computed anew in each pass, from when the nodes should be free, or ready if they are on their way: an attempt that
 //! ends early or late moves them.
 
-use super::node_count::elements_per_node;
+use super::node_count::{elements_per_node, room_on};
 use super::pass::Situation;
 use crate::demand::Demand;
 use crate::ids::NodeId;
@@ -44,6 +44,13 @@ pub(super) struct ReservationRequest<'a> {
     pub(super) growth: Option<u32>,
     /// From when on nodes are reserved even if it is unknown when they will be free.
     pub(super) patience_ends: Millis,
+}
+
+/// How many members need room, and how many fit on each node.
+#[derive(Clone, Copy)]
+struct WantedRoom<'a> {
+    members: u64,
+    on: &'a dyn Fn(Option<NodeId>) -> u64,
 }
 
 /// The reservations of one pool in a pass.
@@ -107,35 +114,38 @@ impl Reservations {
         let grown = (growth.unwrap_or(0) as usize).min(reserved + count);
         let grown = (0..grown).map(|_| (now.after(boot), None));
         let new = coming.chain(grown);
-        let ready = ready(nodes, without, now);
+        let room = |node| room_on(situation.state, pool, node, &demand.need);
+        let wanted = WantedRoom { members: demand.members.into(), on: &room };
+        let ready = ready(nodes, without, now).filter(|(_, node)| room(*node) > 0);
         let found = match demand.topology {
-            Topology::Any | Topology::Preferred => self.first(merged(ready, new), count, demand.time),
+            Topology::Any | Topology::Preferred => self.first(merged(ready, new), wanted, demand.time),
             Topology::Required => {
                 // New nodes may come near to any of the existing ones.
                 let new: Vec<NodeFreeAt> = new.collect();
                 let domains = by_domain(situation.state, ready).into_iter();
                 let found = domains.filter_map(|ready| {
-                    self.first(merged(ready.into_iter(), new.iter().copied()), count, demand.time)
+                    self.first(merged(ready.into_iter(), new.iter().copied()), wanted, demand.time)
                 });
                 found.min_by_key(|(from, nodes)| (*from, Reverse(nodes.len())))
             }
         };
         let (from, nodes) = found.filter(|(from, _)| *from != Millis::NEVER || patience_ends <= now)?;
-        let unnamed = count - nodes.len();
+        // Of unequal machines, `count` is only the least number.
+        let unnamed = count.saturating_sub(nodes.len());
         self.made.push(NodeReservation { from, to: from.after(demand.time), nodes, unnamed });
         Some(from)
     }
 
-    /// The first moment from which `count` of these nodes are free for `time`.
+    /// The first moment from which enough of these nodes are free for `time`.
     fn first(
         &self,
         free: impl IntoIterator<Item = NodeFreeAt>,
-        count: usize,
+        wanted: WantedRoom<'_>,
         time: Millis,
     ) -> Option<(Millis, Vec<NodeId>)> {
         match self.made.as_slice() {
-            [] => first_clear(free.into_iter(), count),
-            made => first_gap(&free.into_iter().take(NODES).collect::<Vec<_>>(), made, count, time),
+            [] => first_clear(free.into_iter(), wanted),
+            made => first_gap(&free.into_iter().take(NODES).collect::<Vec<_>>(), made, wanted, time),
         }
     }
 }
@@ -193,26 +203,34 @@ impl<A: Iterator<Item = NodeFreeAt>, B: Iterator<Item = NodeFreeAt>> Iterator fo
     }
 }
 
-/// The moment at which `count` nodes are free, and the last of the nodes that are free by then: earlier ones are left
+/// The moment at which enough nodes are free, and the last of the nodes that are free by then: earlier ones are left
 /// to other runs.
-fn first_clear(free: impl Iterator<Item = NodeFreeAt>, count: usize) -> Option<(Millis, Vec<NodeId>)> {
+fn first_clear(
+    free: impl Iterator<Item = NodeFreeAt>,
+    wanted: WantedRoom<'_>,
+) -> Option<(Millis, Vec<NodeId>)> {
     let mut free = free.peekable();
-    let mut taken: VecDeque<NodeFreeAt> = free.by_ref().take(count).collect();
-    let (from, _) = *taken.back().filter(|_| taken.len() == count)?;
-    while from != Millis::NEVER
-        && let Some(next) = free.next_if(|(clears, _)| *clears <= from)
+    let mut taken: VecDeque<(Option<NodeId>, u64)> = VecDeque::new();
+    let (mut from, mut room) = (Millis::default(), 0);
+    while let Some((clears, node)) =
+        free.next_if(|(clears, _)| room < wanted.members || (from != Millis::NEVER && *clears <= from))
     {
-        taken.pop_front();
-        taken.push_back(next);
+        let holds = (wanted.on)(node);
+        (from, room) = (clears, room + holds);
+        taken.push_back((node, holds));
+        while let Some((_, holds)) = taken.front().filter(|(_, holds)| room - holds >= wanted.members) {
+            room -= holds;
+            taken.pop_front();
+        }
     }
-    Some((from, taken.into_iter().filter_map(|(_, node)| node).collect()))
+    (room >= wanted.members).then(|| (from, taken.into_iter().filter_map(|(node, _)| node).collect()))
 }
 
-/// The first gap between reservations in which `count` nodes are free for `time`.
+/// The first gap between reservations in which enough nodes are free for `time`.
 fn first_gap(
     free: &[NodeFreeAt],
     made: &[NodeReservation],
-    count: usize,
+    wanted: WantedRoom<'_>,
     time: Millis,
 ) -> Option<(Millis, Vec<NodeId>)> {
     let ends = made.iter().map(|reservation| reservation.to);
@@ -236,8 +254,15 @@ fn first_gap(
                     None => true,
                 }
         });
-        let open: Vec<Option<NodeId>> = open.take(count).map(|(_, node)| *node).collect();
-        (open.len() == count).then(|| (from, open.into_iter().flatten().collect()))
+        let (mut nodes, mut room) = (Vec::new(), 0);
+        for (_, node) in open {
+            nodes.extend(*node);
+            room += (wanted.on)(*node);
+            if room >= wanted.members {
+                return Some((from, nodes));
+            }
+        }
+        None
     })
 }
 
@@ -249,6 +274,10 @@ mod tests {
         clears.iter().map(|(at, node)| (Millis(*at), (*node > 0).then_some(NodeId(*node)))).collect()
     }
 
+    fn whole(members: u64) -> WantedRoom<'static> {
+        WantedRoom { members, on: &|_| 1 }
+    }
+
     fn ids(nodes: &[u64]) -> Vec<NodeId> {
         nodes.iter().copied().map(NodeId).collect()
     }
@@ -256,12 +285,15 @@ mod tests {
     #[test]
     fn the_last_nodes_that_are_free_in_time_are_reserved() {
         let nodes = free(&[(0, 1), (0, 2), (4, 3), (4, 4), (9, 5)]);
-        assert_eq!(first_clear(nodes.clone().into_iter(), 3), Some((Millis(4), ids(&[2, 3, 4]))));
-        assert_eq!(first_clear(nodes.clone().into_iter(), 5), Some((Millis(9), ids(&[1, 2, 3, 4, 5]))));
-        assert_eq!(first_clear(nodes.into_iter(), 6), None);
+        assert_eq!(first_clear(nodes.clone().into_iter(), whole(3)), Some((Millis(4), ids(&[2, 3, 4]))));
+        assert_eq!(
+            first_clear(nodes.clone().into_iter(), whole(5)),
+            Some((Millis(9), ids(&[1, 2, 3, 4, 5])))
+        );
+        assert_eq!(first_clear(nodes.into_iter(), whole(6)), None);
         let unknown = free(&[(0, 1), (u64::MAX, 2), (u64::MAX, 3)]);
         assert_eq!(
-            first_clear(unknown.into_iter(), 2),
+            first_clear(unknown.into_iter(), whole(2)),
             Some((Millis::NEVER, ids(&[1, 2]))),
             "the nodes that come first in the index"
         );
@@ -271,7 +303,7 @@ mod tests {
     fn a_gap_is_as_long_as_the_run() {
         let nodes = free(&[(0, 1), (0, 2), (4, 0)]);
         let made = [NodeReservation { from: Millis(5), to: Millis(9), nodes: ids(&[2]), unnamed: 1 }];
-        let gap = |count, time| first_gap(&nodes, &made, count, Millis(time));
+        let gap = |count, time| first_gap(&nodes, &made, whole(count), Millis(time));
         assert_eq!(gap(1, 100), Some((Millis(0), ids(&[1]))));
         assert_eq!(gap(2, 5), Some((Millis(0), ids(&[2, 1]))));
         assert_eq!(gap(2, 6), Some((Millis(9), ids(&[2]))), "with one node that does not exist yet");

@@ -1,5 +1,6 @@
 //! Moves a waiting run to another pool.
 
+use super::gang;
 use super::node_count::elements_per_node;
 use super::pass::{Plan, Situation};
 use super::pool_growth::{Growth, PoolsView};
@@ -16,6 +17,7 @@ pub(crate) fn dedicated<'a>(state: &'a State, pool: &Pool) -> Vec<(PoolId, &'a P
     let fits = |(id, other): &(PoolId, &Pool)| {
         other.workspace == pool.workspace
             && other.settings.tier == Tier::Dedicated
+            && !other.is_unequal()
             && other.capacity().fits(pool.capacity())
             && state.may_choose_pool(*id)
     };
@@ -48,7 +50,14 @@ pub(super) fn move_run(
     let Demand { need, members, require, .. } = run.demand();
     let has_labels = |pool| require == 0 || situation.state.machines().has_pool(pool);
     let found = to.iter().filter(|(id, _)| has_labels(*id)).find_map(|(id, pool)| {
-        let fits = pool.capacity().fits(&need.on(pool.capacity()));
+        // Of unequal machines, the idle ones may be too small.
+        let room = || {
+            pools
+                .nodes
+                .pool(*id)
+                .map_or(0, |nodes| gang::members_that_fit(&gang::hosts(nodes, &need, situation.silent)))
+        };
+        let fits = pool.can_hold(&need) && (!pool.is_unequal() || room() >= members);
         let wants = u64::from(members.div_ceil(elements_per_node(pool.capacity(), &need)));
         // A pool that has failed lately is tried for its own runs already. Long after a failure it may have none, so
         // this run tries it.

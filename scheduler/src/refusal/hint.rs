@@ -104,6 +104,7 @@ impl Refusal {
             Self::NeverFits { .. } => {
                 "name another pool, or use `compute: serverless`, which chooses a VM size"
             }
+            Self::NoMachineFits { .. } => "ask for less, or name another pool",
             Self::TooManyRuns { .. } => "wait for some to end, or cancel them",
             Self::PrerequisiteNotMet { after, .. } => &format!(
                 "if {after} failed or was cancelled, retry it first; if it completed, submit the \

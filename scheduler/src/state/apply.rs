@@ -22,6 +22,7 @@ mod rights;
 mod run_changes;
 mod serverless;
 mod submit;
+mod unequal_machines;
 
 use super::{State, idempotency_keys};
 use crate::command::{ClientCommand, Command, Entry, Outcome};

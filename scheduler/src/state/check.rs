@@ -46,6 +46,9 @@ impl State {
             if pool.nodes != per_pool.remove(&id).unwrap_or_default() {
                 broken.push(format!("{id} has a wrong count of {} nodes", pool.nodes));
             }
+            if pool.sizes.as_ref().is_some_and(|sizes| sizes.values().sum::<u32>() != pool.nodes) {
+                broken.push(format!("{id} has {} nodes, but the sizes {:?}", pool.nodes, pool.sizes));
+            }
         }
         per_pool.keys().for_each(|pool| broken.push(format!("there are nodes of {pool}, which is gone")));
     }
@@ -57,10 +60,10 @@ impl State {
         };
         let taken = node.attempts.iter().filter_map(|fence| self.attempts.get(fence));
         let sum = taken.fold(node.free, |sum, attempt| sum.plus(&attempt.resources));
-        if sum != *pool.capacity() {
+        if sum != *node.capacity(pool) {
             broken.push(format!(
                 "{id}: free and used resources are {sum}, but the capacity is {}",
-                pool.capacity()
+                node.capacity(pool)
             ));
         }
         if !node.is_up() && !node.attempts.is_empty() {
@@ -98,7 +101,7 @@ impl State {
         let mut expected = Quota::default();
         for (_, node) in self.nodes.iter() {
             if let Some(pool) = self.pools.get(&node.pool) {
-                expected.charge(&pool.account(), node.stage(), pool.capacity().vcpu.into(), now);
+                expected.charge(&pool.account(), node.stage(), node.capacity(pool).vcpu.into(), now);
             }
         }
         for key in self.quota.keys().chain(expected.keys()) {

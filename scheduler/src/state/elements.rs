@@ -21,7 +21,7 @@ pub struct Tries {
     pub evicted: u16,
     /// It was stopped for another run.
     pub preempted: u16,
-    /// Attempts that count against no limit: those before a client's retry, and postponed ones.
+    /// Attempts that count against no limit: those before a client's retry, and postponed, drained and refused ones.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub earlier: u32,
 }

@@ -3,13 +3,14 @@
 use crate::gpus::Gpus;
 use crate::ids::{Fence, PoolId};
 use crate::resources::Resources;
+use crate::state::pools::Pool;
 use crate::state::quota::Stage;
-use crate::time::Millis;
+use crate::time::{Millis, WallMicros};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// One node of a pool.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Node {
     pub pool: PoolId,
     pub phase: NodePhase,
@@ -30,6 +31,13 @@ pub struct Node {
     pub attempts: BTreeSet<Fence>,
     /// Reported by the agent; 0 before it attached. A new value means that the node was recreated.
     pub incarnation: u64,
+    /// What the node offers, in a pool of unequal machines. Other nodes offer what their pool says.
+    #[serde(default)]
+    pub size: Option<Resources>,
+    /// When the runs that are still on a drained node are stopped. On the wall clock, since the cluster's time loses
+    /// the quiet time before each change of the leader.
+    #[serde(default)]
+    pub drain_deadline: Option<WallMicros>,
 }
 
 /// The phase of a node.
@@ -83,7 +91,14 @@ impl Node {
             address: Box::default(),
             attempts: BTreeSet::new(),
             incarnation: 0,
+            size: None,
+            drain_deadline: None,
         }
+    }
+
+    /// What the node offers when it is empty. `pool` is its pool.
+    pub fn capacity<'a>(&'a self, pool: &'a Pool) -> &'a Resources {
+        self.size.as_ref().unwrap_or(pool.capacity())
     }
 
     /// Whether runs may start on it.

@@ -6,12 +6,12 @@ use crate::ids::WorkspaceId;
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
 use crate::refusal::{Refusal, check_limit};
-use crate::resources::Resources;
+use crate::resources::{Need, Resources};
 use crate::state::quota::{Account, DecayingUse};
 use crate::state::spans::Durations;
 use crate::state::typical::Typical;
 use crate::time::Millis;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::BTreeMap;
 
 /// Prefix of the pools that are created for runs without a pool.
@@ -23,7 +23,7 @@ pub const THIS_MACHINE: &str = "this-machine";
 const BOOT: Millis = Millis::seconds(60);
 
 /// A pool of nodes, with what is known about them.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 pub struct Pool {
     pub workspace: WorkspaceId,
     pub settings: PoolSettings,
@@ -53,12 +53,11 @@ pub struct Pool {
     pub teams: BTreeMap<Box<str>, DecayingUse>,
     /// When its last run ended. Set from [`LAST_ENDS`](crate::version::LAST_ENDS) on, and omitted before: 0037fe1
     /// cannot read it.
-    #[serde(default, skip_serializing_if = "is_unset")]
+    #[serde(default)]
     pub last_end: Millis,
-}
-
-fn is_unset(moment: &Millis) -> bool {
-    *moment == Millis::default()
+    /// Only in a pool of unequal machines: how many nodes have each size.
+    #[serde(default)]
+    pub sizes: Option<BTreeMap<Resources, u32>>,
 }
 
 impl Pool {
@@ -80,6 +79,7 @@ impl Pool {
             typical: Typical::default(),
             teams: BTreeMap::new(),
             last_end: Millis::default(),
+            sizes: None,
         }
     }
 
@@ -93,9 +93,24 @@ impl Pool {
         self.settings.size.name == THIS_MACHINE
     }
 
-    /// The capacity of one node.
+    /// The capacity of one node. Of unequal machines it is the most that any has of each resource, which is the unit of
+    /// the teams' shares; perhaps no machine has all of that.
     pub fn capacity(&self) -> &Resources {
         &self.settings.size.capacity
+    }
+
+    /// Whether each node is a whole machine with a size of its own.
+    pub fn is_unequal(&self) -> bool {
+        self.sizes.is_some()
+    }
+
+    /// Whether an empty node can hold this need. A pool of unequal machines takes any run until its first one joins.
+    pub fn can_hold(&self, need: &Need) -> bool {
+        let holds = |size: &Resources| size.fits(&need.on(size));
+        match &self.sizes {
+            Some(sizes) => sizes.is_empty() || sizes.keys().any(holds),
+            None => holds(self.capacity()),
+        }
     }
 
     /// Expected time from the request for a node until it is ready.

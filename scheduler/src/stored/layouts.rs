@@ -9,6 +9,8 @@ use crate::message::Assignment;
 use crate::state::State;
 use crate::state::elements::Elements;
 use crate::state::failures::PastAttempts;
+use crate::state::nodes::Node;
+use crate::state::pools::Pool;
 use crate::state::runs::RunExtras;
 use serde::ser::{Serialize, SerializeStruct, Serializer};
 
@@ -46,6 +48,19 @@ layout!(State always {
     assets if !assets.is_empty(),
     failing if !failing.is_empty(),
     rentals if !rentals.is_empty(),
+});
+
+layout!(Pool always {
+    workspace, settings, deleting, nodes, open_runs, boot_failures, retry_at, last_failure, boot_time, run_times,
+    evictions, preempted, typical, teams
+} then {
+    last_end if last_end.0 != 0,
+    sizes if sizes.is_some(),
+});
+
+layout!(Node always { pool, phase, since, requested, free, gpus, clears, domain, address, attempts, incarnation } then {
+    size if size.is_some(),
+    drain_deadline if drain_deadline.is_some(),
 });
 
 layout!(RunExtras always {

@@ -29,6 +29,7 @@ mod retention;
 mod serverless;
 mod sharing;
 mod stored_types;
+mod unequal_machines;
 mod users;
 mod version;
 mod workspace_view;

@@ -8,6 +8,7 @@ mod control;
 mod difference;
 mod effect;
 mod lookup;
+mod machines;
 mod reasons;
 mod requested;
 mod serverless;
@@ -251,7 +252,7 @@ impl Requests {
                     }
                     Ok(Outcome::Touched { elements }) => done.effect == RequestEffect::Touched(*elements),
                     Ok(Outcome::Controller { id }) => done.effect == RequestEffect::Joins(*id),
-                    Ok(Outcome::Machine { .. }) => false,
+                    Ok(Outcome::Machine { .. }) => done.effect == RequestEffect::Set,
                     Ok(Outcome::Asset { .. } | Outcome::Environment { .. } | Outcome::Done) => {
                         done.effect == RequestEffect::Set
                     }

@@ -1,4 +1,4 @@
-//! A drained cluster releases all nodes.
+//! A drained cluster releases all nodes. Machines that joined stay, without runs.
 
 use super::LivenessDemand;
 use crate::world::SimulatedWorld;
@@ -12,7 +12,11 @@ impl LivenessDemand for DrainedNodesAreReleased {
     }
 
     fn missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
-        let nodes = world.reference.state().nodes().count();
+        let state = world.reference.state();
+        let nodes = state
+            .nodes()
+            .filter(|(id, node)| !state.is_own_machine(*id) || !node.attempts.is_empty())
+            .count();
         let vms = world.cloud.existing_vms().count();
         let drained = world
             .leader()

@@ -1,7 +1,7 @@
 //! L4 and L6: without new requests the queue drains, and runs from lost nodes are queued again or end.
 
 use super::LivenessDemand;
-use crate::naive::capacity::hosted;
+use crate::naive::capacity::{hosted, room_on};
 use crate::naive::demand::NaiveDemand;
 use crate::naive::quota::NaiveQuota;
 use crate::naive::runs;
@@ -64,8 +64,13 @@ fn blocked(state: &State, run: &Run, pool: &Pool) -> Option<String> {
         .or_else(|| behind.then(|| "without backfill, it waits behind a gang that lacks nodes".into()))
 }
 
-/// Why a gang may never get all its nodes.
+/// Why a gang may never get all its nodes, or a run a machine that is large enough.
 fn lacks(state: &State, run: &Run, pool: &Pool) -> Option<String> {
+    if state.machines().has_pool(run.pool) {
+        let nodes = state.nodes().filter(|(_, node)| node.pool == run.pool);
+        let room: u32 = nodes.map(|(_, node)| room_on(node.capacity(pool), &run.need)).sum();
+        return (room < NaiveDemand::of(run).members).then(|| format!("its machines have room for {room}"));
+    }
     if !runs::is_gang(run) {
         return None;
     }

@@ -27,7 +27,8 @@ impl LivenessDemand for VmsMatchNodes {
     fn missing(&mut self, world: &SimulatedWorld, _: Micros) -> Option<String> {
         let now = world.now();
         let there: BTreeSet<NodeId> = world.cloud.existing_vms().map(|(_, vm)| vm.node).collect();
-        let nodes = world.reference.state().nodes();
+        let state = world.reference.state();
+        let nodes = state.nodes().filter(|(id, _)| !state.is_own_machine(*id));
         let wrong = nodes.filter(|(id, node)| {
             node.phase == NodePhase::Leaving || (node.is_ready() && !there.contains(id))
         });

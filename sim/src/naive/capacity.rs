@@ -17,6 +17,7 @@ use tidegate_scheduler::time::Millis;
 /// Free capacity of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct NaiveNodeCapacity<'a> {
+    size: Resources,
     vcpu: u32,
     memory_mib: u64,
     /// Free thousandths of each GPU.
@@ -36,6 +37,7 @@ impl<'a> NaiveNodeCapacity<'a> {
     ) -> NaiveNodeCapacity<'a> {
         let left = || node.attempts.iter().filter(|fence| !gone.contains(fence));
         let mut free = NaiveNodeCapacity {
+            size: *size,
             vcpu: size.vcpu,
             memory_mib: size.memory_mib,
             gpus: vec![1000; size.gpu_milli as usize / 1000],
@@ -88,7 +90,13 @@ impl<'a> NaiveNodeCapacity<'a> {
 
 /// How many elements with this need fit on an empty node of this size; at least 1.
 pub(crate) fn hosted(size: &Resources, need: &Need) -> u32 {
+    room_on(size, need).max(1)
+}
+
+/// How many elements with this need fit on an empty node of this size.
+pub(crate) fn room_on(size: &Resources, need: &Need) -> u32 {
     let empty = NaiveNodeCapacity {
+        size: *size,
         vcpu: size.vcpu,
         memory_mib: size.memory_mib,
         gpus: vec![1000; size.gpu_milli as usize / 1000],
@@ -96,13 +104,14 @@ pub(crate) fn hosted(size: &Resources, need: &Need) -> u32 {
         free_at: Millis::default(),
         domain: "",
     };
-    empty.times(need).max(1)
+    empty.times(need)
 }
 
 /// The nodes of a pool on which runs may start.
 #[derive(Clone, Debug)]
 pub(crate) struct NaivePoolCapacity<'a> {
     size: Resources,
+    is_unequal: bool,
     nodes: BTreeMap<NodeId, NaiveNodeCapacity<'a>>,
 }
 
@@ -123,13 +132,29 @@ impl<'a> NaivePoolCapacity<'a> {
             state.nodes().filter(|(id, node)| node.pool == pool && node.is_ready() && !silent.contains(id));
         NaivePoolCapacity {
             size,
-            nodes: usable.map(|(id, node)| (id, NaiveNodeCapacity::of(state, node, &size, gone))).collect(),
+            is_unequal: state.pool(pool).is_some_and(Pool::is_unequal),
+            nodes: usable
+                .map(|(id, node)| (id, NaiveNodeCapacity::of(state, node, &node.size.unwrap_or(size), gone)))
+                .collect(),
         }
     }
 
     /// How many elements with this need fit on an empty node.
     pub(crate) fn hosted(&self, need: &Need) -> u32 {
         hosted(&self.size, need)
+    }
+
+    /// How many elements with this need fit on this node when it is empty; `None` stands for a new one.
+    pub(crate) fn room(&self, node: Option<NodeId>, need: &Need) -> u32 {
+        let own = node.and_then(|node| self.nodes.get(&node)).filter(|_| self.is_unequal);
+        own.map_or(self.hosted(need), |node| room_on(&node.size, need))
+    }
+
+    /// Whether an element without GPUs goes to a machine although one with fewer GPUs has room for it.
+    pub(crate) fn wastes_gpus(&self, chosen: NodeId, need: &Need, barred: &BTreeSet<NodeId>) -> bool {
+        let gpus = self.nodes.get(&chosen).map_or(0, |node| node.gpus.len());
+        let mut open = self.nodes.iter().filter(|(id, node)| !barred.contains(id) && node.times(need) > 0);
+        need.on(&Resources::default()).gpu_milli == 0 && open.any(|(_, node)| node.gpus.len() < gpus)
     }
 
     /// How many elements with this need fit in each domain.
@@ -155,11 +180,15 @@ impl<'a> NaivePoolCapacity<'a> {
         }
     }
 
-    /// The fullest node on which an element fits; for a whole node, the one that became idle last. `None` for
-    /// pools with GPUs, where several rules decide.
+    /// The fullest node on which an element fits; for a whole node, the smallest or the one that became idle
+    /// last. `None` for pools with GPUs, where several rules decide.
     pub(crate) fn best(&self, need: &Need, barred: &BTreeSet<NodeId>) -> Option<NodeId> {
         let open = self.nodes.iter().filter(|(id, node)| !barred.contains(id) && node.times(need) > 0);
         match need {
+            Need::WholeNode if self.is_unequal => open
+                .map(|(id, node)| (node.gpus.len(), node.vcpu, node.memory_mib, *id))
+                .min()
+                .map(|(.., node)| node),
             Need::WholeNode => {
                 open.filter_map(|(id, node)| Some((node.idle?, *id))).max().map(|(_, node)| node)
             }
@@ -174,10 +203,9 @@ impl<'a> NaivePoolCapacity<'a> {
 
     /// Places an element on a node; returns whether it fits.
     pub(crate) fn take(&mut self, node: NodeId, need: &Need, devices: Devices, until: Millis) -> bool {
-        let takes = need.on(&self.size);
         self.nodes
             .get_mut(&node)
-            .is_some_and(|node| node.times(need) > 0 && node.take(&takes, devices, until))
+            .is_some_and(|node| node.times(need) > 0 && node.take(&need.on(&node.size), devices, until))
     }
 
     /// When each node should be free, the earliest first; without known ends, the emptiest first. A node that

@@ -259,15 +259,16 @@ impl<'a> NaivePass<'a> {
             (false, true) => &[false, true],
             (false, false) => &[true],
         };
-        let count = demand.members.div_ceil(self.capacity.hosted(&demand.need)) as usize;
+        let room = |node| self.capacity.room(node, &demand.need);
         let patient = queued.after(self.patience) <= self.now;
         for more in offers {
             let new = if *more { self.future_nodes() } else { Vec::new() };
             let found = self.groups(demand).into_iter().filter_map(|mut free| {
+                free.retain(|(_, node)| room(*node) > 0);
                 free.extend(&new);
                 // Existing nodes come first, and otherwise the order stays: the last ones are reserved.
                 free.sort_by_key(|(free_at, node)| (*free_at, node.is_none()));
-                self.reservations.earliest(&free, count, demand.time)
+                self.reservations.earliest(&free, (demand.members, &room), demand.time)
             });
             let first =
                 found.min_by_key(|reservation| (reservation.from, Reverse(reservation.existing_nodes())));

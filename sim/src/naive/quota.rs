@@ -198,7 +198,7 @@ impl NaiveQuota {
         }
         for (id, node) in state.nodes() {
             if let Some(pool) = state.pool(node.pool).filter(|_| counts(id)) {
-                quota.add(&pool.settings);
+                quota.add_vcpu(&pool.settings, node.capacity(pool).vcpu);
             }
         }
         quota
@@ -212,8 +212,12 @@ impl NaiveQuota {
 
     /// Adds one node of this pool.
     pub(crate) fn add(&mut self, pool: &PoolSettings) {
+        self.add_vcpu(pool, pool.size.capacity.vcpu);
+    }
+
+    fn add_vcpu(&mut self, pool: &PoolSettings, vcpu: u32) {
         for tree in trees_of(pool) {
-            self.account(tree, &names_of(pool)).own += i64::from(pool.size.capacity.vcpu);
+            self.account(tree, &names_of(pool)).own += i64::from(vcpu);
         }
     }
 

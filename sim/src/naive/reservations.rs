@@ -50,12 +50,12 @@ impl NaiveReservations {
         self.0.push(reservation);
     }
 
-    /// The earliest time at which `count` nodes are free together for so long. Of the nodes that are free by
-    /// then, those that are free last are reserved.
+    /// The earliest time at which nodes with room for all members are free together for so long. Of the nodes that are
+    /// free by then, those that are free last are reserved.
     pub(crate) fn earliest(
         &self,
         free: &[NodeAvailability],
-        count: usize,
+        (members, room): (u32, &dyn Fn(Option<NodeId>) -> u32),
         time: Millis,
     ) -> Option<NaiveReservation> {
         let ends = self.0.iter().map(|reservation| reservation.to);
@@ -75,14 +75,20 @@ impl NaiveReservations {
                     None => open.push(*node),
                 }
             }
-            if open.len() < count {
+            let enough = |nodes: &[Option<NodeId>]| {
+                (1..=nodes.len())
+                    .find(|count| nodes[..*count].iter().map(|node| room(*node)).sum::<u32>() >= members)
+            };
+            if enough(&open).is_none() {
                 continue;
             }
             if from == Millis::NEVER && self.0.is_empty() {
                 // No end is known: reserve the nodes that are likeliest to be free first.
                 open.reverse();
+                open.truncate(enough(&open)?);
+                open.reverse();
             }
-            open.truncate(count);
+            open.truncate(enough(&open)?);
             return Some(NaiveReservation { from, to: from.after(time), nodes: open });
         }
         None
@@ -100,8 +106,9 @@ mod tests {
     #[test]
     fn the_last_nodes_that_are_free_in_time_are_reserved() {
         let mut reservations = NaiveReservations::default();
-        assert!(reservations.earliest(&free(&[(0, 1), (4, 2)]), 3, Millis(1)).is_none());
-        let first = reservations.earliest(&free(&[(0, 1), (0, 2), (4, 3), (4, 4), (9, 5)]), 3, Millis(10));
+        assert!(reservations.earliest(&free(&[(0, 1), (4, 2)]), (3, &|_| 1), Millis(1)).is_none());
+        let first =
+            reservations.earliest(&free(&[(0, 1), (0, 2), (4, 3), (4, 4), (9, 5)]), (3, &|_| 1), Millis(10));
         reservations.add(first.expect("enough nodes"));
         let barred = |time| reservations.nodes_to_avoid(Millis(time), Millis(0));
         assert_eq!(barred(4), [].into(), "such a run ends in time");
@@ -111,8 +118,9 @@ mod tests {
     #[test]
     fn without_known_ends_the_likeliest_nodes_are_reserved() {
         let mut reservations = NaiveReservations::default();
-        let first =
-            reservations.earliest(&free(&[(u64::MAX, 1), (u64::MAX, 2)]), 1, Millis(1)).expect("a node");
+        let first = reservations
+            .earliest(&free(&[(u64::MAX, 1), (u64::MAX, 2)]), (1, &|_| 1), Millis(1))
+            .expect("a node");
         assert_eq!((first.from, first.existing_nodes()), (Millis::NEVER, 1));
         reservations.add(first);
         assert_eq!(reservations.nodes_to_avoid(Millis(0), Millis(0)), [NodeId(1)].into());

@@ -81,7 +81,8 @@ impl SimulatedWorld {
     /// Lifts all quotas and run limits, and lets every pool have nodes: then all runs must end.
     fn lift_limits(&mut self) {
         let state = self.reference.state();
-        let pools: Vec<PoolSettings> = state.pools().map(|(_, pool)| pool.settings.clone()).collect();
+        let of_vms = state.pools().filter(|(id, _)| !state.machines().has_pool(*id));
+        let pools: Vec<PoolSettings> = of_vms.map(|(_, pool)| pool.settings.clone()).collect();
         let limited = |key: &QuotaKey| state.quota().allowance(key).is_some();
         let keys: Vec<QuotaKey> = state.quota().keys().filter(limited).collect();
         let workspaces: Vec<String> = state.workspaces().map(|it| it.name.to_string()).collect();
@@ -107,7 +108,8 @@ impl SimulatedWorld {
             workspace: pool.settings.workspace.clone(),
             pool: pool.settings.name.clone(),
         });
-        let nodes = state.nodes().filter(|(_, node)| node.is_cordoned());
+        let is_marked = |id| state.machines().node(id).is_some_and(|machine| machine.drained.is_some());
+        let nodes = state.nodes().filter(|(id, node)| node.is_cordoned() || is_marked(*id));
         let nodes = nodes.map(|(node, _)| ClientCommand::ResumeNode { node });
         let runs = state.runs().iter().filter(|(_, run)| run.ended.is_none() && run.elements.is_held());
         let runs = runs.map(|(_, run)| ClientCommand::Hold {

@@ -262,7 +262,10 @@ impl SimulatedWorld {
             (_, Err(Refusal::TooManyRuns { .. })) => {
                 self.coverage.mark(Mark::TooManyRuns);
             }
-            (_, Err(Refusal::NeverFits { .. })) => self.coverage.mark(Mark::NeverFits),
+            (_, Err(Refusal::NeverFits { .. } | Refusal::NoMachineFits { .. })) => {
+                self.coverage.mark(Mark::NeverFits)
+            }
+            (_, Ok(Outcome::Machine { nodes })) => self.start_machine(nodes),
             _ => {}
         }
     }

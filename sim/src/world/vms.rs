@@ -15,6 +15,8 @@ use tidegate_sim_base::{Micros, Random};
 
 /// Of a million VMs, this many fail every attempt.
 const BAD_VMS: u32 = 30_000;
+/// Machines that joined are numbered from here on. The cloud does not know them.
+const FIRST_MACHINE: u64 = 1 << 32;
 
 impl SimulatedWorld {
     /// Schedules the next event of the cloud.
@@ -36,6 +38,15 @@ impl SimulatedWorld {
             }
         }
         self.schedule_cloud();
+    }
+
+    /// Starts the agents of a machine that has joined.
+    pub(super) fn start_machine(&mut self, nodes: &[NodeId]) {
+        for node in nodes {
+            if !self.vms.contains_key(&(FIRST_MACHINE + node.0)) {
+                self.boot(FIRST_MACHINE + node.0, *node);
+            }
+        }
     }
 
     fn boot(&mut self, id: u64, node: NodeId) {
@@ -134,7 +145,7 @@ impl SimulatedWorld {
     /// The provider reports a running node as failed, right after the last message of its agent to this controller.
     pub(super) fn report_retired_host(&mut self, controller: u64, id: u64) {
         let Some(vm) = self.vms.get_mut(&id) else { return };
-        if std::mem::take(&mut vm.condemned) {
+        if std::mem::take(&mut vm.condemned) && id < FIRST_MACHINE {
             let node = vm.agent.node();
             self.note_fault(FaultKind::Condemned);
             let event = ProviderEvent::Failed { reason: "its host is to be retired".into() };

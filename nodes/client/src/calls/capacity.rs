@@ -5,7 +5,8 @@ use crate::error::ClientError;
 use crate::request::{present, segment};
 use serde_json::{Value, json};
 use tidegate_api::{
-    DrainReason, Eviction, NodeView, Page, PoolView, PutPreview, QuotaPut, QuotaView, SizeView, TopItem,
+    DrainReason, Eviction, NodeDrain, NodeView, Page, PoolView, PutPreview, QuotaPut, QuotaView, SizeView,
+    TopItem,
 };
 
 /// Which nodes are listed. The fields are the query parameters of `GET /nodes`.
@@ -49,6 +50,11 @@ impl Client {
     }
 
     pub fn drain_node(&self, name: &str, body: &DrainReason) -> Result<NodeView, ClientError> {
+        self.post(&format!("/nodes/{}/drain", segment(name)), &[], body)
+    }
+
+    /// As [`Client::drain_node`], with a deadline for the node's runs if the body has one.
+    pub fn drain_node_within(&self, name: &str, body: &NodeDrain) -> Result<NodeView, ClientError> {
         self.post(&format!("/nodes/{}/drain", segment(name)), &[], body)
     }
 

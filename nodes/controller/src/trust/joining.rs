@@ -171,7 +171,7 @@ fn describe(core: &Core, node: NodeId, ca: &CaCert) -> Option<JoinedMachine> {
         authority: ca.pem().to_owned(),
         workspace: pool.settings.workspace.clone(),
         pool: pool.settings.name.clone(),
-        offers: *pool.capacity(),
+        offers: *state.node(node)?.capacity(pool),
         nodes: Vec::new(),
         controllers: addresses(state),
         lost_after: core.limits().lost_after,

@@ -24,7 +24,7 @@ use tidegate_controller::{InvalidSettings, LocalSettings, ProviderSettings};
 use tidegate_scheduler::access::{AccessRole, Requester, SERVER_USER};
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::ids::PoolId;
-use tidegate_scheduler::resources::VmSize;
+use tidegate_scheduler::resources::{Resources, VmSize};
 use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, Refusal, State};
@@ -65,7 +65,8 @@ pub(crate) async fn show(
 /// The body has the keys of Azure ML's `amlcompute` files. The key `tidegate` can contain: the `team` whose quota the
 /// nodes use; the `order` in which runs start (`fair` or `strict`); how runs share the nodes (`backfill`, `preemption`,
 /// `min_run_time`, `headroom`, `fallbacks`); and settings for the provider, such as `boot_delay_s` for the local one.
-/// With `provider: static` the nodes are machines that join: `cpus`, `memory` and `gpus` say what each offers.
+/// With `provider: static` the nodes are machines that join: `cpus`, `memory` and `gpus` say what each offers;
+/// without them each machine is one node with what it has.
 /// With the name of an account as `provider` they are rented VMs: see `docs/clouds.md`. The pool's `name` may be omitted.
 #[utoipa::path(operation_id = "put_pool", tag = "pools", params(("name" = String, Path, description = "The pool"), WorkspaceQuery),
     request_body(content = Value, description = "An `amlcompute` specification as JSON"), responses(
@@ -319,7 +320,7 @@ fn word(choice: &impl serde::Serialize) -> String {
 
 pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
     let settings = &pool.settings;
-    let capacity = pool.capacity();
+    let capacity = if pool.is_unequal() && pool.nodes == 0 { Resources::default() } else { *pool.capacity() };
     let nodes = core.state().nodes().filter(|(_, node)| node.pool == id);
     let has_machines = core.state().machines().has_pool(id);
     let rented = core.state().rentals().pool(id);
@@ -344,6 +345,7 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
         vcpu: capacity.vcpu,
         memory_mib: capacity.memory_mib,
         gpus: gpus(capacity.gpu_milli),
+        machine_sizes: pool.sizes.as_ref().map(machine_pools::size_views),
         min_instances: settings.min_instances,
         max_instances: settings.max_instances,
         idle_time_before_scale_down: settings.idle_time_before_scale_down.0 as f64 / 1000.0,
@@ -373,7 +375,7 @@ pub(crate) fn view(core: &Core, id: PoolId, pool: &Pool) -> PoolView {
 mod tests {
     use super::*;
     use tidegate_scheduler::command::{Command, Entry};
-    use tidegate_scheduler::resources::Resources;
+
     use tidegate_scheduler::time::WallMicros;
 
     #[test]

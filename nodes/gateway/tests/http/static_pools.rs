@@ -37,9 +37,10 @@ fn join(server: &TestGateway) {
 #[test]
 fn a_pool_of_machines_is_made_changed_and_kept() {
     let server = TestGateway::with_pool();
-    let refused = server.put("/pools/lab", &pool(json!({"provider": "static"})));
-    assert_eq!(refused.problem(), "bad-pool");
-    assert!(refused.text.contains("token create --for worker --pool lab"), "{refused:?}");
+    let unequal = server.put("/pools/any", &pool(json!({"provider": "static"}))).json();
+    assert_eq!((&unequal["vcpu"], &unequal["machine_sizes"]), (&json!(0), &json!([])));
+    let refused = server.put("/pools/any", &pool(json!({"provider": "static", "cpus": 8, "memory": "1Gi"})));
+    assert!(refused.problem() == "bad-pool" && refused.text.contains("leave the size"), "{refused:?}");
     let own = json!({"provider": "static", "cpus": 8, "memory": "32Gi", "gpus": 1, "setup": "make"});
     let made = server.put("/pools/lab", &pool(own)).json();
     assert_eq!((&made["provider"], &made["vcpu"], &made["gpus"]), (&json!("static"), &json!(8), &json!(1.0)));

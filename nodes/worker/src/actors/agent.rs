@@ -25,7 +25,7 @@ use crate::{
     clock::AgentClock,
     enter::{EnterRefusal, RunningCommand},
     folder::DiskSpace,
-    health::HealthChecks,
+    health::{HealthChecks, OperatorCheck},
     link::PrintingAttempts,
     prepare::Preparer,
     setup::Setup,
@@ -64,6 +64,9 @@ pub(crate) struct AgentActor {
     checks: Option<HealthChecks>,
     renew: RenewCertificates,
     pub(super) health: MachineHealth,
+    pub(super) operator_check: Option<Arc<OperatorCheck>>,
+    /// Attempts that were not started because the operator's check failed, until the leader has acknowledged them.
+    pub(super) refused: Vec<(Fence, String)>,
     pub(super) setup: Setup,
     /// Takes orders to the keeper, while one is connected.
     pub(super) orders: Option<mpsc::UnboundedSender<Arc<ToKeeper>>>,
@@ -112,6 +115,8 @@ impl AgentActor {
         let AgentParts { attempts, clock, preparer, threads, keeper, link, checks, renew, exit } = parts;
         Self {
             health: if checks.is_some() { MachineHealth::Unknown } else { MachineHealth::Unchecked },
+            operator_check: checks.as_ref().and_then(|checks| checks.operator.clone()),
+            refused: Vec::new(),
             checks,
             renew,
             setup: Setup::None,
@@ -251,6 +256,11 @@ pub(super) enum AgentEvent {
         /// Why no run can start here.
         problem: Option<String>,
     },
+    /// The operator's check may have another result.
+    OperatorChecked {
+        /// The attempt that does not start because of it, with what is wrong.
+        refused: Option<(Fence, String)>,
+    },
     /// The setup command has ended.
     SetUp(Setup),
     /// A controller has closed a link, because this machine is no longer a member of the cluster.
@@ -290,7 +300,14 @@ impl Handler<AgentEvent> for AgentActor {
                 self.attempts.on_prepared(now, fence, result);
             }
             AgentEvent::Finished { parcel, on_disk } => self.attempts.on_finished(now, parcel, on_disk),
-            AgentEvent::Removed(fences) => self.attempts.on_removed(now, &fences),
+            AgentEvent::Removed(fences) => {
+                self.forget_refusals(&fences, now.wall);
+                self.attempts.on_removed(now, &fences);
+            }
+            AgentEvent::OperatorChecked { refused } => {
+                self.refused.extend(refused);
+                self.report_health(now.wall);
+            }
             AgentEvent::Checked { problem } => self.on_checked(problem, now.wall),
             AgentEvent::SetUp(setup) => self.on_set_up(setup, now.wall),
             AgentEvent::RemovedFromCluster { reason } => {

@@ -1,9 +1,13 @@
 //! Reports the health checks of a machine that joined. Nodes that a provider made are not checked.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use actix::Addr;
-use tidegate_scheduler::{message::FromWorker, time::WallMicros};
+use tidegate_scheduler::{
+    ids::Fence,
+    message::{Assignment, End, FromWorker},
+    time::WallMicros,
+};
 use tidegate_wire::node::FromNode;
 
 use super::{
@@ -11,7 +15,8 @@ use super::{
     link::StartDialing,
 };
 use crate::{
-    health::HealthChecks,
+    attempts::PreparationFailure,
+    health::{CheckOccasion, HealthChecks, OperatorCheck},
     setup::{self, Setup},
     threads::detached,
 };
@@ -36,6 +41,10 @@ pub(super) enum MachineHealth {
 /// Checks the machine until the agent ends.
 pub(super) fn watch(mut checks: HealthChecks, agent: Addr<AgentActor>) {
     actix::spawn(async move {
+        if let Some(check) = checks.operator.clone() {
+            actix::spawn(repeat_failed(check.clone(), agent.clone()));
+            check.run(CheckOccasion::Start).await;
+        }
         loop {
             let problem = checks.run().await;
             let pause = if problem.is_some() { RECHECK } else { INTERVAL };
@@ -47,7 +56,45 @@ pub(super) fn watch(mut checks: HealthChecks, agent: Addr<AgentActor>) {
     });
 }
 
+/// Repeats the operator's check after each failure, until it passes.
+async fn repeat_failed(check: Arc<OperatorCheck>, agent: Addr<AgentActor>) {
+    while agent.send(AgentEvent::OperatorChecked { refused: None }).await.is_ok() {
+        if check.problem().is_none() {
+            check.failure().await;
+        } else {
+            tokio::time::sleep(RECHECK).await;
+            check.repeat().await;
+        }
+    }
+}
+
+/// Makes the operator's check before an attempt. One that still fails is not made again.
+pub(super) async fn check_before(
+    check: Arc<OperatorCheck>,
+    assignment: Arc<Assignment>,
+    agent: Addr<AgentActor>,
+) -> Result<(), PreparationFailure> {
+    let fence = assignment.fence;
+    let problem = match check.problem() {
+        None => check.run(CheckOccasion::Before(assignment)).await,
+        known => known,
+    };
+    let Some(problem) = problem else { return Ok(()) };
+    let end = End::System { reason: format!("its node has not started it: {problem}") };
+    agent.do_send(AgentEvent::OperatorChecked { refused: Some((fence, problem)) });
+    Err(PreparationFailure { end, record: None })
+}
+
 impl AgentActor {
+    /// The leader has acknowledged these attempts, so their refusals need no longer be reported.
+    pub(super) fn forget_refusals(&mut self, fences: &[Fence], wall: WallMicros) {
+        let before = self.refused.len();
+        self.refused.retain(|(fence, _)| !fences.contains(fence));
+        if self.refused.len() < before {
+            self.report_health(wall);
+        }
+    }
+
     /// Whether the node must not connect yet: without runs it is first checked, so that none starts on a broken machine.
     pub(super) fn awaits_check(&self, is_idle: bool) -> bool {
         is_idle && matches!(self.health, MachineHealth::Unknown)
@@ -66,7 +113,10 @@ impl AgentActor {
 
     /// Tells the leader, which also compares the clocks.
     pub(super) fn report_health(&self, clock: WallMicros) {
-        let problem = match (self.setup.problem(), &self.health) {
+        // A refused attempt loses no try only if the leader knows of the problem when it gets the attempt's end.
+        let refusal = || self.refused.first().map(|(_, problem)| problem.clone());
+        let operators = self.operator_check.as_ref().and_then(|check| check.problem()).or_else(refusal);
+        let problem = match (self.setup.problem().or(operators), &self.health) {
             (Some(problem), _) => Some(problem),
             (None, MachineHealth::Checked { problem }) => problem.clone(),
             (None, MachineHealth::Unchecked | MachineHealth::Unknown) => return,

@@ -18,6 +18,7 @@ use tracing::Instrument;
 
 use super::{
     agent::{AgentActor, AgentEvent},
+    health::check_before,
     watch::watch,
 };
 use crate::{
@@ -25,6 +26,7 @@ use crate::{
     contract::Notice,
     finish::{self, CollectedResults, Effort, FinishedReport, LastCheckpoint},
     folder::read_report,
+    health::{CheckOccasion, OperatorCheck},
     prepare::Preparer,
     threads::{FileThreads, spawn_blocking},
 };
@@ -38,7 +40,9 @@ impl AgentActor {
     pub(super) fn prepare(&mut self, assignment: Arc<Assignment>, agent: Addr<AgentActor>) {
         let (fence, preparer) = (assignment.fence, self.preparer.clone());
         let _span = self.attempts.span(fence).entered();
-        if let Some(gathered) = preparer.available(&assignment) {
+        if self.operator_check.is_none()
+            && let Some(gathered) = preparer.available(&assignment)
+        {
             return self.threads.run(move || {
                 let made = catch_panic(|| preparer.make_folder(&assignment, &gathered));
                 let result = match made {
@@ -52,7 +56,9 @@ impl AgentActor {
         }
         let (cancel, canceled) = oneshot::channel();
         self.preparing.insert(fence, cancel);
-        let preparing = prepare_unless(canceled, preparer, assignment).in_current_span();
+        let check =
+            self.operator_check.clone().map(|check| check_before(check, assignment.clone(), agent.clone()));
+        let preparing = prepare_unless(canceled, check, preparer, assignment).in_current_span();
         actix::spawn(async move {
             let result = preparing.await;
             agent.do_send(AgentEvent::Prepared { fence, result });
@@ -95,14 +101,16 @@ impl AgentActor {
     pub(super) fn finish(&mut self, mut finish: Box<Finish>, agent: Addr<AgentActor>) {
         let _span = self.attempts.span(finish.assignment.fence).entered();
         self.watched.remove(&finish.assignment.fence);
+        let runtime = tokio::runtime::Handle::current();
+        let check = self.operator_check.clone().filter(|_| finish.ending.started.0 > 0);
         let finisher = AttemptFinisher {
+            check: check.map(|check| (check, runtime.clone())),
             preparer: self.preparer.clone(),
             confinement: self.confinement.clone(),
             usage: self.final_usage(&finish),
             threads: self.threads.clone(),
             agent,
         };
-        let runtime = tokio::runtime::Handle::current();
         self.threads.run(move || {
             let reasons = finisher.preparer.why_not_started(&finish);
             finish.notes.extend(reasons);
@@ -146,9 +154,16 @@ impl AgentActor {
 
 async fn prepare_unless(
     mut canceled: oneshot::Receiver<()>,
+    check: Option<impl Future<Output = Result<(), PreparationFailure>>>,
     preparer: Arc<Preparer>,
     assignment: Arc<Assignment>,
 ) -> Result<Prepared, PreparationFailure> {
+    if let Some(check) = check {
+        tokio::select! {
+            checked = check => checked?,
+            Ok(()) = &mut canceled => return Err(PreparationFailure { end: End::Stopped, record: None }),
+        }
+    }
     for _ in 0..FETCHES {
         // Gathering can be canceled, but making the folder cannot: nothing touches the folder once this function has
         // returned.
@@ -184,6 +199,8 @@ fn system(reason: String) -> PreparationFailure {
 
 /// What is needed to finish one attempt.
 struct AttemptFinisher {
+    /// The operator's check, if the attempt's command has started.
+    check: Option<(Arc<OperatorCheck>, tokio::runtime::Handle)>,
     preparer: Arc<Preparer>,
     confinement: String,
     usage: Option<AttemptUsage>,
@@ -226,8 +243,17 @@ impl AttemptFinisher {
 
     fn make_report(&self, mut found: CollectedResults) {
         found.artifacts.usage.clone_from(&self.usage);
+        let assignment = found.assignment();
         let FinishedReport { parcel, on_disk } = finish::make_report(&self.preparer.node, found);
-        self.agent.do_send(AgentEvent::Finished { parcel, on_disk });
+        let (agent, finished) = (self.agent.clone(), AgentEvent::Finished { parcel, on_disk });
+        let Some((check, runtime)) = self.check.clone() else { return agent.do_send(finished) };
+        // The attempt keeps its resources meanwhile, so the leader hears of a failure before it can place the next one.
+        runtime.spawn(async move {
+            if check.run(CheckOccasion::After(assignment)).await.is_some() {
+                agent.do_send(AgentEvent::OperatorChecked { refused: None });
+            }
+            agent.do_send(finished);
+        });
     }
 }
 

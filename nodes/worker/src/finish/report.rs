@@ -1,8 +1,8 @@
 //! The report of an attempt: how it ended, and its results.
 
-use std::{io, path::PathBuf};
+use std::{io, path::PathBuf, sync::Arc};
 
-use tidegate_scheduler::message::{End, Report};
+use tidegate_scheduler::message::{Assignment, End, Report};
 use tidegate_store::CodeFiles;
 use tidegate_wire::{artifacts::Artifacts, node::INLINE_BYTES};
 
@@ -46,6 +46,10 @@ pub(crate) struct FinishedReport {
 }
 
 impl CollectedResults {
+    pub(crate) fn assignment(&self) -> Arc<Assignment> {
+        self.finish.assignment.clone()
+    }
+
     /// Whether the contents are small enough to be sent with the report.
     pub(crate) fn is_small(&self) -> bool {
         self.contents.bytes() <= INLINE_BYTES as u64

@@ -78,6 +78,7 @@ impl State {
         match command {
             ClientCommand::EvictNode { node, .. }
             | ClientCommand::DrainNode { node, .. }
+            | ClientCommand::DrainNodeWithin { node, .. }
             | ClientCommand::ResumeNode { node }
             | ClientCommand::RevokeMachine { node } => plain.within(self.workspace_of_node(*node)),
             ClientCommand::AddJoinToken { token, .. } => plain.of_join_token(Some(token)),
@@ -223,6 +224,9 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::SetQuota { key, .. } => cluster("quota.set", key.to_string()),
         ClientCommand::EvictNode { node, .. } => cluster("node.evict", node.to_string()),
         ClientCommand::DrainNode { node, .. } => cluster("node.drain", node.to_string()),
+        ClientCommand::DrainNodeWithin { node, time, .. } => {
+            cluster("node.drain", format!("{node}: deadline={}s", time.0 / 1000))
+        }
         ClientCommand::ResumeNode { node } => cluster("node.resume", node.to_string()),
         ClientCommand::RevokeMachine { node } => cluster("node.revoke", node.to_string()),
         ClientCommand::AddController { .. } => cluster("controller.invite", String::new()),

@@ -2,7 +2,9 @@
 
 use super::{ApplyContext, IndexUpdate, State, attempt_numbers};
 use crate::access::Act;
-use crate::command::{AssetCommand, ClientCommand, Outcome, PoolSettings, QuotaKey, RunLimits, RunSelector};
+use crate::command::{
+    AssetCommand, ClientCommand, Outcome, PoolSettings, QuotaKey, RunLimits, RunSelector, Submit,
+};
 use crate::event::{Ending, What};
 use crate::ids::{PoolId, RunId, Slot, WorkspaceId};
 use crate::message::StopCause;
@@ -25,10 +27,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         match command {
-            ClientCommand::Submit(submit) => {
-                let before = self.settings.newest().filter(|_| mutants::is(Mutant::InheritSettings)).cloned();
-                self.submit(submit, &before.unwrap_or_default(), context)
-            }
+            ClientCommand::Submit(submit) => self.submit_plain(submit, context),
             ClientCommand::SubmitJob(job) => self.submit(&job.submit, &job.settings, context),
             ClientCommand::Cancel(which) => self.cancel(which, context),
             ClientCommand::Retry(which) => self.retry(which, context),
@@ -52,6 +51,9 @@ impl State {
             }
             ClientCommand::DeleteRun { workspace, run } => self.delete_run(workspace, run, context),
             ClientCommand::DrainNode { node, reason } => self.drain_node_for_client(*node, reason, context),
+            ClientCommand::DrainNodeWithin { node, reason, time } => {
+                self.drain_node_within(*node, reason, *time, context)
+            }
             ClientCommand::ResumeNode { node } => self.resume_node(*node, context),
             ClientCommand::DrainPool { workspace, pool, reason } => {
                 self.drain_pool(workspace, pool, reason, context)
@@ -87,6 +89,11 @@ impl State {
             ClientCommand::RenewAuthority(new) => self.renew_authority(new, context),
             ClientCommand::EndAuthorityRenewal { id } => Ok(self.end_renewal(*id, context)),
         }
+    }
+
+    fn submit_plain(&mut self, submit: &Submit, context: &mut ApplyContext<'_>) -> CommandReply {
+        let before = self.settings.newest().filter(|_| mutants::is(Mutant::InheritSettings)).cloned();
+        self.submit(submit, &before.unwrap_or_default(), context)
     }
 
     fn set_secret(&mut self, (workspace, name): (&str, &str), key: &[u8], value: &[u8]) -> CommandReply {
@@ -361,8 +368,9 @@ impl State {
     /// Charges the nodes of a pool to another account.
     fn move_charges(&mut self, pool: PoolId, from: &Account, to: &Account) {
         let now = self.moment();
-        let vcpu = self.pools.get(&pool).map_or(0, |pool| u64::from(pool.capacity().vcpu));
+        let Some(found) = self.pools.get(&pool) else { return };
         for (_, node) in self.nodes.iter().filter(|(_, node)| node.pool == pool) {
+            let vcpu = u64::from(node.capacity(found).vcpu);
             self.quota.refund(from, node.stage(), vcpu, now);
             self.quota.charge(to, node.stage(), vcpu, now);
         }

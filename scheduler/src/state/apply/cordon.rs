@@ -1,13 +1,16 @@
-//! Applies drains of nodes and pools by clients. No run is stopped, and no node is released.
+//! Applies drains of nodes and pools by clients. No node is released, and runs are stopped only at a deadline.
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::Outcome;
 use crate::event::NodeChange;
-use crate::ids::{NodeId, PoolId};
+use crate::ids::{Fence, NodeId, PoolId, RunId};
 use crate::limits::agreed;
+use crate::message::StopCause;
 use crate::refusal::Refusal;
 use crate::state::nodes::{Node, NodePhase};
+use crate::time::{Millis, WallMicros};
+use std::collections::BTreeSet;
 
 /// The reason as it is stored.
 fn shortened(reason: &str) -> String {
@@ -61,6 +64,40 @@ impl State {
             machine.drained = Some(shortened(reason));
         }
         Ok(Outcome::Done)
+    }
+
+    pub(super) fn drain_node_within(
+        &mut self,
+        id: NodeId,
+        reason: &str,
+        time: Millis,
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
+        let outcome = self.drain_node_for_client(id, reason, context)?;
+        // A machine that is away has no runs.
+        if let Some(node) = self.nodes.get_mut(&id).filter(|node| node.is_cordoned()) {
+            node.drain_deadline = Some(WallMicros(self.wall.0.saturating_add(time.0.saturating_mul(1000))));
+        }
+        Ok(outcome)
+    }
+
+    /// Asks the runs on a node to stop, if the deadline of its drain has passed.
+    pub(super) fn vacate(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> Option<()> {
+        let node =
+            self.nodes.get(&id).filter(|node| node.drain_deadline.is_some_and(|at| at <= self.wall))?;
+        let mut fences: Vec<Fence> = node.attempts.iter().copied().collect();
+        // Members of a gang on other nodes stop too. Otherwise they would fail without these, and that would count.
+        let runs =
+            fences.iter().filter_map(|fence| self.attempts.get(fence)).filter(|it| it.stopping.is_none());
+        let runs: BTreeSet<RunId> = runs.map(|attempt| attempt.slot.run).collect();
+        let gangs = runs.into_iter().filter_map(|run| self.runs.get(run)).filter(|run| run.gang().is_some());
+        fences.extend(gangs.flat_map(|run| run.elements.placed()).map(|(_, fence)| fence));
+        for fence in fences {
+            if self.attempts.get(&fence).is_some_and(|attempt| attempt.stopping.is_none()) {
+                self.ask_to_stop(fence, StopCause::Drained, context);
+            }
+        }
+        Some(())
     }
 
     pub(super) fn resume_node(&mut self, id: NodeId, context: &mut ApplyContext<'_>) -> CommandReply {

@@ -3,7 +3,9 @@
 
 use super::{ApplyContext, State};
 use crate::ids::NodeId;
+use crate::message::Report;
 use crate::state::nodes::{Node, NodePhase};
+use crate::version;
 
 impl State {
     /// A machine reports whether its health checks pass.
@@ -32,6 +34,14 @@ impl State {
             // A machine that is away, or that a client drained, is looked at again when that ends.
             Some(_) | None => {}
         }
+    }
+
+    /// Whether an attempt has not started because a health check of its machine fails. The agent reports the check first.
+    pub(super) fn is_refused_start(&self, node: NodeId, report: &Report) -> bool {
+        self.version >= version::REFUSED_STARTS
+            && report.end.is_system()
+            && report.started.0 == 0
+            && self.machines.node(node).is_some_and(|machine| machine.problem.is_some())
     }
 
     /// Lets no run start on a ready node if a health check of its machine fails.

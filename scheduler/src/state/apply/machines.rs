@@ -1,6 +1,7 @@
 //! Applies the joining and leaving of machines. Their nodes exist as long as they are members.
 
 use super::client::CommandReply;
+use super::unequal_machines::{NO_MACHINE, check_size, stated_size};
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::{Outcome, PoolSettings};
 use crate::event::NodeChange;
@@ -15,6 +16,8 @@ use crate::state::names::check_name;
 use crate::state::nodes::{Node, NodePhase};
 use crate::state::pools;
 use crate::state::quota::Stage;
+use crate::version;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Shown until the agent of a machine that joined attaches.
@@ -34,11 +37,21 @@ impl State {
             return Err(Refusal::BadPool { pool: settings.name.clone(), reason });
         }
         let nodes = known.map_or(0, |(_, pool)| pool.nodes);
-        let settings = PoolSettings { min_instances: nodes, max_instances: nodes, ..settings };
+        let mut settings = PoolSettings { min_instances: nodes, max_instances: nodes, ..settings };
+        let (is_new, has_size) = (known.is_none(), settings.has_size());
+        match known {
+            Some((_, pool)) if has_size && pool.is_unequal() => return Err(stated_size(&settings.name)),
+            _ if has_size => {}
+            Some((_, pool)) => settings.size = pool.settings.size.clone(),
+            None => settings.size.capacity = NO_MACHINE,
+        }
         let outcome = self.apply_pool(&settings, context)?;
         let workspace = self.workspace(&settings.workspace);
         if let Some((id, _)) = workspace.and_then(|workspace| self.find_pool(workspace, &settings.name)) {
             self.machines.add_pool(id);
+            if let Some(pool) = self.pools.get_mut(&id).filter(|_| is_new && !has_size) {
+                pool.sizes = Some(BTreeMap::new());
+            }
         }
         Ok(outcome)
     }
@@ -56,6 +69,9 @@ impl State {
                 let reason = "its nodes are VMs of a provider, and no machine can join them; choose another \
                               name, and the pool is made for the first machine";
                 return Err(Refusal::BadPool { pool: pool.clone(), reason: reason.to_owned() });
+            }
+            if node.is_some() && known.is_some_and(|(_, pool)| pool.is_unequal()) {
+                return Err(stated_size(pool));
             }
         }
         self.machines.drop_expired_tokens(self.wall);
@@ -107,7 +123,7 @@ impl State {
         check_labels(&joining.labels)?;
         let known = self.machines.nodes_with_key(joining.key);
         if !known.is_empty() {
-            return Ok(Outcome::Machine { nodes: known });
+            return self.join_again(known, joining.capacity, context);
         }
         let (workspace, pool, node) = match self.usable_token(&joining.token)? {
             Admits::Workers { workspace, pool, node } => (workspace, pool, node),
@@ -119,13 +135,16 @@ impl State {
             }
         };
         let found = self.workspace(&workspace).and_then(|id| Some(self.find_pool(id, &pool)?.0));
+        // What each node offers; `None` if the machine is one node with what it has.
         let offered = match found.and_then(|id| self.pools.get(&id)) {
             Some(known) if known.deleting => return Err(Refusal::PoolDeleting(pool)),
-            Some(known) => *known.capacity(),
-            None => node.unwrap_or(joining.capacity),
+            Some(known) => (!known.is_unequal()).then(|| *known.capacity()),
+            None => node.or((self.version < version::UNEQUAL_MACHINES).then_some(joining.capacity)),
         };
-        let count = nodes_on(&joining.capacity, &offered);
-        if count == 0 {
+        let size = offered.is_none().then_some(joining.capacity);
+        size.map_or(Ok(()), |size| check_size(&pool, &size))?;
+        let count = offered.map_or(1, |offered| nodes_on(&joining.capacity, &offered));
+        if let Some(offered) = offered.filter(|_| count == 0) {
             return Err(Refusal::MachineTooSmall {
                 machine: joining.name.clone(),
                 pool,
@@ -151,7 +170,8 @@ impl State {
             is_revoked: false,
             problem: None,
         };
-        let nodes = (0..count).map(|_| self.add_machine_node(id, machine.clone(), context)).collect();
+        let nodes = (0..count).map(|_| self.add_machine_node(id, machine.clone(), size, context)).collect();
+        self.count_size(id, None, size, context);
         self.count_machine_nodes(id, context);
         Ok(Outcome::Machine { nodes })
     }
@@ -160,9 +180,10 @@ impl State {
         &mut self,
         workspace: &str,
         name: &str,
-        capacity: Resources,
+        offered: Option<Resources>,
         context: &mut ApplyContext<'_>,
     ) -> Result<PoolId, Refusal> {
+        let capacity = offered.unwrap_or(NO_MACHINE);
         // Quota counts families, and each such pool is a family of its own.
         let size = VmSize { name: name.into(), family: name.into(), capacity, hourly_price_micros: 0 };
         let settings = PoolSettings {
@@ -173,6 +194,9 @@ impl State {
         pools::check(&settings)?;
         let workspace = self.workspace_or_new(workspace);
         let id = self.add_pool(workspace, settings.clone());
+        if let Some(pool) = self.pools.get_mut(&id) {
+            pool.sizes = offered.is_none().then(BTreeMap::new);
+        }
         self.machines.add_pool(id);
         context.touch(IndexUpdate::Pool(id));
         self.record_pool(&settings, context);
@@ -183,6 +207,7 @@ impl State {
         &mut self,
         pool_id: PoolId,
         machine: MachineNode,
+        size: Option<Resources>,
         context: &mut ApplyContext<'_>,
     ) -> NodeId {
         self.next_node += 1;
@@ -191,8 +216,9 @@ impl State {
         if let Some(pool) = self.pools.get_mut(&pool_id) {
             pool.nodes += 1;
             let phase = NodePhase::Unusable { reason: NOT_CONNECTED.into() };
-            let node = Node { phase, ..Node::requested(pool_id, *pool.capacity(), self.now) };
-            let (account, vcpu) = (pool.account(), u64::from(pool.capacity().vcpu));
+            let capacity = size.unwrap_or(*pool.capacity());
+            let node = Node { phase, size, ..Node::requested(pool_id, capacity, self.now) };
+            let (account, vcpu) = (pool.account(), u64::from(capacity.vcpu));
             self.nodes.insert(id, node);
             self.quota.charge(&account, Stage::Bound, vcpu, now);
         }

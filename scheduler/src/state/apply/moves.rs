@@ -1,6 +1,5 @@
 //! Applies moves of runs to other pools.
 
-use super::submit::fits;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::event::What;
 use crate::ids::{Fence, PoolId, RunId};
@@ -44,7 +43,7 @@ impl State {
         if needs_machine && !self.machines.has_pool(to) {
             return None;
         }
-        if !self.may_choose_pool(to) || pool.workspace != workspace || !fits(pool, &run.need) {
+        if !self.may_choose_pool(to) || pool.workspace != workspace || !pool.can_hold(&run.need) {
             return None;
         }
         let name = pool.settings.name.clone();

@@ -148,7 +148,7 @@ impl State {
 
     pub(super) fn node_gone(&mut self, id: NodeId, context: &mut ApplyContext<'_>) {
         let Some(node) = self.nodes.get(&id) else { return };
-        let (pool_id, stage, now) = (node.pool, node.stage(), self.moment());
+        let (pool_id, stage, size, now) = (node.pool, node.stage(), node.size, self.moment());
         self.lose_attempts(id, "its node is gone", context);
         self.record_node(id, NodeChange::Gone, context);
         self.vm_gone(id, pool_id);
@@ -158,7 +158,7 @@ impl State {
         self.failing.remove(&id);
         if let Some(pool) = self.pools.get_mut(&pool_id) {
             pool.nodes -= 1;
-            let (account, vcpu) = (pool.account(), pool.capacity().vcpu);
+            let (account, vcpu) = (pool.account(), size.unwrap_or(*pool.capacity()).vcpu);
             if !mutants::is(Mutant::SkipRefund) {
                 self.quota.refund(&account, stage, vcpu.into(), now);
             }
@@ -167,6 +167,7 @@ impl State {
         context.touch(IndexUpdate::Node(id));
         context.touch(IndexUpdate::Pool(pool_id));
         self.count_machine_nodes(pool_id, context);
+        self.count_size(pool_id, size, None, context);
         self.drop_pool_if_empty(pool_id, context);
     }
 
@@ -211,6 +212,7 @@ impl State {
         }
         let (before, served) = (node.stage(), node.serves());
         node.phase = phase;
+        node.drain_deadline = None;
         node.since = self.now;
         let after = node.stage();
         if served && !node.serves() {
@@ -218,7 +220,7 @@ impl State {
             context.touch(IndexUpdate::Quota);
         }
         if let Some(pool) = self.pools.get(&node.pool).filter(|_| before != after) {
-            let (account, vcpu) = (pool.account(), u64::from(pool.capacity().vcpu));
+            let (account, vcpu) = (pool.account(), u64::from(node.capacity(pool).vcpu));
             self.quota.refund(&account, before, vcpu, now);
             if !mutants::is(Mutant::LoseCharge) {
                 self.quota.charge(&account, after, vcpu, now);

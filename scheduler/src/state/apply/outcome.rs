@@ -17,8 +17,9 @@ pub(super) enum AttemptVerdict {
 }
 
 /// Each kind of failure has its own limit. A failure of the program uses up one of the run's retries. Failures of the
-/// system and evictions have fixed limits. A preempted element is always queued again.
-fn verdict(run: &Run, attempt: &Attempt, end: &End, version: u32) -> AttemptVerdict {
+/// system and evictions have fixed limits. A preempted or drained element is always queued again, and so is one
+/// that an unhealthy machine has refused.
+fn verdict(run: &Run, attempt: &Attempt, end: &End, is_refused: bool, version: u32) -> AttemptVerdict {
     let canceled = (run.cancel_requested || attempt.stopping == Some(StopCause::Canceled))
         && !mutants::is(Mutant::RequeueCanceled);
     let Tries { user, system, evicted, preempted, earlier } = attempt.tries;
@@ -34,10 +35,11 @@ fn verdict(run: &Run, attempt: &Attempt, end: &End, version: u32) -> AttemptVerd
         (_, Some(StopCause::Preempted)) => {
             AttemptVerdict::Requeued(Tries { preempted: preempted.saturating_add(1), ..tries })
         }
-        (_, Some(StopCause::Postponed)) => {
+        (_, Some(StopCause::Postponed | StopCause::Drained)) => {
             let earlier = earlier.saturating_add(u32::from(version >= version::PAST_ATTEMPTS));
             AttemptVerdict::Requeued(Tries { earlier, ..tries })
         }
+        _ if is_refused => AttemptVerdict::Requeued(Tries { earlier: earlier.saturating_add(1), ..tries }),
         (End::Stopped | End::System { .. }, _) if system + 1 < agreed::SYSTEM_TRIES => {
             AttemptVerdict::Requeued(Tries { system: system + 1, ..tries })
         }
@@ -95,7 +97,9 @@ impl State {
         }
         let slot = attempt.slot;
         let Some(run) = self.runs.get(slot.run) else { return };
-        let verdict = verdict(run, &attempt, end, self.version);
+        let is_refused =
+            matches!(source, EndSource::Reported(report) if self.is_refused_start(attempt.node, report));
+        let verdict = verdict(run, &attempt, end, is_refused, self.version);
         let verdict =
             if run.gang().is_some() { self.settle_gang_member(slot, verdict, context) } else { verdict };
         match verdict {
@@ -104,7 +108,11 @@ impl State {
                 if matches!(source, EndSource::Lost(_)) && mutants::is(Mutant::LoseElement) => {}
             AttemptVerdict::Requeued(tries) => self.requeue_element(&attempt, fence, tries, source, context),
         }
-        self.weigh_end(&attempt, matches!(source, EndSource::Reported(_)).then_some(end), context);
+        self.weigh_end(
+            &attempt,
+            (matches!(source, EndSource::Reported(_)) && !is_refused).then_some(end),
+            context,
+        );
         context.touch(IndexUpdate::Run(slot.run));
         self.close_if_over(slot.run, context);
     }
@@ -236,7 +244,7 @@ impl State {
             attempt.stopping = Some(cause);
         }
         let (node, slot) = (attempt.node, attempt.slot);
-        context.send(node, ToWorker::Stop { fence, cause });
+        context.send(node, ToWorker::Stop { fence, cause: cause.for_agent() });
         if first && let Some(grace) = self.runs.get(slot.run).map(|run| run.grace) {
             self.expect_end(fence, self.now.after(grace), context);
         }
@@ -276,6 +284,7 @@ fn requeue_reason(attempt: &Attempt, end: &End) -> String {
         Some(StopCause::GangBroken) => "its gang starts again",
         Some(StopCause::Postponed) => "it is ahead of its deadline and returns to cheaper VMs",
         Some(StopCause::NodeLeaving) => "the cluster was stopped",
+        Some(StopCause::Drained) => "the deadline for draining its node has passed",
         Some(StopCause::Canceled | StopCause::Superseded) | None => {
             return end.to_string();
         }

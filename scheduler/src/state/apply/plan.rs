@@ -38,6 +38,7 @@ impl State {
             PlanCommand::Promote { runs } => self.promote(runs, context),
             PlanCommand::RaiseVersion { to } => self.raise_version(*to),
             PlanCommand::Forget { runs } => self.forget(runs, context),
+            PlanCommand::Vacate { node } => self.vacate(*node, context).is_some(),
         }
     }
 
@@ -73,7 +74,7 @@ impl State {
             return None;
         }
         let (free, gpus) = before.unwrap_or((node.free, node.gpus));
-        let need = run.need.on(self.pools.get(&node.pool)?.capacity());
+        let need = run.need.on(node.capacity(self.pools.get(&node.pool)?));
         Some((free.minus(&need)?, gpus.minus(need.gpus()?, place.devices)?))
     }
 
@@ -89,7 +90,7 @@ impl State {
         let run = self.runs.get(slot.run)?;
         let (pool, until) = (run.pool, self.now.after(run.expected_time()));
         let capacity = *self.pools.get(&pool)?.capacity();
-        let resources = run.need.on(&capacity);
+        let resources = run.need.on(&self.nodes.get(&place.node)?.size.unwrap_or(capacity));
         let fence = context.fence()?;
         let workspace = self.workspaces.get_mut(&run.workspace)?;
         workspace.running += 1;

@@ -169,11 +169,8 @@ impl State {
             workspace: Some(workspace),
             own_run: Some(run),
         };
-        let on_node = |node: &NodeId| Right {
-            role: AccessRole::Operator,
-            workspace: self.workspace_of_node(*node),
-            own_run: None,
-        };
+        let on_node =
+            |id: &NodeId| Right { workspace: self.workspace_of_node(*id), ..cluster(AccessRole::Operator) };
         Some(match command {
             ClientCommand::Submit(submit) => within(AccessRole::Contributor, &submit.workspace),
             ClientCommand::SubmitJob(job) => within(AccessRole::Contributor, &job.submit.workspace),
@@ -204,6 +201,7 @@ impl State {
             ClientCommand::Asset(command) => within(command.key.kind.role, &command.key.workspace),
             ClientCommand::EvictNode { node, .. }
             | ClientCommand::DrainNode { node, .. }
+            | ClientCommand::DrainNodeWithin { node, .. }
             | ClientCommand::ResumeNode { node }
             | ClientCommand::RevokeMachine { node } => on_node(node),
             ClientCommand::AddJoinToken { token, .. } => match &token.admits {

@@ -1,7 +1,6 @@
 //! Chooses the pool of a run that names none: that of the cheapest VM size that quota allows. Missing
 //! pools are created.
 
-use super::submit::fits;
 use super::{ApplyContext, IndexUpdate, State};
 use crate::command::{PoolSettings, QueueOrder, Scheduling, Submit};
 use crate::ids::{PoolId, WorkspaceId};
@@ -42,7 +41,7 @@ impl State {
         choices.sort_by_cached_key(|choice| self.obstacles(workspace, choice, submit));
         let usable = |choice: &PoolSettings| {
             let known = self.find_pool(workspace, &choice.name);
-            known.is_none_or(|(_, pool)| !pool.deleting && fits(pool, &submit.need))
+            known.is_none_or(|(_, pool)| !pool.deleting && pool.can_hold(&submit.need))
         };
         let mut choices: Vec<PoolSettings> = choices.into_iter().filter(usable).take(GROUP).collect();
         let names: Vec<String> = choices.iter().map(|choice| choice.name.clone()).collect();

@@ -14,7 +14,7 @@ use crate::refusal::{Refusal, check_limit};
 use crate::resources::Need;
 use crate::state::elements::Elements;
 use crate::state::names::check_name;
-use crate::state::pools::Pool;
+
 use crate::state::runs::{Band, Run, RunExtras};
 
 impl State {
@@ -145,8 +145,11 @@ impl State {
         if pool.deleting {
             return Err(Refusal::PoolDeleting(pool.settings.name.clone()));
         }
-        if fits(pool, &submit.need) {
+        if pool.can_hold(&submit.need) {
             Ok(id)
+        } else if pool.is_unequal() {
+            let (need, largest) = (submit.need.to_string(), self.largest_machines(id));
+            Err(Refusal::NoMachineFits { pool: pool.settings.name.clone(), need, largest })
         } else {
             Err(Refusal::NeverFits {
                 pool: pool.settings.name.clone(),
@@ -156,11 +159,6 @@ impl State {
             })
         }
     }
-}
-
-/// Whether an empty node of the pool can hold this need.
-pub(super) fn fits(pool: &Pool, need: &Need) -> bool {
-    pool.capacity().fits(&need.on(pool.capacity()))
 }
 
 fn new_run(

@@ -55,12 +55,12 @@ impl AllocationsFit {
             return;
         };
         let Some(pool) = at.after.pool(entry.pool) else { return };
-        let sum = self.sum(node, pool.capacity());
-        if !pool.capacity().fits(&sum) {
+        let capacity = entry.capacity(pool);
+        let sum = self.sum(node, capacity);
+        if !capacity.fits(&sum) {
             problems.push(format!(
                 "S4 allocations: entry {}: attempts on {node} use {sum}, and the node has {}",
-                at.index,
-                pool.capacity()
+                at.index, capacity
             ));
         }
         if held > 0 && !entry.is_up() {
@@ -76,12 +76,12 @@ impl AllocationsFit {
                 at.index
             ));
         }
-        if pool.capacity().minus(&sum).is_some_and(|free| free != entry.free) {
+        if capacity.minus(&sum).is_some_and(|free| free != entry.free) {
             problems.push(format!(
                 "S4 allocations: entry {}: the state has {} free on {node}; by history, attempts use {sum} of {}",
                 at.index,
                 entry.free,
-                pool.capacity()
+                capacity
             ));
         }
     }
@@ -95,11 +95,11 @@ impl AllocationsFit {
             | NodeChange::Cordoned { .. } => {
                 self.draining.insert(node);
             }
-            NodeChange::Gone | NodeChange::Stays | NodeChange::Resumed => {
+            // A machine that returns is drained anew, if it still is.
+            NodeChange::Gone | NodeChange::Stays | NodeChange::Resumed | NodeChange::Ready => {
                 self.draining.remove(&node);
             }
             NodeChange::Requested
-            | NodeChange::Ready
             | NodeChange::Failed { .. }
             | NodeChange::Lost
             | NodeChange::Released { .. } => {}

@@ -2,7 +2,8 @@
 //! previous state chooses. The order is by band, share of the team and waiting time, or by priority alone if
 //! the order is strict, within the limits of the workspace and without delaying a reservation. An element
 //! goes to the fullest node on which it fits, a run that needs a whole node to the one that became idle last,
-//! and a gang as near together as required. Any free GPU is accepted.
+//! and a gang as near together as required. Any free GPU is accepted. Of unequal machines, a run without GPUs
+//! gets one with as few GPUs as possible, and the smallest if it needs a whole one.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::{Coverage, Mark};
@@ -49,6 +50,7 @@ fn decided(commands: &[Command], state: &State) -> BTreeMap<PoolId, VecDeque<Pla
             | PlanCommand::ForgetController { .. }
             | PlanCommand::Promote { .. }
             | PlanCommand::RaiseVersion { .. }
+            | PlanCommand::Vacate { .. }
             | PlanCommand::Forget { .. } => {}
         }
     }
@@ -62,6 +64,11 @@ fn fits(pass: &mut NaivePass<'_>, next_start: &NextStart, places: &[Place], now:
     }
     let best = pass.capacity.best(&next_start.demand.need, &next_start.barred);
     if next_start.demand.members == 1 && best.is_some_and(|best| best != places[0].node) {
+        return false;
+    }
+    if next_start.demand.members == 1
+        && pass.capacity.wastes_gpus(places[0].node, &next_start.demand.need, &next_start.barred)
+    {
         return false;
     }
     let domains: BTreeSet<&str> = places.iter().map(|place| pass.capacity.domain(place.node)).collect();
@@ -151,6 +158,9 @@ fn judge(
         let wrong = follow(&mut pass, starts, planned >= budget, now, coverage);
         broken.extend(wrong.map(|what| format!("for {id}: {what}")));
         *limit = pass.running_limit();
+        if pool.sizes.as_ref().is_some_and(|sizes| sizes.len() > 1) {
+            coverage.mark(Mark::UnequalMachines);
+        }
         match pool.settings.order {
             QueueOrder::Strict => coverage.mark(Mark::StrictOrder),
             QueueOrder::Fair if pass.is_shared() => coverage.mark(Mark::TeamsShared),

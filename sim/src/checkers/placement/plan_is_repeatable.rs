@@ -34,6 +34,7 @@ fn pool_of(command: &PlanCommand, state: &State) -> Option<PoolId> {
         | PlanCommand::Stay { .. }
         | PlanCommand::Postpone { .. }
         | PlanCommand::Move { .. }
+        | PlanCommand::Vacate { .. }
         | PlanCommand::Forget { .. }
         | PlanCommand::Promote { .. }
         | PlanCommand::ForgetController { .. }
@@ -66,6 +67,7 @@ fn due(command: &PlanCommand) -> DecisionDeadline {
         | PlanCommand::Postpone { .. }
         | PlanCommand::Move { .. } => DecisionDeadline::Soon,
         PlanCommand::Forget { .. }
+        | PlanCommand::Vacate { .. }
         | PlanCommand::Promote { .. }
         | PlanCommand::ForgetController { .. }
         | PlanCommand::RaiseVersion { .. } => DecisionDeadline::Elsewhere,

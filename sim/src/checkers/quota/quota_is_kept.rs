@@ -32,15 +32,16 @@ struct BudgetSpending {
 }
 
 fn usage(state: &State) -> BTreeMap<QuotaKey, u64> {
-    let mut nodes: BTreeMap<PoolId, u64> = BTreeMap::new();
+    let mut vcpus: BTreeMap<PoolId, u64> = BTreeMap::new();
     for (_, node) in state.nodes() {
-        *nodes.entry(node.pool).or_default() += 1;
+        let vcpu = state.pool(node.pool).map_or(0, |pool| node.capacity(pool).vcpu);
+        *vcpus.entry(node.pool).or_default() += u64::from(vcpu);
     }
     let mut usage: BTreeMap<QuotaKey, u64> = BTreeMap::new();
-    for (id, nodes) in nodes {
+    for (id, vcpu) in vcpus {
         let Some(pool) = state.pool(id) else { continue };
         for key in keys(&pool.settings) {
-            *usage.entry(key).or_default() += nodes * u64::from(pool.settings.size.capacity.vcpu);
+            *usage.entry(key).or_default() += vcpu;
         }
     }
     usage

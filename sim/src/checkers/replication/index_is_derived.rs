@@ -78,7 +78,7 @@ fn by_walk(state: &State, pool: PoolId) -> PoolIndexView {
                 let taken = taken.collect::<Vec<_>>();
                 let sum = taken.iter().fold(Resources::default(), |sum, part| sum.plus(part));
                 let size = state.pool(pool).map(|pool| pool.settings.size.capacity).unwrap_or_default();
-                seen.ready.insert((size.minus(&sum).unwrap_or_default(), id));
+                seen.ready.insert((node.size.unwrap_or(size).minus(&sum).unwrap_or_default(), id));
                 if taken.is_empty() {
                     seen.idle.insert((node.since, id));
                 }

@@ -17,8 +17,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         return differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Nothing);
     }
     let of_run = |run: RunId| Difference { runs: [run].into(), ..Difference::default() };
-    let of_node = |node: NodeId| Difference { nodes: [node].into(), ..Difference::default() };
-    let cordoned = |node: NodeId| after.node(node).is_some_and(Node::is_cordoned);
+
     let (allowed, is_so) = match command {
         ClientCommand::Hold { workspace, run, held } => {
             let Some((id, _)) = find(before, workspace, run) else { return Ok(RequestEffect::Nothing) };
@@ -33,8 +32,10 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
             let Some((id, _)) = find(before, workspace, run) else { return Ok(RequestEffect::Nothing) };
             (of_run(id), after.run(id).is_none())
         }
-        ClientCommand::DrainNode { node, .. } => (of_node(*node), cordoned(*node)),
-        ClientCommand::ResumeNode { node } => (of_node(*node), !cordoned(*node)),
+        ClientCommand::DrainNode { node, .. } | ClientCommand::DrainNodeWithin { node, .. } => {
+            drained_node(*node, true, after)
+        }
+        ClientCommand::ResumeNode { node } => drained_node(*node, false, after),
         ClientCommand::DrainPool { workspace, pool, .. } | ClientCommand::ResumePool { workspace, pool } => {
             let drains = matches!(command, ClientCommand::DrainPool { .. });
             let Some((id, _)) = find_pool(before, workspace, pool) else { return Ok(RequestEffect::Nothing) };
@@ -78,6 +79,13 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
     };
     differs.no_more_than(&allowed)?;
     is_so.then_some(RequestEffect::Set).ok_or_else(|| format!("the state is not as requested by {command:?}"))
+}
+
+/// What a drain of a node or its end may change, and whether the node follows it. A machine that is away has only a mark.
+fn drained_node(node: NodeId, drains: bool, after: &State) -> (Difference, bool) {
+    let is_marked = after.machines().node(node).is_some_and(|machine| machine.drained.is_some());
+    let is_drained = is_marked || after.node(node).is_some_and(Node::is_cordoned);
+    (Difference { nodes: [node].into(), ..Difference::default() }, is_drained == drains)
 }
 
 /// What a change of an asset may change besides assets, and whether they are as requested.

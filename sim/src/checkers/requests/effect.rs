@@ -3,7 +3,7 @@
 
 use super::difference::{Difference, Judged, RequestEffect};
 use super::lookup::{find, find_pool, prerequisites, selected};
-use super::{cascade, control, reasons, serverless};
+use super::{cascade, control, machines, reasons, serverless};
 use crate::naive;
 use crate::naive::runs::is_gang;
 use std::collections::BTreeSet;
@@ -42,6 +42,13 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         ClientCommand::AddController { voter, replaces } => added(*voter, *replaces, &differs, before, after),
         ClientCommand::RemoveController { id } => removed(*id, &differs, after),
         ClientCommand::EvictNode { .. } => Ok(RequestEffect::Set),
+        ClientCommand::ApplyMachinePool(settings) => {
+            machines::applied_pool(settings, &differs, before, after)
+        }
+        ClientCommand::JoinMachine(joining) => machines::joined(joining, &differs, before, after),
+        ClientCommand::AddJoinToken { .. } => {
+            differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Set)
+        }
         ClientCommand::SetQuota { key, allowance } => set_quota(key, *allowance, &differs, after),
         ClientCommand::SetWorkspace { workspace, limits } => {
             set_workspace(workspace, *limits, &differs, after)
@@ -54,6 +61,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::SetRun { .. }
         | ClientCommand::DeleteRun { .. }
         | ClientCommand::DrainNode { .. }
+        | ClientCommand::DrainNodeWithin { .. }
         | ClientCommand::ResumeNode { .. }
         | ClientCommand::DrainPool { .. }
         | ClientCommand::ResumePool { .. }
@@ -63,10 +71,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::Rental(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. }
-        | ClientCommand::ApplyMachinePool(_)
-        | ClientCommand::AddJoinToken { .. }
         | ClientCommand::RemoveJoinToken { .. }
-        | ClientCommand::JoinMachine(_)
         | ClientCommand::JoinController { .. }
         | ClientCommand::RevokeMachine { .. }
         | ClientCommand::ChangeUser(_)

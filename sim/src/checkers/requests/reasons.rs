@@ -13,6 +13,7 @@ use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::message::StopCause;
 use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::state::elements::ElementState;
+use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::quota::Allowance;
 use tidegate_scheduler::state::runs::Run;
 
@@ -20,16 +21,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
     match command {
         ClientCommand::Submit(submit) => may_refuse_run(submit, state),
         ClientCommand::SubmitJob(job) => may_refuse_run(&job.submit, state),
-        ClientCommand::Cancel(which) => {
-            let open = |slot| match state.element(slot) {
-                Some(ElementState::Waiting(_)) => true,
-                Some(ElementState::Placed(fence)) => {
-                    state.attempt(fence).is_some_and(|attempt| attempt.stopping != Some(StopCause::Canceled))
-                }
-                Some(ElementState::Ended(_)) | None => false,
-            };
-            !any_selected(which, state, open)
-        }
+        ClientCommand::Cancel(which) => may_refuse_cancel(which, state),
         ClientCommand::Retry(which) => may_refuse_retry(which, state),
         ClientCommand::ApplyPool(settings) => may_refuse_pool(settings, state),
         ClientCommand::DeletePool { workspace, pool, force } => {
@@ -52,9 +44,11 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         ClientCommand::DeleteRun { workspace, run } => {
             find(state, workspace, run).is_none_or(|(id, run)| run.ended.is_none() || is_needed(id, state))
         }
-        ClientCommand::DrainNode { node, .. } => !can_be_drained(*node, state),
+        ClientCommand::DrainNode { node, .. } | ClientCommand::DrainNodeWithin { node, .. } => {
+            !can_be_drained(*node, state)
+        }
         ClientCommand::ResumeNode { node } => {
-            let pool = state.node(*node).map(|node| node.pool);
+            let pool = state.node(*node).filter(|node| node.is_up()).map(|node| node.pool);
             let with_pool = pool.is_some_and(|pool| state.pool_drain(pool).is_some());
             with_pool || !can_be_drained(*node, state)
         }
@@ -72,7 +66,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
             command.asset().is_some_and(|change| super::assets::may_refuse(&change, state))
         }
         ClientCommand::Requested(request) => may_refuse(&request.command, state),
-        // No machine joins in a simulation so far, and there are no users and no renewals of the CA.
+        // A machine may lack its token. No machine leaves in a simulation, and there are no users and no renewals of the CA.
         ClientCommand::ApplyMachinePool(_)
         | ClientCommand::AddJoinToken { .. }
         | ClientCommand::RemoveJoinToken { .. }
@@ -84,6 +78,17 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => true,
     }
+}
+
+fn may_refuse_cancel(which: &RunSelector, state: &State) -> bool {
+    let open = |slot| match state.element(slot) {
+        Some(ElementState::Waiting(_)) => true,
+        Some(ElementState::Placed(fence)) => {
+            state.attempt(fence).is_some_and(|attempt| attempt.stopping != Some(StopCause::Canceled))
+        }
+        Some(ElementState::Ended(_)) | None => false,
+    };
+    !any_selected(which, state, open)
 }
 
 fn may_refuse_retry(which: &RunSelector, state: &State) -> bool {
@@ -108,9 +113,9 @@ fn may_refuse_secret((workspace, name): (&str, &str), key: &[u8], value: &[u8], 
     !is_name(workspace) || !is_name(name) || other_key || full || large
 }
 
-/// Whether runs may start on a node, or a client drained it.
+/// Whether runs may start on a node, or a client drained it, or it is a machine that may return.
 fn can_be_drained(node: NodeId, state: &State) -> bool {
-    state.node(node).is_some_and(|node| node.is_ready() || node.is_cordoned())
+    state.is_own_machine(node) || state.node(node).is_some_and(|node| node.is_ready() || node.is_cordoned())
 }
 
 /// Whether a run that has not ended depends on this one.
@@ -202,8 +207,17 @@ fn may_refuse_run(submit: &Submit, state: &State) -> bool {
         || may_refuse_gang(submit)
         || match (&submit.pool, &submit.scheduling.serverless) {
             (None, Some(sizes)) => serverless::possible(submit, sizes, state).next().is_none(),
-            _ => pool.is_none_or(|pool| pool.deleting || !fits(&submit.need, &pool.settings.size)),
+            _ => pool.is_none_or(|pool| pool.deleting || !can_hold(pool, submit, state)),
         }
+}
+
+/// Whether an element fits on a node of the pool. A pool that waits for its first unequal machine takes any run.
+fn can_hold(pool: &Pool, submit: &Submit, state: &State) -> bool {
+    if !pool.is_unequal() {
+        return fits(&submit.need, &pool.settings.size);
+    }
+    let nodes = state.nodes().filter(|(_, node)| state.pool(node.pool) == Some(pool));
+    pool.nodes == 0 || nodes.filter_map(|(_, node)| node.size).any(|size| size.fits(&submit.need.on(&size)))
 }
 
 /// Whether the gang could never start at once, or no GPU can be shared as requested.

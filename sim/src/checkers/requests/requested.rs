@@ -246,7 +246,8 @@ impl RequestedState {
         }
         let asked = self.pools.iter().filter(|(_, register)| register.at(index).is_some());
         let asked = asked.filter(|((_, name), _)| !is_for_runs(name)).count();
-        let there = state.pools().filter(|(_, pool)| !is_for_runs(&pool.settings.name)).count();
+        let of_vms = state.pools().filter(|(id, _)| !state.machines().has_pool(*id));
+        let there = of_vms.filter(|(_, pool)| !is_for_runs(&pool.settings.name)).count();
         if there != asked {
             broken.push(format!("the state has {there} pools, and clients requested {asked}"));
         }

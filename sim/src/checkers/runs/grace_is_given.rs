@@ -53,6 +53,28 @@ impl Checker for GraceIsGiven {
                 ));
             }
         }
+        for (fence, attempt) in at.after.attempts().filter(|(_, it)| it.stopping == Some(StopCause::Drained))
+        {
+            if at.before.attempt(fence).is_some_and(|it| it.stopping.is_none()) {
+                coverage.mark(Mark::DrainDeadline);
+                let is_due = |node| {
+                    at.after
+                        .node(node)
+                        .and_then(|it| it.drain_deadline)
+                        .is_some_and(|it| it <= at.after.wall())
+                };
+                if !at
+                    .after
+                    .attempts()
+                    .any(|(_, other)| other.slot.run == attempt.slot.run && is_due(other.node))
+                {
+                    problems.push(format!(
+                        "S9 grace: entry {}: {fence} is stopped before the deadline of a drain",
+                        at.index
+                    ));
+                }
+            }
+        }
         for (node, message) in &at.changes.sends {
             match message {
                 ToWorker::Start(start) => {

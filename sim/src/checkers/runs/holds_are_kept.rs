@@ -41,7 +41,9 @@ impl HoldsAreKept {
             ClientCommand::Hold { workspace, run, held } => {
                 set(&mut self.runs, find_run(workspace, run), *held);
             }
-            ClientCommand::DrainNode { node, .. } => set(&mut self.nodes, Some(*node), true),
+            ClientCommand::DrainNode { node, .. } | ClientCommand::DrainNodeWithin { node, .. } => {
+                set(&mut self.nodes, Some(*node), true)
+            }
             ClientCommand::ResumeNode { node } => set(&mut self.nodes, Some(*node), false),
             ClientCommand::DrainPool { workspace, pool, .. } => {
                 set(&mut self.pools, find_pool(workspace, pool), true);

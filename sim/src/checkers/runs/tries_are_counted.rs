@@ -50,6 +50,11 @@ fn is_of_the_program(report: Option<&Report>) -> Option<bool> {
     }
 }
 
+/// A run that is ahead of its deadline, or whose node is drained, continues elsewhere: this is no failure.
+fn moves(attempt: &Attempt) -> bool {
+    matches!(attempt.stopping, Some(StopCause::Postponed | StopCause::Drained))
+}
+
 impl TriesAreCounted {
     /// The element whose count applies: for a gang, always the first.
     fn counted(&self, slot: Slot) -> Slot {
@@ -144,10 +149,8 @@ impl TriesAreCounted {
                 }
             }
             What::Requeued { slot, fence, report, .. } => {
-                // A run that is ahead of its deadline continues elsewhere: this is no failure.
-                let has_time = |it: &Attempt| it.stopping == Some(StopCause::Postponed);
                 if let Some(live) = self.live.get_mut(fence) {
-                    live.for_others |= at.before.attempt(*fence).is_some_and(has_time);
+                    live.for_others |= at.before.attempt(*fence).is_some_and(moves);
                 }
                 return self.requeued(*slot, report.as_deref());
             }

@@ -18,8 +18,8 @@ Examples:
   tidegate token create --for controller                     let a controller join the cluster
 
 The command prints a line to run on the machine. Keep the line secret until the token has expired.
-The pool is made for the first machine. Each of its nodes offers what the options say, or else what
-the first machine has. A machine that has more is several nodes.";
+The pool is made for the first machine. Each machine is one node with what it has. With --cpus and
+--memory all nodes are equal, and a machine that has more is several nodes.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {

@@ -1,11 +1,13 @@
 //! `tidegate node` lists, shows and drains nodes.
 
+use crate::duration::duration;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{labels, mib, pairs, span, table_without_empty};
 use crate::use_text::{UNKNOWN, node_cells, node_lines};
 use clap::{Args, Subcommand};
-use tidegate_api::{DrainReason, NodeState, NodeView};
+use std::time::Duration;
+use tidegate_api::{NodeDrain, NodeState, NodeView};
 use tidegate_client::{Client, NodeSelection};
 
 #[derive(Debug, Subcommand)]
@@ -99,14 +101,24 @@ pub(crate) struct NodeDrainArgs {
     /// Reason for the drain; lists and `tidegate run explain` show it
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reason: String,
+    /// Time that its runs have to finish, such as 30m; then they get a notice, and are queued again without losing a try
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    deadline: Option<Duration>,
 }
 
 impl NodeDrainArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let why = DrainReason { reason: self.reason.clone() };
-        let node = client.drain_node(&self.name, &why)?;
+        let deadline_s = self.deadline.map(|time| time.as_secs());
+        let why = NodeDrain { reason: self.reason.clone(), deadline_s };
+        let node = client.drain_node_within(&self.name, &why)?;
         let (name, named) = (&self.name, named(&node, &self.name));
-        let runs = if node.runs.is_empty() { "" } else { "; its runs end by themselves" };
+        let runs = match deadline_s {
+            Some(seconds) => {
+                format!("; runs that are there in {} are stopped and queued again", span(seconds as f64))
+            }
+            None if node.runs.is_empty() => String::new(),
+            None => "; its runs end by themselves".to_owned(),
+        };
         note(format_args!("no run starts on {named} until `tidegate node resume {name}`{runs}"));
         format.print(&node, |_| String::new())
     }
@@ -140,6 +152,7 @@ fn page(node: &NodeView) -> String {
         ("requested", Some(format!("{} ago", span(node.age_seconds)))),
         ("domain", node.domain.clone()),
         ("address", node.address.clone()),
+        ("offers", (node.vcpu > 0).then(|| super::pool::offer(node.vcpu, node.memory_mib, node.gpus))),
         ("free", Some(format!("{} vCPU, {}{gpus}", node.free_vcpu, mib(node.free_memory_mib)))),
         ("in use", node.usage.as_ref().map(node_lines)),
         ("version", node.version.clone()),

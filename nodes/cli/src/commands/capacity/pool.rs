@@ -243,7 +243,7 @@ fn row(pool: &PoolView) -> [String; 9] {
     let limit = |count: u32| if has_machines(pool) { "-".to_owned() } else { count.to_string() };
     [
         name,
-        pool.size.clone(),
+        if pool.machine_sizes.is_some() { "any".to_owned() } else { pool.size.clone() },
         pool.tier.clone(),
         pool.location.clone(),
         nodes(&pool.nodes),
@@ -254,11 +254,24 @@ fn row(pool: &PoolView) -> [String; 9] {
     ]
 }
 
-fn pool_table(pool: &PoolView) -> String {
-    let offers = match pool.gpus {
-        0.0 => format!("{} vCPU, {}", pool.vcpu, mib(pool.memory_mib)),
-        gpus => format!("{} vCPU, {}, {gpus} GPU", pool.vcpu, mib(pool.memory_mib)),
+/// What a node offers, as text.
+pub(super) fn offer(vcpu: u32, memory_mib: u64, gpus: f64) -> String {
+    let gpus = if gpus > 0.0 { format!(", {gpus} GPU") } else { String::new() };
+    format!("{vcpu} vCPU, {}{gpus}", mib(memory_mib))
+}
+
+/// What the nodes of a pool offer; a line for each size of unequal machines.
+fn sizes(pool: &PoolView) -> String {
+    let Some(sizes) = &pool.machine_sizes else {
+        return format!("{} ({})", pool.size, offer(pool.vcpu, pool.memory_mib, pool.gpus));
     };
+    let lines = sizes
+        .iter()
+        .map(|size| format!("\n{} with {}", size.count, offer(size.vcpu, size.memory_mib, size.gpus)));
+    lines.fold("each machine is one node with what it has".to_owned(), |text, line| text + &line)
+}
+
+fn pool_table(pool: &PoolView) -> String {
     let failing = pool.last_failure.as_ref().map(|error| match pool.boot_failures {
         1 => error.clone(),
         failures => format!("{failures} times in a row: {error}"),
@@ -271,7 +284,7 @@ fn pool_table(pool: &PoolView) -> String {
         ("workspace", Some(pool.workspace.clone())),
         ("provider", has_machines(pool).then(|| "static: the nodes are machines that joined".to_owned())),
         ("provider", rental.map(|_| pool.provider.clone())),
-        ("size", Some(format!("{} ({offers})", pool.size))),
+        ("size", Some(sizes(pool))),
         ("family", of_vms(pool.family.clone())),
         ("tier", of_vms(pool.tier.clone())),
         ("image", rental.map(|rental| rental.image.clone())),

@@ -1,6 +1,7 @@
 //! `tidegate worker` makes this machine a member of a cluster, and runs its agents.
 
 mod join;
+mod node_options;
 mod status;
 
 use crate::error::CliError;

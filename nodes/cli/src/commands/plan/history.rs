@@ -95,7 +95,8 @@ fn priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
             name: size_name(pool),
             family: pool.family.clone(),
             capacity: Resources {
-                vcpu: pool.vcpu,
+                // A pool that waits for its first machine has no size yet.
+                vcpu: pool.vcpu.max(1),
                 memory_mib: pool.memory_mib,
                 gpu_milli: (pool.gpus * 1000.0).round() as u32,
             },
@@ -119,6 +120,11 @@ fn planned(pool: &PoolView, runs: &[RunDetails], assumptions: &mut Vec<String>) 
         let time = span(USUAL_BOOT.0 as f64 / 1000.0);
         assumptions
             .push(format!("Pool {} has booted no node lately; a boot is assumed to take {time}.", pool.name));
+    }
+    if pool.machine_sizes.as_ref().is_some_and(|sizes| sizes.len() > 1) {
+        assumptions.push(format!(
+        "Pool {} has unequal machines. All are assumed to have {} vCPU, {} MiB and {} GPUs, the most that any has, so \
+         real waits are longer.", pool.name, pool.vcpu, pool.memory_mib, pool.gpus));
     }
     let nodes = pool.max_instances.max(1);
     PlannedPool {

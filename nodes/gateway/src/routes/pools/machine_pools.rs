@@ -3,7 +3,10 @@
 use super::sizes::catalogue_size;
 use crate::app::App;
 use crate::problem::ApiError;
+use crate::vocabulary::gpus;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use tidegate_api::MachineSizeView;
 use tidegate_controller::{MachineSettings, ProviderSettings};
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
@@ -11,7 +14,7 @@ use tidegate_scheduler::resources::{Resources, VmSize};
 use tidegate_spec::{MachinePool, PoolSpec};
 
 /// The command that makes or changes a pool of machines. An existing pool keeps what its nodes offer if the file does not
-/// say that.
+/// say that. A new one then takes each machine as one node with what it has.
 pub(super) async fn command(
     app: &App,
     workspace: String,
@@ -31,7 +34,7 @@ pub(super) async fn command(
         ),
         // What a machine of one's own costs is unknown.
         (None, Some(_)) => VmSize { hourly_price_micros: 0, ..catalogue_size(app, spec)? },
-        (None, None) => known.clone().ok_or_else(|| no_size(&spec.name))?,
+        (None, None) => known.clone().unwrap_or_else(|| own_size(&spec.name, Resources::default())),
     };
     // The size of a pool that was made for its first machine has another name.
     let size = known.filter(|known| known.capacity == size.capacity).unwrap_or(size);
@@ -52,17 +55,22 @@ fn own_size(pool: &str, capacity: Resources) -> VmSize {
     VmSize { name: pool.to_owned(), family: pool.to_owned(), capacity, hourly_price_micros: 0 }
 }
 
+/// The size that a pool of machines states. That of unequal machines has no capacity.
 fn known_size(state: &State, workspace: &str, pool: &str) -> Option<VmSize> {
     let (id, pool) = state.find_pool(state.workspace(workspace)?, pool)?;
-    state.machines().has_pool(id).then(|| pool.settings.size.clone())
+    let size = &pool.settings.size;
+    let capacity = if pool.is_unequal() { Resources::default() } else { size.capacity };
+    state.machines().has_pool(id).then(|| VmSize { capacity, ..size.clone() })
 }
 
-fn no_size(pool: &str) -> ApiError {
-    let detail = format!(
-        "a new pool of machines needs `cpus` and `memory`, or a VM `size`. Without a pool file, the pool is made for its \
-         first machine: `tidegate token create --for worker --pool {pool}`"
-    );
-    ApiError::new(422, "bad-pool", "The pool is invalid", detail).at("tidegate.cpus")
+pub(super) fn size_views(sizes: &BTreeMap<Resources, u32>) -> Vec<MachineSizeView> {
+    let view = |(size, count): (&Resources, &u32)| MachineSizeView {
+        count: *count,
+        vcpu: size.vcpu,
+        memory_mib: size.memory_mib,
+        gpus: gpus(size.gpu_milli),
+    };
+    sizes.iter().map(view).collect()
 }
 
 /// Refuses the settings of a pool of VMs for an existing pool of machines.

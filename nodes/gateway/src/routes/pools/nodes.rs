@@ -10,7 +10,7 @@ use crate::use_view::with_agent;
 use crate::vocabulary::{self, gpus};
 use actix_web::{HttpResponse, get, post, web};
 use serde::Deserialize;
-use tidegate_api::{DrainReason, Eviction, NodeView, Page};
+use tidegate_api::{Eviction, NodeDrain, NodeView, Page, Timestamp};
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{Fence, NodeId};
@@ -21,6 +21,7 @@ use utoipa::IntoParams;
 
 /// One day. A longer notice is probably a mistake.
 const LONGEST_NOTICE_S: f64 = 86_400.0;
+const LONGEST_DEADLINE_S: u64 = 365 * 86_400;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -99,11 +100,12 @@ pub(crate) async fn evict(
     Ok(HttpResponse::Accepted().json(before))
 }
 
-/// Drains a node: no new run starts there. Its runs end by themselves, and the node is kept until it is resumed.
+/// Drains a node: no new run starts there. Its runs end by themselves or at the deadline, and the node is kept until it is
+/// resumed. Another drain replaces the deadline.
 ///
 /// The name of a machine that joined stands for all its nodes.
 #[utoipa::path(operation_id = "drain_node", tag = "nodes", params(("name" = String, Path, description = "The node, such as `n7`, or a machine")),
-    request_body = DrainReason, responses(
+    request_body = NodeDrain, responses(
     (status = 200, description = "The drained node; of a machine, its first one", body = NodeView),
 ))]
 #[post("/api/v1/nodes/{name}/drain")]
@@ -112,10 +114,17 @@ pub(crate) async fn drain(
     caller: Caller,
     key: IdempotencyKey,
     name: web::Path<String>,
-    why: JsonBody<DrainReason>,
+    why: JsonBody<NodeDrain>,
 ) -> ApiResult {
-    let reason = why.into_inner().0.reason;
-    let drain = |node| ClientCommand::DrainNode { node, reason: reason.clone() };
+    let NodeDrain { reason, deadline_s } = why.into_inner().0;
+    if deadline_s > Some(LONGEST_DEADLINE_S) {
+        let detail = format!("the deadline must be 0 to {LONGEST_DEADLINE_S} seconds, which is a year");
+        return Err(problem::bad_request(detail).at("deadline_s"));
+    }
+    let drain = |node| match deadline_s.map(Millis::seconds) {
+        Some(time) => ClientCommand::DrainNodeWithin { node, reason: reason.clone(), time },
+        None => ClientCommand::DrainNode { node, reason: reason.clone() },
+    };
     change_each(&app, &caller, key, &name, drain).await
 }
 
@@ -216,6 +225,7 @@ fn view(core: &Core, id: NodeId, node: &Node) -> NodeView {
     let settings = state.pool(node.pool).map(|pool| &pool.settings);
     let (phase, reason) = vocabulary::node_state(core, id, node);
     let machine = state.machines().node(id);
+    let size = state.pool(node.pool).map(|pool| *node.capacity(pool)).unwrap_or_default();
     let (now, vm) = (core.cluster_now(), state.rentals().vm(id));
     NodeView {
         name: id.to_string(),
@@ -235,7 +245,10 @@ fn view(core: &Core, id: NodeId, node: &Node) -> NodeView {
         free_vcpu: node.free.vcpu,
         free_memory_mib: node.free.memory_mib,
         free_gpus: gpus(node.free.gpu_milli),
-        gpus: state.pool(node.pool).map_or(0.0, |pool| gpus(pool.capacity().gpu_milli)),
+        gpus: gpus(size.gpu_milli),
+        vcpu: size.vcpu,
+        memory_mib: size.memory_mib,
+        drain_deadline: node.drain_deadline.and_then(Timestamp::of),
         usage: None,
         version: None,
     }

@@ -1,6 +1,7 @@
 //! `tidegate worker join` makes this machine a member of a cluster.
 
 use super::MachineDataArgs;
+use super::node_options::NodeOptionArgs;
 use crate::error::CliError;
 use crate::join_token;
 use crate::output::{OutputFormat, note};
@@ -37,6 +38,8 @@ pub(crate) struct WorkerJoinArgs {
     #[arg(long)]
     new: bool,
     #[command(flatten)]
+    node: NodeOptionArgs,
+    #[command(flatten)]
     data: MachineDataArgs,
 }
 
@@ -48,7 +51,13 @@ impl WorkerJoinArgs {
         let member = machine::join(
             &folder,
             &token,
-            JoinOptions { name: self.name, labels, address: self.address, is_new: self.new },
+            JoinOptions {
+                name: self.name,
+                labels,
+                address: self.address,
+                is_new: self.new,
+                node: self.node.into(),
+            },
             note,
         )?;
         let nodes: Vec<String> = member.nodes.iter().map(|node| format!("n{node}")).collect();

@@ -1,0 +1,97 @@
+//! Keeps the sizes of a pool in which each machine is one node with what it has.
+
+use super::client::CommandReply;
+use super::{ApplyContext, IndexUpdate, State};
+use crate::command::Outcome;
+use crate::gpus::Gpus;
+use crate::ids::{NodeId, PoolId};
+use crate::refusal::Refusal;
+use crate::resources::Resources;
+use crate::state::nodes::Node;
+
+/// The capacity of such a pool while it has no machine. Quota divides by the vCPU of a pool.
+pub(super) const NO_MACHINE: Resources = Resources { vcpu: 1, memory_mib: 0, gpu_milli: 0 };
+
+/// Refuses a machine that cannot be a node.
+pub(super) fn check_size(pool: &str, size: &Resources) -> Result<(), Refusal> {
+    if size.vcpu > 0 && size.gpu_milli.is_multiple_of(1000) && size.gpu_milli <= 1000 * Gpus::COUNT as u32 {
+        return Ok(());
+    }
+    let reason =
+        format!("the machine has {size}; a node needs 1 vCPU or more, and 0 to {} whole GPUs", Gpus::COUNT);
+    Err(Refusal::BadPool { pool: pool.to_owned(), reason })
+}
+
+/// The refusal of a size that is stated for such a pool.
+pub(super) fn stated_size(pool: &str) -> Refusal {
+    let reason = "each of its machines is one node with what it has; leave the size of a node out, or make another pool";
+    Refusal::BadPool { pool: pool.to_owned(), reason: reason.to_owned() }
+}
+
+impl State {
+    /// Counts a node of size `gone` less and one of size `come` more.
+    pub(super) fn count_size(
+        &mut self,
+        id: PoolId,
+        gone: Option<Resources>,
+        come: Option<Resources>,
+        context: &mut ApplyContext<'_>,
+    ) {
+        let Some(pool) = self.pools.get_mut(&id) else { return };
+        let Some(sizes) = &mut pool.sizes else { return };
+        if let Some(count) = gone.and_then(|gone| sizes.get_mut(&gone)) {
+            *count -= 1;
+        }
+        if let Some(come) = come {
+            *sizes.entry(come).or_default() += 1;
+        }
+        sizes.retain(|_, count| *count > 0);
+        let most = sizes.keys().fold(NO_MACHINE, |most, size| Resources {
+            vcpu: most.vcpu.max(size.vcpu),
+            memory_mib: most.memory_mib.max(size.memory_mib),
+            gpu_milli: most.gpu_milli.max(size.gpu_milli),
+        });
+        let before = std::mem::replace(&mut pool.settings.size.capacity, most);
+        if before == most {
+            return;
+        }
+        // The use of teams is counted in parts of that capacity.
+        for (_, attempt) in self.attempts.iter() {
+            if let Some(run) = self.runs.get(attempt.slot.run).filter(|run| run.pool == id) {
+                pool.remove_team_use(run.team(), attempt.resources.dominant_part(&before), self.now);
+                pool.add_team_use(run.team(), attempt.resources.dominant_part(&most), self.now);
+            }
+        }
+        let settings = pool.settings.clone();
+        self.record_pool(&settings, context);
+    }
+
+    /// A member has joined again. If it is one node with what it has, that is what it has now.
+    pub(super) fn join_again(
+        &mut self,
+        nodes: Vec<NodeId>,
+        size: Resources,
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
+        let now = self.moment();
+        if let [id] = nodes[..]
+            && let Some(node) = self.nodes.get_mut(&id)
+            && let Some(before) = node.size.filter(|before| *before != size)
+            && let Some(pool) = self.pools.get(&node.pool)
+        {
+            check_size(&pool.settings.name, &size)?;
+            if !node.attempts.is_empty() {
+                let reason =
+                    format!("{id} has runs, so it cannot change from {before} to {size}; drain it first");
+                return Err(Refusal::BadPool { pool: pool.settings.name.clone(), reason });
+            }
+            self.quota.refund(&pool.account(), node.stage(), before.vcpu.into(), now);
+            self.quota.charge(&pool.account(), node.stage(), size.vcpu.into(), now);
+            let Node { pool, free, gpus, .. } = Node::requested(node.pool, size, self.now);
+            (node.size, node.free, node.gpus) = (Some(size), free, gpus);
+            self.count_size(pool, Some(before), Some(size), context);
+            context.touch(IndexUpdate::Node(id));
+        }
+        Ok(Outcome::Machine { nodes })
+    }
+}

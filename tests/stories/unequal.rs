@@ -1,0 +1,188 @@
+//! Unequal machines in one pool, their maintenance and their health checks. Each machine is a folder on this host.
+
+use std::{
+    fs::{self, Permissions},
+    os::unix::fs::PermissionsExt,
+    process::{Child, Command, Stdio},
+};
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+use tidegate_tests::{CommandResult, TestCluster, wait};
+
+/// A machine with running agents. It leaves the cluster when it is dropped.
+struct FolderMachine {
+    agents: Child,
+    leave: Command,
+}
+
+impl FolderMachine {
+    fn join(
+        cluster: &TestCluster,
+        name: &str,
+        (cpus, gpus): (u32, u32),
+        options: &[&str],
+    ) -> Result<FolderMachine> {
+        let listing = format!("#!/bin/sh\n[ \"$1\" = -L ] && seq -f 'GPU %g: Test' 0 $(({gpus} - 1))\n");
+        let program = cluster.home().write(&format!("{name}-bin/nvidia-smi"), listing)?;
+        fs::set_permissions(&program, Permissions::from_mode(0o755))?;
+        let path = format!("{}:{}", program.with_file_name("").display(), std::env::var("PATH")?);
+        let worker = |action: &str| {
+            let mut command = cluster.command();
+            command
+                .args(["worker", action, "--data", name])
+                .env("PATH", &path)
+                .env("MARKS", cluster.home().path());
+            command
+        };
+        let token = cluster.json(["token", "create", "--for", "worker", "--pool", "lab"])?;
+        let token = token["token"].as_str().context("no token")?;
+        let size = ["--cpus", &cpus.to_string(), "--memory", &format!("{cpus}Gi")];
+        CommandResult::run(worker("join").args([token, "--name", name]).args(size).args(options))?
+            .succeeded()?;
+        let machine =
+            FolderMachine { agents: worker("run").stdout(Stdio::null()).spawn()?, leave: worker("leave") };
+        wait_for_machine(cluster, name, "idle")?;
+        Ok(machine)
+    }
+}
+
+impl Drop for FolderMachine {
+    fn drop(&mut self) {
+        let left = CommandResult::run(&mut self.leave).and_then(CommandResult::succeeded);
+        let ended = self.agents.kill().and_then(|()| self.agents.wait());
+        assert!(std::thread::panicking() || (left.is_ok() && ended.is_ok()), "{left:?}, {ended:?}");
+    }
+}
+
+fn wait_for_machine(cluster: &TestCluster, name: &str, state: &str) -> Result<Value> {
+    let node = || Ok(cluster.json(["node", "show", name])?["items"][0].clone());
+    wait::until_value(&format!("{name} to be {state}"), node, |node| node["state"] == state)
+}
+
+fn submit(cluster: &TestCluster, name: &str, resources: &str, command: &str) -> Result<CommandResult> {
+    let job =
+        cluster.job(&format!("command: {}\ncompute: lab\nresources: {{{resources}}}\n", json!(command)))?;
+    cluster.tidegate(["submit", &job, "--name", name])
+}
+
+/// The nodes of a run's attempts, the oldest first.
+fn nodes_of(cluster: &TestCluster, run: &str) -> Result<Vec<Value>> {
+    Ok(cluster.caller()?.attempts(run, 0)?.iter().map(|attempt| attempt["node"].clone()).collect())
+}
+
+#[test]
+fn mixed_runs_fill_unequal_machines_and_one_that_fits_none_is_told_so() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.apply("{type: amlcompute, name: lab, tidegate: {provider: static}}")?;
+    submit(&cluster, "early", "cpus: 100", "true")?.succeeded()?;
+    let _large = FolderMachine::join(&cluster, "large", (64, 4), &[])?;
+    let _medium = FolderMachine::join(&cluster, "medium", (16, 1), &[])?;
+    let _small = FolderMachine::join(&cluster, "small", (4, 0), &[])?;
+
+    let largest = "no machine of pool lab has that; the largest: large (64 vCPU, 65536 MiB, 4 GPU)";
+    let refused = submit(&cluster, "late", "gpus: 8", "true")?.ended_with(3)?;
+    assert!(refused.stderr.contains(largest), "{refused}");
+    let explained = cluster.tidegate(["run", "explain", "early"])?.succeeded()?;
+    assert!(explained.stdout.contains(largest), "{explained}");
+
+    for (name, resources) in [
+        ("prepare", "cpus: 4"),
+        ("tune", "cpus: 12, gpus: 1"),
+        ("train", "cpus: 30, gpus: 2, instance_count: 2"),
+        ("rest", "cpus: 4, instance_count: 2"),
+    ] {
+        submit(&cluster, name, resources, "sleep 600")?.succeeded()?;
+        cluster.wait_for_state(name, "Running")?;
+    }
+    let figures = |node: &Value| {
+        json!([node["vcpu"], node["gpus"], node["free_vcpu"], node["free_gpus"], node["runs"]])
+    };
+    let nodes: Vec<Value> = cluster.caller()?.list("/nodes?pool=lab")?.iter().map(figures).collect();
+    let expected = json!([
+        [64, 4.0, 0, 0.0, ["train[0]", "train[1]", "rest[0]"]],
+        [16, 1.0, 0, 0.0, ["tune", "rest[1]"]],
+        [4, 0.0, 0, 0.0, ["prepare"]],
+    ]);
+    assert_eq!(json!(nodes), expected);
+
+    let pool = cluster
+        .tidegate(["pool", "apply", "--name", "lab", "--set", "tidegate.order=strict"])?
+        .succeeded()?;
+    assert!(
+        ["1 with 4 vCPU, 4 GiB\n", "1 with 64 vCPU, 64 GiB, 4 GPU\n"]
+            .iter()
+            .all(|size| pool.stdout.contains(size)),
+        "{pool}"
+    );
+    let quotas: Value = cluster.caller()?.get("/quotas")?.json()?;
+    let quotas = quotas["items"].as_array().context("no list of quotas")?;
+    assert!(quotas.iter().any(|quota| quota["family"] == "lab" && quota["used"] == 84), "{quotas:?}");
+    Ok(())
+}
+
+#[test]
+fn at_the_deadline_of_a_drain_a_run_saves_its_work_and_goes_on_elsewhere() -> Result<()> {
+    let mut cluster = TestCluster::up()?;
+    let _small = FolderMachine::join(&cluster, "small", (1, 0), &[])?;
+    let _large = FolderMachine::join(&cluster, "large", (2, 0), &[])?;
+    let command = "cd $TIDEGATE_CHECKPOINT_DIR; cat saved && exit 0; \
+                   trap 'cp $TIDEGATE_NOTICE_FILE saved; exit 0' TERM; echo ready; sleep 600 & wait";
+    submit(&cluster, "train", "cpus: 1", command)?.succeeded()?;
+    let log = |cluster: &TestCluster| Ok(cluster.tidegate(["run", "logs", "train"])?.stdout);
+    wait::until_value("the run to be ready", || log(&cluster), |log| log.contains("ready"))?;
+
+    let drained = cluster.json(["node", "drain", "small", "--deadline", "2h", "--reason", "new disks"])?;
+    cluster.kill_controller()?;
+    cluster.restart()?;
+    let node = wait_for_machine(&cluster, "small", "drained")?;
+    assert!(
+        node["drain_deadline"].is_string() && node["drain_deadline"] == drained["drain_deadline"],
+        "{node}"
+    );
+    let listed = cluster.tidegate(["node", "list"])?.succeeded()?;
+    assert!(listed.stdout.contains("drained: new disks; its runs are stopped in "), "{listed}");
+
+    cluster.tidegate(["node", "drain", "small", "--deadline", "400d"])?.ended_with(3)?;
+    cluster.tidegate(["node", "drain", "small", "--deadline", "1s"])?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
+    assert_eq!(nodes_of(&cluster, "train")?, ["n1", "n2"]);
+    assert!(log(&cluster)?.contains(r#""why":"leaving""#), "the checkpoint has the notice");
+    Ok(())
+}
+
+#[test]
+fn a_failed_health_check_sets_its_machine_aside_and_harms_no_run() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let check = r#"cd "$MARKS"; call="n$TIDEGATE_NODE-$TIDEGATE_HEALTH_CHECK"; echo "$call $TIDEGATE_RUN" >> calls
+        if [ -e "$call" ]; then . "./$call"; fi"#;
+    let _small = FolderMachine::join(&cluster, "small", (1, 0), &["--health-check", check])?;
+    let _large = FolderMachine::join(
+        &cluster,
+        "large",
+        (2, 0),
+        &["--health-check", check, "--health-check-timeout", "3s"],
+    )?;
+    let broken = cluster.home().write("n1-before", "echo checking; echo /data is not mounted >&2; exit 1")?;
+    cluster.home().write("n2-after", "sleep 600")?;
+
+    submit(&cluster, "train", "cpus: 1", "true")?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
+    assert_eq!(nodes_of(&cluster, "train")?, ["n1", "n2"]);
+    for (machine, why) in
+        [("small", "before a run: /data is not mounted"), ("large", "after a run: it took more than 3 s")]
+    {
+        let node = wait_for_machine(&cluster, machine, "unusable")?;
+        assert!(node["reason"].as_str().is_some_and(|reason| reason.ends_with(why)), "{node}");
+    }
+    let calls = fs::read_to_string(cluster.home().path().join("calls"))?;
+    assert!(calls.starts_with("n1-start \nn2-start \nn1-before train\nn2-before train\n"), "{calls}");
+    assert!(calls.contains("n2-after train\n") && !calls.contains("n1-after"), "{calls}");
+
+    submit(&cluster, "next", "cpus: 1", "true")?.succeeded()?;
+    fs::remove_file(broken)?;
+    fs::remove_file(cluster.home().path().join("n2-after"))?;
+    assert_eq!(cluster.wait_for_end_of("next")?, "Completed");
+    assert_eq!(nodes_of(&cluster, "next")?, ["n1"]);
+    Ok(())
+}
