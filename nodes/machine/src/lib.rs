@@ -16,7 +16,7 @@ mod start_help;
 pub use agents::run;
 pub use error::MemberError;
 pub use folder::{MachineFile, MachineFolder};
-pub use joining::{JoinOptions, ask_to_join, join};
+pub use joining::{JoinOptions, NodeOptions, ask_to_join, join};
 pub use leaving::leave;
 pub use service::{SystemdUnit, add_service_user};
 pub use start_help::how_to_start;
