@@ -207,6 +207,8 @@ pub enum Act {
     DrainCluster { ends: bool },
     /// Deletes the VMs that another cluster has left in a provider account.
     DeleteVms { provider: String, cluster: String },
+    /// Copies the whole cluster, with its keys.
+    CreateBackup,
 }
 
 #[cfg(test)]

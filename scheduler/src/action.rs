@@ -110,6 +110,8 @@ pub enum UserAction {
         name: String,
         set: Vec<(String, String)>,
     },
+    /// Lets a restored cluster use its workers and VMs.
+    TakeOver,
 }
 
 /// An allowance, with the fields of the key that it applies to.
@@ -162,6 +164,7 @@ impl fmt::Display for UserAction {
             }
             Self::ShowStatus => "status".to_owned(),
             Self::ResumeCluster => "resume".to_owned(),
+            Self::TakeOver => "backup restore --take-over".to_owned(),
             Self::List { of } => format!("{of} list"),
             Self::Apply { of } => format!("{of} apply FILE"),
             Self::CancelRun { run } => format!("run cancel {run}"),

@@ -257,7 +257,7 @@ impl Core {
     /// Whether the core got `Input::DrainMode`, and only idle machines that joined are left.
     pub fn is_drained(&self) -> bool {
         let stays = |(id, node): (NodeId, &Node)| self.state.is_own_machine(id) && node.attempts.is_empty();
-        self.is_draining() && self.state.nodes().all(stays)
+        self.is_draining() && (self.state.is_standby() || self.state.nodes().all(stays))
     }
 
     pub(crate) fn drain(&mut self, force: bool) {

@@ -16,6 +16,7 @@ pub mod nodes;
 pub mod pools;
 pub mod quota;
 pub mod rentals;
+mod restore;
 pub mod runs;
 pub mod scarce;
 pub mod secrets;
@@ -89,6 +90,8 @@ pub struct State {
     pub(crate) failing: PageMap<NodeId, failures::FailingNode>,
     #[serde(default)]
     pub(crate) rentals: rentals::Rentals,
+    #[serde(default)]
+    pub(crate) is_standby: bool,
 }
 
 impl State {

@@ -72,6 +72,9 @@ pub const PAST_ATTEMPTS: u32 = 3;
 /// From this version on a forced drain asks attempts to stop, and waits for their last checkpoints.
 pub const DRAIN_WITH_NOTICE: u32 = 3;
 
+/// From this version on the audit log has backups, and a restored cluster waits until it is told to take over.
+pub const BACKUPS: u32 = 3;
+
 /// From this version on pools rent VMs from provider accounts.
 pub const RENTALS: u32 = 3;
 

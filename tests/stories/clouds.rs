@@ -171,6 +171,40 @@ fn life_of_a_pool(kind: &'static str, sizes: [&'static str; 2], zones: [&'static
 }
 
 #[test]
+fn a_restored_cluster_leaves_vms_alone_until_it_takes_over() -> Result<()> {
+    let Some(cloud) = StandInCloud::start("a restored cluster", "ec2")? else { return Ok(()) };
+    let mut cluster = Replicas::found(1)?;
+    cluster.configure(&cloud.account())?;
+    cluster.start_all()?;
+    let mut it = RentingCluster { cluster, cloud, sizes: ["m5.large"; 2], zones: [""; 2] };
+    it.wait_for("provider list", |all| all["items"][0]["name"] == "sky")?;
+    it.json("size list --provider sky")?;
+    it.pool("spot", it.sizes[0], json!({}))?;
+    for name in ["known", "later"] {
+        it.submit(name, "spot", &it.until("end"), 1)?;
+        it.wait_for(&format!("run show {name}"), |run| run["state"] == "Running")?;
+        it.json(&format!("backup create with-{name}"))?;
+    }
+    it.cluster.kill(0)?;
+    std::fs::remove_dir_all(it.cluster.data(0))?;
+    let data = it.cluster.data(0).display().to_string();
+    it.cluster.tidegate(0, &["backup", "restore", "with-known", "--data", &data])?.succeeded()?;
+    it.cluster.start_all()?;
+    it.submit("new", "spot", "true", 1)?;
+    it.json("provider check sky")?;
+    let report = it.cloud.set(json!({}))?;
+    ensure!(report.billed().count() == 2 && report.vms.len() == 3, "{report:?}");
+
+    it.cluster.tidegate(0, &["backup", "restore", "--take-over"])?.succeeded()?;
+    it.wait_for("run show new", |run| run["state"] == "Completed")?;
+    it.cloud.wait_until("only the VM of the known run", |now| now.billed().count() == 1)?;
+    it.cluster.home().write("end", "")?;
+    let run = it.finish("known")?;
+    ensure!(run["attempts"].as_array().map(Vec::len) == Some(1), "{run}");
+    it.cluster.finish()
+}
+
+#[test]
 fn a_pool_on_ec2_leaks_nothing() -> Result<()> {
     life_of_a_pool("ec2", ["m5.large", "c5.large"], ["us-east-1a", "us-east-1b"])
 }

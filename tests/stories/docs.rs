@@ -171,6 +171,7 @@ macro_rules! pages {
 
 pages! {
     azure: "docs/azure.md",
+    backup: "docs/backup.md",
     clouds: "docs/clouds.md",
     ec2: "docs/ec2.md",
     monitoring: "docs/monitoring.md",

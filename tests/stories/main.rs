@@ -2,6 +2,7 @@
 
 mod as_at_home;
 mod azure;
+mod backup;
 mod bad_input;
 mod basics;
 mod capacity;

@@ -28,6 +28,9 @@ pub struct StatusView {
     pub controllers: Vec<ControllerView>,
     /// `true` while the leader starts no new runs and releases all nodes.
     pub draining: bool,
+    /// `true` while a restored cluster has not taken over: it touches no worker and no VM.
+    #[serde(default)]
+    pub standby: bool,
     /// Index of the last log entry that this answer includes.
     pub applied: u64,
     /// Seconds since the leader began to serve requests.

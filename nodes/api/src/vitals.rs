@@ -38,6 +38,9 @@ pub struct VitalsView {
     pub refusing: Option<String>,
     /// Whether the whole cluster is drained.
     pub draining: bool,
+    /// Whether the cluster was restored, and has not taken over.
+    #[serde(default)]
+    pub standby: bool,
     /// All controllers of the cluster.
     pub controllers: Vec<ControllerView>,
     /// The nodes of all pools.

@@ -2,6 +2,7 @@
 
 use crate::commands::access::{audit, context, login, secret, token, usage, user, workspace};
 use crate::commands::capacity::{cost, node, pool, provider, quota, size};
+use crate::commands::cluster::backup::BackupCommand;
 use crate::commands::cluster::{controller, doctor, down, drill, server_drain, status, up, worker};
 use crate::commands::internal::{contained, inside, keeper, ranks};
 use crate::commands::top::TopArgs;
@@ -109,6 +110,9 @@ pub(crate) enum CliCommand {
     /// Check the controllers, nodes and providers, and say how to mend what is wrong
     #[command(after_help = doctor::HELP)]
     Doctor,
+    /// Back up the cluster, check a backup, and make a cluster again
+    #[command(subcommand)]
+    Backup(BackupCommand),
     /// Start no more runs on the whole server
     Drain(server_drain::DrainArgs),
     /// Let runs start again after `tidegate drain`
@@ -177,6 +181,7 @@ impl Cli {
             CliCommand::Context(context) => context.run(format),
             CliCommand::Doctor => doctor::run(format, &client()?),
             CliCommand::Status => status::run(format, &client()?),
+            CliCommand::Backup(backup) => backup.run(format, &global),
             CliCommand::Drain(drain) => drain.run(format, &client()?),
             CliCommand::Resume => server_drain::resume(format, &client()?),
             CliCommand::Drill(drill) => drill.run(format, &client()?),

@@ -2,6 +2,7 @@
 
 mod access;
 mod assets;
+mod backup;
 mod capacity;
 mod cluster;
 mod providers;

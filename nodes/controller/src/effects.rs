@@ -55,7 +55,8 @@ impl Effects {
             Effect::SendSnapshot { to, message } => snapshots::send(to, *message, handles),
             Effect::Lead { term } => {
                 // Fencing numbers contain the log entry, so this line tells which attempts were placed in this term.
-                tracing::info!(term, index = state.applied(), "this controller leads");
+                let what = if self.pools.leads() { "the restored cluster takes over" } else { "this controller leads" };
+                tracing::info!(term, index = state.applied(), "{what}");
                 self.pools.lead(state);
                 self.addresses.follow(state, &handles.peers, true);
                 self.follow_authority(state);

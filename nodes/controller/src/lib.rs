@@ -12,6 +12,7 @@
 //! share one value of `handles`.
 
 mod actors;
+mod backup;
 mod blobs;
 mod clock;
 mod config;
@@ -37,6 +38,9 @@ mod transfer_error;
 mod trust;
 mod vitals;
 
+pub use backup::NoBackup;
+pub use backup::lost_majority::LostMajority;
+pub use backup::restore::{RestorableCluster, RestoreError};
 pub use blobs::upload_receipts::Uploader;
 pub use clock::wall;
 pub use config::{CloudConfig, ControllerConfig, NodeSetup, SetUpNode};

@@ -99,3 +99,10 @@ pub(crate) struct CopyHistory(pub(crate) u64);
 #[derive(Message)]
 #[rtype(result = "Result<(), TransferError>")]
 pub(crate) struct FlushHistory(pub(crate) Option<u64>);
+
+/// Replies with history as of the events that were sent before this message.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct PinHistory(
+    pub(crate) oneshot::Sender<Result<tidegate_store::PinnedHistory, crate::NoBackup>>,
+);

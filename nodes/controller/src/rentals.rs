@@ -72,6 +72,10 @@ async fn drive(controller: &Controller, name: &str, term: u64) -> Option<()> {
             reconciler.answer(now, answer);
         }
         let known = state.rentals().account(name);
+        if state.is_standby() {
+            tokio::time::sleep(TICK).await;
+            continue;
+        }
         let problem = match (account, known) {
             (Some(account), known) if is_outdated(account, &state, name) || known.is_none() => {
                 register(controller, name, account, &state).await;

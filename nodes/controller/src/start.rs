@@ -7,6 +7,7 @@ use crate::actors::core::CoreActor;
 use crate::actors::disk::DiskActor;
 use crate::actors::history::HistoryActor;
 use crate::actors::pool::Pools;
+use crate::backup::{copied_folder, lost_majority};
 use crate::blobs::asset_roots::keep_asset_blobs;
 use crate::blobs::code_times::keep_code_times;
 use crate::blobs::job_specs::JobSpecCache;
@@ -41,6 +42,7 @@ use crate::trust::ca_renewal::CertificateKeeper;
 use actix::dev::channel::{AddressReceiver, channel};
 use actix::{Actor, Addr, Arbiter, Context};
 use std::sync::Arc;
+use std::time::Duration;
 use tidegate_scheduler::consensus::Restored;
 use tidegate_scheduler::controllers::ControllerCard;
 use tidegate_scheduler::record::Start;
@@ -170,12 +172,13 @@ fn member_info(address: String, config: &ControllerConfig, authority: &ClusterCa
 pub async fn start(config: ControllerConfig) -> Result<RunningController, StartError> {
     let folder = DataFolder::open(&config.data)?;
     let member = durable_state::membership(&folder, &config)?;
-    let DurableState { log, snapshots, state, restored, notices } =
-        durable_state::load(&folder, &config, &member)?;
+    let mut durable = durable_state::load(&folder, &config.log, &member)?;
     let blobs = BlobStore::open(folder.store().join("blobs"), StoreOptions::default())?;
     let seeds = membership::read_peers(folder.path())?;
     let alone = seeds.iter().all(|(id, _)| *id == member.id);
-    let history = durable_state::open_history(&folder, &blobs, restored.point.index, alone)?;
+    let history = durable_state::open_history(&folder, &blobs, durable.restored.point.index, alone)?;
+    copied_folder::go_on_if_copied(&folder, &member, &mut durable, &history)?;
+    let DurableState { log, snapshots, state, restored, notices } = durable;
     let threads = Threads::new();
     let network = network::open(&folder, &config, &member, &threads.net).await?;
     let Network { endpoint, authority, certificate, controllers, address } = network;
@@ -229,7 +232,8 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     start_tasks(&threads, keeper);
     let (fatal, removed) = (handles.fatal.clone(), handles.removed.clone());
     let controller = Controller::new(handles, endpoint, config, member, folder);
-    wait_if_alone(&controller, &fatal).await?;
+    wait_if_alone(&controller, &fatal, alone).await?;
+    threads.pool.spawn(lost_majority::warn(controller.clone()));
     crate::rentals::start(&threads.pool, controller.clone());
     Ok(RunningController { controller, fatal, removed, notices, arbiters: threads.into_arbiters() })
 }
@@ -252,12 +256,14 @@ fn keep_and_expire_blobs(history: &RunHistory, core: &CoreHandle, outputs_retent
 }
 
 /// Waits until the only controller of a cluster can answer. With several, the others may not have started yet.
-async fn wait_if_alone(controller: &Controller, fatal: &FatalSignal) -> Result<(), StartError> {
+async fn wait_if_alone(controller: &Controller, fatal: &FatalSignal, alone: bool) -> Result<(), StartError> {
     if controller.membership().founders != [controller.membership().id] {
         return Ok(());
     }
     tokio::select! {
         ready = controller.settled() => ready.map_err(|stopping| StartError::Failed(stopping.to_string())),
+        // Others have joined since it founded the cluster.
+        () = tokio::time::sleep(Duration::from_secs(2)), if !alone => Ok(()),
         reason = fatal.happened() => Err(StartError::Failed(reason)),
     }
 }

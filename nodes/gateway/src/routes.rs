@@ -15,6 +15,7 @@ pub(crate) mod unmatched;
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
 use access::{audit, secrets, usage, users, workspaces};
+use cluster::backup;
 use cluster::{ca, controllers, drain, health, join, metrics, program, status, tokens, vitals};
 use content::{blobs, folders};
 use pools::{costs, nodes, providers, quotas, sizes};
@@ -70,7 +71,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     ],
     InCluster(Owner) => [
         users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,
-        ca::renew, ca::end_renewal, providers::delete_vms,
+        ca::renew, ca::end_renewal, providers::delete_vms, backup::create, backup::take_over,
     ];
     ..assets::routes()
 };

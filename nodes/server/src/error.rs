@@ -86,6 +86,8 @@ pub enum ServerError {
          c.join`, and then `tidegate controller run --join c.join` with an empty folder"
     )]
     Damaged { id: u64, cause: Box<StartError> },
+    #[error(transparent)]
+    Majority(#[from] tidegate_controller::LostMajority),
     #[error("cannot create the default pool: {0}")]
     DefaultPool(Box<Refusal>),
     #[error("the catalogue has none of the common VM sizes")]

@@ -96,6 +96,7 @@ impl RunningServer {
         let running =
             start(ControllerConfig { listen: agents_address(http), http: url.clone(), ..usual }).await?;
         let prepared = async {
+            running.controller.expect_leader().await?;
             Ok((token::load_or_make(&data)?, default_pool::ensure(&running.controller, notify).await?))
         };
         match prepared.await {

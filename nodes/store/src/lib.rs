@@ -7,6 +7,7 @@
 //! - [`RunHistory`] records what happened to runs. It outlasts the log entries that it was written from.
 
 mod archive;
+mod backup;
 mod beneath;
 mod blobs;
 mod code_files;
@@ -20,6 +21,10 @@ mod sqlite;
 mod tree;
 
 pub use archive::{ArchiveError, ArchiveStore, SeekableArchive, StoredFolder, read_archive};
+pub use backup::{
+    BackupError, BackupManifest, BackupReceiver, BackupSource, BackupSubject, MAX_PRESENT, ReceivedBackup,
+    StoredBackup,
+};
 pub use blobs::{
     BlobInfo, BlobReader, BlobStore, BlobUsage, FolderLock, RemovedBlobs, StoreError, StoreOptions,
 };
@@ -28,8 +33,8 @@ pub use complete::{MissingEntries, ResumableSource};
 pub use file_times::FileTimes;
 pub use history::{
     AttemptRow, BlobRoot, CheckpointRow, ContentOfJob, CopyError, CopyPiece, ElementRow, EventFilter,
-    HeldContent, HistoryCursor, HistoryError, HistoryPage, NotACursor, ReadRoots, RunFilter, RunHistory,
-    RunRow, SelectExpired,
+    HeldContent, HistoryCursor, HistoryError, HistoryPage, NotACursor, PinnedHistory, ReadRoots, RunFilter,
+    RunHistory, RunRow, SelectExpired,
 };
 pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};

@@ -174,6 +174,8 @@ pub enum ClientCommand {
     Asset(Box<AssetCommand>),
     /// Changes a provider account, one of its pools or one of its VMs.
     Rental(Box<RentalCommand>),
+    /// Lets a restored cluster use its workers and VMs.
+    TakeOver,
 }
 
 /// A command with the user who sent it.
@@ -210,6 +212,7 @@ impl ClientCommand {
             | ClientCommand::DeletePool { .. }
             | ClientCommand::AddController { .. }
             | ClientCommand::RemoveController { .. }
+            | ClientCommand::TakeOver
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. }

@@ -46,6 +46,7 @@ impl ClientCommand {
             | ClientCommand::JoinMachine(_)
             | ClientCommand::JoinController { .. }
             | ClientCommand::RevokeMachine { .. } => version::MACHINES,
+            ClientCommand::TakeOver | ClientCommand::Act(Act::CreateBackup) => version::BACKUPS,
             // All controllers must be able to read the command inside, too.
             ClientCommand::Requested(request) => request.command.since().max(version::USERS),
             ClientCommand::ChangeUser(

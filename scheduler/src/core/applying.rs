@@ -25,6 +25,7 @@ impl Core {
         if mutants::is(Mutant::DependOnReplica) && self.id.is_multiple_of(2) {
             entry.commands.reverse();
         }
+        let was_standby = self.state.is_standby();
         let changes = self.state.apply(log_entry.index, &entry);
         if changes.touched.contains(&IndexUpdate::Controllers) {
             self.effects.push_back(Effect::Members);
@@ -32,6 +33,10 @@ impl Core {
         changes.touched.iter().for_each(|touched| self.index.refresh(*touched, &self.state));
         self.refresh_planned();
         self.follow_up(log_entry.index, log_entry.term, changes);
+        // Taking over is like becoming the leader: all work follows from the state, and every node gets a full lease.
+        if let Some(term) = self.leading_term().filter(|_| was_standby && !self.state.is_standby()) {
+            self.lead(term);
+        }
     }
 
     /// Stops this controller at an entry that it cannot read. Its state would differ from the others' from then on.
@@ -65,6 +70,9 @@ impl Core {
                 self.effects.push_back(Effect::Reply { token: *token, result });
                 clients.next();
             }
+        }
+        if self.state.is_standby() {
+            return;
         }
         self.effects.extend(changes.provision.into_iter().map(|node| Effect::Provision { node }));
         self.effects.extend(changes.release.into_iter().map(|node| Effect::Release { node }));

@@ -7,12 +7,13 @@ use crate::plan::DrainMode;
 impl Fork {
     /// A fork of what the core knows now. A follower knows from the leader which nodes are silent.
     pub fn of(core: &Core) -> Fork {
+        let starts_nothing = core.leader_status().is_draining || core.state().is_standby();
         Fork {
             state: core.state().fork(),
             now: core.cluster_now(),
             wall: core.moment.wall,
             silent: core.watch().silent().clone(),
-            drain: if core.leader_status().is_draining { DrainMode::Wait } else { DrainMode::No },
+            drain: if starts_nothing { DrainMode::Wait } else { DrainMode::No },
             limits: core.limits.clone(),
             boots: Default::default(),
         }

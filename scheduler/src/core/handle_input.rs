@@ -32,6 +32,7 @@ impl Core {
             Input::SnapshotArrived { message, loaded } => self.snapshot_arrived(*message, loaded),
             Input::SnapshotSent { to, delivered } => self.consensus.snapshot_sent(to, delivered),
             Input::Transfer { to } => self.transfer(to),
+            Input::WorkerConnected { .. } | Input::Worker { .. } if self.state.is_standby() => {}
             Input::WorkerConnected { node } => self.ask_to_attach(node),
             Input::Worker { node, message } => self.on_worker(node, message),
             Input::WorkerCertified { node, authority } => self.on_certified(node, authority),

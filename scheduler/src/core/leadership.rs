@@ -29,7 +29,7 @@ impl Core {
         }
     }
 
-    fn lead(&mut self, term: u64) {
+    pub(super) fn lead(&mut self, term: u64) {
         let elapsed = self.moment.elapsed;
         self.leading = Some(LeaderClock { term, elapsed, cluster: self.state.now(), next_watch: elapsed });
         self.followed = None;
@@ -37,7 +37,7 @@ impl Core {
         self.disk_space = DiskSpaceReports::default();
         self.effects.push_back(Effect::Lead { term });
         self.mark_all_pools();
-        for (id, node) in self.state.nodes() {
+        for (id, node) in self.state.nodes().filter(|_| !self.state.is_standby()) {
             if !mutants::is(Mutant::NeverAttach) {
                 self.effects.push_back(Effect::SendWorker { node: id, message: ToWorker::Attach { term } });
             }
@@ -111,6 +111,9 @@ impl Core {
             self.watch.trust_all(now);
         }
         leading.next_watch = now.after(self.limits.watch_every);
+        if self.state.is_standby() {
+            return;
+        }
         let expired = self.watch.expire(&self.state, now, cluster_now, &self.limits);
         self.watch.forget_gone(&self.state);
         for node in expired.silent {

@@ -116,7 +116,7 @@ impl Core {
             self.replan_at = None;
             self.mark_all_pools();
         }
-        if !self.index.is_dirty() {
+        if !self.index.is_dirty() || self.state.is_standby() {
             return Vec::new();
         }
         let mut dirty: BTreeSet<PoolId> = self.index.take_dirty();

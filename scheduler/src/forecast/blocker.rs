@@ -255,4 +255,6 @@ pub enum Blocker {
         limit: u64,
         used: u64,
     },
+    /// The cluster was restored, and has not taken over yet.
+    Standby,
 }

@@ -37,6 +37,9 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
     if pool.deleting {
         return vec![Blocker::PoolDeleting { pool: pool.settings.name.clone() }];
     }
+    if state.is_standby() {
+        return vec![Blocker::Standby];
+    }
     if present.fork.drain > DrainMode::No {
         return vec![Blocker::Stopping];
     }

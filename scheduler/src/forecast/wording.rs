@@ -96,6 +96,7 @@ impl fmt::Display for Blocker {
             | Blocker::PoolDeleting { .. }
             | Blocker::PoolDrained { .. }
             | Blocker::Stopping => self.write_growth_reason(f),
+            Blocker::Standby => write!(f, "the cluster was restored, and touches no worker and no VM"),
             Blocker::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
             Blocker::Spending { limit_of, kind, limit, used } => {
                 write_spending(f, limit_of, *kind, *limit, *used)
@@ -126,6 +127,7 @@ impl Blocker {
             Blocker::Labels { .. } => {
                 Hint::around("", UserAction::list("node"), " shows which labels there are")
             }
+            Blocker::Standby => Hint::around("", UserAction::TakeOver, " ends that"),
             Blocker::Stopping => {
                 Hint::around("unless it is being stopped, ", UserAction::ResumeCluster, " ends that")
             }

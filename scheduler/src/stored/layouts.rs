@@ -46,6 +46,7 @@ layout!(State always {
     assets if !assets.is_empty(),
     failing if !failing.is_empty(),
     rentals if !rentals.is_empty(),
+    is_standby if *is_standby,
 });
 
 layout!(RunExtras always {

@@ -129,9 +129,11 @@ impl Supervisor {
         }
         Err(anyhow!(
             "{} of {} controllers in {} have lost their data folders. The others are not a majority and cannot elect a \
-             leader. Restore those folders, or start with another --data folder",
+             leader. Restore those folders, or make the cluster again from one that is left: `tidegate backup restore \
+             {}/cN --data NEW_FOLDER`",
             lost.join(", "),
             slots.len(),
+            self.folder.display(),
             self.folder.display()
         )
         .into())

@@ -17,7 +17,10 @@ pub(crate) async fn run_standalone(
     stop: StopOptions,
 ) -> Result<(), CliError> {
     let mut signals = Signals::new()?;
-    let (server, pools) = RunningServer::standalone(options, note).await?;
+    let (server, pools) = tokio::select! {
+        started = RunningServer::standalone(options, note) => started?,
+        _ = signals.next() => return Ok(()),
+    };
     let ended = match announce(&server, &pools, format).await {
         Ok(()) => serve_until_stopped(&server, &mut signals, &stop).await,
         Err(failure) => Err(failure),
@@ -59,6 +62,10 @@ async fn serve_until_stopped(
 ) -> Result<(), CliError> {
     let stop = async {
         let signal = signals.next().await;
+        // One of several controllers that does not lead has no nodes to drain, and would wait for ever.
+        if !server.running.controller.leadership().borrow().leading {
+            return Ok(());
+        }
         let active =
             server.running.controller.read(|core| core.state().attempts().count()).await.unwrap_or(0);
         let drain = async |force| {

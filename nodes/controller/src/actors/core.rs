@@ -9,6 +9,7 @@ use crate::recorder::Recorder;
 use crate::stop_signals::PanicGuard;
 use crate::trust::ca_renewal;
 use actix::{Actor, AsyncContext, Context, Handler, SpawnHandle};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tidegate_scheduler::ids::{ControllerId, NodeId};
 use tidegate_scheduler::message::FromWorker;
@@ -25,6 +26,8 @@ pub(crate) struct CoreActor {
     timer: Option<(Millis, SpawnHandle)>,
     /// Replied to once no node is left.
     drains: Vec<oneshot::Sender<()>>,
+    /// Links that are neither admitted nor refused until a restored cluster takes over.
+    held: BTreeMap<NodeId, (NodeLink, oneshot::Sender<bool>)>,
     recorder: Option<Recorder>,
     /// The longest step, effects included, since this was last asked for.
     longest_step: Duration,
@@ -35,7 +38,17 @@ impl CoreActor {
     pub(crate) fn new(core: Core, clock: Clock, effects: Effects, recorder: Option<Recorder>) -> CoreActor {
         let _guard = PanicGuard(effects.handles().fatal.clone(), "the core");
         let (timer, drains, longest_step) = (None, Vec::new(), Duration::ZERO);
-        CoreActor { core, clock, effects, timer, drains, recorder, longest_step, _guard }
+        CoreActor {
+            core,
+            clock,
+            effects,
+            timer,
+            drains,
+            held: BTreeMap::new(),
+            recorder,
+            longest_step,
+            _guard,
+        }
     }
 
     fn step(&mut self, input: Input, ctx: &mut Context<CoreActor>) {
@@ -47,6 +60,11 @@ impl CoreActor {
         self.core.step(moment, input);
         self.run_effects(ctx);
         self.longest_step = self.longest_step.max(began.elapsed());
+        if !self.core.state().is_standby() {
+            for (node, (link, admit)) in std::mem::take(&mut self.held) {
+                self.node_connected(node, link, admit, ctx);
+            }
+        }
     }
 
     /// Carries out all effects of a step, and sets the timer for the next one.
@@ -133,6 +151,9 @@ impl CoreActor {
         admit: oneshot::Sender<bool>,
         ctx: &mut Context<CoreActor>,
     ) {
+        if self.core.state().is_standby() {
+            return drop(self.held.insert(node, (link, admit)));
+        }
         let handles = self.effects.handles();
         let removed = refuse_removed(self.core.state(), node, link.machine.as_ref());
         if let Err(LinkRefusal { code, reason }) =
@@ -148,7 +169,10 @@ impl CoreActor {
     }
 
     fn controller_connected(&self, id: ControllerId, link: &Link) {
-        if self.core.state().has_left(id) {
+        if self.core.state().has_left(id) && self.core.state().is_standby() {
+            // It may belong to a majority that still runs, and would stop if it were told that it was removed.
+            link.close(CloseCode::Done, "this cluster was restored, and has not taken over");
+        } else if self.core.state().has_left(id) {
             let reason = "this controller was removed from the cluster";
             self.effects.handles().peers.refusals().report(link.peer(), reason);
             link.close(CloseCode::Removed, reason);

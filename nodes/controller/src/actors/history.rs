@@ -1,7 +1,8 @@
 //! The actor that writes run history, on its own thread. Events that wait together share one transaction.
 
 use super::pending_events::PendingEvents;
-use crate::messages::{CopyHistory, FlushHistory, RecordEvent, SettleHistory};
+use crate::controller::IncompleteHistory;
+use crate::messages::{CopyHistory, FlushHistory, PinHistory, RecordEvent, SettleHistory};
 use crate::replicate::blobs::ReplicatedBlobs;
 use crate::replicate::history::{copy, fetch_missing};
 use crate::stop_signals::FatalSignal;
@@ -190,6 +191,23 @@ impl Handler<SettleHistory> for HistoryActor {
     fn handle(&mut self, _: SettleHistory, _: &mut Context<HistoryActor>) -> bool {
         self.write();
         self.pending.is_settled()
+    }
+}
+
+impl Handler<PinHistory> for HistoryActor {
+    type Result = ();
+
+    fn handle(&mut self, PinHistory(reply): PinHistory, _: &mut Context<HistoryActor>) {
+        self.write();
+        let pinned = if self.copying {
+            Err(IncompleteHistory::Copying.into())
+        } else if self.pending.is_settled() {
+            self.history.pin().map_err(|error| TransferError::from(error).into())
+        } else {
+            Err(IncompleteHistory::Unwritable.into())
+        };
+        // The client may have gone.
+        drop(reply.send(pinned));
     }
 }
 

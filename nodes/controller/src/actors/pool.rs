@@ -128,7 +128,7 @@ impl Pools {
 
     /// Tells the providers of the marked pools which nodes are wanted now.
     pub(crate) fn settle(&mut self, state: &State) {
-        if !self.leads {
+        if !self.leads || state.is_standby() {
             return self.changed.clear();
         }
         // Rented VMs have a loop for each account. Above all `report_failed` must not say that they are gone.

@@ -1,7 +1,7 @@
 //! Loads what the last process of this controller left on disk.
 
 use crate::config::ControllerConfig;
-use crate::disk::{DataFolder, DurableLog, SnapshotStore};
+use crate::disk::{DataFolder, DurableLog, LogOptions, SnapshotStore};
 use crate::membership::{self, Membership};
 use crate::start::error::StartError;
 use tidegate_scheduler::State;
@@ -40,14 +40,14 @@ fn has_log(folder: &DataFolder) -> bool {
 /// Opens the log and the newest snapshot.
 pub(crate) fn load(
     folder: &DataFolder,
-    config: &ControllerConfig,
+    options: &LogOptions,
     member: &Membership,
 ) -> Result<DurableState, StartError> {
     let mut notices = Vec::new();
     if member.begun && !has_log(folder) {
         return Err(StartError::LogLost { id: member.id });
     }
-    let (mut log, mut recovered) = DurableLog::open(folder, config.log.clone())?;
+    let (mut log, mut recovered) = DurableLog::open(folder, options.clone())?;
     notices.extend(recovered.torn_tail.as_ref().map(ToString::to_string));
     if !member.begun {
         membership::write(folder.path(), &Membership { begun: true, ..member.clone() })?;
@@ -70,7 +70,8 @@ pub(crate) fn load(
         || point.index + 1 < recovered.first_index
         || log.term(point.index).is_ok_and(|term| term == point.term);
     if !leads_there {
-        let hard_state = HardState { commit: point.index, ..recovered.hard_state };
+        let term = recovered.hard_state.term.max(point.term);
+        let hard_state = HardState { term, commit: point.index, ..recovered.hard_state };
         log.restart_after(&point, hard_state)?;
         notices.push(format!("the log was restarted after the snapshot at entry {}", point.index));
         recovered.hard_state = hard_state;

@@ -46,6 +46,8 @@ pub enum StartError {
     /// The file by which the operator gives up lost history cannot be removed.
     #[error("cannot remove {}: {source}", path.display())]
     Consent { path: PathBuf, source: std::io::Error },
+    #[error("entry {index} of the log cannot be read: {source}; a newer release may have written it")]
+    Entry { index: u64, source: tidegate_scheduler::stored::Unreadable },
     /// Raft refuses the restored state.
     #[error(transparent)]
     Consensus(#[from] ConsensusError),

@@ -8,6 +8,7 @@ use crate::trust::certificate_names::node_name;
 use std::time::Duration;
 use thiserror::Error;
 use tidegate_scheduler::command::{ClientCommand, RentalCommand};
+use tidegate_scheduler::forecast::Blocker;
 use tidegate_scheduler::ids::{ContentId, NodeId, RequestKey};
 use tidegate_scheduler::machine::JoiningMachine;
 use tidegate_scheduler::resources::Resources;
@@ -109,6 +110,7 @@ impl Controller {
         command: ClientCommand,
         request: &str,
     ) -> Result<JoinedMachine, MachineError> {
+        self.refuse_in_standby().await?;
         let nodes = match self.ask_leader(Some(key), command).await? {
             Outcome::Machine { nodes } => nodes,
             Outcome::Submitted { .. }
@@ -124,6 +126,7 @@ impl Controller {
     /// Makes new certificates for a machine that is a member. Its old ones may have expired.
     pub async fn renew_machine(&self, request: &str) -> Result<JoinedMachine, MachineError> {
         let key = machine_key(request)?;
+        self.refuse_in_standby().await?;
         let nodes = self.read(move |core| core.state().machines().nodes_with_key(key)).await?;
         self.certify(nodes, request).await
     }
@@ -144,6 +147,14 @@ impl Controller {
             return Err(MachineError::Copy { node, place });
         }
         self.ask_leader(Some(key), ClientCommand::RevokeMachine { node }).await?;
+        Ok(())
+    }
+
+    /// Any answer would change the machine: it would turn to this controller, or leave if it has joined since the backup.
+    async fn refuse_in_standby(&self) -> Result<(), MachineError> {
+        if self.read(|core| core.state().is_standby()).await? {
+            return Err(Refusal::Unavailable(Blocker::Standby.to_string()).into());
+        }
         Ok(())
     }
 

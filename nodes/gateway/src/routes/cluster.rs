@@ -1,5 +1,6 @@
 //! Routes of the cluster itself: its health, its controllers, its CA, and joining it.
 
+pub(crate) mod backup;
 pub(crate) mod ca;
 pub(crate) mod controllers;
 pub(crate) mod drain;

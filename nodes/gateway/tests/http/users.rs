@@ -69,6 +69,7 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
         ("POST", "/controllers/1/lead", nothing(), None),
         ("POST", "/drain", nothing(), None),
         ("POST", "/resume", nothing(), None),
+        ("POST", "/take-over", nothing(), None),
     ]
 }
 

@@ -112,6 +112,7 @@ impl State {
             | ClientCommand::AddController { .. }
             | ClientCommand::JoinController { .. }
             | ClientCommand::RemoveController { .. }
+            | ClientCommand::TakeOver
             | ClientCommand::JoinMachine(_)
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
@@ -241,6 +242,8 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::Act(Act::DeleteVms { provider, cluster: of }) => {
             cluster("provider.delete-vms", format!("{provider}: {of}"))
         }
+        ClientCommand::Act(Act::CreateBackup) => cluster("backup.create", String::new()),
+        ClientCommand::TakeOver => cluster("cluster.take-over", String::new()),
         ClientCommand::Act(Act::DrainCluster { ends: false }) => cluster("cluster.drain", String::new()),
         ClientCommand::Act(Act::DrainCluster { ends: true }) => cluster("cluster.resume", String::new()),
         ClientCommand::Requested(request) => summary(&request.command),

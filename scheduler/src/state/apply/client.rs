@@ -40,9 +40,7 @@ impl State {
                 self.add_controller(*voter, *replaces, context)
             }
             ClientCommand::RemoveController { id } => self.remove_controller(*id, context),
-            ClientCommand::SetWorkspace { workspace, limits } => {
-                self.set_workspace(workspace, *limits, context)
-            }
+            ClientCommand::SetWorkspace { workspace: of, limits } => self.set_workspace(of, *limits, context),
             ClientCommand::EvictNode { node, notice } => self.evict(*node, *notice, context),
             ClientCommand::SetQuota { key, allowance } => self.set_quota(key, *allowance, context),
             ClientCommand::Keep { workspace, run, until } => self.keep(workspace, run, *until, context),
@@ -85,6 +83,7 @@ impl State {
             ClientCommand::ChangeUser(change) => self.change_user(change),
             ClientCommand::Act(act) => self.permit(act),
             ClientCommand::RenewAuthority(new) => self.renew_authority(new, context),
+            ClientCommand::TakeOver => Ok(self.take_over()),
             ClientCommand::EndAuthorityRenewal { id } => Ok(self.end_renewal(*id, context)),
         }
     }

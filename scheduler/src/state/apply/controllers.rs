@@ -75,7 +75,7 @@ impl State {
     }
 
     /// Raises the machine version if every controller supports it. Never lowers it.
-    pub(super) fn raise_version(&mut self, to: u32) -> bool {
+    pub(in crate::state) fn raise_version(&mut self, to: u32) -> bool {
         let fits = to > self.version && self.controllers.iter().all(|(_, known)| known.card.supports >= to);
         if fits {
             if self.version < version::LAST_ENDS {

@@ -220,12 +220,12 @@ impl State {
             | ClientCommand::Act(Act::DrainCluster { .. }) => cluster(AccessRole::Operator),
             ClientCommand::AddController { .. }
             | ClientCommand::RemoveController { .. }
+            | ClientCommand::TakeOver
             | ClientCommand::ChangeUser(_)
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
-            | ClientCommand::Act(Act::TransferLeadership { .. } | Act::DeleteVms { .. }) => {
-                cluster(AccessRole::Owner)
-            }
+            | ClientCommand::Act(Act::TransferLeadership { .. } | Act::DeleteVms { .. })
+            | ClientCommand::Act(Act::CreateBackup) => cluster(AccessRole::Owner),
             ClientCommand::JoinMachine(_) | ClientCommand::JoinController { .. } => return None,
             ClientCommand::Requested(request) => return self.right(&request.command),
         })

@@ -71,6 +71,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         | ClientCommand::Requested(_)
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
+        | ClientCommand::TakeOver
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => {
             return Err(format!("{command:?} is judged elsewhere"));

@@ -71,6 +71,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::RevokeMachine { .. }
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
+        | ClientCommand::TakeOver
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => control::judge(command, &differs, before, after),
     }

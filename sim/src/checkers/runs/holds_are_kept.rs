@@ -78,6 +78,7 @@ impl HoldsAreKept {
             | ClientCommand::RevokeMachine { .. }
             | ClientCommand::ChangeUser(_)
             | ClientCommand::Act(_)
+            | ClientCommand::TakeOver
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. } => {}
         }

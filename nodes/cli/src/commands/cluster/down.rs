@@ -41,8 +41,9 @@ impl DownArgs {
         interrupt::detach_with("the server goes on, and starts no runs until `tidegate resume`".to_owned())?;
         let mut told = self.force;
         while holder(&lock) == Some(process) {
-            let active = client.status()?.running_elements;
-            if active == 0 {
+            let status = client.status()?;
+            let active = status.running_elements;
+            if active == 0 || status.standby {
                 kill_process(process, Signal::INT).context("cannot send the server a signal")?;
                 break;
             }

@@ -8,6 +8,7 @@ use crate::output::{OutputFormat, note};
 use crate::table::{pairs, span};
 use tidegate_api::{ControllerRole, ControllerView, NodeCounts, StatusView};
 use tidegate_client::Client;
+use tidegate_scheduler::forecast::Blocker;
 use tidegate_server::machine_pool::amounts;
 
 pub(crate) fn run(format: OutputFormat, client: &Client) -> Result<(), CliError> {
@@ -45,6 +46,7 @@ fn table(server: &str, status: &StatusView) -> String {
         ("upgrade", upgrade(status)),
         ("refusing", refusing),
         ("draining", draining),
+        ("standby", status.standby.then(|| Blocker::Standby.to_string())),
         ("authority", status.authority.as_ref().map(|authority| authority.fingerprint.clone())),
         (
             "former authority",

@@ -82,7 +82,9 @@ fn warnings(status: &StatusView, environment: &EnvironmentRef) -> Vec<String> {
     let made = status.preparation.clone().unwrap_or_default();
     let unknown =
         status.environments.as_ref().and_then(|known| unknown_environment(known, &made, environment));
-    draining.into_iter().chain(unknown).collect()
+    let standby =
+        status.standby.then(|| format!("warning: {}", tidegate_scheduler::forecast::Blocker::Standby));
+    draining.into_iter().chain(standby).chain(unknown).collect()
 }
 
 /// The warning for an environment that the server's configuration does not set up, and that its nodes do not make.

@@ -66,6 +66,7 @@ fn cluster(core: &Core, controller: &Controller) -> VitalsView {
         applied: state.applied(),
         refusing: leader.pressure,
         draining: leader.is_draining,
+        standby: core.state().is_standby(),
         controllers: controllers::views(core),
         nodes: state.nodes().filter_map(|(id, it)| node(core, controller, id, it)).collect(),
         pools: state.pools().map(|(id, pool)| pools::view(core, id, pool)).collect(),

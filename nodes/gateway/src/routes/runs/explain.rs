@@ -28,7 +28,12 @@ pub(crate) async fn explain(
         .read(move |core| match core.state().find_run(&workspace, &name) {
             Some((id, run)) => {
                 let state = vocabulary::run_state(core, run);
-                Ok((forecast_fork(core), id, run.name.to_string(), state, summary(state, run)))
+                let mut summary = summary(state, run);
+                // Its attempts are shown as they were in the backup.
+                if core.state().is_standby() && run.elements.counts().placed > 0 {
+                    summary = format!("{summary}; {}", Blocker::Standby);
+                }
+                Ok((forecast_fork(core), id, run.name.to_string(), state, summary))
             }
             None => Err(ApiError::from(Refusal::UnknownRun(name))),
         })

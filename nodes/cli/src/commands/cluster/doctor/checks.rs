@@ -359,6 +359,10 @@ impl Examination<'_> {
     }
 
     fn capacity(&mut self) {
+        if self.cluster.standby {
+            let mend = "`tidegate backup restore --take-over`";
+            return self.add("pools", Warning, "the cluster was restored, so no run starts", mend);
+        }
         if self.cluster.draining {
             self.add("pools", Warning, "the cluster is drained, so no run starts", "`tidegate resume`");
         }

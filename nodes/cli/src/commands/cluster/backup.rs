@@ -1,0 +1,272 @@
+//! `tidegate backup` makes and checks backups, and makes a cluster again.
+
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use crate::output::{OutputFormat, note};
+use crate::table::{count, pairs, size};
+use crate::tracing_setup::log_to_stderr;
+use crate::upload::progress;
+use anyhow::anyhow;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use std::io;
+use std::path::{Path, PathBuf};
+use tidegate_api::format_wall;
+use tidegate_client::{Client, parse_fingerprint};
+use tidegate_controller::{RestorableCluster, membership};
+use tidegate_scheduler::forecast::Blocker;
+use tidegate_server::token;
+use tidegate_store::{BackupError, BackupReceiver, BackupSubject, StoredBackup};
+use tidegate_transport::tls::Fingerprint;
+
+const CREATE_NOTES: &str = "\
+The backup has all that was acknowledged before it began: runs with their code, logs and outputs,
+pools, users, secrets, and the cluster's keys. So it is a secret. It needs the role owner for the
+cluster. The controllers' configuration files are not in it.
+
+A folder holds one backup. The next `create` copies only what is new, and replaces the backup once
+the new one is whole.";
+
+const RESTORE_NOTES: &str = "\
+Examples:
+  tidegate backup restore nightly --data new    from a backup
+  tidegate backup restore c2 --data new         from the data folder of a controller that is stopped
+  tidegate up --data new                        start it, and look at it
+  tidegate backup restore --take-over           let it use the workers and VMs
+
+The new folder is that of a cluster with one controller. Until it takes over, it starts and stops no
+run, and creates and deletes no VM. Stop all former controllers before that.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Copy the running cluster into a folder on this machine
+    #[command(after_help = CREATE_NOTES)]
+    Create(BackupFolderArgs),
+    /// Check every file of a backup, and show what it holds
+    Inspect(BackupFolderArgs),
+    /// Make a cluster again, from a backup or from the folder of one controller
+    Restore(BackupRestoreArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupFolderArgs {
+    /// Folder of the backup
+    folder: PathBuf,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = RESTORE_NOTES)]
+pub(crate) struct BackupRestoreArgs {
+    /// Folder of a backup, or data folder of a controller
+    #[arg(requires = "data", required_unless_present = "take_over")]
+    source: Option<PathBuf>,
+    /// Data folder of the new controller; it must be empty or not exist
+    #[arg(long, value_name = "FOLDER", requires = "source")]
+    data: Option<PathBuf>,
+    /// Refuse a source of another cluster than that with this authority
+    #[arg(long, value_name = "HEX", requires = "source", value_parser = parse_fingerprint)]
+    fingerprint: Option<[u8; 32]>,
+    /// Use the workers and VMs from the first start on; without SOURCE, let the running cluster do so now
+    #[arg(long)]
+    take_over: bool,
+}
+
+/// What the commands print about a backup.
+#[derive(Serialize)]
+struct BackupReport {
+    folder: PathBuf,
+    cluster: String,
+    authority: String,
+    /// The time of the last change that it holds.
+    as_of: String,
+    release: String,
+    open_runs: u64,
+    ended_runs: u64,
+    nodes: u64,
+    bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    copied_bytes: Option<u64>,
+    missing_files: u64,
+}
+
+impl BackupCommand {
+    pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let report = match self {
+            BackupCommand::Create(args) => create(&args.folder, &global.client()?)?,
+            BackupCommand::Inspect(args) => inspect(&args.folder)?,
+            BackupCommand::Restore(args) => match args.source.as_deref().zip(args.data.as_deref()) {
+                Some((source, data)) => args.restore(source, data)?,
+                None => return take_over(&global.client()?),
+            },
+        };
+        if report.missing_files > 0 {
+            note(format_args!(
+                "warning: runs name {} that the cluster lacked or could not read, such as outputs that have expired",
+                count(report.missing_files as usize, "file")
+            ));
+        }
+        format.print(&report, BackupReport::page)
+    }
+}
+
+fn create(folder: &Path, client: &Client) -> Result<BackupReport, CliError> {
+    let authority = client.status()?.authority;
+    let receiver = BackupReceiver::open(folder)?;
+    if let Some((earlier, authority)) = receiver.earlier.as_ref().zip(authority) {
+        let former = authority.renewal.and_then(|renewal| renewal.former);
+        earlier.expect_authority(&[authority.fingerprint].into_iter().chain(former).collect::<Vec<_>>())?;
+    }
+    let stream = client.backup(&receiver.present())?;
+    let mut bar = None;
+    let received = receiver.receive(stream, |bytes| {
+        let shown = bar.insert(progress("copying", bytes)).clone();
+        move |count| shown.inc(count)
+    });
+    bar.iter().for_each(|bar| bar.finish_and_clear());
+    let received = received?;
+    note(format_args!(
+        "{} is a secret: it has the cluster's keys, and so all its secrets. Keep the controllers' configuration files too",
+        folder.display()
+    ));
+    let bytes = received.backup.files()?.iter().map(|(_, size)| size).sum();
+    let manifest = received.backup.manifest;
+    Ok(BackupReport {
+        copied_bytes: Some(received.copied),
+        ..BackupReport::of(folder, manifest.subject, bytes, manifest.lost)
+    })
+}
+
+fn inspect(folder: &Path) -> Result<BackupReport, CliError> {
+    let backup = StoredBackup::open(folder)?;
+    let bytes = check(&backup)?;
+    note("every file matches its digest");
+    Ok(BackupReport::of(folder, backup.manifest.subject, bytes, backup.manifest.lost))
+}
+
+/// Reads all files of a backup, and returns their size.
+fn check(backup: &StoredBackup) -> Result<u64, BackupError> {
+    let (digests, sizes): (Vec<_>, Vec<u64>) = backup.files()?.into_iter().unzip();
+    let bytes = sizes.iter().sum();
+    let bar = progress("checking", bytes);
+    let checked = backup.read(&digests, &mut bar.wrap_write(io::sink()));
+    bar.finish_and_clear();
+    checked.map(|()| bytes)
+}
+
+impl BackupRestoreArgs {
+    fn restore(&self, source: &Path, data: &Path) -> Result<BackupReport, CliError> {
+        log_to_stderr();
+        let backup = match membership(source).map_err(anyhow::Error::from)? {
+            None if source.join("cluster.toml").exists() => {
+                let example = source.join("c1");
+                return Err(anyhow!(
+                    "{} has several controllers: name one, such as {}",
+                    source.display(),
+                    example.display()
+                )
+                .into());
+            }
+            None => Some(StoredBackup::open(source)?),
+            Some(_) => None,
+        };
+        backup.as_ref().map(check).transpose()?;
+        let cluster =
+            backup.map_or_else(|| RestorableCluster::of_folder(source), RestorableCluster::of_backup);
+        let cluster = cluster.map_err(anyhow::Error::from)?;
+        let subject = cluster.subject.clone();
+        if let Some(wanted) = self.fingerprint.map(|bytes| Fingerprint(bytes).to_string())
+            && !subject.authorities.contains(&wanted)
+        {
+            return Err(anyhow!("{} is of another cluster: {subject}, not {wanted}", source.display()).into());
+        }
+        let clients = cluster.token.clone().map_or_else(|| survivors_token(source), Ok)?;
+        let bytes = cluster.blobs.iter().map(|(_, size)| size).sum();
+        let bar = progress("restoring", bytes);
+        let missing = cluster.write(data, self.take_over, &|size| bar.inc(size));
+        bar.finish_and_clear();
+        let missing = missing.map_err(anyhow::Error::from)?;
+        token::save(&data.join(token::FILE), &clients)?;
+        note(format_args!(
+            "start the cluster with `tidegate up --data {0}`, or with `tidegate controller run` and `data = \"{0}\"` in its file",
+            data.display()
+        ));
+        if self.take_over {
+            note("it takes over the workers and VMs when it starts: stop all former controllers first");
+        } else {
+            note(Blocker::Standby);
+        }
+        Ok(BackupReport::of(data, subject, bytes, missing as u64))
+    }
+}
+
+/// The controllers of `tidegate up` share the token in the folder above theirs.
+fn survivors_token(folder: &Path) -> Result<String, CliError> {
+    let above = Some(folder.join("..")).filter(|above| above.join("cluster.toml").exists());
+    match [folder.to_owned()].into_iter().chain(above).find(|place| place.join(token::FILE).exists()) {
+        Some(place) => Ok(token::load_or_make(&place)?),
+        None => {
+            note(
+                "the folder lacks the clients' token, so the new data folder has a new one; tokens of users stay valid",
+            );
+            Ok(token::make())
+        }
+    }
+}
+
+fn take_over(client: &Client) -> Result<(), CliError> {
+    if !client.status()?.standby {
+        note(format_args!(
+            "nothing to do: the cluster at {} uses its workers and VMs already",
+            client.server()
+        ));
+        return Ok(());
+    }
+    client.take_over()?;
+    note(
+        "the cluster has taken over. If its address is new, run `tidegate worker join TOKEN` on each machine; their agents keep running",
+    );
+    Ok(())
+}
+
+impl BackupReport {
+    fn of(folder: &Path, subject: BackupSubject, bytes: u64, missing_files: u64) -> BackupReport {
+        let BackupSubject { cluster, authorities, created, release, open_runs, ended_runs, nodes, .. } =
+            subject;
+        BackupReport {
+            folder: folder.to_owned(),
+            cluster,
+            authority: authorities.into_iter().next().unwrap_or_default(),
+            as_of: format_wall(created),
+            release,
+            open_runs,
+            ended_runs,
+            nodes,
+            bytes,
+            copied_bytes: None,
+            missing_files,
+        }
+    }
+
+    fn page(&self) -> String {
+        pairs([
+            ("folder", Some(self.folder.display().to_string())),
+            ("cluster", Some(self.cluster.clone())),
+            ("authority", Some(self.authority.clone())),
+            ("as of", Some(self.as_of.clone())),
+            ("release", Some(self.release.clone())),
+            ("runs", Some(format!("{} open, {} ended", self.open_runs, self.ended_runs))),
+            ("nodes", Some(self.nodes.to_string())),
+            ("size", Some(size(self.bytes))),
+            ("copied", self.copied_bytes.map(size)),
+        ])
+    }
+}
+
+impl From<BackupError> for CliError {
+    fn from(error: BackupError) -> CliError {
+        match error {
+            BackupError::Interrupted(_) => CliError::Unreachable(error.to_string()),
+            local => CliError::Local(local.into()),
+        }
+    }
+}

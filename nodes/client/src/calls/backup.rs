@@ -1,0 +1,48 @@
+//! Typed calls about backups.
+
+use crate::background_reader::read_in_background;
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::{ApiRequest, RequestBody};
+use std::io::{self, Cursor, Read};
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+use ureq::http::Method;
+
+/// How long a controller may take to copy its history and to list its blobs.
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(900);
+/// A controller that sends nothing for so long afterwards is given up.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);
+
+impl Client {
+    /// The stream of a backup, for a [`BackupReceiver`](tidegate_store::BackupReceiver) that has `present`.
+    pub fn backup(&self, present: &[u8]) -> Result<impl Read + use<>, ClientError> {
+        let body =
+            RequestBody::bytes(present.len() as u64, move || Ok(Box::new(present) as Box<dyn Read + '_>));
+        let request =
+            ApiRequest { server_wait: PREPARE_TIMEOUT, ..ApiRequest::new(Method::POST, "/backup", &[]) };
+        let answer = self.sender.send(&request.with(body), |answer| Ok(answer.into_body().into_reader()))?;
+        Ok(BackupDownload { chunks: read_in_background(answer), chunk: Cursor::default() })
+    }
+
+    /// Lets a restored cluster take over its workers and VMs.
+    pub fn take_over(&self) -> Result<(), ClientError> {
+        self.command("/take-over")
+    }
+}
+
+struct BackupDownload {
+    chunks: Receiver<io::Result<Vec<u8>>>,
+    chunk: Cursor<Vec<u8>>,
+}
+
+impl Read for BackupDownload {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if self.chunk.position() == self.chunk.get_ref().len() as u64 {
+            let next = self.chunks.recv_timeout(SILENCE_TIMEOUT);
+            self.chunk =
+                Cursor::new(next.map_err(|_| io::Error::other("the server has stopped answering"))??);
+        }
+        self.chunk.read(into)
+    }
+}

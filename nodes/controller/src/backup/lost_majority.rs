@@ -1,0 +1,47 @@
+//! Says what to do when a controller starts and finds no majority.
+
+use crate::controller::Controller;
+use std::path::PathBuf;
+use std::time::Duration;
+use thiserror::Error;
+use tidegate_scheduler::Core;
+
+/// Several elections fit into this time.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A controller of several has found no leader since its start.
+#[derive(Debug, Error)]
+#[error(
+    "{folder} is the folder of one controller of several, and no leader is elected without a majority of them. Start the others \
+     ({others}). If they are lost for good, stop this one and make the cluster again from this folder: `tidegate backup restore \
+     {folder} --data NEW_FOLDER`"
+)]
+pub struct LostMajority {
+    folder: PathBuf,
+    others: String,
+}
+
+impl Controller {
+    /// Waits for the first leader, for as long as an election may take. The only controller always becomes one.
+    pub async fn expect_leader(&self) -> Result<(), LostMajority> {
+        if tokio::time::timeout(ELECTION_TIMEOUT, self.settled()).await.is_ok() {
+            return Ok(());
+        }
+        let others = |core: &Core| {
+            let others = core.state().controllers().filter(|(id, _)| *id != core.id());
+            others.map(|(id, other)| format!("{id} {}", other.card.address).trim_end().to_owned()).collect()
+        };
+        let others: Vec<String> = self.read(others).await.unwrap_or_default();
+        if others.is_empty() {
+            return Ok(());
+        }
+        Err(LostMajority { folder: self.folder().to_owned(), others: others.join(", ") })
+    }
+}
+
+/// Logs the advice. The controller goes on waiting for the others.
+pub(crate) async fn warn(controller: Controller) {
+    if let Err(lost) = controller.expect_leader().await {
+        tracing::warn!("{lost}");
+    }
+}

@@ -1,0 +1,242 @@
+//! Makes the data folder of a cluster with one new controller, from a backup or from the folder of a surviving controller.
+
+use super::copied_folder::{begin_log, replay, skip_used_numbers};
+use super::{ClusterKeys, subject};
+use crate::disk::{DataFolder, DurableLog, LogOptions};
+use crate::links::network::{NetworkError, stored_authority};
+use crate::membership::{self, Membership};
+use crate::start::durable_state;
+use crate::start::error::StartError;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use thiserror::Error;
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
+use tidegate_scheduler::State;
+use tidegate_scheduler::event::Event;
+use tidegate_store::{
+    BackupError, BackupSubject, BlobStore, Digest, RunHistory, StoreError, StoreOptions, StoredBackup,
+};
+use tidegate_transport::tls::ClusterCa;
+
+/// Blobs up to this size are stored together, with one sync.
+const SMALL_BYTES: u64 = 64 << 10;
+const BATCH: usize = 256;
+const HISTORY: &str = "history.db";
+
+/// Why no cluster was made.
+#[derive(Debug, Error)]
+pub enum RestoreError {
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// One of the two data folders cannot be read or written.
+    #[error(transparent)]
+    Folder(Box<StartError>),
+    #[error("{0} is no data folder of a controller that has started")]
+    NoController(PathBuf),
+    #[error("the keys in the backup cannot be read: {0}")]
+    Keys(#[from] rmp_serde::decode::Error),
+    #[error("{folder} belongs to another cluster: {found}, not {wanted}. Restore into an empty folder")]
+    OtherCluster { folder: PathBuf, found: String, wanted: String },
+    #[error("{0} is not empty, and nothing is overwritten: move it away, or name a new folder")]
+    NotEmpty(PathBuf),
+    #[error("{cause}; {folder} is incomplete: delete it before you try again")]
+    Incomplete { folder: PathBuf, cause: Box<RestoreError> },
+}
+
+fn failed(error: impl Into<StartError>) -> RestoreError {
+    RestoreError::Folder(Box::new(error.into()))
+}
+
+/// A cluster that was read, and can be written into a new data folder.
+pub struct RestorableCluster {
+    pub subject: BackupSubject,
+    /// The clients' token, if a backup has it.
+    pub token: Option<String>,
+    /// With their sizes.
+    pub blobs: Vec<(Digest, u64)>,
+    ca: ClusterCa,
+    state: State,
+    /// The last known term; 0 for a backup.
+    term: u64,
+    origin: RestoreOrigin,
+}
+
+enum RestoreOrigin {
+    Backup(Box<StoredBackup>),
+    /// The folder stays locked. `events` are those of the log after its snapshot.
+    Survivor {
+        _folder: DataFolder,
+        store: BlobStore,
+        history: RunHistory,
+        events: Vec<Event>,
+    },
+}
+
+impl RestorableCluster {
+    /// Reads the state and the keys of a backup.
+    pub fn of_backup(backup: StoredBackup) -> Result<RestorableCluster, RestoreError> {
+        let (mut keys, mut image) = (Vec::new(), Vec::new());
+        backup.read(&backup.manifest.keys, &mut keys)?;
+        backup.read(&backup.manifest.state, &mut image)?;
+        let ClusterKeys { ca, ca_key, token } = rmp_serde::from_slice(&keys)?;
+        let ca = ClusterCa::from_pem(&ca, &ca_key).map_err(|error| failed(NetworkError::from(error)))?;
+        let mut state = State::decode(&image).map_err(failed)?;
+        // This refuses the state of a later release.
+        replay(&mut state, &[]).map_err(failed)?;
+        let (listed, mut blobs) = (backup.blobs()?, backup.files()?);
+        blobs.retain(|(digest, _)| listed.binary_search(digest).is_ok());
+        let (subject, origin) = (backup.manifest.subject.clone(), RestoreOrigin::Backup(Box::new(backup)));
+        Ok(RestorableCluster { subject, token: Some(token), blobs, ca, state, term: 0, origin })
+    }
+
+    /// Reads the data folder of a controller that is stopped. It stays a member of its cluster.
+    pub fn of_folder(path: &Path) -> Result<RestorableCluster, RestoreError> {
+        let member = membership::read(path).map_err(failed)?.filter(|member| member.begun);
+        let Some((member, ca)) = member.zip(authority(path)?) else {
+            return Err(RestoreError::NoController(path.to_owned()));
+        };
+        let folder = DataFolder::open(path).map_err(failed)?;
+        let durable = durable_state::load(&folder, &LogOptions::default(), &member).map_err(failed)?;
+        durable.notices.iter().for_each(|notice| tracing::warn!("{notice}"));
+        let (mut state, restored) = (durable.state, durable.restored);
+        let store = open_store(&folder)?;
+        let history =
+            durable_state::open_history(&folder, &store, restored.point.index, true).map_err(failed)?;
+        let events = replay(&mut state, &restored.entries).map_err(failed)?;
+        let mut blobs = Vec::new();
+        store.for_each(|blob| blobs.push((blob.digest, blob.size))).map_err(failed)?;
+        let (subject, term) = (subject(&state, &ca), restored.hard_state.term);
+        let origin = RestoreOrigin::Survivor { _folder: folder, store, history, events };
+        Ok(RestorableCluster { subject, token: None, blobs, ca, state, term, origin })
+    }
+
+    /// Refuses a folder that is in use for something.
+    fn check_target(&self, data: &Path) -> Result<(), RestoreError> {
+        if let Some(other) = authority(data)?
+            && !other.trusted().iter().any(|ca| self.ca.trusted().contains(ca))
+        {
+            let found = format!("cluster {} with authority {}", other.cert().cluster(), other.fingerprint());
+            return Err(RestoreError::OtherCluster {
+                folder: data.to_owned(),
+                found,
+                wanted: self.subject.to_string(),
+            });
+        }
+        // The controller's configuration may be there already.
+        let mut entries = std::fs::read_dir(data).into_iter().flatten().flatten();
+        if entries.any(|entry| entry.file_name() != "lost+found" && entry.file_name() != "controller.toml") {
+            return Err(RestoreError::NotEmpty(data.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Writes the new data folder. `copied` is told the size of each blob. Returns how many blobs that runs name are missing.
+    pub fn write(self, data: &Path, takes_over: bool, copied: &dyn Fn(u64)) -> Result<usize, RestoreError> {
+        self.check_target(data)?;
+        let folder = DataFolder::open(data).map_err(failed)?;
+        self.fill(&folder, takes_over, copied)
+            .map_err(|cause| RestoreError::Incomplete { folder: data.to_owned(), cause: Box::new(cause) })
+    }
+
+    fn fill(
+        mut self,
+        folder: &DataFolder,
+        takes_over: bool,
+        copied: &dyn Fn(u64),
+    ) -> Result<usize, RestoreError> {
+        let id = self.state.found_again(takes_over);
+        // The membership comes first and the log last: no controller starts on a folder that has lost its log.
+        let member =
+            Membership { id: id.0, founders: vec![id.0], cluster: self.subject.cluster.clone(), begun: true };
+        membership::write(folder.path(), &member).map_err(failed)?;
+        self.ca.save(&folder.tls()).map_err(|error| failed(NetworkError::from(error)))?;
+        let store = open_store(folder)?;
+        self.copy_blobs(&store, copied)?;
+        let history = self.copy_history(&folder.store().join(HISTORY), store)?;
+        let missing = history.missing_blobs().map_err(failed)?.len();
+        let point = skip_used_numbers(folder, &history, &mut self.state, id, self.term).map_err(failed)?;
+        let (mut log, _) = DurableLog::open(folder, LogOptions::default()).map_err(failed)?;
+        begin_log(&mut log, point).map_err(failed)?;
+        Ok(missing)
+    }
+
+    fn copy_history(&self, path: &Path, store: BlobStore) -> Result<RunHistory, RestoreError> {
+        let events = match &self.origin {
+            RestoreOrigin::Backup(backup) => {
+                let fill =
+                    |file: &mut _| backup.read(&backup.manifest.history, file).map_err(io::Error::other);
+                let written = atomic_file::write_with(path, PRIVATE, Durability::Synced, fill);
+                written.map_err(|error| io_error("write", path, error))?;
+                &[][..]
+            }
+            RestoreOrigin::Survivor { history, events, .. } => {
+                history.pin().map_err(failed)?.copy_to(path).map_err(failed)?;
+                events.as_slice()
+            }
+        };
+        let history = RunHistory::open(path, store).map_err(failed)?;
+        history.apply(events).map_err(failed)?;
+        Ok(history)
+    }
+
+    fn copy_blobs(&self, to: &BlobStore, copied: &dyn Fn(u64)) -> Result<(), RestoreError> {
+        for batch in self.blobs.chunks(BATCH) {
+            let mut small = Vec::new();
+            for (digest, size) in batch {
+                match self.copy_blob(digest, *size, to) {
+                    Ok(bytes) => small.extend(bytes),
+                    // The last folder of a cluster is worth more than one of its files.
+                    Err(error) if is_damaged_blob(&error) => {
+                        tracing::warn!(%digest, %error, "a file is left out")
+                    }
+                    Err(error) => return Err(error),
+                }
+                copied(*size);
+            }
+            to.put_many(small).map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    /// Stores a large blob, and returns the bytes of a small one.
+    fn copy_blob(&self, digest: &Digest, size: u64, to: &BlobStore) -> Result<Option<Vec<u8>>, RestoreError> {
+        let reader: Box<dyn Read> = match &self.origin {
+            RestoreOrigin::Backup(backup) if size <= SMALL_BYTES => {
+                let mut bytes = Vec::new();
+                backup.read(&[*digest], &mut bytes)?;
+                return Ok(Some(bytes));
+            }
+            RestoreOrigin::Backup(backup) => Box::new(backup.open_unchecked(digest)?),
+            RestoreOrigin::Survivor { store, .. } if size <= SMALL_BYTES => {
+                return store.get(digest).map_err(failed);
+            }
+            RestoreOrigin::Survivor { store, .. } => match store.open_blob(digest).map_err(failed)? {
+                Some(blob) => Box::new(blob),
+                None => return Ok(None),
+            },
+        };
+        to.put_stream(reader, Some(*digest), size).map(|_| None).map_err(failed)
+    }
+}
+
+/// Whether a blob of a surviving folder does not match its digest.
+fn is_damaged_blob(error: &RestoreError) -> bool {
+    let RestoreError::Folder(error) = error else { return false };
+    match &**error {
+        StartError::Store(StoreError::Source(error)) => error.kind() == io::ErrorKind::InvalidData,
+        other => matches!(other, StartError::Store(StoreError::Damaged { .. })),
+    }
+}
+
+fn authority(data: &Path) -> Result<Option<ClusterCa>, RestoreError> {
+    stored_authority(data).map_err(|error| failed(NetworkError::from(error)))
+}
+
+fn open_store(folder: &DataFolder) -> Result<BlobStore, RestoreError> {
+    BlobStore::open(folder.store().join("blobs"), StoreOptions::default()).map_err(failed)
+}
+
+fn io_error(doing: &'static str, path: &Path, source: io::Error) -> RestoreError {
+    failed(StoreError::Io { doing, path: path.to_owned(), source: Arc::new(source) })
+}

@@ -1,0 +1,102 @@
+//! Sends a backup of the cluster, and lets a restored cluster take over.
+
+use crate::app::App;
+use crate::body_stream::body_of;
+use crate::caller::Caller;
+use crate::problem::{ApiError, ApiResult, bad_request, internal, stopping, too_large};
+use crate::routes::parameters::Bytes;
+use actix_web::http::header;
+use actix_web::{HttpResponse, post, web};
+use std::io::{self, BufWriter, Write};
+use tidegate_controller::{NoBackup, TransferError};
+use tidegate_scheduler::access::Act;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::version;
+use tidegate_store::MAX_PRESENT;
+use tokio::sync::{Semaphore, mpsc};
+
+const DIGEST_BYTES: usize = 32;
+const CHUNK_BYTES: usize = 128 << 10;
+
+/// Each backup under way has a copy of the state in memory, and one of history on the disk. Further ones wait.
+static UNDER_WAY: Semaphore = Semaphore::const_new(2);
+
+/// Returns a backup with all that was acknowledged before the request. It is secret: it has the cluster's keys.
+///
+/// The request has the SHA-256 of each file that the caller has already, 32 bytes each, in ascending order; those are not sent.
+/// `tidegate backup create` reads the response, and writes the folder of the backup.
+#[utoipa::path(operation_id = "create_backup", tag = "controllers",
+    request_body(content = Bytes, content_type = "application/octet-stream"), responses(
+    (status = 200, description = "The new files, and then the manifest", body = Bytes, content_type = "application/octet-stream"),
+))]
+#[post("/api/v1/backup")]
+pub(crate) async fn create(app: web::Data<App>, caller: Caller, body: web::Payload) -> ApiResult {
+    let turn = UNDER_WAY.acquire().await.map_err(internal)?;
+    let present = body.to_bytes_limited(MAX_PRESENT * DIGEST_BYTES).await;
+    let present = present
+        .map_err(|_| too_large(format!("a request has at most {MAX_PRESENT} digests")))?
+        .map_err(|error| bad_request(format!("the body cannot be read: {error}")))?;
+    if !present.len().is_multiple_of(DIGEST_BYTES) {
+        return Err(bad_request(format!("the body must consist of digests of {DIGEST_BYTES} bytes")));
+    }
+    // During an upgrade, controllers of the last release could not read this entry of the audit log.
+    if app.read(|core| core.state().version() >= version::BACKUPS).await? {
+        app.authorise(&caller, Act::CreateBackup).await?;
+    }
+    app.catch_up().await?;
+    let source = app.controller.backup(app.config.token.clone()).await?;
+    tracing::info!(user = caller.user(), entry = source.subject.entry, "a backup is sent");
+
+    let (chunks, body) = mpsc::channel(4);
+    // The task is not awaited: it ends with the backup, or when the client disconnects.
+    drop(web::block(move || {
+        let _turn = turn;
+        if let Err(error) =
+            source.send(&present, BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(chunks.clone())))
+        {
+            tracing::warn!(%error, "a backup was cut short");
+            drop(chunks.blocking_send(Err(error)));
+        }
+    }));
+    Ok(HttpResponse::Ok()
+        .content_type("application/octet-stream")
+        .insert_header((header::CACHE_CONTROL, "no-store"))
+        .streaming(body_of(body)))
+}
+
+/// Lets a restored cluster take over its workers and VMs. For any other cluster this changes nothing.
+#[utoipa::path(tag = "controllers", responses(
+    (status = 204, description = "The cluster starts and stops runs, and creates and deletes VMs"),
+))]
+#[post("/api/v1/take-over")]
+pub(crate) async fn take_over(app: web::Data<App>, caller: Caller) -> ApiResult {
+    app.controller.ask_leader(None, ClientCommand::TakeOver.requested_by(caller.requester())).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+/// Writes a response's body from a blocking thread.
+struct ChunkWriter(mpsc::Sender<io::Result<web::Bytes>>);
+
+impl Write for ChunkWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self.0.blocking_send(Ok(web::Bytes::copy_from_slice(bytes)));
+        sent.map(|()| bytes.len()).map_err(|_| io::Error::other("the client has disconnected"))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl From<NoBackup> for ApiError {
+    fn from(error: NoBackup) -> ApiError {
+        match error {
+            NoBackup::History(error) => error.into(),
+            NoBackup::Stopping(error) => stopping(error),
+            NoBackup::Blob(error) => error.into(),
+            NoBackup::Copy(TransferError::Store(error)) => error.into(),
+            NoBackup::Copy(TransferError::History(error)) => error.into(),
+            NoBackup::Copy(error) => internal(error),
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! The backup of a cluster: its folder, and the stream that fills it.
+//!
+//! ```text
+//! manifest      its own digest on the first line, then JSON that names everything else by digest
+//! content/ab/…  blobs, and pieces of the state, of history and of the list of blobs; each named by its digest
+//! ```
+//!
+//! Files of content never change, and the manifest is replaced last. So the folder holds a whole backup at every moment.
+
+mod receive;
+mod send;
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use tidegate_scheduler::time::WallMicros;
+
+pub use receive::{BackupReceiver, ReceivedBackup};
+pub use send::BackupSource;
+
+use crate::{Digest, DigestWriter, StoreError};
+
+const MANIFEST: &str = "manifest";
+const CONTENT: &str = "content";
+/// The format that this release writes, and the newest that it reads.
+const FORMAT: u32 = 1;
+const MANIFEST_MAX_BYTES: u64 = 64 << 20;
+/// The first byte of a record of the stream. The digest, the length and the bytes follow.
+const CONTENT_RECORD: u8 = b'C';
+const MANIFEST_RECORD: u8 = b'M';
+
+/// The most digests that a receiver names as present. It gets further content again.
+pub const MAX_PRESENT: usize = 8 << 20;
+
+/// Why a backup cannot be made or used.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(
+        "{0} is no backup: it has no file `manifest`. `tidegate backup create` writes that last; run it again if it was interrupted"
+    )]
+    NoManifest(PathBuf),
+    #[error("{0} has other files, and no backup; name an empty or new folder")]
+    Occupied(PathBuf),
+    #[error("the backup is cut short: {0} is missing. Copy the whole folder again, or use another backup")]
+    CutShort(PathBuf),
+    #[error(
+        "the backup is damaged: {0} was cut short or changed, and does not match its digest. Use another backup; if the cluster \
+         runs, delete that file and run `tidegate backup create` again"
+    )]
+    Damaged(PathBuf),
+    #[error(
+        "{0} was written by a later release, or is no manifest; use the release that has made the backup"
+    )]
+    Format(PathBuf),
+    #[error(
+        "{folder} has a backup of another cluster: {found}, not {wanted}. Use another folder; do so too if the cluster's \
+         authority was renewed since"
+    )]
+    OtherCluster { folder: PathBuf, found: String, wanted: String },
+    #[error(
+        "the new backup was cut short: {0}. An earlier one in the folder is unharmed; run the command again, which keeps what has arrived"
+    )]
+    Interrupted(io::Error),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// What a backup is of.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupSubject {
+    pub cluster: String,
+    /// Fingerprints of the cluster's CA and, during a renewal, of the former one.
+    pub authorities: Vec<String>,
+    pub created: WallMicros,
+    /// The release of the controller that made it.
+    pub release: String,
+    /// The last log entry that it holds.
+    pub entry: u64,
+    pub open_runs: u64,
+    pub ended_runs: u64,
+    pub nodes: u64,
+}
+
+impl std::fmt::Display for BackupSubject {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            f,
+            "cluster {} with authority {}",
+            self.cluster,
+            self.authorities.first().map_or("", String::as_str)
+        )
+    }
+}
+
+/// The table of contents of a backup. Each part is a list of pieces.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BackupManifest {
+    format: u32,
+    pub subject: BackupSubject,
+    pub keys: Vec<Digest>,
+    pub state: Vec<Digest>,
+    pub history: Vec<Digest>,
+    /// The digests of all blobs.
+    blobs: Vec<Digest>,
+    /// How many blobs no controller had, or could read.
+    pub lost: u64,
+}
+
+/// A backup in a folder. Reading it changes nothing there.
+#[derive(Debug)]
+pub struct StoredBackup {
+    folder: PathBuf,
+    pub manifest: BackupManifest,
+}
+
+impl StoredBackup {
+    /// Reads the manifest.
+    ///
+    /// # Errors
+    /// When it is missing, damaged, or of a later release.
+    pub fn open(folder: &Path) -> Result<StoredBackup, BackupError> {
+        let (path, mut bytes) = (folder.join(MANIFEST), Vec::new());
+        match File::open(&path).and_then(|file| file.take(MANIFEST_MAX_BYTES).read_to_end(&mut bytes)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && folder.is_dir() => {
+                Err(BackupError::NoManifest(folder.to_owned()))
+            }
+            Err(error) => Err(StoreError::io("read", &path, error).into()),
+            Ok(_) => StoredBackup::parse(folder, &bytes),
+        }
+    }
+
+    fn parse(folder: &Path, bytes: &[u8]) -> Result<StoredBackup, BackupError> {
+        let path = folder.join(MANIFEST);
+        let lines = std::str::from_utf8(bytes).ok().and_then(|text| text.split_once('\n'));
+        let whole = lines.filter(|(digest, json)| *digest == Digest::of(json.as_bytes()).to_string());
+        let Some((_, json)) = whole else { return Err(BackupError::Damaged(path)) };
+        let manifest = serde_json::from_str::<BackupManifest>(json).ok().filter(|read| read.format <= FORMAT);
+        Ok(StoredBackup { folder: folder.to_owned(), manifest: manifest.ok_or(BackupError::Format(path))? })
+    }
+
+    /// Refuses the backup unless its cluster has one of these CAs.
+    ///
+    /// # Errors
+    /// [`BackupError::OtherCluster`].
+    pub fn expect_authority(&self, fingerprints: &[String]) -> Result<(), BackupError> {
+        let subject = &self.manifest.subject;
+        if fingerprints.iter().any(|wanted| subject.authorities.contains(wanted)) {
+            return Ok(());
+        }
+        let (folder, wanted) = (self.folder.clone(), fingerprints.first().cloned().unwrap_or_default());
+        Err(BackupError::OtherCluster { folder, found: subject.to_string(), wanted })
+    }
+
+    /// The blobs in the backup.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub fn blobs(&self) -> Result<Vec<Digest>, BackupError> {
+        let mut list = Vec::new();
+        self.read(&self.manifest.blobs, &mut list)?;
+        Ok(list.as_chunks().0.iter().copied().map(Digest::from_bytes).collect())
+    }
+
+    /// Every file of content, with its size.
+    ///
+    /// # Errors
+    /// [`BackupError::CutShort`] for the first that is missing.
+    pub fn files(&self) -> Result<Vec<(Digest, u64)>, BackupError> {
+        let BackupManifest { keys, state, history, blobs, .. } = &self.manifest;
+        let mut all = self.blobs()?;
+        all.extend([keys, state, history, blobs].into_iter().flatten());
+        all.sort_unstable();
+        all.dedup();
+        let sized = |digest| {
+            let path = place(&self.folder, &digest);
+            Ok((digest, fs::metadata(&path).map_err(|error| unreadable(&path, error))?.len()))
+        };
+        all.into_iter().map(sized).collect()
+    }
+
+    /// Opens a file of content. The caller checks its digest.
+    ///
+    /// # Errors
+    /// When it is missing or cannot be opened.
+    pub fn open_unchecked(&self, digest: &Digest) -> Result<File, BackupError> {
+        let path = place(&self.folder, digest);
+        File::open(&path).map_err(|error| unreadable(&path, error))
+    }
+
+    /// Writes pieces one after another, and checks each.
+    ///
+    /// # Errors
+    /// When one is missing or damaged, or cannot be copied.
+    pub fn read(&self, pieces: &[Digest], to: &mut impl Write) -> Result<(), BackupError> {
+        for digest in pieces {
+            let path = place(&self.folder, digest);
+            let found = copy_hashed(self.open_unchecked(digest)?, to);
+            if found.map_err(|error| StoreError::io("copy", &path, error))? != *digest {
+                return Err(BackupError::Damaged(path));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn place(folder: &Path, digest: &Digest) -> PathBuf {
+    let hex = digest.hex();
+    folder.join(CONTENT).join(&hex[..2]).join(hex)
+}
+
+fn unreadable(path: &Path, error: io::Error) -> BackupError {
+    match error.kind() {
+        io::ErrorKind::NotFound => BackupError::CutShort(path.to_owned()),
+        _ => StoreError::io("read", path, error).into(),
+    }
+}
+
+/// Returns the digest of the copied bytes.
+fn copy_hashed(mut from: impl Read, to: &mut impl Write) -> io::Result<Digest> {
+    let (mut digest, mut buffer) = (DigestWriter::new(), vec![0; 64 << 10]);
+    loop {
+        let count = match from.read(&mut buffer) {
+            Ok(0) => return Ok(digest.finish()),
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            read => read?,
+        };
+        digest.update(&buffer[..count]);
+        to.write_all(&buffer[..count])?;
+    }
+}

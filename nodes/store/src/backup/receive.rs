@@ -1,0 +1,225 @@
+//! Writes the stream of a backup into its folder.
+
+use std::collections::{BTreeSet, HashSet};
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use tidegate_os::atomic_file::{self, Durability, PRIVATE, target_of_draft};
+
+use super::{
+    BackupError, CONTENT, CONTENT_RECORD, MANIFEST, MANIFEST_MAX_BYTES, MANIFEST_RECORD, MAX_PRESENT,
+    StoredBackup, copy_hashed, place,
+};
+use crate::{Digest, FolderLock, StoreError};
+
+/// More new files than this are synced with their whole file system, which is then faster.
+const SYNCED_SINGLY: usize = 2000;
+
+/// The locked folder of a backup that is being made.
+pub struct BackupReceiver {
+    folder: PathBuf,
+    /// The last good backup.
+    pub earlier: Option<StoredBackup>,
+    present: BTreeSet<Digest>,
+    unsynced: Vec<PathBuf>,
+    _lock: FolderLock,
+}
+
+/// A backup that is whole and durable.
+pub struct ReceivedBackup {
+    pub backup: StoredBackup,
+    /// The bytes of content that were new.
+    pub copied: u64,
+}
+
+impl BackupReceiver {
+    /// Opens the folder, or creates it, and finds out what content it has.
+    ///
+    /// # Errors
+    /// When it has other files or a damaged manifest, is in use, or cannot be written.
+    pub fn open(folder: &Path) -> Result<BackupReceiver, BackupError> {
+        create_folder(folder)?;
+        let earlier = match StoredBackup::open(folder) {
+            Err(BackupError::NoManifest(_)) => None,
+            opened => Some(opened?),
+        };
+        let is_ours = |path: &PathBuf| {
+            let name = name_of(path);
+            [CONTENT, "lock", "lost+found"].contains(&name) || target_of_draft(name) == Some(MANIFEST)
+        };
+        if earlier.is_none() && !entries(folder)?.iter().all(is_ours) {
+            return Err(BackupError::Occupied(folder.to_owned()));
+        }
+        let _lock = FolderLock::take(folder)?;
+        create_folder(&folder.join(CONTENT))?;
+        let (present, unsynced) = (BTreeSet::new(), Vec::new());
+        let mut receiver = BackupReceiver { folder: folder.to_owned(), earlier, present, unsynced, _lock };
+        receiver.find_present()?;
+        Ok(receiver)
+    }
+
+    /// Files that are older than the manifest were checked and synced before it. The others are read again: a backup that
+    /// was interrupted has left them, or something has changed them.
+    fn find_present(&mut self) -> Result<(), StoreError> {
+        let modified = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).ok();
+        let checked = modified(&self.folder.join(MANIFEST));
+        for path in self.content()? {
+            let Some(digest) = Digest::from_hex(name_of(&path).as_bytes()) else { continue };
+            if modified(&path).zip(checked).is_none_or(|(modified, checked)| modified >= checked) {
+                let found = File::open(&path).and_then(|file| copy_hashed(file, &mut io::sink()));
+                if found.map_err(|error| StoreError::io("read", &path, error))? != digest {
+                    remove(&path)?;
+                    continue;
+                }
+                self.unsynced.push(path);
+            }
+            self.present.insert(digest);
+        }
+        Ok(())
+    }
+
+    fn content(&self) -> Result<Vec<PathBuf>, StoreError> {
+        let mut files = Vec::new();
+        for part in entries(&self.folder.join(CONTENT))?.iter().filter(|part| part.is_dir()) {
+            files.extend(entries(part)?);
+        }
+        Ok(files)
+    }
+
+    /// The digests of the content that need not be sent, in ascending order.
+    pub fn present(&self) -> Vec<u8> {
+        self.present.iter().take(MAX_PRESENT).flat_map(|digest| *digest.as_bytes()).collect()
+    }
+
+    /// Reads the stream. `begun` is told about how many bytes it has, and returns what counts them. Once the backup is whole, it replaces the earlier one.
+    ///
+    /// # Errors
+    /// When the stream ends early or is of another cluster, or the folder cannot be written.
+    pub fn receive<C: Fn(u64)>(
+        mut self,
+        mut stream: impl Read,
+        begun: impl FnOnce(u64) -> C,
+    ) -> Result<ReceivedBackup, BackupError> {
+        let count = begun(u64::from_le_bytes(field(&mut stream)?));
+        let mut copied = 0;
+        loop {
+            let ([kind], digest) = (field(&mut stream)?, Digest::from_bytes(field(&mut stream)?));
+            let length = u64::from_le_bytes(field(&mut stream)?);
+            match kind {
+                CONTENT_RECORD => self.store(digest, stream.by_ref().take(length), &count)?,
+                MANIFEST_RECORD if length <= MANIFEST_MAX_BYTES => {
+                    let mut manifest = vec![0; length as usize];
+                    stream.read_exact(&mut manifest).map_err(BackupError::Interrupted)?;
+                    return Ok(ReceivedBackup { backup: self.finish(&manifest)?, copied });
+                }
+                _ => {
+                    return Err(BackupError::Interrupted(io::Error::other(
+                        "the server has sent something else",
+                    )));
+                }
+            }
+            copied += length;
+        }
+    }
+
+    /// Content that does not match its digest is dropped. [`finish`](Self::finish) fails if the manifest names it.
+    fn store(
+        &mut self,
+        digest: Digest,
+        bytes: io::Take<impl Read>,
+        count: &dyn Fn(u64),
+    ) -> Result<(), BackupError> {
+        let path = place(&self.folder, &digest);
+        path.parent().map(create_folder).transpose()?;
+        let (mut record, mut is_damaged) = (StreamRecord { bytes, count, failed: false }, false);
+        let written = atomic_file::write_with(&path, PRIVATE, Durability::Unsynced, |file| {
+            is_damaged = copy_hashed(&mut record, file)? != digest;
+            if is_damaged { Err(io::ErrorKind::InvalidData.into()) } else { Ok(()) }
+        });
+        match written {
+            Ok(()) => self.unsynced.push(path),
+            Err(error) if record.failed => return Err(BackupError::Interrupted(error)),
+            Err(_) if is_damaged => {}
+            Err(error) => return Err(StoreError::io("write", &path, error).into()),
+        }
+        Ok(())
+    }
+
+    fn finish(self, manifest: &[u8]) -> Result<StoredBackup, BackupError> {
+        let backup = StoredBackup::parse(&self.folder, manifest)?;
+        if let Some(earlier) = &self.earlier {
+            earlier.expect_authority(&backup.manifest.subject.authorities)?;
+        }
+        let needed: HashSet<Digest> = backup.files()?.into_iter().map(|(digest, _)| digest).collect();
+        self.sync().map_err(|error| StoreError::io("sync", &self.folder, error))?;
+        let path = self.folder.join(MANIFEST);
+        atomic_file::write(&path, manifest, PRIVATE, Durability::Synced)
+            .map_err(|error| StoreError::io("write", &path, error))?;
+        for path in self.content()? {
+            let name = name_of(&path);
+            let is_unused = Digest::from_hex(name.as_bytes()).is_some_and(|digest| !needed.contains(&digest));
+            if is_unused || target_of_draft(name).is_some() {
+                remove(&path)?;
+            }
+        }
+        Ok(backup)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        if self.unsynced.len() > SYNCED_SINGLY {
+            return Ok(rustix::fs::syncfs(File::open(&self.folder)?)?);
+        }
+        let folders: BTreeSet<&Path> =
+            self.unsynced.iter().flat_map(|file| file.ancestors().skip(1).take(3)).collect();
+        let mut all = self.unsynced.iter().map(PathBuf::as_path).chain(folders);
+        all.try_for_each(|path| File::open(path)?.sync_all())
+    }
+}
+
+/// The bytes of one record. It tells a failure of the stream from one of the disk.
+struct StreamRecord<'a, R> {
+    bytes: io::Take<R>,
+    count: &'a dyn Fn(u64),
+    failed: bool,
+}
+
+impl<R: Read> Read for StreamRecord<'_, R> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let read = match self.bytes.read(into) {
+            Ok(0) if self.bytes.limit() > 0 => Err(io::ErrorKind::UnexpectedEof.into()),
+            read => read,
+        };
+        self.failed = read.is_err();
+        read.inspect(|bytes| (self.count)(*bytes as u64))
+    }
+}
+
+fn field<const N: usize>(stream: &mut impl Read) -> Result<[u8; N], BackupError> {
+    let mut bytes = [0; N];
+    stream.read_exact(&mut bytes).map_err(BackupError::Interrupted)?;
+    Ok(bytes)
+}
+
+fn name_of(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+}
+
+fn create_folder(path: &Path) -> Result<(), StoreError> {
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(path)
+        .map_err(|error| StoreError::io("create", path, error))
+}
+
+fn remove(path: &Path) -> Result<(), StoreError> {
+    fs::remove_file(path).map_err(|error| StoreError::io("remove", path, error))
+}
+
+fn entries(folder: &Path) -> Result<Vec<PathBuf>, StoreError> {
+    let listed: io::Result<_> =
+        fs::read_dir(folder).and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
+    listed.map_err(|error| StoreError::io("list", folder, error))
+}

@@ -1,0 +1,134 @@
+//! Writes the stream of a backup: about how many bytes follow, the content that the receiver lacks, and the manifest.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
+
+use super::{BackupManifest, BackupSubject, CONTENT_RECORD, FORMAT, MANIFEST_RECORD};
+use crate::{BlobInfo, BlobStore, Digest};
+
+/// State and history are cut into pieces of this size, so that only the changed ones are sent again.
+const PIECE_BYTES: u64 = 256 << 10;
+
+/// A cluster at one log entry.
+pub struct BackupSource {
+    pub subject: BackupSubject,
+    pub keys: Vec<u8>,
+    pub state: Vec<u8>,
+    pub history: File,
+    pub store: BlobStore,
+    /// The blobs of the store.
+    pub blobs: Vec<BlobInfo>,
+    /// The blobs that are referred to, and that no controller has.
+    pub lost: Vec<Digest>,
+}
+
+struct BackupStream<'a, W> {
+    out: W,
+    present: &'a [[u8; 32]],
+}
+
+impl BackupSource {
+    /// Writes the stream. `present` has the digests of what the receiver has, in ascending order.
+    ///
+    /// # Errors
+    /// When `out` fails, or history cannot be read.
+    pub fn send(mut self, present: &[u8], out: impl Write) -> io::Result<()> {
+        let mut stream = BackupStream { out, present: present.as_chunks().0 };
+        let lacks = |digest: &Digest| !stream.has(digest);
+        let mut bytes: u64 = self.blobs.iter().filter(|blob| lacks(&blob.digest)).map(|blob| blob.size).sum();
+        let mut count = |digest, piece: &[u8]| {
+            bytes += if lacks(&digest) { piece.len() as u64 } else { 0 };
+            Ok(())
+        };
+        cut(self.state.as_slice(), &mut count)?;
+        cut(&self.history, &mut count)?;
+        self.history.rewind()?;
+        stream.out.write_all(&bytes.to_le_bytes())?;
+
+        let keys = stream.pieces(self.keys.as_slice())?;
+        let state = stream.pieces(self.state.as_slice())?;
+        let history = stream.pieces(&self.history)?;
+        // A blob that the cluster has lost stays in the backup.
+        let mut all: Vec<Digest> = self.blobs.iter().map(|blob| blob.digest).chain(self.lost).collect();
+        all.sort_unstable();
+        all.dedup();
+        let (mut list, mut lost) = (Vec::new(), 0);
+        for digest in all {
+            if stream.has(&digest) || stream.blob(&self.store, digest)? {
+                list.extend(digest.as_bytes());
+            } else {
+                lost += 1;
+            }
+        }
+        let blobs = stream.pieces(list.as_slice())?;
+
+        let manifest =
+            BackupManifest { format: FORMAT, subject: self.subject, keys, state, history, blobs, lost };
+        let json = serde_json::to_string_pretty(&manifest)? + "\n";
+        let text = format!("{}\n{json}", Digest::of(json.as_bytes()));
+        stream.begin(MANIFEST_RECORD, Digest::of(text.as_bytes()), text.len() as u64)?;
+        stream.out.write_all(text.as_bytes())?;
+        stream.out.flush()
+    }
+}
+
+impl<W: Write> BackupStream<'_, W> {
+    fn has(&self, digest: &Digest) -> bool {
+        self.present.binary_search(digest.as_bytes()).is_ok()
+    }
+
+    fn begin(&mut self, kind: u8, digest: Digest, length: u64) -> io::Result<()> {
+        self.out.write_all(&[&[kind][..], digest.as_bytes(), &length.to_le_bytes()].concat())
+    }
+
+    fn pieces(&mut self, part: impl Read) -> io::Result<Vec<Digest>> {
+        cut(part, |digest, piece| {
+            if self.has(&digest) {
+                return Ok(());
+            }
+            self.begin(CONTENT_RECORD, digest, piece.len() as u64)?;
+            self.out.write_all(piece)
+        })
+    }
+
+    /// Returns whether the blob was sent whole. One damaged blob must not keep a cluster from having a backup.
+    fn blob(&mut self, store: &BlobStore, digest: Digest) -> io::Result<bool> {
+        let lost = |error: &dyn std::fmt::Display| {
+            tracing::warn!(%digest, %error, "a backup lacks this blob");
+            false
+        };
+        let mut blob = match store.open_blob(&digest) {
+            Ok(Some(blob)) => blob,
+            Ok(None) => return Ok(lost(&"it is not stored")),
+            Err(error) => return Ok(lost(&error)),
+        };
+        let mut left = blob.len();
+        self.begin(CONTENT_RECORD, digest, left)?;
+        while left > 0 {
+            let mut piece = vec![0; left.min(PIECE_BYTES) as usize];
+            if let Err(error) = blob.read_exact(&mut piece) {
+                // The record keeps its length, and the receiver drops it for its digest.
+                io::copy(&mut io::repeat(0).take(left), &mut self.out)?;
+                return Ok(lost(&error));
+            }
+            self.out.write_all(&piece)?;
+            left -= piece.len() as u64;
+        }
+        Ok(true)
+    }
+}
+
+/// Passes each piece of a part to `take`, and returns their digests.
+fn cut(
+    mut part: impl Read,
+    mut take: impl FnMut(Digest, &[u8]) -> io::Result<()>,
+) -> io::Result<Vec<Digest>> {
+    let (mut digests, mut piece) = (Vec::new(), Vec::new());
+    while part.by_ref().take(PIECE_BYTES).read_to_end(&mut piece)? > 0 {
+        let digest = Digest::of(&piece);
+        take(digest, &piece)?;
+        digests.push(digest);
+        piece.clear();
+    }
+    Ok(digests)
+}

@@ -1,0 +1,55 @@
+//! Changes a state that was read from a backup or from a copied folder, before a controller starts on it.
+//!
+//! The original went on after the copy, so workers have seen terms, fences and node numbers that the copy does not know. Nothing
+//! tells how far it went, and one backup may be restored twice. So all three go on from the wall clock, at rates that no
+//! cluster reaches for long.
+
+use super::State;
+use crate::command::Outcome;
+use crate::consensus::{Members, SnapshotPoint};
+use crate::controllers::{Controller, ControllerCard, DesiredRole};
+use crate::ids::ControllerId;
+use crate::page_map::PageMap;
+use crate::time::WallMicros;
+use crate::version;
+
+/// The start of 2020. Counted from here, fences stay below 2^53 for forty years, so JSON readers keep them exact.
+const BEGIN: WallMicros = WallMicros(1_577_836_800_000_000);
+/// A hundred terms and log entries a second.
+const MICROS_PER_ENTRY: u64 = 10_000;
+/// One node a second.
+const MICROS_PER_NODE: u64 = 1_000_000;
+
+impl State {
+    /// Whether the cluster was restored and has not taken over yet. Until then it touches no worker and no VM.
+    pub fn is_standby(&self) -> bool {
+        self.is_standby
+    }
+
+    /// Makes this the state of a cluster with one new controller, and returns that one.
+    pub fn found_again(&mut self, takes_over: bool) -> ControllerId {
+        self.next_controller += 1;
+        let id = ControllerId(self.next_controller);
+        let card = ControllerCard { supports: version::NEWEST, ..ControllerCard::default() };
+        self.controllers = PageMap::default();
+        self.controllers.insert(id, Controller { card, wish: DesiredRole::Voter, replaces: None });
+        self.raise_version(version::NEWEST);
+        self.is_standby = !takes_over;
+        id
+    }
+
+    pub(super) fn take_over(&mut self) -> Outcome {
+        self.is_standby = false;
+        Outcome::Done
+    }
+
+    /// Skips all numbers that the original can have used until `wall`. Returns the position of a snapshot of this state, from
+    /// which the only controller `id` goes on. `term` is the last one that the copy knows.
+    pub fn skip_used_numbers(&mut self, id: ControllerId, term: u64, wall: WallMicros) -> SnapshotPoint {
+        let passed = wall.max(self.wall).0.saturating_sub(BEGIN.0);
+        let entries = passed / MICROS_PER_ENTRY;
+        self.applied = entries.max(self.applied + 1);
+        self.next_node = self.next_node.max(passed / MICROS_PER_NODE);
+        SnapshotPoint { index: self.applied, term: entries.max(term + 1), members: Members::of(&[id.0]) }
+    }
+}

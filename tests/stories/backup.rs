@@ -1,0 +1,224 @@
+//! Backups of three controllers under load, and clusters that are made again from one, or from a surviving folder.
+
+mod stream;
+mod workers;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::{Context, Result, ensure};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tidegate_tests::{CommandResult, Replicas, TestCluster, wait};
+
+const MODEL_BYTES: u64 = 3_000_000;
+
+fn copy_folder(from: &Path, to: &Path) -> Result<()> {
+    ensure!(Command::new("cp").arg("-a").arg(from).arg(to).status()?.success(), "cannot copy {from:?}");
+    Ok(())
+}
+
+fn says(result: &CommandResult, parts: &[&str]) -> Result<()> {
+    let said = format!("{}{}", result.stdout, result.stderr);
+    ensure!(parts.iter().all(|part| said.contains(part)), "not all of {parts:?} in {result}");
+    Ok(())
+}
+
+/// The files of a backup's content, the largest last.
+fn content(backup: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for part in fs::read_dir(backup.join("content"))? {
+        for file in fs::read_dir(part?.path())? {
+            files.push(file?.path());
+        }
+    }
+    files.sort_by_key(|file| fs::metadata(file).map_or(0, |file| file.len()));
+    Ok(files)
+}
+
+struct Original(Replicas);
+
+impl Original {
+    fn run(&self, line: &str) -> Result<CommandResult> {
+        self.0.tidegate(0, &line.split(' ').collect::<Vec<_>>())
+    }
+
+    fn json(&self, line: &str) -> Result<Value> {
+        self.run(&format!("{line} -o json"))?.succeeded()?.json()
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.home().path().join(name)
+    }
+
+    /// Runs `trained` to its end, and leaves `held` waiting. Both have code and a secret.
+    fn fill(&self) -> Result<()> {
+        let pool = json!({"size": "Standard_D2s_v5", "max_instances": 1});
+        self.0.caller(self.0.running()[0]).apply_pool("default", &pool)?;
+        self.0.home().write("word", "sesame")?;
+        self.run("secret set word --from-file word")?.succeeded()?;
+        let script = format!("echo $WORD | rev; head -c {MODEL_BYTES} /dev/urandom >outputs/model");
+        self.0.home().write("job/train.sh", script)?;
+        let job = json!({"command": "sh train.sh", "code": ".", "environment_variables": {"WORD": "${{secrets.word}}"}});
+        self.0.home().write("job/job.json", job.to_string())?;
+        self.json("submit job/job.json --name trained --wait")?;
+        self.run("run download trained --path before")?.succeeded()?;
+        self.json("submit job/job.json --name held --hold").map(drop)
+    }
+
+    /// Backs up through a follower while runs are submitted. Returns those that were acknowledged before.
+    fn back_up_under_load(&self, follower: usize) -> Result<Vec<String>> {
+        let (acknowledged, stop) = (Mutex::new(Vec::new()), AtomicBool::new(false));
+        let so_far = || acknowledged.lock().unwrap().clone();
+        self.0.home().write("load/job.json", json!({"command": "true"}).to_string())?;
+        std::thread::scope(|scope| {
+            let load = scope.spawn(|| -> Result<()> {
+                for name in
+                    (0..).map(|number| format!("load-{number}")).take_while(|_| !stop.load(Ordering::Relaxed))
+                {
+                    self.json(&format!("submit load/job.json --name {name}"))?;
+                    acknowledged.lock().unwrap().push(name);
+                }
+                Ok(())
+            });
+            let backed_up = (|| {
+                let follower = self.0.caller(follower).address();
+                let before = wait::until_value("load", || Ok(so_far()), |names| names.len() >= 5)?;
+                says(
+                    &self.run(&format!("backup create nightly --server http://{follower}"))?.succeeded()?,
+                    &["is a secret"],
+                )?;
+                Ok(before)
+            })();
+            stop.store(true, Ordering::Relaxed);
+            load.join().unwrap().and(backed_up)
+        })
+    }
+
+    fn later_backups_are_cheap_and_mend_damage(&self) -> Result<()> {
+        copy_folder(&self.path("nightly"), &self.path("next"))?;
+        let copied =
+            || self.json("backup create next")?["copied_bytes"].as_u64().context("no `copied_bytes`");
+        ensure!(copied()? < MODEL_BYTES / 2);
+        let files = content(&self.path("next"))?;
+        for file in files.iter().chain([&self.path("next/manifest")]) {
+            ensure!(fs::metadata(file)?.permissions().mode() & 0o777 == 0o600, "{file:?} is not private");
+        }
+        fs::write(files.last().context("no content")?, "changed")?;
+        ensure!(copied()? > MODEL_BYTES);
+        self.json("backup inspect next").map(drop)
+    }
+
+    fn refuses_broken_backups(&self) -> Result<()> {
+        copy_folder(&self.path("nightly"), &self.path("broken"))?;
+        let is_refused = |parts: &[&str]| {
+            for line in ["backup inspect broken", "backup restore broken --data never"] {
+                says(&self.run(line)?.ended_with(2)?, parts)?;
+            }
+            ensure!(!self.path("never").exists(), "a refused backup makes no folder");
+            Ok(())
+        };
+        let model = content(&self.path("broken"))?.pop().context("no content")?;
+        let name = model.file_name().and_then(|name| name.to_str()).context("no name")?;
+        fs::File::options().write(true).open(&model)?.set_len(MODEL_BYTES / 2)?;
+        is_refused(&["damaged", name])?;
+        fs::remove_file(&model)?;
+        is_refused(&["cut short", name])?;
+        fs::File::options().write(true).open(self.path("broken/manifest"))?.set_len(300)?;
+        is_refused(&["damaged", "broken/manifest"])?;
+        fs::remove_file(self.path("broken/manifest"))?;
+        is_refused(&["no backup", "interrupted"])?;
+        says(&self.run("backup create job")?.ended_with(2)?, &["has other files"])
+    }
+
+    fn refuses_another_cluster(&self) -> Result<()> {
+        let (other, nightly) = (TestCluster::up()?, self.path("nightly").display().to_string());
+        let theirs =
+            other.json(["status"])?["authority"]["fingerprint"].as_str().context("no CA")?.to_owned();
+        says(&other.tidegate(["backup", "create", &nightly])?.ended_with(2)?, &["another cluster", &theirs])?;
+        for options in
+            [format!("--data {}", other.data().display()), format!("--data never --fingerprint {theirs}")]
+        {
+            let refused = self.run(&format!("backup restore nightly {options}"))?.ended_with(2)?;
+            says(&refused, &["another cluster", &theirs])?;
+        }
+        Ok(())
+    }
+
+    /// Makes a cluster at another address, and compares it with this one.
+    fn restore(&self, source: &Path, data: &str, acknowledged: &[String]) -> Result<()> {
+        self.json(&format!("backup restore {} --data {data}", source.display()))?;
+        let mut new = TestCluster::options().data(self.path(data)).up()?;
+        ensure!(new.token()? == self.0.token());
+        let runs = new.json(["run", "list", "--limit", "1000"])?;
+        let runs = runs["items"].as_array().context("no runs")?;
+        let names: BTreeSet<&str> = runs.iter().filter_map(|run| run["name"].as_str()).collect();
+        ensure!(
+            acknowledged.iter().all(|name| names.contains(name.as_str())),
+            "{acknowledged:?} in {names:?}"
+        );
+        says(&new.tidegate(["run", "logs", "trained"])?, &["emases"])?;
+        new.tidegate(["run", "download", "trained", "--path", "after"])?.succeeded()?;
+        let model = fs::read(new.home().path().join("after/outputs/model"))?;
+        ensure!(model.len() as u64 == MODEL_BYTES && model == fs::read(self.path("before/outputs/model"))?);
+
+        new.tidegate(["run", "release", "held"])?.succeeded()?;
+        // It stays in standby, and its runs do not delay its end.
+        ensure!(new.stop()?.success());
+        new.restart()?;
+        says(&new.tidegate(["status"])?, &["--take-over"])?;
+        says(&new.tidegate(["run", "explain", "held"])?, &["--take-over"])?;
+        ensure!(new.state("held")? == "Queued" && new.agents()?.is_empty());
+        new.tidegate(["backup", "restore", "--take-over"])?.succeeded()?;
+        for name in names {
+            ensure!(new.wait_for_end_of(name)? == "Completed", "{}", new.run(name)?);
+        }
+        says(&new.tidegate(["run", "logs", "held"])?, &["emases"])
+    }
+
+    fn up_on_one_folder_names_the_way_out(&self, folder: &Path) -> Result<()> {
+        let up = || self.0.home().command(&tidegate_tests::tidegate_binary().unwrap());
+        let arguments = ["up", "--http", "127.0.0.1:0", "--data"];
+        let mut waiting = up().args(arguments).arg(folder).spawn()?;
+        let has_begun = |pid: &String| pid.trim() == waiting.id().to_string();
+        wait::until_value("the start", || Ok(fs::read_to_string(folder.join("lock"))?), has_begun)?;
+        rustix::process::kill_process(rustix::process::Pid::from_child(&waiting), Signal::TERM)?;
+        ensure!(wait::until("the end", || Ok(waiting.try_wait()?))?.success());
+        let refused = CommandResult::run(up().args(arguments).arg(folder))?.ended_with(2)?;
+        says(&refused, &[&format!("tidegate backup restore {} --data", folder.display())])
+    }
+}
+
+#[test]
+fn a_backup_under_load_and_a_surviving_folder_have_all_that_was_acknowledged() -> Result<()> {
+    let mut original = Original(Replicas::found(3)?);
+    original.0.start_all()?;
+    // This one lacks the files of the first run when it is asked for the backup.
+    let follower = (original.0.leader()?.at + 1) % 3;
+    original.0.kill(follower)?;
+    original.fill()?;
+    original.0.start_all()?;
+    let mut acknowledged = original.back_up_under_load(follower)?;
+    original.later_backups_are_cheap_and_mend_damage()?;
+    original.refuses_broken_backups()?;
+    original.refuses_another_cluster()?;
+
+    let leader = original.0.leader()?.at;
+    let survivor = original.0.data(leader).to_owned();
+    says(
+        &original.run(&format!("backup restore {} --data never", survivor.display()))?.ended_with(2)?,
+        &["in use"],
+    )?;
+    original.json("submit load/job.json --name final")?;
+    (0..3).try_for_each(|at| original.0.kill((leader + at) % 3))?;
+    original.restore(&original.path("nightly"), "from-backup", &acknowledged).context("from the backup")?;
+    original.up_on_one_folder_names_the_way_out(&survivor)?;
+    acknowledged.push("final".to_owned());
+    original.restore(&survivor, "from-folder", &acknowledged).context("from the folder")?;
+    original.0.finish()
+}

@@ -1,0 +1,74 @@
+//! A stream that breaks off anywhere leaves the last good backup whole.
+
+use std::io::{self, Seek, Write};
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use tidegate_scheduler::time::WallMicros;
+use tidegate_store::{
+    BackupError, BackupReceiver, BackupSource, BackupSubject, BlobStore, Digest, StoreOptions, StoredBackup,
+};
+
+/// The stream of a cluster at this entry, for the folder as it is.
+fn stream(store: &BlobStore, entry: u64, folder: &Path) -> Result<Vec<u8>> {
+    let (mut history, mut blobs, mut bytes) = (tempfile::tempfile()?, Vec::new(), Vec::new());
+    write!(history, "history at {entry}")?;
+    history.rewind()?;
+    store.for_each(|blob| blobs.push(blob))?;
+    let subject = BackupSubject {
+        cluster: "sea".to_owned(),
+        authorities: vec!["ab".to_owned()],
+        created: WallMicros(1),
+        release: String::new(),
+        entry,
+        open_runs: 0,
+        ended_runs: 0,
+        nodes: 0,
+    };
+    let (keys, state) = (b"keys".to_vec(), format!("state at {entry}").into_bytes());
+    let source =
+        BackupSource { subject, keys, state, history, store: store.clone(), blobs, lost: Vec::new() };
+    source.send(&BackupReceiver::open(folder)?.present(), &mut bytes)?;
+    Ok(bytes)
+}
+
+/// Reads all files. Returns the entry, the blobs, and how many are lost.
+fn checked(folder: &Path) -> Result<(u64, Vec<Digest>, u64)> {
+    let backup = StoredBackup::open(folder)?;
+    let files: Vec<Digest> = backup.files()?.into_iter().map(|(digest, _)| digest).collect();
+    backup.read(&files, &mut io::sink())?;
+    Ok((backup.manifest.subject.entry, backup.blobs()?, backup.manifest.lost))
+}
+
+#[test]
+fn a_backup_that_breaks_off_leaves_the_last_one_whole() -> Result<()> {
+    let temp = tempfile::tempdir()?;
+    let (store, folder) =
+        (BlobStore::open(temp.path().join("store"), StoreOptions::default())?, temp.path().join("backup"));
+    let receive = |bytes: &[u8]| BackupReceiver::open(&folder)?.receive(bytes, |_| drop);
+    let old = store.put("old")?;
+    receive(&stream(&store, 1, &folder)?)?;
+
+    store.remove(&[old], std::time::Duration::ZERO)?;
+    let new = store.put("new")?;
+    let second = stream(&store, 2, &folder)?;
+    for length in (0..second.len()).step_by(7).chain([second.len() - 1]) {
+        ensure!(matches!(receive(&second[..length]), Err(BackupError::Interrupted(_))), "at byte {length}");
+        ensure!(checked(&folder)? == (1, vec![old], 0), "at byte {length}");
+    }
+    ensure!(receive(&stream(&store, 2, &folder)?)?.copied == 0, "what had arrived is kept");
+    ensure!(checked(&folder)? == (2, vec![new], 0));
+    ensure!(StoredBackup::open(&folder)?.open_unchecked(&old).is_err(), "unused content is removed");
+
+    // A blob that is damaged on the controller is counted, and keeps nothing else out.
+    let hex = store.put(vec![1; 600_000])?.hex();
+    let place = std::fs::read_dir(store.folder().join("blobs").join(&hex[..2]))?
+        .next()
+        .expect("it has a file")?
+        .path();
+    std::fs::remove_file(&place)?;
+    std::fs::write(place, vec![2; 600_000])?;
+    receive(&stream(&store, 3, &folder)?)?;
+    ensure!(checked(&folder)? == (3, vec![new], 1));
+    Ok(())
+}
