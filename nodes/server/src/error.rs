@@ -87,6 +87,8 @@ pub enum ServerError {
          create --for controller --replaces {id}` prints one line that does all"
     )]
     Damaged { id: u64, cause: Box<StartError> },
+    #[error(transparent)]
+    Majority(#[from] tidegate_controller::LostMajority),
     #[error("cannot create the default pool: {0}")]
     DefaultPool(Box<Refusal>),
     #[error("the catalogue has none of the common VM sizes")]

@@ -185,6 +185,8 @@ pub enum ClientCommand {
         reason: String,
         time: Millis,
     },
+    /// Lets a restored cluster use its workers and VMs.
+    TakeOver,
 }
 
 /// A command with the user who sent it.
@@ -221,6 +223,7 @@ impl ClientCommand {
             | ClientCommand::DeletePool { .. }
             | ClientCommand::AddController { .. }
             | ClientCommand::RemoveController { .. }
+            | ClientCommand::TakeOver
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. }

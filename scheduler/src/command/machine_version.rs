@@ -49,6 +49,7 @@ impl ClientCommand {
             | ClientCommand::JoinController { .. }
             | ClientCommand::RevokeMachine { .. } => version::MACHINES,
             ClientCommand::MachineStopped { .. } => version::STOPPED_MACHINES,
+            ClientCommand::TakeOver | ClientCommand::Act(Act::CreateBackup) => version::BACKUPS,
             // All controllers must be able to read the command inside, too.
             ClientCommand::Requested(request) => request.command.since().max(version::USERS),
             ClientCommand::ChangeUser(

@@ -265,4 +265,6 @@ pub enum Blocker {
         /// The machines with the most vCPU, memory and GPUs, each with what it has.
         largest: Vec<String>,
     },
+    /// The cluster was restored, and has not taken over yet.
+    Standby,
 }

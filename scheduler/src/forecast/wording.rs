@@ -103,6 +103,7 @@ impl fmt::Display for Blocker {
                     largest.join(", ")
                 )
             }
+            Blocker::Standby => write!(f, "the cluster was restored, and touches no worker and no VM"),
             Blocker::Provider { provider, problem } => write!(f, "provider {provider}: {problem}"),
             Blocker::Spending { limit_of, kind, limit, used } => {
                 write_spending(f, limit_of, *kind, *limit, *used)
@@ -133,6 +134,7 @@ impl Blocker {
             Blocker::Labels { .. } => {
                 Hint::around("", UserAction::list("node"), " shows which labels there are")
             }
+            Blocker::Standby => Hint::around("", UserAction::TakeOver, " ends that"),
             Blocker::Stopping => {
                 Hint::around("unless it is being stopped, ", UserAction::ResumeCluster, " ends that")
             }

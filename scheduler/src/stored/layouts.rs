@@ -48,6 +48,7 @@ layout!(State always {
     assets if !assets.is_empty(),
     failing if !failing.is_empty(),
     rentals if !rentals.is_empty(),
+    is_standby if *is_standby,
 });
 
 layout!(Pool always {

@@ -77,6 +77,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::MachineStopped { .. }
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
+        | ClientCommand::TakeOver
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => control::judge(command, &differs, before, after),
     }

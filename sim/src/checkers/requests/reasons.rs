@@ -76,6 +76,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::MachineStopped { .. }
         | ClientCommand::ChangeUser(_)
         | ClientCommand::Act(_)
+        | ClientCommand::TakeOver
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => true,
     }

@@ -81,6 +81,7 @@ impl HoldsAreKept {
             | ClientCommand::MachineStopped { .. }
             | ClientCommand::ChangeUser(_)
             | ClientCommand::Act(_)
+            | ClientCommand::TakeOver
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. } => {}
         }
