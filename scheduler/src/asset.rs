@@ -40,8 +40,18 @@ impl AssetKind {
         max_definition_bytes: crate::limits::agreed::ENVIRONMENT_BYTES as u32,
     };
 
+    /// An address that is told what happens in a workspace.
+    pub const WEBHOOK: AssetKind = AssetKind {
+        name: "webhook",
+        plural: "webhooks",
+        since: version::WEBHOOKS,
+        role: AccessRole::Operator,
+        max_versions: 100,
+        max_definition_bytes: 4096,
+    };
+
     /// All kinds. An asset may refer only to kinds before its own.
-    pub const ALL: &[AssetKind] = &[AssetKind::ENVIRONMENT];
+    pub const ALL: &[AssetKind] = &[AssetKind::ENVIRONMENT, AssetKind::WEBHOOK];
 
     /// Such as `an environment`.
     pub fn with_article(self) -> String {

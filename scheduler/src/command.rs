@@ -2,19 +2,23 @@
 
 mod asset;
 mod client;
+mod configuration;
 mod machine_version;
 mod observation;
 mod plan;
 mod rental;
 mod settings;
+mod webhook;
 
 pub use crate::job::{After, DependsOn, OnDisconnect, Scheduling, Submit};
 pub use asset::{AssetChange, AssetCommand, ExpectedAsset};
 pub use client::{ClientCommand, Outcome, RunSelector, UserRequest};
+pub use configuration::{ConfigCommand, ConfigFile};
 pub use observation::Observation;
 pub use plan::{Place, PlanCommand, ReleaseReason};
 pub use rental::{AccountTerms, CloudLimit, RentalCommand, RentalTerms, SpendingLimits};
 pub use settings::{PoolSettings, QueueOrder, QuotaKey, RunLimits};
+pub use webhook::{TroubleKey, WebhookCommand, WebhookEvent};
 
 use crate::ids::RequestKey;
 use crate::stored::{self, Unreadable};

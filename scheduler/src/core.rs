@@ -5,6 +5,7 @@
 
 mod applying;
 mod authority;
+mod configuration;
 mod disk_space;
 mod following;
 mod forecast_fork;
@@ -57,6 +58,8 @@ pub struct Member {
 /// The scheduler core of one controller.
 pub struct Core {
     pub(crate) limits: Limits,
+    /// The revision of the configuration that `limits` has, and since when on the driver's clock.
+    configured: (u64, Millis),
     pub(crate) id: u64,
     pub(crate) consensus: Consensus,
     pub(crate) state: State,
@@ -109,6 +112,7 @@ impl Core {
         let newest = restored.point.index;
         let mut core = Core {
             limits,
+            configured: (0, moment.elapsed),
             id: member.id,
             consensus: Consensus::new(member.id, &member.founders, restored, moment.elapsed)?,
             state,
@@ -322,6 +326,7 @@ impl Core {
         if applied {
             self.consensus.applied(self.state.applied(), &self.limits);
         }
+        self.follow_configuration();
         self.reads.confirm(output.reads);
         self.maybe_snapshot();
         self.answer_reads();

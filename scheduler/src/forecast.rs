@@ -21,6 +21,7 @@ mod run_time_distribution;
 mod simulation;
 mod start_range;
 mod suggest;
+mod troubles;
 mod wording;
 mod workspace_view;
 
@@ -39,6 +40,7 @@ pub use run_time_distribution::UnknownDuration;
 pub use simulation::Simulation;
 pub use start_range::StartRange;
 pub use suggest::Suggestion;
+pub use troubles::changed_troubles;
 pub use wording::money;
 pub use workspace_view::OTHER_RUN;
 /// The names at release 0037fe1.

@@ -111,6 +111,14 @@ pub mod agreed {
     pub const ASSET_LABEL_BYTES: usize = 16 << 10;
     /// The most blobs that a version of an asset keeps. A folder counts once.
     pub const KEPT_BLOBS: usize = 1000;
+    /// The most bytes in the keys and values of the shared configuration.
+    pub const CONFIG_BYTES: usize = 256 << 10;
+    /// The most messages that wait for one webhook.
+    pub const WEBHOOK_MESSAGES: usize = 10_000;
+    /// How long a message waits for a webhook that fails.
+    pub const WEBHOOK_KEPT: Millis = Millis::seconds(3 * 24 * 3600);
+    /// The longest pause after a failure of a webhook.
+    pub const WEBHOOK_PAUSE_MAX: Millis = Millis::seconds(300);
     /// The most bytes of an encrypted CA.
     pub const AUTHORITY_BYTES: usize = 64 << 10;
     /// How much less memory a machine may have than its nodes should offer together.

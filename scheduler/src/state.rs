@@ -4,6 +4,7 @@ pub mod apply;
 pub mod assets;
 pub mod authority;
 pub mod check;
+pub mod configuration;
 pub mod costs;
 pub mod deadline;
 pub mod elements;
@@ -25,6 +26,7 @@ pub mod spans;
 pub mod typical;
 pub mod usage;
 pub mod users;
+pub mod webhooks;
 pub mod workspaces;
 
 use crate::controllers::{Controller, ControllerCard, DesiredRole};
@@ -89,6 +91,10 @@ pub struct State {
     pub(crate) failing: PageMap<NodeId, failures::FailingNode>,
     #[serde(default)]
     pub(crate) rentals: rentals::Rentals,
+    #[serde(default)]
+    pub(crate) configuration: std::sync::Arc<configuration::Configuration>,
+    #[serde(default)]
+    pub(crate) webhooks: webhooks::Webhooks,
 }
 
 impl State {

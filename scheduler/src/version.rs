@@ -65,6 +65,12 @@ pub const LATE_REPORTS: u32 = 3;
 /// From this version on all kinds of assets have one command, and assets have revisions and labels.
 pub const ASSETS: u32 = 3;
 
+/// From this version on the controllers share one configuration.
+pub const CONFIGURATION: u32 = 3;
+
+/// From this version on workspaces have webhooks.
+pub const WEBHOOKS: u32 = 3;
+
 /// From this version on the state remembers ended attempts: their numbers go on after a retry, a retry prefers another node,
 /// and a failing node is set aside.
 pub const PAST_ATTEMPTS: u32 = 3;

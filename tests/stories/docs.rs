@@ -191,4 +191,5 @@ pages! {
     this_machine: "docs/this-machine.md",
     usage: "docs/usage.md",
     users: "docs/users.md",
+    webhooks: "docs/webhooks.md",
 }

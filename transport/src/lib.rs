@@ -20,6 +20,7 @@ pub mod dial;
 pub mod endpoint;
 pub mod error;
 pub mod hello;
+pub mod host_list;
 pub mod link;
 pub mod tls;
 

@@ -12,12 +12,6 @@ pub(crate) const TREE_MEMORY: usize = 192 << 20;
 /// What the server's configuration says about jobs.
 #[derive(Clone, Debug)]
 pub struct AdmissionConfig {
-    /// Names of the environments that nodes set up for runs.
-    pub environments: Vec<String>,
-    /// Whether nodes make the conda environments and packages that jobs name.
-    pub conda: bool,
-    /// Whether nodes run commands in the container images that jobs name.
-    pub containers: bool,
     /// The model of the GPUs in the pool `this-machine`, if it is known.
     pub gpu_model: Option<String>,
     /// The addresses for which this server has local content.

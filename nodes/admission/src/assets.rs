@@ -2,6 +2,7 @@
 
 pub(crate) mod environment;
 pub(crate) mod kind;
+mod webhook;
 
 pub use kind::AdmittedKind;
 
@@ -10,12 +11,13 @@ use crate::error::AdmissionError;
 use crate::passwords::check_passwords;
 use crate::reference::ContentReference;
 use crate::submissions::SubmitPurpose;
-use tidegate_api::AssetPut;
+use tidegate_api::{AssetPut, WebhookDefinition};
 use tidegate_scheduler::asset::KeptBlob;
 use tidegate_scheduler::command::AssetChange;
 
 /// Every kind that has routes.
-pub const KINDS: &[AdmittedKind] = &[AdmittedKind::of::<environment::Environment>()];
+pub const KINDS: &[AdmittedKind] =
+    &[AdmittedKind::of::<environment::Environment>(), AdmittedKind::of::<WebhookDefinition>()];
 
 impl Admission {
     /// Checks a new version, and protects its content until the change is made. Only the core can still refuse the result. A

@@ -59,9 +59,10 @@ pub(crate) async fn complete_environment(
         })
         .await?;
     let pool = pool.map_err(AdmissionError::internal)?;
-    let is_in_table = |environment: &EnvironmentRef| {
-        environment.lookup_keys().iter().any(|key| admission.config.environments.contains(key))
-    };
+    let settings = admission.controller.settings();
+    let table = settings.environments();
+    let is_in_table =
+        |environment: &EnvironmentRef| environment.lookup_keys().iter().any(|key| table.contains_key(key));
     match defined {
         None => {}
         Some(Err(_)) if written.as_ref().is_some_and(is_in_table) => {}
@@ -73,15 +74,15 @@ pub(crate) async fn complete_environment(
         }
     }
     let of_pool = pool.conda == Some(true) || pool.containers == Some(true);
-    if !(admission.config.conda || admission.config.containers || of_pool) {
+    if !(settings.conda() || settings.containers() || of_pool) {
         return Ok(None);
     }
     // An invalid job is refused later.
     let Ok(job) = CommandJob::from_json(&request.job) else { return Ok(None) };
     // The pools that are made for such runs have no settings of their own.
     let pool = if job.serverless().is_some() { PoolPreparation::default() } else { pool };
-    let containers = pool.containers.unwrap_or(admission.config.containers);
-    if is_in_table(&job.environment) || !(containers || pool.conda.unwrap_or(admission.config.conda)) {
+    let containers = pool.containers.unwrap_or(settings.containers());
+    if is_in_table(&job.environment) || !(containers || pool.conda.unwrap_or(settings.conda())) {
         return Ok(None);
     }
     let environment = &mut request.job["environment"];

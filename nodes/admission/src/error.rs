@@ -57,6 +57,9 @@ pub enum AdmissionFault {
     /// With the keys of the asset's kind.
     #[error("a definition is an object with {0}")]
     NoDefinition(&'static str),
+    /// What is wrong with a key of a definition.
+    #[error("{0}")]
+    Definition(String),
     #[error(
         "the job has {0} bytes, but the limit is {BODY_BYTES}; move large values into a file in `code` or in an input"
     )]

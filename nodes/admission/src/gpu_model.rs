@@ -20,10 +20,11 @@ pub(crate) async fn meet_gpu_model(
     if !settings.require.contains_key(GPU_LABEL) || may_move {
         return Ok(());
     }
+    let catalogue = admission.controller.catalogue();
     let has_model = |size: &str| {
         let model = match size {
             THIS_MACHINE => admission.config.gpu_model.as_deref(),
-            size => admission.controller.catalogue().gpu_model(size),
+            size => catalogue.gpu_model(size),
         };
         model.is_some_and(|model| {
             fulfils(&Labels::from([(GPU_LABEL.into(), model.into())]), &settings.require)

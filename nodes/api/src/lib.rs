@@ -4,6 +4,7 @@
 
 mod advice;
 mod asset;
+mod configuration;
 mod controller;
 mod exec;
 mod folder;
@@ -29,10 +30,12 @@ mod submit;
 mod times;
 mod user;
 mod vitals;
+mod webhook;
 mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
 pub use asset::{AssetPut, AssetView, PutEffect, PutPreview};
+pub use configuration::{ConfigDifference, ConfigItem, ConfigPut, ConfigSource, ConfigView};
 pub use controller::{ControllerRole, ControllerView, Drain, DrainView, Invite, MissingData};
 pub use exec::{ExecEvent, ExecRequest, ExecStart, ExecTerminal, STDERR_BYTE, STDOUT_BYTE, TerminalSize};
 pub use folder::UploadedFolder;
@@ -69,4 +72,5 @@ pub use user::{
     UserTokenCreate, UserView,
 };
 pub use vitals::{DiskView, NodeVitalsView, VitalsView};
+pub use webhook::{WebhookDefinition, WebhookFormat, WebhookStatus, WebhookTest};
 pub use workspace::{WorkspaceLimits, WorkspaceView};

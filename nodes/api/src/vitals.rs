@@ -1,6 +1,6 @@
 //! Types of the route by which one controller tells what it observes. Times are seconds since 1970.
 
-use crate::{ControllerView, NodeState, PoolView, ProviderView, QuotaView};
+use crate::{ConfigDifference, ControllerView, NodeState, PoolView, ProviderView, QuotaView, WebhookStatus};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -48,6 +48,12 @@ pub struct VitalsView {
     pub providers: Vec<ProviderView>,
     /// The quotas that have a limit.
     pub quotas: Vec<QuotaView>,
+    /// Where the files of controllers disagree with the cluster's configuration, or with each other.
+    #[serde(default)]
+    pub config_differences: Vec<ConfigDifference>,
+    /// The webhooks whose last delivery has failed.
+    #[serde(default)]
+    pub failing_webhooks: Vec<WebhookStatus>,
 }
 
 /// The space of a file system.

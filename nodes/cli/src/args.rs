@@ -2,7 +2,7 @@
 
 use crate::commands::access::{audit, context, login, secret, token, usage, user, workspace};
 use crate::commands::capacity::{cost, node, pool, provider, quota, size};
-use crate::commands::cluster::{controller, doctor, down, drill, server_drain, status, up, worker};
+use crate::commands::cluster::{config, controller, doctor, down, drill, server_drain, status, up, worker};
 use crate::commands::internal::{contained, inside, keeper, ranks};
 use crate::commands::top::TopArgs;
 use crate::commands::{apply, assets, completions, man, plan, progress, run, sim, spec, ssh, submit};
@@ -99,6 +99,9 @@ pub(crate) enum CliCommand {
     /// Set up and run the controllers of a cluster
     #[command(subcommand)]
     Controller(controller::ControllerCommand),
+    /// Show and change the configuration that all controllers share
+    #[command(subcommand)]
+    Config(config::ConfigSubcommand),
     /// Let commands use a cluster on other machines
     Login(login::LoginArgs),
     /// List, select and forget clusters that commands can use
@@ -173,6 +176,7 @@ impl Cli {
             CliCommand::Token(token) => token.run(format, &client()?),
             CliCommand::Worker(worker) => return worker.run(format),
             CliCommand::Controller(controller) => controller.run(format, &global),
+            CliCommand::Config(config) => config.run(format, &client()?),
             CliCommand::Login(login) => login.run(format, &global),
             CliCommand::Context(context) => context.run(format),
             CliCommand::Doctor => doctor::run(format, &client()?),

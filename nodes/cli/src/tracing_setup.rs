@@ -8,6 +8,8 @@ use tracing_subscriber::EnvFilter;
 /// Writes log lines to standard error. `RUST_LOG` selects which, and `TIDEGATE_LOG_FORMAT` their form.
 pub(crate) fn log_to_stderr() {
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("warn,tidegate=info"));
+    // The HTTP client would log URLs, and that of a webhook can be a secret.
+    let filter = filter.add_directive("ureq=warn".parse().expect("it is a directive"));
     let colour = std::io::stderr().is_terminal() && std::env::var_os(env_vars::NO_COLOR).is_none();
     let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     match std::env::var(env_vars::TIDEGATE_LOG_FORMAT).unwrap_or_default().as_str() {

@@ -224,6 +224,17 @@ impl Client {
         })
     }
 
+    /// Posts an empty object, and reads an answer for which the server may need `server_wait`.
+    pub(crate) fn post_with_wait<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        server_wait: Duration,
+    ) -> Result<T, ClientError> {
+        let request = ApiRequest { server_wait, ..self.request(Method::POST, path, &[]) };
+        self.sender
+            .send(&request.with(RequestBody::json(&serde_json::json!({}))?), |answer| self.json(answer))
+    }
+
     /// Sends a PUT request and ignores the body of the answer.
     pub(crate) fn put_without_answer(&self, path: &str, body: &impl Serialize) -> Result<(), ClientError> {
         let body = RequestBody::json(body)?;

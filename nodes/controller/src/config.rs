@@ -1,5 +1,6 @@
 //! The configuration of a controller.
 
+use crate::configuration::OwnFile;
 use crate::disk::{DataFolder, LogOptions};
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -7,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tidegate_provider::{Catalogue, NodeOrder};
 use tidegate_scheduler::Limits;
-use tidegate_scheduler::time::Millis;
 use tidegate_transport::tls::{CaCert, Identity};
 
 /// The data from which a local node's folder is prepared.
@@ -55,12 +55,12 @@ pub struct ControllerConfig {
     pub nodes: Option<PathBuf>,
     /// A file that records all inputs of the core, for a replay in the simulator.
     pub record: Option<PathBuf>,
-    /// Limits and time-outs of the core.
+    /// Limits and time-outs of the core. The shared configuration replaces those for which it has keys.
     pub limits: Limits,
-    /// How long the outputs of an ended run are stored, if that is shorter than `limits.retention`.
-    pub outputs_retention: Option<Millis>,
+    /// The keys of the controller's file that concern the whole cluster.
+    pub file: OwnFile,
     pub log: LogOptions,
-    /// The VM sizes that pools may have.
+    /// The VM sizes that pools may have, beside those of the configuration.
     pub catalogue: Catalogue,
     pub clouds: CloudConfig,
     /// The absolute path of the program that a local node runs, and its first arguments. The path of the node's

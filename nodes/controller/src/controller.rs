@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use thiserror::Error;
-use tidegate_provider::{Catalogue, InvalidSettings, LocalSettings};
+use tidegate_provider::{InvalidSettings, LocalSettings};
 use tidegate_scheduler::access::Requester;
 use tidegate_scheduler::command::{ClientCommand, PoolSettings};
 use tidegate_scheduler::event::Event;
@@ -40,10 +40,8 @@ pub struct Controller(pub(crate) Arc<ControllerInner>);
 
 pub(crate) struct ControllerInner {
     pub(crate) handles: Arc<Handles>,
-    pub(crate) catalogue: Catalogue,
     pub(crate) clouds: CloudConfig,
     pub(crate) program_digest: tokio::sync::OnceCell<tidegate_store::Digest>,
-    pub(crate) outputs_retention: Option<Millis>,
     pub(crate) folder: PathBuf,
     pub(crate) member: Membership,
     pub(crate) endpoint: Endpoint,
@@ -82,13 +80,11 @@ impl Controller {
         member: Membership,
         lock: DataFolder,
     ) -> Controller {
-        let ControllerConfig { catalogue, clouds, outputs_retention, data: folder, .. } = config;
+        let ControllerConfig { clouds, data: folder, .. } = config;
         let inner = ControllerInner {
             handles,
-            catalogue,
             clouds,
             program_digest: Default::default(),
-            outputs_retention,
             folder,
             member,
             endpoint,
@@ -111,7 +107,7 @@ impl Controller {
 
     /// How long the outputs of ended runs are stored, if that is shorter than the runs themselves are kept.
     pub fn outputs_retention(&self) -> Option<Millis> {
-        self.0.outputs_retention
+        self.settings().outputs_retention()
     }
 
     /// The cluster's CA, which issues all certificates.
@@ -265,11 +261,6 @@ impl Controller {
         &self.0.handles.history
     }
 
-    /// The VM sizes that pools may have.
-    pub fn catalogue(&self) -> &Catalogue {
-        &self.0.catalogue
-    }
-
     /// The provider accounts of this controller's file.
     pub fn accounts(&self) -> &tidegate_cloud::CloudAccounts {
         &self.0.clouds.accounts
@@ -318,11 +309,6 @@ impl Controller {
     /// From now on no client can end a drain, because the server ends with it.
     pub fn end_with_drain(&self) {
         self.0.handles.process.is_ending.store(true, Ordering::Relaxed);
-    }
-
-    /// Sets the names of the environments that nodes set up for runs. Later calls have no effect.
-    pub fn set_environments(&self, names: Vec<String>) {
-        drop(self.0.handles.process.environments.set(names));
     }
 
     /// Gives leadership away if another controller can lead, detaches nodes, closes links and makes history durable.

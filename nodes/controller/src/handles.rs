@@ -3,6 +3,7 @@
 use crate::actors::history::HistoryActor;
 use crate::blobs::job_specs::JobSpecCache;
 use crate::blobs::locked_copies::LockedCopies;
+use crate::configuration::LiveSettings;
 use crate::core_handle::CoreHandle;
 use crate::disk::SnapshotStore;
 use crate::leadership::Leadership;
@@ -47,6 +48,7 @@ pub(crate) struct Handles {
     pub(crate) forwarder: Forwarder,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) process: Process,
+    pub(crate) settings: Arc<LiveSettings>,
     /// The members. A blob is stored once a majority of the voters has it.
     pub(crate) roster: watch::Sender<Roster>,
     /// The cluster's users, as of the last entry that this controller applied.
@@ -62,7 +64,8 @@ pub(crate) struct Handles {
 impl Handles {
     /// What this controller's process says about itself.
     pub(crate) fn process_view(&self) -> ProcessView {
-        self.process.view(self.blobs.shortage())
+        let environments = self.settings.now().environments().into_iter().map(|(name, _)| name);
+        self.process.view(self.blobs.shortage(), environments.collect())
     }
 
     /// Gives leadership to controller `to`, or to the one with the longest log. Returns `true` once this controller no longer

@@ -35,7 +35,6 @@ pub(crate) struct Process {
     started: Instant,
     data: PathBuf,
     pub(crate) events: EventCounters,
-    pub(crate) environments: OnceLock<Vec<String>>,
     /// The server ends when the present drain is done, so no client may end the drain.
     pub(crate) is_ending: AtomicBool,
     /// What the leader's process has said last, while this controller follows.
@@ -48,18 +47,17 @@ impl Process {
             started: Instant::now(),
             data: data.to_owned(),
             events: EventCounters::default(),
-            environments: OnceLock::new(),
             is_ending: AtomicBool::new(false),
             leader: watch::Sender::new(ProcessView::default()),
         }
     }
 
-    pub(crate) fn view(&self, shortage: Option<String>) -> ProcessView {
+    pub(crate) fn view(&self, shortage: Option<String>, environments: Vec<String>) -> ProcessView {
         ProcessView {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             data: self.data.display().to_string(),
             uptime_seconds: self.started.elapsed().as_secs_f64(),
-            environments: self.environments.get().cloned().unwrap_or_default(),
+            environments,
             shortage,
             commit: COMMIT.get().map(|commit| (*commit).to_owned()),
         }

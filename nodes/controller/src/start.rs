@@ -14,6 +14,7 @@ use crate::blobs::output_expiry::expire_outputs;
 use crate::blobs::{locked_copies::LockedCopies, log_copies};
 use crate::clock::Clock;
 use crate::config::ControllerConfig;
+use crate::configuration::{self, LiveSettings};
 use crate::controller::Controller;
 use crate::core_handle::CoreHandle;
 use crate::disk::DataFolder;
@@ -44,7 +45,6 @@ use std::sync::Arc;
 use tidegate_scheduler::consensus::Restored;
 use tidegate_scheduler::controllers::ControllerCard;
 use tidegate_scheduler::record::Start;
-use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::version;
 use tidegate_scheduler::{Core, Limits, Loaded, Member, State};
 use tidegate_store::{BlobStore, LogCopies, RunHistory, StoreOptions};
@@ -70,6 +70,20 @@ pub struct RunningController {
 }
 
 impl RunningController {
+    /// Tells the cluster this controller's file as soon as there is a leader. A controller without others waits for that, so its
+    /// first client sees what was edited.
+    pub async fn adopt_file(&self) {
+        let (controller, (done, adopted)) = (self.controller.clone(), tokio::sync::oneshot::channel());
+        let Some(thread) = self.arbiters.last() else { return };
+        thread.spawn_fn(move || {
+            actix_rt::spawn(async move { done.send(configuration::adopt(&controller).await) });
+        });
+        if self.controller.read(|core| core.members().is_alone(core.id().0)).await == Ok(true) {
+            // A full disk must not keep the server from starting.
+            let _in_time = tokio::time::timeout(crate::LEADER_TIMEOUT, adopted).await;
+        }
+    }
+
     /// Stops the actors. Running nodes stay, and belong to the next start on the same folder.
     pub async fn stop(self) {
         self.controller.stop().await;
@@ -190,7 +204,8 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let blobs = ReplicatedBlobs::new(blobs, member.id, peers.clone(), roster.subscribe());
     let (sender, mailbox) = channel(MAILBOX);
     let core_handle = CoreHandle::new(Addr::<CoreActor>::new(sender).recipient());
-    keep_and_expire_blobs(&history, &core_handle, config.outputs_retention);
+    let settings = LiveSettings::new(config.file.clone(), config.catalogue.clone(), core.0.state());
+    keep_and_expire_blobs(&history, &core_handle, settings.clone());
     let handles = Arc::new(Handles {
         authority: authority.clone(),
         agreed_authority: watch::Sender::default(),
@@ -206,6 +221,7 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
         peers,
         leadership: watch::Sender::new(Leadership::of(&core.0)),
         process: Process::new(folder.path()),
+        settings,
         roster,
         users: watch::Sender::new(core.0.state().users().clone()),
         events: broadcast::channel(MAX_EVENTS_BEHIND).0,
@@ -231,6 +247,7 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let controller = Controller::new(handles, endpoint, config, member, folder);
     wait_if_alone(&controller, &fatal).await?;
     crate::rentals::start(&threads.pool, controller.clone());
+    crate::webhooks::start(&threads.pool, controller.clone());
     Ok(RunningController { controller, fatal, removed, notices, arbiters: threads.into_arbiters() })
 }
 
@@ -245,8 +262,8 @@ fn start_tasks(threads: &Threads, keeper: CertificateKeeper) {
 }
 
 /// Says which blobs the store keeps for assets, and when it drops those of outputs.
-fn keep_and_expire_blobs(history: &RunHistory, core: &CoreHandle, outputs_retention: Option<Millis>) {
-    expire_outputs(history, core, outputs_retention);
+fn keep_and_expire_blobs(history: &RunHistory, core: &CoreHandle, settings: Arc<LiveSettings>) {
+    expire_outputs(history, core, settings);
     keep_asset_blobs(history, core);
     keep_code_times(history, core);
 }

@@ -46,9 +46,6 @@ impl App {
         openapi: OpenApi,
     ) -> App {
         let admission = AdmissionConfig {
-            environments: config.environments.clone(),
-            conda: config.conda,
-            containers: config.containers,
             gpu_model: config.gpu_model.clone(),
             outside: config.outside.clone(),
             file_limit: config.limits.blob,

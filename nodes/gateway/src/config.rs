@@ -4,7 +4,6 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tidegate_scheduler::time::Millis;
 use tidegate_spec::OutsideAccess;
 use tidegate_transport::tls::ClusterCa;
 
@@ -15,12 +14,6 @@ pub struct GatewayConfig {
     /// Host names, besides loopback names, under which clients may reach the gateway.
     pub names: Vec<String>,
     pub limits: BodyLimits,
-    /// Names of the environments that nodes set up for runs.
-    pub environments: Vec<String>,
-    /// Whether nodes make the conda environments and packages that jobs name.
-    pub conda: bool,
-    /// Whether nodes run commands in the container images that jobs name.
-    pub containers: bool,
     /// The model of the GPUs in the pool `this-machine`, if it is known.
     pub gpu_model: Option<String>,
     /// The addresses for which this server has local content.
@@ -29,8 +22,6 @@ pub struct GatewayConfig {
     pub program: PathBuf,
     /// Settings for the agents of machines that join, which the gateway passes on.
     pub machine_settings: serde_json::Value,
-    /// Only a run whose command ran for so long is told that it reserved too much.
-    pub usage_notes_after: Millis,
 }
 
 impl fmt::Debug for GatewayConfig {
@@ -50,15 +41,11 @@ impl GatewayConfig {
             token: token.into(),
             names: Vec::new(),
             limits: BodyLimits::default(),
-            environments: Vec::new(),
-            conda: false,
-            containers: false,
             gpu_model: None,
             outside: OutsideAccess::default(),
             // This program as it runs, even if its file was replaced.
             program: PathBuf::from("/proc/self/exe"),
             machine_settings: serde_json::Value::Null,
-            usage_notes_after: Millis::seconds(60),
         }
     }
 }

@@ -344,7 +344,7 @@ impl From<AdmissionError> for ApiError {
         let problem = match *cause {
             AdmissionFault::Refused(refusal) => refusal.into(),
             AdmissionFault::Spec { prefix, errors } => bad_spec(prefix, &errors),
-            AdmissionFault::NoDefinition(_) => bad_request(detail),
+            AdmissionFault::NoDefinition(_) | AdmissionFault::Definition(_) => bad_request(detail),
             AdmissionFault::JobTooLarge(_)
             | AdmissionFault::CommandTooLong(_)
             | AdmissionFault::LocalCopyTooLarge(_) => too_large(detail),

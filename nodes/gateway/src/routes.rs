@@ -15,7 +15,10 @@ pub(crate) mod unmatched;
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
 use access::{audit, secrets, usage, users, workspaces};
-use cluster::{ca, controllers, drain, health, join, metrics, program, status, tokens, vitals};
+use assets::webhooks;
+use cluster::{
+    ca, configuration, controllers, drain, health, join, metrics, program, status, tokens, vitals,
+};
 use content::{blobs, folders};
 use pools::{costs, nodes, providers, quotas, sizes};
 use runs::{
@@ -53,24 +56,24 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     Anywhere(Owner) => [users::create, users::set_role, users::delete],
     InWorkspace(Reader) => [
         show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
-        outputs::file, pools::show, secrets::list,
+        outputs::file, pools::show, secrets::list, webhooks::status,
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
         control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run,
     ],
     InWorkspace(Operator) => [
-        pools::put, pools::delete, pools::drain, pools::resume, tokens::create,
+        pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,
     ],
     InWorkspaces(Reader) => [list::list, pools::list, nodes::list, usage::list, top::top, costs::report],
     InWorkspaces(Operator) => [audit::list, tokens::list],
-    InCluster(Reader) => [users::list, providers::list, vitals::vitals, metrics::metrics],
+    InCluster(Reader) => [users::list, providers::list, vitals::vitals, metrics::metrics, configuration::show],
     InCluster(Operator) => [
         quotas::put, workspaces::put, drain::drain, drain::resume, providers::check, providers::import_quota,
     ],
     InCluster(Owner) => [
         users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,
-        ca::renew, ca::end_renewal, providers::delete_vms,
+        ca::renew, ca::end_renewal, providers::delete_vms, configuration::put,
     ];
     ..assets::routes()
 };

@@ -150,7 +150,6 @@ impl Gateway {
         let (ca, https_files) = (controller.watch_authority(), https.files.clone());
         let certificates = secure.then(|| PortCertificates::open(https, address, &controller.authority()));
         let certificates = certificates.transpose().map_err(io::Error::other)?;
-        controller.set_environments(config.environments.clone());
         let app =
             web::Data::new(App { https_files, ..App::new(controller, config, (address, secure), openapi()) });
         let forwarded_requests = ForwardedRequests::start(app.clone(), address);

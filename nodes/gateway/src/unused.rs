@@ -26,7 +26,7 @@ const UNMEASURED_MS: u64 = 10_000;
 
 /// Notes on GPUs and memory that the run held and hardly used.
 pub(crate) async fn notes(app: &App, run: &LiveRun) -> Result<Vec<String>, ApiError> {
-    let least_ms = app.config.usage_notes_after.0;
+    let least_ms = app.controller.settings().usage_notes_after().0;
     let asked_mib = match run.need {
         Need::Part(part) => part.memory_mib,
         Need::WholeNode => 0,

@@ -2,6 +2,7 @@
 
 use crate::error::{InvalidSetting, ServerError};
 use crate::http_settings::HttpSettings;
+use crate::own_file::WebhookSettings;
 use tidegate_cloud::AccountSettings;
 use tidegate_os::search_path::resolve_program;
 use tidegate_provider::Catalogue;
@@ -39,6 +40,7 @@ pub struct ServerConfig {
     pub preparation: PreparationTable,
     /// The accounts from which pools rent VMs.
     pub providers: BTreeMap<String, AccountSettings>,
+    pub webhooks: WebhookSettings,
 }
 
 /// The table `preparation`. Without it, a run that names an image or packages uses the host's own programs.
@@ -219,6 +221,13 @@ impl ServerConfig {
     /// The built-in VM sizes and those of the configuration.
     pub fn catalogue(&self) -> Result<Catalogue, ServerError> {
         Ok(Catalogue::builtin().with(self.extra_sizes()?)?)
+    }
+
+    /// The built-in VM sizes and `this-machine`. The cluster shares all others.
+    pub(crate) fn own_catalogue(&self) -> Result<Catalogue, ServerError> {
+        self.catalogue()?;
+        let own = self.this_machine().map(ExtraSize::size).transpose()?;
+        Ok(Catalogue::builtin().with(own.into_iter().collect())?)
     }
 
     fn extra_sizes(&self) -> Result<Vec<VmSize>, InvalidSetting> {

@@ -5,6 +5,7 @@ use crate::config::{
 };
 use crate::error::ServerError;
 use crate::http_settings::HttpSettings;
+use crate::own_file::WebhookSettings;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -66,6 +67,8 @@ pub struct ControllerFile {
     sizes: Vec<ExtraSize>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     providers: BTreeMap<String, AccountSettings>,
+    #[serde(default, skip_serializing_if = "WebhookSettings::is_empty")]
+    webhooks: WebhookSettings,
 }
 
 fn is_false(value: &bool) -> bool {
@@ -90,6 +93,7 @@ impl ControllerFile {
             mirrors,
             preparation,
             providers,
+            webhooks,
         } = config;
         ControllerFile {
             data,
@@ -112,6 +116,7 @@ impl ControllerFile {
             environments,
             sizes,
             providers,
+            webhooks,
         }
     }
 
@@ -156,6 +161,7 @@ impl ControllerFile {
             mirrors: self.mirrors.clone(),
             preparation: self.preparation.clone(),
             providers: self.providers.clone(),
+            webhooks: self.webhooks.clone(),
         }
     }
 }

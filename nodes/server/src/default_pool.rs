@@ -33,7 +33,7 @@ pub const IDLE: Millis = Millis::seconds(120);
 pub(crate) async fn ensure(controller: &Controller, notify: impl Fn(String)) -> Result<String, ServerError> {
     let is_new = controller.read(|core| core.state().pools().next().is_none()).await?;
     if is_new {
-        let size = largest_fitting_size(controller.catalogue(), cores())?;
+        let size = largest_fitting_size(&controller.catalogue(), cores())?;
         match ask(controller, ClientCommand::ApplyPool(Box::new(settings(NAME, size, MAX_INSTANCES)))).await {
             Ok(()) => {}
             Err(Refusal::Unavailable(reason)) => {

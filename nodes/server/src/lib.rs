@@ -15,6 +15,7 @@ mod join;
 pub mod machine_pool;
 mod machine_settings;
 mod node_setup;
+mod own_file;
 mod preparation;
 mod running;
 mod server;
@@ -29,6 +30,7 @@ pub use http_settings::HttpSettings;
 pub use join::{install_bundle, join, token_path};
 pub use machine_settings::{MachinePreparation, NodeSettings};
 
+pub use own_file::WebhookSettings;
 pub use running::{CLUSTER, MemberOptions, RunningServer, StandaloneOptions};
 pub use server::Server;
 pub use signals::{Signals, StopSignal};

@@ -17,7 +17,6 @@ use tidegate_controller::disk::LogError;
 use tidegate_controller::{CloudConfig, ControllerConfig, Membership, RunningController, StartError};
 use tidegate_gateway::{Gateway, GatewayConfig, GatewaySocket};
 use tidegate_os::program;
-use tidegate_scheduler::time::Millis;
 use tidegate_worker::{Machine, PreparationSettings};
 use tokio::task::JoinHandle;
 
@@ -175,9 +174,9 @@ fn controller_config(
         nodes: nodes.map(Path::to_owned),
         record: None,
         limits: config.limits(),
-        outputs_retention: config.outputs_retention(),
+        file: config.own_file(),
         log: Default::default(),
-        catalogue: config.catalogue()?,
+        catalogue: config.own_catalogue()?,
         clouds: CloudConfig {
             accounts: config
                 .providers
@@ -193,16 +192,12 @@ fn controller_config(
 }
 
 fn gateway_config(config: ServerConfig, token: String, program: PathBuf) -> GatewayConfig {
-    let PreparationSettings { conda, containers, outside, .. } = config.preparation();
+    let PreparationSettings { outside, .. } = config.preparation();
     let usual = GatewayConfig::new(token);
     GatewayConfig {
-        conda,
-        containers,
         outside,
         machine_settings: config.for_machines(),
-        usage_notes_after: config.workers.usage_notes_after.map_or(usual.usage_notes_after, Millis::seconds),
         names: config.http.names,
-        environments: config.environments.into_keys().collect(),
         program: served_program(&program),
         ..usual
     }
@@ -222,6 +217,7 @@ async fn start(config: ControllerConfig) -> Result<RunningController, StartError
     for notice in &running.notices {
         tracing::warn!("{notice}");
     }
+    running.adopt_file().await;
     Ok(running)
 }
 

@@ -57,8 +57,9 @@ const SCHEMAS: [(&str, &str); 45] = [
 ];
 
 /// Kinds by the value of `type`.
-const TYPES: [(&str, &str); 41] = [
+const TYPES: [(&str, &str); 42] = [
     ("command", COMMAND_JOB),
+    ("webhook", "webhook"),
     ("pipeline", "job.pipeline"),
     ("sweep", "job.sweep"),
     ("automl", "job.automl"),

@@ -28,7 +28,22 @@ pub enum ToNode {
     },
     /// The cluster's CA was renewed: get new certificates. Only machines that joined get this.
     RenewCertificates,
+    /// The cluster's configuration for this node. The leader sends it when the agent attaches, and after each change.
+    Configure(NodeConfiguration),
 }
+
+/// What takes the place of the same keys in an agent's file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeConfiguration {
+    /// The table `environments`, as JSON.
+    pub environments: String,
+    pub conda: bool,
+    pub containers: bool,
+    pub log_limit_mib: Option<u64>,
+}
+
+/// From this protocol version of a link on, its agent reads [`ToNode::Configure`].
+pub const CONFIGURE_PROTOCOL: u32 = 6;
 
 /// From this protocol version of a link on, its agent reads `Assignment::settings` and `ToWorker::TimeLimit`.
 pub const ATTEMPT_SETTINGS_PROTOCOL: u32 = 6;

@@ -12,6 +12,7 @@ use tidegate_scheduler::resources::Resources;
 
 use crate::error::WorkerError;
 
+pub(crate) mod live;
 mod preparation;
 
 pub use preparation::PreparationSettings;

@@ -23,18 +23,17 @@ mod steps;
 mod variables;
 
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
-    sync::OnceLock,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use tidegate_scheduler::message::End;
 use tidegate_spec::EnvironmentRef;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, watch};
 
 use crate::{
-    config::{MappedEnvironment, PreparationSettings, WorkerConfig},
+    config::{MappedEnvironment, PreparationSettings, WorkerConfig, live::LiveConfig},
     containers::Images,
 };
 
@@ -51,7 +50,7 @@ use recipe::{Described, Recipe};
 /// The configured environments, and the folder in which others are made.
 #[derive(Debug)]
 pub(crate) struct NodeEnvironments {
-    table: BTreeMap<String, MappedEnvironment>,
+    live: watch::Sender<Arc<LiveConfig>>,
     settings: PreparationSettings,
     /// One for all nodes of the machine. An environment is never moved.
     folder: PathBuf,
@@ -74,7 +73,7 @@ impl NodeEnvironments {
     pub(crate) fn new(config: &WorkerConfig, folder: PathBuf) -> Self {
         let lends = config.machine_gpus.as_ref().is_none_or(|gpus| gpus.count > 0 && gpus.lend_free);
         Self {
-            table: config.environments.clone(),
+            live: watch::Sender::new(Arc::new(LiveConfig::of(config))),
             settings: config.preparation.clone(),
             images: Images::new(config.preparation.clone(), folder.join("images")),
             folder,
@@ -88,6 +87,15 @@ impl NodeEnvironments {
         }
     }
 
+    /// The keys that the leader can change, as they are now.
+    pub(crate) fn live(&self) -> Arc<LiveConfig> {
+        self.live.borrow().clone()
+    }
+
+    pub(crate) fn configure(&self, live: LiveConfig) {
+        self.live.send_replace(Arc::new(live));
+    }
+
     /// The folder of the environments that were made, if this is one of them.
     pub(crate) fn folder_of(&self, chosen: &ChosenEnvironment) -> Option<&Path> {
         chosen.venv.as_ref().filter(|venv| venv.starts_with(&self.folder)).map(|_| self.folder.as_path())
@@ -98,10 +106,11 @@ impl NodeEnvironments {
         if wanted.is_host() {
             return Some(Ok(ChosenEnvironment::host(None)));
         }
-        match self.in_table(wanted) {
+        let live = self.live();
+        match in_table(&live, wanted) {
             Some((key, MappedEnvironment::Existing { venv })) => Some(existing(key, venv)),
             Some((_, MappedEnvironment::Built { .. })) => None,
-            None if self.settings.conda || self.settings.containers => None,
+            None if live.conda || live.containers => None,
             None => {
                 let note = format!(
                     "environment {} is not mapped on this node: the host's own programs are used",
@@ -110,10 +119,6 @@ impl NodeEnvironments {
                 Some(Ok(ChosenEnvironment::host(Some(note))))
             }
         }
-    }
-
-    fn in_table(&self, wanted: &EnvironmentRef) -> Option<(&String, &MappedEnvironment)> {
-        wanted.lookup_keys().iter().find_map(|key| self.table.get_key_value(key))
     }
 
     /// The environment, which is made first if necessary. Dropping the future cancels that. `again` is the name of a run for which
@@ -131,7 +136,8 @@ impl NodeEnvironments {
         if let Some(chosen) = self.available(wanted) {
             return chosen;
         }
-        match self.in_table(wanted) {
+        let live = self.live();
+        match in_table(&live, wanted) {
             Some((key, MappedEnvironment::Built { packages, python })) => {
                 let content = Described::Packages { python: python.clone(), requirements: packages.clone() };
                 // The administrator has named the packages, so all Unix users share them.
@@ -143,6 +149,13 @@ impl NodeEnvironments {
             _ => self.described(wanted, requester, again).await,
         }
     }
+}
+
+fn in_table<'a>(
+    live: &'a LiveConfig,
+    wanted: &EnvironmentRef,
+) -> Option<(&'a String, &'a MappedEnvironment)> {
+    wanted.lookup_keys().iter().find_map(|key| live.environments.get_key_value(key))
 }
 
 fn existing(key: &str, venv: &Path) -> Result<ChosenEnvironment, End> {

@@ -1,8 +1,10 @@
 //! What clients request, and what they get back.
 
 use super::asset::AssetCommand;
+use super::configuration::ConfigCommand;
 use super::rental::RentalCommand;
 use super::settings::{PoolSettings, QuotaKey, RunLimits};
+use super::webhook::WebhookCommand;
 use crate::access::{Act, Requester, UserChange};
 use crate::allowance::Allowance;
 use crate::authority::NewAuthority;
@@ -174,6 +176,10 @@ pub enum ClientCommand {
     Asset(Box<AssetCommand>),
     /// Changes a provider account, one of its pools or one of its VMs.
     Rental(Box<RentalCommand>),
+    /// Changes the configuration that all controllers share.
+    Configure(Box<ConfigCommand>),
+    /// Reports troubles for webhooks, or deliveries to one.
+    Webhook(Box<WebhookCommand>),
 }
 
 /// A command with the user who sent it.
@@ -225,6 +231,8 @@ impl ClientCommand {
             | ClientCommand::DeleteSecret { .. }
             | ClientCommand::Asset(_)
             | ClientCommand::Rental(_)
+            | ClientCommand::Configure(_)
+            | ClientCommand::Webhook(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::ApplyMachinePool(_)

@@ -40,6 +40,8 @@ impl ClientCommand {
             }
             ClientCommand::Asset(command) => command.key.kind.since.max(version::ASSETS),
             ClientCommand::Rental(_) | ClientCommand::Act(Act::DeleteVms { .. }) => version::RENTALS,
+            ClientCommand::Configure(_) => version::CONFIGURATION,
+            ClientCommand::Webhook(_) => version::WEBHOOKS,
             ClientCommand::ApplyMachinePool(_)
             | ClientCommand::AddJoinToken { .. }
             | ClientCommand::RemoveJoinToken { .. }

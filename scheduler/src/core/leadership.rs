@@ -111,7 +111,9 @@ impl Core {
             self.watch.trust_all(now);
         }
         leading.next_watch = now.after(self.limits.watch_every);
-        let expired = self.watch.expire(&self.state, now, cluster_now, &self.limits);
+        let limits = self.limits_for_silence();
+        let expired = self.watch.expire(&self.state, now, cluster_now, &limits);
+        self.propose_end_of_long_leases();
         self.watch.forget_gone(&self.state);
         for node in expired.silent {
             // Waiting runs may need other nodes instead.

@@ -333,7 +333,7 @@ fn reservations(
 }
 
 /// Reasons why the pool cannot get this many more nodes.
-fn growth_limits(
+pub(super) fn growth_limits(
     state: &State,
     now: Now,
     (id, pool): (PoolId, &Pool),

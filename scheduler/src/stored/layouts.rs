@@ -46,6 +46,8 @@ layout!(State always {
     assets if !assets.is_empty(),
     failing if !failing.is_empty(),
     rentals if !rentals.is_empty(),
+    configuration if configuration.is_shared(),
+    webhooks if *webhooks != Default::default(),
 });
 
 layout!(RunExtras always {

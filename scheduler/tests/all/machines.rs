@@ -39,7 +39,7 @@ fn nodes(numbers: &[u64]) -> Result<Outcome, Refusal> {
 }
 
 /// Three machines of 4 vCPU, connected, with a token for more.
-fn lab() -> ManualCluster {
+pub(crate) fn lab() -> ManualCluster {
     let mut cluster = ManualCluster::new();
     assert_eq!(cluster.execute(token(10)), DONE);
     for number in 1..=3 {
@@ -56,7 +56,7 @@ fn connect(cluster: &mut ManualCluster, node: u64) {
     cluster.run_effects();
 }
 
-fn submit(cluster: &mut ManualCluster, name: &str) {
+pub(crate) fn submit(cluster: &mut ManualCluster, name: &str) {
     cluster.submit(Submit { pool: Some("lab".into()), ..run(name, 1, Need::WholeNode) });
 }
 
@@ -207,7 +207,7 @@ fn a_run_goes_to_a_machine_with_the_labels_that_it_requires() {
     cluster.check();
 }
 
-fn check_health(cluster: &mut ManualCluster, node: NodeId, problem: Option<&str>) {
+pub(crate) fn check_health(cluster: &mut ManualCluster, node: NodeId, problem: Option<&str>) {
     let message = FromWorker::Health { problem: problem.map(str::to_owned), clock: cluster.moment.wall };
     cluster.step(Input::Worker { node, message });
 }

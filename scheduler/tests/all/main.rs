@@ -3,6 +3,7 @@
 mod assets;
 mod authority;
 mod backfill;
+mod configuration;
 mod controls;
 mod deadline;
 mod explain;
@@ -31,4 +32,5 @@ mod sharing;
 mod stored_types;
 mod users;
 mod version;
+mod webhooks;
 mod workspace_view;

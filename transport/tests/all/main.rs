@@ -1,4 +1,5 @@
 //! Tests of frames and of links over real sockets.
 
 mod frames;
+mod host_list;
 mod links;

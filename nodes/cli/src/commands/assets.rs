@@ -3,6 +3,7 @@
 mod environment;
 mod file;
 mod subcommands;
+mod webhook;
 
 pub(super) use file::AssetFile;
 pub(crate) use subcommands::AssetSubcommand;
@@ -41,6 +42,8 @@ impl AssetApplyArgs {
         format.print(&applied, |_| format!("{name}:{version}"))?;
         if kind == AssetKind::ENVIRONMENT {
             note(format_args!("jobs name it as `environment: azureml:{name}:{version}`"));
+        } else if kind == AssetKind::WEBHOOK {
+            note(format_args!("`tidegate webhook test {name}{}` tries it", client.workspace_option()));
         }
         Ok(())
     }
@@ -101,13 +104,17 @@ pub(crate) struct AssetDeleteArgs {
 
 impl AssetDeleteArgs {
     fn run(&self, kind: AssetKind, client: &Client) -> Result<(), CliError> {
-        if let Some(NamedVersion { name, .. }) = self.assets.iter().find(|named| named.version.is_none()) {
+        let lacks_version = |named: &&NamedVersion| named.version.is_none() && kind != AssetKind::WEBHOOK;
+        if let Some(NamedVersion { name, .. }) = self.assets.iter().find(lacks_version) {
             return Err(CliError::Usage(format!(
                 "say which version of {name} to delete, such as {name}:1; `tidegate {kind} list` shows them"
             )));
         }
         for NamedVersion { name, version } in &self.assets {
-            let Some(version) = version else { continue };
+            let Some(version) = version else {
+                webhook::delete(name, client)?;
+                continue;
+            };
             client.delete_asset(kind, name, version)?;
             note(format_args!("{kind} {name}:{version} is deleted"));
         }

@@ -1,5 +1,6 @@
 //! Commands that start servers and machines, and that show or drain a whole cluster.
 
+pub(crate) mod config;
 pub(crate) mod controller;
 pub(crate) mod doctor;
 pub(crate) mod down;

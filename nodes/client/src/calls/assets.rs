@@ -3,7 +3,8 @@
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::segment;
-use tidegate_api::{AssetPut, AssetView, Page, PutPreview};
+use std::time::Duration;
+use tidegate_api::{AssetPut, AssetView, Page, PutPreview, WebhookStatus, WebhookTest};
 use tidegate_scheduler::asset::AssetKind;
 
 impl Client {
@@ -30,6 +31,15 @@ impl Client {
         body: &AssetPut,
     ) -> Result<PutPreview, ClientError> {
         self.post(&format!("{}/dry-run", path(kind, name)), &[], body)
+    }
+
+    pub fn webhook_status(&self, name: &str) -> Result<WebhookStatus, ClientError> {
+        self.get(&format!("{}/status", path(AssetKind::WEBHOOK, name)), &[])
+    }
+
+    /// Has a test message sent, and waits for the result.
+    pub fn test_webhook(&self, name: &str) -> Result<WebhookTest, ClientError> {
+        self.post_with_wait(&format!("{}/test", path(AssetKind::WEBHOOK, name)), Duration::from_secs(45))
     }
 
     pub fn delete_asset(&self, kind: AssetKind, name: &str, version: &str) -> Result<(), ClientError> {

@@ -6,13 +6,22 @@ use crate::request::segment;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tidegate_api::{
-    AuthorityView, ControllerView, CreatedToken, Drain, DrainView, Invite, JoinAnswer, JoinRequest, Page,
-    RenewAnswer, RenewRequest, StatusView, TokenCreate, TokenView, VitalsView,
+    AuthorityView, ConfigPut, ConfigView, ControllerView, CreatedToken, Drain, DrainView, Invite, JoinAnswer,
+    JoinRequest, Page, RenewAnswer, RenewRequest, StatusView, TokenCreate, TokenView, VitalsView,
 };
 
 impl Client {
     pub fn status(&self) -> Result<StatusView, ClientError> {
         self.get("/status", &[])
+    }
+
+    /// The configuration that all controllers share.
+    pub fn config(&self) -> Result<ConfigView, ClientError> {
+        self.get("/config", &[])
+    }
+
+    pub fn set_config(&self, change: &ConfigPut) -> Result<ConfigView, ClientError> {
+        self.put("/config", &[], change)
     }
 
     /// What one controller observes.

@@ -74,13 +74,17 @@ impl CoreActor {
         self.set_timer(ctx);
     }
 
-    /// Publishes the members and the users if they have changed.
+    /// Publishes the members, the users and the configuration if they have changed.
     fn publish_tables(&self) {
         let handles = self.effects.handles();
         handles.roster.send_if_modified(|known| {
             let before = std::mem::replace(known, self.core.roster());
             before != *known
         });
+        if handles.settings.follow(self.core.state()) && self.core.is_leading() {
+            let (state, links) = (self.core.state(), &handles.node_links);
+            links.nodes().into_iter().for_each(|node| handles.settings.tell_node(node, state, links));
+        }
         handles.users.send_if_modified(|known| {
             let users = self.core.state().users();
             let differs = !known.is_same(users);
@@ -115,6 +119,9 @@ impl CoreActor {
         if let Input::Worker { node, message: FromWorker::Attach { .. } } = &input {
             let (state, handles) = (self.core.state(), self.effects.handles());
             crate::trust::joining::tell_node(*node, state, &handles.node_links);
+            if self.core.is_leading() {
+                handles.settings.tell_node(*node, state, &handles.node_links);
+            }
             certified = ca_renewal::certified(*node, state, handles);
         }
         if let Input::Worker { message: FromWorker::Phase { .. } | FromWorker::Attach { .. }, .. } = &input {

@@ -1,19 +1,21 @@
 //! Selects the ended runs whose outputs are removed before the runs themselves.
 
+use crate::configuration::LiveSettings;
 use crate::core_handle::CoreHandle;
 use crate::messages::CoreMessage;
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::mpsc::channel;
 use tidegate_scheduler::Core;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::time::Millis;
 use tidegate_store::RunHistory;
 
-/// Removes the outputs of ended runs after `retention`, if it is set.
-pub(crate) fn expire_outputs(history: &RunHistory, core: &CoreHandle, retention: Option<Millis>) {
-    let Some(retention) = retention else { return };
+/// Removes the outputs of ended runs after `retention.outputs_days`, if that is set.
+pub(crate) fn expire_outputs(history: &RunHistory, core: &CoreHandle, settings: Arc<LiveSettings>) {
     let core = core.clone();
     history.expire_outputs(Box::new(move |runs| {
+        let Some(retention) = settings.now().outputs_retention() else { return HashSet::new() };
         let (reply, expired) = channel();
         let runs = runs.to_vec();
         let read = move |core: &Core| drop(reply.send(select_expired(core, &runs, retention)));

@@ -23,7 +23,7 @@ pub(crate) fn config(data: &Path, limits: Limits) -> ControllerConfig {
         nodes: None,
         record: None,
         limits,
-        outputs_retention: None,
+        file: Default::default(),
         log: LogOptions { reserve_bytes: 1 << 20, ..LogOptions::default() },
         catalogue: Catalogue::builtin(),
         clouds: Default::default(),

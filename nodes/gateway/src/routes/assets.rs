@@ -2,6 +2,7 @@
 
 mod document;
 mod route;
+pub(crate) mod webhooks;
 
 pub(super) use route::routes;
 

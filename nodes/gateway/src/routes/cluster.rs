@@ -1,6 +1,7 @@
 //! Routes of the cluster itself: its health, its controllers, its CA, and joining it.
 
 pub(crate) mod ca;
+pub(crate) mod configuration;
 pub(crate) mod controllers;
 pub(crate) mod drain;
 pub(crate) mod health;

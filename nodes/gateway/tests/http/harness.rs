@@ -12,7 +12,6 @@ use tidegate_controller::{Controller, ControllerConfig, start};
 use tidegate_gateway::{BodyLimits, Gateway, GatewayConfig, GatewaySocket, HttpsConfig};
 use tidegate_provider::Catalogue;
 use tidegate_scheduler::Limits;
-use tidegate_scheduler::time::Millis;
 use tokio::sync::oneshot;
 
 pub(crate) const TOKEN: &str = "a-token-for-tests";
@@ -65,7 +64,10 @@ pub(crate) fn config(data: &Path, listen: SocketAddr) -> ControllerConfig {
         nodes: None,
         record: None,
         limits: Limits::default(),
-        outputs_retention: Some(Millis::seconds(86_400)),
+        file: tidegate_controller::OwnFile {
+            shared: [("retention.outputs_days".into(), 1.into())].into(),
+            ..Default::default()
+        },
         log: Default::default(),
         catalogue: Catalogue::builtin(),
         clouds: Default::default(),

@@ -313,6 +313,14 @@ impl AgentActor {
             ToNode::Body { id, body } => self.preparer.bodies().put(id, &body),
             ToNode::SetUp { command } => self.set_up(command, ctx.address()),
             ToNode::RenewCertificates => (self.renew)(),
+            ToNode::Configure(told) => {
+                match crate::config::live::LiveConfig::told(&self.preparer.config, &told) {
+                    Ok(live) => self.preparer.environments.configure(live),
+                    Err(error) => {
+                        tracing::error!(%error, "the cluster's environments cannot be read; upgrade this agent")
+                    }
+                }
+            }
         }
     }
 
@@ -366,7 +374,7 @@ impl Handler<ListPrinting> for AgentActor {
     type Result = MessageResult<ListPrinting>;
 
     fn handle(&mut self, _: ListPrinting, _: &mut Context<AgentActor>) -> Self::Result {
-        let limit_bytes = self.preparer.config.log_limit_mib << 20;
+        let limit_bytes = self.preparer.environments.live().log_limit_bytes;
         MessageResult(PrintingAttempts {
             now: self.clock.now().wall,
             attempts: self.attempts.printing(),

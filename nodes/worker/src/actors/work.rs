@@ -193,7 +193,7 @@ struct AttemptFinisher {
 
 impl AttemptFinisher {
     fn collect(&self, finish: Box<Finish>, effort: Effort) -> Result<CollectedResults, Box<Finish>> {
-        let limit = self.preparer.config.log_limit_mib << 20;
+        let limit = self.preparer.environments.live().log_limit_bytes;
         let spare = finish.clone();
         let collect = || finish::collect(&self.preparer.node, finish, &self.confinement, limit, effort);
         catch_panic(collect).unwrap_or_else(|fault| Ok(finish::without_results(spare, &fault.to_string())))

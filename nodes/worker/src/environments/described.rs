@@ -56,9 +56,9 @@ impl NodeEnvironments {
         };
         let of_image = environment.image.as_deref();
         let image = of_image.or(environment.build.as_ref().map(|_| "of its Dockerfile"));
-        let runs_in_image = image.is_some() && self.settings.containers;
+        let runs_in_image = image.is_some() && self.live().containers;
         let python = match self.read(name, environment)? {
-            None if !runs_in_image && self.settings.conda => azure_packages(wanted),
+            None if !runs_in_image && self.live().conda => azure_packages(wanted),
             python => python,
         };
         let prepared =
@@ -127,7 +127,7 @@ impl NodeEnvironments {
         requester: EnvironmentUser<'_>,
         again: Option<&str>,
     ) -> Result<ChosenEnvironment, End> {
-        if !self.settings.conda {
+        if !self.live().conda {
             return Err(refuse(format!(
                 "the environment `{name}` has packages, but this node makes no environments: set `conda = true` below `[preparation]` in the \
                  server's file"

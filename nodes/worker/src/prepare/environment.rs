@@ -35,7 +35,7 @@ impl Preparer {
             found.map_err(|panicked| cannot_start(&panicked))?.map_err(|error| cannot_start(&error))?;
         let folder = self.node.new_attempt(assignment.fence, false);
         let log = PreparationLog::new(folder.stdout());
-        let with_files = if self.config.preparation.containers {
+        let with_files = if self.environments.live().containers {
             self.with_files_of_build(wanted, folder.root()).await?
         } else {
             None

@@ -170,7 +170,7 @@ impl Preparer {
             limits: limits(&assignment.resources),
             timeout_ms: timeout_ms(assignment, job),
             grace_ms: assignment.grace.0,
-            log_limit_bytes: self.config.log_limit_mib << 20,
+            log_limit_bytes: self.environments.live().log_limit_bytes,
             is_leased: assignment.is_leased,
         })
     }

@@ -3,7 +3,9 @@
 use super::{ApplyContext, State};
 use crate::access::{Act, Requester, Roles, UserChange};
 use crate::allowance::{Allowance, Period};
-use crate::command::{AssetChange, AssetCommand, ClientCommand, Outcome, RentalCommand, RunLimits};
+use crate::command::{
+    AssetChange, AssetCommand, ClientCommand, ConfigCommand, Outcome, RentalCommand, RunLimits,
+};
 use crate::event::What;
 use crate::ids::ContentId;
 use crate::job::RunSetting;
@@ -107,6 +109,8 @@ impl State {
             | ClientCommand::DeleteSecret { .. }
             | ClientCommand::Asset(_)
             | ClientCommand::Rental(_)
+            | ClientCommand::Configure(_)
+            | ClientCommand::Webhook(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::AddController { .. }
@@ -207,6 +211,8 @@ fn summary(command: &ClientCommand) -> Description {
             of("pool.apply", &settings.workspace, &settings.name)
         }
         ClientCommand::Rental(command) => describe_rental(command),
+        ClientCommand::Configure(command) => describe_configuration(command),
+        ClientCommand::Webhook(_) => cluster("webhook.report", String::new()),
         ClientCommand::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
         ClientCommand::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
         ClientCommand::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
@@ -245,6 +251,19 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::Act(Act::DrainCluster { ends: true }) => cluster("cluster.resume", String::new()),
         ClientCommand::Requested(request) => summary(&request.command),
     }
+}
+
+fn describe_configuration(command: &ConfigCommand) -> Description {
+    let (action, target) = match command {
+        ConfigCommand::Set { key, value: None } => ("config.unset", key.clone()),
+        // A table can hold a URL with a password.
+        ConfigCommand::Set { key, value: Some(value) } if value.starts_with('{') => {
+            ("config.set", key.clone())
+        }
+        ConfigCommand::Set { key, value: Some(value) } => ("config.set", format!("{key}={value}")),
+        ConfigCommand::File { .. } | ConfigCommand::EndLongLeases { .. } => ("config.report", String::new()),
+    };
+    Description { action: action.to_owned(), workspace: None, target }
 }
 
 fn describe_rental(command: &RentalCommand) -> Description {

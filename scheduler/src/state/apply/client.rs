@@ -2,7 +2,10 @@
 
 use super::{ApplyContext, IndexUpdate, State, attempt_numbers};
 use crate::access::Act;
-use crate::command::{AssetCommand, ClientCommand, Outcome, PoolSettings, QuotaKey, RunLimits, RunSelector};
+use crate::asset::AssetKind;
+use crate::command::{
+    AssetCommand, ClientCommand, Outcome, PoolSettings, QuotaKey, RunLimits, RunSelector, Submit,
+};
 use crate::event::{Ending, What};
 use crate::ids::{PoolId, RunId, Slot, WorkspaceId};
 use crate::message::StopCause;
@@ -25,10 +28,7 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         match command {
-            ClientCommand::Submit(submit) => {
-                let before = self.settings.newest().filter(|_| mutants::is(Mutant::InheritSettings)).cloned();
-                self.submit(submit, &before.unwrap_or_default(), context)
-            }
+            ClientCommand::Submit(submit) => self.submit_without_settings(submit, context),
             ClientCommand::SubmitJob(job) => self.submit(&job.submit, &job.settings, context),
             ClientCommand::Cancel(which) => self.cancel(which, context),
             ClientCommand::Retry(which) => self.retry(which, context),
@@ -64,17 +64,12 @@ impl State {
                 self.secrets.delete(workspace, name).map(|()| Outcome::Done)
             }
             ClientCommand::Asset(command) => self.change_asset(command, self.applied),
-            ClientCommand::AddEnvironment { workspace, name, version, definition } => self
-                .change_environment(&AssetCommand::add_environment(
-                    workspace,
-                    name,
-                    version.as_deref(),
-                    definition,
-                )),
-            ClientCommand::DeleteEnvironment { workspace, name, version } => {
-                self.change_environment(&AssetCommand::delete_environment(workspace, name, version))
+            ClientCommand::AddEnvironment { .. } | ClientCommand::DeleteEnvironment { .. } => {
+                command.asset().map_or(Ok(Outcome::Done), |change| self.change_environment(&change))
             }
             ClientCommand::Rental(command) => self.apply_rental(command, context),
+            ClientCommand::Configure(command) => self.configure(command),
+            ClientCommand::Webhook(command) => Ok(self.apply_webhook(command)),
             ClientCommand::ApplyMachinePool(settings) => self.apply_machine_pool(settings, context),
             ClientCommand::AddJoinToken { id, token } => self.add_join_token(*id, token),
             ClientCommand::RemoveJoinToken { id } => self.remove_join_token(id),
@@ -89,6 +84,11 @@ impl State {
         }
     }
 
+    fn submit_without_settings(&mut self, submit: &Submit, context: &mut ApplyContext<'_>) -> CommandReply {
+        let before = self.settings.newest().filter(|_| mutants::is(Mutant::InheritSettings)).cloned();
+        self.submit(submit, &before.unwrap_or_default(), context)
+    }
+
     fn set_secret(&mut self, (workspace, name): (&str, &str), key: &[u8], value: &[u8]) -> CommandReply {
         check_name("workspace", workspace)?;
         check_name("name of a secret", name)?;
@@ -100,6 +100,9 @@ impl State {
     fn change_asset(&mut self, command: &AssetCommand, revision: u64) -> CommandReply {
         let outcome = self.assets.apply(command, revision, self.wall)?;
         self.workspace_or_new(&command.key.workspace);
+        if command.key.kind == AssetKind::WEBHOOK && !matches!(outcome, Outcome::Asset { known: true, .. }) {
+            self.follow_webhook(command);
+        }
         Ok(outcome)
     }
 

@@ -263,6 +263,7 @@ impl State {
                 pool.last_end = self.now;
             }
         }
+        self.tell_end(id, ending, &context.changes.events);
         context.event(What::RunEnded { run: id, ending });
         self.drop_pool_if_empty(pool, context);
     }

@@ -164,15 +164,10 @@ impl State {
     fn right<'a>(&'a self, command: &'a ClientCommand) -> Option<Right<'a>> {
         let within = |role, workspace: &'a str| Right { role, workspace: Some(workspace), own_run: None };
         let cluster = |role| Right { role, workspace: None, own_run: None };
-        let run = |workspace: &'a str, run: &'a str| Right {
-            role: AccessRole::Operator,
-            workspace: Some(workspace),
-            own_run: Some(run),
-        };
+        let run = |workspace, run| Right { own_run: Some(run), ..within(AccessRole::Operator, workspace) };
         let on_node = |node: &NodeId| Right {
-            role: AccessRole::Operator,
             workspace: self.workspace_of_node(*node),
-            own_run: None,
+            ..cluster(AccessRole::Operator)
         };
         Some(match command {
             ClientCommand::Submit(submit) => within(AccessRole::Contributor, &submit.workspace),
@@ -221,6 +216,8 @@ impl State {
             ClientCommand::AddController { .. }
             | ClientCommand::RemoveController { .. }
             | ClientCommand::ChangeUser(_)
+            | ClientCommand::Configure(_)
+            | ClientCommand::Webhook(_)
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
             | ClientCommand::Act(Act::TransferLeadership { .. } | Act::DeleteVms { .. }) => {

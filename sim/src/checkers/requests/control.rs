@@ -16,23 +16,18 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
     if reasons::may_refuse(command, before) {
         return differs.no_more_than(&Difference::default()).map(|()| RequestEffect::Nothing);
     }
-    let of_run = |run: RunId| Difference { runs: [run].into(), ..Difference::default() };
+    let of_run =
+        |workspace, run, is_so: RunCheck<'_>| changed_run(find(before, workspace, run), after, is_so);
     let of_node = |node: NodeId| Difference { nodes: [node].into(), ..Difference::default() };
     let cordoned = |node: NodeId| after.node(node).is_some_and(Node::is_cordoned);
     let (allowed, is_so) = match command {
         ClientCommand::Hold { workspace, run, held } => {
-            let Some((id, _)) = find(before, workspace, run) else { return Ok(RequestEffect::Nothing) };
-            (of_run(id), after.run(id).is_some_and(|run| run.elements.is_held() == *held))
+            of_run(workspace, run, &|_, run| run.is_some_and(|run| run.elements.is_held() == *held))
         }
-        ClientCommand::SetRun { workspace, run, settings } => {
-            let Some((id, _)) = find(before, workspace, run) else { return Ok(RequestEffect::Nothing) };
-            let has_all = |run| settings.iter().all(|setting| has(run, after.settings(id), setting));
-            (of_run(id), after.run(id).is_some_and(has_all))
-        }
-        ClientCommand::DeleteRun { workspace, run } => {
-            let Some((id, _)) = find(before, workspace, run) else { return Ok(RequestEffect::Nothing) };
-            (of_run(id), after.run(id).is_none())
-        }
+        ClientCommand::SetRun { workspace, run, settings } => of_run(workspace, run, &|id, run| {
+            run.is_some_and(|run| settings.iter().all(|setting| has(run, after.settings(id), setting)))
+        }),
+        ClientCommand::DeleteRun { workspace, run } => of_run(workspace, run, &|_, run| run.is_none()),
         ClientCommand::DrainNode { node, .. } => (of_node(*node), cordoned(*node)),
         ClientCommand::ResumeNode { node } => (of_node(*node), !cordoned(*node)),
         ClientCommand::DrainPool { workspace, pool, .. } | ClientCommand::ResumePool { workspace, pool } => {
@@ -48,6 +43,8 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         }
         ClientCommand::Asset(_)
         | ClientCommand::Rental(_)
+        | ClientCommand::Configure(_)
+        | ClientCommand::Webhook(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. } => of_asset(command, before, after),
         ClientCommand::Submit(_)
@@ -78,6 +75,14 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
     };
     differs.no_more_than(&allowed)?;
     is_so.then_some(RequestEffect::Set).ok_or_else(|| format!("the state is not as requested by {command:?}"))
+}
+
+type RunCheck<'a> = &'a dyn Fn(RunId, Option<&Run>) -> bool;
+
+/// What a command for one run may change, and whether the run is as requested.
+fn changed_run(before: Option<(RunId, &Run)>, after: &State, is_so: RunCheck<'_>) -> (Difference, bool) {
+    let Some((id, _)) = before else { return (Difference::default(), false) };
+    (Difference { runs: [id].into(), ..Difference::default() }, is_so(id, after.run(id)))
 }
 
 /// What a change of an asset may change besides assets, and whether they are as requested.

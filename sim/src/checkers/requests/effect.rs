@@ -61,6 +61,8 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::DeleteSecret { .. }
         | ClientCommand::Asset(_)
         | ClientCommand::Rental(_)
+        | ClientCommand::Configure(_)
+        | ClientCommand::Webhook(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. }
         | ClientCommand::ApplyMachinePool(_)

@@ -20,16 +20,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
     match command {
         ClientCommand::Submit(submit) => may_refuse_run(submit, state),
         ClientCommand::SubmitJob(job) => may_refuse_run(&job.submit, state),
-        ClientCommand::Cancel(which) => {
-            let open = |slot| match state.element(slot) {
-                Some(ElementState::Waiting(_)) => true,
-                Some(ElementState::Placed(fence)) => {
-                    state.attempt(fence).is_some_and(|attempt| attempt.stopping != Some(StopCause::Canceled))
-                }
-                Some(ElementState::Ended(_)) | None => false,
-            };
-            !any_selected(which, state, open)
-        }
+        ClientCommand::Cancel(which) => may_refuse_cancel(which, state),
         ClientCommand::Retry(which) => may_refuse_retry(which, state),
         ClientCommand::ApplyPool(settings) => may_refuse_pool(settings, state),
         ClientCommand::DeletePool { workspace, pool, force } => {
@@ -67,6 +58,8 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         ClientCommand::DeleteSecret { workspace, name } => state.secrets().get(workspace, name).is_none(),
         ClientCommand::Asset(_)
         | ClientCommand::Rental(_)
+        | ClientCommand::Configure(_)
+        | ClientCommand::Webhook(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. } => {
             command.asset().is_some_and(|change| super::assets::may_refuse(&change, state))
@@ -84,6 +77,17 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::RenewAuthority(_)
         | ClientCommand::EndAuthorityRenewal { .. } => true,
     }
+}
+
+fn may_refuse_cancel(which: &RunSelector, state: &State) -> bool {
+    let open = |slot| match state.element(slot) {
+        Some(ElementState::Waiting(_)) => true,
+        Some(ElementState::Placed(fence)) => {
+            state.attempt(fence).is_some_and(|attempt| attempt.stopping != Some(StopCause::Canceled))
+        }
+        Some(ElementState::Ended(_)) | None => false,
+    };
+    !any_selected(which, state, open)
 }
 
 fn may_refuse_retry(which: &RunSelector, state: &State) -> bool {

@@ -68,6 +68,8 @@ impl HoldsAreKept {
             | ClientCommand::DeleteSecret { .. }
             | ClientCommand::Asset(_)
             | ClientCommand::Rental(_)
+            | ClientCommand::Configure(_)
+            | ClientCommand::Webhook(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::ApplyMachinePool(_)

@@ -1,6 +1,6 @@
 //! Gives each kind in the core's table a command. Clap cannot derive commands from a table.
 
-use super::{AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, environment, list};
+use super::{AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, environment, list, webhook};
 use crate::commands::submit::EnvironmentBuildArgs;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -16,6 +16,8 @@ pub(crate) enum AssetSubcommand {
     Show(AssetKind, AssetShowArgs),
     Delete(AssetKind, AssetDeleteArgs),
     BuildEnvironment(EnvironmentBuildArgs),
+    TestWebhook(String),
+    WebhookStatus(Option<String>),
 }
 
 impl AssetSubcommand {
@@ -26,6 +28,8 @@ impl AssetSubcommand {
             AssetSubcommand::Show(kind, show) => show.run(kind, format, &global.client()?),
             AssetSubcommand::Delete(kind, delete) => delete.run(kind, &global.client()?),
             AssetSubcommand::BuildEnvironment(build) => build.run(format, global),
+            AssetSubcommand::TestWebhook(name) => webhook::send_test(&name, format, &global.client()?),
+            AssetSubcommand::WebhookStatus(name) => webhook::status(name, format, &global.client()?),
         }
     }
 }
@@ -54,7 +58,8 @@ fn command_of(kind: AssetKind) -> Command {
     } else {
         command.subcommands([apply, list, show])
     };
-    command.subcommand(delete)
+    let command = command.subcommand(delete);
+    if kind == AssetKind::WEBHOOK { webhook::explain(command) } else { command }
 }
 
 fn kind_named(name: &str) -> Option<AssetKind> {
@@ -93,6 +98,10 @@ impl FromArgMatches for AssetSubcommand {
             Some((_, ("build", args))) => {
                 AssetSubcommand::BuildEnvironment(FromArgMatches::from_arg_matches(args)?)
             }
+            Some((_, ("test", args))) => {
+                AssetSubcommand::TestWebhook(args.get_one("name").cloned().unwrap_or_default())
+            }
+            Some((_, ("status", args))) => AssetSubcommand::WebhookStatus(args.get_one("name").cloned()),
             _ => return Err(clap::Error::new(ErrorKind::InvalidSubcommand)),
         })
     }

@@ -56,7 +56,8 @@ The configuration file is TOML; all keys are optional:
   workers.launcher = [\"ip\", \"netns\", \"exec\", \"w{node}\"]    command that starts a node's agent
   preparation = { conda = true, containers = true, limit_mib = 50000 }    make what jobs name
   mirrors.\"https://host/datasets/\" = \"/srv/datasets/\"               local copies of addresses
-  outside = false                               refuse addresses without a local copy";
+  outside = false                               refuse addresses without a local copy
+  webhooks.allow = [\"hooks.slack.com\"]          hosts that webhooks may call";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]

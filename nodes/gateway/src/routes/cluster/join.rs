@@ -130,6 +130,18 @@ fn check_length(request: &str) -> Result<(), ApiError> {
     }
 }
 
+/// Those of this controller's file, with the shared keys as the cluster has them. Agents of earlier releases get only these.
+fn machine_settings(app: &App) -> serde_json::Value {
+    let (mut settings, shared) = (app.config.machine_settings.clone(), app.controller.settings());
+    if settings.is_object() {
+        settings["environments"] = shared.environments().into();
+        settings["log_limit_mib"] = shared.log_limit_mib().into();
+        settings["preparation"]["conda"] = shared.conda().into();
+        settings["preparation"]["containers"] = shared.containers().into();
+    }
+    settings
+}
+
 async fn member(app: &App, joined: JoinedMachine) -> Result<MachineMember, ApiError> {
     let servers = app.read(|core| -> Vec<String> {
         let cards = core.state().controllers().map(|(_, controller)| &controller.card);
@@ -141,7 +153,7 @@ async fn member(app: &App, joined: JoinedMachine) -> Result<MachineMember, ApiEr
         let found = state.workspace(&workspace).and_then(|workspace| state.find_pool(workspace, &pool));
         found.map(|(pool, _)| ProviderSettings::of(state, pool)).transpose()
     });
-    let mut settings = app.config.machine_settings.clone();
+    let mut settings = machine_settings(app);
     if let Some(pool) = provider.await?.map_err(crate::problem::internal)? {
         settings = agent_settings(settings, &pool);
     }

@@ -22,8 +22,8 @@ pub(crate) async fn status(app: web::Data<App>) -> ApiResult {
     let process = app.controller.leader_process();
     let authority = ca::view(&app).await?;
     let preparation = PreparationView {
-        conda: app.config.conda,
-        containers: app.config.containers,
+        conda: app.controller.settings().conda(),
+        containers: app.controller.settings().containers(),
         addresses: app.config.outside.mirrors.keys().cloned().collect(),
     };
     let view = app

@@ -3,6 +3,7 @@
 use super::controllers;
 use crate::app::App;
 use crate::problem::ApiResult;
+use crate::routes::assets::webhooks;
 use crate::routes::pools::{self, providers, quotas};
 use crate::vocabulary::node_state;
 use actix_web::{HttpResponse, get, web};
@@ -32,6 +33,7 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
     let controller = app.controller.clone();
     let (cluster, state) = app.read(move |core| (cluster(core, &controller), core.state().fork())).await?;
     let limited = state.quota().keys().filter(|key| state.quota().allowance(key).is_some());
+    let failing = state.webhooks().queues().filter(|(_, queue)| queue.failures > 0);
     Ok(VitalsView {
         version: own.process.version
             + &own.process.commit.map(|commit| format!(" ({commit})")).unwrap_or_default(),
@@ -48,6 +50,8 @@ pub(super) async fn read(app: &App) -> ApiResult<VitalsView> {
         events: own.events.into_iter().map(|(kind, count)| (kind.to_owned(), count)).collect(),
         providers: providers::views(app, &state),
         quotas: limited.map(|key| quotas::view(&state, &key)).collect(),
+        config_differences: super::configuration::view(app).await?.differences,
+        failing_webhooks: failing.map(|(key, queue)| webhooks::view(key, queue)).collect(),
         clock: unix_seconds(SystemTime::now()),
         ..cluster
     })

@@ -28,7 +28,8 @@ pub(super) async fn check(app: &App, caller: &Caller, wanted: &PoolSettings) -> 
     let is_new = |key: &str| wanted[key] != stored[key];
     let (key, why) = if is_new("setup") && !wanted["setup"].is_null() {
         ("setup", "the script executes as the agent of each machine")
-    } else if is_new("containers") && wanted["containers"] == true && !app.config.containers {
+    } else if is_new("containers") && wanted["containers"] == true && !app.controller.settings().containers()
+    {
         (
             "containers",
             "agents then build images from Dockerfiles, which the server's configuration does not allow",

@@ -121,7 +121,8 @@ fn unknown_family(app: &App, family: &str) -> ApiError {
         known.contains(&plain)
             || plain.contains(known.trim_start_matches("standard").trim_end_matches("family"))
     };
-    let near: Vec<&str> = app.controller.catalogue().families().filter(is_similar).take(3).collect();
+    let catalogue = app.controller.catalogue();
+    let near: Vec<&str> = catalogue.families().filter(is_similar).take(3).collect();
     // A common mistake is to give a VM size instead of its family.
     let hint = match (app.controller.catalogue().find(&written), near.as_slice()) {
         (Ok(size), _) => format!("this is a VM size; its family is {}", size.family),

@@ -4,9 +4,11 @@ use crate::commands::capacity::cost::spent;
 use crate::table::{count, size, span};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_api::{ControllerRole, DiskView, NodeState, NodeVitalsView, PoolView, QuotaView, VitalsView};
+use tidegate_api::{
+    ControllerRole, DiskView, NodeState, NodeVitalsView, PoolView, QuotaView, VitalsView, WebhookStatus,
+};
 
-const CHECKS: [&str; 10] = [
+const CHECKS: [&str; 12] = [
     "majority",
     "ports",
     "versions",
@@ -17,6 +19,8 @@ const CHECKS: [&str; 10] = [
     "cgroups",
     "pools",
     "providers",
+    "config",
+    "webhooks",
 ];
 
 /// Readings have whole seconds, and take time to arrive.
@@ -94,6 +98,7 @@ pub(super) fn check(all: &[ControllerAnswer]) -> DoctorReport {
     it.controllers();
     it.nodes();
     it.capacity();
+    it.configuration();
     it.findings.sort_by_key(|finding| finding.result);
     let rest = CHECKS.into_iter().filter(|check| it.findings.iter().all(|finding| finding.check != *check));
     let (passed, unknown) = rest.partition(|_| has_leader);
@@ -109,6 +114,20 @@ impl Examination<'_> {
         remedy: impl Into<String>,
     ) {
         self.findings.push(DoctorFinding { check, result, text: text.into(), remedy: remedy.into() });
+    }
+
+    fn configuration(&mut self) {
+        for difference in &self.cluster.config_differences {
+            self.add("config", Warning, &difference.text, &difference.remedy);
+        }
+        for WebhookStatus { name, workspace, last_failure, .. } in &self.cluster.failing_webhooks {
+            let text = format!(
+                "{name} of workspace {workspace} fails: {}",
+                last_failure.as_deref().unwrap_or_default()
+            );
+            let remedy = format!("mend that, then `tidegate webhook test {name} --workspace {workspace}`");
+            self.add("webhooks", Warning, text, remedy);
+        }
     }
 
     fn majority(&mut self) {

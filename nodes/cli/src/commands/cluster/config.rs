@@ -1,0 +1,106 @@
+//! `tidegate config` shows and changes the configuration that all controllers share.
+
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::table::table;
+use clap::Subcommand;
+use serde::Deserialize;
+use serde_json::Value;
+use tidegate_api::{ConfigItem, ConfigPut, ConfigSource, ConfigView};
+use tidegate_client::Client;
+
+const EXAMPLES: &str = "\
+Examples:
+  tidegate config set retention.days 90
+  tidegate config set workers.lost_after 300
+  tidegate config set environments.sklearn '{ packages = [\"scikit-learn\"] }'
+  tidegate config set sizes.Big '{ family = \"own\", vcpu = 64, memory_mib = 262144 }'
+
+A change holds on all controllers and nodes without a restart. Addresses, programs, credentials and
+lists of what is allowed stand in each controller's file.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ConfigSubcommand {
+    /// Show the values, where each comes from, and the files that disagree
+    Show {
+        /// One key, or a table such as `retention` [default: all]
+        key: Option<String>,
+    },
+    /// Set a key for the whole cluster
+    #[command(after_help = EXAMPLES)]
+    Set {
+        /// Key as in the server's file, such as `retention.days`
+        key: String,
+        /// Value as in that file, which is TOML, or as JSON
+        #[arg(allow_negative_numbers = true)]
+        value: String,
+    },
+    /// Restore the default of a key, or remove an environment or a VM size
+    Unset {
+        /// Key as `tidegate config show` lists it
+        key: String,
+    },
+}
+
+impl ConfigSubcommand {
+    pub(crate) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let change = |key: String, value| {
+            // A file has quotes around a name with dots.
+            let key = key.replace('"', "");
+            client.set_config(&ConfigPut { key: key.clone(), value }).map(|view| (view, Some(key)))
+        };
+        let is_show = matches!(self, ConfigSubcommand::Show { .. });
+        let (mut view, only) = match self {
+            ConfigSubcommand::Show { key } => (client.config()?, key),
+            ConfigSubcommand::Set { key, value } => change(key, read_value(&value)?)?,
+            ConfigSubcommand::Unset { key } => change(key, Value::Null)?,
+        };
+        if let Some(only) = only {
+            let is_wanted = |key: &str| {
+                key.strip_prefix(&only).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+            };
+            view.items.retain(|item| is_wanted(&item.key));
+            view.differences.retain(|difference| is_wanted(&difference.key));
+            if view.items.is_empty() && view.differences.is_empty() && is_show {
+                return Err(CliError::Usage(format!(
+                    "{only} is not set; `tidegate config show` lists the keys"
+                )));
+            } else if view.items.is_empty() && !is_show {
+                note(format_args!("{only} is removed"));
+            }
+        }
+        format.print(&view, text)
+    }
+}
+
+/// Text that is neither TOML nor JSON goes to the server as it is, which says what the key takes.
+fn read_value(text: &str) -> Result<Value, CliError> {
+    let toml = toml::de::ValueDeserializer::parse(text).and_then(Value::deserialize);
+    match toml.or_else(|_| serde_json::from_str(text)).unwrap_or_else(|_| text.into()) {
+        Value::Null => Err(CliError::Usage("`tidegate config unset KEY` restores the default".to_owned())),
+        value => Ok(value),
+    }
+}
+
+fn text(view: &ConfigView) -> String {
+    let row = |item: &ConfigItem| {
+        let source = match (item.source, item.controller) {
+            (ConfigSource::Default, _) => "default".to_owned(),
+            (ConfigSource::Set, _) => "config set".to_owned(),
+            (ConfigSource::File, Some(id)) => format!("file of c{id}"),
+            (ConfigSource::File, None) => "own file, until all controllers are upgraded".to_owned(),
+        };
+        let changed = item.changed_at.as_ref().map(|at| at.0.clone()).unwrap_or_default();
+        [item.key.clone(), item.value.to_string(), source, changed]
+    };
+    let rows = (!view.items.is_empty())
+        .then(|| table(["KEY", "VALUE", "FROM", "CHANGED"], view.items.iter().map(row)));
+    let lease = view.longer_lease_s.map(|seconds| {
+        format!(
+            "note: a machine may still have a lease of {seconds} s, so the lower workers.lost_after holds only {seconds} s after \
+             the last change"
+        )
+    });
+    let differences = view.differences.iter().map(|it| format!("warning: {}\n  {}", it.text, it.remedy));
+    rows.into_iter().chain(lease).chain(differences).collect::<Vec<_>>().join("\n")
+}

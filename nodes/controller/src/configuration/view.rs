@@ -1,0 +1,96 @@
+//! Shows the configuration with the origin of each value, and the files that disagree.
+
+use super::{ClusterSettings, keys};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::{ConfigDifference, ConfigItem, ConfigSource, ConfigView, Timestamp};
+use tidegate_scheduler::command::ConfigFile;
+use tidegate_scheduler::state::configuration::{Configuration, RETENTION_DAYS};
+use tidegate_scheduler::{Limits, State};
+
+/// All keys with the values of `settings`.
+pub fn config_view(settings: &ClusterSettings, state: &State) -> ConfigView {
+    let shared = state.configuration();
+    let all: BTreeSet<&str> = settings.values.keys().map(String::as_str).chain(keys::SINGLE).collect();
+    let item = |key: &str| {
+        let known = shared.values().get(key);
+        let source = match known {
+            Some(known) if known.file.is_none() => ConfigSource::Set,
+            _ if settings.values.contains_key(key) => ConfigSource::File,
+            _ => ConfigSource::Default,
+        };
+        let follows_days = key == keys::OUTPUTS_DAYS && source == ConfigSource::Default;
+        ConfigItem {
+            key: key.to_owned(),
+            value: without_passwords(settings.value(if follows_days { RETENTION_DAYS } else { key })),
+            source,
+            controller: known.and_then(|known| known.file).map(|controller| controller.0),
+            changed_at: known.and_then(|known| Timestamp::of(known.changed)),
+        }
+    };
+    let (longest, lost_after) = (shared.longest_lease(), shared.limits(&Limits::default()).lost_after);
+    ConfigView {
+        items: all.into_iter().map(item).collect(),
+        differences: differences(state),
+        longer_lease_s: (longest > lost_after).then_some(longest.0 / 1000),
+    }
+}
+
+fn without_passwords(mut value: Value) -> Value {
+    tidegate_spec::hide_passwords_in(&mut value);
+    value
+}
+
+fn value_of(shared: &Configuration, key: &str) -> Value {
+    shared.values().get(key).map_or_else(|| keys::default(key), |value| keys::read(&value.json))
+}
+
+/// The cluster's value, for people.
+pub(super) fn shown(shared: &Configuration, key: &str) -> String {
+    let value = without_passwords(value_of(shared, key));
+    if value.is_null() { "none".to_owned() } else { value.to_string() }
+}
+
+/// A file that lacks a shared key does not disagree: that of a controller that joined has none.
+pub(super) fn differences(state: &State) -> Vec<ConfigDifference> {
+    let shared = state.configuration();
+    let files: Vec<(u64, &ConfigFile)> =
+        state.controllers().filter_map(|(id, _)| Some((id.0, shared.file(id)?))).collect();
+    let mut found = Vec::new();
+    for (id, file) in &files {
+        for (key, json) in file.shared.iter().filter(|(key, json)| keys::read(json) != value_of(shared, key))
+        {
+            let own = without_passwords(keys::read(json));
+            found.push(ConfigDifference {
+                key: key.clone(),
+                controllers: vec![*id],
+                text: format!("the file of c{id} has {key} = {own}, but the cluster uses {}", shown(shared, key)),
+                remedy: format!(
+                    "to use the file's value: `tidegate config set {key} VALUE`. Else remove the key from the file, and restart \
+                     c{id}"
+                ),
+            });
+        }
+    }
+    for key in files.iter().flat_map(|(_, file)| file.compared.keys()).collect::<BTreeSet<_>>() {
+        let mut equal: BTreeMap<Option<&String>, Vec<String>> = BTreeMap::new();
+        files
+            .iter()
+            .for_each(|(id, file)| equal.entry(file.compared.get(key)).or_default().push(format!("c{id}")));
+        let group = |(value, ids): (&Option<&String>, &Vec<String>)| {
+            format!("{} in {}", if value.is_some() { "one value" } else { "none" }, ids.join(", "))
+        };
+        if equal.len() > 1 {
+            let groups: Vec<String> = equal.iter().map(group).collect();
+            found.push(ConfigDifference {
+                key: key.clone(),
+                controllers: files.iter().map(|(id, _)| *id).collect(),
+                text: format!("the files differ in {key}: {}", groups.join("; ")),
+                remedy:
+                    "each controller follows its own file: make the key the same in all, and restart those"
+                        .to_owned(),
+            });
+        }
+    }
+    found
+}

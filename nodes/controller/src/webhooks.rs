@@ -1,0 +1,173 @@
+//! Delivers the messages that wait for webhooks while this controller leads.
+//!
+//! A message leaves the state only after its receiver has accepted it. So the next leader sends it again, with the same id.
+
+mod message;
+mod post;
+
+use crate::controller::Controller;
+use crate::rentals::on_thread;
+use crate::trust::secrets::SecretError;
+use actix::Arbiter;
+use post::{DeliveryError, WebhookTarget};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tidegate_api::WebhookDefinition;
+use tidegate_scheduler::asset::{AssetKey, LATEST};
+use tidegate_scheduler::command::{ClientCommand, WebhookCommand, WebhookEvent};
+use tidegate_scheduler::forecast::changed_troubles;
+use tidegate_scheduler::state::quota::Now;
+use tidegate_scheduler::state::webhooks::WebhookMessage;
+use tidegate_scheduler::{Core, Refusal, State};
+use tidegate_spec::fill_secrets;
+use tokio::task::JoinHandle;
+
+/// How often the leader looks for messages and troubles.
+const TICK: Duration = Duration::from_millis(500);
+/// Deliveries are reported at least so often, which bounds what the next leader repeats.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
+
+pub(crate) fn start(thread: &Arbiter, controller: Controller) {
+    thread.spawn_fn(move || drop(actix_rt::spawn(lead(controller))));
+}
+
+async fn lead(controller: Controller) -> Option<()> {
+    let mut leadership = controller.leadership();
+    // One task for each webhook, so a slow receiver delays no other.
+    let mut tasks: BTreeMap<AssetKey, JoinHandle<()>> = BTreeMap::new();
+    loop {
+        tokio::time::sleep(TICK).await;
+        leadership.wait_for(|now| now.leading).await.ok()?;
+        // Before the state is read, which then has the reports of these tasks.
+        tasks.retain(|_, task| !task.is_finished());
+        let look = |core: &Core| {
+            let now = Now { time: core.cluster_now(), wall: crate::wall() };
+            (core.is_leading() && !core.state().webhooks().is_empty())
+                .then(|| (core.state().fork(), now.time, changed_troubles(core.state(), core.index(), now)))
+        };
+        let Some((state, now, troubles)) = controller.read(look).await.ok()? else { continue };
+        for (key, queue) in state.webhooks().queues() {
+            if queue.waiting() > 0 && !tasks.contains_key(key) {
+                let definition = definition(&state, key);
+                let is_wanted = |message: &WebhookMessage| {
+                    definition.as_ref().map_or(true, |definition| definition.wants(&message.event.kind))
+                };
+                let unwanted =
+                    queue.messages().filter(|(_, it)| !is_wanted(it)).map(|(number, _)| number).collect();
+                let due = queue.messages().filter(|(_, it)| queue.retry_at <= now && is_wanted(it));
+                let due = due.map(|(number, message)| (number, message.clone())).collect();
+                let (controller, webhook) = (controller.clone(), key.clone());
+                let task =
+                    async move { drop(deliver(&controller, webhook, definition, due, unwanted).await) };
+                tasks.insert(key.clone(), actix_rt::spawn(task));
+            }
+        }
+        if let Some(troubles) = troubles {
+            report(&controller, troubles).await;
+        }
+    }
+}
+
+fn definition(state: &State, key: &AssetKey) -> Result<WebhookDefinition, DeliveryError> {
+    let latest = state.assets().find(key).and_then(|asset| asset.version(LATEST));
+    serde_json::from_slice(latest.map_or(&[][..], |latest| &latest.definition))
+        .map_err(DeliveryError::Definition)
+}
+
+/// What is not reported is found, or sent, again.
+async fn report(controller: &Controller, command: WebhookCommand) {
+    let command = ClientCommand::Webhook(Box::new(command));
+    let is_leading = controller.leadership().borrow().leading;
+    // The leader needs no idempotency key, which the state would keep for a day.
+    let answer = if is_leading {
+        controller.ask(None, command).await
+    } else {
+        controller.ask_leader(None, command).await
+    };
+    if let Err(refusal) = answer {
+        tracing::debug!(%refusal, "a report about webhooks was not stored");
+    }
+}
+
+/// Sends messages until one fails, and reports that. Returns the reason of the failure.
+async fn deliver(
+    controller: &Controller,
+    webhook: AssetKey,
+    definition: Result<WebhookDefinition, DeliveryError>,
+    due: Vec<(u64, WebhookMessage)>,
+    mut done: Vec<u64>,
+) -> Option<String> {
+    let (sent, failure) = match due.first().map(|(number, _)| *number) {
+        None if done.is_empty() => return None,
+        None => (Vec::new(), None),
+        Some(first) => match target(controller, &webhook.workspace, definition).await {
+            Ok(target) => on_thread(move || send(&target, &due)).await,
+            Err(error) => (Vec::new(), Some((first, error))),
+        },
+    };
+    let failure =
+        failure.map(|(number, error)| (number, format!("c{}: {error}", controller.membership().id)));
+    let reason = failure.as_ref().map(|(_, reason)| reason.clone());
+    if let Some(reason) = &reason {
+        tracing::warn!(workspace = webhook.workspace, webhook = webhook.name, reason, "a webhook has failed");
+    }
+    done.extend(&sent);
+    report(controller, WebhookCommand::Tried { webhook, done, delivered: sent.len() as u64, failure }).await;
+    reason
+}
+
+fn send(target: &WebhookTarget, due: &[(u64, WebhookMessage)]) -> (Vec<u64>, Option<(u64, DeliveryError)>) {
+    let (began, mut sent) = (Instant::now(), Vec::new());
+    for (number, message) in due {
+        // With the time, because a cluster that is restored from a backup uses numbers again.
+        match target.post(&format!("msg_{}_{number}", message.happened.0), message) {
+            Ok(()) => sent.push(*number),
+            Err(error) => return (sent, Some((*number, error))),
+        }
+        if began.elapsed() > REPORT_AFTER {
+            break;
+        }
+    }
+    (sent, None)
+}
+
+async fn target(
+    controller: &Controller,
+    workspace: &str,
+    definition: Result<WebhookDefinition, DeliveryError>,
+) -> Result<WebhookTarget, DeliveryError> {
+    let WebhookDefinition { url, signing_key, format, .. } = definition?;
+    let url = fill(controller, workspace, &url).await?;
+    let key = match signing_key {
+        Some(key) => Some(fill(controller, workspace, &key).await?),
+        None => None,
+    };
+    let hosts = &controller.0.handles.settings.file.webhook_hosts;
+    WebhookTarget::new(hosts, workspace, (url.trim(), key.as_deref()), format)
+}
+
+/// A text with the values of the workspace's secrets.
+async fn fill(controller: &Controller, workspace: &str, text: &str) -> Result<String, DeliveryError> {
+    let mut values = BTreeMap::new();
+    loop {
+        let name = match fill_secrets(text, |name| values.get(name).cloned()) {
+            Ok(filled) => return Ok(filled),
+            Err(missing) => missing.name,
+        };
+        let value = controller.secret(workspace, &name).await?;
+        values.insert(name.clone(), value.ok_or(DeliveryError::NoSecret(name))?.0);
+    }
+}
+
+impl Controller {
+    /// Sends a test message to a webhook, once. Returns the reason if it is not delivered.
+    pub async fn test_webhook(&self, webhook: AssetKey) -> Result<Option<String>, SecretError> {
+        let state = self.read(|core| core.state().fork()).await?;
+        state.assets().find(&webhook).ok_or_else(|| Refusal::unknown_asset(&webhook, None))?;
+        let event = Arc::new(WebhookEvent::new("webhook.test", &[("webhook", &webhook.name)]));
+        let (definition, due) =
+            (definition(&state, &webhook), vec![(0, WebhookMessage { happened: crate::wall(), event })]);
+        Ok(deliver(self, webhook, definition, due, Vec::new()).await)
+    }
+}

@@ -1,0 +1,71 @@
+//! The body of a webhook's message in each format, and its signature by the rules of Standard Webhooks.
+
+use data_encoding::BASE64;
+use ring::hmac;
+use serde_json::{Value, json};
+use tidegate_api::{WebhookFormat, format_wall};
+use tidegate_scheduler::command::WebhookEvent;
+use tidegate_scheduler::state::webhooks::WebhookMessage;
+
+pub(super) fn body(format: WebhookFormat, workspace: &str, message: &WebhookMessage) -> Value {
+    let text = sentence(workspace, &message.event);
+    match format {
+        WebhookFormat::Json => {
+            let mut data = json!(message.event.data);
+            (data["workspace"], data["text"]) = (workspace.into(), text.into());
+            json!({"type": message.event.kind, "timestamp": format_wall(message.happened), "data": data})
+        }
+        WebhookFormat::Slack => {
+            // Other chats that take this form read `@channel` in plain text too.
+            let text = text
+                .replace('&', "&amp;")
+                .replace('<', "&lt;")
+                .replace('>', "&gt;")
+                .replace('@', "@\u{200b}");
+            json!({"text": text, "mrkdwn": false, "parse": "none", "unfurl_links": false, "unfurl_media": false})
+        }
+        WebhookFormat::Teams => {
+            // A `TextRun` is not read as Markdown, unlike a `TextBlock`.
+            let block = json!({"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": text}]});
+            let card = json!({"type": "AdaptiveCard", "version": "1.2", "body": [block]});
+            let attachment =
+                json!({"contentType": "application/vnd.microsoft.card.adaptive", "content": card});
+            json!({"type": "message", "attachments": [attachment]})
+        }
+    }
+}
+
+/// One line for people.
+fn sentence(workspace: &str, event: &WebhookEvent) -> String {
+    let of = |key: &str| event.data.get(key).map_or("", String::as_str);
+    let with = |before: &str, key: &str| {
+        if of(key).is_empty() { String::new() } else { format!("{before}{}", of(key)) }
+    };
+    let run = |ended: &str| format!("run {} of {} {ended}", of("run"), of("owner"));
+    let what = match event.kind.as_str() {
+        "run.completed" => run("completed"),
+        "run.failed" => run("failed"),
+        "run.canceled" => run("was cancelled"),
+        "pool.cannot_grow" => format!("pool {} cannot grow", of("pool")),
+        "node.set_aside" => {
+            format!("node {}{} of pool {} takes no runs", of("node"), with(" on ", "machine"), of("pool"))
+        }
+        "budget.reached" => "a budget is reached".to_owned(),
+        "webhook.test" => format!("this is a test of webhook {}", of("webhook")),
+        other => other.to_owned(),
+    };
+    format!("Tidegate, workspace {workspace}: {what}{}", with(": ", "reason")).replace(char::is_control, " ")
+}
+
+/// What follows `whsec_` is base64; any other text is the key itself. `None` if that gives no key.
+pub(super) fn signing_key(text: &str) -> Option<hmac::Key> {
+    let bytes = match text.strip_prefix("whsec_") {
+        Some(encoded) => BASE64.decode(encoded.trim().as_bytes()).ok()?,
+        None => text.as_bytes().to_vec(),
+    };
+    (!bytes.is_empty()).then(|| hmac::Key::new(hmac::HMAC_SHA256, &bytes))
+}
+
+pub(super) fn signature(key: &hmac::Key, id: &str, seconds: u64, body: &str) -> String {
+    format!("v1,{}", BASE64.encode(hmac::sign(key, format!("{id}.{seconds}.{body}").as_bytes()).as_ref()))
+}

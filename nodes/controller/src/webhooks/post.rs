@@ -1,0 +1,118 @@
+//! Posts one message. No error has any part of the URL or of the answer's body, because either can hold a secret.
+
+use super::message;
+use crate::trust::secrets::SecretError;
+use ring::hmac;
+use std::time::Duration;
+use thiserror::Error;
+use tidegate_api::WebhookFormat;
+use tidegate_scheduler::state::webhooks::WebhookMessage;
+use tidegate_transport::host_list::{HostList, HostRefusal};
+use ureq::http::Uri;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const REDIRECTS: usize = 3;
+
+#[derive(Debug, Error)]
+pub(super) enum DeliveryError {
+    #[error("the definition cannot be read: {0}")]
+    Definition(serde_json::Error),
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error("the workspace has no secret {0}; store it with `tidegate secret set {0}`")]
+    NoSecret(String),
+    #[error("the signing key is empty, or what follows `whsec_` is no base64")]
+    Key,
+    #[error("the address is no URL with https:// or http://")]
+    Url,
+    #[error("{}{refusal}; the list is `webhooks.allow` in the controller's file", if *.redirected { "after a redirect, " } else { "" })]
+    Host { refusal: HostRefusal, redirected: bool },
+    #[error("the receiver has answered with status {0}")]
+    Status(u16),
+    #[error("the receiver redirects too often, to no URL, or from HTTPS to HTTP")]
+    Redirect,
+    #[error("no answer: {0}")]
+    NoAnswer(String),
+}
+
+/// A webhook with the values of its secrets.
+pub(super) struct WebhookTarget {
+    agent: ureq::Agent,
+    workspace: String,
+    url: Uri,
+    key: Option<hmac::Key>,
+    format: WebhookFormat,
+}
+
+fn web_url(text: &str) -> Option<Uri> {
+    text.parse().ok().filter(|url: &Uri| matches!(url.scheme_str(), Some("http" | "https")))
+}
+
+impl WebhookTarget {
+    pub(super) fn new(
+        hosts: &HostList,
+        workspace: &str,
+        (url, key): (&str, Option<&str>),
+        format: WebhookFormat,
+    ) -> Result<WebhookTarget, DeliveryError> {
+        // The client itself would follow a redirect without the message.
+        let config = ureq::Agent::config_builder()
+            .max_redirects(0)
+            .http_status_as_error(false)
+            .timeout_global(Some(TIMEOUT))
+            .user_agent(concat!("tidegate/", env!("CARGO_PKG_VERSION")));
+        Ok(WebhookTarget {
+            agent: hosts.agent(config),
+            workspace: workspace.to_owned(),
+            url: web_url(url).ok_or(DeliveryError::Url)?,
+            key: key.map(|key| message::signing_key(key).ok_or(DeliveryError::Key)).transpose()?,
+            format,
+        })
+    }
+
+    /// Blocks until the receiver has answered.
+    pub(super) fn post(&self, id: &str, message: &WebhookMessage) -> Result<(), DeliveryError> {
+        let body = message::body(self.format, &self.workspace, message).to_string();
+        let (seconds, mut url) = (crate::wall().0 / 1_000_000, self.url.clone());
+        for redirects in 0..=REDIRECTS {
+            let request = self.agent.post(&url).content_type("application/json");
+            let mut request =
+                request.header("webhook-id", id).header("webhook-timestamp", seconds.to_string());
+            if let Some(key) = &self.key {
+                request = request.header("webhook-signature", message::signature(key, id, seconds, &body));
+            }
+            let answer = request.send(&body).map_err(|error| failure(error, redirects > 0))?;
+            let location = answer.headers().get("location").and_then(|location| location.to_str().ok());
+            url = match answer.status().as_u16() {
+                200..300 => return Ok(()),
+                307 | 308 => location.and_then(|to| redirected(&url, to)).ok_or(DeliveryError::Redirect)?,
+                status => return Err(DeliveryError::Status(status)),
+            };
+        }
+        Err(DeliveryError::Redirect)
+    }
+}
+
+fn redirected(from: &Uri, to: &str) -> Option<Uri> {
+    let (scheme, is_path) = (from.scheme_str()?, to.starts_with('/') && !to.starts_with("//"));
+    let to = if is_path { web_url(&format!("{scheme}://{}{to}", from.authority()?)) } else { web_url(to) };
+    to.filter(|to| scheme == "http" || to.scheme_str() == Some("https"))
+}
+
+fn failure(error: ureq::Error, redirected: bool) -> DeliveryError {
+    let untrusted = "TLS has failed; the controller's machine must trust the receiver's certificate";
+    DeliveryError::NoAnswer(match error {
+        ureq::Error::Other(cause) => match cause.downcast_ref::<HostRefusal>() {
+            Some(&refusal) => return DeliveryError::Host { refusal, redirected },
+            None => untrusted.to_owned(),
+        },
+        ureq::Error::Io(error) if error.kind() == std::io::ErrorKind::InvalidData => untrusted.to_owned(),
+        // Only texts of the operating system are sure to name no host.
+        ureq::Error::Io(error) if error.raw_os_error().is_some() => error.to_string(),
+        ureq::Error::Io(_) => "the name of its host was not found, or the connection broke".to_owned(),
+        ureq::Error::Timeout(_) => format!("it has taken more than {} s", TIMEOUT.as_secs()),
+        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => error.to_string(),
+        ureq::Error::BadUri(_) | ureq::Error::Http(_) => return DeliveryError::Url,
+        _ => "the receiver does not speak HTTP".to_owned(),
+    })
+}

@@ -1,0 +1,52 @@
+//! Shows and changes the configuration that all controllers share.
+
+use crate::app::App;
+use crate::caller::Caller;
+use crate::idempotency_key::IdempotencyKey;
+use crate::named_fields::JsonBody;
+use crate::problem::{ApiResult, bad_request, not_found};
+use actix_web::{HttpResponse, get, put, web};
+use tidegate_api::{ConfigPut, ConfigView};
+use tidegate_controller::{InvalidConfig, config_view};
+use tidegate_scheduler::command::{ClientCommand, ConfigCommand};
+
+/// Shows the cluster's configuration, where each value comes from, and the files of controllers that disagree.
+#[utoipa::path(operation_id = "get_config", tag = "server", responses(
+    (status = 200, description = "The configuration", body = ConfigView),
+))]
+#[get("/api/v1/config")]
+pub(crate) async fn show(app: web::Data<App>) -> ApiResult {
+    Ok(HttpResponse::Ok().json(view(&app).await?))
+}
+
+/// Sets one key of the cluster's configuration, or restores its default. No controller needs a restart.
+#[utoipa::path(operation_id = "put_config", tag = "server", request_body = ConfigPut, responses(
+    (status = 200, description = "The configuration after the change", body = ConfigView),
+))]
+#[put("/api/v1/config")]
+pub(crate) async fn put(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    wanted: JsonBody<ConfigPut>,
+) -> ApiResult {
+    app.catch_up().await?;
+    let value =
+        app.controller.settings().check_change(&wanted.key, &wanted.value).map_err(|error| match error {
+            InvalidConfig::UnknownKey(_) => bad_request(error.to_string()).at("key"),
+            InvalidConfig::NotSet(_) => not_found(error.to_string()),
+            InvalidConfig::Value { .. } | InvalidConfig::OutputsOutliveRun { .. } => {
+                bad_request(error.to_string()).at("value")
+            }
+        })?;
+    let command = ConfigCommand::Set { key: wanted.key.clone(), value };
+    app.ask(&caller, key, ClientCommand::Configure(Box::new(command))).await?;
+    Ok(HttpResponse::Ok().json(view(&app).await?))
+}
+
+pub(super) async fn view(app: &App) -> ApiResult<ConfigView> {
+    // On the core's thread, both are of the same entry.
+    let controller = app.controller.clone();
+    let (settings, state) = app.read(move |core| (controller.settings(), core.state().fork())).await?;
+    Ok(config_view(&settings, &state))
+}

@@ -1,0 +1,65 @@
+//! Sorts the keys of a server's file: those that the cluster shares, and those that stay in files but should agree.
+
+use crate::config::ServerConfig;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use tidegate_controller::OwnFile;
+use tidegate_scheduler::state::pools::THIS_MACHINE;
+use tidegate_transport::host_list::HostList;
+
+/// The table `webhooks` of the file.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct WebhookSettings {
+    /// The hosts that webhooks may call; none by default.
+    pub allow: HostList,
+}
+
+impl WebhookSettings {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.allow.is_empty()
+    }
+}
+
+/// The keys that the file has.
+fn given<const N: usize>(keys: [(&str, Value); N]) -> BTreeMap<String, Value> {
+    let is_given = |value: &Value| ![Value::Null, json!([]), json!({})].contains(value);
+    keys.into_iter()
+        .filter(|(_, value)| is_given(value))
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect()
+}
+
+impl ServerConfig {
+    pub(crate) fn own_file(&self) -> OwnFile {
+        let mut shared = given([
+            ("logs.limit_mib", json!(self.logs.limit_mib)),
+            ("preparation.conda", json!(self.preparation.conda)),
+            ("preparation.containers", json!(self.preparation.containers)),
+            ("retention.days", json!(self.retention.days)),
+            ("retention.outputs_days", json!(self.retention.outputs_days)),
+            ("retention.runs", json!(self.retention.runs)),
+            ("workers.lost_after", json!(self.workers.lost_after)),
+            ("workers.usage_notes_after", json!(self.workers.usage_notes_after)),
+        ]);
+        shared.extend(self.environments.iter().map(|(name, it)| (format!("environments.{name}"), json!(it))));
+        for size in self.sizes.iter().filter(|size| !size.name.eq_ignore_ascii_case(THIS_MACHINE)) {
+            let mut value = json!(size);
+            value.as_object_mut().into_iter().for_each(|keys| keys.retain(|key, _| key != "name"));
+            shared.insert(format!("sizes.{}", size.name), value);
+        }
+        let compared = given([
+            ("mirrors", json!(self.mirrors)),
+            ("outside", json!(self.outside.filter(|allowed| !allowed))),
+            ("preparation.limit_mib", json!(self.preparation.limit_mib)),
+            ("preparation.shared_folder", json!(self.preparation.shared_folder)),
+            // Each controller may have credentials of its own.
+            ("providers", json!(self.providers.keys().collect::<Vec<_>>())),
+            ("webhooks.allow", json!(self.webhooks.allow)),
+            ("workers.leave_after", json!(self.workers.leave_after)),
+            ("workers.pass_environment", json!(self.workers.pass_environment)),
+        ]);
+        OwnFile { shared, compared, webhook_hosts: self.webhooks.allow.clone() }
+    }
+}

@@ -1,0 +1,57 @@
+//! What webhooks are told, and what the leader reports about their deliveries.
+
+use crate::asset::AssetKey;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Something that has happened in a workspace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WebhookEvent {
+    /// One of [`WebhookEvent::KINDS`].
+    pub kind: String,
+    /// Names such as `run` and `pool`, and a `reason`.
+    pub data: BTreeMap<String, String>,
+}
+
+impl WebhookEvent {
+    /// All kinds of events. They are stored and sent by these names.
+    pub const KINDS: [&str; 6] = [
+        "run.completed",
+        "run.failed",
+        "run.canceled",
+        "pool.cannot_grow",
+        "node.set_aside",
+        "budget.reached",
+    ];
+
+    /// An event with those values that are not empty. Long ones are cut.
+    pub fn new(kind: &str, data: &[(&str, &str)]) -> WebhookEvent {
+        let given = data.iter().filter(|(_, value)| !value.is_empty());
+        let data = given.map(|(key, value)| ((*key).to_owned(), value.chars().take(500).collect()));
+        WebhookEvent { kind: kind.to_owned(), data: data.collect() }
+    }
+}
+
+/// Names a trouble that lasts, such as a used-up budget, so that it is told once.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TroubleKey {
+    pub workspace: String,
+    pub subject: String,
+}
+
+/// A report of the leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WebhookCommand {
+    Troubles {
+        begun: Vec<(TroubleKey, WebhookEvent)>,
+        ended: Vec<TroubleKey>,
+    },
+    Tried {
+        webhook: AssetKey,
+        /// The messages that were delivered, or that the webhook does not want.
+        done: Vec<u64>,
+        delivered: u64,
+        /// The message that failed after those, with the reason. A test has the number 0.
+        failure: Option<(u64, String)>,
+    },
+}

@@ -1,0 +1,40 @@
+//! Has the core's limits follow the shared configuration.
+//!
+//! A lower `lost_after` holds for new leases at once. But a machine that is cut off keeps its longer lease, so nodes count as
+//! lost by the longer time until one leader has itself given only short leases for that long.
+
+use super::Core;
+use crate::command::{ClientCommand, Command, ConfigCommand};
+use crate::limits::Limits;
+
+impl Core {
+    pub(super) fn follow_configuration(&mut self) {
+        let configuration = self.state.configuration();
+        if configuration.revision() != self.configured.0 {
+            self.configured = (configuration.revision(), self.moment.elapsed);
+            self.limits = configuration.limits(&self.limits);
+            self.mark_all_pools();
+        }
+    }
+
+    /// The limits by which silent nodes are judged.
+    pub(super) fn limits_for_silence(&self) -> Limits {
+        let lost_after = self.limits.lost_after.max(self.state.configuration().longest_lease());
+        Limits { lost_after, ..self.limits.clone() }
+    }
+
+    pub(super) fn propose_end_of_long_leases(&mut self) {
+        let ((revision, changed), longest) = (self.configured, self.state.configuration().longest_lease());
+        let Some(leading) = self.leading.as_ref().filter(|_| longest > self.limits.lost_after) else {
+            return;
+        };
+        if changed.max(leading.elapsed).after(longest) > self.moment.elapsed {
+            return;
+        }
+        let command = ClientCommand::Configure(Box::new(ConfigCommand::EndLongLeases { revision }));
+        let command = Command::Client { key: None, command };
+        if !self.waiting.iter().any(|(waiting, _)| *waiting == command) {
+            self.waiting.push_back((command, None));
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Finds the troubles that webhooks are told: pools that cannot grow, nodes that are set aside, budgets that are reached.
+//!
+//! A trouble is told to the workspace of its pool, without amounts or errors to which other workspaces contribute.
+
+use super::blocker::Blocker;
+use super::find_blockers::growth_limits;
+use super::wording::money;
+use crate::command::{TroubleKey, WebhookCommand, WebhookEvent};
+use crate::ids::PoolId;
+use crate::index::{Index, PoolNodes};
+use crate::plan::elements_per_node;
+use crate::state::State;
+use crate::state::nodes::NodePhase;
+use crate::state::pools::Pool;
+use crate::state::quota::Now;
+use crate::state::rentals::SpendingKind;
+use crate::time::Millis;
+use std::collections::BTreeMap;
+
+/// A trouble that comes and goes is told at most once in this time.
+const QUIET: Millis = Millis::seconds(600);
+
+/// The troubles that have begun or ended since the state was last told; `None` if there are none.
+pub fn changed_troubles(state: &State, index: &Index, now: Now) -> Option<WebhookCommand> {
+    let mut present = BTreeMap::new();
+    for (id, pool) in state.pools() {
+        let workspace = &pool.settings.workspace;
+        if state.webhooks().of_workspace(workspace).next().is_some() && !pool.deleting {
+            let of_pool = troubles(state, index, now, (id, pool)).into_iter();
+            present.extend(
+                of_pool.map(|(subject, event)| (TroubleKey { workspace: workspace.clone(), subject }, event)),
+            );
+        }
+    }
+    let told = state.webhooks().told();
+    let ended = told.iter().filter(|(key, at)| !present.contains_key(*key) && at.after(QUIET) <= now.time);
+    let ended: Vec<TroubleKey> = ended.map(|(key, _)| key.clone()).collect();
+    let begun: Vec<_> = present.into_iter().filter(|(key, _)| !told.contains_key(key)).take(100).collect();
+    (!begun.is_empty() || !ended.is_empty()).then_some(WebhookCommand::Troubles { begun, ended })
+}
+
+fn troubles(
+    state: &State,
+    index: &Index,
+    now: Now,
+    (id, pool): (PoolId, &Pool),
+) -> Vec<(String, WebhookEvent)> {
+    let (name, mut found) = (pool.settings.name.as_str(), Vec::new());
+    let lacks = missing_nodes(state, index, (id, pool));
+    let mut blockers = Vec::new();
+    growth_limits(state, now, (id, pool), lacks.max(1), &mut blockers);
+    for (subject, reason) in blockers.iter().filter_map(reached_budget) {
+        found
+            .push((format!("budget {subject}"), WebhookEvent::new("budget.reached", &[("reason", &reason)])));
+    }
+    // A pool that has the size that its owner allows is in no trouble, whatever else would stop it.
+    let is_full = pool.nodes >= pool.settings.max_instances.max(1) && !state.has_failed(pool);
+    let reasons: Vec<String> = blockers.iter().filter_map(obstacle).collect();
+    if lacks > 0 && !is_full && !reasons.is_empty() {
+        let event = WebhookEvent::new("pool.cannot_grow", &[("pool", name), ("reason", &reasons.join("; "))]);
+        found.push((format!("pool {name}"), event));
+    }
+    for (_, node) in index.pool_nodes(id).into_iter().flat_map(PoolNodes::cordoned) {
+        let machine = state.machines().node(node);
+        let reason = match state.node(node).map(|node| &node.phase) {
+            Some(NodePhase::Cordoned { reason, .. }) if state.set_aside_until(node).is_some() => Some(reason),
+            _ => machine.filter(|it| it.drained.is_none()).and_then(|it| it.problem.as_ref()),
+        };
+        let Some(reason) = reason else { continue };
+        let (node, machine) = (node.to_string(), machine.map_or("", |machine| &machine.name));
+        let data = [("node", node.as_str()), ("machine", machine), ("pool", name), ("reason", reason)];
+        found.push((format!("node {node}"), WebhookEvent::new("node.set_aside", &data)));
+    }
+    found
+}
+
+/// How many nodes the pool must get at once for its next run, or for its minimum; 0 if it needs none.
+fn missing_nodes(state: &State, index: &Index, (id, pool): (PoolId, &Pool)) -> u64 {
+    if state.pool_drain(id).is_some() {
+        return 0;
+    }
+    let nodes = index.pool_nodes(id);
+    // A pool whose nodes fail to boot has one on its way most of the time.
+    let coming = nodes.filter(|_| !state.has_failed(pool)).map_or(0, |nodes| nodes.coming().len());
+    let spare = (coming + nodes.map_or(0, |nodes| nodes.idle().len())) as u64;
+    let may_start = state.workspace_of(pool.workspace).is_some_and(|workspace| workspace.room() > 0);
+    let shapes = index.queue(id).filter(|_| may_start).into_iter().flat_map(|queue| queue.shapes());
+    let needs = shapes.filter(|(_, _, shape)| shape.waiting() > 0).map(|(_, demand, _)| {
+        u64::from(demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)))
+    });
+    let for_runs = needs.max().unwrap_or(0).saturating_sub(spare);
+    for_runs.max((pool.nodes < pool.settings.min_instances).into())
+}
+
+fn reached_budget(blocker: &Blocker) -> Option<(&str, String)> {
+    match blocker {
+        Blocker::Budget { budget_of, vcpu_hours, period, .. } => Some((
+            budget_of,
+            format!("the budget of {budget_of} is used up: {vcpu_hours} vCPU-hours a {period}"),
+        )),
+        Blocker::Spending { limit_of, kind: SpendingKind::Monthly, limit, .. } => {
+            Some((limit_of, format!("{limit_of} has spent its {} of this month", money(*limit))))
+        }
+        _ => None,
+    }
+}
+
+fn obstacle(blocker: &Blocker) -> Option<String> {
+    Some(match blocker {
+        Blocker::PoolMax { max_instances: 0, .. } => "its `max_instances` is 0".to_owned(),
+        Blocker::Quota { limit_of, .. } | Blocker::QuotaLent { limit_of, .. } => {
+            format!("the quota of {limit_of} is used up")
+        }
+        Blocker::Budget { .. } | Blocker::Spending { kind: SpendingKind::Monthly, .. } => {
+            reached_budget(blocker)?.1
+        }
+        Blocker::Spending { limit_of, .. } => format!("a limit of {limit_of} allows no more VMs"),
+        Blocker::BootFailed { error, .. } => format!("it could not get a node: {error}"),
+        Blocker::Scarce { region, .. } => format!("the provider gives no such VMs in {region} now"),
+        _ => return None,
+    })
+}

@@ -1,0 +1,153 @@
+//! The configuration that all controllers share. Values are JSON; the core reads only its own three numbers.
+//!
+//! The state remembers each controller's file, so it can tell an edit, which changes the cluster, from an old value, which
+//! is only reported.
+
+use super::State;
+use crate::command::{ConfigCommand, ConfigFile, Outcome};
+use crate::ids::ControllerId;
+use crate::limits::{Limits, agreed};
+use crate::refusal::{Refusal, check_limit};
+use crate::time::{Millis, WallMicros};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The key of [`Limits::lost_after`], in seconds.
+pub const LOST_AFTER: &str = "workers.lost_after";
+/// The key of [`Limits::retention`], in days.
+pub const RETENTION_DAYS: &str = "retention.days";
+/// The key of [`Limits::retained_runs`].
+pub const RETENTION_RUNS: &str = "retention.runs";
+
+/// The values that differ from their defaults, and the files of the controllers.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Configuration {
+    values: BTreeMap<String, ConfigValue>,
+    files: BTreeMap<ControllerId, ConfigFile>,
+    /// The highest number of a controller when the first values were taken; 0 before that.
+    first_members: u64,
+    revision: u64,
+    longest_lease: Millis,
+}
+
+/// A value with its origin.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigValue {
+    pub json: String,
+    /// The controller from whose file it is; `None` if a user has set it.
+    pub file: Option<ControllerId>,
+    pub changed: WallMicros,
+}
+
+impl Configuration {
+    /// Whether a leader has given the first values. Until then each controller follows its own file.
+    pub fn is_shared(&self) -> bool {
+        self.first_members > 0
+    }
+
+    /// All keys that are set.
+    pub fn values(&self) -> &BTreeMap<String, ConfigValue> {
+        &self.values
+    }
+
+    /// The file with which a controller has started last.
+    pub fn file(&self, of: ControllerId) -> Option<&ConfigFile> {
+        self.files.get(&of)
+    }
+
+    /// Rises with every change.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// The longest lease that a machine may still hold. No node counts as lost sooner.
+    pub fn longest_lease(&self) -> Millis {
+        self.longest_lease
+    }
+
+    /// `limits` with the values of this configuration.
+    pub fn limits(&self, limits: &Limits) -> Limits {
+        let number = |key| self.values.get(key)?.json.parse::<u64>().ok();
+        let days = |days: u64| Millis::seconds(days.saturating_mul(86_400));
+        let usual = Limits::default();
+        Limits {
+            lost_after: lost_after(self.values.get(LOST_AFTER).map(|value| &value.json)),
+            retention: number(RETENTION_DAYS).map_or(usual.retention, days),
+            retained_runs: number(RETENTION_RUNS).unwrap_or(usual.retained_runs),
+            ..limits.clone()
+        }
+    }
+
+    fn take_file(&mut self, of: ControllerId, file: &ConfigFile, changed: WallMicros) {
+        let value = |json: &String| ConfigValue { json: json.clone(), file: Some(of), changed };
+        let Some(before) = self.files.insert(of, file.clone()) else {
+            // The first leader may be one that joined without any key, so the other files add what its own lacks.
+            if of.0 <= self.first_members {
+                for (key, json) in &file.shared {
+                    self.values.entry(key.clone()).or_insert_with(|| value(json));
+                }
+                self.longest_lease = self.longest_lease.max(lost_after(file.shared.get(LOST_AFTER)));
+            }
+            return;
+        };
+        for (key, json) in file.shared.iter().filter(|(key, json)| before.shared.get(*key) != Some(json)) {
+            if self.values.get(key).is_none_or(|known| known.json != *json) {
+                self.values.insert(key.clone(), value(json));
+            }
+        }
+        for key in before.shared.keys().filter(|key| !file.shared.contains_key(*key)) {
+            let Some(known) = self.values.get_mut(key).filter(|known| known.file == Some(of)) else {
+                continue;
+            };
+            match self.files.iter().find(|(_, other)| other.shared.get(key) == Some(&known.json)) {
+                Some((other, _)) => known.file = Some(*other),
+                None => drop(self.values.remove(key)),
+            }
+        }
+    }
+}
+
+/// A node is not lost before it is silent.
+fn lost_after(json: Option<&String>) -> Millis {
+    let usual = Limits::default();
+    json.and_then(|json| json.parse().ok()).map_or(usual.lost_after, Millis::seconds).max(usual.lease)
+}
+
+impl State {
+    /// The configuration that all controllers share.
+    pub fn configuration(&self) -> &Arc<Configuration> {
+        &self.configuration
+    }
+
+    pub(super) fn configure(&mut self, command: &ConfigCommand) -> Result<Outcome, Refusal> {
+        let mut new = Configuration::clone(&self.configuration);
+        new.files.retain(|id, _| self.controllers.contains(id));
+        match command {
+            ConfigCommand::Set { .. } if !new.is_shared() => return Err(Refusal::NotUpgraded),
+            ConfigCommand::Set { key, value: None } => drop(new.values.remove(key)),
+            ConfigCommand::Set { key, value: Some(json) } => {
+                new.values
+                    .insert(key.clone(), ConfigValue { json: json.clone(), file: None, changed: self.wall });
+            }
+            ConfigCommand::File { controller, file } => {
+                if !new.is_shared() {
+                    new.first_members = self.next_controller;
+                }
+                new.take_file(*controller, file, self.wall);
+            }
+            ConfigCommand::EndLongLeases { revision } if *revision == new.revision => {
+                new.longest_lease = Millis(0);
+            }
+            ConfigCommand::EndLongLeases { .. } => return Ok(Outcome::Done),
+        }
+        let bytes: usize = new.values.iter().map(|(key, value)| key.len() + value.json.len()).sum();
+        check_limit("the size of the configuration in bytes", bytes as u64, agreed::CONFIG_BYTES as u64)?;
+        // Only machines that joined have leases.
+        let earlier = if self.machines.nodes().next().is_some() { new.longest_lease } else { Millis(0) };
+        new.longest_lease = earlier.max(new.limits(&Limits::default()).lost_after);
+        new.revision += 1;
+        self.configuration = Arc::new(new);
+        Ok(Outcome::Done)
+    }
+}

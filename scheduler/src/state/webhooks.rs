@@ -1,0 +1,185 @@
+//! The messages that wait for each webhook. They are queued in the entry that causes them, so no change of leader loses one.
+
+use super::State;
+use crate::asset::{AssetKey, AssetKind};
+use crate::command::{AssetChange, AssetCommand, Outcome, TroubleKey, WebhookCommand, WebhookEvent};
+use crate::event::{Ending, Event, What};
+use crate::ids::RunId;
+use crate::limits::agreed;
+use crate::page_map::PageMap;
+use crate::time::{Millis, WallMicros};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A queue for each asset of the kind webhook.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Webhooks {
+    /// The number of the last message.
+    last: u64,
+    queues: PageMap<AssetKey, WebhookQueue>,
+    /// The troubles that last, and when each was told.
+    told: Arc<BTreeMap<TroubleKey, Millis>>,
+}
+
+/// An event for one webhook.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WebhookMessage {
+    pub happened: WallMicros,
+    pub event: Arc<WebhookEvent>,
+}
+
+/// What waits for a webhook, and how its deliveries have gone.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct WebhookQueue {
+    messages: PageMap<u64, WebhookMessage>,
+    /// The message that failed last.
+    failed: u64,
+    pub delivered: u64,
+    /// Messages that were given up, because they were too old or too many.
+    pub dropped: u64,
+    /// Failures since the last success.
+    pub failures: u32,
+    /// Nothing is sent before this moment.
+    pub retry_at: Millis,
+    pub last_success: Option<WallMicros>,
+    pub last_failure: Option<(WallMicros, String)>,
+}
+
+impl crate::page_map::Key for u64 {}
+
+impl WebhookQueue {
+    /// How many messages wait.
+    pub fn waiting(&self) -> usize {
+        self.messages.len()
+    }
+
+    /// The messages in the order of their next tries. One that has failed comes last, so it holds up no other.
+    pub fn messages(&self) -> impl Iterator<Item = (u64, &WebhookMessage)> {
+        let (later, earlier) = (self.messages.range(self.failed + 1..), self.messages.range(..=self.failed));
+        later.chain(earlier)
+    }
+
+    fn drop_oldest_while(&mut self, is_due: impl Fn(usize, &WebhookMessage) -> bool) {
+        loop {
+            let oldest =
+                self.messages.iter().next().filter(|(_, oldest)| is_due(self.messages.len(), oldest));
+            let Some((number, _)) = oldest else { return };
+            self.messages.remove(&number);
+            self.dropped += 1;
+        }
+    }
+}
+
+impl Webhooks {
+    /// Whether there is no webhook.
+    pub fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    /// The queue of one webhook.
+    pub fn queue(&self, webhook: &AssetKey) -> Option<&WebhookQueue> {
+        self.queues.get(webhook)
+    }
+
+    /// The queues of all webhooks.
+    pub fn queues(&self) -> impl Iterator<Item = (&AssetKey, &WebhookQueue)> {
+        self.queues.entries().map(|(key, queue)| (key, queue))
+    }
+
+    pub(crate) fn of_workspace(&self, workspace: &str) -> impl Iterator<Item = &AssetKey> {
+        let from_first = self.queues.entries_from(AssetKey::new(workspace, AssetKind::WEBHOOK, ""));
+        from_first.map(|(key, _)| key).take_while(move |key| key.workspace == workspace)
+    }
+
+    pub(crate) fn told(&self) -> &BTreeMap<TroubleKey, Millis> {
+        &self.told
+    }
+
+    fn tell(&mut self, workspace: &str, event: WebhookEvent, happened: WallMicros) {
+        let message = WebhookMessage { happened, event: Arc::new(event) };
+        for key in self.of_workspace(workspace).cloned().collect::<Vec<_>>() {
+            let Some(queue) = self.queues.get_mut(&key) else { continue };
+            self.last += 1;
+            queue.messages.insert(self.last, message.clone());
+            queue.drop_oldest_while(|waiting, _| waiting > agreed::WEBHOOK_MESSAGES);
+        }
+    }
+}
+
+impl State {
+    /// The messages that wait for webhooks.
+    pub fn webhooks(&self) -> &Webhooks {
+        &self.webhooks
+    }
+
+    /// Gives a changed webhook its queue. The change may have mended it, so the next try is at once.
+    pub(super) fn follow_webhook(&mut self, AssetCommand { key, change, .. }: &AssetCommand) {
+        let queue = self.webhooks.queues.remove(key).unwrap_or_default();
+        let name = if let AssetChange::Rename { to } = change { to } else { &key.name };
+        let key = AssetKey::new(&key.workspace, key.kind, name);
+        if self.assets.find(&key).is_some() {
+            self.webhooks.queues.insert(key, WebhookQueue { retry_at: Millis(0), ..queue });
+        } else if self.webhooks.of_workspace(&key.workspace).next().is_none() {
+            Arc::make_mut(&mut self.webhooks.told).retain(|told, _| told.workspace != key.workspace);
+        }
+    }
+
+    /// `events` are those of the entry so far. The last ones say why the run has failed.
+    pub(super) fn tell_end(&mut self, id: RunId, ending: Ending, events: &[Event]) {
+        let Some(run) = self.runs.get(id).filter(|_| !self.webhooks.is_empty()) else { return };
+        let workspace = self.workspace_name(run.workspace).to_owned();
+        let reason = events.iter().rev().take(8).find_map(|event| match &event.what {
+            What::Ended { slot, ending: Ending::Failed, report, .. } if slot.run == id => {
+                Some(report.end.to_string())
+            }
+            What::Abandoned { slot, reason } if slot.run == id => Some(reason.clone()),
+            _ => None,
+        });
+        let reason = match (run.elements.count(), run.elements.counts().failed) {
+            (2.., failed @ 1..) => format!("{failed} of {} elements failed", run.elements.count()),
+            _ => reason.unwrap_or_default(),
+        };
+        let kind = match ending {
+            Ending::Completed => "run.completed",
+            Ending::Failed => "run.failed",
+            Ending::Canceled => "run.canceled",
+        };
+        let pool = self.pools.get(&run.pool).map_or("", |pool| &pool.settings.name);
+        let data = [("run", &*run.name), ("owner", self.owner(id)), ("pool", pool), ("reason", &reason)];
+        let event = WebhookEvent::new(kind, &data);
+        self.webhooks.tell(&workspace, event, self.wall);
+    }
+
+    pub(super) fn apply_webhook(&mut self, command: &WebhookCommand) -> Outcome {
+        let (now, wall) = (self.now, self.wall);
+        match command {
+            WebhookCommand::Troubles { begun, ended } => {
+                Arc::make_mut(&mut self.webhooks.told).retain(|key, _| !ended.contains(key));
+                for (key, event) in begun {
+                    if !self.webhooks.told.contains_key(key) {
+                        Arc::make_mut(&mut self.webhooks.told).insert(key.clone(), now);
+                        self.webhooks.tell(&key.workspace, event.clone(), wall);
+                    }
+                }
+            }
+            WebhookCommand::Tried { webhook, done, delivered, failure } => {
+                let Some(queue) = self.webhooks.queues.get_mut(webhook) else { return Outcome::Done };
+                done.iter().for_each(|number| drop(queue.messages.remove(number)));
+                if *delivered > 0 {
+                    queue.delivered += delivered;
+                    (queue.failures, queue.retry_at, queue.last_success) = (0, Millis(0), Some(wall));
+                }
+                if let Some((number, reason)) = failure {
+                    let pause = Millis::seconds(1 << queue.failures.min(16)).min(agreed::WEBHOOK_PAUSE_MAX);
+                    (queue.failed, queue.retry_at) = (*number, now.after(pause));
+                    queue.failures = queue.failures.saturating_add(1);
+                    queue.last_failure = Some((wall, reason.chars().take(agreed::REASON).collect()));
+                    let kept_from = wall.0.saturating_sub(agreed::WEBHOOK_KEPT.0 * 1000);
+                    queue.drop_oldest_while(|_, oldest| oldest.happened.0 < kept_from);
+                }
+            }
+        }
+        Outcome::Done
+    }
+}

@@ -1,0 +1,90 @@
+//! The shared configuration: what the files of controllers change, and when a lower `lost_after` holds.
+
+use crate::machines::{lab, submit};
+use crate::manual_cluster::{ManualCluster, pool, run, vcpu};
+use tidegate_scheduler::command::{ClientCommand, Command, ConfigCommand, ConfigFile, Entry};
+use tidegate_scheduler::ids::ControllerId;
+use tidegate_scheduler::message::End;
+use tidegate_scheduler::state::configuration::{LOST_AFTER, RETENTION_DAYS};
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Input, State};
+
+fn file(controller: u64, keys: &[(&str, u64)]) -> ClientCommand {
+    let shared = keys.iter().map(|(key, value)| ((*key).to_owned(), value.to_string())).collect();
+    let (controller, file) = (ControllerId(controller), ConfigFile { shared, ..ConfigFile::default() });
+    ClientCommand::Configure(Box::new(ConfigCommand::File { controller, file }))
+}
+
+fn set(key: &str, value: u64) -> ClientCommand {
+    ClientCommand::Configure(Box::new(ConfigCommand::Set { key: key.into(), value: Some(value.to_string()) }))
+}
+
+#[test]
+fn an_edit_of_a_file_changes_the_cluster_and_an_old_value_does_not() {
+    let mut state = State::founded(&[1, 2]);
+    let mut after = |command| {
+        let commands = vec![Command::Client { key: None, command }];
+        state.apply(state.applied() + 1, &Entry { now: state.now(), wall: state.wall(), commands });
+        let values = state.configuration().values().iter();
+        let origin = |file: Option<ControllerId>| file.map_or(0, |file| file.0);
+        values.map(|(key, it)| format!("{key}={} c{} ", it.json, origin(it.file))).collect::<String>()
+    };
+    assert_eq!(after(file(2, &[("a", 1)])), "a=1 c2 ");
+    assert_eq!(after(file(1, &[("a", 2), ("b", 2)])), "a=1 c2 b=2 c1 ", "the first file wins, and lacks b");
+    after(ClientCommand::AddController { voter: true, replaces: None });
+    assert_eq!(after(file(3, &[("a", 1), ("c", 3)])), "a=1 c2 b=2 c1 ", "a later member brings nothing");
+    assert_eq!(after(set("b", 4)), "a=1 c2 b=4 c0 ");
+    assert_eq!(after(file(1, &[("a", 2), ("b", 2), ("d", 5)])), "a=1 c2 b=4 c0 d=5 c1 ", "only d is edited");
+    assert_eq!(after(file(1, &[])), "a=1 c2 b=4 c0 ", "a removal takes only the file's own value");
+    assert_eq!(after(file(2, &[])), "a=1 c3 b=4 c0 ", "another file has the same");
+    assert_eq!(after(file(3, &[("b", 6), ("c", 3)])), "b=6 c3 ");
+}
+
+/// Time passes, and no machine is heard.
+fn be_silent(cluster: &mut ManualCluster, seconds: u64) {
+    for _ in 0..2 * seconds {
+        cluster.moment.elapsed = cluster.moment.elapsed.after(Millis(500));
+        cluster.step(Input::Wake);
+    }
+}
+
+#[test]
+fn a_lower_lost_after_waits_for_the_longer_leases() {
+    for restarts in [false, true] {
+        let mut cluster = lab();
+        cluster.execute(file(1, &[(LOST_AFTER, 100)])).unwrap();
+        submit(&mut cluster, "train");
+        let (_, fence) = cluster.attempt_of("train");
+        cluster.execute(set(LOST_AFTER, 30)).unwrap();
+        cluster.execute(set(LOST_AFTER, 5)).unwrap();
+        assert_eq!(cluster.core.limits().lost_after, Millis::seconds(5), "new leases are short at once");
+        if restarts {
+            be_silent(&mut cluster, 50);
+            cluster.crash();
+        }
+        be_silent(&mut cluster, 99);
+        assert!(cluster.core.state().attempt(fence).is_some(), "its lease of 100 s still holds");
+        be_silent(&mut cluster, 3);
+        assert!(cluster.core.state().attempt(fence).is_none());
+        assert_eq!(cluster.core.state().configuration().longest_lease(), Millis::seconds(5));
+        cluster.check();
+    }
+}
+
+#[test]
+fn changed_limits_hold_without_a_restart() {
+    let mut cluster = ManualCluster::new();
+    cluster.execute(file(1, &[])).unwrap();
+    cluster.apply_pool(pool("main", 4, 0, 1));
+    cluster.submit(run("old", 1, vcpu(1)));
+    let (node, fence) = cluster.attempt_of("old");
+    cluster.end(node, fence, End::Succeeded);
+    cluster.execute(set(RETENTION_DAYS, 0)).unwrap();
+    assert!(cluster.core.state().find_run("default", "old").is_none());
+    cluster.execute(set(RETENTION_DAYS, 1)).unwrap();
+    cluster.execute(set(LOST_AFTER, 5)).unwrap();
+    cluster.submit(run("new", 1, vcpu(1)));
+    let (_, fence) = cluster.attempt_of("new");
+    be_silent(&mut cluster, 6);
+    assert!(cluster.core.state().attempt(fence).is_none(), "only machines that joined have leases");
+}

@@ -1,0 +1,222 @@
+//! Webhooks, with a receiver on loopback.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use tidegate_tests::{CommandResult, Replicas, TestCaller, TestCluster, TestHome, wait};
+
+/// Parts of secrets, which no log and no answer may have.
+const PATH: &str = "/T0/hidden-path";
+const KEY: &str = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+
+#[derive(Clone, Debug)]
+struct ReceivedMessage {
+    path: String,
+    headers: BTreeMap<String, String>,
+    body: String,
+    was_accepted: bool,
+}
+
+#[derive(Clone)]
+struct WebhookReceiver {
+    address: SocketAddr,
+    /// The status of the next answers, perhaps with a header.
+    answer: Arc<Mutex<String>>,
+    received: Arc<Mutex<Vec<ReceivedMessage>>>,
+}
+
+impl WebhookReceiver {
+    fn start() -> Result<WebhookReceiver> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let answer = Arc::new(Mutex::new("200 OK".to_owned()));
+        let receiver = WebhookReceiver { address: listener.local_addr()?, answer, received: Arc::default() };
+        let serving = receiver.clone();
+        // A sender that is killed breaks its request off.
+        std::thread::spawn(move || {
+            listener.incoming().flatten().for_each(|stream| drop(serving.serve(&stream)))
+        });
+        Ok(receiver)
+    }
+
+    fn serve(&self, mut stream: &TcpStream) -> Result<()> {
+        let mut reader = BufReader::new(stream);
+        let head: Vec<String> =
+            (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+        let headers = head.iter().filter_map(|line| line.split_once(": "));
+        let headers: BTreeMap<_, _> =
+            headers.map(|(name, value)| (name.to_lowercase(), value.to_owned())).collect();
+        let mut body = vec![0; headers.get("content-length").context("a length")?.parse()?];
+        reader.read_exact(&mut body)?;
+        let path = head[0].split(' ').nth(1).context("a path")?.to_owned();
+        let answer = if path == "/moved" { "200 OK".to_owned() } else { self.answer.lock().unwrap().clone() };
+        let (body, was_accepted) = (String::from_utf8(body)?, answer.starts_with('2'));
+        self.received.lock().unwrap().push(ReceivedMessage { path, headers, body, was_accepted });
+        Ok(write!(stream, "HTTP/1.1 {answer}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")?)
+    }
+
+    fn answer(&self, answer: &str) {
+        answer.clone_into(&mut self.answer.lock().unwrap());
+    }
+
+    fn all(&self) -> Vec<ReceivedMessage> {
+        self.received.lock().unwrap().clone()
+    }
+
+    fn wait_for(&self, was_accepted: bool, path: &str, text: &str) -> Result<ReceivedMessage> {
+        let is_it = |it: &ReceivedMessage| {
+            it.was_accepted == was_accepted && it.path.ends_with(path) && it.body.contains(text)
+        };
+        wait::until(text, || Ok(self.all().into_iter().find(is_it)))
+            .with_context(|| format!("{:#?}", self.all()))
+    }
+
+    fn store_secrets(&self, caller: &TestCaller, workspace: &str) -> Result<()> {
+        for (name, value) in
+            [("url", format!("http://{}{PATH}", self.address)), ("key", format!("whsec_{KEY}"))]
+        {
+            let body = json!({"value": value}).to_string();
+            let stored =
+                caller.send(&format!("PUT /api/v1/secrets/{name}?workspace={workspace}"), body.as_bytes())?;
+            ensure!(stored.status == 204, "{stored:?}");
+        }
+        Ok(())
+    }
+}
+
+/// Checks a signature with another implementation of HMAC.
+fn verify(message: &ReceivedMessage) -> Result<()> {
+    let script = "import base64, hmac, sys\n\
+                  print('v1,' + base64.b64encode(hmac.digest(base64.b64decode(sys.argv[1]), sys.argv[2].encode(), 'sha256')).decode())";
+    let signed = format!(
+        "{}.{}.{}",
+        message.headers["webhook-id"], message.headers["webhook-timestamp"], message.body
+    );
+    let wanted =
+        CommandResult::run(Command::new("python3").args(["-c", script, KEY, &signed]))?.succeeded()?;
+    ensure!(wanted.stdout.trim() == message.headers["webhook-signature"], "{message:?}");
+    Ok(())
+}
+
+const SIGNED: &str = "type: webhook\nname: ci\nurl: ${{secrets.url}}/ci\nsigning_key: ${{secrets.key}}\n";
+
+#[test]
+fn webhooks_are_told_what_happens_in_their_workspace() -> Result<()> {
+    let (receiver, home) = (WebhookReceiver::start()?, TestHome::new()?);
+    let file = home.write("server.toml", format!("webhooks.allow = ['{}']\n", receiver.address))?;
+    let cluster =
+        TestCluster::options().argument("--config").argument(file).variable("RUST_LOG", "debug").up()?;
+    let apply = |workspace: &str, yaml: &str| {
+        cluster.tidegate([
+            "apply",
+            &home.write("hook.yml", yaml)?.display().to_string(),
+            "--workspace",
+            workspace,
+        ])
+    };
+    let chat = |name: &str| {
+        format!("type: webhook\nname: {name}\nformat: {name}\nurl: ${{{{secrets.url}}}}/{name}\n")
+    };
+    for workspace in ["default", "other"] {
+        receiver.store_secrets(&cluster.caller()?, workspace)?;
+    }
+    apply("other", &SIGNED.replace("/ci", "/other"))?.succeeded()?;
+    for yaml in [SIGNED.to_owned(), chat("slack") + "events: [run.failed, pool]\n", chat("teams")] {
+        apply("default", &yaml)?.succeeded()?;
+    }
+    for (yaml, words) in [
+        (SIGNED.replace("${{secrets.key}}", KEY), "tidegate secret set"),
+        (chat("slack").replace("${{secrets.url}}", "https://chat.example"), "lets anyone post"),
+        (chat("slack") + "events: [run.ended]\n", "run.completed"),
+    ] {
+        let said = apply("default", &yaml)?.ended_with(3)?.stderr;
+        ensure!(said.contains(words) && !said.contains(KEY), "{said}");
+    }
+
+    cluster
+        .tidegate(["submit", &cluster.job("command: 'true'\n")?, "--name", "good", "--wait"])?
+        .succeeded()?;
+    cluster
+        .tidegate(["submit", &cluster.job("command: exit 7\n")?, "--name", "bad", "--wait"])?
+        .ended_with(1)?;
+    let failed = receiver.wait_for(true, "/ci", "run.failed")?;
+    verify(&failed)?;
+    let data = serde_json::from_str::<Value>(&failed.body)?["data"].take();
+    ensure!(
+        data["run"] == "bad" && data["workspace"] == "default" && data["reason"].to_string().contains('7'),
+        "{data}"
+    );
+    let card: Value =
+        serde_json::from_str(&receiver.wait_for(true, "/teams", "good of admin completed")?.body)?;
+    assert_eq!(card["attachments"][0]["content"]["body"][0]["inlines"][0]["type"], "TextRun");
+
+    // What a job names comes back in the reason of its failure.
+    let job = cluster.job("command: 'true'\nenvironment: {image: '<!channel>'}\n")?;
+    cluster
+        .tidegate(["config", "set", "environments.<!channel>", "{ venv = '/nonexistent' }"])?
+        .succeeded()?;
+    cluster.tidegate(["submit", &job, "--wait"])?.ended_with(1)?;
+    receiver.wait_for(true, "/slack", "&lt;!channel&gt;")?;
+    cluster.apply("{name: none, type: amlcompute, size: Standard_D2s_v3, max_instances: 0}")?;
+    cluster.tidegate(["submit", &cluster.job("command: 'true'\ncompute: none\n")?])?.succeeded()?;
+    receiver.wait_for(true, "/slack", "pool none cannot grow")?;
+    let is_wrong = |it: &ReceivedMessage| {
+        it.path.ends_with("/other") || it.path.ends_with("/slack") && it.body.contains("good")
+    };
+    ensure!(!receiver.all().iter().any(is_wrong), "{:#?}", receiver.all());
+
+    try_redirects(&cluster, &receiver)
+}
+
+/// A test follows redirects to listed hosts only, and nothing that is printed has a secret.
+fn try_redirects(cluster: &TestCluster, receiver: &WebhookReceiver) -> Result<()> {
+    let unlisted = WebhookReceiver::start()?;
+    let try_it = || cluster.tidegate(["webhook", "test", "ci", "--workspace", "other"]);
+    receiver.answer("307 Moved\r\nLocation: /moved");
+    try_it()?.succeeded()?;
+    verify(&receiver.wait_for(true, "/moved", "workspace other: this is a test")?)?;
+    receiver.answer(&format!("307 Moved\r\nLocation: http://{}/", unlisted.address));
+    let refusal = "after a redirect, its host is not in the list";
+    let mut said = try_it()?.ended_with(1)?.stdout + &cluster.tidegate(["doctor"])?.stdout;
+    said += &cluster.tidegate(["webhook", "status", "--workspace", "other"])?.succeeded()?.stdout;
+    ensure!(said.matches(refusal).count() >= 3 && unlisted.all().is_empty(), "{said}");
+    said += &(cluster.tidegate(["webhook", "show", "ci"])?.succeeded()?.stdout + &cluster.log());
+    ensure!([PATH, KEY, &receiver.address.to_string()].iter().all(|secret| !said.contains(secret)), "{said}");
+    cluster.tidegate(["webhook", "delete", "ci"])?.succeeded()?;
+    cluster.tidegate(["webhook", "status", "ci"])?.ended_with(3).map(drop)
+}
+
+#[test]
+fn a_message_is_sent_again_with_its_id_after_failures_and_a_killed_leader() -> Result<()> {
+    let (receiver, mut cluster) = (WebhookReceiver::start()?, Replicas::found(3)?);
+    cluster.configure("webhooks.allow = ['127.0.0.0/8']\n")?;
+    cluster.start_all()?;
+    receiver.answer("503 Unavailable");
+    receiver.store_secrets(&cluster.caller(0), "default")?;
+    let file = cluster.home().write("hook.yml", SIGNED.to_owned() + "events: [run]\n")?;
+    cluster.tidegate(0, &["webhook", "apply", &file.display().to_string()])?.succeeded()?;
+    cluster.caller(0).apply_pool("none", &json!({"size": "Standard_F2s_v2", "max_instances": 0}))?;
+    let job = cluster.home().write("job/job.json", r#"{"command": "true", "compute": "none"}"#)?;
+    cluster.tidegate(0, &["submit", &job.display().to_string(), "--name", "r"])?.succeeded()?;
+    cluster.tidegate(0, &["run", "cancel", "r"])?.succeeded()?;
+    let first = receiver.wait_for(false, "/ci", "run.canceled")?;
+    let status = |cluster: &Replicas, at| cluster.caller(at).get("/webhooks/ci/status")?.json::<Value>();
+    wait::until_value("a second failure", || status(&cluster, 0), |it| it["failures"].as_u64() > Some(1))?;
+
+    let leader = cluster.leader()?;
+    cluster.kill(leader.at)?;
+    receiver.answer("200 OK");
+    let again = receiver.wait_for(true, "/ci", "run.canceled")?;
+    assert_eq!((&again.headers["webhook-id"], &again.body), (&first.headers["webhook-id"], &first.body));
+    verify(&again)?;
+    let done = wait::until_value(
+        "an empty queue",
+        || status(&cluster, (leader.at + 1) % 3),
+        |it| it["waiting"] == 0,
+    )?;
+    ensure!(done["failures"] == 0 && done["last_failure"].to_string().contains("status 503"), "{done}");
+    cluster.finish()
+}

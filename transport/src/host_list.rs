@@ -1,0 +1,214 @@
+//! The hosts to which a request may go whose URL a user has written.
+//!
+//! The check is part of the client's resolver. So it sees the addresses that are really dialled, at each connection and
+//! redirect, and a name that changes its address gains nothing.
+
+use crate::tls::web::{HttpsConnector, WebTrust};
+use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use thiserror::Error;
+use ureq::config::{Config, ConfigBuilder};
+use ureq::http::Uri;
+use ureq::typestate::AgentScope;
+use ureq::unversioned::resolver::{DefaultResolver, ResolvedSocketAddrs, Resolver};
+use ureq::unversioned::transport::{Connector, NextTimeout, TcpConnector};
+
+/// An operator's list of names, addresses and networks. The empty list allows nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostList(Vec<HostRule>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+struct HostRule {
+    text: String,
+    hosts: RuleHosts,
+    port: Option<u16>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum RuleHosts {
+    /// With a dot in front, all names that end so.
+    Name(String),
+    /// An address, and how many of its first bits count.
+    Network(IpAddr, u32),
+}
+
+#[derive(Debug, Error)]
+#[error(
+    "`{0}` is no host; write NAME, *.DOMAIN, ADDRESS or ADDRESS/BITS, the first three perhaps with :PORT"
+)]
+pub struct InvalidHostRule(String);
+
+/// Why a host is not called. No text names it, because a URL can be a secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum HostRefusal {
+    #[error("its host is not in the list")]
+    NotListed,
+    #[error(
+        "its host has a private address, which passes only if that address or its network is in the list"
+    )]
+    Private,
+    #[error("its host has a link-local or reserved address, which never passes")]
+    Never,
+}
+
+impl TryFrom<String> for HostRule {
+    type Error = InvalidHostRule;
+
+    fn try_from(text: String) -> Result<HostRule, InvalidHostRule> {
+        let (hosts, port) = parse(&text).ok_or_else(|| InvalidHostRule(text.clone()))?;
+        Ok(HostRule { text, hosts, port })
+    }
+}
+
+impl From<HostRule> for String {
+    fn from(rule: HostRule) -> String {
+        rule.text
+    }
+}
+
+fn parse(text: &str) -> Option<(RuleHosts, Option<u16>)> {
+    let width = |address: IpAddr| if address.is_ipv4() { 32 } else { 128 };
+    if let Some((address, bits)) = text.split_once('/') {
+        let (address, bits) = (address.parse().ok()?, bits.parse().ok()?);
+        return (bits <= width(address)).then_some((RuleHosts::Network(address, bits), None));
+    }
+    let with_port = text.parse().ok().map(|at: SocketAddr| (at.ip(), Some(at.port())));
+    if let Some((address, port)) = with_port.or_else(|| Some((text.parse().ok()?, None))) {
+        return Some((RuleHosts::Network(address, width(address)), port));
+    }
+    let (name, port) = match text.split_once(':') {
+        Some((name, port)) => (name, Some(port.parse().ok()?)),
+        None => (text, None),
+    };
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
+    };
+    let is_name = name.strip_prefix("*.").unwrap_or(name).split('.').all(is_label);
+    is_name.then(|| (RuleHosts::Name(name.trim_start_matches('*').to_ascii_lowercase()), port))
+}
+
+/// The IPv4 address that an IPv6 address stands for, if it is mapped or translated (NAT64).
+fn plain(address: IpAddr) -> IpAddr {
+    match address.to_canonical() {
+        IpAddr::V6(six) if six.segments()[..6] == [0x64, 0xff9b, 0, 0, 0, 0] => {
+            Ipv4Addr::from_bits(six.to_bits() as u32).into()
+        }
+        other => other,
+    }
+}
+
+fn is_within(address: IpAddr, network: IpAddr, bits: u32) -> bool {
+    match (address, network) {
+        (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros() >= bits,
+        (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros() >= bits,
+        _ => false,
+    }
+}
+
+/// Clouds serve a VM's credentials at link-local addresses, and at the three others that are named here.
+fn never_passes(address: IpAddr) -> bool {
+    let is_special = match address {
+        IpAddr::V4(four) => {
+            four.is_link_local()
+                || matches!(four.octets(), [0 | 240.., ..] | [100, 100, 100, 200] | [168, 63, 129, 16])
+        }
+        IpAddr::V6(six) => {
+            six.is_unicast_link_local() || six == Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)
+        }
+    };
+    is_special || address.is_unspecified() || address.is_multicast()
+}
+
+fn is_public(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(four) => {
+            let is_internal =
+                matches!(four.octets(), [100, 64..128, ..] | [198, 18 | 19, ..] | [192, 0, 0, _]);
+            !(four.is_private() || four.is_loopback() || is_internal)
+        }
+        IpAddr::V6(six) => six.segments()[0] >> 13 == 1,
+    }
+}
+
+impl HostList {
+    /// Reads the entries of a list.
+    ///
+    /// # Errors
+    /// The first entry that is no host.
+    pub fn parse(entries: &[&str]) -> Result<HostList, InvalidHostRule> {
+        entries.iter().map(|entry| (*entry).to_owned().try_into()).collect::<Result<_, _>>().map(HostList)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether `host` may be called at an address to which it has resolved. A listed name allows only public addresses.
+    ///
+    /// # Errors
+    /// The reason why it may not.
+    pub fn check(&self, host: &str, resolved: SocketAddr) -> Result<(), HostRefusal> {
+        let (address, host) = (plain(resolved.ip()), host.trim_end_matches('.').to_ascii_lowercase());
+        if never_passes(address) {
+            return Err(HostRefusal::Never);
+        }
+        let mut refusal = HostRefusal::NotListed;
+        for rule in self.0.iter().filter(|rule| rule.port.is_none_or(|port| port == resolved.port())) {
+            match &rule.hosts {
+                RuleHosts::Network(network, bits) if is_within(address, *network, *bits) => return Ok(()),
+                RuleHosts::Name(name) if host == *name || name.starts_with('.') && host.ends_with(name) => {
+                    if is_public(address) {
+                        return Ok(());
+                    }
+                    refusal = HostRefusal::Private;
+                }
+                RuleHosts::Network(..) | RuleHosts::Name(_) => {}
+            }
+        }
+        Err(refusal)
+    }
+
+    /// A resolver that gives only those addresses of `inner` that pass.
+    pub fn resolver<R: Resolver>(&self, inner: R) -> impl Resolver + use<R> {
+        CheckedResolver(self.clone(), inner)
+    }
+
+    /// An HTTP client that reaches only these hosts; for others it fails with a [`HostRefusal`] in `ureq::Error::Other`. It
+    /// uses no proxy, which would resolve names itself.
+    pub fn agent(&self, config: ConfigBuilder<AgentScope>) -> ureq::Agent {
+        let tls = HttpsConnector::new(WebTrust::System, Arc::new(|_| {}));
+        let resolver = self.resolver(DefaultResolver::default());
+        ureq::Agent::with_parts(
+            config.proxy(None).build(),
+            ().chain(TcpConnector::default()).chain(tls),
+            resolver,
+        )
+    }
+}
+
+#[derive(Debug)]
+struct CheckedResolver<R>(HostList, R);
+
+impl<R: Resolver> Resolver for CheckedResolver<R> {
+    fn resolve(
+        &self,
+        uri: &Uri,
+        config: &Config,
+        timeout: NextTimeout,
+    ) -> Result<ResolvedSocketAddrs, ureq::Error> {
+        let (mut passed, mut refusal) = (self.empty(), HostRefusal::NotListed);
+        // Without a list, not even a name server is asked.
+        if !self.0.is_empty() {
+            for address in self.1.resolve(uri, config, timeout)?.iter() {
+                match self.0.check(uri.host().unwrap_or_default(), *address) {
+                    Ok(()) => passed.push(*address),
+                    Err(why) => refusal = why,
+                }
+            }
+        }
+        if passed.is_empty() { Err(ureq::Error::Other(Box::new(refusal))) } else { Ok(passed) }
+    }
+}
