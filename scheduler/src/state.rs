@@ -4,6 +4,7 @@ pub mod apply;
 pub mod assets;
 pub mod authority;
 pub mod check;
+pub mod configuration;
 pub mod costs;
 pub mod deadline;
 pub mod elements;
@@ -26,6 +27,7 @@ pub mod spans;
 pub mod typical;
 pub mod usage;
 pub mod users;
+pub mod webhooks;
 pub mod workspaces;
 
 use crate::controllers::{Controller, ControllerCard, DesiredRole};
@@ -92,6 +94,10 @@ pub struct State {
     pub(crate) rentals: rentals::Rentals,
     #[serde(default)]
     pub(crate) is_standby: bool,
+    #[serde(default)]
+    pub(crate) configuration: std::sync::Arc<configuration::Configuration>,
+    #[serde(default)]
+    pub(crate) webhooks: webhooks::Webhooks,
 }
 
 impl State {

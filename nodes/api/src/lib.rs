@@ -4,6 +4,7 @@
 
 mod advice;
 mod asset;
+mod configuration;
 mod controller;
 mod exec;
 mod folder;
@@ -29,10 +30,12 @@ mod submit;
 mod times;
 mod user;
 mod vitals;
+mod webhook;
 mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
 pub use asset::{AssetPut, AssetView, PutEffect, PutPreview};
+pub use configuration::{ConfigDifference, ConfigItem, ConfigPut, ConfigSource, ConfigView};
 pub use controller::{
     CONTROLLERS_HEADER, ControllerRole, ControllerView, Drain, DrainView, Invite, MissingData,
 };
@@ -71,4 +74,5 @@ pub use user::{
     UserTokenCreate, UserView,
 };
 pub use vitals::{DiskView, NodeVitalsView, VitalsView};
+pub use webhook::{WebhookDefinition, WebhookFormat, WebhookStatus, WebhookTest};
 pub use workspace::{WorkspaceLimits, WorkspaceView};

@@ -1,8 +1,10 @@
 //! What clients request, and what they get back.
 
 use super::asset::AssetCommand;
+use super::configuration::ConfigCommand;
 use super::rental::RentalCommand;
 use super::settings::{PoolSettings, QuotaKey, RunLimits};
+use super::webhook::WebhookCommand;
 use crate::access::{Act, Requester, UserChange};
 use crate::allowance::Allowance;
 use crate::authority::NewAuthority;
@@ -187,6 +189,10 @@ pub enum ClientCommand {
     },
     /// Lets a restored cluster use its workers and VMs.
     TakeOver,
+    /// Changes the configuration that all controllers share.
+    Configure(Box<ConfigCommand>),
+    /// Reports troubles for webhooks, or deliveries to one.
+    Webhook(Box<WebhookCommand>),
 }
 
 /// A command with the user who sent it.
@@ -240,6 +246,8 @@ impl ClientCommand {
             | ClientCommand::DeleteSecret { .. }
             | ClientCommand::Asset(_)
             | ClientCommand::Rental(_)
+            | ClientCommand::Configure(_)
+            | ClientCommand::Webhook(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::ApplyMachinePool(_)

@@ -42,6 +42,8 @@ impl ClientCommand {
             ClientCommand::Rental(_) | ClientCommand::Act(Act::DeleteVms { .. }) => version::RENTALS,
             ClientCommand::DrainNodeWithin { .. } => version::DRAIN_DEADLINES,
             ClientCommand::ApplyMachinePool(settings) if !settings.has_size() => version::UNEQUAL_MACHINES,
+            ClientCommand::Configure(_) => version::CONFIGURATION,
+            ClientCommand::Webhook(_) => version::WEBHOOKS,
             ClientCommand::ApplyMachinePool(_)
             | ClientCommand::AddJoinToken { .. }
             | ClientCommand::RemoveJoinToken { .. }

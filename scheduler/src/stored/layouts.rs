@@ -49,6 +49,8 @@ layout!(State always {
     failing if !failing.is_empty(),
     rentals if !rentals.is_empty(),
     is_standby if *is_standby,
+    configuration if configuration.is_shared(),
+    webhooks if *webhooks != Default::default(),
 });
 
 layout!(Pool always {

@@ -3,6 +3,7 @@
 mod assets;
 mod authority;
 mod backfill;
+mod configuration;
 mod controls;
 mod deadline;
 mod explain;
@@ -32,4 +33,5 @@ mod stored_types;
 mod unequal_machines;
 mod users;
 mod version;
+mod webhooks;
 mod workspace_view;

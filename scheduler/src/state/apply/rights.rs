@@ -164,13 +164,11 @@ impl State {
     fn right<'a>(&'a self, command: &'a ClientCommand) -> Option<Right<'a>> {
         let within = |role, workspace: &'a str| Right { role, workspace: Some(workspace), own_run: None };
         let cluster = |role| Right { role, workspace: None, own_run: None };
-        let run = |workspace: &'a str, run: &'a str| Right {
-            role: AccessRole::Operator,
-            workspace: Some(workspace),
-            own_run: Some(run),
+        let run = |workspace, run| Right { own_run: Some(run), ..within(AccessRole::Operator, workspace) };
+        let on_node = |node: &NodeId| Right {
+            workspace: self.workspace_of_node(*node),
+            ..cluster(AccessRole::Operator)
         };
-        let on_node =
-            |id: &NodeId| Right { workspace: self.workspace_of_node(*id), ..cluster(AccessRole::Operator) };
         Some(match command {
             ClientCommand::Submit(submit) => within(AccessRole::Contributor, &submit.workspace),
             ClientCommand::SubmitJob(job) => within(AccessRole::Contributor, &job.submit.workspace),
@@ -221,6 +219,8 @@ impl State {
             | ClientCommand::RemoveController { .. }
             | ClientCommand::TakeOver
             | ClientCommand::ChangeUser(_)
+            | ClientCommand::Configure(_)
+            | ClientCommand::Webhook(_)
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
             | ClientCommand::Act(Act::TransferLeadership { .. } | Act::DeleteVms { .. })
