@@ -43,7 +43,7 @@ async fn lead(controller: Controller) -> Option<()> {
         tasks.retain(|_, task| !task.is_finished());
         let look = |core: &Core| {
             let now = Now { time: core.cluster_now(), wall: crate::wall() };
-            (core.is_leading() && !core.state().webhooks().is_empty())
+            (core.is_leading() && !core.state().is_standby() && !core.state().webhooks().is_empty())
                 .then(|| (core.state().fork(), now.time, changed_troubles(core.state(), core.index(), now)))
         };
         let Some((state, now, troubles)) = controller.read(look).await.ok()? else { continue };

@@ -152,6 +152,7 @@ impl Controller {
 
     /// The revoked machine that has signed `request` has stopped its runs. That counts only if it was the connected one.
     pub async fn machine_stopped(&self, request: &str, boot: &str) -> Result<(), MachineError> {
+        self.refuse_in_standby().await?;
         let key = machine_key(request)?;
         let revoked = move |core: &Core| -> Vec<NodeId> {
             let nodes = core.state().machines().nodes();

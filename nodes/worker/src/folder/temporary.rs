@@ -15,13 +15,13 @@ use tidegate_store::Digest;
 use super::{AttemptFolder, WorkerFolder, plain::PlainLink};
 
 const PLACES: [&str; 2] = ["/tmp", "/var/tmp"];
-/// Bytes of the folder's digest in the link's name. They leave 12 digits to a fence.
-const NAME_BYTES: usize = 5;
+/// Letters and digits in the link's name. They leave 16 digits to a fence, which it has in a restored cluster.
+const NAME_DIGITS: usize = 6;
 
 fn links(runs: &Path) -> impl Iterator<Item = PlainLink> {
     let digest = Digest::of(runs.as_os_str().as_bytes());
-    let digits: String =
-        digest.as_bytes().iter().take(NAME_BYTES).map(|byte| format!("{byte:02x}")).collect();
+    let digit = |byte: &u8| char::from_digit(u32::from(*byte) % 36, 36);
+    let digits: String = digest.as_bytes().iter().take(NAME_DIGITS).filter_map(digit).collect();
     PLACES
         .into_iter()
         .map(move |place| PlainLink::new(Path::new(place).join(format!("tg-{digits}")), runs.to_owned()))
@@ -53,7 +53,7 @@ pub(super) fn remove_dangling_links() {
         let name = entry.file_name();
         let digits = name.as_bytes().strip_prefix(b"tg-");
         if digits
-            .is_some_and(|digits| digits.len() == 2 * NAME_BYTES && digits.iter().all(u8::is_ascii_hexdigit))
+            .is_some_and(|digits| digits.len() == NAME_DIGITS && digits.iter().all(u8::is_ascii_alphanumeric))
             && entry.metadata().is_ok_and(|found| found.is_symlink() && found.uid() == user)
             && entry.path().try_exists().is_ok_and(|exists| !exists)
             && let Err(error) = super::remove::ignore_absent(fs::remove_file(entry.path()))
