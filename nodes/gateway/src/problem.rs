@@ -117,7 +117,9 @@ pub(crate) fn bad_json(error: JsonPayloadError, request: &HttpRequest) -> ApiErr
 
 /// 503: no controller can answer now. Nothing was changed.
 pub(crate) fn no_leader(detail: impl fmt::Display) -> ApiError {
-    ApiError::new(503, "no-leader", "No controller can answer now", detail.to_string())
+    ApiError::new(503, "no-leader", "No controller can answer now", detail.to_string()).hinted(Hint::plain(
+        "a majority of the controllers may be down; `tidegate status` names those that are missing",
+    ))
 }
 
 /// 503: too many requests are in progress. Nothing was changed.

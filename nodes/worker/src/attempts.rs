@@ -85,6 +85,7 @@ pub(crate) struct Attempts {
     /// The attempts that the keeper freezes at the end of `lease`.
     named: Vec<Fence>,
     keeper_freezes: bool,
+    was_frozen: bool,
     /// When the driver will call `on_lease_check`.
     next_lease_check: Option<Millis>,
     /// When the provider takes the node away, if it has announced that.
@@ -114,6 +115,7 @@ impl Attempts {
             valid: (Millis(0), Vec::new()),
             named: Vec::new(),
             keeper_freezes: false,
+            was_frozen: false,
             next_lease_check: None,
             evicted_at: None,
             has_own_notice: false,
@@ -487,6 +489,9 @@ impl Attempts {
 
     fn leave(&mut self, keep_results: bool) {
         self.leaving = true;
+        for fence in self.known.keys().copied().collect::<Vec<_>>() {
+            self.give_notice(fence, crate::contract::NoticeReason::Leaving);
+        }
         for (fence, attempt) in &self.known {
             if matches!(attempt.stage, AttemptStage::Preparing) {
                 self.actions.push(Action::CancelPreparing(*fence));

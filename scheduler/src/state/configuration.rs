@@ -100,8 +100,13 @@ impl Configuration {
             let Some(known) = self.values.get_mut(key).filter(|known| known.file == Some(of)) else {
                 continue;
             };
-            match self.files.iter().find(|(_, other)| other.shared.get(key) == Some(&known.json)) {
-                Some((other, _)) => known.file = Some(*other),
+            // A file with the same value comes first.
+            let others = self.files.iter().filter_map(|(other, file)| Some((*other, file.shared.get(key)?)));
+            match others.min_by_key(|(_, json)| **json != known.json) {
+                Some((other, json)) if *json == known.json => known.file = Some(other),
+                Some((other, json)) => {
+                    *known = ConfigValue { json: json.clone(), file: Some(other), changed }
+                }
                 None => drop(self.values.remove(key)),
             }
         }

@@ -132,8 +132,12 @@ fn is_environment(value: &Value) -> bool {
 }
 
 fn checked_value(key: &str, value: &Value) -> Result<Value, InvalidConfig> {
-    let (least, most) =
-        if key == LOST_AFTER { (Limits::default().lease.0 / 1000, LOST_AFTER_MAX) } else { (0, NUMBER_MAX) };
+    let (least, most) = match key {
+        LOST_AFTER => (Limits::default().lease.0 / 1000, LOST_AFTER_MAX),
+        // For other keys 0 means no limit. Here it would delete all ended runs at once.
+        RETENTION_DAYS | RETENTION_RUNS => (1, NUMBER_MAX),
+        _ => (0, NUMBER_MAX),
+    };
     let (is_right, wanted) = if let Some(name) = key.strip_prefix(SIZES) {
         return checked_size(key, name, value);
     } else if key.starts_with(ENVIRONMENTS) {

@@ -104,9 +104,22 @@ impl Attempts {
             }
         }
         self.stop_at_end_of_lease(due);
+        self.log_freeze(lease);
         if let Some(next) = next.filter(|next| self.next_lease_check.is_none_or(|known| known > *next)) {
             self.next_lease_check = Some(next);
             self.actions.push(Action::CheckLease { after: next.since(self.now.elapsed) });
+        }
+    }
+
+    /// The keeper has a log of its own, but operators read this one.
+    fn log_freeze(&mut self, lease: Lease) {
+        let is_live = |fence: &Fence| self.known.get(fence).is_some_and(|attempt| attempt.stage.is_live());
+        let is_frozen =
+            self.keeper_freezes && lease.freeze_ms() <= self.now.elapsed.0 && self.named.iter().any(is_live);
+        match (std::mem::replace(&mut self.was_frozen, is_frozen), is_frozen) {
+            (false, true) => tracing::warn!("no controller is heard, and the lease ends: runs are frozen"),
+            (true, false) => tracing::info!("the freeze is over: runs go on, unless they were replaced"),
+            _ => {}
         }
     }
 

@@ -136,3 +136,9 @@ fn a_gang_that_fails_soon_after_a_thaw_has_failed_by_the_system() {
         assert!(ended.contains("frozen for 9"), "{ended}");
     }
 }
+
+#[test]
+fn runs_of_a_machine_that_leaves_get_a_notice() {
+    let mut bench = running(leased(1, 20), 60);
+    assert_eq!(bench.says(ToWorker::Leave), "notify 1 Leaving 20000; leave keeping=false");
+}

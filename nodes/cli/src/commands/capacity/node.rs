@@ -133,7 +133,11 @@ pub(crate) struct NodeRevokeArgs {
 impl NodeRevokeArgs {
     fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         let node = client.revoke_node(&self.name)?;
-        let runs = if node.runs.is_empty() { "" } else { "; its runs are queued again" };
+        let runs = if node.runs.is_empty() {
+            ""
+        } else {
+            "; its runs are queued again once they have stopped there, from their last stored checkpoint"
+        };
         note(format_args!("the machine of node {} is no member any more{runs}", node.name));
         format.print(&node, |_| String::new())
     }

@@ -110,8 +110,18 @@ impl BackupCommand {
 }
 
 fn create(folder: &Path, client: &Client) -> Result<BackupReport, CliError> {
-    let authority = client.status()?.authority;
+    let status = client.status()?;
     let receiver = BackupReceiver::open(folder)?;
+    if status.standby && receiver.earlier.is_some() {
+        return Err(anyhow!(
+            "the cluster at {} is a restored copy in standby, and may be older than the backup in {}; choose another folder, \
+             or the real cluster with `tidegate context use`",
+            client.server(),
+            folder.display()
+        )
+        .into());
+    }
+    let authority = status.authority;
     if let Some((earlier, authority)) = receiver.earlier.as_ref().zip(authority) {
         let former = authority.renewal.and_then(|renewal| renewal.former);
         earlier.expect_authority(&[authority.fingerprint].into_iter().chain(former).collect::<Vec<_>>())?;
@@ -194,6 +204,9 @@ impl BackupRestoreArgs {
             note("it takes over the workers and VMs when it starts: stop all former controllers first");
         } else {
             note(Blocker::Standby);
+            note(
+                "`tidegate up` sends your later commands to the copy; `tidegate context list` shows the way back",
+            );
         }
         Ok(BackupReport::of(data, subject, bytes, missing as u64))
     }
