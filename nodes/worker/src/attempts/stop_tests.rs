@@ -32,7 +32,7 @@ fn a_machine_that_was_removed_leaves_once() {
     bench.run(1);
     bench.attempts.on_removed_from_cluster();
     let left = bench.done();
-    assert_eq!(left, AttemptsBench::new().says(ToWorker::Leave));
+    assert_eq!(left, "notify 1 Leaving 50; leave keeping=false");
     bench.attempts.on_removed_from_cluster();
     assert_eq!(bench.done(), "");
 }
