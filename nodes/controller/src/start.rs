@@ -249,10 +249,15 @@ pub async fn start(config: ControllerConfig) -> Result<RunningController, StartE
     let (fatal, removed) = (handles.fatal.clone(), handles.removed.clone());
     let controller = Controller::new(handles, endpoint, config, member, folder);
     wait_if_alone(&controller, &fatal, alone).await?;
+    start_watchers(&threads, &controller);
+    Ok(RunningController { controller, fatal, removed, notices, arbiters: threads.into_arbiters() })
+}
+
+/// Starts the tasks that need the whole controller.
+fn start_watchers(threads: &Threads, controller: &Controller) {
     threads.pool.spawn(lost_majority::warn(controller.clone()));
     crate::rentals::start(&threads.pool, controller.clone());
     crate::webhooks::start(&threads.pool, controller.clone());
-    Ok(RunningController { controller, fatal, removed, notices, arbiters: threads.into_arbiters() })
 }
 
 /// Starts the tasks that are no actors.
