@@ -41,16 +41,19 @@ pub(crate) struct Azure {
     api: ArmApi,
 }
 
-/// The state of a `VirtualMachine`, by its `instanceView.statuses`.
-fn state(vm: &Value, statuses: Option<&Value>) -> VmState {
-    let Some(statuses) = statuses.and_then(Value::as_array) else { return VmState::Live };
-    let power = statuses.iter().find_map(|status| text(&status["code"]).strip_prefix("PowerState/"));
-    match (power, text(&vm["properties"]["provisioningState"])) {
-        (Some("stopped" | "deallocated"), _) => VmState::Stopped,
+/// The state of a `VirtualMachine`, by its `instanceView.statuses`. These come from a later call, so a VM may lack them.
+fn state(vm: &Value, statuses: Option<&Value>) -> Option<VmState> {
+    let has_failed = matches!(text(&vm["properties"]["provisioningState"]), "Failed" | "Deleting");
+    let Some(statuses) = statuses.and_then(Value::as_array) else {
+        // A failed allocation and a running VM with a failed extension look alike. The next listing tells.
+        return (!has_failed).then_some(VmState::Live);
+    };
+    Some(match statuses.iter().find_map(|status| text(&status["code"]).strip_prefix("PowerState/")) {
+        Some("stopped" | "deallocated") => VmState::Stopped,
         // It has never had a host.
-        (None, "Failed" | "Deleting") => VmState::Leftover,
+        None if has_failed => VmState::Leftover,
         _ => VmState::Live,
-    }
+    })
 }
 
 /// An `ImageReference`, from a resource id or a URN.
@@ -181,7 +184,9 @@ impl RentingCloud for Azure {
             .collect();
         let mut found = Vec::new();
         for vm in &vms {
-            let state = state(vm, statuses.get(&text(&vm["id"]).to_lowercase()).copied());
+            let Some(state) = state(vm, statuses.get(&text(&vm["id"]).to_lowercase()).copied()) else {
+                continue;
+            };
             let mut tagged = TaggedVm::of(text(&vm["name"]), state, |key| vm["tags"][key].as_str());
             tagged.iter_mut().for_each(|tagged| tagged.vm.zone = text(&vm["zones"][0]).to_owned());
             found.extend(tagged);
@@ -259,5 +264,18 @@ impl RentingCloud for Azure {
         let subnet = self.subnet();
         let network = self.api.call("GET", &subnet, NETWORK, "").map(|_| format!("{subnet} exists"));
         vec![CheckFinding::of("network", network), CheckFinding::of("permissions", self.probe_permissions())]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_vm_that_is_deleted_between_the_two_lists_is_not_live() {
+        let vm = |state: &str| json!({"properties": {"provisioningState": state}});
+        assert_eq!(state(&vm("Failed"), None), None);
+        assert_eq!(state(&vm("Failed"), Some(&json!([]))), Some(VmState::Leftover));
+        assert_eq!(state(&vm("Creating"), None), Some(VmState::Live));
     }
 }

@@ -1,7 +1,7 @@
 //! What the reconciler learns from the answers of its cloud.
 
 use super::calls::{CallFailure, CloudAnswer, FailureKind, ListedVm, VmState};
-use super::reconciler::{KnownVm, NodeRental, Reconciler};
+use super::reconciler::{KnownVm, Reconciler};
 use crate::ids::NodeId;
 use crate::limits::agreed;
 use crate::mutants::{self, Mutant};
@@ -29,6 +29,7 @@ impl Reconciler {
 
     fn listed(&mut self, now: Millis, result: Result<Vec<ListedVm>, CallFailure>) {
         self.listing.is_in_flight = false;
+        let answered = std::mem::take(&mut self.listing.answered);
         let vms = match result {
             Ok(vms) => vms,
             Err(failure) => return self.listing.failure = Some(failure.message),
@@ -51,8 +52,7 @@ impl Reconciler {
         });
         for vm in vms {
             // Azure lists a VM while it still looks for a host, so the answer to the request counts.
-            let is_early = |rental: &NodeRental| rental.is_in_flight || rental.answered > self.listing.asked;
-            if self.nodes.get(&vm.node).is_some_and(is_early) {
+            if answered.contains(&vm.node) || self.nodes.get(&vm.node).is_some_and(|it| it.is_in_flight) {
                 continue;
             }
             let known = self.vms.entry(vm.id.clone()).or_insert(KnownVm {
@@ -74,8 +74,9 @@ impl Reconciler {
 
     fn created(&mut self, now: Millis, node: NodeId, result: Result<ListedVm, CallFailure>) {
         let pacing = self.pacing;
+        self.listing.answered.extend(self.listing.is_in_flight.then_some(node));
         let rental = self.rental(node);
-        (rental.is_in_flight, rental.answered) = (false, Some(now));
+        rental.is_in_flight = false;
         let Some((market, asked)) = rental.request.clone() else { return };
         let CallFailure { kind, message } = match result {
             Err(failure) => failure,

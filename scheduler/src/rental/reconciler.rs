@@ -11,7 +11,7 @@ use crate::resources::Tier;
 use crate::state::State;
 use crate::state::nodes::{Draining, Node, NodePhase};
 use crate::time::Millis;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A pool of the reconciler's account.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +49,8 @@ pub struct Reconciler {
 pub(super) struct Listing {
     pub(super) asked: Option<Millis>,
     pub(super) is_in_flight: bool,
+    /// The nodes whose requests were answered while it is in flight. Times cannot tell: the clock may stand still between steps.
+    pub(super) answered: BTreeSet<NodeId>,
     /// When the last one that succeeded was asked for.
     pub(super) complete: Option<Millis>,
     pub(super) failure: Option<String>,
@@ -60,8 +62,6 @@ pub(super) struct NodeRental {
     /// The last request, and when it was made.
     pub(super) request: Option<(Market, Millis)>,
     pub(super) is_in_flight: bool,
-    /// When it was answered.
-    pub(super) answered: Option<Millis>,
     /// When a request was last made that may have created a VM of which nothing is known.
     pub(super) uncertain: Option<Millis>,
     /// When the first request failed that is being repeated.

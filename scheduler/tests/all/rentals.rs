@@ -8,7 +8,9 @@ use tidegate_scheduler::command::{
 };
 use tidegate_scheduler::ids::{ContentId, NodeId, PoolId};
 use tidegate_scheduler::message::{End, FromWorker};
-use tidegate_scheduler::rental::{CloudAnswer, CloudCall, ListedVm, Pacing, Reconciler, VmState};
+use tidegate_scheduler::rental::{
+    CallFailure, CloudAnswer, CloudCall, FailureKind, ListedVm, Pacing, Reconciler, RentingPool, VmState,
+};
 use tidegate_scheduler::resources::{Need, Tier};
 use tidegate_scheduler::state::costs::CostParts;
 use tidegate_scheduler::state::rentals::SpendingKind;
@@ -248,4 +250,28 @@ fn the_vm_of_a_former_node_is_deleted_and_that_of_a_later_leader_is_not() {
     };
     reconciler.answer(Millis(0), CloudAnswer::Listed(Ok(vec![vm(1), vm(2)])));
     assert_eq!(step(&mut reconciler), [CloudCall::Delete { vm: "i-1".into() }]);
+}
+
+#[test]
+fn a_listing_from_before_a_stock_out_does_not_keep_the_node_from_the_next_zone() {
+    let mut cluster = with_account(SpendingLimits::default());
+    apply(&mut cluster, "spot", PRICE, RentalTerms::default()).unwrap();
+    submit(&mut cluster, "train", 1, Need::WholeNode);
+    let renting = RentingPool { zones: vec!["a".into(), "b".into()], boot_timeout: Millis::seconds(600) };
+    let (pools, node, later) = ([(PoolId(1), renting)].into(), NodeId(1), Millis::seconds(5));
+    let mut reconciler = Reconciler::new(Pacing::every(later));
+    let step = |reconciler: &mut Reconciler, now| reconciler.step(now, cluster.core.state(), &pools);
+    let create = |zone: &str| CloudCall::Create { node, zone: zone.into() };
+    step(&mut reconciler, Millis(0));
+    reconciler.answer(Millis(0), CloudAnswer::Listed(Ok(Vec::new())));
+    assert_eq!(step(&mut reconciler, Millis(0)).calls, [create("a")]);
+    assert_eq!(step(&mut reconciler, later).calls, [CloudCall::List { with_leftovers: false }]);
+    // The clock stands still from the question to both answers.
+    let result = Err(CallFailure { kind: FailureKind::StockOut, message: "no host".into() });
+    reconciler.answer(later, CloudAnswer::Created { node, result });
+    let (zone, address) = ("a".into(), String::new());
+    let failed = ListedVm { id: "i-1".into(), node, state: VmState::Live, zone, address, notice: None };
+    reconciler.answer(later, CloudAnswer::Listed(Ok(vec![failed])));
+    let next = step(&mut reconciler, later);
+    assert_eq!((next.calls, next.events), (vec![create("b")], Vec::new()));
 }
