@@ -31,7 +31,7 @@ impl Core {
 
     pub(super) fn lead(&mut self, term: u64) {
         let elapsed = self.moment.elapsed;
-        self.leading = Some(LeaderClock { term, elapsed, cluster: self.state.now(), next_watch: elapsed });
+        self.leading = Some(LeaderClock { term, elapsed, cluster: self.resumed_time(), next_watch: elapsed });
         self.followed = None;
         self.watch = NodeMonitor::begin(&self.state, elapsed);
         self.disk_space = DiskSpaceReports::default();

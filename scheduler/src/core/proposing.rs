@@ -58,7 +58,7 @@ impl Core {
         }
         let (mut commands, clients) = self.take_waiting();
         commands.extend(self.plan());
-        if commands.is_empty() {
+        if commands.is_empty() && !self.must_store_time() {
             return false;
         }
         let entry = Entry { now: self.cluster_now(), wall: self.moment.wall, commands };

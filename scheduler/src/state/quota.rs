@@ -225,6 +225,10 @@ impl Quota {
         Some(Spending { budget, used, resets_in: budget.period.remaining(now.wall) })
     }
 
+    pub(crate) fn has_budget(&self) -> bool {
+        self.keys().any(|key| self.allowance(&key).is_some_and(|it| it.budget.is_some()))
+    }
+
     /// Every account that has an allowance or use, in order.
     pub fn keys(&self) -> impl Iterator<Item = QuotaKey> {
         self.trees.iter().flat_map(|(tree, whole)| {

@@ -1,6 +1,7 @@
 //! What the runs of each user have used, by calendar month.
 
 use super::State;
+use super::quota::Now;
 use super::runs::Attempt;
 use crate::allowance::Period;
 use crate::ids::WorkspaceId;
@@ -73,6 +74,11 @@ impl State {
             }
         }
         all
+    }
+
+    /// As [`State::usage`], up to a moment after the last entry.
+    pub fn usage_at(&self, now: Now) -> BTreeMap<UsageKey, Used> {
+        State { now: now.time.max(self.now), wall: now.wall.max(self.wall), ..self.fork() }.usage()
     }
 
     /// Counts an attempt that ends now.

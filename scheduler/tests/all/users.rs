@@ -346,3 +346,19 @@ fn an_owner_of_a_workspace_gets_no_unix_user() {
     let again = add("new", 23, None, &[("default", AccessRole::Owner)]);
     assert_eq!(needed(cluster.execute(by("owner", again))), Some(AccessRole::Owner));
 }
+
+#[test]
+fn use_includes_the_quiet_time_before_a_restart_and_not_a_long_outage() {
+    for (quiet, outage, least, most) in [(40, 0, 40, 40), (1000, 0, 1000, 1000), (90, 86_400, 90, 150)] {
+        let mut cluster = ManualCluster::new();
+        cluster.apply_pool(pool("main", 4, 0, 1));
+        cluster.submit(run("long", 1, Need::WholeNode));
+        cluster.advance(Millis::seconds(quiet));
+        cluster.moment.wall.0 += outage * 1_000_000;
+        cluster.crash();
+        let (node, fence) = cluster.attempt_of("long");
+        cluster.end(node, fence, End::Succeeded);
+        let seconds: u64 = cluster.core.state().usage().values().map(|used| used.time / 1000).sum();
+        assert!((least..=most).contains(&seconds), "{seconds} s of {quiet}");
+    }
+}

@@ -5,6 +5,7 @@ use crate::problem::{ApiResult, bad_request};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use tidegate_api::{Page, UsageView, format_wall};
+use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::usage::{UsageKey, Used};
 use utoipa::IntoParams;
 
@@ -40,7 +41,8 @@ pub(crate) async fn list(app: web::Data<App>, query: web::Query<UsageQuery>) -> 
                 let workspace = state.workspace_name(key.workspace).to_owned();
                 view(&key, workspace, &used)
             };
-            state.usage().into_iter().map(named).collect::<Vec<_>>()
+            let now = Now { time: core.cluster_now(), wall: tidegate_controller::wall() };
+            state.usage_at(now).into_iter().map(named).collect::<Vec<_>>()
         })
         .await?;
     let is = |wanted: &Option<String>, has: &str| wanted.as_ref().is_none_or(|wanted| wanted == has);
