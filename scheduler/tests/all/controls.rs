@@ -319,3 +319,17 @@ fn runs_start_again_after_the_drain_of_a_cluster_ends() {
     assert_eq!(cluster.running().len(), 1);
     cluster.check();
 }
+
+#[test]
+fn forced_drains_of_the_cluster_use_up_no_try() {
+    let mut cluster = ManualCluster::new();
+    cluster.apply_pool(pool("main", 4, 0, 1));
+    cluster.submit(run("long", 1, Need::WholeNode));
+    for _ in 0..=tidegate_scheduler::limits::agreed::SYSTEM_TRIES {
+        cluster.step(Input::Drain { force: true });
+        cluster.end_stopped();
+        assert_eq!(cluster.running(), []);
+        cluster.step(Input::Resume);
+        assert_eq!(cluster.running().len(), 1);
+    }
+}
