@@ -98,6 +98,8 @@ pub struct State {
     pub(crate) configuration: std::sync::Arc<configuration::Configuration>,
     #[serde(default)]
     pub(crate) webhooks: webhooks::Webhooks,
+    #[serde(default)]
+    pub(crate) skipped: (u64, u64),
 }
 
 impl State {

@@ -152,6 +152,22 @@ fn at_the_deadline_of_a_drain_a_run_saves_its_work_and_goes_on_elsewhere() -> Re
 }
 
 #[test]
+fn what_a_run_saves_while_its_machine_leaves_is_used_elsewhere() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let small = FolderMachine::join(&cluster, "small", (1, 0), &[])?;
+    let _large = FolderMachine::join(&cluster, "large", (2, 0), &[])?;
+    let command = "cd $TIDEGATE_CHECKPOINT_DIR; cat saved && exit 0; \
+                   trap 'cp $TIDEGATE_NOTICE_FILE saved; exit 0' TERM; echo ready; sleep 600 & wait";
+    submit(&cluster, "train", "cpus: 1", command)?.succeeded()?;
+    let log = || Ok(cluster.tidegate(["run", "logs", "train"])?.stdout);
+    wait::until_value("the run to be ready", log, |log| log.contains("ready"))?;
+    drop(small);
+    assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
+    assert!(log()?.contains(r#""why":"leaving""#), "the checkpoint has the notice");
+    Ok(())
+}
+
+#[test]
 fn a_failed_health_check_sets_its_machine_aside_and_harms_no_run() -> Result<()> {
     let cluster = TestCluster::up()?;
     let check = r#"cd "$MARKS"; call="n$TIDEGATE_NODE-$TIDEGATE_HEALTH_CHECK"; echo "$call $TIDEGATE_RUN" >> calls

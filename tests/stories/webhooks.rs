@@ -120,6 +120,9 @@ fn webhooks_are_told_what_happens_in_their_workspace() -> Result<()> {
     let chat = |name: &str| {
         format!("type: webhook\nname: {name}\nformat: {name}\nurl: ${{{{secrets.url}}}}/{name}\n")
     };
+    let early = home.write("early.yml", SIGNED)?.display().to_string();
+    let said = cluster.tidegate(["webhook", "apply", &early, "--workspace", "early"])?.succeeded()?.stderr;
+    ensure!(said.contains("cannot work yet: the workspace has no secret"), "{said}");
     for workspace in ["default", "other"] {
         receiver.store_secrets(&cluster.caller()?, workspace)?;
     }

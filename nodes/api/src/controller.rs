@@ -7,6 +7,10 @@ use utoipa::ToSchema;
 /// If a user's request has this header, the answer has it too: the HTTPS URLs of the other controllers, separated by commas.
 pub const CONTROLLERS_HEADER: &str = "tidegate-controllers";
 
+/// Comes with [`CONTROLLERS_HEADER`] from a restored cluster that has taken over: a number that rises with each restore. A
+/// controller refuses a request that has a higher one than its own.
+pub const RESTORED_HEADER: &str = "tidegate-restored";
+
 /// A controller of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ControllerView {

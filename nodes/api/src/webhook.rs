@@ -67,6 +67,9 @@ pub struct WebhookStatus {
     pub last_failure_at: Option<Timestamp>,
     /// Why it has failed.
     pub last_failure: Option<String>,
+    /// Why the controller that answers cannot send to it, such as a missing secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unusable: Option<String>,
 }
 
 /// The result of a test.

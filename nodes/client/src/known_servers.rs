@@ -16,6 +16,9 @@ pub(crate) struct KnownServers {
     /// URLs that the login has not named.
     pub(crate) learned: Vec<String>,
     pub(crate) answered: String,
+    /// The highest [`RESTORED_HEADER`](tidegate_api::RESTORED_HEADER) since the login.
+    #[serde(default)]
+    pub(crate) restored: u64,
 }
 
 impl KnownServers {

@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tidegate_api::{CONTROLLERS_HEADER, Problem};
+use tidegate_api::{CONTROLLERS_HEADER, Problem, RESTORED_HEADER};
 use tidegate_transport::error::{RefusedServer, WebError};
 use tidegate_transport::tls::web::{HttpsConnector, LearnAuthority, WebTrust};
 use ureq::http::request::Builder;
@@ -143,6 +143,9 @@ impl RequestSender {
         if self.servers.wants_others() {
             head = head.header(CONTROLLERS_HEADER, "?");
         }
+        if let Some(restored) = self.servers.restored() {
+            head = head.header(RESTORED_HEADER, restored);
+        }
         let timeout = retry.answer_timeout().map(|timeout| timeout + request.server_wait);
         let answer = match &request.body {
             None => self.run(head, (), timeout, None),
@@ -161,8 +164,9 @@ impl RequestSender {
         if !answer.status().is_success() {
             return Err(self.refusal(server, answer));
         }
-        let others = answer.headers().get(CONTROLLERS_HEADER).and_then(|urls| urls.to_str().ok());
-        if let Err(error) = self.servers.record_answer(server, others) {
+        let said = |name| answer.headers().get(name).and_then(|value| value.to_str().ok());
+        let restored = said(RESTORED_HEADER).and_then(|number| number.parse().ok()).unwrap_or_default();
+        if let Err(error) = self.servers.record_answer(server, said(CONTROLLERS_HEADER), restored) {
             (self.notify)(format!("warning: the controllers' addresses are not saved: {error}"));
         }
         take(answer).map_err(|error| match error {

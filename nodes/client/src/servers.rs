@@ -59,11 +59,26 @@ impl Servers {
         self.memory.as_ref().is_some_and(|memory| memory.named.is_some()) && self.extended.get().is_none()
     }
 
-    /// Records that `server` has answered, and the other controllers if it has named them.
-    pub(crate) fn record_answer(&self, server: &str, others: Option<&str>) -> Result<(), ContextError> {
+    /// The restore that a server must have. One that the user names for a command needs none.
+    pub(crate) fn restored(&self) -> Option<u64> {
+        let memory = self.memory.as_ref().filter(|memory| memory.named.is_some())?;
+        Some(memory.known.lock().unwrap_or_else(PoisonError::into_inner).restored).filter(|it| *it > 0)
+    }
+
+    /// Records that `server` has answered, with its restore and the other controllers if it has named them.
+    pub(crate) fn record_answer(
+        &self,
+        server: &str,
+        others: Option<&str>,
+        restored: u64,
+    ) -> Result<(), ContextError> {
         let Some(memory) = &self.memory else { return Ok(()) };
         let mut known = memory.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut now = KnownServers { answered: server.to_owned(), ..known.clone() };
+        let mut now = KnownServers {
+            answered: server.to_owned(),
+            restored: restored.max(known.restored),
+            ..known.clone()
+        };
         if let Some((others, named)) = others.zip(memory.named) {
             let urls = others.split(',').chain([server]).filter_map(|url| normalized(url).ok());
             // The token must not be sent without TLS.
@@ -76,7 +91,7 @@ impl Servers {
             return Ok(());
         }
         *known = now;
-        if self.all().len() > 1 { known.save(&memory.path) } else { Ok(()) }
+        if self.all().len() > 1 || known.restored > 0 { known.save(&memory.path) } else { Ok(()) }
     }
 
     /// Parses `http://HOST:PORT` or `https://HOST:PORT`, or several of them separated by commas.
@@ -176,10 +191,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let next = || Servers::parse("https://a:1").unwrap().remembering(folder.path().join("known"), true);
         let first = next();
-        first.record_answer("https://a:1", Some("https://b:1,http://plain:1,https://c:1")).unwrap();
+        first.record_answer("https://a:1", Some("https://b:1,http://plain:1,https://c:1"), 0).unwrap();
         assert_eq!(first.list(), "https://a:1, https://b:1, https://c:1");
         assert!(!first.wants_others() && next().wants_others());
-        next().record_answer("https://c:1", Some("https://a:1")).unwrap();
+        next().record_answer("https://c:1", Some("https://a:1"), 0).unwrap();
         assert_eq!(next().list(), "https://a:1, https://c:1", "b was removed");
         assert_eq!(next().current().1, "https://c:1");
     }

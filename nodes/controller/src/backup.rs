@@ -107,6 +107,7 @@ fn subject(state: &State, ca: &ClusterCa) -> BackupSubject {
         created: state.wall(),
         release: env!("CARGO_PKG_VERSION").to_owned(),
         entry: state.applied(),
+        skipped: state.skipped_entries(),
         open_runs: state.runs().len() as u64 - ended_runs,
         ended_runs,
         nodes: state.nodes().count() as u64,

@@ -21,6 +21,7 @@ use tidegate_scheduler::state::quota::Now;
 use tidegate_scheduler::state::webhooks::WebhookMessage;
 use tidegate_scheduler::{Core, Refusal, State};
 use tidegate_spec::fill_secrets;
+use tidegate_transport::host_list::HostRefusal;
 use tokio::task::JoinHandle;
 
 /// How often the leader looks for messages and troubles.
@@ -161,6 +162,15 @@ async fn fill(controller: &Controller, workspace: &str, text: &str) -> Result<St
 }
 
 impl Controller {
+    /// Why this controller cannot send to a webhook, as far as that is known without asking a name server or the receiver.
+    pub async fn check_webhook(&self, webhook: &AssetKey) -> Result<Option<String>, SecretError> {
+        let state = self.read(|core| core.state().fork()).await?;
+        let no_host = DeliveryError::Host { refusal: HostRefusal::NotListed, redirected: false };
+        let no_host = self.0.handles.settings.file.webhook_hosts.is_empty().then_some(no_host);
+        let target = target(self, &webhook.workspace, definition(&state, webhook)).await;
+        Ok(target.err().or(no_host).map(|error| error.to_string()))
+    }
+
     /// Sends a test message to a webhook, once. Returns the reason if it is not delivered.
     pub async fn test_webhook(&self, webhook: AssetKey) -> Result<Option<String>, SecretError> {
         let state = self.read(|core| core.state().fork()).await?;

@@ -1,12 +1,14 @@
-//! Tells a client that asks for it where the other controllers are, so that it can go on without this one.
+//! Tells a client that asks for it where the other controllers are, so that it can go on without this one, and
+//! keeps it from a cluster that a restored one has replaced.
 
 use crate::app::App;
 use crate::caller::Caller;
+use crate::problem::ApiError;
 use actix_web::dev::ServiceResponse;
-use actix_web::http::header::{HeaderName, HeaderValue};
+use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use actix_web::{HttpMessage, web};
-use tidegate_api::CONTROLLERS_HEADER;
-use tidegate_scheduler::Core;
+use tidegate_api::{CONTROLLERS_HEADER, RESTORED_HEADER};
+use tidegate_scheduler::{Core, Refusal};
 
 /// Adds the header to a successful answer for a user, if the request has it.
 pub(crate) async fn tell<B>(response: &mut ServiceResponse<B>) {
@@ -16,11 +18,32 @@ pub(crate) async fn tell<B>(response: &mut ServiceResponse<B>) {
         && request.extensions().contains::<Caller>();
     let Some(app) = request.app_data::<web::Data<App>>().filter(|_| is_wanted).cloned() else { return };
     // Without the header the client keeps what it knows.
-    if let Ok(Some(urls)) = app.read(urls).await
+    if let Ok((Some(urls), restored)) = app.read(|core| (urls(core), restored(core))).await
         && let Ok(value) = HeaderValue::try_from(urls)
     {
         response.headers_mut().insert(name, value);
+        if restored > 0 {
+            response.headers_mut().insert(HeaderName::from_static(RESTORED_HEADER), restored.into());
+        }
     }
+}
+
+/// Refuses a client that has used a cluster that was restored later than this one. It then tries its other servers.
+pub(crate) async fn refuse_if_replaced(app: &App, headers: &HeaderMap) -> Result<(), ApiError> {
+    let known = headers.get(RESTORED_HEADER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    match known {
+        Some(known) if known > app.read(|core| core.state().skipped_entries().1).await? => {
+            let why = "this controller's cluster was replaced by a restored cluster, which you have used; stop this controller. To \
+                       use it all the same, run `tidegate login` again";
+            Err(Refusal::Unavailable(why.to_owned()).into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A copy in standby has replaced nothing.
+fn restored(core: &Core) -> u64 {
+    if core.state().is_standby() { 0 } else { core.state().skipped_entries().1 }
 }
 
 /// `None` if this controller's list may be old.

@@ -267,6 +267,9 @@ impl From<MachineError> for ApiError {
             MachineError::Copy { .. } => {
                 ApiError::new(409, "copy-of-a-machine", "The machine is a copy", error.to_string())
             }
+            MachineError::Busy => {
+                ApiError::new(409, "machine-busy", "The machine has runs", error.to_string())
+            }
             MachineError::Unknown => {
                 ApiError::new(403, "unknown-machine", "The machine is no member", error.to_string())
             }

@@ -224,6 +224,7 @@ async fn admit(app: &App, request: &ServiceRequest) -> Result<Option<Caller>, Ap
     if table::is_open(request.match_info().as_str()) {
         return Ok(None);
     }
+    crate::other_controllers::refuse_if_replaced(app, request.headers()).await?;
     let from = request.peer_addr().map(|from| from.ip());
     let admit = || app.guard.admit(request.headers(), from, &app.controller.users()).map(Some);
     let verdict = admit();

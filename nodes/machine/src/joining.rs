@@ -121,6 +121,22 @@ fn offer(
         memory_mib: memory_mib.unwrap_or(memory),
         gpus: f64::from(gpus),
     };
+    if let Some(known) = folder.member()?
+        && let [node] = known.nodes[..]
+        && let Ok(Capacity { vcpu: had, memory_mib: had_mib, gpu_milli }) =
+            folder.worker(node).map(|it| it.capacity)
+        && (vcpu.is_none() && had != cores
+            || memory_mib.is_none() && had_mib != memory
+            || gpu_milli > gpus * 1000)
+    {
+        note(format!(
+            "warning: this machine's node had {had} vCPU, {had_mib} MiB and {} GPUs, and it now offers {} vCPU, {} MiB and {gpus} \
+             GPUs; `--cpus` and `--memory` hold for one join",
+            gpu_milli / 1000,
+            offer.vcpu,
+            offer.memory_mib
+        ));
+    }
     if offer.vcpu > cores || offer.memory_mib > memory {
         note(format!(
             "this machine offers more than its {cores} cores and {memory} MiB, so its runs compete for them"

@@ -45,10 +45,23 @@ fn tell_controllers(folder: &MachineFolder, member: &MachineFile, note: Notify) 
     let client =
         controller_client(folder.controller_urls(member), folder.authority()?.fingerprint().0, note)?;
     let request = folder.key()?.request(&member.name).map_err(anyhow::Error::from)?;
-    match client.leave(boot(), &RenewRequest { request }) {
-        // It was revoked before.
-        Err(ClientError::Refused(problem)) if problem.word() == UNKNOWN => Ok(()),
-        left => Ok(left?),
+    let (request, deadline, mut told) = (RenewRequest { request }, Instant::now() + AGENTS_END, false);
+    loop {
+        let left = if folder.is_running()? && Instant::now() < deadline {
+            client.drain_and_leave(boot(), &request)
+        } else {
+            client.leave(boot(), &request)
+        };
+        match left {
+            // It was revoked before.
+            Err(ClientError::Refused(problem)) if problem.word() == UNKNOWN => return Ok(()),
+            Err(ClientError::Refused(problem)) if problem.word() == "machine-busy" => {}
+            left => return Ok(left?),
+        }
+        if !std::mem::replace(&mut told, true) {
+            note("waiting for the runs of this machine to stop, and to store their checkpoints".to_owned());
+        }
+        thread::sleep(POLL);
     }
 }
 

@@ -63,6 +63,11 @@ pub enum BackupError {
         "the new backup was cut short: {0}. An earlier one in the folder is unharmed; run the command again, which keeps what has arrived"
     )]
     Interrupted(io::Error),
+    #[error(
+        "the backup in {0} has changes that this cluster lacks, so it is not replaced. The cluster was restored from an older \
+         backup, or a restored one has taken its place. Use another folder"
+    )]
+    Newer(PathBuf),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -78,9 +83,19 @@ pub struct BackupSubject {
     pub release: String,
     /// The last log entry that it holds.
     pub entry: u64,
+    /// The last entry before the cluster's latest restore, and the first one after it.
+    #[serde(default)]
+    pub skipped: (u64, u64),
     pub open_runs: u64,
     pub ended_runs: u64,
     pub nodes: u64,
+}
+
+impl BackupSubject {
+    /// Whether the cluster has gone through the state of which `earlier` is a backup.
+    fn continues(&self, earlier: &BackupSubject) -> bool {
+        earlier.entry <= self.skipped.0 || (self.skipped == earlier.skipped && earlier.entry <= self.entry)
+    }
 }
 
 impl std::fmt::Display for BackupSubject {

@@ -237,7 +237,8 @@ impl Attempts {
     }
 
     fn on_stop(&mut self, fence: Fence, cause: StopCause) {
-        if self.known.contains_key(&fence) {
+        if let Some(attempt) = self.known.get_mut(&fence) {
+            attempt.is_superseded |= cause == StopCause::Superseded;
             self.stop(fence, StopReason::Asked(cause));
         } else {
             tracing::debug!(%fence, "cannot stop an attempt that is not on this node");

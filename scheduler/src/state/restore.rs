@@ -26,6 +26,12 @@ impl State {
         self.is_standby
     }
 
+    /// The last entry before the latest restore, and the first one after it. Entries between them are of the former cluster. Both
+    /// are 0 if there was no restore.
+    pub fn skipped_entries(&self) -> (u64, u64) {
+        self.skipped
+    }
+
     /// Makes this the state of a cluster with one new controller, and returns that one.
     pub fn found_again(&mut self, takes_over: bool) -> ControllerId {
         self.next_controller += 1;
@@ -48,7 +54,8 @@ impl State {
     pub fn skip_used_numbers(&mut self, id: ControllerId, term: u64, wall: WallMicros) -> SnapshotPoint {
         let passed = wall.max(self.wall).0.saturating_sub(BEGIN.0);
         let entries = passed / MICROS_PER_ENTRY;
-        self.applied = entries.max(self.applied + 1);
+        self.skipped = (self.applied, entries.max(self.applied + 1));
+        self.applied = self.skipped.1;
         self.next_node = self.next_node.max(passed / MICROS_PER_NODE);
         SnapshotPoint { index: self.applied, term: entries.max(term + 1), members: Members::of(&[id.0]) }
     }

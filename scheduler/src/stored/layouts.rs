@@ -51,6 +51,7 @@ layout!(State always {
     is_standby if *is_standby,
     configuration if configuration.is_shared(),
     webhooks if *webhooks != Default::default(),
+    skipped if skipped.1 > 0,
 });
 
 layout!(Pool always {

@@ -3,6 +3,7 @@
 use crate::machines::{lab, submit};
 use crate::manual_cluster::{ManualCluster, pool, run, vcpu};
 use tidegate_scheduler::command::{ClientCommand, Command, ConfigCommand, ConfigFile, Entry};
+use tidegate_scheduler::event::{Event, What};
 use tidegate_scheduler::ids::ControllerId;
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::state::configuration::{LOST_AFTER, RETENTION_DAYS};
@@ -87,4 +88,17 @@ fn changed_limits_hold_without_a_restart() {
     let (_, fence) = cluster.attempt_of("new");
     be_silent(&mut cluster, 6);
     assert!(cluster.core.state().attempt(fence).is_none(), "only machines that joined have leases");
+}
+
+#[test]
+fn the_audit_log_has_what_an_edit_of_a_file_changes() {
+    let mut cluster = ManualCluster::new();
+    cluster.execute(file(1, &[("a", 1), ("b", 1), ("c", 1)])).unwrap();
+    cluster.execute(file(1, &[("a", 2), ("c", 1)])).unwrap();
+    let line = |event: &Event| match &event.what {
+        What::Requested { from, action, target, .. } => Some(format!("{from}: {action} {target}")),
+        _ => None,
+    };
+    let lines: Vec<String> = cluster.events.iter().filter_map(line).collect();
+    assert_eq!(lines, ["the file of c1: config.set a=2", "the file of c1: config.unset b"]);
 }

@@ -21,6 +21,7 @@ fn stream(store: &BlobStore, entry: u64, folder: &Path) -> Result<Vec<u8>> {
         created: WallMicros(1),
         release: String::new(),
         entry,
+        skipped: (0, 0),
         open_runs: 0,
         ended_runs: 0,
         nodes: 0,
@@ -70,5 +71,6 @@ fn a_backup_that_breaks_off_leaves_the_last_one_whole() -> Result<()> {
     std::fs::write(place, vec![2; 600_000])?;
     receive(&stream(&store, 3, &folder)?)?;
     ensure!(checked(&folder)? == (3, vec![new], 1));
+    ensure!(matches!(receive(&stream(&store, 2, &folder)?), Err(BackupError::Newer(_))));
     Ok(())
 }

@@ -164,6 +164,7 @@ impl LoopbackSite {
         self.add_machine("w2")?;
         self.submit("unknown", "w2", "sleep 600")?;
         self.wait_for("unknown", "Running")?;
+        self.json("backup create newer")?;
         self.kill()?;
         fs::rename(self.path("c1"), self.path("deposed"))?;
         self.json("backup restore nightly --data c1")?;
@@ -181,6 +182,9 @@ impl LoopbackSite {
 
         self.run("backup restore --take-over")?.succeeded()?;
         self.wait_until_left("w2")?;
+        says(&self.run("backup create newer")?.ended_with(2)?, &["changes that this cluster lacks"])?;
+        copy_folder(&self.path("nightly"), &self.path("continued"))?;
+        self.json("backup create continued")?;
         self.home.write("end", "")?;
         let long = self.wait_for("long", "Completed")?;
         ensure!(long["attempts"].as_array().map(Vec::len) == Some(1), "{long}");
@@ -192,8 +196,12 @@ impl LoopbackSite {
         fs::remove_dir_all(self.path("c1"))?;
         fs::rename(self.path("deposed"), self.path("c1"))?;
         let ignored = self.logged("w1", "led in an earlier term")?;
-        self.start()?;
-        self.wait_for_more("w1", "led in an earlier term", ignored)
+        self.controller = Some(self.spawn("controller run --config c1.toml", "c1.log")?);
+        self.wait_for_more("w1", "led in an earlier term", ignored)?;
+        let is_refused = |said: &String| said.contains("was replaced by a restored cluster");
+        wait::until_value("a refusal", || Ok(self.run("run list")?.stderr), is_refused)?;
+        self.log_in()?;
+        says(&self.run("backup create continued")?.ended_with(2)?, &["changes that this cluster lacks"])
     }
 
     /// The second restore of one backup must go on above the first.

@@ -91,6 +91,11 @@ impl Client {
         self.command_with("/leave", &[("boot", boot)], request)
     }
 
+    /// As [`Client::leave`], once the machine's runs have stopped. Until then it is drained, and refused as `machine-busy`.
+    pub fn drain_and_leave(&self, boot: String, request: &RenewRequest) -> Result<(), ClientError> {
+        self.command_with("/leave", &[("boot", boot), ("drain", "true".to_owned())], request)
+    }
+
     /// Says that a machine that was removed has stopped its runs.
     pub fn machine_stopped(&self, boot: String, request: &RenewRequest) -> Result<(), ClientError> {
         self.command_with("/leave", &[("boot", boot), ("stopped", "true".to_owned())], request)

@@ -13,7 +13,7 @@ use tidegate_scheduler::ids::{ContentId, NodeId, RequestKey};
 use tidegate_scheduler::machine::JoiningMachine;
 use tidegate_scheduler::resources::Resources;
 use tidegate_scheduler::time::Millis;
-use tidegate_scheduler::{Core, Outcome, Refusal, State};
+use tidegate_scheduler::{Core, Outcome, Refusal, State, version};
 use tidegate_transport::error::TlsError;
 use tidegate_transport::link::MessageClass;
 use tidegate_transport::tls::{CaCert, PeerRole, request_key};
@@ -44,6 +44,9 @@ pub enum MachineError {
          try again in some seconds"
     )]
     Copy { node: NodeId, place: String },
+    /// A machine that wants to leave has runs, which were asked to stop.
+    #[error("the runs of this machine are stopping; ask again")]
+    Busy,
     #[error(transparent)]
     Stopping(#[from] Stopping),
 }
@@ -132,12 +135,14 @@ impl Controller {
     }
 
     /// Ends the membership of the machine that has signed `request`. Refused if the machine is connected with another
-    /// `boot`, because a copy has the same key. Earlier releases do not name their boot.
+    /// `boot`, because a copy has the same key. Earlier releases do not name their boot. With `drains`, a
+    /// connected machine stays a member until its runs have stopped: afterwards their last checkpoints would be refused.
     pub async fn leave_machine(
         &self,
         key: RequestKey,
         request: &str,
         boot: Option<&str>,
+        drains: bool,
     ) -> Result<(), MachineError> {
         let of = machine_key(request)?;
         let nodes = self.read(move |core| core.state().machines().nodes_with_key(of)).await?;
@@ -146,8 +151,25 @@ impl Controller {
         if let Some(place) = nodes.iter().find_map(|node| other_boot(&links.get(*node)?, boot?)) {
             return Err(MachineError::Copy { node, place });
         }
+        if drains && nodes.iter().any(|node| links.get(*node).is_some()) {
+            self.drain_leaving(nodes).await?;
+        }
         self.ask_leader(Some(key), ClientCommand::RevokeMachine { node }).await?;
         Ok(())
+    }
+
+    async fn drain_leaving(&self, nodes: Vec<NodeId>) -> Result<(), MachineError> {
+        let state = self.read(|core| core.state().fork()).await?;
+        let found = || nodes.iter().filter_map(|id| Some((*id, state.node(*id)?)));
+        let can_drain = state.version() >= version::DRAIN_DEADLINES && !state.is_standby();
+        if !can_drain || found().all(|(_, node)| node.attempts.is_empty()) {
+            return Ok(());
+        }
+        for (node, _) in found().filter(|(_, it)| it.drain_deadline.is_none_or(|at| at > state.wall())) {
+            let reason = "the machine leaves the cluster".to_owned();
+            self.ask_leader(None, ClientCommand::DrainNodeWithin { node, reason, time: Millis(0) }).await?;
+        }
+        Err(MachineError::Busy)
     }
 
     /// The revoked machine that has signed `request` has stopped its runs. That counts only if it was the connected one.

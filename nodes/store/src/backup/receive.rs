@@ -151,6 +151,9 @@ impl BackupReceiver {
         let backup = StoredBackup::parse(&self.folder, manifest)?;
         if let Some(earlier) = &self.earlier {
             earlier.expect_authority(&backup.manifest.subject.authorities)?;
+            if !backup.manifest.subject.continues(&earlier.manifest.subject) {
+                return Err(BackupError::Newer(self.folder));
+            }
         }
         let needed: HashSet<Digest> = backup.files()?.into_iter().map(|(digest, _)| digest).collect();
         self.sync().map_err(|error| StoreError::io("sync", &self.folder, error))?;

@@ -44,7 +44,11 @@ impl Attempts {
         if let Some(attempt) = self.known.get_mut(&fence)
             && attempt.saved == Some(content)
         {
-            tracing::info!(parent: &attempt.span, %content, "a checkpoint is kept by the controllers");
+            if attempt.is_superseded {
+                tracing::warn!(parent: &attempt.span, %content, "a checkpoint is not used: its attempt was given up");
+            } else {
+                tracing::info!(parent: &attempt.span, %content, "a checkpoint is kept by the controllers");
+            }
             attempt.saved = None;
         }
     }

@@ -69,6 +69,8 @@ pub(super) struct AgentAttempt {
     pub(super) progress: Option<Progress>,
     /// Its newest checkpoint, until a leader has acknowledged it.
     pub(super) saved: Option<ContentId>,
+    /// The controllers have given it up, so they take no checkpoint of it.
+    pub(super) is_superseded: bool,
     pub(super) record: Option<Arc<AttemptRecord>>,
     pub(super) disk_full: bool,
     /// Known once its command has ended.
@@ -91,6 +93,7 @@ impl AgentAttempt {
             noticed: None,
             progress: None,
             saved: None,
+            is_superseded: false,
             record: None,
             disk_full: false,
             frozen: None,

@@ -1,7 +1,7 @@
 //! Describes changes for the audit log.
 
 use super::{ApplyContext, State};
-use crate::access::{Act, Requester, Roles, UserChange};
+use crate::access::{Act, Requester, Roles, SERVER_USER, UserChange};
 use crate::allowance::{Allowance, Period};
 use crate::command::{
     AssetChange, AssetCommand, ClientCommand, ConfigCommand, Outcome, RentalCommand, RunLimits,
@@ -10,7 +10,9 @@ use crate::event::What;
 use crate::ids::ContentId;
 use crate::job::RunSetting;
 use crate::machine::{Admits, JoinToken};
+use crate::refusal::Refusal;
 use crate::version;
+use std::collections::BTreeSet;
 
 /// A change as the audit log names it.
 #[derive(Clone)]
@@ -259,6 +261,32 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::Act(Act::DrainCluster { ends: false }) => cluster("cluster.drain", String::new()),
         ClientCommand::Act(Act::DrainCluster { ends: true }) => cluster("cluster.resume", String::new()),
         ClientCommand::Requested(request) => summary(&request.command),
+    }
+}
+
+impl State {
+    /// Changes the configuration. No user requests what an edit of a controller's file changes, so that is noted here.
+    pub(super) fn configure_and_note(
+        &mut self,
+        command: &ConfigCommand,
+        context: &mut ApplyContext<'_>,
+    ) -> Result<Outcome, Refusal> {
+        let before = self.configuration.clone();
+        let outcome = self.configure(command)?;
+        if let ConfigCommand::File { controller, .. } = command
+            && before.file(*controller).is_some()
+        {
+            let all = [before.values(), self.configuration.values()];
+            let changed = |key: &String| {
+                let [old, new] = all.map(|values| values.get(key).map(|value| &value.json));
+                let set = ConfigCommand::Set { key: key.clone(), value: new.cloned() };
+                (old != new).then(|| describe_configuration(&set))
+            };
+            let keys: BTreeSet<&String> = all.iter().flat_map(|values| values.keys()).collect();
+            let by = Requester { user: SERVER_USER.into(), from: format!("the file of {controller}") };
+            note(&by, keys.into_iter().filter_map(changed).collect(), &outcome, context);
+        }
+        Ok(outcome)
     }
 }
 

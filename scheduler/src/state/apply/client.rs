@@ -69,7 +69,7 @@ impl State {
                 command.asset().map_or(Ok(Outcome::Done), |change| self.change_environment(&change))
             }
             ClientCommand::Rental(command) => self.apply_rental(command, context),
-            ClientCommand::Configure(command) => self.configure(command),
+            ClientCommand::Configure(command) => self.configure_and_note(command, context),
             ClientCommand::Webhook(command) => Ok(self.apply_webhook(command)),
             ClientCommand::ApplyMachinePool(settings) => self.apply_machine_pool(settings, context),
             ClientCommand::AddJoinToken { id, token } => self.add_join_token(*id, token),

@@ -23,7 +23,11 @@ pub(crate) enum AssetSubcommand {
 impl AssetSubcommand {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         match self {
-            AssetSubcommand::Apply(kind, apply) => apply.run(kind, format, &global.client()?),
+            AssetSubcommand::Apply(kind, apply) => {
+                let client = global.client()?;
+                apply.run(kind, format, &client)?;
+                if kind == AssetKind::WEBHOOK { webhook::statuses(None, &client).map(drop) } else { Ok(()) }
+            }
             AssetSubcommand::List(kind) => list(kind, format, &global.client()?),
             AssetSubcommand::Show(kind, show) => show.run(kind, format, &global.client()?),
             AssetSubcommand::Delete(kind, delete) => delete.run(kind, &global.client()?),

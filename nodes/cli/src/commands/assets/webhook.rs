@@ -41,6 +41,11 @@ pub(super) fn send_test(name: &str, format: OutputFormat, client: &Client) -> Re
 }
 
 pub(super) fn status(name: Option<String>, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    format.print(&Page::whole(statuses(name, client)?), |page| text(&page.items))
+}
+
+/// The status of one webhook or of all. Warns of those that cannot work.
+pub(super) fn statuses(name: Option<String>, client: &Client) -> Result<Vec<WebhookStatus>, CliError> {
     let names = match name {
         Some(name) => vec![name],
         None => client
@@ -51,8 +56,11 @@ pub(super) fn status(name: Option<String>, format: OutputFormat, client: &Client
             .map(|it| it.name)
             .collect(),
     };
-    let all = names.iter().map(|name| client.webhook_status(name)).collect::<Result<_, _>>()?;
-    format.print(&Page::whole(all), |page| text(&page.items))
+    let all: Vec<_> = names.iter().map(|name| client.webhook_status(name)).collect::<Result<_, _>>()?;
+    for (name, why) in all.iter().filter_map(|it| Some((&it.name, it.unusable.as_ref()?))) {
+        note(format_args!("warning: webhook {name} cannot work yet: {why}"));
+    }
+    Ok(all)
 }
 
 fn text(all: &[WebhookStatus]) -> String {

@@ -21,11 +21,12 @@ pub(crate) async fn status(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     let key = AssetKey::new(&scope.name(), AssetKind::WEBHOOK, &name);
+    let unusable = app.controller.check_webhook(&key).await?;
     let found = app.read(move |core| {
         let queue = core.state().webhooks().queue(&key);
         queue.map(|queue| view(&key, queue)).ok_or_else(|| Refusal::unknown_asset(&key, None))
     });
-    Ok(HttpResponse::Ok().json(found.await??))
+    Ok(HttpResponse::Ok().json(WebhookStatus { unusable, ..found.await?? }))
 }
 
 /// Sends a test message to a webhook from the controller that answers, and waits for the result.
@@ -56,5 +57,6 @@ pub(crate) fn view(key: &AssetKey, queue: &WebhookQueue) -> WebhookStatus {
         last_success_at: queue.last_success.and_then(Timestamp::of),
         last_failure_at: queue.last_failure.as_ref().and_then(|(at, _)| Timestamp::of(*at)),
         last_failure: queue.last_failure.as_ref().map(|(_, reason)| reason.clone()),
+        unusable: None,
     }
 }

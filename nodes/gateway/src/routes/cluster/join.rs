@@ -81,6 +81,9 @@ pub(crate) struct LeaveQuery {
     boot: Option<String>,
     /// The machine was removed, and has stopped its runs. They start elsewhere at once, and not at the end of its lease.
     stopped: Option<bool>,
+    /// Drain the machine first, so that the last checkpoints of its runs are stored. The answer is 409 `machine-busy` until
+    /// they have stopped.
+    drain: Option<bool>,
 }
 
 /// Ends the membership of the machine that sends this. Needs no client token.
@@ -101,7 +104,7 @@ pub(crate) async fn leave(
     if query.stopped == Some(true) {
         app.controller.machine_stopped(&wanted.request, boot.unwrap_or_default()).await?;
     } else {
-        app.controller.leave_machine(key.request(), &wanted.request, boot).await?;
+        app.controller.leave_machine(key.request(), &wanted.request, boot, query.drain == Some(true)).await?;
     }
     Ok(HttpResponse::NoContent().finish())
 }

@@ -74,7 +74,8 @@ impl ControllerJoinArgs {
         let (bundle, clients_token) = ask(&join_token::read(&self.join_token)?)?;
         let listen = self.listen.map_or_else(|| listen_address(&bundle), Ok)?;
         let config = write_folder(data, &bundle, &clients_token, listen, self.http.unwrap_or(DEFAULT_HTTP))?;
-        if bundle.peers.len() == 1 {
+        // A member that has not started yet is no peer.
+        if bundle.peers.len() == 1 && bundle.id == 2 {
             note("warning: two controllers that vote tolerate no loss; add a third");
         }
         note(format_args!(
