@@ -30,9 +30,10 @@ mod submission;
 mod teams;
 mod vms;
 mod waits;
+mod window;
 mod work;
 
-pub use costs::ByReason;
+pub use costs::{ByReason, ResourceUse};
 pub use gauge::QUANTITIES;
 pub use identities::BrokenIdentity;
 pub use outcome::{ClusterOutcome, Fate, Misfit, PoolOutcome, SimulatedJob, TeamOutcome};
@@ -40,6 +41,7 @@ pub use seeds::simulate_seeds;
 pub use series::LoadSeries;
 pub use simulation::{SimulationError, SimulationProgress, Watch, simulate};
 pub use waits::{Limit, WaitsByLimit};
+pub use window::CostWindow;
 
 pub(super) use shakes::shakes;
 pub(super) use submission::open_pools;

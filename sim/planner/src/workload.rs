@@ -26,6 +26,8 @@ pub struct Workload {
     pub jobs: Vec<WorkloadJob>,
     /// The date of moment 0, if the trace has dates.
     pub begins: Option<WallMicros>,
+    /// For how long jobs were drawn. A trace does not say for how long it was recorded.
+    pub drawn_for: Option<Micros>,
     /// Number of processors of the machine that the trace was recorded on, if the trace says it.
     pub processors: Option<u32>,
     /// What became of each row of the trace.

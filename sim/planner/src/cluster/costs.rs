@@ -9,6 +9,8 @@ use tidegate_scheduler::time::Millis;
 pub struct ByReason {
     /// Work that was kept.
     pub work: u64,
+    /// The part of a VM with jobs that none of them had taken.
+    pub unused: u64,
     /// Work that was lost with a VM, or when another job came first.
     pub lost: u64,
     /// Saving and loading checkpoints, and stopping.
@@ -24,13 +26,14 @@ impl ByReason {
         self.parts().iter().sum()
     }
 
-    fn parts(&self) -> [u64; 6] {
-        let ByReason { work, lost, checkpoints, boot, idle, drain } = *self;
-        [work, lost, checkpoints, boot, idle, drain]
+    /// In the order of the fields.
+    pub fn parts(&self) -> [u64; 7] {
+        let ByReason { work, unused, lost, checkpoints, boot, idle, drain } = *self;
+        [work, unused, lost, checkpoints, boot, idle, drain]
     }
 
-    fn of_parts([work, lost, checkpoints, boot, idle, drain]: [u64; 6]) -> ByReason {
-        ByReason { work, lost, checkpoints, boot, idle, drain }
+    fn of_parts([work, unused, lost, checkpoints, boot, idle, drain]: [u64; 7]) -> ByReason {
+        ByReason { work, unused, lost, checkpoints, boot, idle, drain }
     }
 
     /// What this time of VMs costs at a price per hour.
@@ -48,7 +51,14 @@ impl Sum for ByReason {
     }
 }
 
-/// What a team has used of a pool, in thousandths of a VM times milliseconds.
+/// How much of a resource jobs had taken, and how much the VMs had while they were paid for. Both are times milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ResourceUse {
+    pub taken: u128,
+    pub paid: u128,
+}
+
+/// What a team has used of a pool, in milliseconds of whole VMs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct TeamUse {
     pub(super) work: u64,

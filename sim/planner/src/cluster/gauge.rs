@@ -4,6 +4,7 @@ use tidegate_scheduler::time::Millis;
 
 use super::series::LoadSeries;
 use super::waits::{Limit, WaitsByLimit};
+use super::window::CostWindow;
 
 /// What a VM does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +27,11 @@ pub(super) struct PoolGauge {
     vms: [u32; 4],
     /// Milliseconds of VMs, by what they did.
     pub(super) spent: [u64; 4],
+    /// So many VMs exist even without jobs. They are paid for the window only, however long the simulation takes.
+    pub(super) standing: u32,
+    pub(super) window: CostWindow,
+    /// Milliseconds of standing VMs outside the window.
+    pub(super) outside: u64,
     pub(super) running: u64,
     pub(super) waiting: u64,
     /// How many jobs wait.
@@ -47,11 +53,17 @@ impl PoolGauge {
             return;
         }
         self.spent.iter_mut().zip(self.vms).for_each(|(spent, vms)| *spent += u64::from(vms) * span.0);
+        self.outside += u64::from(self.size().min(self.standing)) * self.window.outside(self.at, now).0;
         if self.jobs_waiting > 0 {
             self.waits.add(self.limit.unwrap_or(Limit::Fairness), span);
         }
         self.series.add(now, [u64::from(self.size()) * 1000, self.running, self.waiting]);
         self.at = now;
+    }
+
+    /// Milliseconds of standing VMs from the end of the simulation to that of the window.
+    pub(super) fn rest_of_window(&self) -> u64 {
+        u64::from(self.size().min(self.standing)) * self.window.until.since(self.at).0
     }
 
     pub(super) fn vms(&self, what: VmUse) -> u32 {

@@ -78,7 +78,11 @@ pub(super) fn check(
     same("the time of jobs in the system (Little's law)", sojourn, counts.in_system)?;
     same("the time of instances on VMs", ledger.held, counts.on_vms)?;
     for (pool, ledger) in outcome.pools.iter().zip(&ledger.vms.pools) {
-        same(format!("the time of the VMs of pool {}", pool.name), pool.vm_time.total(), ledger.billed)?;
+        same(
+            format!("the time of the VMs of pool {}", pool.name),
+            ledger.gauge.spent.iter().sum(),
+            ledger.billed,
+        )?;
         let beyond = u64::from(pool.most_vms.saturating_sub(ledger.plan.max_nodes));
         same(format!("the number of VMs of pool {} beyond its maximum", pool.name), beyond, 0)?;
     }

@@ -12,10 +12,12 @@ use tidegate_scheduler::state::pools::Pool;
 use tidegate_scheduler::state::runs::Attempt;
 use tidegate_scheduler::time::Millis;
 
+use super::costs::TeamUse;
 use super::outcome::{Fate, SimulatedJob};
 use super::teams::Teams;
 use super::vms::Vms;
 use super::waits::{Limit, WaitsByLimit};
+use super::window::CostWindow;
 use super::work::{AttemptWork, WorkDone};
 use crate::scenario::Scenario;
 use crate::workload::{Workload, WorkloadJob};
@@ -31,6 +33,7 @@ pub(super) struct Ledger<'a> {
     pub(super) scenario: &'a Scenario,
     pub(super) teams: Teams<'a>,
     pub(super) vms: Vms<'a>,
+    pub(super) window: CostWindow,
     pub(super) jobs: Vec<SimulatedJob>,
     /// How much of each job is left to do.
     left: Vec<u64>,
@@ -90,13 +93,19 @@ impl<'a> Ledger<'a> {
     pub(super) fn new(
         (workload, scenario): (&'a Workload, &'a Scenario),
         teams: Teams<'a>,
-        vms: Vms<'a>,
+        mut vms: Vms<'a>,
     ) -> Ledger<'a> {
+        let window = CostWindow::of(workload, scenario);
+        for pool in &mut vms.pools {
+            pool.gauge.window = window;
+            pool.gauge.standing = pool.plan.min_nodes.max(pool.plan.policy.headroom);
+        }
         Ledger {
             workload,
             scenario,
             teams,
             vms,
+            window,
             jobs: vec![SimulatedJob::default(); workload.jobs.len()],
             left: workload.jobs.iter().map(|job| work_of(job, scenario).0).collect(),
             of_run: Vec::new(),
@@ -215,17 +224,15 @@ impl<'a> Ledger<'a> {
     fn close_attempt(&mut self, number: u32, is_queued: bool, now: Millis) {
         let Some(open) = self.open.get_mut(&number) else { return };
         let Some(attempt) = open.attempt.take() else { return };
-        let (pool, part) = (open.pool, open.part);
+        let pool = open.pool;
         let job = &self.workload.jobs[number as usize];
         let left = &mut self.left[number as usize];
         let progress = attempt.stopped.unwrap_or(WorkDone { kept: *left, lost: 0 });
         *left -= progress.kept.min(*left);
-        let used = &mut self.vms.pools[pool].teams[self.teams.of_job(job)];
         let instances = u64::from(job.instances);
         let (kept, lost) = (progress.kept * instances, progress.lost * instances);
-        used.work += part * kept;
-        used.lost += part * lost;
-        used.checkpoints += part * attempt.held.saturating_sub(kept + lost);
+        let time = TeamUse { work: kept, lost, checkpoints: attempt.held.saturating_sub(kept + lost) };
+        self.vms.pools[pool].charge(self.teams.of_job(job), job, time);
         let simulated = &mut self.jobs[number as usize];
         simulated.lost = simulated.lost.after(Millis(progress.lost));
         if is_queued {
@@ -269,14 +276,14 @@ impl<'a> Ledger<'a> {
             let running = span.0 * u64::from(attempt.open);
             self.held += running;
             // What a running job has done counts as work, since nothing has taken it away.
-            let used = &mut self.vms.pools[open.pool].teams[self.teams.of_job(job)];
-            used.work += open.part * (attempt.held + running);
+            let time = TeamUse { work: attempt.held + running, ..TeamUse::default() };
+            self.vms.pools[open.pool].charge(self.teams.of_job(job), job, time);
         }
     }
 }
 
 /// How long a job works in all: perhaps no longer than its user has requested.
-fn work_of(job: &WorkloadJob, scenario: &Scenario) -> Millis {
+pub(super) fn work_of(job: &WorkloadJob, scenario: &Scenario) -> Millis {
     let runs = if scenario.stops_at_requested { job.runs_within_limit() } else { job.runs };
     Millis(runs.0.div_ceil(1000).max(1))
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::time::Millis;
 
-use super::costs::ByReason;
+use super::costs::{ByReason, ResourceUse};
 use super::gauge::QUANTITIES;
 use super::series::LoadSeries;
 use super::waits::WaitsByLimit;
+use super::window::CostWindow;
 use crate::outcome::JobOutcome;
 use tidegate_sim_base::Micros;
 
@@ -23,6 +24,8 @@ pub struct ClusterOutcome {
     pub pools: Vec<PoolOutcome>,
     /// Teams by name; jobs without a team come first.
     pub teams: Vec<TeamOutcome>,
+    /// The time that the costs are for.
+    pub window: CostWindow,
     /// The last moment of the simulation, counted from the begin of the workload.
     pub ended: Micros,
     /// Whether the simulation came to its end. If not, it was stopped, and later jobs are missing.
@@ -88,10 +91,15 @@ impl fmt::Display for Misfit {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolOutcome {
     pub name: String,
-    /// What its VMs did while they were paid for, in milliseconds of VMs.
+    /// What its VMs did while they were paid for, in milliseconds of VMs. VMs that always exist count for the window.
     pub vm_time: ByReason,
     /// In millionths of a dollar; `None` if the price is unknown.
     pub cost: Option<ByReason>,
+    pub vcpu: ResourceUse,
+    /// In thousandths of a GPU.
+    pub gpus: ResourceUse,
+    /// Milliseconds of VMs that had a job.
+    pub busy: u64,
     /// VMs that existed.
     pub vms: u64,
     /// The most VMs at one moment.

@@ -1,6 +1,6 @@
 //! Sums up what pools and teams have used.
 
-use super::costs::{ByReason, TeamUse, divide, divide_all};
+use super::costs::{ByReason, ResourceUse, TeamUse, divide, divide_all};
 use super::gauge::VmUse;
 use super::ledger::Ledger;
 use super::outcome::{PoolOutcome, TeamOutcome};
@@ -12,10 +12,15 @@ pub(super) fn pools(ledger: &Ledger<'_>) -> Vec<PoolOutcome> {
 
 fn pool(pool: &PoolLedger<'_>) -> PoolOutcome {
     let vm_time = vm_time(pool);
+    let of =
+        |taken: u128, each: u32| ResourceUse { taken, paid: u128::from(each) * u128::from(vm_time.total()) };
     PoolOutcome {
         name: pool.plan.name.clone(),
         vm_time,
         cost: cost(pool, &vm_time),
+        vcpu: of(pool.taken[0], pool.size.capacity.vcpu),
+        gpus: of(pool.taken[1], pool.size.capacity.gpu_milli),
+        busy: pool.gauge.spent[VmUse::Busy as usize],
         vms: pool.vms(),
         most_vms: pool.gauge.most,
         evictions: pool.evictions,
@@ -24,14 +29,24 @@ fn pool(pool: &PoolLedger<'_>) -> PoolOutcome {
     }
 }
 
-/// The time in which VMs had jobs is divided in proportion to what the jobs took of them.
+/// The time that is paid for the jobs. Standing VMs count for the window: what they work outside it fills time that they
+/// have free within it, as it would if such windows followed each other. Only work beyond that costs more.
 fn vm_time(pool: &PoolLedger<'_>) -> ByReason {
     let spent = |what: VmUse| pool.gauge.spent[what as usize];
     let sum = |part: fn(&TeamUse) -> u64| pool.teams.iter().map(part).sum();
     let weights = [sum(|team| team.work), sum(|team| team.lost), sum(|team| team.checkpoints)];
-    let [work, lost, checkpoints] = divide(spent(VmUse::Busy), weights);
-    let (boot, idle, drain) = (spent(VmUse::Boot), spent(VmUse::Idle), spent(VmUse::Drain));
-    ByReason { work, lost, checkpoints, boot, idle, drain }
+    // Jobs that need different resources can have more than one VM's worth of largest parts on a VM.
+    let taken = sum(TeamUse::total).min(spent(VmUse::Busy));
+    let [work, lost, checkpoints] = divide(taken, weights);
+    let mut outside = pool.gauge.outside;
+    let mut within = |time: u64| {
+        let less = time.min(outside);
+        outside -= less;
+        time - less
+    };
+    let idle = within(spent(VmUse::Idle) + pool.gauge.rest_of_window());
+    let unused = within(spent(VmUse::Busy) - taken);
+    ByReason { work, unused, lost, checkpoints, boot: spent(VmUse::Boot), idle, drain: spent(VmUse::Drain) }
 }
 
 /// `None` if the price is unknown, unless there was nothing to pay.

@@ -204,7 +204,8 @@ impl<'a> ClusterSimulation<'a> {
         blame_overtaking(ledger, &self.pools, &order, end);
         let (pools, teams) = (results::pools(ledger), results::teams(ledger));
         let jobs = std::mem::take(&mut ledger.jobs);
-        let outcome = ClusterOutcome { seed: self.seed, jobs, pools, teams, ended: micros(end), is_complete };
+        let (window, ended) = (ledger.window, micros(end));
+        let outcome = ClusterOutcome { seed: self.seed, jobs, pools, teams, window, ended, is_complete };
         let asked = self.pools.iter().flatten().count() as u64;
         identities::check(ledger, &self.counts, asked, &moments, &outcome)?;
         Ok(outcome)

@@ -12,6 +12,7 @@ use super::gauge::{PoolGauge, VmUse};
 use super::provider::PoolProviderModel;
 use super::waits::WaitsByLimit;
 use crate::scenario::{PlannedPool, PricedSize, Scenario};
+use crate::workload::WorkloadJob;
 
 /// A pool, and what its VMs and jobs have done.
 #[derive(Debug)]
@@ -27,6 +28,8 @@ pub(super) struct PoolLedger<'a> {
     pub(super) billed: u64,
     /// By number of the team.
     pub(super) teams: Vec<TeamUse>,
+    /// The vCPU and the thousandths of GPUs that jobs had taken, times milliseconds.
+    pub(super) taken: [u128; 2],
     /// The numbers of the quotas that its VMs count against.
     quotas: Vec<usize>,
 }
@@ -100,7 +103,23 @@ impl<'a> PoolLedger<'a> {
             evictions: 0,
             billed: 0,
             teams: vec![TeamUse::default(); teams],
+            taken: [0; 2],
             quotas: quotas.map(|(number, _)| number).collect(),
+        }
+    }
+
+    /// Counts the time that instances of a job have spent on VMs. Each has its largest part of any resource of a VM.
+    pub(super) fn charge(&mut self, team: usize, job: &WorkloadJob, time: TeamUse) {
+        let capacity = &self.size.capacity;
+        let needs = if job.whole_node { capacity } else { &job.needs };
+        let millionths = u128::from(needs.dominant_part(capacity).clamp(1, 1_000_000));
+        let of_vms = |time: u64| (u128::from(time) * millionths).div_ceil(1_000_000) as u64;
+        let used = &mut self.teams[team];
+        used.work += of_vms(time.work);
+        used.lost += of_vms(time.lost);
+        used.checkpoints += of_vms(time.checkpoints);
+        for (taken, amount) in self.taken.iter_mut().zip([needs.vcpu, needs.gpu_milli]) {
+            *taken += u128::from(amount) * u128::from(time.total());
         }
     }
 

@@ -1,12 +1,10 @@
 //! The jobs that a question is about, and the pools that they go to.
 
 use super::target::JobsOf;
-use crate::cluster::open_pools;
+use crate::cluster::{CostWindow, open_pools};
 use crate::scenario::Scenario;
 use crate::workload::{Workload, WorkloadJob};
 use tidegate_sim_base::Micros;
-
-const WEEK: f64 = 7.0 * 86_400.0 * 1e6;
 
 /// The jobs of a pool, or of all pools; and of these the jobs of a team, or of all teams. Both are numbers.
 pub(super) type Group = (Option<usize>, Option<usize>);
@@ -22,7 +20,7 @@ pub(super) struct Subject<'a> {
     /// The teams that the question names.
     pub(super) teams: Vec<String>,
     pools: Vec<String>,
-    /// How long jobs come, and until the last could have ended.
+    /// The length of the window that costs are spread over.
     pub(super) weeks: f64,
     warm_up: Micros,
 }
@@ -30,15 +28,13 @@ pub(super) struct Subject<'a> {
 impl<'a> Subject<'a> {
     pub(super) fn new(workload: &'a Workload, scenario: &Scenario, teams: Vec<String>) -> Subject<'a> {
         let jobs = &workload.jobs;
-        let ends = jobs.iter().map(|job| job.submitted.after(job.runs)).max().unwrap_or_default();
-        let length = scenario.length.map_or(ends, |length| Micros::millis(length.0));
         Subject {
             workload,
             homes: jobs.iter().map(|job| home(scenario, job)).collect(),
             never: vec![false; jobs.len()],
             teams,
             pools: scenario.pools.iter().map(|pool| pool.name.clone()).collect(),
-            weeks: length.0.max(1) as f64 / WEEK,
+            weeks: CostWindow::of(workload, scenario).weeks(),
             warm_up: Micros::millis(scenario.warm_up.0),
         }
     }

@@ -34,16 +34,29 @@ pub enum Figure {
     Cost,
     CostPerWeek,
     CostOfWork,
+    /// The part of nodes with jobs that no job had taken.
+    CostOfUnused,
     CostOfLostWork,
     CostOfCheckpoints,
     CostOfBoot,
     CostOfIdle,
     CostOfDrain,
     VmHours,
+    HoursOfWork,
+    HoursOfUnused,
+    HoursOfLostWork,
+    HoursOfCheckpoints,
+    HoursOfBoot,
+    HoursOfIdle,
+    HoursOfDrain,
     MostVms,
     Evictions,
-    /// The part of the VMs' time in which they did work that was kept.
+    /// The part of the VMs that did work which was kept. A job counts with its largest part of any resource of a VM.
     Use,
+    /// The part of the vCPU that were paid for which jobs had taken.
+    VcpuUse,
+    /// The same for GPUs. Absent if the nodes have none.
+    GpuUse,
 }
 
 /// How a figure is written.
@@ -70,13 +83,25 @@ impl Figure {
         Figure::WaitForOthers,
     ];
 
-    pub const COSTS_BY_REASON: [Figure; 6] = [
+    pub const COSTS_BY_REASON: [Figure; 7] = [
         Figure::CostOfWork,
+        Figure::CostOfUnused,
         Figure::CostOfLostWork,
         Figure::CostOfCheckpoints,
         Figure::CostOfBoot,
         Figure::CostOfIdle,
         Figure::CostOfDrain,
+    ];
+
+    /// The node hours behind each of the costs by reason.
+    pub const HOURS_BY_REASON: [Figure; 7] = [
+        Figure::HoursOfWork,
+        Figure::HoursOfUnused,
+        Figure::HoursOfLostWork,
+        Figure::HoursOfCheckpoints,
+        Figure::HoursOfBoot,
+        Figure::HoursOfIdle,
+        Figure::HoursOfDrain,
     ];
 
     pub fn unit(self) -> Unit {
@@ -97,9 +122,10 @@ impl Figure {
             | Figure::WaitWorst
             | Figure::WaitMean => Unit::Seconds,
             Figure::Slowdown => Unit::Times,
-            Figure::Use => Unit::Part,
+            Figure::Use | Figure::VcpuUse | Figure::GpuUse => Unit::Part,
             Figure::VmHours => Unit::Hours,
             figure if Figure::WAITS_BY_LIMIT.contains(&figure) => Unit::Hours,
+            figure if Figure::HOURS_BY_REASON.contains(&figure) => Unit::Hours,
             _ => Unit::Dollars,
         }
     }
@@ -129,16 +155,19 @@ impl Figure {
             Figure::WaitForOthers => "waiting for jobs that come first",
             Figure::Cost => "cost",
             Figure::CostPerWeek => "cost a week",
-            Figure::CostOfWork => "work",
-            Figure::CostOfLostWork => "work that was lost and done again",
-            Figure::CostOfCheckpoints => "checkpoints",
-            Figure::CostOfBoot => "boots",
-            Figure::CostOfIdle => "idle nodes",
-            Figure::CostOfDrain => "nodes being released",
+            Figure::CostOfWork | Figure::HoursOfWork => "work",
+            Figure::CostOfUnused | Figure::HoursOfUnused => "unused part of busy nodes",
+            Figure::CostOfLostWork | Figure::HoursOfLostWork => "work done twice",
+            Figure::CostOfCheckpoints | Figure::HoursOfCheckpoints => "checkpoints",
+            Figure::CostOfBoot | Figure::HoursOfBoot => "boots",
+            Figure::CostOfIdle | Figure::HoursOfIdle => "idle nodes",
+            Figure::CostOfDrain | Figure::HoursOfDrain => "nodes being released",
             Figure::VmHours => "node hours",
             Figure::MostVms => "most nodes at once",
             Figure::Evictions => "evictions",
             Figure::Use => "use of the nodes",
+            Figure::VcpuUse => "vCPU in use",
+            Figure::GpuUse => "GPUs in use",
         }
     }
 }

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use tidegate_scheduler::time::Millis;
 
 use super::{Figure, Group, SimulationFigures};
-use crate::cluster::{ByReason, ClusterOutcome, Fate, Limit, SimulatedJob, WaitsByLimit, shakes};
+use crate::cluster::{
+    ByReason, ClusterOutcome, Fate, Limit, PoolOutcome, ResourceUse, SimulatedJob, WaitsByLimit, shakes,
+};
 use crate::outcome::{Figures, Measured, Sample, Span};
 use crate::scenario::Scenario;
 use crate::workload::{Workload, WorkloadJob};
 use tidegate_sim_base::Micros;
 
 const HOUR_MILLIS: f64 = 3_600_000.0;
-const WEEK_MICROS: f64 = 7.0 * 24.0 * 3_600_000_000.0;
 const DOLLAR_MICROS: f64 = 1e6;
 
 /// Figures of all jobs, and of each pool and team.
@@ -46,7 +47,7 @@ pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOut
         sums.write(figures);
         waits.get(&group).into_iter().for_each(|waits| super::of_policy::write_waits(waits, figures));
     }
-    write_costs(outcome, weeks(workload, scenario), &mut all);
+    write_costs(outcome, &mut all);
     all
 }
 
@@ -103,52 +104,56 @@ impl JobSums {
     }
 }
 
-/// The time in which jobs come, and until the last could have ended. Most simulations go on after it, but for no other jobs.
-fn weeks(workload: &Workload, scenario: &Scenario) -> f64 {
-    let ends = workload.jobs.iter().map(|job| job.submitted.after(job.runs)).max().unwrap_or_default();
-    let length = scenario.length.map_or(ends, |length| Micros::millis(length.0));
-    length.0 as f64 / WEEK_MICROS
-}
-
-fn write_costs(outcome: &ClusterOutcome, weeks: f64, all: &mut SimulationFigures) {
+fn write_costs(outcome: &ClusterOutcome, all: &mut SimulationFigures) {
     let put_cost = |figures: &mut BTreeMap<Figure, Measured<f64>>, cost: u64| {
+        // A simulation that was stopped has not paid for its later jobs.
+        let dollars = |value| Measured { value, at_least: !outcome.is_complete };
         let cost = cost as f64 / DOLLAR_MICROS;
-        figures.insert(Figure::Cost, exactly(cost));
-        if weeks > 0.0 {
-            figures.insert(Figure::CostPerWeek, exactly(cost / weeks));
+        figures.insert(Figure::Cost, dollars(cost));
+        figures.insert(Figure::CostPerWeek, dollars(cost / outcome.window.weeks()));
+    };
+    let put_nodes = |figures: &mut BTreeMap<Figure, Measured<f64>>, pools: &[PoolOutcome]| {
+        write_use(pools, figures);
+        let Some(cost) = pools.iter().map(|pool| pool.cost).sum::<Option<ByReason>>() else { return };
+        put_cost(figures, cost.total());
+        for (figure, part) in Figure::COSTS_BY_REASON.into_iter().zip(cost.parts()) {
+            figures.insert(figure, exactly(part as f64 / DOLLAR_MICROS));
         }
     };
-    let put_nodes =
-        |figures: &mut BTreeMap<Figure, Measured<f64>>, time: &ByReason, cost: Option<ByReason>| {
-            figures.insert(Figure::VmHours, exactly(time.total() as f64 / HOUR_MILLIS));
-            if time.total() > 0 {
-                figures.insert(Figure::Use, exactly(time.work as f64 / time.total() as f64));
-            }
-            let Some(cost) = cost else { return };
-            put_cost(figures, cost.total());
-            let parts = [cost.work, cost.lost, cost.checkpoints, cost.boot, cost.idle, cost.drain];
-            for (figure, part) in Figure::COSTS_BY_REASON.into_iter().zip(parts) {
-                figures.insert(figure, exactly(part as f64 / DOLLAR_MICROS));
-            }
-        };
     for pool in &outcome.pools {
         let figures = all.entry(Group::Pool(Arc::from(&*pool.name))).or_default();
-        put_nodes(figures, &pool.vm_time, pool.cost);
+        put_nodes(figures, std::slice::from_ref(pool));
         figures.insert(Figure::MostVms, exactly(f64::from(pool.most_vms)));
-        figures.insert(Figure::Evictions, exactly(pool.evictions as f64));
     }
-    let whole = all.entry(Group::All).or_default();
-    put_nodes(whole, &outcome.pools.iter().map(|pool| pool.vm_time).sum(), outcome.cost().ok());
-    whole.insert(
-        Figure::Evictions,
-        exactly(outcome.pools.iter().map(|pool| pool.evictions).sum::<u64>() as f64),
-    );
+    put_nodes(all.entry(Group::All).or_default(), &outcome.pools);
     for team in &outcome.teams {
         let group = team.team.clone().map_or(Group::NoTeam, Group::Team);
         if let (Some(figures), Some(cost)) = (all.get_mut(&group), team.cost) {
             put_cost(figures, cost);
             figures.insert(Figure::VmHours, exactly(team.vm_time as f64 / HOUR_MILLIS));
         }
+    }
+}
+
+/// What the VMs of these pools did, and how much of them was in use.
+fn write_use(pools: &[PoolOutcome], figures: &mut BTreeMap<Figure, Measured<f64>>) {
+    let mut put = |figure, value: f64| figures.insert(figure, exactly(value));
+    let time: ByReason = pools.iter().map(|pool| pool.vm_time).sum();
+    put(Figure::VmHours, time.total() as f64 / HOUR_MILLIS);
+    put(Figure::Evictions, pools.iter().map(|pool| pool.evictions).sum::<u64>() as f64);
+    for (figure, part) in Figure::HOURS_BY_REASON.into_iter().zip(time.parts()) {
+        put(figure, part as f64 / HOUR_MILLIS);
+    }
+    let sum = |of: fn(&PoolOutcome) -> ResourceUse| {
+        pools.iter().map(of).fold((0, 0), |(taken, paid), one| (taken + one.taken, paid + one.paid))
+    };
+    let uses = [
+        (Figure::Use, (u128::from(time.work), u128::from(time.total()))),
+        (Figure::VcpuUse, sum(|pool| pool.vcpu)),
+        (Figure::GpuUse, sum(|pool| pool.gpus)),
+    ];
+    for (figure, (taken, paid)) in uses.into_iter().filter(|(_, (_, paid))| *paid > 0) {
+        put(figure, (taken as f64 / paid as f64).min(1.0));
     }
 }
 

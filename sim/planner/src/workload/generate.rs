@@ -104,7 +104,7 @@ impl Generator {
             });
         }
         let rows = RowCounts { used: jobs.len() as u64, ..RowCounts::default() };
-        Ok(Workload { jobs, begins: self.begins, rows, ..Workload::default() })
+        Ok(Workload { jobs, begins: self.begins, drawn_for: Some(self.length), rows, ..Workload::default() })
     }
 
     fn check(&self) -> Result<(), GeneratorError> {

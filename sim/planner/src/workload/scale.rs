@@ -77,6 +77,7 @@ pub fn scale(workload: &Workload, percent: u32, seed: u64) -> (Workload, ScaledL
     let scaled = Workload {
         jobs,
         begins: workload.begins,
+        drawn_for: workload.drawn_for,
         processors: workload.processors,
         rows: workload.rows.clone(),
         notes: workload.notes.clone(),

@@ -162,7 +162,7 @@ impl Drafts {
         }
         jobs.sort_by_key(|job| job.submitted);
         let (begins, processors) = (self.begins, self.processors);
-        Ok(Workload { jobs, begins, processors, rows: self.rows, notes: self.notes })
+        Ok(Workload { jobs, begins, drawn_for: None, processors, rows: self.rows, notes: self.notes })
     }
 
     /// Gives jobs that still ran the time until the last moment of the trace.

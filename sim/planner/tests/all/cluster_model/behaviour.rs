@@ -25,8 +25,8 @@ fn vms_are_paid_while_they_boot_work_and_idle() {
     let pool = &outcome.pools[0];
     assert_eq!((pool.vms, pool.most_vms), (3, 3));
     let minutes = |time: u64| (time as f64 / MINUTE as f64).round() as u64;
-    let ByReason { work, boot, idle, .. } = pool.vm_time;
-    assert_eq!([work, boot, idle, pool.vm_time.total()].map(minutes), [30, 9, 15, 54]);
+    let ByReason { work, unused, boot, idle, .. } = pool.vm_time;
+    assert_eq!([work, unused, boot, idle, pool.vm_time.total()].map(minutes), [25, 5, 9, 15, 54]);
     assert_eq!(minutes(pool.cost.expect("the price is known").total() * HOUR / 1_000_000), 54);
 }
 

@@ -4,8 +4,6 @@ use tidegate_planner::cluster::{ClusterOutcome, SimulatedJob};
 use tidegate_planner::question::{JobsOf, Statistic, Target, TargetLimit};
 use tidegate_planner::workload::Workload;
 
-const WEEK: f64 = 7.0 * 86_400e6;
-
 /// Whether a simulation keeps all targets.
 pub(super) fn keeps(targets: &[Target], workload: &Workload, outcome: &ClusterOutcome) -> bool {
     targets.iter().all(|target| keeps_one(target, workload, outcome))
@@ -41,9 +39,8 @@ fn keeps_one(target: &Target, workload: &Workload, outcome: &ClusterOutcome) -> 
             keeps(statistic, below.0, |job| job.waits.total().0 + job.lost.0)
         }
         TargetLimit::Cost { below, .. } => {
-            let ends = workload.jobs.iter().map(|job| job.submitted.0 + job.runs.0).max().expect("jobs");
             let cost = outcome.cost().expect("prices are known").total() as f64;
-            cost / (ends as f64 / WEEK) < below as f64
+            cost / outcome.window.weeks() < below as f64
         }
     }
 }
