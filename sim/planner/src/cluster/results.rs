@@ -33,7 +33,7 @@ fn pool(pool: &PoolLedger<'_>) -> PoolOutcome {
 /// have free within it, as it would if such windows followed each other. Only work beyond that costs more.
 fn vm_time(pool: &PoolLedger<'_>) -> ByReason {
     let spent = |what: VmUse| pool.gauge.spent[what as usize];
-    let sum = |part: fn(&TeamUse) -> u64| pool.teams.iter().map(part).sum();
+    let sum = |part: fn(&TeamUse) -> u64| pool.teams.iter().map(part).sum::<u64>();
     let weights = [sum(|team| team.work), sum(|team| team.lost), sum(|team| team.checkpoints)];
     // Jobs that need different resources can have more than one VM's worth of largest parts on a VM.
     let taken = sum(TeamUse::total).min(spent(VmUse::Busy));
