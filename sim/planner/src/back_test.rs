@@ -9,6 +9,10 @@ use super::cluster::ClusterOutcome;
 use super::percentile::percentile;
 use super::workload::{Workload, WorkloadJob};
 
+mod nodes;
+
+pub use nodes::{ComparedAmount, ComparedNodes, RecordedNodes};
+
 /// Predicted starts are right if they are this near, in seconds.
 const NEAR: f64 = 2.0;
 
@@ -25,6 +29,9 @@ pub struct BackTest {
     pub p90_error: f64,
     /// All pools together come first, without a name.
     pub pools: Vec<ComparedWaits>,
+    /// Node hours and cost. Absent if the cluster has no record of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nodes: Option<ComparedNodes>,
 }
 
 /// Waits of the jobs of a pool, in seconds.
@@ -71,6 +78,7 @@ pub fn back_test(workload: &Workload, outcome: &ClusterOutcome) -> Option<BackTe
         median_error: percentile(&errors, 50)?,
         p90_error: percentile(&errors, 90)?,
         pools: std::iter::once(compare(None, &all)).chain(named).collect(),
+        nodes: None,
     })
 }
 

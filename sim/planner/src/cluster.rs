@@ -43,5 +43,6 @@ pub use simulation::{SimulationError, SimulationProgress, Watch, simulate};
 pub use waits::{Limit, WaitsByLimit};
 pub use window::CostWindow;
 
+pub(super) use ledger::{part_of_vm, work_of};
 pub(super) use shakes::shakes;
 pub(super) use submission::open_pools;

@@ -1,13 +1,19 @@
 //! What a plan found, as one value. Programs get it as JSON or CSV, people as a page.
 
 mod chart;
+mod job_rows;
 mod page;
 mod part;
 mod rows;
+mod verdict;
+mod window;
 
+pub use job_rows::{JOB_COLUMNS, job_rows};
 pub use page::page;
 pub use part::{GroupPart, JobsPart, PlanPart, ReasonPart, StepPart};
 pub use rows::rows;
+pub use verdict::PlanVerdict;
+pub use window::WindowPart;
 
 pub use super::summary::words;
 
@@ -37,4 +43,15 @@ pub struct PlanReport {
     pub steps: Vec<StepPart>,
     /// What was assumed, as sentences.
     pub assumptions: Vec<String>,
+}
+
+impl PlanReport {
+    /// What the costs a week mean: once for each window, since variations may have other jobs.
+    pub fn windows(&self) -> Vec<String> {
+        let windows = || self.plans.iter().filter_map(|plan| Some((plan, plan.window.as_ref()?)));
+        let Some((_, first)) = windows().next() else { return Vec::new() };
+        let others = windows().filter(|(_, window)| *window != first);
+        let others = others.map(|(plan, window)| format!("{}: {}", plan.name, window.in_words()));
+        std::iter::once(first.in_words()).chain(others).collect()
+    }
 }

@@ -11,7 +11,7 @@ use std::thread;
 
 use thiserror::Error;
 
-use super::cluster::{ClusterOutcome, SimulationError, SimulationProgress, simulate};
+use super::cluster::{ClusterOutcome, CostWindow, SimulationError, SimulationProgress, simulate};
 use super::policies::Policy;
 use super::scenario::{Scenario, Seeds};
 use super::summary::{SimulationFigures, of_cluster};
@@ -21,9 +21,11 @@ use super::workload::{Generator, Workload, scale};
 mod reference;
 mod steps;
 mod supply;
+mod time_limits;
 
 pub use steps::steps;
 pub use supply::PoolSupply;
+pub use time_limits::MissingTimeLimits;
 
 /// Jobs under one plan.
 #[derive(Clone, Debug)]
@@ -89,6 +91,8 @@ pub struct Simulated {
     pub figures: Vec<SimulationFigures>,
     /// Nodes and demand over time with the first seed. Reference policies have no pools.
     pub supply: Vec<PoolSupply>,
+    /// The time that the costs of the first seed are for. Reference policies have no costs.
+    pub window: Option<CostWindow>,
     /// Whether the simulations came to their end.
     pub is_complete: bool,
 }
@@ -107,6 +111,7 @@ pub type StudyWatch<'a> = &'a (dyn Fn(f64) -> ControlFlow<()> + Sync);
 struct OneSimulation {
     figures: SimulationFigures,
     supply: Vec<PoolSupply>,
+    window: Option<CostWindow>,
     is_complete: bool,
 }
 
@@ -177,11 +182,13 @@ fn gather(cases: usize, seeds: &[u64], simulations: Vec<(usize, OneSimulation)>)
         seeds: kept.iter().map(|at| seeds[*at]).collect(),
         figures: Vec::new(),
         supply: Vec::new(),
+        window: None,
         is_complete,
     };
     let mut simulated = vec![none; cases];
     for (number, simulation) in simulations {
         let case = &mut simulated[number % cases];
+        case.window = case.window.or(simulation.window);
         if !simulation.supply.is_empty() {
             case.supply = simulation.supply;
         }
@@ -202,12 +209,12 @@ impl Case {
         let workload = self.jobs.of_seed(seed)?;
         let SimulatedBy::Tidegate = self.by else {
             let figures = reference::simulate(self, &workload, seed);
-            return Ok(OneSimulation { figures, supply: Vec::new(), is_complete: true });
+            return Ok(OneSimulation { figures, supply: Vec::new(), window: None, is_complete: true });
         };
         let outcome: ClusterOutcome = simulate(&workload, &self.scenario, seed, watch)
             .map_err(|error| StudyError::ClusterSimulation { case: self.name.clone(), error })?;
         let supply = if with_supply { supply::of_pools(&self.scenario, &outcome) } else { Vec::new() };
         let figures = of_cluster(&workload, &self.scenario, &outcome);
-        Ok(OneSimulation { figures, supply, is_complete: outcome.is_complete })
+        Ok(OneSimulation { figures, supply, window: Some(outcome.window), is_complete: outcome.is_complete })
     }
 }

@@ -6,6 +6,7 @@ mod figure;
 mod group;
 mod of_cluster;
 mod of_policy;
+mod overload;
 pub mod words;
 
 pub use band::SeedBand;

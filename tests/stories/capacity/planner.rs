@@ -38,6 +38,7 @@ fn the_planner_predicts_when_runs_of_a_full_cluster_had_started() -> Result<()> 
         let (happened, predicted) = (number(&pool["happened"]["mean"])?, number(&pool["predicted"]["mean"])?);
         assert!((predicted - happened).abs() <= 0.02 * happened, "the mean wait is right within 2 %: {pool}");
     }
+    assert_eq!(test["nodes"]["holds"], true, "node hours and cost are right within 10 %: {test}");
     Ok(())
 }
 
@@ -59,8 +60,36 @@ fn a_pool_file_is_judged_before_it_is_applied() -> Result<()> {
     let report = cluster.json(["plan", "--policy", new, "--against", "1d", "--seeds", "3"])?;
     let wait = |plan: usize| report["plans"][plan]["groups"][0]["figures"]["wait_worst"]["p50"].as_f64();
     assert!(wait(1) < wait(0), "four nodes let runs wait less than one: {report}");
+    let hours = &report["back_test"]["nodes"]["node_hours"];
+    assert!(hours["happened"].as_f64() >= Some(4.0 / 3600.0) && hours["predicted"].is_f64(), "{report}");
     let pool = cluster.json(["pool", "show", "one"])?;
     assert_eq!(pool["max_instances"], 1, "the file was not applied");
+    Ok(())
+}
+
+#[test]
+fn reports_say_that_a_plan_is_overloaded_and_never_replace_a_trace() -> Result<()> {
+    let home = TestHome::new()?;
+    let rows: String = (0..72).map(|job| format!("{},3600,4\n", job * 1200)).collect();
+    let text = format!("submit_time,duration,cpus\n{rows}");
+    let trace = home.write("jobs.csv", &text)?;
+    let plan = |report: &str| {
+        let mut command = home.command(&tidegate_binary()?);
+        command
+            .args(["plan", "--nodes", "1", "--size", "Standard_D4s_v5", "--seeds", "1", "--trace"])
+            .arg(&trace);
+        CommandResult::run(command.arg("--report").arg(trace.with_file_name(report)))
+    };
+    plan("jobs.csv")?.ended_with(2)?;
+    assert_eq!(fs::read_to_string(&trace)?, text);
+    plan("plan-jobs.csv")?.succeeded()?;
+    let jobs = fs::read_to_string(trace.with_file_name("plan-jobs.csv"))?;
+    assert_eq!((jobs.lines().count(), jobs.matches("the pool was full").count()), (73, 71), "{jobs}");
+    plan("plan.html")?.succeeded()?;
+    let page = fs::read_to_string(trace.with_file_name("plan.html"))?;
+    let first =
+        page.split("</h1>").nth(1).and_then(|body| body.split("</p>").next()).context("a first sentence")?;
+    assert!(first.contains("1 x D4s_v5") && first.contains("a week; overloaded"), "{first}");
     Ok(())
 }
 

@@ -6,6 +6,7 @@ mod caution;
 mod evictions;
 mod file;
 mod history;
+mod node_time;
 mod nodes;
 mod policy;
 mod printed;
@@ -94,7 +95,7 @@ impl PlanArgs {
         study.cases.extend(answered);
         let report =
             study.report(&self.simulation, answers, (simulations, self.reports.are_wanted()), &progress)?;
-        self.reports.write(&report)?;
+        self.reports.write(&report, |to| study.write_jobs(to, &self.simulation, &progress))?;
         format.print(&report, printed::summary)?;
         if report.is_complete { Ok(()) } else { Err(CliError::Interrupted) }
     }
@@ -136,6 +137,7 @@ impl PlanArgs {
             seeds: None,
             assumptions,
             has_history: false,
+            recorded: None,
         })
     }
 }

@@ -2,35 +2,66 @@
 
 use crate::tree::{Value, YamlEntry, YamlNode};
 
-/// The keys that tell items of a list apart. Items of other lists are replaced together.
-const NAMES: [&str; 5] = ["name", "location", "family", "tier", "team"];
+/// The keys that say whose vCPU a quota counts, each with what its absence means.
+const QUOTA_KEYS: [(&str, &str); 4] =
+    [("location", ""), ("family", "all"), ("tier", "dedicated"), ("team", "")];
 
-/// Changes a map key by key, and a list of named things item by item. Everything else is replaced.
+/// Changes a map key by key, and the lists of pools, sizes and quotas item by item. Everything else is replaced.
 pub(super) fn overlay(base: &YamlNode, changes: &YamlNode) -> YamlNode {
     let value = match (&base.value, &changes.value) {
         (Value::Map(base), Value::Map(changes)) => Value::Map(merge_maps(base, changes)),
-        (Value::List(base), Value::List(changes))
-            if changes.iter().all(has_name) && base.iter().all(has_name) =>
-        {
-            Value::List(merge_lists(base, changes))
-        }
         (_, changed) => changed.clone(),
     };
     YamlNode { value, position: changes.position }
+}
+
+fn overlay_key(base: &YamlEntry, changes: &YamlNode) -> YamlNode {
+    let has_name = |item: &YamlNode| value(item, "name").is_some();
+    let merged = match (base.key.as_str(), &base.node.value, &changes.value) {
+        ("quotas", Value::List(base), Value::List(changes)) => {
+            Value::List(merge_lists(base, changes, is_same_quota))
+        }
+        (_, Value::List(base), Value::List(changes)) if base.iter().chain(changes).all(has_name) => {
+            Value::List(merge_lists(base, changes, |item, change| {
+                value(item, "name") == value(change, "name")
+            }))
+        }
+        ("prices", Value::Map(base), Value::Map(changes)) => {
+            Value::Map(merge_maps(&by_tier(base), &by_tier(changes)))
+        }
+        _ => return overlay(&base.node, changes),
+    };
+    YamlNode { value: merged, position: changes.position }
+}
+
+/// A price alone is that of a dedicated VM, so it leaves that of a low-priority one as it is.
+fn by_tier(prices: &[YamlEntry]) -> Vec<YamlEntry> {
+    let spelled_out = |price: &YamlEntry| {
+        let mut entry = price.clone();
+        if matches!(price.node.value, Value::Int(_) | Value::Float(_)) {
+            entry.node.value = Value::Map(vec![YamlEntry { key: "dedicated".to_owned(), ..price.clone() }]);
+        }
+        entry
+    };
+    prices.iter().map(spelled_out).collect()
 }
 
 fn merge_maps(base: &[YamlEntry], changes: &[YamlEntry]) -> Vec<YamlEntry> {
     let mut merged = base.to_vec();
     for change in changes {
         match merged.iter_mut().find(|entry| entry.key == change.key) {
-            Some(entry) => *entry = YamlEntry { node: overlay(&entry.node, &change.node), ..change.clone() },
+            Some(entry) => *entry = YamlEntry { node: overlay_key(entry, &change.node), ..change.clone() },
             None => merged.push(change.clone()),
         }
     }
     merged
 }
 
-fn merge_lists(base: &[YamlNode], changes: &[YamlNode]) -> Vec<YamlNode> {
+fn merge_lists(
+    base: &[YamlNode],
+    changes: &[YamlNode],
+    is_same: fn(&YamlNode, &YamlNode) -> bool,
+) -> Vec<YamlNode> {
     let mut merged = base.to_vec();
     for change in changes {
         match merged.iter_mut().find(|item| is_same(item, change)) {
@@ -41,17 +72,22 @@ fn merge_lists(base: &[YamlNode], changes: &[YamlNode]) -> Vec<YamlNode> {
     merged
 }
 
-fn text<'a>(item: &'a YamlNode, key: &str) -> Option<&'a Value> {
+fn value<'a>(item: &'a YamlNode, key: &str) -> Option<&'a Value> {
     let Value::Map(entries) = &item.value else { return None };
     entries.iter().find(|entry| entry.key == key).map(|entry| &entry.node.value)
 }
 
-fn has_name(item: &YamlNode) -> bool {
-    NAMES.iter().any(|key| text(item, key).is_some())
-}
-
-/// A thing with a name is known by it alone; a quota by whose vCPU it counts.
-fn is_same(item: &YamlNode, change: &YamlNode) -> bool {
-    let names = if text(change, "name").is_some() { &NAMES[..1] } else { &NAMES[1..] };
-    names.iter().all(|key| text(item, key) == text(change, key))
+/// Whether two quotas count the same vCPU, however they are spelled.
+fn is_same_quota(item: &YamlNode, change: &YamlNode) -> bool {
+    QUOTA_KEYS.into_iter().all(|(key, absent)| {
+        let [one, other] = [item, change].map(|quota| match value(quota, key) {
+            None | Some(Value::Null) => absent.to_owned(),
+            Some(Value::Text(text)) if matches!(key, "family" | "tier") => {
+                text.to_lowercase().replace('-', "_")
+            }
+            Some(Value::Text(text)) => text.clone(),
+            Some(other) => other.describe(),
+        });
+        one == other
+    })
 }

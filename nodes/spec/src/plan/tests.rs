@@ -37,3 +37,23 @@ fn errors_found_later_name_the_line_of_the_variation() {
     let error = file.scenario.error("pools[1].max_instances", "is too many").to_string();
     assert!(error.starts_with("plan.yml:4:"), "{error}");
 }
+
+#[test]
+fn quotas_and_prices_are_merged_however_they_are_spelled() {
+    let file = "\
+workload: {trace: jobs.csv}
+pools: [{name: cpu, size: s, max_instances: 8}]
+quotas: [{family: f, vcpu: 100}, {vcpu: 64}, {tier: low_priority, vcpu: 8}]
+prices: {s: {dedicated: 2, low_priority: 1}}
+variations:
+  - {name: region, quotas: [{vcpu: 128}], prices: {s: 3}}
+  - name: spelled out
+    quotas: [{family: F, tier: dedicated, vcpu: 1}, {family: all, vcpu: 2}, {tier: low-priority, vcpu: 3}]
+";
+    let file = read_plan_str(file, "plan.yml").unwrap();
+    let vcpu = |at: usize| file.variations[at].1.quotas.iter().map(|quota| quota.vcpu).collect::<Vec<_>>();
+    assert_eq!((vcpu(0), vcpu(1)), (vec![100, 128, 8], vec![1, 2, 3]));
+    let price = &file.variations[0].1.prices[0].1;
+    assert!(price.dedicated > file.scenario.prices[0].1.dedicated);
+    assert_eq!(price.low_priority, file.scenario.prices[0].1.low_priority);
+}

@@ -143,6 +143,7 @@ impl<'a> Ledger<'a> {
         };
         let ledger = &mut self.vms.pools[pool];
         let part = part_of_vm(job, &ledger.size.capacity);
+        self.jobs[number as usize].pool = Some(pool as u16);
         self.last_change = now;
         ledger.gauge.advance(now);
         ledger.gauge.jobs_waiting += 1;
@@ -283,13 +284,13 @@ impl<'a> Ledger<'a> {
 }
 
 /// How long a job works in all: perhaps no longer than its user has requested.
-pub(super) fn work_of(job: &WorkloadJob, scenario: &Scenario) -> Millis {
+pub(crate) fn work_of(job: &WorkloadJob, scenario: &Scenario) -> Millis {
     let runs = if scenario.stops_at_requested { job.runs_within_limit() } else { job.runs };
     Millis(runs.0.div_ceil(1000).max(1))
 }
 
 /// The part of a VM that each instance takes, in thousandths.
-pub(super) fn part_of_vm(job: &WorkloadJob, capacity: &Resources) -> u64 {
+pub(crate) fn part_of_vm(job: &WorkloadJob, capacity: &Resources) -> u64 {
     let whole = if job.whole_node { capacity } else { &job.needs };
     (whole.dominant_part(capacity) / 1000).clamp(1, 1000)
 }

@@ -41,6 +41,10 @@ pub struct SimulatedJob {
     pub stops: u32,
     /// How long it waited, also after it was stopped, by limit.
     pub waits: WaitsByLimit,
+    /// The part of that after a later job of another team, no smaller, had started.
+    pub overtaken: Millis,
+    /// The number of the pool in which it was last queued.
+    pub pool: Option<u16>,
     /// Work of each instance that was done more than once.
     pub lost: Millis,
 }

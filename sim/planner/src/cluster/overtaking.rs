@@ -1,5 +1,5 @@
-//! Finds jobs that waited because later ones of other teams came first. From then on the order kept them waiting, and neither
-//! a quota nor a lack of machines.
+//! Finds jobs that waited because later ones of other teams came first. Another order would have shortened their wait,
+//! and so would more of the limit that they waited for.
 
 use tidegate_scheduler::time::Millis;
 
@@ -37,7 +37,7 @@ impl FirstStarts {
     }
 }
 
-/// Ascribes to the order what jobs waited after a later one of another team, no smaller, had started in their pool.
+/// Notes how long jobs waited after a later one of another team, no smaller, had started in their pool.
 /// `pools` has the pool of each job that was submitted, and `order` the jobs by submission.
 pub(super) fn blame_overtaking(ledger: &mut Ledger<'_>, pools: &[Option<u16>], order: &[u32], end: Millis) {
     if ledger.teams.count() < 3 {
@@ -55,7 +55,7 @@ pub(super) fn blame_overtaking(ledger: &mut Ledger<'_>, pools: &[Option<u16>], o
         let started = simulated.outcome.started.unwrap_or(Micros::millis(end.0));
         let overtaken = later[size..].iter().filter_map(|starts| starts.of_others(team)).min();
         if let Some(at) = overtaken.filter(|at| *at < started) {
-            simulated.waits.blame_order(Millis(started.since(at).0 / 1000));
+            simulated.overtaken = Millis(started.since(at).0 / 1000).min(simulated.waits.total());
         }
         if let Some(started) = simulated.outcome.started {
             later[size].add(started, team);

@@ -16,7 +16,7 @@ pub enum Limit {
     Boot,
     /// Some VMs are free, but not as many as the job needs at once.
     Gang,
-    /// Another job comes first: free VMs are reserved for it, or a later one of another team, no smaller, has started.
+    /// Another job comes first: free VMs are reserved for it.
     Fairness,
 }
 
@@ -63,38 +63,5 @@ impl WaitsByLimit {
     pub(super) fn of_gang(mut self) -> WaitsByLimit {
         self.0[Limit::Gang as usize] += std::mem::take(&mut self.0[Limit::Fairness as usize]);
         self
-    }
-
-    /// Ascribes this much of the wait to the jobs that came first, instead of the quota, capacity or stock that they took.
-    pub(super) fn blame_order(&mut self, span: Millis) {
-        let shared = [Limit::Quota, Limit::Capacity, Limit::Stock].map(|limit| limit as usize);
-        let whole: u64 = shared.iter().map(|limit| self.0[*limit]).sum();
-        let mut rest = whole.saturating_sub(span.0);
-        self.0[Limit::Fairness as usize] += whole - rest;
-        // Each keeps its part of the rest; the last one keeps what rounding leaves.
-        let mut of = whole;
-        for limit in shared {
-            let had = self.0[limit];
-            let keeps =
-                if of == 0 { 0 } else { (u128::from(had) * u128::from(rest) / u128::from(of)) as u64 };
-            (self.0[limit], rest, of) = (keeps, rest - keeps, of - had);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn blame_moves_time_and_loses_none() {
-        let mut waits = WaitsByLimit([10, 20, 3, 7, 0, 0]);
-        waits.blame_order(Millis(11));
-        assert_eq!(waits.total(), Millis(40));
-        assert_eq!((waits.of(Limit::Boot), waits.of(Limit::Fairness)), (Millis(7), Millis(11)));
-        assert_eq!(waits.main(), Some(Limit::Capacity));
-        waits.blame_order(Millis(1000));
-        assert_eq!((waits.of(Limit::Boot), waits.of(Limit::Fairness)), (Millis(7), Millis(33)));
-        assert_eq!(WaitsByLimit::default().main(), None);
     }
 }

@@ -5,18 +5,20 @@ use std::fmt::Write;
 use super::words::{self, band, difference, number, span};
 use super::{PlanPart, PlanReport};
 use crate::back_test::BackTest;
-use crate::summary::{Figure, Group, SeedBand};
+use crate::summary::{Figure, FigureChange, Group, SeedBand};
 
 mod answers;
 mod caveats;
 mod charts;
+mod costs;
+mod verdicts;
 
 /// The page shows so many teams; JSON and CSV have all.
 const MOST_TEAMS: usize = 20;
 
 const STYLE: &str = include_str!("page/style.css");
 
-/// The report as an HTML document. Runs that had not ended come first, then how good the predictions are.
+/// The report as an HTML document. It begins with one sentence, what a reader must be warned of, and what binds.
 pub fn page(report: &PlanReport) -> String {
     let title = escape(&report.title);
     let mut page = format!(
@@ -25,16 +27,19 @@ pub fn page(report: &PlanReport) -> String {
          <meta name=\"color-scheme\" content=\"light dark\"><title>{title}</title>\n<style>\n{STYLE}</style></head>\n\
          <body><main>\n<h1>{title}</h1>\n"
     );
+    page.push_str(&verdicts::sentence(report));
     page.push_str(&caveats::first_lines(report));
+    page.push_str(&answers::answers(report));
+    page.push_str(&verdicts::binds(report));
     if let Some(back_test) = &report.back_test {
         page.push_str(&predicted_and_happened(back_test));
     }
-    page.push_str(&answers::answers(report));
     page.push_str(&plans(report));
+    page.push_str(&costs::by_reason(report));
     page.push_str(&charts::supply(report));
     page.push_str(&charts::waits_by_limit(report));
-    page.push_str(&charts::costs_by_reason(report));
     page.push_str(&steps(report));
+    page.push_str(&waits(report));
     page.push_str(&teams(report));
     page.push_str(&caveats::assumptions(report));
     page + "</main></body></html>\n"
@@ -45,15 +50,14 @@ pub(super) fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-/// A table that scrolls by itself on a narrow screen. Cells are markup.
+/// A table whose rows become cards on a narrow screen, where each cell repeats its heading. Cells are markup.
 fn table(headings: &[String], rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let cells = |tag: &str, cells: &[String]| {
-        cells.iter().map(|cell| format!("<{tag}>{cell}</{tag}>")).collect::<String>()
-    };
-    let mut text =
-        format!("<div class=\"wide\"><table><thead><tr>{}</tr></thead><tbody>\n", cells("th", headings));
+    let names: String = headings.iter().map(|name| format!("<th>{name}</th>")).collect();
+    let mut text = format!("<div class=\"wide\"><table><thead><tr>{names}</tr></thead><tbody>\n");
     for row in rows {
-        let _ = writeln!(text, "<tr>{}</tr>", cells("td", &row));
+        let cells =
+            headings.iter().zip(row).map(|(name, cell)| format!("<td data-name=\"{name}\">{cell}</td>"));
+        let _ = writeln!(text, "<tr>{}</tr>", cells.collect::<String>());
     }
     text + "</tbody></table></div>\n"
 }
@@ -72,24 +76,31 @@ fn predicted_and_happened(test: &BackTest) -> String {
     };
     format!(
         "<section><h2>What was predicted, and what happened</h2>\n<p>The same planner has simulated the recorded jobs. Half of \
-         {} starts were predicted within {}, nine of ten within {}.</p>\n{}</section>\n",
+         {} starts were predicted within {}, nine of ten within {}.</p>\n{}{}</section>\n",
         number(test.jobs as f64),
         span(test.median_error),
         span(test.p90_error),
         table(
             &headings(["pool", "jobs", "median wait", "90th percentile", "mean"]),
             test.pools.iter().map(row)
-        )
+        ),
+        test.nodes.as_ref().map(|nodes| format!("<p>{}</p>\n", nodes.in_words())).unwrap_or_default()
     )
 }
 
-fn cell(plan: &PlanPart, figure: Figure) -> String {
-    let Some(found) = plan.figure(figure) else { return "<small>unknown</small>".to_owned() };
-    let all = plan.groups.iter().find(|part| part.group == Group::All);
-    let change = all.and_then(|part| part.changes.get(&figure));
-    let change = change.map(|change| {
+/// A figure, and how it differs from that of the first plan. That is the difference of the two numbers on the page: the middle
+/// of the seeds' differences would not add up with them.
+fn cell(
+    report: &PlanReport,
+    figure: Figure,
+    found: Option<&SeedBand>,
+    change: Option<&FigureChange>,
+) -> String {
+    let Some(found) = found else { return "<small>unknown</small>".to_owned() };
+    let base = report.plans.first().and_then(|plan| plan.figure(figure));
+    let change = change.zip(base).map(|(change, base)| {
         if change.is_clear {
-            format!("<br><small>{}</small>", difference(figure.unit(), change.difference.p50))
+            format!("<br><small>{}</small>", difference(figure.unit(), found.p50 - base.p50))
         } else {
             "<br><small>no clear change</small>".to_owned()
         }
@@ -111,20 +122,29 @@ fn plans(report: &PlanReport) -> String {
         return String::new();
     }
     let row = |plan: &PlanPart| {
+        let all = plan.groups.iter().find(|part| part.group == Group::All);
+        let of = |figure: Figure| match figure {
+            Figure::CostPerWeek if plan.reference.is_some() => "<small>not simulated</small>".to_owned(),
+            _ => cell(report, figure, plan.figure(figure), all.and_then(|part| part.changes.get(&figure))),
+        };
         let name = format!("{}<br><small>by {}</small>", escape(&plan.name), escape(&plan.played_by));
-        let figures = [Figure::WaitP50, Figure::WaitP90, Figure::WaitMean, Figure::CostPerWeek, Figure::Use];
-        [vec![name], figures.map(|figure| cell(plan, figure)).to_vec()].concat()
-    };
-    let compared = match report.plans.len() {
-        0 | 1 => "",
-        _ => " Signs show the difference from the first plan, seed by seed.",
+        let figures = [Figure::CostPerWeek, Figure::WaitP50, Figure::WaitP90, Figure::WaitMean];
+        [vec![name], figures.map(of).to_vec(), vec![costs::in_use(plan)]].concat()
     };
     format!(
-        "<section><h2>Waits and cost</h2>\n<p>Below each figure is the range of nine in ten seeds.{compared}</p>\n{}</section>\n",
+        "<section><h2>Waits and cost</h2>\n{}<p class=\"note\">{}</p></section>\n",
         table(
-            &headings(["plan", "median wait", "90th percentile", "mean wait", "cost a week", "use of nodes"]),
+            &headings([
+                "plan",
+                "cost a week",
+                "half start within",
+                "nine of ten within",
+                "mean wait",
+                "in use"
+            ]),
             report.plans.iter().map(row)
-        )
+        ),
+        caveats::how_to_read(report)
     )
 }
 
@@ -132,26 +152,43 @@ fn steps(report: &PlanReport) -> String {
     if report.steps.is_empty() {
         return String::new();
     }
-    let figures = [Figure::WaitMean, Figure::WaitP90, Figure::CostPerWeek];
     let row = |step: &super::StepPart| {
-        let change = |figure: Figure| match step.changes.get(&figure) {
-            None => "<small>unknown</small>".to_owned(),
-            Some(change) if !change.is_clear => "<small>no clear change</small>".to_owned(),
-            Some(change) => {
-                let [low, middle, high] =
-                    [change.difference.p5, change.difference.p50, change.difference.p95]
-                        .map(|value| difference(figure.unit(), value));
-                format!("<b>{middle}</b><br><small>{low} to {high}</small>")
-            }
-        };
-        [vec![escape(&step.step)], figures.map(change).to_vec()].concat()
+        let of = |figure: Figure| cell(report, figure, step.figures.get(&figure), step.changes.get(&figure));
+        [vec![escape(&step.step)], [Figure::CostPerWeek, Figure::WaitP90, Figure::WaitMean].map(of).to_vec()]
+            .concat()
     };
     format!(
         "<section><h2>What a little more or less buys</h2>\n{}</section>\n",
         table(
-            &headings(["step", "mean wait", "90th percentile", "cost a week"]),
+            &headings(["step", "cost a week", "nine of ten start within", "mean wait"]),
             report.steps.iter().map(row)
         )
+    )
+}
+
+/// The long waits of the first plan, which a mean hides: of all jobs, and of each pool and team if there are several.
+fn waits(report: &PlanReport) -> String {
+    let Some(plan) = report.plans.first() else { return String::new() };
+    let row = |part: &super::GroupPart| {
+        let of = |figure: Figure| Some(with_range(figure, part.figures.get(&figure)?));
+        let name = escape(&part.group.to_string());
+        Some(vec![
+            name,
+            of(Figure::Jobs)?,
+            of(Figure::WaitP50)?,
+            of(Figure::WaitP95)?,
+            of(Figure::WaitWorst)?,
+        ])
+    };
+    let rows = ["all", "pool", "team"].into_iter().flat_map(|kind| {
+        let rows: Vec<Vec<String>> =
+            plan.groups.iter().filter(|part| part.kind == kind).filter_map(row).collect();
+        if kind == "all" || (2..=MOST_TEAMS).contains(&rows.len()) { rows } else { Vec::new() }
+    });
+    format!(
+        "<section><h2>The longest waits <small>{}</small></h2>\n{}</section>\n",
+        escape(&plan.name),
+        table(&headings(["of", "jobs", "half start within", "19 of 20 within", "longest wait"]), rows)
     )
 }
 

@@ -7,6 +7,8 @@ use tidegate_scheduler::time::WallMicros;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use super::verdict::PlanVerdict;
+use super::window::WindowPart;
 use crate::policies::Policy;
 use crate::study::{Case, PoolSupply, Simulated, SimulatedBy};
 use crate::summary::{Figure, FigureChange, Group, SeedBand, bands};
@@ -43,17 +45,15 @@ pub struct ReasonPart {
     pub lines: Vec<u64>,
 }
 
+/// A moment of a workload in RFC 3339; `None` if the workload has no dates.
+pub(super) fn date(begins: Option<WallMicros>, at: Micros) -> Option<String> {
+    let seconds = i64::try_from(begins?.0.checked_add(at.0)? / 1_000_000).ok()?;
+    OffsetDateTime::from_unix_timestamp(seconds).ok()?.format(&Rfc3339).ok()
+}
+
 impl JobsPart {
     pub fn of(source: String, workload: &Workload) -> JobsPart {
-        let date = |at: Option<Micros>| {
-            let micros = i128::from(workload.begins?.0.checked_add(at?.0)?);
-            OffsetDateTime::from_unix_timestamp_nanos(micros * 1000)
-                .ok()?
-                .replace_nanosecond(0)
-                .ok()?
-                .format(&Rfc3339)
-                .ok()
-        };
+        let date = |at: Option<Micros>| date(workload.begins, at?);
         let submitted = |job: Option<&crate::workload::WorkloadJob>| job.map(|job| job.submitted);
         let (first, last) = (submitted(workload.jobs.first()), submitted(workload.jobs.last()));
         let RowCounts { used, repaired, left_out } = &workload.rows;
@@ -87,6 +87,12 @@ pub struct PlanPart {
     pub played_by: String,
     /// Whether that scheduler knew how long jobs would run, which none does in reality.
     pub knows_the_future: bool,
+    /// The time that its costs and node hours are for. Absent for a reference policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window: Option<WindowPart>,
+    /// What the figures come to, in words. Absent for a reference policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<PlanVerdict>,
     pub groups: Vec<GroupPart>,
     /// Nodes and demand over time, with the first seed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -135,11 +141,14 @@ impl PlanPart {
             figures,
             group,
         };
+        let bands = bands(&simulated.figures);
         PlanPart {
+            window: simulated.window.map(|window| WindowPart::of(window, begins)),
+            verdict: simulated.window.map(|window| PlanVerdict::of(&case.scenario, &bands, window)),
             name: case.name.clone(),
             played_by: case.by.to_string(),
             knows_the_future: matches!(case.by, SimulatedBy::Reference(policy) if Policy::sees_run_times(policy)),
-            groups: bands(&simulated.figures).into_iter().map(group).collect(),
+            groups: bands.into_iter().map(group).collect(),
             supply: simulated.supply.clone(),
             reference: match case.by {
                 SimulatedBy::Reference(policy) => Some(policy),
@@ -157,6 +166,25 @@ impl PlanPart {
         }
     }
 
+    /// The cost of a week by reason; `None` if it is unknown. The middles of parts do not add up to that of the whole, so they
+    /// are scaled until they do.
+    pub fn weekly_costs(&self) -> Option<Vec<f64>> {
+        let parts = self.middles(&Figure::COSTS_BY_REASON)?;
+        let scale = self.figure(Figure::CostPerWeek)?.p50 / parts.iter().sum::<f64>().max(f64::MIN_POSITIVE);
+        Some(parts.iter().map(|part| part * scale).collect())
+    }
+
+    /// The node hours of a week by reason.
+    pub fn weekly_hours(&self) -> Option<Vec<f64>> {
+        let weeks = self.window.as_ref()?.weeks;
+        Some(self.middles(&Figure::HOURS_BY_REASON)?.iter().map(|hours| hours / weeks).collect())
+    }
+
+    /// The middle of each figure over all jobs; `None` if the plan lacks one.
+    pub fn middles(&self, figures: &[Figure]) -> Option<Vec<f64>> {
+        figures.iter().map(|figure| Some(self.figure(*figure)?.p50)).collect()
+    }
+
     /// The band of a figure over all jobs.
     pub fn figure(&self, figure: Figure) -> Option<&SeedBand> {
         self.groups.iter().find(|part| part.group == Group::All)?.figures.get(&figure)
@@ -168,6 +196,8 @@ impl PlanPart {
 pub struct StepPart {
     /// For example `+8 vCPU of standardDSv2Family`.
     pub step: String,
+    /// The figures after the step.
+    pub figures: BTreeMap<Figure, SeedBand>,
     pub changes: BTreeMap<Figure, FigureChange>,
 }
 
@@ -177,6 +207,8 @@ impl StepPart {
             Some((figure, FigureChange::of(figure, &Group::All, &base.figures, &simulated.figures)?))
         };
         let figures = [Figure::WaitMean, Figure::WaitP50, Figure::WaitP90, Figure::CostPerWeek];
-        StepPart { step, changes: figures.into_iter().filter_map(change).collect() }
+        let mut after = bands(&simulated.figures).remove(&Group::All).unwrap_or_default();
+        after.retain(|figure, _| figures.contains(figure));
+        StepPart { step, figures: after, changes: figures.into_iter().filter_map(change).collect() }
     }
 }

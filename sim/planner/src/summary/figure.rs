@@ -10,6 +10,11 @@ pub enum Figure {
     NeverFit,
     StillWaiting,
     StillRunning,
+    /// The part of the work that an overloaded pool leaves waiting at the end of the window; 0 if it keeps up. For all jobs, that
+    /// of the worst pool.
+    Overload,
+    /// How many nodes the work of a pool would keep busy throughout the window.
+    NodesOfWork,
     /// Jobs that the other figures are about.
     Jobs,
     WaitP50,
@@ -121,8 +126,8 @@ impl Figure {
             | Figure::WaitP99
             | Figure::WaitWorst
             | Figure::WaitMean => Unit::Seconds,
-            Figure::Slowdown => Unit::Times,
-            Figure::Use | Figure::VcpuUse | Figure::GpuUse => Unit::Part,
+            Figure::Slowdown | Figure::NodesOfWork => Unit::Times,
+            Figure::Use | Figure::VcpuUse | Figure::GpuUse | Figure::Overload => Unit::Part,
             Figure::VmHours => Unit::Hours,
             figure if Figure::WAITS_BY_LIMIT.contains(&figure) => Unit::Hours,
             figure if Figure::HOURS_BY_REASON.contains(&figure) => Unit::Hours,
@@ -136,6 +141,8 @@ impl Figure {
             Figure::NeverFit => "jobs that can never start",
             Figure::StillWaiting => "jobs still waiting at the end",
             Figure::StillRunning => "jobs still running at the end",
+            Figure::Overload => "work left waiting by overload",
+            Figure::NodesOfWork => "nodes that the work keeps busy",
             Figure::Jobs => "jobs",
             Figure::WaitP50 => "median wait",
             Figure::WaitP90 => "90th percentile of waits",
@@ -152,7 +159,7 @@ impl Figure {
             Figure::WaitForStock => "waiting for the provider to have VMs",
             Figure::WaitForBoot => "waiting for a VM to boot",
             Figure::WaitForGang => "waiting for enough free nodes at once",
-            Figure::WaitForOthers => "waiting for jobs that come first",
+            Figure::WaitForOthers => "waiting behind a job for which free nodes are held",
             Figure::Cost => "cost",
             Figure::CostPerWeek => "cost a week",
             Figure::CostOfWork | Figure::HoursOfWork => "work",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tidegate_scheduler::time::Millis;
 
+use super::overload::PoolLoad;
 use super::{Figure, Group, SimulationFigures};
 use crate::cluster::{
     ByReason, ClusterOutcome, Fate, Limit, PoolOutcome, ResourceUse, SimulatedJob, WaitsByLimit, shakes,
@@ -21,16 +22,18 @@ const DOLLAR_MICROS: f64 = 1e6;
 pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOutcome) -> SimulationFigures {
     let span = Span { warm_up: Micros::millis(scenario.warm_up.0), end: outcome.ended };
     let pools = PoolsByName::of(scenario);
+    let names: Vec<Arc<str>> = scenario.pools.iter().map(|pool| Arc::from(&*pool.name)).collect();
     let has_teams = workload.jobs.iter().any(|job| job.team.is_some());
     let mut sums: BTreeMap<Group, JobSums> = BTreeMap::new();
     let jobs = || workload.jobs.iter().zip(&outcome.jobs);
-    let groups = |job: &WorkloadJob| {
-        let pool = pools.of_job(job).map(Group::Pool);
+    let groups = |job: &WorkloadJob, simulated: &SimulatedJob| {
+        let queued_in = || Some(Arc::clone(&names[usize::from(simulated.pool?)]));
+        let pool = pools.of_job(job).or_else(queued_in).map(Group::Pool);
         let team = has_teams.then(|| job.team.clone().map_or(Group::NoTeam, Group::Team));
         std::iter::once(Group::All).chain(pool).chain(team)
     };
     for (job, simulated) in jobs().filter(|(job, _)| job.submitted >= span.warm_up) {
-        groups(job).for_each(|group| sums.entry(group).or_default().add(simulated));
+        groups(job, simulated).for_each(|group| sums.entry(group).or_default().add(simulated));
     }
     let simulated = |simulated: &SimulatedJob| !matches!(simulated.fate, Fate::Later | Fate::NeverFits(_));
     let later = shakes(scenario, outcome.seed);
@@ -38,7 +41,7 @@ pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOut
     let samples = numbered.flat_map(|(number, (job, simulated))| {
         let submitted = job.submitted.after(later(number));
         let sample = Sample { submitted, ..Sample::of(job, simulated.outcome) };
-        groups(job).map(move |group| (group, sample))
+        groups(job, simulated).map(move |group| (group, sample))
     });
     let waits = Figures::by_group(samples, span);
     let mut all = SimulationFigures::new();
@@ -48,10 +51,19 @@ pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOut
         waits.get(&group).into_iter().for_each(|waits| super::of_policy::write_waits(waits, figures));
     }
     write_costs(outcome, &mut all);
+    let mut worst = 0.0_f64;
+    for (name, load) in names.into_iter().zip(PoolLoad::of_pools(workload, scenario, outcome)) {
+        // The jobs that a stopped simulation leaves waiting say nothing.
+        let overload = if outcome.is_complete { load.overload() } else { 0.0 };
+        worst = overload.max(worst);
+        let figures = [(Figure::Overload, exactly(overload)), (Figure::NodesOfWork, exactly(load.nodes()))];
+        all.entry(Group::Pool(name)).or_default().extend(figures);
+    }
+    all.entry(Group::All).or_default().insert(Figure::Overload, exactly(worst));
     all
 }
 
-/// The pools of a scenario, to which jobs are counted. A job that names none of them counts only if there is one pool.
+/// The pools of a scenario, to which jobs are counted. A job that names none of them counts where it was queued.
 struct PoolsByName<'a> {
     names: BTreeMap<&'a str, Arc<str>>,
 }

@@ -1,9 +1,11 @@
 //! The cluster model of the capacity planner.
 
 mod behaviour;
+mod bills;
 mod closed_forms;
 mod determinism;
 mod kth;
+mod verdicts;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! What a reader must know of a replay, because its jobs were recorded elsewhere.
 
+use tidegate_planner::cluster::CostWindow;
 use tidegate_planner::report::{PlanPart, words::span};
 use tidegate_planner::scenario::Scenario;
 use tidegate_planner::summary::Figure;
@@ -14,25 +15,14 @@ const LONGEST: Millis = Millis::seconds(7 * 24 * 3600);
 
 /// Lets the cluster fill up before jobs are judged, and says so.
 pub(super) fn warm_up(scenario: &mut Scenario, workload: &Workload) -> Option<String> {
-    let submitted = workload.jobs.last().map_or(0, |job| job.submitted.0 / 1000);
-    if submitted < LONG.0 {
+    let window = CostWindow::of(workload, scenario);
+    if window.length() < LONG {
         return None;
     }
-    scenario.warm_up = Millis(submitted / PART).min(LONGEST);
-    let time = span(scenario.warm_up.0 as f64 / 1000.0);
-    Some(format!("The cluster is empty at first, so jobs of the first {time} are simulated and not judged."))
-}
-
-/// What the jobs of some hours cost says little of a week.
-pub(super) fn short_record(workload: &Workload) -> Option<String> {
-    let submitted = workload.jobs.last().map_or(0.0, |job| job.submitted.0 as f64 / 1e6);
-    (submitted < LONGEST.0 as f64 / 1000.0).then(|| {
-        format!(
-            "The jobs came within {}. `Cost a week` is what a whole week of such jobs would cost, even if the nodes could not \
-             do them all in a week.",
-            span(submitted)
-        )
-    })
+    let time = Millis(window.length().0 / PART).min(LONGEST);
+    scenario.warm_up = window.from.after(time);
+    let time = span(time.0 as f64 / 1000.0);
+    Some(format!("The cluster is empty at first, so the waits of the first {time} are not judged."))
 }
 
 /// People would not have submitted the same jobs if these had waited much longer.

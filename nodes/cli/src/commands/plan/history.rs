@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tidegate_api::{PoolView, QuotaView, RunDetails};
 use tidegate_client::{Client, RunSelection};
+use tidegate_planner::back_test::RecordedNodes;
 use tidegate_planner::report::words::span;
 use tidegate_planner::scenario::{Evictions, PlannedPool, PlannedQuota, PricedSize, Scenario, Spread};
 use tidegate_planner::workload::{TraceFormat, TraceOptions, Workload, read};
@@ -29,6 +30,7 @@ pub(super) struct History {
     pub(super) workload: Workload,
     pub(super) scenario: Scenario,
     pub(super) assumptions: Vec<String>,
+    pub(super) recorded: Option<RecordedNodes>,
 }
 
 impl History {
@@ -63,7 +65,14 @@ impl History {
             ..Scenario::default()
         };
         assumptions.push("Pools, quotas and policies are those of today.".to_owned());
-        Ok(History { workload, scenario, assumptions })
+        let recorded = super::node_time::recorded(
+            client,
+            span,
+            turnaround.pause,
+            (&workload, &runs, &pools.items),
+            &mut assumptions,
+        )?;
+        Ok(History { workload, scenario, assumptions, recorded })
     }
 }
 
@@ -91,6 +100,12 @@ fn priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
             continue;
         }
         let listed = sizes.named(&pool.size).ok();
+        // The catalogue lacks the sizes of other clouds.
+        let rented = |is_low: bool| {
+            let price =
+                pool.rental.as_ref().filter(|_| is_low == (pool.tier == "low_priority"))?.hourly_price?;
+            Some((price * 1e6).round() as u64)
+        };
         priced.push(PricedSize {
             name: size_name(pool),
             family: pool.family.clone(),
@@ -100,8 +115,8 @@ fn priced_sizes(pools: &[PoolView], sizes: &Sizes) -> Vec<PricedSize> {
                 memory_mib: pool.memory_mib,
                 gpu_milli: (pool.gpus * 1000.0).round() as u32,
             },
-            dedicated: listed.as_ref().and_then(|size| size.dedicated),
-            low_priority: listed.and_then(|size| size.low_priority),
+            dedicated: listed.as_ref().and_then(|size| size.dedicated).or_else(|| rented(false)),
+            low_priority: listed.and_then(|size| size.low_priority).or_else(|| rented(true)),
         });
     }
     priced

@@ -1,9 +1,10 @@
 //! A report as text for a terminal, with small charts.
 
-use crate::table::table;
+use crate::table::{table, table_without_empty};
+use tidegate_planner::back_test::ComparedNodes;
 use tidegate_planner::report::{GroupPart, PlanPart, PlanReport, words};
 use tidegate_planner::study::PoolSupply;
-use tidegate_planner::summary::{Figure, SeedBand};
+use tidegate_planner::summary::{Figure, SeedBand, Unit};
 
 /// The characters of a small chart, the lowest first.
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
@@ -32,6 +33,7 @@ pub(super) fn summary(report: &PlanReport) -> String {
             words::span(test.median_error),
             words::span(test.p90_error)
         ));
+        parts.extend(test.nodes.as_ref().map(ComparedNodes::in_words));
     }
     parts.extend(report.answers.iter().map(|answer| format!("\n{answer}").trim_end().to_owned()));
     if report.plans.is_empty() {
@@ -39,10 +41,15 @@ pub(super) fn summary(report: &PlanReport) -> String {
         return parts.join("\n");
     }
     parts.push(String::new());
+    if let Some(verdict) = report.plans[0].verdict.as_ref().filter(|_| report.answers.is_empty()) {
+        parts.push(format!("{}\n", crate::printable::one_line(&verdict.sentence)));
+    }
     parts.push(table(
         ["PLAN", "MEDIAN WAIT", "P90 WAIT", "MEAN WAIT", "COST A WEEK", "SIMULATED BY"],
         report.plans.iter().map(row),
     ));
+    parts.extend(binds(report));
+    parts.push(costs(report));
     parts.extend(teams(report));
     let charts: Vec<String> =
         report.plans.iter().take(1).flat_map(|plan| plan.supply.iter().map(chart)).collect();
@@ -51,6 +58,45 @@ pub(super) fn summary(report: &PlanReport) -> String {
     }
     parts.extend(assumed(report));
     parts.join("\n")
+}
+
+/// Which plans are overloaded, and what the jobs of each wait for.
+fn binds(report: &PlanReport) -> Option<String> {
+    let mut lines = Vec::new();
+    for (plan, verdict) in report.plans.iter().filter_map(|plan| Some((plan, plan.verdict.as_ref()?))) {
+        let line = |text: &String| crate::printable::one_line(&format!("{}: {text}", plan.name)).into_owned();
+        lines.extend(verdict.overload.iter().chain(&verdict.binds).map(line));
+    }
+    (!lines.is_empty()).then(|| format!("\n{}", lines.join("\n")))
+}
+
+/// The parts of each plan's cost a week, and its window. Where nothing is paid or a price is unknown, they are node hours.
+fn costs(report: &PlanReport) -> String {
+    let row = |plan: &PlanPart| {
+        let paid = plan.weekly_costs().filter(|costs| costs.iter().any(|cost| *cost > 0.0));
+        let (unit, parts) =
+            paid.map(|costs| (Unit::Dollars, costs)).or_else(|| Some((Unit::Hours, plan.weekly_hours()?)))?;
+        let part = |at: usize| if parts[at] < 0.005 { "-".to_owned() } else { words::value(unit, parts[at]) };
+        let [work, unused, lost, checkpoints, boot, idle, drain] = std::array::from_fn(part);
+        let used =
+            |figure| plan.figure(figure).map_or("-".to_owned(), |band| words::value(Unit::Part, band.p50));
+        let [vcpu, gpus] = [Figure::VcpuUse, Figure::GpuUse].map(used);
+        Some([plan.name.clone(), work, unused, lost, checkpoints, boot, idle, drain, vcpu, gpus])
+    };
+    let headings = [
+        "A WEEK OF",
+        "WORK",
+        "UNUSED PART",
+        "DONE TWICE",
+        "CHECKPOINTS",
+        "BOOT",
+        "IDLE",
+        "RELEASE",
+        "VCPU IN USE",
+        "GPUS IN USE",
+    ];
+    let table = table_without_empty(headings, report.plans.iter().filter_map(row).collect(), &headings[2..]);
+    format!("\n{table}\n{}", report.windows().join("\n"))
 }
 
 /// Waits, cost and stopped runs of each team under each plan. A long list is only in the reports.

@@ -41,6 +41,10 @@ impl PlanProgressBar {
 
     /// `done` is a part from 0 to 1. The time left follows from it.
     pub(super) fn tell(&self, done: f64) -> ControlFlow<()> {
+        // Some reports need one more simulation.
+        if self.bar.is_finished() {
+            self.bar.reset();
+        }
         if done > 0.0 {
             let left = self.begun.elapsed().as_secs_f64() * (1.0 - done) / done;
             self.bar.set_message(format!("{} left", span(left)));

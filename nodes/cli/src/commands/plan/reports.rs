@@ -4,12 +4,15 @@ use crate::error::CliError;
 use crate::output::note;
 use anyhow::Context;
 use clap::Args;
+use std::fs::File;
+use std::io::{BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use tidegate_planner::report::{PlanReport, page, rows};
 
 #[derive(Debug, Args)]
 pub(super) struct ReportArgs {
-    /// Also write the report to this file, whose name ends in .html, .csv or .json; can be repeated
+    /// Also write the report to this file, whose name ends in .html, .csv or .json; jobs.csv and NAME-jobs.csv get each
+    /// job's wait with its reason; can be repeated
     #[arg(long = "report", value_name = "FILE")]
     files: Vec<PathBuf>,
 }
@@ -21,6 +24,10 @@ impl ReportArgs {
             let folder =
                 file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
             match extension(file).as_str() {
+                "csv" if is_of_jobs(file) && has_other_data(file) => Err(CliError::Usage(format!(
+                    "--report {}: the file exists and is no report, so it may be a trace; choose a name such as plan-jobs.csv",
+                    file.display()
+                ))),
                 "html" | "csv" | "json" if folder.is_dir() => Ok(()),
                 "html" | "csv" | "json" => Err(CliError::Usage(format!(
                     "--report {}: there is no folder {}",
@@ -39,14 +46,24 @@ impl ReportArgs {
         !self.files.is_empty()
     }
 
-    pub(super) fn write(&self, report: &PlanReport) -> Result<(), CliError> {
+    /// `jobs` writes the row of each job.
+    pub(super) fn write(
+        &self,
+        report: &PlanReport,
+        jobs: impl Fn(&mut dyn Write) -> anyhow::Result<()>,
+    ) -> Result<(), CliError> {
         for file in &self.files {
-            let text = match extension(file).as_str() {
-                "csv" => rows(report),
-                "json" => serde_json::to_string_pretty(report).map_err(anyhow::Error::from)? + "\n",
-                _ => page(report),
+            let write = || -> anyhow::Result<()> {
+                let mut to = BufWriter::new(File::create(file)?);
+                match extension(file).as_str() {
+                    "csv" if is_of_jobs(file) => jobs(&mut to)?,
+                    "csv" => to.write_all(rows(report).as_bytes())?,
+                    "json" => writeln!(to, "{}", serde_json::to_string_pretty(report)?)?,
+                    _ => to.write_all(page(report).as_bytes())?,
+                }
+                Ok(to.flush()?)
             };
-            std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;
+            write().with_context(|| format!("cannot write {}", file.display()))?;
             note(format_args!("the report is in {}", file.display()));
         }
         Ok(())
@@ -55,4 +72,18 @@ impl ReportArgs {
 
 fn extension(file: &Path) -> String {
     file.extension().map(|extension| extension.to_string_lossy().to_lowercase()).unwrap_or_default()
+}
+
+/// Whether the name asks for a row for each job.
+fn is_of_jobs(file: &Path) -> bool {
+    let stem = file.file_stem().unwrap_or_default().to_string_lossy().to_lowercase();
+    stem.rsplit(['-', '_', '.']).next() == Some("jobs")
+}
+
+/// Whether a file has something else than a report. Traces are often called `jobs.csv` too.
+fn has_other_data(file: &Path) -> bool {
+    let mut begins = [0; 5];
+    file.is_file()
+        && File::open(file).and_then(|mut file| file.read_exact(&mut begins)).is_ok()
+        && &begins != b"plan,"
 }

@@ -8,16 +8,21 @@ use super::progress::PlanProgressBar;
 use super::sizes::Sizes;
 use crate::error::CliError;
 use clap::Args;
+use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
 use tidegate_client::Client;
-use tidegate_planner::back_test::{BackTest, back_test};
-use tidegate_planner::cluster::simulate;
+use tidegate_planner::back_test::{BackTest, RecordedNodes, back_test};
+use tidegate_planner::cluster::{CostWindow, SimulationProgress, simulate};
 use tidegate_planner::question::Answer;
-use tidegate_planner::report::{JobsPart, PlanPart, PlanReport, StepPart, words};
+use tidegate_planner::report::{
+    JOB_COLUMNS, JobsPart, PlanPart, PlanReport, StepPart, WindowPart, job_rows, words,
+};
 use tidegate_planner::scenario::{Scenario, Seeds};
-use tidegate_planner::study::{Case, Jobs, Simulated, SimulatedBy, StudyWorkload, simulate_cases, steps};
+use tidegate_planner::study::{
+    Case, Jobs, MissingTimeLimits, Simulated, SimulatedBy, StudyWorkload, simulate_cases, steps,
+};
 use tidegate_planner::workload::Workload;
 use tidegate_scheduler::time::Millis;
 
@@ -58,6 +63,8 @@ pub(super) struct Study {
     pub(super) assumptions: Vec<String>,
     /// The jobs ran on these pools, so that predictions can be compared with what happened.
     pub(super) has_history: bool,
+    /// What the cluster knows of the time of its nodes.
+    pub(super) recorded: Option<RecordedNodes>,
 }
 
 impl Study {
@@ -69,7 +76,15 @@ impl Study {
             _ => vec!["The jobs were drawn at random; each seed has others.".to_owned()],
         };
         let title = title.unwrap_or_else(|| format!("Plan for {name}"));
-        Ok(Study { title, source: name, cases, seeds, assumptions: notes, has_history: false })
+        Ok(Study {
+            title,
+            source: name,
+            cases,
+            seeds,
+            assumptions: notes,
+            has_history: false,
+            recorded: None,
+        })
     }
 
     /// The runs of a cluster on its pools, and on those of a pool file.
@@ -79,7 +94,8 @@ impl Study {
         policy: Option<&Path>,
         sizes: &Sizes,
     ) -> Result<Study, CliError> {
-        let History { workload, mut scenario, mut assumptions } = History::read(client, span, sizes)?;
+        let History { workload, mut scenario, mut assumptions, recorded } =
+            History::read(client, span, sizes)?;
         assumptions.extend(caution::warm_up(&mut scenario, &workload));
         assumptions.extend(workload.notes.iter().cloned());
         let jobs = Jobs { source: StudyWorkload::Trace(workload.into()), load: 100 };
@@ -95,7 +111,7 @@ impl Study {
             None => "Plan for this cluster".to_owned(),
         };
         let cases = std::iter::once(today).chain(changed).collect();
-        Ok(Study { title, source, cases, seeds: None, assumptions, has_history: true })
+        Ok(Study { title, source, cases, seeds: None, assumptions, has_history: true, recorded })
     }
 
     /// What the planner predicts for the recorded runs. Nothing is left to chance, and each run comes when it came.
@@ -106,7 +122,46 @@ impl Study {
         let scenario = Scenario { shake: Millis(0), ..self.cases[0].scenario.clone() };
         let outcome = simulate(workload, &scenario, 1, &|_| ControlFlow::Continue(()));
         let outcome = outcome.map_err(|error| CliError::Usage(error.to_string()))?;
-        Ok(back_test(workload, &outcome))
+        let nodes = self.recorded.as_ref().map(|recorded| recorded.compare(&scenario, &outcome));
+        Ok(back_test(workload, &outcome).map(|test| BackTest { nodes, ..test }))
+    }
+
+    /// Writes what became of each job in each plan, with the first seed. The jobs of all plans would not fit into memory
+    /// together, so each plan is simulated again.
+    pub(super) fn write_jobs(
+        &self,
+        mut to: &mut dyn Write,
+        options: &StudyArgs,
+        progress: &PlanProgressBar,
+    ) -> anyhow::Result<()> {
+        let seed = options.seeds(self.seeds).first;
+        let cases: Vec<&Case> = self.cases.iter().filter(|case| case.by == SimulatedBy::Tidegate).collect();
+        writeln!(to, "{JOB_COLUMNS}")?;
+        for (at, case) in cases.iter().enumerate() {
+            let workload = case.jobs.of_seed(seed)?;
+            let watch = |now: SimulationProgress| {
+                progress.tell((at as f64 + now.done as f64 / now.jobs.max(1) as f64) / cases.len() as f64)
+            };
+            let outcome = simulate(&workload, &case.scenario, seed, &watch);
+            progress.end();
+            job_rows(&mut to, case, &workload, &outcome?)?;
+        }
+        Ok(())
+    }
+
+    /// What time limits would save, if many jobs of the first plan have none and wait for it.
+    fn time_limits(
+        &self,
+        workload: &Workload,
+        base: &Simulated,
+        progress: &PlanProgressBar,
+    ) -> Result<Option<String>, CliError> {
+        let Some(missing) = MissingTimeLimits::of(&self.cases[0], workload) else { return Ok(None) };
+        let Some((case, first)) = missing.case(base).zip(base.seeds.first()) else { return Ok(None) };
+        let with = simulate_cases(&[case], Seeds { first: *first, count: 1 }, 1, &|done| progress.tell(done));
+        progress.end();
+        let with = with.map_err(|error| CliError::Usage(error.to_string()))?;
+        Ok(with.first().and_then(|with| missing.saving(base, with)))
     }
 
     /// Simulates the cases if `simulations` says so, and steps of the first one too if `with_steps` does. The report has the answers in
@@ -136,10 +191,18 @@ impl Study {
         let base = simulated.first();
         let part =
             |(at, (case, simulated))| PlanPart::of(case, simulated, base.filter(|_| at > 0), workload.begins);
-        let plans: Vec<PlanPart> = cases.iter().zip(&simulated).enumerate().map(part).collect();
+        let mut plans: Vec<PlanPart> = cases.iter().zip(&simulated).enumerate().map(part).collect();
         let mut assumptions = self.assumptions.clone();
         assumptions.extend(plans.first().and_then(|plan| caution::longer_waits(&workload, plan)));
-        assumptions.extend(caution::short_record(&workload));
+        if let Some((base, verdict)) = base.zip(plans.first_mut().and_then(|plan| plan.verdict.as_mut())) {
+            verdict.binds.extend(self.time_limits(&workload, base, progress)?);
+        } else {
+            let window = CostWindow::of(&workload, &self.cases[0].scenario);
+            assumptions.push(WindowPart::of(window, workload.begins).in_words());
+            let missing = MissingTimeLimits::of(&self.cases[0], &workload);
+            assumptions
+                .extend(missing.map(|missing| missing.fact() + " `--report` says what limits would save."));
+        }
         let of_steps = steps.iter().zip(simulated.iter().skip(cases.len()));
         let step =
             |(step, simulated): (&Case, &Simulated)| Some(StepPart::of(step.name.clone(), simulated, base?));

@@ -12,7 +12,7 @@ const LONGEST: u64 = 60_000_000;
 /// The mean pause of nodes between two runs while the second one waited.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Turnaround {
-    pause: Micros,
+    pub(super) pause: Micros,
     pauses: usize,
 }
 

@@ -5,6 +5,8 @@ use std::fmt::Write;
 use super::super::words::number;
 use super::super::{PlanPart, PlanReport, ReasonPart};
 use super::escape;
+use super::verdicts::with_code;
+use crate::back_test::ComparedNodes;
 use crate::summary::Figure;
 
 /// How many jobs were simulated, and what had not ended.
@@ -17,8 +19,8 @@ pub(super) fn first_lines(report: &PlanReport) -> String {
         let _ = write!(text, ", submitted from {} to {} (UTC)", day(from), day(until));
     }
     let seeds = match report.seeds.as_slice() {
-        [one] => format!("with seed {one}"),
-        seeds => format!("with {} seeds", seeds.len()),
+        [one] => format!("once (seed {one})"),
+        seeds => format!("{} times, each time with other luck in boots, evictions and timing", seeds.len()),
     };
     let _ = writeln!(text, ". Each plan was simulated {seeds}.</p>");
     let mut warnings: Vec<String> = report.plans.iter().flat_map(unended).collect();
@@ -34,19 +36,23 @@ pub(super) fn first_lines(report: &PlanReport) -> String {
                 .to_owned(),
         );
     }
+    let nodes = report.back_test.as_ref().and_then(|test| test.nodes.as_ref());
+    warnings.extend(nodes.filter(|nodes| !nodes.holds).map(ComparedNodes::in_words));
     if warnings.is_empty() {
-        return text + "<p class=\"good\">All jobs had ended, in every plan.</p>\n";
+        return text;
     }
     let warnings: String = warnings.iter().map(|warning| format!("<li>{warning}</li>")).collect();
     text + &format!("<ul class=\"warning\">{warnings}</ul>\n")
 }
 
-/// Jobs that had not ended or could not start, as sentences.
+/// Overload, and jobs that had not ended or could not start, as sentences.
 fn unended(plan: &PlanPart) -> Vec<String> {
     let count = |figure: Figure| plan.figure(figure).map_or(0.0, |band| band.p50);
     let name = escape(&plan.name);
     let (waiting, running) = (count(Figure::StillWaiting), count(Figure::StillRunning));
-    let mut text = Vec::new();
+    let overload = plan.verdict.as_ref().and_then(|verdict| verdict.overload.as_ref());
+    let mut text: Vec<String> =
+        overload.iter().map(|text| format!("<b>{name}</b>: {}", escape(text))).collect();
     if waiting + running > 0.0 {
         text.push(format!(
             "<b>{name}</b>: {} jobs still waited at the end, and {} still ran. They count as \u{201c}at least so long\u{201d}.",
@@ -57,16 +63,44 @@ fn unended(plan: &PlanPart) -> Vec<String> {
     let never = count(Figure::NeverFit);
     if never > 0.0 {
         text.push(format!(
-            "<b>{name}</b>: {} jobs can never start, because they need more than any pool has.",
+            "<b>{name}</b>: {} jobs can never start, because they need more than their pool or its quota allows. \
+             They are in no wait and no cost; <code>--report jobs.csv</code> names them.",
             number(never)
         ));
     }
     text
 }
 
+/// The words and signs of the table of plans.
+pub(super) fn how_to_read(report: &PlanReport) -> String {
+    let mut text = "In use is what jobs had taken of the nodes that were paid for.".to_owned();
+    if report.seeds.len() > 1 {
+        text.push_str(
+            " A seed is one throw of the dice for a simulation. Each figure is the middle of all seeds; nine of ten seeds lie in \
+             the range below it.",
+        );
+    }
+    if report.plans.len() > 1 {
+        text.push_str(
+            " A sign shows the difference from the first plan, if nine of ten seeds agree on its direction.",
+        );
+    }
+    if report.plans.iter().any(|plan| plan.reference.is_some()) {
+        text.push_str(
+            " A reference policy is a scheduler from the literature, for comparison. It has all nodes at all times, and knows no \
+             boots, quotas or prices.",
+        );
+    }
+    if report.plans.iter().any(|plan| plan.played_by.contains("EASY")) {
+        text.push_str(" EASY starts jobs in order, and lets a later one go first if that does not delay the first that waits.");
+    }
+    text
+}
+
 /// What was assumed, and what became of the rows of the trace.
 pub(super) fn assumptions(report: &PlanReport) -> String {
-    let items: String = report.assumptions.iter().map(|text| format!("<li>{}</li>", escape(text))).collect();
+    let items: String =
+        report.assumptions.iter().map(|text| format!("<li>{}</li>", with_code(text))).collect();
     let jobs = &report.jobs;
     let row = |done: &str, part: &ReasonPart| {
         let lines = part.lines.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");

@@ -46,17 +46,10 @@ pub(super) fn waits_by_limit(report: &PlanReport) -> String {
     stacked(report, "What jobs waited for", &Figure::WAITS_BY_LIMIT, Unit::Hours)
 }
 
-pub(super) fn costs_by_reason(report: &PlanReport) -> String {
-    stacked(report, "What the money is spent on", &Figure::COSTS_BY_REASON, Unit::Dollars)
-}
-
 /// A bar for each plan, divided by these figures.
 fn stacked(report: &PlanReport, title: &str, figures: &[Figure], unit: Unit) -> String {
-    let parts = |plan: &PlanPart| -> Option<Vec<f64>> {
-        figures.iter().map(|figure| plan.figure(*figure).map(|band| band.p50)).collect()
-    };
     let plans: Vec<(&PlanPart, Vec<f64>)> =
-        report.plans.iter().filter_map(|plan| Some((plan, parts(plan)?))).collect();
+        report.plans.iter().filter_map(|plan| Some((plan, plan.middles(figures)?))).collect();
     let most = plans.iter().map(|(_, parts)| parts.iter().sum::<f64>()).fold(0.0, f64::max);
     if most == 0.0 {
         return String::new();

@@ -1,0 +1,58 @@
+//! The parts of the cost of a week, in dollars and in node hours.
+
+use super::super::words::value;
+use super::super::{PlanPart, PlanReport, chart};
+use super::escape;
+use crate::summary::{Figure, Unit};
+
+/// A bar for each plan with its parts below. They add up to the cost a week of the plan.
+pub(super) fn by_reason(report: &PlanReport) -> String {
+    let costs = report.plans.iter().filter_map(|plan| plan.figure(Figure::CostPerWeek));
+    let most = costs.map(|cost| cost.p50).fold(0.0, f64::max);
+    let of_plan = |plan: &PlanPart| {
+        let (hours, costs) = (plan.weekly_hours()?, plan.weekly_costs());
+        let part = |at: usize| {
+            let cost = costs.as_ref().map(|costs| format!("<b>{}</b>", value(Unit::Dollars, costs[at])));
+            format!(
+                "<span><i class=\"part{at}\"></i>{} {} <small>{}</small></span>",
+                Figure::COSTS_BY_REASON[at].label(),
+                cost.unwrap_or_default(),
+                value(Unit::Hours, hours[at])
+            )
+        };
+        let parts: String = (0..hours.len()).filter(|at| hours[*at] >= 0.005).map(part).collect();
+        let whole =
+            plan.figure(Figure::CostPerWeek).map(|cost| format!("{} a week", value(Unit::Dollars, cost.p50)));
+        let bar = costs
+            .as_ref()
+            .filter(|costs| costs.iter().any(|cost| *cost > 0.0))
+            .map(|costs| chart::bar(costs, most));
+        Some(format!(
+            "<div class=\"stack\"><b>{}</b> <small>{}</small>{}<p class=\"legend\">{parts}</p></div>\n",
+            escape(&plan.name),
+            whole.as_deref().unwrap_or("cost unknown"),
+            bar.unwrap_or_default()
+        ))
+    };
+    let plans: String = report.plans.iter().filter_map(of_plan).collect();
+    if plans.is_empty() {
+        return plans;
+    }
+    format!(
+        "<section><h2>What the money is spent on</h2>\n{plans}<p class=\"note\">Dollars and node hours of a week. {}</p></section>\n",
+        escape(&report.windows().join(" "))
+    )
+}
+
+/// How much of the nodes jobs had taken, as a cell.
+pub(super) fn in_use(plan: &PlanPart) -> String {
+    let of = |figure: Figure, what: &str| {
+        Some(format!("<b>{}</b> <small>{what}</small>", value(Unit::Part, plan.figure(figure)?.p50)))
+    };
+    // A reference policy never releases a node, so its figure is not one of what is paid for.
+    if plan.reference.is_some() {
+        return of(Figure::Use, "of the full pool").unwrap_or_default();
+    }
+    let uses = [of(Figure::GpuUse, "of GPUs"), of(Figure::VcpuUse, "of vCPU")];
+    uses.into_iter().flatten().collect::<Vec<_>>().join("<br>")
+}

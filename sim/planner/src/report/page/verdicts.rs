@@ -1,0 +1,28 @@
+//! The sentence that a page without a question begins with, and what binds in each plan.
+
+use super::super::{PlanPart, PlanReport};
+use super::escape;
+
+pub(super) fn sentence(report: &PlanReport) -> String {
+    let verdict = report.plans.first().and_then(|plan| plan.verdict.as_ref());
+    let Some(verdict) = verdict.filter(|_| report.answers.is_empty()) else { return String::new() };
+    let class = if verdict.overload.is_some() { "verdict overloaded" } else { "verdict" };
+    format!("<p class=\"{class}\">{}</p>\n", with_code(&verdict.sentence))
+}
+
+pub(super) fn binds(report: &PlanReport) -> String {
+    let item = |plan: &PlanPart| {
+        let binds = &plan.verdict.as_ref().filter(|verdict| !verdict.binds.is_empty())?.binds;
+        Some(format!("<p><b>{}</b>: {}</p>\n", escape(&plan.name), with_code(&binds.join(" "))))
+    };
+    let items: String = report.plans.iter().filter_map(item).collect();
+    if items.is_empty() { items } else { format!("<section><h2>What binds</h2>\n{items}</section>\n") }
+}
+
+/// Text as markup, in which what stands in backticks is code.
+pub(super) fn with_code(text: &str) -> String {
+    let piece = |(at, piece): (usize, &str)| {
+        if at % 2 == 1 { format!("<code>{}</code>", escape(piece)) } else { escape(piece) }
+    };
+    text.split('`').enumerate().map(piece).collect()
+}

@@ -1,0 +1,170 @@
+//! What the figures of a plan come to, in sentences: what it is and costs, whether it keeps up, and which limit binds.
+
+use serde::Serialize;
+use tidegate_scheduler::resources::Tier;
+
+use super::words::{number, span, value};
+use crate::cluster::{CostWindow, Limit};
+use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
+use crate::summary::{Bands, Figure, Group, Unit};
+
+/// A plan with more kinds of nodes is described by their number.
+const MOST_KINDS: usize = 3;
+
+/// A plan in a few sentences.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PlanVerdict {
+    /// The nodes, their cost, and the wait or the overload.
+    pub sentence: String,
+    /// By how much the worst pool is overloaded. Absent if all keep up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overload: Option<String>,
+    /// What jobs wait for most, and what else would shorten that. Empty if they do not wait.
+    pub binds: Vec<String>,
+}
+
+struct JudgedPlan<'a> {
+    scenario: &'a Scenario,
+    bands: &'a Bands,
+}
+
+impl PlanVerdict {
+    pub(super) fn of(scenario: &Scenario, bands: &Bands, window: CostWindow) -> PlanVerdict {
+        let plan = JudgedPlan { scenario, bands };
+        let overloaded = plan.worst(|pool| plan.of_pool(pool, Figure::Overload));
+        let waits = |pool: &PlannedPool| {
+            Figure::WAITS_BY_LIMIT.map(|wait| plan.of_pool(pool, wait)).iter().sum::<f64>()
+        };
+        let slowest = overloaded.or_else(|| plan.worst(waits));
+        PlanVerdict {
+            sentence: plan.sentence(overloaded.is_some()),
+            overload: overloaded.map(|pool| plan.overload(pool, window)),
+            binds: slowest.and_then(|pool| plan.binds(pool)).into_iter().collect(),
+        }
+    }
+}
+
+impl<'a> JudgedPlan<'a> {
+    fn of_pool(&self, pool: &PlannedPool, figure: Figure) -> f64 {
+        let figures = self.bands.get(&Group::Pool(pool.name.as_str().into()));
+        figures.and_then(|figures| figures.get(&figure)).map_or(0.0, |band| band.p50)
+    }
+
+    /// The pool with the most of something, if any has some.
+    fn worst(&self, of: impl Fn(&PlannedPool) -> f64) -> Option<&'a PlannedPool> {
+        let pools = self.scenario.pools.iter().rev().filter(|pool| of(pool) > 0.0);
+        pools.max_by(|one, other| of(one).total_cmp(&of(other)))
+    }
+
+    fn sentence(&self, is_overloaded: bool) -> String {
+        let all = |figure: Figure| self.bands.get(&Group::All)?.get(&figure);
+        let cost = match all(Figure::CostPerWeek) {
+            _ if self.scenario.pools.iter().all(|pool| pool.is_paid) => "paid for already".to_owned(),
+            Some(cost) => format!("{} a week", value(Unit::Dollars, cost.p50)),
+            None => format!("cost unknown (`--prices` can give that of {})", self.unpriced()),
+        };
+        let wait = match all(Figure::WaitP90) {
+            None => "no run starts".to_owned(),
+            Some(_) if is_overloaded => "overloaded: runs come faster than they can start".to_owned(),
+            Some(wait) if wait.at_least => format!("one run of ten waits for {} or longer", span(wait.p50)),
+            Some(wait) if wait.p50 < 1.0 => "nine of ten runs start at once".to_owned(),
+            Some(wait) => format!("nine of ten runs start within {}", span(wait.p50)),
+        };
+        let never = all(Figure::NeverFit).filter(|never| never.p50 > 0.0);
+        let never = never.map(|never| format!("; {} can never start", number(never.p50)));
+        format!("{}, {cost}; {wait}{}.", self.nodes(), never.unwrap_or_default())
+    }
+
+    fn nodes(&self) -> String {
+        let pools = &self.scenario.pools;
+        let mut kinds: Vec<(String, u64)> = Vec::new();
+        for pool in pools {
+            let tier = if pool.tier == Tier::LowPriority { "low-priority " } else { "" };
+            let kind = format!("{tier}{}", pool.size.trim_start_matches("Standard_"));
+            let quota =
+                self.scenario.size(&pool.size).and_then(|size| self.scenario.within_quota(pool, size));
+            let nodes = u64::from(pool.max_nodes).min(quota.unwrap_or(u64::MAX));
+            match kinds.iter_mut().find(|(known, _)| *known == kind) {
+                Some((_, known)) => *known += nodes,
+                None => kinds.push((kind, nodes)),
+            }
+        }
+        let up_to = if pools.iter().all(|pool| pool.min_nodes == pool.max_nodes) { "" } else { "Up to " };
+        if kinds.len() > MOST_KINDS {
+            let nodes: u64 = kinds.iter().map(|(_, nodes)| nodes).sum();
+            return format!("{up_to}{} nodes of {} sizes", number(nodes as f64), kinds.len());
+        }
+        let kinds = kinds.iter().map(|(kind, nodes)| format!("{} x {kind}", number(*nodes as f64)));
+        format!("{up_to}{}", kinds.collect::<Vec<_>>().join(" and "))
+    }
+
+    fn unpriced(&self) -> String {
+        let lacks = |pool: &&PlannedPool| {
+            self.scenario.size(&pool.size).and_then(|size| pool.hourly_price(size)).is_none()
+        };
+        let mut sizes: Vec<&str> = self.scenario.pools.iter().filter(lacks).map(|pool| &*pool.size).collect();
+        sizes.sort_unstable();
+        sizes.dedup();
+        sizes.join(", ")
+    }
+
+    fn overload(&self, pool: &PlannedPool, window: CostWindow) -> String {
+        format!(
+            "Pool {} is overloaded: {} of the work that came in {} still waits at the end of that time, and waits grow as long \
+             as jobs come like this. The work would keep {} nodes busy all the time; the pool had {}.",
+            pool.name,
+            value(Unit::Part, self.of_pool(pool, Figure::Overload)),
+            span(window.length().0 as f64 / 1000.0),
+            value(Unit::Times, self.of_pool(pool, Figure::NodesOfWork)),
+            number(self.of_pool(pool, Figure::MostVms))
+        )
+    }
+
+    fn binds(&self, pool: &PlannedPool) -> Option<String> {
+        let hours = Figure::WAITS_BY_LIMIT.map(|wait| self.of_pool(pool, wait));
+        let (limit, most) =
+            Limit::ALL.into_iter().zip(hours).max_by(|one, other| one.1.total_cmp(&other.1))?;
+        // Less than a second for each job is the scheduler's own delay.
+        if most * 3600.0 <= self.of_pool(pool, Figure::Jobs) {
+            return None;
+        }
+        let nodes = format!("its limit of {} nodes (`max_instances`)", number(pool.max_nodes.into()));
+        let nodes = nodes.replace(" 1 nodes", " 1 node");
+        let what = match (limit, self.full_quota(pool)) {
+            (Limit::Quota, quota) => quota.unwrap_or_else(|| "a quota that it shares with others".to_owned()),
+            (Limit::Capacity, None) => nodes,
+            (Limit::Capacity, Some(quota)) => format!("{nodes}, and with it {quota}"),
+            (Limit::Stock, _) => "the provider, which has no VM to give".to_owned(),
+            (Limit::Boot, _) => {
+                "the boot of its VMs, which `min_instances` or a longer idle time would spare".to_owned()
+            }
+            (Limit::Gang, _) => format!("{nodes}, of which too few are free at once for a distributed job"),
+            (Limit::Fairness, _) => format!("{nodes}, of which the free ones are held for a larger job"),
+        };
+        let part = value(Unit::Part, most / hours.iter().sum::<f64>());
+        Some(format!("What binds in pool {} is {what}: {part} of the waiting there.", pool.name))
+    }
+
+    /// The narrowest quota of a pool that has no room for another node when its pools have their most.
+    fn full_quota(&self, pool: &PlannedPool) -> Option<String> {
+        let vcpu = |quota: &PlannedQuota, pool: &PlannedPool| {
+            let size = self.scenario.size(&pool.size).filter(|size| quota.counts(pool, size));
+            size.map_or(0.0, |size| f64::from(size.capacity.vcpu))
+        };
+        let is_full = |quota: &&PlannedQuota| {
+            let used = self
+                .scenario
+                .pools
+                .iter()
+                .map(|pool| vcpu(quota, pool) * self.of_pool(pool, Figure::MostVms));
+            vcpu(quota, pool) > 0.0
+                && used.sum::<f64>() + vcpu(quota, pool) > (quota.vcpu + quota.borrow) as f64
+        };
+        let quota =
+            self.scenario.quotas.iter().filter(is_full).min_by_key(|quota| quota.vcpu + quota.borrow)?;
+        let tier = if quota.tier == Tier::LowPriority { "low-priority " } else { "" };
+        let team = quota.team.as_ref().map(|team| format!(" of team {team}")).unwrap_or_default();
+        let family = quota.family.as_deref().unwrap_or("all families of the region");
+        Some(format!("the quota{team} of {} {tier}vCPU for {family}", number(quota.vcpu as f64)))
+    }
+}

@@ -1,0 +1,58 @@
+//! The time that the costs of a report are for, as its reader sees it.
+
+use serde::Serialize;
+use tidegate_scheduler::time::WallMicros;
+
+use super::part::date;
+use super::words::span;
+use crate::cluster::CostWindow;
+use tidegate_sim_base::Micros;
+
+/// `cost`, its parts and the node hours are those of the jobs of this window. `cost_per_week` is `cost` divided by `weeks`.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct WindowPart {
+    /// Absent if the jobs have no dates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<String>,
+    /// Counted from the begin of the workload.
+    pub from_seconds: f64,
+    pub seconds: f64,
+    pub weeks: f64,
+    /// Jobs that came long before or after all others. They are paid for, and do not lengthen the window.
+    pub stray_jobs: usize,
+}
+
+impl WindowPart {
+    pub fn of(window: CostWindow, begins: Option<WallMicros>) -> WindowPart {
+        WindowPart {
+            from: date(begins, Micros::millis(window.from.0)),
+            from_seconds: window.from.0 as f64 / 1000.0,
+            seconds: window.length().0 as f64 / 1000.0,
+            weeks: window.weeks(),
+            stray_jobs: window.strays,
+        }
+    }
+
+    /// What a cost a week means, as sentences.
+    pub fn in_words(&self) -> String {
+        let from = match &self.from {
+            Some(date) => date.replace('T', " ").replace('Z', " UTC"),
+            None => format!("second {:.0}", self.from_seconds),
+        };
+        let mut text = format!(
+            "Cost a week is the cost of all jobs, spread over the window in which they came: {} from {from}.",
+            span(self.seconds)
+        );
+        match self.stray_jobs {
+            0 => {}
+            1 => text.push_str(" 1 job came far outside it, and is paid for too."),
+            jobs => text.push_str(&format!(" {jobs} jobs came far outside it, and are paid for too.")),
+        }
+        if self.weeks < 0.9 {
+            text.push_str(
+                " That is less than a week: the figure holds if jobs keep coming like this, day and night.",
+            );
+        }
+        text
+    }
+}

@@ -1,0 +1,67 @@
+//! Whether a pool gets more work than it can do. A simulation goes on until all jobs have ended, so its end does not tell.
+
+use crate::cluster::{ClusterOutcome, Limit, part_of_vm, work_of};
+use crate::scenario::Scenario;
+use crate::workload::Workload;
+
+/// A backlog of less than this part of the jobs, or of their work, may be chance.
+const LEAST: f64 = 0.02;
+
+/// The jobs of a pool that came in the window. Times are in milliseconds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PoolLoad {
+    /// Their number, and their work in milliseconds of VMs.
+    came: (f64, f64),
+    /// The same for those that still waited at the end of the window.
+    left: (f64, f64),
+    /// The last time during which some job waited without a break.
+    queue: (u64, u64),
+    window: u64,
+}
+
+impl PoolLoad {
+    /// In the order of the scenario.
+    pub(super) fn of_pools(
+        workload: &Workload,
+        scenario: &Scenario,
+        outcome: &ClusterOutcome,
+    ) -> Vec<PoolLoad> {
+        let (from, until) = (outcome.window.from.0, outcome.window.until.0);
+        let mut loads = vec![PoolLoad { window: until - from, ..PoolLoad::default() }; scenario.pools.len()];
+        let sizes: Vec<_> = scenario.pools.iter().map(|pool| scenario.size(&pool.size)).collect();
+        for (job, simulated) in workload.jobs.iter().zip(&outcome.jobs) {
+            let submitted = job.submitted.0 / 1000;
+            let pool = simulated.pool.map(usize::from).filter(|_| (from..until).contains(&submitted));
+            let Some((pool, size)) = pool.and_then(|pool| Some((pool, sizes[pool]?))) else { continue };
+            let vms = part_of_vm(job, &size.capacity) as f64 / 1000.0 * f64::from(job.instances);
+            let work = vms * work_of(job, scenario).0 as f64;
+            // More nodes would boot no faster, so a boot is no backlog.
+            let waited = simulated.waits.total().since(simulated.waits.of(Limit::Boot)).0;
+            let starts = match simulated.outcome.started {
+                Some(started) => (submitted + waited).min(started.0 / 1000),
+                None => (outcome.ended.0 / 1000).max(until),
+            };
+            let load = &mut loads[pool];
+            load.came = (load.came.0 + 1.0, load.came.1 + work);
+            if starts >= until {
+                load.left = (load.left.0 + 1.0, load.left.1 + work);
+            }
+            let (since, ends) = load.queue;
+            load.queue = if submitted > ends { (submitted, starts) } else { (since, ends.max(starts)) };
+        }
+        loads
+    }
+
+    /// How many nodes the work would keep busy throughout the window.
+    pub(super) fn nodes(&self) -> f64 {
+        self.came.1 / self.window as f64
+    }
+
+    /// The part of the work that still waits at the end of the window. It is 0 if that queue lasts for less than half a
+    /// window: a peak is no overload.
+    pub(super) fn overload(&self) -> f64 {
+        let lasts = self.queue.1.saturating_sub(self.queue.0) >= self.window / 2;
+        let is_large = self.left.0 > LEAST * self.came.0 && self.left.1 > LEAST * self.came.1;
+        if lasts && is_large { self.left.1 / self.came.1 } else { 0.0 }
+    }
+}
