@@ -66,6 +66,9 @@ impl RentingCluster {
             run["cost"]["work"].as_f64() > Some(0.0) && run["attempts"].as_array().map(Vec::len) == Some(1),
             "{run}"
         );
+        let nodes = &self.json("plan --from-cluster 7d --seeds 1")?["back_test"]["nodes"];
+        let cost = ["happened", "predicted"].map(|which| nodes["cost"][which].as_f64());
+        ensure!(nodes["is_billed"] == true && cost.iter().all(|cost| *cost > Some(0.0)), "{nodes}");
         self.cloud.set(json!({"empty_lists": false, "leave_disk": 1})).map(drop)
     }
 

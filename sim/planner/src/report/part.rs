@@ -9,6 +9,7 @@ use time::format_description::well_known::Rfc3339;
 
 use super::verdict::PlanVerdict;
 use super::window::WindowPart;
+use crate::outcome::Measured;
 use crate::policies::Policy;
 use crate::study::{Case, PoolSupply, Simulated, SimulatedBy};
 use crate::summary::{Figure, FigureChange, Group, SeedBand, bands};
@@ -97,6 +98,9 @@ pub struct PlanPart {
     /// Nodes and demand over time, with the first seed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub supply: Vec<PoolSupply>,
+    /// The figures of all jobs with the seed whose cost is the middle one. The middles of parts would not add up.
+    #[serde(skip)]
+    middle_seed: BTreeMap<Figure, Measured<f64>>,
     #[serde(skip)]
     pub reference: Option<Policy>,
     /// The date of the first moment of `supply`, in microseconds since 1970.
@@ -142,7 +146,17 @@ impl PlanPart {
             group,
         };
         let bands = bands(&simulated.figures);
+        let is_middle = |seed: &BTreeMap<Figure, Measured<f64>>, figure: Figure| {
+            let middle = bands.get(&Group::All).and_then(|all| all.get(&figure));
+            seed.get(&figure).map(|one| one.value) == middle.map(|band| band.p50)
+        };
+        // Where all seeds cost the same, or the cost is unknown, the node hours decide.
+        let seeds = simulated.figures.iter().filter_map(|seed| seed.get(&Group::All));
+        let seeds = seeds.filter(|seed| is_middle(seed, Figure::CostPerWeek));
+        let middle_seed =
+            seeds.max_by_key(|seed| is_middle(seed, Figure::VmHours)).cloned().unwrap_or_default();
         PlanPart {
+            middle_seed,
             window: simulated.window.map(|window| WindowPart::of(window, begins)),
             verdict: simulated.window.map(|window| PlanVerdict::of(&case.scenario, &bands, window)),
             name: case.name.clone(),
@@ -166,18 +180,22 @@ impl PlanPart {
         }
     }
 
-    /// The cost of a week by reason; `None` if it is unknown. The middles of parts do not add up to that of the whole, so they
-    /// are scaled until they do.
+    /// The cost of a week by reason; `None` if it is unknown. The parts add up to the middle of the seeds.
     pub fn weekly_costs(&self) -> Option<Vec<f64>> {
-        let parts = self.middles(&Figure::COSTS_BY_REASON)?;
-        let scale = self.figure(Figure::CostPerWeek)?.p50 / parts.iter().sum::<f64>().max(f64::MIN_POSITIVE);
-        Some(parts.iter().map(|part| part * scale).collect())
+        self.weekly(&Figure::COSTS_BY_REASON)
     }
 
-    /// The node hours of a week by reason.
+    /// The node hours behind those costs.
     pub fn weekly_hours(&self) -> Option<Vec<f64>> {
-        let weeks = self.window.as_ref()?.weeks;
-        Some(self.middles(&Figure::HOURS_BY_REASON)?.iter().map(|hours| hours / weeks).collect())
+        self.weekly(&Figure::HOURS_BY_REASON)
+    }
+
+    fn weekly(&self, figures: &[Figure]) -> Option<Vec<f64>> {
+        let of = |figure: &Figure| Some(self.middle_seed.get(figure)?.value);
+        // Each seed draws other jobs for another load, so its window may differ from that of the first.
+        let cost = of(&Figure::Cost).zip(of(&Figure::CostPerWeek)).filter(|(cost, _)| *cost > 0.0);
+        let weeks = cost.map_or(self.window.as_ref()?.weeks, |(cost, weekly)| cost / weekly);
+        figures.iter().map(|figure| Some(of(figure)? / weeks)).collect()
     }
 
     /// The middle of each figure over all jobs; `None` if the plan lacks one.

@@ -64,7 +64,7 @@ impl<'a> JudgedPlan<'a> {
             None => format!("cost unknown (`--prices` can give that of {})", self.unpriced()),
         };
         let wait = match all(Figure::WaitP90) {
-            None => "no run starts".to_owned(),
+            None => "no wait was measured".to_owned(),
             Some(_) if is_overloaded => "overloaded: runs come faster than they can start".to_owned(),
             Some(wait) if wait.at_least => format!("one run of ten waits for {} or longer", span(wait.p50)),
             Some(wait) if wait.p50 < 1.0 => "nine of ten runs start at once".to_owned(),
@@ -109,14 +109,20 @@ impl<'a> JudgedPlan<'a> {
     }
 
     fn overload(&self, pool: &PlannedPool, window: CostWindow) -> String {
+        let [needed, had] = [Figure::NodesOfWork, Figure::MostVms].map(|figure| self.of_pool(pool, figure));
+        let why = if needed >= had {
+            "so waits grow as long as jobs come like this"
+        } else {
+            "and loses the rest to lulls, gaps between jobs, or work done twice"
+        };
         format!(
-            "Pool {} is overloaded: {} of the work that came in {} still waits at the end of that time, and waits grow as long \
-             as jobs come like this. The work would keep {} nodes busy all the time; the pool had {}.",
+            "Pool {} is overloaded: {} of the work that came in {} still waits at the end of that time. The work would keep \
+             {} nodes busy throughout; the pool had {}, {why}.",
             pool.name,
             value(Unit::Part, self.of_pool(pool, Figure::Overload)),
             span(window.length().0 as f64 / 1000.0),
-            value(Unit::Times, self.of_pool(pool, Figure::NodesOfWork)),
-            number(self.of_pool(pool, Figure::MostVms))
+            value(Unit::Times, needed),
+            number(had)
         )
     }
 
@@ -142,7 +148,7 @@ impl<'a> JudgedPlan<'a> {
             (Limit::Fairness, _) => format!("{nodes}, of which the free ones are held for a larger job"),
         };
         let part = value(Unit::Part, most / hours.iter().sum::<f64>());
-        Some(format!("What binds in pool {} is {what}: {part} of the waiting there.", pool.name))
+        Some(format!("In pool {}, {part} of the waiting is due to {what}.", pool.name))
     }
 
     /// The narrowest quota of a pool that has no room for another node when its pools have their most.

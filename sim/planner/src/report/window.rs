@@ -40,7 +40,7 @@ impl WindowPart {
             None => format!("second {:.0}", self.from_seconds),
         };
         let mut text = format!(
-            "Cost a week is the cost of all jobs, spread over the window in which they came: {} from {from}.",
+            "Cost a week is the cost of all jobs to their ends, spread over the window in which they came: {} from {from}.",
             span(self.seconds)
         );
         match self.stray_jobs {

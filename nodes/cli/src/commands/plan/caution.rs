@@ -16,11 +16,14 @@ const LONGEST: Millis = Millis::seconds(7 * 24 * 3600);
 /// Lets the cluster fill up before jobs are judged, and says so.
 pub(super) fn warm_up(scenario: &mut Scenario, workload: &Workload) -> Option<String> {
     let window = CostWindow::of(workload, scenario);
-    if window.length() < LONG {
+    let time = Millis(window.length().0 / PART).min(LONGEST);
+    let until = window.from.after(time);
+    // A batch of long jobs has a long window too, and would be left out whole.
+    let middle = workload.jobs.get(workload.jobs.len() / 2)?;
+    if window.length() < LONG || middle.submitted.0 / 1000 < until.0 {
         return None;
     }
-    let time = Millis(window.length().0 / PART).min(LONGEST);
-    scenario.warm_up = window.from.after(time);
+    scenario.warm_up = until;
     let time = span(time.0 as f64 / 1000.0);
     Some(format!("The cluster is empty at first, so the waits of the first {time} are not judged."))
 }
@@ -40,4 +43,28 @@ pub(super) fn longer_waits(workload: &Workload, plan: &PlanPart) -> Option<Strin
             span(simulated)
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_planner::Micros;
+    use tidegate_planner::workload::WorkloadJob;
+
+    #[test]
+    fn the_warm_up_begins_with_the_jobs_and_leaves_most_of_them() {
+        const DAY: u64 = 24 * 3600;
+        let until = |days: &[u64]| {
+            let job = |day: &u64| WorkloadJob {
+                submitted: Micros::seconds(day * DAY),
+                runs: Micros::seconds(7 * DAY),
+                ..WorkloadJob::default()
+            };
+            let mut scenario = Scenario::default();
+            warm_up(&mut scenario, &Workload { jobs: days.iter().map(job).collect(), ..Workload::default() });
+            scenario.warm_up
+        };
+        assert_eq!(until(&[100, 105, 110, 115]), Millis::seconds(101 * DAY));
+        assert_eq!(until(&[100, 100]), Millis(0));
+    }
 }

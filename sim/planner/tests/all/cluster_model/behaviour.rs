@@ -119,7 +119,7 @@ fn each_wait_is_ascribed_to_the_limit_that_caused_it() {
     let of = |team: &str, job: WorkloadJob| WorkloadJob { team: Some(Arc::from(team)), ..job };
     let jobs =
         [of("b", whole(0)), of("b", whole(1)), of("a", whole(2)), of("a", whole(3)), of("b", whole(4))];
-    assert_eq!(main(&plain, &jobs)[1], Some(Limit::Capacity), "the pool is full, whoever comes first");
+    assert_eq!(main(&plain, &jobs)[1], Some(Limit::Capacity), "the pool is full in any order");
     let outcome = simulated(&workload(jobs), &plain, 1);
     assert!(outcome.jobs[1].overtaken >= Millis(HOUR) && outcome.jobs[2].overtaken == Millis(0));
 }

@@ -4,13 +4,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use tidegate_planner::report::{JOB_COLUMNS, PlanPart, PlanVerdict, job_rows};
-use tidegate_planner::scenario::{PlannedQuota, Scenario, Seeds};
+use tidegate_planner::scenario::{Evictions, PlannedPool, PlannedQuota, Scenario, Seeds};
 use tidegate_planner::study::{
     Case, Jobs, MissingTimeLimits, Simulated, SimulatedBy, StudyWorkload, simulate_cases,
 };
 use tidegate_planner::summary::{Figure, Group};
 use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::time::Millis;
 
 use super::{HOUR, MINUTE, job, pool, scenario, simulated, workload};
 
@@ -56,6 +57,23 @@ fn an_overloaded_plan_says_by_how_much_and_which_limit_binds() {
     assert!(small.overload.is_some() && small.binds[0].contains("limit of 5 nodes"), "{small:?}");
     let enough = verdict(&jobs, scenario(1, pool(7, MINUTE)));
     assert!(enough.overload.is_none() && enough.sentence.contains("nine of ten runs start"), "{enough:?}");
+}
+
+#[test]
+fn the_parts_of_a_week_are_those_of_one_seed() {
+    let jobs = workload((0..50).map(|number| job(number * HOUR, 1, 30 * MINUTE)));
+    let evictions = vec![Evictions::Exponential { mean: Millis(HOUR) }];
+    let case = case(&jobs, scenario(1, PlannedPool { evictions, ..pool(2, MINUTE) }));
+    let seeds = Seeds { first: 1, count: 6 };
+    let all = simulate_cases(std::slice::from_ref(&case), seeds, 1, &|_| ControlFlow::Continue(()));
+    let plan = PlanPart::of(&case, &all.expect("the plan can be simulated")[0], None, None);
+    let (costs, hours) = plan.weekly_costs().zip(plan.weekly_hours()).expect("the price is known");
+    let whole = plan.figure(Figure::CostPerWeek).expect("the price is known");
+    assert!(whole.p5 < whole.p95 && (costs.iter().sum::<f64>() - whole.p50).abs() < 0.005, "{costs:?}");
+    assert!(
+        costs.iter().zip(&hours).all(|(cost, hours)| (cost - hours).abs() < 0.005),
+        "$1 an hour: {hours:?}"
+    );
 }
 
 #[test]
