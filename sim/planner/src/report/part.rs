@@ -7,6 +7,9 @@ use tidegate_scheduler::time::WallMicros;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+use super::verdict::PlanVerdict;
+use super::window::WindowPart;
+use crate::outcome::Measured;
 use crate::policies::Policy;
 use crate::study::{Case, PoolSupply, Simulated, SimulatedBy};
 use crate::summary::{Figure, FigureChange, Group, SeedBand, bands};
@@ -43,17 +46,15 @@ pub struct ReasonPart {
     pub lines: Vec<u64>,
 }
 
+/// A moment of a workload in RFC 3339; `None` if the workload has no dates.
+pub(super) fn date(begins: Option<WallMicros>, at: Micros) -> Option<String> {
+    let seconds = i64::try_from(begins?.0.checked_add(at.0)? / 1_000_000).ok()?;
+    OffsetDateTime::from_unix_timestamp(seconds).ok()?.format(&Rfc3339).ok()
+}
+
 impl JobsPart {
     pub fn of(source: String, workload: &Workload) -> JobsPart {
-        let date = |at: Option<Micros>| {
-            let micros = i128::from(workload.begins?.0.checked_add(at?.0)?);
-            OffsetDateTime::from_unix_timestamp_nanos(micros * 1000)
-                .ok()?
-                .replace_nanosecond(0)
-                .ok()?
-                .format(&Rfc3339)
-                .ok()
-        };
+        let date = |at: Option<Micros>| date(workload.begins, at?);
         let submitted = |job: Option<&crate::workload::WorkloadJob>| job.map(|job| job.submitted);
         let (first, last) = (submitted(workload.jobs.first()), submitted(workload.jobs.last()));
         let RowCounts { used, repaired, left_out } = &workload.rows;
@@ -87,10 +88,19 @@ pub struct PlanPart {
     pub played_by: String,
     /// Whether that scheduler knew how long jobs would run, which none does in reality.
     pub knows_the_future: bool,
+    /// The time that its costs and node hours are for. Absent for a reference policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window: Option<WindowPart>,
+    /// What the figures come to, in words. Absent for a reference policy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<PlanVerdict>,
     pub groups: Vec<GroupPart>,
     /// Nodes and demand over time, with the first seed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub supply: Vec<PoolSupply>,
+    /// The figures of all jobs with the seed whose cost is the middle one. The middles of parts would not add up.
+    #[serde(skip)]
+    middle_seed: BTreeMap<Figure, Measured<f64>>,
     #[serde(skip)]
     pub reference: Option<Policy>,
     /// The date of the first moment of `supply`, in microseconds since 1970.
@@ -135,11 +145,24 @@ impl PlanPart {
             figures,
             group,
         };
+        let bands = bands(&simulated.figures);
+        let is_middle = |seed: &BTreeMap<Figure, Measured<f64>>, figure: Figure| {
+            let middle = bands.get(&Group::All).and_then(|all| all.get(&figure));
+            seed.get(&figure).map(|one| one.value) == middle.map(|band| band.p50)
+        };
+        // Where all seeds cost the same, or the cost is unknown, the node hours decide.
+        let seeds = simulated.figures.iter().filter_map(|seed| seed.get(&Group::All));
+        let seeds = seeds.filter(|seed| is_middle(seed, Figure::CostPerWeek));
+        let middle_seed =
+            seeds.max_by_key(|seed| is_middle(seed, Figure::VmHours)).cloned().unwrap_or_default();
         PlanPart {
+            middle_seed,
+            window: simulated.window.map(|window| WindowPart::of(window, begins)),
+            verdict: simulated.window.map(|window| PlanVerdict::of(&case.scenario, &bands, window)),
             name: case.name.clone(),
             played_by: case.by.to_string(),
             knows_the_future: matches!(case.by, SimulatedBy::Reference(policy) if Policy::sees_run_times(policy)),
-            groups: bands(&simulated.figures).into_iter().map(group).collect(),
+            groups: bands.into_iter().map(group).collect(),
             supply: simulated.supply.clone(),
             reference: match case.by {
                 SimulatedBy::Reference(policy) => Some(policy),
@@ -157,6 +180,29 @@ impl PlanPart {
         }
     }
 
+    /// The cost of a week by reason; `None` if it is unknown. The parts add up to the middle of the seeds.
+    pub fn weekly_costs(&self) -> Option<Vec<f64>> {
+        self.weekly(&Figure::COSTS_BY_REASON)
+    }
+
+    /// The node hours behind those costs.
+    pub fn weekly_hours(&self) -> Option<Vec<f64>> {
+        self.weekly(&Figure::HOURS_BY_REASON)
+    }
+
+    fn weekly(&self, figures: &[Figure]) -> Option<Vec<f64>> {
+        let of = |figure: &Figure| Some(self.middle_seed.get(figure)?.value);
+        // Each seed draws other jobs for another load, so its window may differ from that of the first.
+        let cost = of(&Figure::Cost).zip(of(&Figure::CostPerWeek)).filter(|(cost, _)| *cost > 0.0);
+        let weeks = cost.map_or(self.window.as_ref()?.weeks, |(cost, weekly)| cost / weekly);
+        figures.iter().map(|figure| Some(of(figure)? / weeks)).collect()
+    }
+
+    /// The middle of each figure over all jobs; `None` if the plan lacks one.
+    pub fn middles(&self, figures: &[Figure]) -> Option<Vec<f64>> {
+        figures.iter().map(|figure| Some(self.figure(*figure)?.p50)).collect()
+    }
+
     /// The band of a figure over all jobs.
     pub fn figure(&self, figure: Figure) -> Option<&SeedBand> {
         self.groups.iter().find(|part| part.group == Group::All)?.figures.get(&figure)
@@ -168,6 +214,8 @@ impl PlanPart {
 pub struct StepPart {
     /// For example `+8 vCPU of standardDSv2Family`.
     pub step: String,
+    /// The figures after the step.
+    pub figures: BTreeMap<Figure, SeedBand>,
     pub changes: BTreeMap<Figure, FigureChange>,
 }
 
@@ -177,6 +225,8 @@ impl StepPart {
             Some((figure, FigureChange::of(figure, &Group::All, &base.figures, &simulated.figures)?))
         };
         let figures = [Figure::WaitMean, Figure::WaitP50, Figure::WaitP90, Figure::CostPerWeek];
-        StepPart { step, changes: figures.into_iter().filter_map(change).collect() }
+        let mut after = bands(&simulated.figures).remove(&Group::All).unwrap_or_default();
+        after.retain(|figure, _| figures.contains(figure));
+        StepPart { step, figures: after, changes: figures.into_iter().filter_map(change).collect() }
     }
 }

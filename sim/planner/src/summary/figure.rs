@@ -10,6 +10,11 @@ pub enum Figure {
     NeverFit,
     StillWaiting,
     StillRunning,
+    /// The part of the work that an overloaded pool leaves waiting at the end of the window; 0 if it keeps up. For all jobs, that
+    /// of the worst pool.
+    Overload,
+    /// How many nodes the work of a pool would keep busy throughout the window.
+    NodesOfWork,
     /// Jobs that the other figures are about.
     Jobs,
     WaitP50,
@@ -34,16 +39,29 @@ pub enum Figure {
     Cost,
     CostPerWeek,
     CostOfWork,
+    /// The part of nodes with jobs that no job had taken.
+    CostOfUnused,
     CostOfLostWork,
     CostOfCheckpoints,
     CostOfBoot,
     CostOfIdle,
     CostOfDrain,
     VmHours,
+    HoursOfWork,
+    HoursOfUnused,
+    HoursOfLostWork,
+    HoursOfCheckpoints,
+    HoursOfBoot,
+    HoursOfIdle,
+    HoursOfDrain,
     MostVms,
     Evictions,
-    /// The part of the VMs' time in which they did work that was kept.
+    /// The part of the VMs that did work which was kept. A job counts with its largest part of any resource of a VM.
     Use,
+    /// The part of the vCPU that were paid for which jobs had taken.
+    VcpuUse,
+    /// The same for GPUs. Absent if the nodes have none.
+    GpuUse,
 }
 
 /// How a figure is written.
@@ -70,13 +88,25 @@ impl Figure {
         Figure::WaitForOthers,
     ];
 
-    pub const COSTS_BY_REASON: [Figure; 6] = [
+    pub const COSTS_BY_REASON: [Figure; 7] = [
         Figure::CostOfWork,
+        Figure::CostOfUnused,
         Figure::CostOfLostWork,
         Figure::CostOfCheckpoints,
         Figure::CostOfBoot,
         Figure::CostOfIdle,
         Figure::CostOfDrain,
+    ];
+
+    /// The node hours behind each of the costs by reason.
+    pub const HOURS_BY_REASON: [Figure; 7] = [
+        Figure::HoursOfWork,
+        Figure::HoursOfUnused,
+        Figure::HoursOfLostWork,
+        Figure::HoursOfCheckpoints,
+        Figure::HoursOfBoot,
+        Figure::HoursOfIdle,
+        Figure::HoursOfDrain,
     ];
 
     pub fn unit(self) -> Unit {
@@ -96,10 +126,11 @@ impl Figure {
             | Figure::WaitP99
             | Figure::WaitWorst
             | Figure::WaitMean => Unit::Seconds,
-            Figure::Slowdown => Unit::Times,
-            Figure::Use => Unit::Part,
+            Figure::Slowdown | Figure::NodesOfWork => Unit::Times,
+            Figure::Use | Figure::VcpuUse | Figure::GpuUse | Figure::Overload => Unit::Part,
             Figure::VmHours => Unit::Hours,
             figure if Figure::WAITS_BY_LIMIT.contains(&figure) => Unit::Hours,
+            figure if Figure::HOURS_BY_REASON.contains(&figure) => Unit::Hours,
             _ => Unit::Dollars,
         }
     }
@@ -110,6 +141,8 @@ impl Figure {
             Figure::NeverFit => "jobs that can never start",
             Figure::StillWaiting => "jobs still waiting at the end",
             Figure::StillRunning => "jobs still running at the end",
+            Figure::Overload => "work left waiting by overload",
+            Figure::NodesOfWork => "nodes that the work keeps busy",
             Figure::Jobs => "jobs",
             Figure::WaitP50 => "median wait",
             Figure::WaitP90 => "90th percentile of waits",
@@ -126,19 +159,22 @@ impl Figure {
             Figure::WaitForStock => "waiting for the provider to have VMs",
             Figure::WaitForBoot => "waiting for a VM to boot",
             Figure::WaitForGang => "waiting for enough free nodes at once",
-            Figure::WaitForOthers => "waiting for jobs that come first",
+            Figure::WaitForOthers => "waiting behind a job for which free nodes are held",
             Figure::Cost => "cost",
             Figure::CostPerWeek => "cost a week",
-            Figure::CostOfWork => "work",
-            Figure::CostOfLostWork => "work that was lost and done again",
-            Figure::CostOfCheckpoints => "checkpoints",
-            Figure::CostOfBoot => "boots",
-            Figure::CostOfIdle => "idle nodes",
-            Figure::CostOfDrain => "nodes being released",
+            Figure::CostOfWork | Figure::HoursOfWork => "work",
+            Figure::CostOfUnused | Figure::HoursOfUnused => "unused part of busy nodes",
+            Figure::CostOfLostWork | Figure::HoursOfLostWork => "work done twice",
+            Figure::CostOfCheckpoints | Figure::HoursOfCheckpoints => "checkpoints",
+            Figure::CostOfBoot | Figure::HoursOfBoot => "boots",
+            Figure::CostOfIdle | Figure::HoursOfIdle => "idle nodes",
+            Figure::CostOfDrain | Figure::HoursOfDrain => "nodes being released",
             Figure::VmHours => "node hours",
             Figure::MostVms => "most nodes at once",
             Figure::Evictions => "evictions",
             Figure::Use => "use of the nodes",
+            Figure::VcpuUse => "vCPU in use",
+            Figure::GpuUse => "GPUs in use",
         }
     }
 }

@@ -25,8 +25,8 @@ fn vms_are_paid_while_they_boot_work_and_idle() {
     let pool = &outcome.pools[0];
     assert_eq!((pool.vms, pool.most_vms), (3, 3));
     let minutes = |time: u64| (time as f64 / MINUTE as f64).round() as u64;
-    let ByReason { work, boot, idle, .. } = pool.vm_time;
-    assert_eq!([work, boot, idle, pool.vm_time.total()].map(minutes), [30, 9, 15, 54]);
+    let ByReason { work, unused, boot, idle, .. } = pool.vm_time;
+    assert_eq!([work, unused, boot, idle, pool.vm_time.total()].map(minutes), [25, 5, 9, 15, 54]);
     assert_eq!(minutes(pool.cost.expect("the price is known").total() * HOUR / 1_000_000), 54);
 }
 
@@ -119,7 +119,9 @@ fn each_wait_is_ascribed_to_the_limit_that_caused_it() {
     let of = |team: &str, job: WorkloadJob| WorkloadJob { team: Some(Arc::from(team)), ..job };
     let jobs =
         [of("b", whole(0)), of("b", whole(1)), of("a", whole(2)), of("a", whole(3)), of("b", whole(4))];
-    assert_eq!(main(&plain, &jobs)[1], Some(Limit::Fairness));
+    assert_eq!(main(&plain, &jobs)[1], Some(Limit::Capacity), "the pool is full in any order");
+    let outcome = simulated(&workload(jobs), &plain, 1);
+    assert!(outcome.jobs[1].overtaken >= Millis(HOUR) && outcome.jobs[2].overtaken == Millis(0));
 }
 
 #[test]
