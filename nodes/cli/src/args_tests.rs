@@ -89,6 +89,7 @@ fn plans_are_made_for_a_cluster_a_trace_or_a_file() {
         "tidegate plan --from-cluster 30d --trace t.csv",
         "tidegate plan --trace t.csv --nodes 0",
         "tidegate plan --trace t.csv --dates european",
+        "tidegate plan --trace t.csv --columns colour=red",
         "tidegate plan --compare-with esay",
         "tidegate plan --seeds 0",
     ] {

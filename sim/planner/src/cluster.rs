@@ -44,4 +44,4 @@ pub use waits::{Limit, WaitsByLimit};
 pub use window::CostWindow;
 
 pub(super) use shakes::shakes;
-pub(super) use submission::open_pools;
+pub(super) use submission::{open_pools, startable};

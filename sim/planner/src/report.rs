@@ -3,10 +3,12 @@
 mod chart;
 mod page;
 mod part;
+mod reading;
 mod rows;
 
 pub use page::page;
 pub use part::{GroupPart, JobsPart, PlanPart, ReasonPart, StepPart};
+pub use reading::ReadingPart;
 pub use rows::rows;
 
 pub use super::summary::words;

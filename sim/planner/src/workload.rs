@@ -9,6 +9,7 @@ use tidegate_sim_base::Micros;
 
 pub mod generate;
 pub mod reactions;
+pub mod reading;
 pub mod rows;
 pub mod scale;
 pub mod spot;
@@ -18,7 +19,9 @@ pub use generate::Generator;
 pub use reactions::{Reaction, reactions};
 pub use rows::{RowCounts, RowRule};
 pub use spot::{SpotTraces, read_spot};
-pub use trace::{DateOrder, SwfRules, TraceError, TraceFormat, TraceOptions, read, read_swf_rows};
+pub use trace::{
+    ColumnNames, DateOrder, SwfRules, TraceError, TraceFormat, TraceOptions, read, read_swf_rows,
+};
 
 /// Jobs in the order of their submission.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -34,6 +37,8 @@ pub struct Workload {
     pub rows: RowCounts,
     /// What a reader of the plan must know about these jobs: assumptions where the trace says nothing, as sentences.
     pub notes: Vec<String>,
+    /// How the trace was understood.
+    pub reading: reading::TraceReading,
 }
 
 /// A job as it was submitted, and how long it then really ran.

@@ -42,6 +42,24 @@ fn the_planner_predicts_when_runs_of_a_full_cluster_had_started() -> Result<()> 
 }
 
 #[test]
+fn runs_that_still_run_or_wait_are_planned_for_and_named_first() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.apply("{name: one, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}")?;
+    let file =
+        cluster.job("{type: command, compute: one, command: sleep 600, tidegate: {expected_time: 10min}}")?;
+    for run in ["runs", "waits"] {
+        cluster.tidegate(["submit", &file, "--name", run])?.succeeded()?;
+    }
+    cluster.wait_for_state("runs", "Running")?;
+    let report = cluster.json(["plan", "--from-cluster", "1h", "--seeds", "1"])?;
+    let backlog = &report["jobs"]["read"]["backlog"];
+    assert_eq!([&report["jobs"]["jobs"], &backlog["running"], &backlog["waiting"]], [2, 1, 1], "{report}");
+    let said = cluster.tidegate(["plan", "--from-cluster", "1h", "--seeds", "1"])?.succeeded()?.stdout;
+    assert!(said.starts_with("Backlog: when the jobs were listed, 1 still waited"), "{said}");
+    Ok(())
+}
+
+#[test]
 fn a_pool_file_is_judged_before_it_is_applied() -> Result<()> {
     let cluster = TestCluster::up()?;
     cluster.apply("{name: one, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}")?;

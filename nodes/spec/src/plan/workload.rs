@@ -16,6 +16,8 @@ pub enum PlanWorkload {
         format: Option<String>,
         dates: Option<String>,
         node_gpus: Option<u32>,
+        /// Each is `FIELD=COLUMN`, or the name of the next column of a table without names.
+        columns: Vec<String>,
         /// In percent of the trace.
         load: u32,
     },
@@ -58,7 +60,7 @@ pub struct PlanJobSize {
 }
 
 const TRACE: MapSchema =
-    MapSchema { known: &["trace", "format", "dates", "node_gpus", "load"], read_only: &[] };
+    MapSchema { known: &["trace", "format", "dates", "node_gpus", "columns", "load"], read_only: &[] };
 const DRAWN: MapSchema = MapSchema { known: &["generate", "load"], read_only: &[] };
 const GENERATE: MapSchema = MapSchema {
     known: &["length", "begins", "jobs_per_hour", "run_time", "overestimate", "sizes", "teams"],
@@ -91,8 +93,19 @@ impl PlanWorkload {
             format: fields.text("format")?,
             dates: fields.text("dates")?,
             node_gpus: fields.read("node_gpus", |field| field.count(1))?,
+            columns: fields.read("columns", columns)?.unwrap_or_default(),
             load,
         })
+    }
+}
+
+/// A map from fields to columns, a list of all columns, or a text as for `--columns`.
+fn columns(field: &Field<'_>) -> Result<Vec<String>, SpecError> {
+    let choice = |(name, column): (&str, Field<'_>)| Ok(format!("{name}={}", column.text()?));
+    match &field.node.value {
+        Value::Map(_) => field.entries()?.into_iter().map(choice).collect(),
+        Value::List(_) => field.list()?.iter().map(Field::text).collect(),
+        _ => Ok(field.text()?.split(',').map(str::to_owned).collect()),
     }
 }
 

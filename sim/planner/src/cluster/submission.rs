@@ -113,3 +113,12 @@ pub(crate) fn open_pools(pools: &[PlannedPool], job: &WorkloadJob) -> impl Itera
     };
     (0..pools.len()).filter(is_open)
 }
+
+/// The jobs that some pool of a scenario can hold.
+pub(crate) fn startable<'a>(
+    scenario: &'a Scenario,
+    jobs: &'a [WorkloadJob],
+) -> impl Iterator<Item = &'a WorkloadJob> {
+    let choice = PoolChoice::of(scenario);
+    jobs.iter().filter(move |job| choice.pool(job).is_ok())
+}

@@ -32,6 +32,9 @@ pub struct JobsPart {
     pub rows_left_out: Vec<ReasonPart>,
     /// So many rows were left out that the others may not stand for all.
     pub is_doubtful: bool,
+    /// Absent for jobs that were drawn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read: Option<super::ReadingPart>,
 }
 
 /// Rows of a trace that a rule has changed or left out.
@@ -69,6 +72,7 @@ impl JobsPart {
             rows_repaired: reasons(repaired),
             rows_left_out: reasons(left_out),
             is_doubtful: workload.rows.are_doubtful(),
+            read: None,
         }
     }
 }

@@ -32,6 +32,11 @@ pub struct RowRule(pub &'static str);
 impl RowRule {
     /// `sacct` lists the steps of a job below the job itself. Nothing is lost without them.
     pub const STEP: RowRule = RowRule("it is a step of a job that has a row of its own");
+    /// Exports that were joined overlap.
+    pub const TWICE: RowRule = RowRule("its job has another row too");
+    /// Logs have other events too, and tables repeat their names or end with a sum.
+    pub const NO_JOB: RowRule =
+        RowRule("it is a heading, a sum, or a record of something other than a job's end");
 }
 
 impl fmt::Display for RowRule {
@@ -56,9 +61,11 @@ impl RowCounts {
 
     /// Whether so many jobs were left out that the others may not represent the trace.
     pub fn are_doubtful(&self) -> bool {
-        let steps = self.left_out.get(&RowRule::STEP).map_or(0, |rows| rows.count);
-        let lost = self.left_out.values().map(|rows| rows.count).sum::<u64>() - steps;
-        lost * 100 > (self.total() - steps) * DOUBTFUL_PERCENT
+        let harmless = [RowRule::STEP, RowRule::TWICE, RowRule::NO_JOB];
+        let harmless: u64 =
+            harmless.iter().filter_map(|rule| self.left_out.get(rule)).map(|rows| rows.count).sum();
+        let lost = self.left_out.values().map(|rows| rows.count).sum::<u64>() - harmless;
+        lost * 100 > (self.total() - harmless) * DOUBTFUL_PERCENT
     }
 
     /// The number of rows of the trace.

@@ -81,6 +81,7 @@ pub fn scale(workload: &Workload, percent: u32, seed: u64) -> (Workload, ScaledL
         processors: workload.processors,
         rows: workload.rows.clone(),
         notes: workload.notes.clone(),
+        reading: workload.reading.clone(),
     };
     (scaled, growth)
 }

@@ -71,6 +71,9 @@ impl Series {
     }
 }
 
+/// Why such a file is refused as a trace of jobs.
+pub(crate) const NO_JOBS: &str = "this is a spot trace: when VMs were available, not which jobs ran";
+
 /// Whether a table has a series in its rows.
 pub(crate) fn is_header(header: &Header) -> bool {
     header.has(&["starts"]) && header.has(&["ends"]) && header.has(&["available", "usdperh"])

@@ -6,32 +6,47 @@
 //! table     lines -> the fields of rows, by column name
 //! values    fields -> numbers, durations, amounts
 //! dates     fields -> moments
-//! swf, sacct, jobs_table, history    rows -> drafts of jobs, one module for each format
+//! units     fields -> durations and sizes, in the unit of the value or of its column
+//! jobs_table, logs, json_jobs    text -> rows of named values
+//! systems   what each scheduler calls the fields of a job
+//! reader    rows of named values -> drafts of jobs
+//! swf, history    formats with rules of their own -> drafts of jobs
 //! drafts    drafts -> the workload, and the account of its rows
 //! ```
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::BufRead;
 use std::str::FromStr;
 
-use super::{Workload, spot};
+use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::time::WallMicros;
+
+use super::Workload;
 
 mod dates;
 mod drafts;
 mod error;
+mod fields;
+mod headerless;
 mod history;
 mod jobs_table;
 pub(crate) mod json;
+mod json_jobs;
 mod lines;
-mod sacct;
+mod logs;
+mod reader;
 mod size;
 mod swf;
+mod systems;
 pub(crate) mod table;
 pub(crate) mod text;
+mod units;
 pub(crate) mod values;
 
 pub use dates::{DateOrder, UnknownDateOrder};
 pub use error::TraceError;
+pub use fields::{ColumnNames, UnknownJobField};
 pub use swf::{SwfRules, read_swf_rows};
 
 pub(crate) use error::RowRefusal;
@@ -48,11 +63,27 @@ pub struct TraceOptions {
     pub swf: SwfRules,
     /// GPUs of a node. A job with more becomes a distributed job, if the trace does not say its number of nodes.
     pub node_gpus: u32,
+    pub columns: ColumnNames,
+    /// What a node of each VM size has, by the size's name in lower case.
+    pub vm_sizes: BTreeMap<String, Resources>,
+    /// When the file was saved. Dates without a year are before it.
+    pub saved: Option<WallMicros>,
+    /// From when and until when the jobs were watched, if that is known. Jobs that had not ended count in this time.
+    pub watched: Option<(WallMicros, WallMicros)>,
 }
 
 impl Default for TraceOptions {
     fn default() -> TraceOptions {
-        TraceOptions { format: None, dates: None, swf: SwfRules::default(), node_gpus: 8 }
+        TraceOptions {
+            format: None,
+            dates: None,
+            swf: SwfRules::default(),
+            node_gpus: 8,
+            columns: ColumnNames::default(),
+            vm_sizes: BTreeMap::new(),
+            saved: None,
+            watched: None,
+        }
     }
 }
 
@@ -64,8 +95,18 @@ pub enum TraceFormat {
     Sacct,
     /// A table with a job in each row, such as those of Philly, openb, Batsim and Tiresias, or one's own.
     Table,
-    /// Runs as Tidegate prints them, or the `cluster_job_log` of Philly.
+    /// Any jobs in JSON, such as runs as Tidegate prints them, or the `cluster_job_log` of Philly.
     Json,
+    /// An accounting log of PBS or Torque, or what `qstat -f` prints.
+    Pbs,
+    /// LSF's `lsb.acct`, or what `bjobs -o` prints.
+    Lsf,
+    /// Grid Engine's accounting file, or what `qacct -j` prints.
+    Sge,
+    /// What `az ml job list` prints.
+    AzureMl,
+    /// What `kubectl get jobs -o json` prints.
+    Kubernetes,
 }
 
 impl fmt::Display for TraceFormat {
@@ -75,13 +116,20 @@ impl fmt::Display for TraceFormat {
             TraceFormat::Sacct => "sacct",
             TraceFormat::Table => "table",
             TraceFormat::Json => "json",
+            TraceFormat::Pbs => "pbs",
+            TraceFormat::Lsf => "lsf",
+            TraceFormat::Sge => "sge",
+            TraceFormat::AzureMl => "azureml",
+            TraceFormat::Kubernetes => "kubernetes",
         })
     }
 }
 
 /// No format of traces has this name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{name}` is no format of traces; the formats are swf, sacct, table and json")]
+#[error(
+    "`{name}` is no format of traces; the formats are swf, sacct, table, json, pbs, lsf, sge, azureml and kubernetes"
+)]
 pub struct UnknownTraceFormat {
     name: String,
 }
@@ -95,6 +143,11 @@ impl FromStr for TraceFormat {
             "sacct" | "slurm" => Ok(TraceFormat::Sacct),
             "table" | "csv" | "philly" | "openb" | "batsim" | "tiresias" => Ok(TraceFormat::Table),
             "json" | "tidegate" => Ok(TraceFormat::Json),
+            "pbs" | "torque" => Ok(TraceFormat::Pbs),
+            "lsf" => Ok(TraceFormat::Lsf),
+            "sge" | "gridengine" => Ok(TraceFormat::Sge),
+            "azureml" | "azure" => Ok(TraceFormat::AzureMl),
+            "kubernetes" | "k8s" => Ok(TraceFormat::Kubernetes),
             _ => Err(UnknownTraceFormat { name: error::excerpt(text) }),
         }
     }
@@ -103,31 +156,33 @@ impl FromStr for TraceFormat {
 /// Reads a trace, also a gzipped one. The jobs are in the order of their submission.
 pub fn read(reader: impl BufRead, options: &TraceOptions) -> Result<Workload, TraceError> {
     let text = text::decode(reader)?;
-    let format = options.format.or_else(|| text.begins_as_json().then_some(TraceFormat::Json));
-    if format == Some(TraceFormat::Json) {
-        return history::read(text, options);
+    let format = options.format;
+    let system = systems::SYSTEMS.into_iter().find(|system| Some(system.format) == format);
+    let is_json = match format {
+        Some(TraceFormat::Json | TraceFormat::AzureMl | TraceFormat::Kubernetes) => true,
+        Some(TraceFormat::Swf | TraceFormat::Table) => false,
+        _ => text.begins_as_json(),
+    };
+    let has_names = !options.columns.header.is_empty();
+    if is_json && has_names {
+        return Err(TraceError::new("JSON names its values itself; write `--columns FIELD=KEY,...`"));
+    }
+    if is_json {
+        return json_jobs::read(text, system, options);
     }
     let mut lines = Lines::new(text.reader());
-    match format {
-        Some(TraceFormat::Swf) => swf::read(lines, options),
-        None if swf::begins(lines.look()?) => swf::read(lines, options),
-        Some(TraceFormat::Sacct) => sacct::read(table::Table::open(lines, &sacct::is_header)?, options),
-        Some(_) => jobs_table::read(table::Table::open(lines, &jobs_table::is_header)?, options),
-        None => {
-            let known = |header: &table::Header| {
-                spot::is_header(header) || sacct::is_header(header) || jobs_table::is_header(header)
-            };
-            let table = table::Table::open(lines, &known)?;
-            if spot::is_header(table.header()) {
-                let problem = "this is a spot trace: when VMs were available, not which jobs ran";
-                return Err(TraceError::at(table.header().line, problem));
-            }
-            if sacct::is_header(table.header()) {
-                sacct::read(table, options)
-            } else {
-                jobs_table::read(table, options)
-            }
+    let first = lines.look()?;
+    if format == Some(TraceFormat::Swf) || (format.is_none() && !has_names && swf::begins(first)) {
+        if !options.columns.is_empty() {
+            return Err(TraceError::new(
+                "the columns of the Standard Workload Format are fixed; leave out `--columns`",
+            ));
         }
+        return swf::read(lines, options);
+    }
+    match logs::form(first).filter(|form| !has_names && format.is_none_or(|format| format == form.0.format)) {
+        Some(form) => logs::read(lines, form, options),
+        None => jobs_table::read(lines, system, options),
     }
 }
 

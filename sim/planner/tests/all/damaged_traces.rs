@@ -3,9 +3,10 @@
 use std::path::Path;
 
 use tidegate_planner::workload::{DateOrder, TraceOptions, read, read_spot};
+use tidegate_scheduler::time::WallMicros;
 use tidegate_sim_base::Random;
 
-const DAMAGES: u64 = 1000;
+const DAMAGES: u64 = 400;
 
 /// Replaces, removes or repeats parts of a text.
 fn damage(text: &[u8], random: &mut Random) -> Vec<u8> {
@@ -34,14 +35,15 @@ fn damaged_traces_are_read_or_refused() {
     let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds/trace");
     let mut files: Vec<_> = seeds.read_dir().expect("the seeds").map(|file| file.unwrap().path()).collect();
     files.sort();
-    assert!(files.len() >= 8, "{files:?}");
+    assert!(files.len() >= 20, "{files:?}");
     let (mut read_well, mut refused) = (0, 0);
     for file in files {
         let text = std::fs::read(&file).unwrap();
         let mut random = Random::stream(1, &file.file_name().unwrap().to_string_lossy());
         for _ in 0..DAMAGES {
             let damaged = damage(&text, &mut random);
-            let options = TraceOptions { dates: Some(DateOrder::DayFirst), ..TraceOptions::default() };
+            let saved = Some(WallMicros(1_800_000_000_000_000));
+            let options = TraceOptions { dates: Some(DateOrder::DayFirst), saved, ..TraceOptions::default() };
             let _spot = read_spot(&damaged[..]);
             match read(&damaged[..], &options) {
                 Ok(workload) => {

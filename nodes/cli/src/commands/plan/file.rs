@@ -13,7 +13,7 @@ use tidegate_planner::scenario::{
 };
 use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
 use tidegate_planner::workload::generate::{JobSize, RunTimes};
-use tidegate_planner::workload::{DateOrder, Generator, TraceFormat, TraceOptions, Workload};
+use tidegate_planner::workload::{ColumnNames, DateOrder, Generator, TraceFormat, TraceOptions, Workload};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::{
@@ -147,12 +147,12 @@ impl TraceCache<'_> {
     }
 
     fn jobs(&mut self, spec: &PlanSpec) -> Result<Jobs, CliError> {
-        let (path, format, dates, node_gpus, load) = match &spec.workload {
+        let (path, format, dates, node_gpus, columns, load) = match &spec.workload {
             PlanWorkload::Drawn { generator: drawn, load } => {
                 return Ok(Jobs { source: StudyWorkload::Drawn(Arc::new(generator(drawn))), load: *load });
             }
-            PlanWorkload::Trace { path, format, dates, node_gpus, load } => {
-                (path, format, dates, node_gpus, *load)
+            PlanWorkload::Trace { path, format, dates, node_gpus, columns, load } => {
+                (path, format, dates, node_gpus, columns, *load)
             }
         };
         let wrong = |key: &str, what: String| spec.error(&format!("workload.{key}"), what);
@@ -168,6 +168,8 @@ impl TraceCache<'_> {
                 .transpose()
                 .map_err(|what| wrong("dates", what.to_string()))?,
             node_gpus: node_gpus.unwrap_or(TraceOptions::default().node_gpus),
+            columns: ColumnNames::of(columns.iter().map(String::as_str))
+                .map_err(|what| wrong("columns", what.to_string()))?,
             ..TraceOptions::default()
         };
         let known = format!("{path} {options:?}");

@@ -36,7 +36,8 @@ fn wrong_files_are_refused_with_the_line_and_a_remedy() {
         (trace, "load: 150%", 1, "with `trace: FILE` or `generate:`"),
         (trace, "trace: jobs.csv\n  load: 1.5", 3, "expected percent from 1%"),
         (trace, "trace: jobs.csv\n  dates: european", 3, "write `day-first`"),
-        (trace, "trace: jobs.csv\n  format: parquet", 3, "the formats are swf, sacct, table and json"),
+        (trace, "trace: jobs.csv\n  format: parquet", 3, "the formats are swf, sacct, table, json, pbs"),
+        (trace, "trace: jobs.csv\n  columns: {colour: cpus}", 3, "`colour` is no field of a job"),
         (pool, "max_instances: 8\n    boot: soon", 7, "a duration such as 90s"),
         (pool, "max_instances: 8\n    boot: [5min, 1min]", 7, "from the shortest to the longest"),
         (pool, "max_instances: 8\n    evictions: 5%", 7, "such as 10%/h"),
@@ -72,4 +73,14 @@ fn a_variation_keeps_what_it_does_not_name() {
     assert_eq!((today.scenario.pools[0].max_nodes, more.scenario.pools[0].max_nodes), (8, 12));
     assert_eq!(today.scenario.sizes, more.scenario.sizes);
     assert_eq!(more.name, "more");
+}
+
+#[test]
+fn columns_are_a_map_a_list_or_a_text() {
+    for columns in ["{duration: 'duration:min'}", "'duration=duration:min'", "[submit, 'duration:min', cpus]"]
+    {
+        let read = read_with("trace: jobs.csv", &format!("trace: jobs.csv\n  columns: {columns}"));
+        let read = read.unwrap_or_else(|error| panic!("{error}"));
+        assert_eq!(read.cases[0].jobs.of_seed(1).unwrap().jobs[0].runs, Micros::seconds(3600), "{columns}");
+    }
 }

@@ -5,9 +5,9 @@ use super::sizes::Sizes;
 use super::turnaround::Turnaround;
 use crate::error::CliError;
 use serde_json::Value;
-use std::collections::BTreeMap;
-use std::time::Duration;
-use tidegate_api::{PoolView, QuotaView, RunDetails};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tidegate_api::{PoolView, QuotaView, RunDetails, RunState};
 use tidegate_client::{Client, RunSelection};
 use tidegate_planner::report::words::span;
 use tidegate_planner::scenario::{Evictions, PlannedPool, PlannedQuota, PricedSize, Scenario, Spread};
@@ -15,7 +15,7 @@ use tidegate_planner::workload::{TraceFormat, TraceOptions, Workload, read};
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::{Backfill, PoolPolicy, Preemption};
 use tidegate_scheduler::resources::{Resources, Tier};
-use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::time::{Millis, WallMicros};
 
 /// Runs that the server lists at once.
 const PAGE: usize = 1000;
@@ -32,7 +32,7 @@ pub(super) struct History {
 }
 
 impl History {
-    /// The runs that were submitted in this span up to now.
+    /// The runs that were submitted in this span up to now, and earlier ones that have not ended.
     pub(super) fn read(client: &Client, span: Duration, sizes: &Sizes) -> Result<History, CliError> {
         let details = runs(client, span)?;
         if details.is_empty() {
@@ -40,7 +40,14 @@ impl History {
             return Err(CliError::Usage(what.to_owned()));
         }
         let json = serde_json::to_vec(&details).map_err(anyhow::Error::from)?;
-        let options = TraceOptions { format: Some(TraceFormat::Json), ..TraceOptions::default() };
+        let now = client
+            .server_time()
+            .unwrap_or_else(SystemTime::now)
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        let wall = |at: Duration| WallMicros(u64::try_from(at.as_micros()).unwrap_or(u64::MAX));
+        let watched = Some((wall(now.saturating_sub(span)), wall(now)));
+        let options = TraceOptions { format: Some(TraceFormat::Json), watched, ..TraceOptions::default() };
         let mut workload =
             read(json.as_slice(), &options).map_err(|error| CliError::Usage(error.to_string()))?;
         let runs: Vec<RunDetails> = details
@@ -67,20 +74,25 @@ impl History {
     }
 }
 
-/// All runs of this span with what they need, which lists do not say.
+/// All runs of this span and all that have not ended, with what they need, which lists do not say.
 fn runs(client: &Client, span: Duration) -> Result<Vec<Value>, CliError> {
-    let (mut details, mut cursor) = (Vec::new(), None::<String>);
-    loop {
-        let recent = RunSelection { since: Some(format!("{}s", span.as_secs())), ..RunSelection::default() };
-        let page = client.runs(&recent, PAGE, cursor.take())?;
-        for run in &page.items {
-            details.push(client.run_json(&run.name)?);
-        }
-        match page.next_cursor {
-            Some(next) => cursor = Some(next),
-            None => return Ok(details),
+    let recent = RunSelection { since: Some(format!("{}s", span.as_secs())), ..RunSelection::default() };
+    let states = RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
+    let (mut details, mut known) = (Vec::new(), BTreeSet::new());
+    for selection in [recent, RunSelection { states, ..RunSelection::default() }] {
+        let mut cursor = None;
+        loop {
+            let page = client.runs(&selection, PAGE, cursor)?;
+            for run in page.items.iter().filter(|run| known.insert(run.name.clone())) {
+                details.push(client.run_json(&run.name)?);
+            }
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                break;
+            }
         }
     }
+    Ok(details)
 }
 
 /// The VM sizes of the pools, each once. Their capacity is what the server says.

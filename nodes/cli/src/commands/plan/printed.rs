@@ -14,7 +14,7 @@ const MOST_TEAMS: usize = 12;
 
 /// What had not ended comes first, then waits and cost as bands.
 pub(super) fn summary(report: &PlanReport) -> String {
-    let mut parts = vec![jobs(report)];
+    let mut parts: Vec<String> = report.jobs.backlog().into_iter().chain([jobs(report)]).collect();
     if !report.is_complete {
         parts.push("The simulations were stopped early, so these figures are preliminary.".to_owned());
     }
@@ -74,16 +74,18 @@ fn teams(report: &PlanReport) -> Option<String> {
 }
 
 fn assumed(report: &PlanReport) -> Option<String> {
-    (!report.assumptions.is_empty()).then(|| format!("\nassumed\n- {}", report.assumptions.join("\n- ")))
+    let assumed =
+        (!report.assumptions.is_empty()).then(|| format!("\nassumed\n- {}", report.assumptions.join("\n- ")));
+    super::trace::what_was_read(&report.jobs)
+        .into_iter()
+        .chain(assumed)
+        .reduce(|read, assumed| format!("{read}\n{assumed}"))
 }
 
 fn jobs(report: &PlanReport) -> String {
     let jobs = &report.jobs;
     let left_out: u64 = jobs.rows_left_out.iter().map(|part| part.rows).sum();
-    let reasons = jobs.rows_left_out.iter().map(|part| format!("{}: {}", part.reason, part.rows));
-    let reasons = reasons.collect::<Vec<_>>().join(", ");
-    let out =
-        if left_out > 0 { format!("; {left_out} rows were left out ({reasons})") } else { String::new() };
+    let out = if left_out > 0 { format!("; {left_out} rows were left out") } else { String::new() };
     let doubt = if jobs.is_doubtful { ", so many that this plan is doubtful" } else { "" };
     let seeds = match report.seeds.len() {
         0 => String::new(),

@@ -147,7 +147,8 @@ impl Study {
             title: self.title.clone(),
             is_complete: !progress.is_interrupted(),
             seeds: base.map(|simulated| simulated.seeds.clone()).unwrap_or_default(),
-            jobs: JobsPart::of(self.source.clone(), &workload),
+            jobs: JobsPart::of(self.source.clone(), &workload)
+                .simulated_in(cases.first().map(|case| &case.scenario), &workload),
             back_test: self.back_test(&workload)?,
             answers,
             plans,

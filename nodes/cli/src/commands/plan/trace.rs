@@ -6,17 +6,25 @@ use clap::Args;
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
-use tidegate_planner::workload::{DateOrder, TraceFormat, TraceOptions, Workload, read};
+use std::time::UNIX_EPOCH;
+use tidegate_planner::report::JobsPart;
+use tidegate_planner::workload::{ColumnNames, DateOrder, TraceFormat, TraceOptions, Workload, read};
+use tidegate_provider::Catalogue;
+use tidegate_scheduler::time::WallMicros;
 
 #[derive(Debug, Args)]
 pub(super) struct TraceArgs {
-    /// Jobs to simulate: a log in the Standard Workload Format, what `sacct` prints, a table with a job in each row, or runs
-    /// as `tidegate run list -o json` prints them; also gzipped
+    /// Jobs to simulate: those of Azure ML, Slurm, PBS, LSF, Grid Engine, Kubernetes or Tidegate, a log in the Standard
+    /// Workload Format, or a table with a job in each row; also gzipped
     #[arg(long, value_name = "FILE")]
     pub(super) trace: Option<PathBuf>,
-    /// Format of the trace: swf, sacct, table or json [default: found from its first lines]
+    /// Format of the trace: azureml, sacct, pbs, lsf, sge, kubernetes, swf, table or json [default: found from its first lines]
     #[arg(long, value_name = "FORMAT", requires = "trace")]
     pub(super) format: Option<TraceFormat>,
+    /// What the trace's columns mean, such as submit=when,duration=took:min,gpus=cards; or, if it has no line of names,
+    /// all of them in their order
+    #[arg(long, value_name = "LIST", requires = "trace")]
+    pub(super) columns: Option<ColumnNames>,
     /// How to read dates such as 03/04/2017: day-first or month-first
     #[arg(long, value_name = "ORDER")]
     pub(super) dates: Option<DateOrder>,
@@ -35,6 +43,7 @@ impl TraceArgs {
             format: self.format,
             dates: self.dates,
             node_gpus: self.node_gpus,
+            columns: self.columns.clone().unwrap_or_default(),
             ..TraceOptions::default()
         };
         let workload = read_file(path, &options)?;
@@ -46,11 +55,30 @@ impl TraceArgs {
 
 pub(super) fn read_file(path: &Path, options: &TraceOptions) -> Result<Workload, CliError> {
     let file = File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let workload = read(BufReader::new(file), options)
+    let saved = file
+        .metadata()
+        .and_then(|about| about.modified())
+        .ok()
+        .and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    let options = TraceOptions {
+        saved: saved.map(|saved| WallMicros(saved.as_secs().saturating_mul(1_000_000))),
+        vm_sizes: Catalogue::builtin()
+            .sizes()
+            .map(|size| (size.name.to_lowercase(), size.capacity))
+            .collect(),
+        ..options.clone()
+    };
+    let workload = read(BufReader::new(file), &options)
         .map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))?;
     if workload.jobs.is_empty() {
         Err(CliError::Usage(format!("{}: the trace has no job that can be used", path.display())))
     } else {
         Ok(workload)
     }
+}
+
+/// The columns, units and repairs, so that a misreading shows in the terminal.
+pub(super) fn what_was_read(jobs: &JobsPart) -> Option<String> {
+    let lines = [jobs.what_was_read(), jobs.rules()].concat();
+    (!lines.is_empty()).then(|| format!("\nread\n- {}", lines.join("\n- ")))
 }

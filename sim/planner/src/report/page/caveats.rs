@@ -28,6 +28,7 @@ pub(super) fn first_lines(report: &PlanReport) -> String {
             "The simulations were stopped before their end, so these figures are preliminary.".to_owned(),
         );
     }
+    warnings.splice(0..0, jobs.backlog());
     if jobs.is_doubtful {
         warnings.push(
             "More than 5 % of the rows could not be used. The plan may not hold for the whole trace."
@@ -77,8 +78,9 @@ pub(super) fn assumptions(report: &PlanReport) -> String {
     let rows = std::iter::once(used)
         .chain(jobs.rows_repaired.iter().map(|part| row("repaired", part)))
         .chain(jobs.rows_left_out.iter().map(|part| row("left out", part)));
+    let read: String = jobs.what_was_read().iter().map(|text| format!("<li>{}</li>", escape(text))).collect();
     format!(
-        "<section><h2>What was assumed</h2>\n<ul>{items}</ul>\n<h3>Rows of the trace: {}</h3>\n{}</section>\n",
+        "<section><h2>What was assumed</h2>\n<ul>{items}</ul>\n<h3>Rows of the trace: {}</h3>\n<ul>{read}</ul>\n{}</section>\n",
         number(jobs.rows as f64),
         super::table(&super::headings(["", "rows", "why", "first lines"]), rows)
     )

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use tidegate_sim_base::Micros;
 use time::{Date, Month, PrimitiveDateTime, Time, UtcOffset};
 
 /// A trace that counts from its own begin never reaches this many seconds, which are 31 years. Dates since 2001 do.
@@ -59,6 +60,13 @@ impl TraceTime {
             TraceTime::Elapsed(micros) | TraceTime::Date(micros) => micros,
         }
     }
+
+    pub(crate) fn after(self, time: Micros) -> TraceTime {
+        match self {
+            TraceTime::Elapsed(micros) => TraceTime::Elapsed(micros.saturating_add_unsigned(time.0)),
+            TraceTime::Date(micros) => TraceTime::Date(micros.saturating_add_unsigned(time.0)),
+        }
+    }
 }
 
 /// A date and what is known about its zone.
@@ -106,6 +114,35 @@ pub(crate) fn date(text: &str, order: Option<DateOrder>) -> Result<ReadDate, Dat
         ..0 => Err(DateProblem::NoDate),
         _ => Ok(ReadDate { micros, has_zone: offset.is_some() }),
     }
+}
+
+/// The number of a month from its English name.
+pub(crate) fn month(word: &str) -> Option<usize> {
+    const NAMES: &str =
+        "january february march april may june july august september october november december";
+    let word = word.to_ascii_lowercase();
+    NAMES.split(' ').position(|name| word.len() >= 3 && name.starts_with(&word)).map(|at| at + 1)
+}
+
+/// Rewrites `Thu Dec  7 19:14:55 2017` or `7-Dec-2017 7:14 PM` as the year, if it has one, and `12-7 19:14:55`.
+pub(crate) fn spelled(text: &str) -> Option<(Option<i32>, String)> {
+    // LSF marks how it knows a time by a letter.
+    const SKIPPED: [&str; 10] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun", "L", "E", "X"];
+    let (mut year, mut named, mut day, mut clock) = (None, None, None, String::new());
+    let words = text.split([' ', ',']).flat_map(|word| {
+        let is_day = word.contains(char::is_alphabetic) && !word.contains(':');
+        word.split(move |c| is_day && matches!(c, '-' | '/'))
+    });
+    for word in words.filter(|word| !word.is_empty() && !SKIPPED.contains(word)) {
+        match (word.parse::<u16>().ok().filter(|_| !word.starts_with('+')), month(word)) {
+            (Some(number), _) if word.len() == 4 && year.is_none() => year = Some(i32::from(number)),
+            (Some(number), _) if day.is_none() => day = Some(number),
+            (Some(_), _) => return None,
+            (None, Some(number)) => named = Some(number),
+            (None, None) => clock.extend([" ", word]),
+        }
+    }
+    Some((year, format!("{}-{}{clock}", named?, day?)))
 }
 
 fn calendar_day(text: &str, order: Option<DateOrder>) -> Result<Date, DateProblem> {

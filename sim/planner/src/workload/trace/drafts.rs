@@ -1,23 +1,43 @@
 //! Jobs as their rows describe them, and how they become a workload.
 
-use std::collections::HashSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use tidegate_scheduler::time::WallMicros;
 
+use super::super::reading::{TraceReading, WorkHours};
 use super::super::{RowCounts, RowRule, Workload, WorkloadJob};
 use super::dates::TraceTime;
-use super::{RowRefusal, TraceError};
+use super::{RowRefusal, TraceError, TraceOptions};
 use tidegate_sim_base::Micros;
 
 pub(crate) const NEVER_RAN: RowRule = RowRule("it never ran");
 pub(crate) const NOT_SUBMITTED: RowRule = RowRule("it has no time of submission");
 pub(crate) const CUT: RowRule = RowRule("it ran longer than its limit; the run time was cut to the limit");
-const STILL_RAN: RowRule = RowRule("it still ran at the end of the trace; the run time until then counts");
+pub(crate) const HELD: RowRule = RowRule("it was held, and had not started");
+pub(crate) const ESTIMATED: RowRule =
+    RowRule("it had yet to run; it counts with the median run time of its pool");
+const NOT_STARTED: RowRule = RowRule("it had yet to run, and no other job tells for how long");
+const EARLIER: RowRule =
+    RowRule("it was submitted earlier, and counts from the begin of the time that is planned");
+pub(crate) const STILL_RAN: RowRule =
+    RowRule("it still ran at the end of the trace; the run time until then counts");
 const NO_DATE: RowRule = RowRule("its time of submission is not a date, unlike those of other jobs");
 
 /// About 2.5 GB of memory. A small packed file could otherwise fill any machine.
 const MAX_JOBS: u64 = 10_000_000;
+
+/// What a job did when the trace was made.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unended {
+    Waits,
+    /// The trace says for how long it has run.
+    Runs,
+    /// The time from this moment to the end of the trace is added to its run time.
+    RunsSince(TraceTime),
+}
 
 /// One row that describes a job.
 pub(crate) struct Draft {
@@ -25,8 +45,11 @@ pub(crate) struct Draft {
     /// `submitted` is set once the begin of the trace is known.
     pub(crate) job: WorkloadJob,
     pub(crate) submitted: TraceTime,
-    /// When the job started, if it still ran at the end of the trace.
-    pub(crate) runs_since: Option<TraceTime>,
+    pub(crate) unended: Option<Unended>,
+    /// What the row says that the job held, and for how long.
+    pub(crate) in_file: (WorkHours, Micros),
+    /// A hash of the job's ID, if the trace has IDs.
+    identity: Option<u64>,
     /// Equal jobs that the row stands for.
     pub(crate) elements: u32,
     pub(crate) repaired: Option<RowRule>,
@@ -34,7 +57,23 @@ pub(crate) struct Draft {
 
 impl Draft {
     pub(crate) fn new(line: u64, submitted: TraceTime, job: WorkloadJob) -> Draft {
-        Draft { line, job, submitted, runs_since: None, elements: 1, repaired: None }
+        let in_file = (WorkHours::of(&job), job.runs);
+        Draft { line, job, submitted, unended: None, in_file, identity: None, elements: 1, repaired: None }
+    }
+
+    /// Says by what the job is known, so that a second row of it is found.
+    pub(crate) fn identify(&mut self, id: impl Hash) {
+        let mut hasher = DefaultHasher::new();
+        id.hash(&mut hasher);
+        self.identity = Some(hasher.finish());
+    }
+
+    /// Whether both rows say the same, apart from names.
+    fn is_like(&self, other: &Draft) -> bool {
+        let said = |draft: &Draft| {
+            (draft.submitted, draft.job.waited, draft.job.runs, draft.job.instances, draft.job.needs)
+        };
+        said(self) == said(other) && self.job.user == other.job.user
     }
 
     /// Keeps the first rule by which the row was changed.
@@ -67,9 +106,23 @@ pub(crate) struct Drafts {
     pub(crate) begins: Option<WallMicros>,
     pub(crate) processors: Option<u32>,
     pub(crate) notes: Vec<String>,
+    /// Jobs count from this moment on.
+    since: Option<TraceTime>,
+    reading: TraceReading,
 }
 
 impl Drafts {
+    pub(crate) fn new(format: &'static str, options: &TraceOptions) -> Drafts {
+        let date = |at: WallMicros| TraceTime::Date(i64::try_from(at.0).unwrap_or(i64::MAX));
+        let (since, last) = options.watched.map(|(from, until)| (date(from), date(until))).unzip();
+        Drafts {
+            since,
+            last,
+            reading: TraceReading { format, ..TraceReading::default() },
+            ..Drafts::default()
+        }
+    }
+
     /// A name that many jobs share; `None` if it is empty.
     pub(crate) fn name(&mut self, text: &str) -> Option<Arc<str>> {
         if text.is_empty() {
@@ -97,6 +150,9 @@ impl Drafts {
         match draft {
             Ok(draft) => {
                 self.jobs += u64::from(draft.elements);
+                let (held, time) = draft.in_file;
+                self.reading.hours_in_file +=
+                    held.during(Micros(time.0.saturating_mul(draft.elements.into())));
                 self.drafts.push(draft);
                 if self.jobs > MAX_JOBS {
                     let problem = format!("the trace has more than {MAX_JOBS} jobs; use a part of it");
@@ -133,7 +189,10 @@ impl Drafts {
         if self.any(|draft| is_date(draft.submitted)) {
             self.leave_out(NO_DATE, |draft| !is_date(draft.submitted));
         }
+        self.leave_out_doubles();
         self.end_what_runs();
+        self.estimate_what_waits();
+        self.begin_when_watched();
         if self.drafts.is_empty() {
             return Err(self.no_jobs());
         }
@@ -162,18 +221,115 @@ impl Drafts {
         }
         jobs.sort_by_key(|job| job.submitted);
         let (begins, processors) = (self.begins, self.processors);
-        Ok(Workload { jobs, begins, drawn_for: None, processors, rows: self.rows, notes: self.notes })
+        Ok(Workload {
+            jobs,
+            begins,
+            drawn_for: None,
+            processors,
+            rows: self.rows,
+            notes: self.notes,
+            reading: self.reading,
+        })
     }
 
-    /// Gives jobs that still ran the time until the last moment of the trace.
+    /// Keeps one row of each job: the one that knows its end, or else the longest run time.
+    fn leave_out_doubles(&mut self) {
+        let drafts = &self.drafts;
+        let mut order: Vec<usize> = (0..drafts.len()).filter(|at| drafts[*at].identity.is_some()).collect();
+        let job = |at: usize| (drafts[at].submitted, drafts[at].identity);
+        order.sort_by_key(|at| {
+            let Draft { unended, job: WorkloadJob { runs, waited, .. }, .. } = &drafts[*at];
+            (job(*at), unended.map(|what| what == Unended::Waits), Reverse(*runs), *waited)
+        });
+        let mut is_double = vec![false; drafts.len()];
+        for pair in order.windows(2).filter(|pair| job(pair[0]) == job(pair[1])) {
+            is_double[pair[1]] =
+                drafts[pair[1]].unended.is_some() || drafts[pair[1]].is_like(&drafts[pair[0]]);
+        }
+        // Without IDs, equal rows may be equal jobs. Only a table that begins again and repeats every row is doubled.
+        let begins_again =
+            |at: &usize| drafts[*at].is_like(&drafts[0]) && drafts[*at].submitted != drafts[at - 1].submitted;
+        let repeats = |length: &usize| {
+            drafts.len().is_multiple_of(*length)
+                && drafts
+                    .iter()
+                    .zip(&drafts[*length..])
+                    .all(|(one, next)| one.is_like(next) && one.job.team == next.job.team)
+        };
+        if let Some(length) =
+            (1..drafts.len()).filter(begins_again).find(repeats).filter(|_| order.is_empty())
+        {
+            is_double[length..].fill(true);
+        }
+        let (mut is_double, rows) = (is_double.into_iter(), &mut self.rows);
+        self.drafts.retain(|draft| {
+            let leaves = is_double.next() == Some(true);
+            if leaves {
+                rows.leave_out(draft.line, RowRule::TWICE);
+            }
+            !leaves
+        });
+    }
+
+    /// Counts the backlog, and gives jobs that still ran the time until the last moment of the trace.
     fn end_what_runs(&mut self) {
         let last = self.last.map_or(0, TraceTime::micros);
+        let until_last = |from: TraceTime| Micros(last.saturating_sub(from.micros()).max(0).unsigned_abs());
+        let TraceReading { backlog, hours_in_file, .. } = &mut self.reading;
         for draft in &mut self.drafts {
-            let Some(since) = draft.runs_since else { continue };
-            draft.job.runs = Micros(last.saturating_sub(since.micros()).max(0).unsigned_abs());
-            draft.repaired = Some(STILL_RAN);
+            let jobs = u64::from(draft.elements);
+            match draft.unended {
+                None => {}
+                Some(Unended::Waits) => {
+                    backlog.waiting += jobs;
+                    let waited = until_last(draft.submitted).0 as f64 / 1e6;
+                    backlog.longest_wait_seconds = backlog.longest_wait_seconds.max(waited);
+                }
+                Some(Unended::Runs) => backlog.running += jobs,
+                Some(Unended::RunsSince(since)) => {
+                    backlog.running += jobs;
+                    *hours_in_file +=
+                        draft.in_file.0.during(Micros(until_last(since).0.saturating_mul(jobs)));
+                    draft.job.runs = Micros(draft.job.runs.0.saturating_add(until_last(since).0));
+                    draft.repaired = Some(STILL_RAN);
+                }
+            }
         }
+    }
+
+    /// Jobs that had yet to run are the load that a full cluster could not take, so a plan must not lose them.
+    fn estimate_what_waits(&mut self) {
+        let is_unknown = |draft: &Draft| draft.unended.is_some() && draft.job.runs == Micros(0);
+        if self.any(is_unknown) {
+            // The key `None` has all pools.
+            let mut times: BTreeMap<Option<Arc<str>>, Vec<Micros>> = BTreeMap::new();
+            for job in self.drafts.iter().map(|draft| &draft.job).filter(|job| job.runs.0 > 0) {
+                for pool in job.pool.iter().cloned().map(Some).chain([None]) {
+                    times.entry(pool).or_default().push(job.runs);
+                }
+            }
+            times.values_mut().for_each(|times| times.sort_unstable());
+            for draft in self.drafts.iter_mut().filter(|draft| is_unknown(draft)) {
+                let Some(times) = times.get(&draft.job.pool).or_else(|| times.get(&None)) else { continue };
+                draft.job.runs = times[times.len() / 2];
+                draft.job.runs = draft.job.runs_within_limit();
+                draft.repaired = Some(ESTIMATED);
+            }
+        }
+        self.leave_out(NOT_STARTED, is_unknown);
         self.leave_out(NEVER_RAN, |draft| draft.job.runs == Micros(0));
+    }
+
+    /// A job from before the watched time comes at its begin, with the work that it had left.
+    fn begin_when_watched(&mut self) {
+        let Some(since) = self.since else { return };
+        for draft in self.drafts.iter_mut().filter(|draft| draft.submitted < since) {
+            let started = draft.job.waited.take().map(|waited| draft.submitted.after(waited));
+            let done = started.map_or(0, |started| since.micros().saturating_sub(started.micros()).max(0));
+            draft.job.runs = Micros(draft.job.runs.0.saturating_sub(done.unsigned_abs()).max(1));
+            draft.submitted = since;
+            draft.repaired = Some(EARLIER);
+        }
     }
 
     /// Says why no row can be used.

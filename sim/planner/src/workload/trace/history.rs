@@ -1,61 +1,32 @@
 //! Runs as Tidegate prints them (`tidegate run list --output json`, `GET /runs`, `GET /runs/NAME`), and the
 //! `cluster_job_log` of Microsoft's Philly clusters. Several lists or runs may follow one another.
 
-use std::cell::Cell as Shared;
 use std::sync::Arc;
 
-use serde::de::DeserializeSeed;
+use serde_json::{Map, Value};
 use tidegate_scheduler::resources::Resources;
 
 use super::super::{RowRule, Workload, WorkloadJob};
 use super::dates::TraceTime;
-use super::drafts::{Draft, Drafts, NEVER_RAN, NOT_SUBMITTED};
+use super::drafts::{Draft, Drafts, HELD, NEVER_RAN, NOT_SUBMITTED, Unended};
+use super::error::excerpt;
 use super::size::{ROUNDED, Size};
 use super::table::TableCell;
-use super::text::TraceText;
 use super::values::Values;
-use super::{JsonText, RowRefusal, TraceError, TraceOptions, json};
+use super::{RowRefusal, TraceError, TraceOptions};
 use tidegate_sim_base::Micros;
 
 mod record;
 
-use record::{HistoryRecord, RecordedAttempt, Records};
+use record::{HistoryRecord, RecordedAttempt};
 
-const NOT_STARTED: RowRule = RowRule("it had not started, so its run time is unknown");
+const EXPECTED: RowRule = RowRule("it had yet to run; it counts with its expected time");
 const ELEMENTS: RowRule = RowRule("it has several elements, and a list does not say how long each ran");
 const ALIKE: RowRule =
     RowRule("it has several elements; all count with the run time of the one that is described");
 const RESTARTED: RowRule = RowRule("it was started more than once; its run times were added");
 
-pub(crate) fn read(text: TraceText<'_>, options: &TraceOptions) -> Result<Workload, TraceError> {
-    let line = Shared::new(1);
-    let mut parser = serde_json::Deserializer::from_reader(JsonText::new(text.reader(), &line));
-    let mut jobs = HistoryJobs {
-        drafts: Drafts::default(),
-        values: Values::new(options.dates, b','),
-        node_gpus: options.node_gpus,
-        no_needs: false,
-        philly: false,
-    };
-    let mut stopped = None;
-    let mut take =
-        |line: u64, record: HistoryRecord| jobs.take(line, &record).map_err(|error| stopped = Some(error));
-    let parsed = loop {
-        if let Err(error) = (Records { take: &mut take, line: &line }).deserialize(&mut parser) {
-            break Err(error);
-        }
-        if parser.end().is_ok() {
-            break Ok(());
-        }
-    };
-    if let Some(error) = stopped {
-        return Err(error);
-    }
-    parsed.map_err(|error| json::error(&error))?;
-    jobs.finish()
-}
-
-struct HistoryJobs {
+pub(crate) struct HistoryJobs {
     drafts: Drafts,
     values: Values,
     node_gpus: u32,
@@ -65,12 +36,29 @@ struct HistoryJobs {
 }
 
 impl HistoryJobs {
-    fn take(&mut self, line: u64, record: &HistoryRecord) -> Result<(), TraceError> {
-        let draft = if record.jobid.is_some() { self.philly(line, record) } else { self.run(line, record) };
+    pub(crate) fn new(options: &TraceOptions) -> HistoryJobs {
+        HistoryJobs {
+            drafts: Drafts::new("a history of runs", options),
+            values: Values::new(options.dates, b','),
+            node_gpus: options.node_gpus,
+            no_needs: false,
+            philly: false,
+        }
+    }
+
+    pub(crate) fn take(&mut self, line: u64, record: Map<String, Value>) -> Result<(), TraceError> {
+        let record: HistoryRecord = serde_json::from_value(Value::Object(record)).map_err(|error| {
+            TraceError::at(line, format!("the run cannot be read: {}", excerpt(&error.to_string())))
+        })?;
+        let mut draft =
+            if record.jobid.is_some() { self.philly(line, &record) } else { self.run(line, &record) };
+        if let (Ok(draft), Some(id)) = (&mut draft, record.jobid.or(record.name)) {
+            draft.identify(id);
+        }
         self.drafts.add(line, draft)
     }
 
-    fn finish(mut self) -> Result<Workload, TraceError> {
+    pub(crate) fn finish(mut self) -> Result<Workload, TraceError> {
         if self.values.no_zone {
             self.drafts.note("The trace names no time zone; its dates were read as UTC.");
         }
@@ -104,19 +92,20 @@ impl HistoryJobs {
     fn run(&mut self, line: u64, record: &HistoryRecord) -> Result<Draft, RowRefusal> {
         let submitted =
             self.moment(line, "submitted_at", record.submitted.as_deref())?.ok_or(NOT_SUBMITTED)?;
-        let started = self.moment(line, "started_at", record.started.as_deref())?.ok_or(NOT_STARTED)?;
+        let started = self.moment(line, "started_at", record.started.as_deref())?;
         let ended = self.moment(line, "ended_at", record.ended.as_deref())?;
         let (known, open) = self.attempts(line, &record.attempts)?;
         let count = record.count.unwrap_or(1).max(1);
         let is_array = count > 1 && record.gang.is_none();
-        if is_array && known == 0 {
+        if is_array && started.is_some() && record.attempts.is_empty() {
             return Err(ELEMENTS.into());
         }
-        let runs = match known {
-            0 => {
-                ended.map_or(0, |ended| ended.micros().saturating_sub(started.micros()).max(0).unsigned_abs())
-            }
-            known => known,
+        let unended = unended(record, started, open)?;
+        let between =
+            |from: TraceTime, to: TraceTime| to.micros().saturating_sub(from.micros()).max(0).unsigned_abs();
+        let runs = match (known, started, ended) {
+            (0, Some(started), Some(ended)) => between(started, ended),
+            _ => known,
         };
         let (needs, whole_node) = match &record.need {
             Some(need) if !need.whole_node => {
@@ -141,7 +130,7 @@ impl HistoryJobs {
             team: self.drafts.name(record.team.as_deref().unwrap_or_default()),
             pool: self.drafts.name(record.pool.as_deref().unwrap_or_default()),
             priority: record.priority,
-            waited: Some(Micros(started.micros().saturating_sub(submitted.micros()).max(0).unsigned_abs())),
+            waited: started.map(|started| Micros(between(submitted, started))),
             ..WorkloadJob::default()
         };
         let mut draft = Draft::new(line, submitted, job);
@@ -152,8 +141,10 @@ impl HistoryJobs {
         if record.attempts.len() > 1 && known > 0 {
             draft.repair(RESTARTED);
         }
-        if ended.is_none() {
-            draft.runs_since = open.or(Some(started));
+        draft.unended = unended;
+        if let (Some(Unended::Waits), 0, Some(expected)) = (unended, runs, draft.job.requested) {
+            draft.job.runs = expected;
+            draft.repaired = Some(EXPECTED);
         }
         Ok(draft)
     }
@@ -183,7 +174,7 @@ impl HistoryJobs {
             ..WorkloadJob::default()
         };
         let mut draft = Draft::new(line, submitted, job);
-        draft.runs_since = open;
+        draft.unended = open.map(Unended::RunsSince);
         if record.attempts.len() > 1 {
             draft.repair(RESTARTED);
         }
@@ -210,6 +201,25 @@ impl HistoryJobs {
             }
         }
         Ok((known, open))
+    }
+}
+
+/// What a run does now. `open` is the start of an attempt that has not ended.
+fn unended(
+    record: &HistoryRecord,
+    started: Option<TraceTime>,
+    open: Option<TraceTime>,
+) -> Result<Option<Unended>, RowRule> {
+    if record.ended.is_some() || matches!(record.state.as_deref(), Some("Completed" | "Failed" | "Canceled"))
+    {
+        return Ok(None);
+    }
+    match open.or(started.filter(|_| record.attempts.is_empty())) {
+        Some(since) => Ok(Some(Unended::RunsSince(since))),
+        None if record.held && started.is_none() => Err(HELD),
+        // Other elements run, or the results are being stored.
+        None if started.is_some() && record.state.as_deref() != Some("Queued") => Ok(Some(Unended::Runs)),
+        None => Ok(Some(Unended::Waits)),
     }
 }
 

@@ -1,10 +1,17 @@
-//! JSON as a stream that knows its line and limits its texts.
+//! JSON as a stream that knows its line and limits its texts, and the records in it.
 
 use std::cell::Cell;
+use std::fmt;
 use std::io::{self, BufRead, Read};
+
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::{Map, Value};
 
 use super::TraceError;
 use super::lines::MAX_LINE;
+
+/// The most bytes of one job in JSON, which is in memory as a whole.
+const MAX_RECORD: u64 = 8 << 20;
 
 /// Hands JSON to its parser, and counts its lines.
 pub(crate) struct JsonText<'a, R> {
@@ -67,4 +74,116 @@ pub(crate) fn error(error: &serde_json::Error) -> TraceError {
     let line = Some(error.line() as u64).filter(|line| *line > 0);
     let problem = format!("the JSON cannot be read at character {}: {problem}{advice}", error.column());
     TraceError { line, ..TraceError::new(problem) }
+}
+
+type TakeRecord<'a> = dyn FnMut(u64, Map<String, Value>) -> Result<(), TraceError> + 'a;
+
+/// Gives each record to `take` with its line. Several lists, pages of lists or records may follow one another.
+pub(crate) fn records(text: impl BufRead, take: &mut TakeRecord<'_>) -> Result<(), TraceError> {
+    let (line, room) = (Cell::new(1), Cell::new(MAX_RECORD));
+    let limited = RecordLimit { from: JsonText::new(text, &line), room: &room };
+    let mut parser = serde_json::Deserializer::from_reader(limited);
+    let mut found = FoundRecords { take, line: &line, room: &room, stopped: None };
+    loop {
+        let parsed = JsonRecords { found: &mut found, id: None, are_keyed: false }.deserialize(&mut parser);
+        parsed.map_err(|wrong| found.stopped.take().unwrap_or_else(|| error(&wrong)))?;
+        match parser.end() {
+            Ok(()) => return Ok(()),
+            Err(wrong) if wrong.is_io() => return Err(error(&wrong)),
+            Err(_) => {}
+        }
+    }
+}
+
+struct RecordLimit<'a, R> {
+    from: R,
+    /// Bytes that the current record may still have.
+    room: &'a Cell<u64>,
+}
+
+impl<R: Read> Read for RecordLimit<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let read = self.from.read(buffer)?;
+        let room = self.room.get().checked_sub(read as u64);
+        self.room
+            .set(room.ok_or_else(|| io::Error::other(format!("a job is longer than {MAX_RECORD} bytes")))?);
+        Ok(read)
+    }
+}
+
+struct FoundRecords<'a, 'b> {
+    take: &'a mut TakeRecord<'b>,
+    line: &'a Cell<u64>,
+    room: &'a Cell<u64>,
+    /// Why `take` has refused a record.
+    stopped: Option<TraceError>,
+}
+
+/// Finds records in a list, in a page of a list, or alone.
+struct JsonRecords<'f, 'a, 'b> {
+    found: &'f mut FoundRecords<'a, 'b>,
+    /// The key under which the record stands.
+    id: Option<String>,
+    /// PBS has a map from IDs to jobs in place of a list.
+    are_keyed: bool,
+}
+
+impl<'de> DeserializeSeed<'de> for JsonRecords<'_, '_, '_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        self.found.room.set(MAX_RECORD);
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for JsonRecords<'_, '_, '_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a job, or a list of jobs")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        while items
+            .next_element_seed(JsonRecords { found: &mut *self.found, id: None, are_keyed: false })?
+            .is_some()
+        {}
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        let JsonRecords { found, id, are_keyed } = self;
+        let line = found.line.get();
+        let mut record: Map<String, Value> = id.map(|id| ("id".to_owned(), id.into())).into_iter().collect();
+        let mut is_page = are_keyed;
+        while let Some(key) = map.next_key::<String>()? {
+            // A pipeline of Azure ML has `jobs` too.
+            let is_list = matches!(&*key, "items" | "jobs" | "Jobs" | "RECORDS")
+                && !record.contains_key("creation_context");
+            if are_keyed || is_list {
+                is_page = true;
+                map.next_value_seed(JsonRecords {
+                    found: &mut *found,
+                    are_keyed: key == "Jobs",
+                    id: are_keyed.then_some(key),
+                })?;
+                record.clear();
+            } else if key == "steps" {
+                // Slurm lists the steps of a job in it, which can be thousands.
+                let room = found.room.replace(u64::MAX);
+                map.next_value::<IgnoredAny>()?;
+                found.room.set(room);
+            } else {
+                record.insert(key, map.next_value()?);
+            }
+        }
+        if is_page {
+            return Ok(());
+        }
+        (found.take)(line, record).map_err(|refusal| {
+            found.stopped = Some(refusal);
+            Error::custom("a job is refused")
+        })
+    }
 }

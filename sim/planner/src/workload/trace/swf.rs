@@ -53,7 +53,8 @@ pub(crate) fn begins(lines: &[Vec<u8>]) -> bool {
 }
 
 pub(crate) fn read<R: BufRead>(mut lines: Lines<R>, options: &TraceOptions) -> Result<Workload, TraceError> {
-    let (mut drafts, mut line, mut header) = (Drafts::default(), Vec::new(), SwfHeader::default());
+    let mut drafts = Drafts::new("a log in the Standard Workload Format", options);
+    let (mut line, mut header) = (Vec::new(), SwfHeader::default());
     while lines.take(&mut line)? {
         let text = line.trim_ascii();
         if let Some(comment) = text.strip_prefix(b";") {
@@ -193,6 +194,9 @@ fn draft(
         ..WorkloadJob::default()
     };
     let mut draft = Draft::new(line, TraceTime::Elapsed((submitted * 1e6).round() as i64), job);
+    if column(1) >= 0.0 {
+        draft.identify(column(1).to_bits());
+    }
     match rules {
         SwfRules::Gaussier => {
             if used <= 0.0 || asked <= 0.0 {

@@ -1,4 +1,4 @@
-//! Tables with a line of column names: separated by commas, semicolons, tabs or bars, or aligned in columns.
+//! Tables with a line of column names: separated by commas, semicolons, tabs, bars or spaces, or aligned in columns.
 
 use std::borrow::Cow;
 use std::io::BufRead;
@@ -12,13 +12,13 @@ use super::{Lines, TraceError};
 mod layout;
 mod row;
 
-use layout::{Layout, layout, no_names};
+use layout::{Layout, layout, layout_of_rows, no_names, of_words};
 use row::MAX_COLUMNS;
 
 pub(crate) use row::Row;
 
 /// The longest value of a column that is used.
-const MAX_FIELD: usize = 4096;
+pub(crate) const MAX_FIELD: usize = 4096;
 
 /// The names of the columns, and where they stand.
 #[derive(Debug)]
@@ -31,11 +31,11 @@ pub(crate) struct Header {
 
 impl Header {
     fn new(line: u64, row: &Row) -> Header {
-        let names: Vec<String> = (0..row.columns).map(|at| text(row.field(at)).into_owned()).collect();
-        let plain = names
-            .iter()
-            .map(|name| name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect());
-        Header { line, plain: plain.collect(), names }
+        Header::of(line, (0..row.columns).map(|at| text(row.field(at)).into_owned()).collect())
+    }
+
+    fn of(line: u64, names: Vec<String>) -> Header {
+        Header { line, plain: names.iter().map(|name| plain(name)).collect(), names }
     }
 
     /// The column with the first of these plain names that the table has.
@@ -47,10 +47,15 @@ impl Header {
         self.find(names).is_some()
     }
 
-    /// The names as the file has them, for messages.
-    pub(crate) fn names(&self) -> String {
-        excerpt(&self.names.join(", "))
+    /// The names as the file has them.
+    pub(crate) fn all(&self) -> &[String] {
+        &self.names
     }
+}
+
+/// A name in lower case, with letters and digits only.
+pub(crate) fn plain(name: &str) -> String {
+    name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
 /// A value with its place, for messages.
@@ -61,6 +66,11 @@ pub(crate) struct TableCell<'a> {
 }
 
 impl TableCell<'_> {
+    /// A part of the value, at the same place.
+    pub(crate) fn with<'b>(&'b self, text: &'b str) -> TableCell<'b> {
+        TableCell { line: self.line, column: self.column, text: Cow::Borrowed(text) }
+    }
+
     pub(crate) fn error(&self, problem: String) -> TraceError {
         TraceError { column: Some(excerpt(self.column)), ..TraceError::at(self.line, problem) }
     }
@@ -82,7 +92,10 @@ impl<R: BufRead> Table<R> {
         let found = {
             let first = lines.look()?;
             let mut row = Row::new();
-            (0..first.len()).find_map(|at| Some((at, layout(first, at, known, &mut row)?)))
+            let separated = (0..first.len()).find_map(|at| Some((at, layout(first, at, known, &mut row)?)));
+            // A title has words too, so they are tried last.
+            separated
+                .or_else(|| (0..first.len()).find_map(|at| Some((at, of_words(first, at, known, &mut row)?))))
         };
         let Some((at, (layout, separator, header))) = found else { return Err(no_names(lines.look()?)) };
         let mut last = Vec::new();
@@ -91,6 +104,29 @@ impl<R: BufRead> Table<R> {
             lines.take(&mut last)?;
         }
         Ok(Table { lines, layout, separator, header, last })
+    }
+
+    /// A table that has no line of column names.
+    pub(crate) fn with_names(mut lines: Lines<R>, names: Vec<String>) -> Result<Table<R>, TraceError> {
+        let (layout, separator) = layout_of_rows(lines.look()?, names.len())?;
+        Ok(Table { lines, layout, separator, header: Header::of(1, names), last: Vec::new() })
+    }
+
+    /// Whether the values of a row cannot be under their names. Quotes prevent that in CSV.
+    pub(crate) fn is_ragged(&self, row: &Row) -> bool {
+        let names = self.header.names.len();
+        match self.layout {
+            Layout::Words => row.columns != names,
+            _ => self.separator == b'|' && (names..row.columns).any(|at| !row.field(at).is_empty()),
+        }
+    }
+
+    /// Whether a row is the sum of the others, or has the names again, as where files were joined.
+    pub(crate) fn is_no_data(&self, row: &Row) -> bool {
+        let is = |at: usize, word: &str| row.field(at).eq_ignore_ascii_case(word.as_bytes());
+        // The first name of a file may follow the mark of its encoding.
+        let names = &self.header.names;
+        is(0, "total") || is(0, "sum") || (names.len() > 1 && (1..names.len()).all(|at| is(at, &names[at])))
     }
 
     pub(crate) fn header(&self) -> &Header {
@@ -118,6 +154,7 @@ impl<R: BufRead> Table<R> {
             row.clear(self.lines.number());
             match &mut self.layout {
                 Layout::Aligned(columns) => row.cut(&self.last, columns),
+                Layout::Words => row.split(&self.last),
                 Layout::Separated(csv) => read_record(csv, &mut self.lines, &mut self.last, row)?,
             }
             if !row.is_empty() {

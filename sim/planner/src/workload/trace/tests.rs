@@ -73,7 +73,8 @@ fn a_table_gives_the_same_jobs_however_it_is_saved() {
         ),
         ("other order and capitals", reversed.into()),
     ] {
-        assert_eq!(read_bytes(&text).as_ref(), Ok(&expected), "{name}");
+        let found = read_bytes(&text).expect(name);
+        assert_eq!(Workload { reading: expected.reading.clone(), ..found }, expected, "{name}");
     }
 }
 
@@ -217,6 +218,6 @@ fn formats_can_be_named() {
     assert!(error.starts_with("line 1, column `1`: `job_id` is not a number"), "{error}");
     assert_eq!(
         "xls".parse::<TraceFormat>().unwrap_err().to_string(),
-        "`xls` is no format of traces; the formats are swf, sacct, table and json"
+        "`xls` is no format of traces; the formats are swf, sacct, table, json, pbs, lsf, sge, azureml and kubernetes"
     );
 }

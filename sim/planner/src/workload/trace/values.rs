@@ -2,14 +2,16 @@
 
 use std::borrow::Cow;
 
+use tidegate_scheduler::time::WallMicros;
+
 use super::super::RowRule;
 use super::dates::{self, DateOrder, DateProblem, TraceTime};
 use super::error::excerpt;
 use super::table::TableCell;
 use super::{RowRefusal, TraceError};
 
-const NO_NUMBER: RowRule = RowRule("a value is not a number");
-const NO_DURATION: RowRule = RowRule("a value is not a duration");
+pub(super) const NO_NUMBER: RowRule = RowRule("a value is not a number");
+pub(super) const NO_DURATION: RowRule = RowRule("a value is not a duration");
 const NO_DATE: RowRule = RowRule("a value is not a date");
 
 /// Three hundred years. Sums of longer times could overflow.
@@ -28,6 +30,12 @@ pub(crate) struct Values {
     decimal_point: bool,
     /// A date had no zone.
     pub(crate) no_zone: bool,
+    /// A date had no year.
+    pub(super) no_year: bool,
+    /// Dates without a year are before this moment.
+    pub(super) saved: Option<WallMicros>,
+    /// Whether `4G` counts in thousands, unlike `4Gi`.
+    pub(super) decimal_memory: bool,
 }
 
 impl Values {
@@ -40,6 +48,9 @@ impl Values {
             thousands: None,
             decimal_point: matches!(separator, b',' | b'|' | b' '),
             no_zone: false,
+            no_year: false,
+            saved: None,
+            decimal_memory: false,
         }
     }
 
@@ -134,11 +145,31 @@ impl Values {
         if is_missing(text) {
             return Ok(None);
         }
+        if text.contains(|c: char| c.is_ascii_lowercase())
+            && let Some((year, rest)) = dates::spelled(text)
+        {
+            let year = year.map_or_else(|| self.year_of(cell, &rest), Ok)?;
+            return self.date(cell, &format!("{year}-{rest}")).map(Some);
+        }
         if text.contains([':', '/']) || text.matches(['-', '.']).count() > 1 {
             return self.date(cell, text).map(Some);
         }
         let moment = self.number(cell)?.and_then(dates::number);
         moment.map(Some).ok_or_else(|| no_value(cell, NO_DATE, "a possible time", "2026-12-31T17:20:00Z"))
+    }
+
+    /// The last year in which this day and time came before the file was saved, in any zone.
+    fn year_of(&mut self, cell: &TableCell<'_>, rest: &str) -> Result<i32, RowRefusal> {
+        let latest = self.saved.and_then(|saved| i64::try_from(saved.0 / 1_000_000 + 86_400).ok());
+        let Some(latest) = latest.and_then(|at| time::OffsetDateTime::from_unix_timestamp(at).ok()) else {
+            let problem =
+                format!("`{}` has no year; `LSB_DISPLAY_YEAR=Y bjobs` prints it", excerpt(&cell.text));
+            return Err(RowRefusal::Trace(cell.error(problem)));
+        };
+        self.no_year = true;
+        let this_year = dates::date(&format!("{}-{rest}", latest.year()), None);
+        let has_come = this_year.is_ok_and(|date| date.micros / 1_000_000 <= latest.unix_timestamp());
+        Ok(latest.year() - i32::from(!has_come))
     }
 
     /// A moment that must be a date. Spreadsheets turn dates into numbers such as 46145.4, which are no seconds.
@@ -163,7 +194,7 @@ impl Values {
 
 /// Whether a cell says that it has no value.
 pub(crate) fn is_missing(text: &str) -> bool {
-    const WORDS: [&str; 8] = ["", "-", "unknown", "none", "null", "nan", "na", "n/a"];
+    const WORDS: [&str; 10] = ["", "-", "-/-", "undefined", "unknown", "none", "null", "nan", "na", "n/a"];
     WORDS.iter().any(|word| word.eq_ignore_ascii_case(text))
 }
 
@@ -185,7 +216,7 @@ pub(crate) fn clock(text: &str) -> Option<f64> {
         .then(|| f64::from(days) * 86_400.0 + f64::from(hours) * 3600.0 + f64::from(minutes) * 60.0 + seconds)
 }
 
-fn no_value(cell: &TableCell<'_>, reason: RowRule, what: &str, example: &str) -> RowRefusal {
+pub(super) fn no_value(cell: &TableCell<'_>, reason: RowRule, what: &str, example: &str) -> RowRefusal {
     let problem = format!("`{}` is not {what}; write for example `{example}`", excerpt(&cell.text));
     RowRefusal::Value(reason, cell.error(problem))
 }

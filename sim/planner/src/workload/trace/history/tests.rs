@@ -1,3 +1,5 @@
+use tidegate_scheduler::time::WallMicros;
+
 use super::*;
 use crate::workload::{TraceOptions, read as read_trace};
 
@@ -27,15 +29,19 @@ const LIST: &str = r#"{
 #[test]
 fn a_list_of_runs_is_read_with_runs_that_still_run() {
     let workload = read_text(LIST).unwrap();
-    let [first, late] = &workload.jobs[..] else { panic!("{:?}", workload.jobs) };
-    assert_eq!((&*first.name, first.submitted, first.waited), ("first", Micros(0), Some(Micros::seconds(2))));
+    let [queued, first, late] = &workload.jobs[..] else { panic!("{:?}", workload.jobs) };
+    assert_eq!(
+        (&*first.name, first.submitted, first.waited),
+        ("first", Micros(250_000), Some(Micros::seconds(2)))
+    );
     assert_eq!((first.runs, first.whole_node, first.processors()), (Micros::seconds(298), true, 1));
     // The last moment of the list is 12:05:00.
-    assert_eq!((&*late.name, late.submitted, late.runs), ("late", Micros::seconds(60), Micros::seconds(180)));
-    assert_eq!(workload.begins.unwrap().0, 1_896_091_200_250_000);
+    assert_eq!((&*late.name, late.submitted, late.runs), ("late", Micros(60_250_000), Micros::seconds(180)));
+    assert_eq!((&*queued.name, queued.runs, queued.waited), ("queued", first.runs, None));
+    assert_eq!(workload.begins.unwrap().0, 1_896_091_200_000_000);
     assert_eq!((workload.rows.used, workload.rows.total()), (1, 4));
     assert_eq!(workload.rows.left_out[&ELEMENTS].first_lines, [13]);
-    assert_eq!(workload.rows.left_out[&NOT_STARTED].first_lines, [15]);
+    assert_eq!(workload.rows.repaired[&super::super::drafts::ESTIMATED].first_lines, [15]);
     assert!(workload.notes[0].contains("whole node"), "{:?}", workload.notes);
 }
 
@@ -56,6 +62,29 @@ fn pages_and_single_runs_may_follow_one_another() {
         workload.jobs.iter().map(|job| &*job.name).filter(|name| name.starts_with("a[")).collect();
     assert_eq!(elements, ["a[0]", "a[1]", "a[2]"]);
     assert_eq!(workload.rows.total(), 6);
+}
+
+#[test]
+fn runs_that_have_not_ended_count_within_the_watched_time() {
+    let text = r#"[
+        {"name": "old", "state": "Running", "submitted_at": "2030-01-31T08:00:00Z", "started_at": "2030-01-31T08:00:00Z",
+         "attempts": [{"started_at": "2030-01-31T08:00:00Z"}]},
+        {"name": "again", "state": "Running", "submitted_at": "2030-01-31T12:10:00Z", "started_at": "2030-01-31T12:10:00Z",
+         "attempts": [{"started_at": "2030-01-31T12:10:00Z", "ended_at": "2030-01-31T12:15:00Z"},
+                      {"started_at": "2030-01-31T12:50:00Z"}]},
+        {"name": "expected", "state": "Queued", "submitted_at": "2030-01-31T12:20:00Z", "expected_seconds": 7200},
+        {"name": "held", "state": "Queued", "held": true, "submitted_at": "2030-01-31T12:20:00Z"},
+        {"name": "cancelled", "state": "Canceled", "submitted_at": "2030-01-31T12:20:00Z"}]"#;
+    let noon = 1_896_091_200_000_000;
+    let watched = Some((WallMicros(noon), WallMicros(noon + 3_600_000_000)));
+    let workload = read_trace(text.as_bytes(), &TraceOptions { watched, ..TraceOptions::default() }).unwrap();
+    let minutes = |time: Micros| time.0 / 60_000_000;
+    let jobs: Vec<_> =
+        workload.jobs.iter().map(|job| (&*job.name, minutes(job.submitted), minutes(job.runs))).collect();
+    assert_eq!(jobs, [("old", 0, 60), ("again", 10, 15), ("expected", 20, 120)]);
+    let backlog = workload.reading.backlog;
+    assert_eq!((backlog.waiting, backlog.running, backlog.longest_wait_seconds), (1, 2, 2400.0));
+    assert_eq!([HELD, NEVER_RAN].map(|rule| workload.rows.left_out[&rule].count), [1, 1]);
 }
 
 #[test]
@@ -87,8 +116,8 @@ fn the_log_of_philly_is_read() {
 fn wrong_json_is_refused_with_its_place() {
     for (text, message) in [
         (
-            "{\"items\": [\n{\"name\": 5}]}",
-            "line 2: the JSON cannot be read at character 11: invalid type: integer `5`, expected a string",
+            "{\"items\": [\n{\"name\": 5, \"attempts\": []}]}",
+            "line 2: the run cannot be read: invalid type: integer `5`, expected a string",
         ),
         (
             "{\"items\": [\n",
@@ -97,7 +126,7 @@ fn wrong_json_is_refused_with_its_place() {
         ("[]", "the trace has no rows"),
         (
             "{\"metadata\": {\"gap_seconds\": 300}, \"data\": [0]}",
-            "line 1: the JSON cannot be read at character 12: this is a spot trace: when VMs were available, not which jobs ran",
+            "line 1: this is a spot trace: when VMs were available, not which jobs ran",
         ),
     ] {
         assert_eq!(read_text(text).unwrap_err().to_string(), message);

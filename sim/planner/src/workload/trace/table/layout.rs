@@ -7,12 +7,14 @@ use csv_core::ReaderBuilder;
 use super::row::MAX_COLUMNS;
 use super::{Header, Row, TraceError};
 
-const SEPARATORS: [u8; 4] = [b'|', b'\t', b';', b','];
+const SEPARATORS: [u8; 5] = [b'|', b'\t', b';', b',', b'^'];
 
 /// How the fields of a row are told apart.
 pub(super) enum Layout {
     Separated(Box<csv_core::Reader>),
     Aligned(Vec<Range<usize>>),
+    /// Spaces separate the fields, and none is empty.
+    Words,
 }
 
 /// How the rows below line `at` are written, if its column names are `known`.
@@ -31,15 +33,60 @@ pub(super) fn layout(
         return known(&header).then_some((Layout::Aligned(columns), b' ', header));
     }
     SEPARATORS.into_iter().filter(|separator| lines[at].contains(separator)).find_map(|separator| {
-        // `sacct` writes names as they are, with any quotes in them.
-        let quoting = separator != b'|' || lines[at].starts_with(b"\"");
-        let mut csv = ReaderBuilder::new().delimiter(separator).quoting(quoting).build();
-        row.clear(number);
-        row.feed(&mut csv, &lines[at])?;
-        row.feed(&mut csv, b"\n")?.then_some(())?;
+        let layout = separated(&lines[at], separator, row)?;
         let header = Header::new(number, row);
-        csv.reset();
-        known(&header).then_some((Layout::Separated(Box::new(csv)), separator, header))
+        known(&header).then_some((layout, separator, header))
+    })
+}
+
+/// Splits a line into `row`; `None` if it is no complete row.
+fn separated(line: &[u8], separator: u8, row: &mut Row) -> Option<Layout> {
+    // `sacct` writes names as they are, with any quotes in them.
+    let quoting = separator != b'|' || line.starts_with(b"\"");
+    let mut csv = ReaderBuilder::new().delimiter(separator).quoting(quoting).build();
+    row.clear(0);
+    row.feed(&mut csv, line)?;
+    row.feed(&mut csv, b"\n")?.then_some(())?;
+    csv.reset();
+    Some(Layout::Separated(Box::new(csv)))
+}
+
+/// As `layout`, for names between spaces.
+pub(super) fn of_words(
+    lines: &[Vec<u8>],
+    at: usize,
+    known: &dyn Fn(&Header) -> bool,
+    row: &mut Row,
+) -> Option<(Layout, u8, Header)> {
+    row.clear(0);
+    row.split(&lines[at]);
+    let header = Header::new(at as u64 + 1, row);
+    (row.columns > 1 && known(&header)).then_some((Layout::Words, b' ', header))
+}
+
+/// How rows are written that have this many fields. `sacct -p` ends each with a separator.
+pub(super) fn layout_of_rows(lines: &[Vec<u8>], fields: usize) -> Result<(Layout, u8), TraceError> {
+    let mut row = Row::new();
+    let mut fits = |line: &Vec<u8>| {
+        let found =
+            SEPARATORS.into_iter().filter(|separator| line.contains(separator)).find_map(|separator| {
+                let layout = separated(line, separator, &mut row)?;
+                let has_all =
+                    row.columns == fields || (row.columns == fields + 1 && row.field(fields).is_empty());
+                has_all.then_some((layout, separator))
+            });
+        found.or_else(|| {
+            row.clear(0);
+            row.split(line);
+            (row.columns == fields).then_some((Layout::Words, b' '))
+        })
+    };
+    lines.iter().find_map(&mut fits).ok_or_else(|| {
+        let problem = format!(
+            "`--columns` names {fields} columns, and the rows have more or fewer; name each in its order, or write \
+             FIELD=COLUMN for a table that has names"
+        );
+        TraceError::at(1, problem).with_row(lines.first().map_or(&[][..], Vec::as_slice))
     })
 }
 
@@ -60,6 +107,6 @@ pub(super) fn no_names(lines: &[Vec<u8>]) -> TraceError {
     };
     let problem = "no format of traces is recognised. A table needs a line of column names, with one for the submission \
                    (such as `submit_time`), one for the run time (`duration`), and one for the size (`gpus`, `cpus` or \
-                   `procs`)";
+                   `procs`). `--columns submit=COLUMN,duration=COLUMN,cpus=COLUMN` reads columns with other names";
     TraceError::at(at as u64 + 1, problem).with_row(&lines[at])
 }

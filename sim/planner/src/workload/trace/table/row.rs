@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use csv_core::ReadRecordResult;
 
+use super::super::dates::month;
 use super::super::lines::MAX_LINE;
 
 pub(super) const MAX_COLUMNS: usize = 2048;
@@ -53,6 +54,39 @@ impl Row {
             }
         }
         Some(false)
+    }
+
+    /// Fills the row from words between spaces. `Dec 20 16:25 L` and `60 second(s)` of `bjobs` are one each.
+    pub(super) fn split(&mut self, line: &[u8]) {
+        let mut words: Vec<(Range<usize>, &str)> = Vec::new();
+        let mut begin = 0;
+        for word in line.split(u8::is_ascii_whitespace) {
+            if !word.is_empty() {
+                words.push((begin..begin + word.len(), std::str::from_utf8(word).unwrap_or("?")));
+            }
+            begin += word.len() + 1;
+        }
+        let word = |at: usize| words.get(at).map_or("", |(_, word)| *word);
+        let (mut columns, mut at) = (Vec::new(), 0);
+        while at < words.len() && columns.len() < MAX_COLUMNS {
+            let mut last = at;
+            if word(at + 2).contains(':') && word(at + 1).parse::<u8>().is_ok() && month(word(at)).is_some() {
+                last += 2;
+                // The year comes only with the seconds.
+                last += usize::from(
+                    word(last).len() > 5 && word(last + 1).len() == 4 && word(last + 1).starts_with("20"),
+                );
+                last += usize::from(matches!(word(last + 1), "L" | "E" | "X"));
+            } else if word(at).parse::<f64>().is_ok() {
+                let unit = word(at + 1);
+                last += usize::from(
+                    matches!(unit, "second(s)" | "K" | "M" | "G" | "T") || unit.ends_with("bytes"),
+                );
+            }
+            columns.push(words[at].0.start..words[last].0.end);
+            at = last + 1;
+        }
+        self.cut(line, &columns);
     }
 
     /// Fills the row from a line whose columns are aligned.

@@ -1,7 +1,9 @@
 use tidegate_scheduler::resources::Resources;
 
-use super::*;
-use crate::workload::{TraceOptions, read as read_trace};
+use tidegate_sim_base::Micros;
+
+use super::super::drafts::{HELD, NEVER_RAN, STILL_RAN};
+use crate::workload::{RowRule, TraceOptions, read as read_trace};
 
 const PARSABLE: &str = "\
 JobID|JobName|User|Account|Partition|Submit|Eligible|Start|Elapsed|Timelimit|State|NNodes|ReqTRES
@@ -36,10 +38,11 @@ fn jobs_are_read_and_steps_are_not() {
     let lines = |of: &std::collections::BTreeMap<RowRule, crate::workload::rows::Rows>| {
         of.iter().map(|(reason, rows)| (*reason, rows.first_lines.clone())).collect::<Vec<_>>()
     };
-    let mut left_out = vec![(RowRule::STEP, vec![3]), (NOT_STARTED, vec![5]), (NEVER_RAN, vec![6])];
+    let mut left_out = vec![(RowRule::STEP, vec![3]), (HELD, vec![5]), (NEVER_RAN, vec![6])];
     left_out.sort();
     assert_eq!(lines(&rows.left_out), left_out);
-    let mut repaired = vec![(HELD_BACK, vec![4]), (STILL_RUNS, vec![7])];
+    let held_back = RowRule("it could not start before it was eligible; it counts as submitted then");
+    let mut repaired = vec![(held_back, vec![4]), (STILL_RAN, vec![7])];
     repaired.sort();
     assert_eq!(lines(&rows.repaired), repaired);
     assert!(workload.notes[0].contains("UTC"), "{:?}", workload.notes);

@@ -1,0 +1,122 @@
+//! What was read from a trace, as sentences for the terminal and the page.
+
+use serde::Serialize;
+use tidegate_sim_base::Micros;
+
+use super::words::{number, span};
+use super::{JobsPart, ReasonPart};
+use crate::cluster::startable;
+use crate::scenario::Scenario;
+use crate::workload::reading::{TraceReading, UsedColumn, WorkHours};
+use crate::workload::{Workload, WorkloadJob};
+
+/// JSON has all ignored columns; a sentence names this many.
+const MOST_IGNORED: usize = 20;
+
+/// How the trace was understood, and how much of its work is simulated.
+#[derive(Clone, Debug, Serialize)]
+pub struct ReadingPart {
+    #[serde(flatten)]
+    pub trace: TraceReading,
+    /// After repairs, and without jobs that can never start in the first plan or come after its end.
+    pub hours_simulated: WorkHours,
+}
+
+impl ReadingPart {
+    /// `None` for jobs that were drawn. Without a scenario, all jobs count as simulated.
+    fn of(workload: &Workload, scenario: Option<&Scenario>) -> Option<ReadingPart> {
+        if workload.reading.format.is_empty() {
+            return None;
+        }
+        let end = scenario.and_then(|scenario| scenario.length).map(|length| Micros::millis(length.0));
+        let stops = scenario.is_some_and(|scenario| scenario.stops_at_requested);
+        let mut hours_simulated = WorkHours::default();
+        let add = |job: &WorkloadJob| {
+            let runs = if stops { job.runs_within_limit() } else { job.runs };
+            let left = end.map_or(runs, |end| Micros(end.0.saturating_sub(job.submitted.0)));
+            hours_simulated += WorkHours::of(job).during(runs.min(left));
+        };
+        match scenario {
+            Some(scenario) => startable(scenario, &workload.jobs).for_each(add),
+            None => workload.jobs.iter().for_each(add),
+        }
+        Some(ReadingPart { trace: workload.reading.clone(), hours_simulated })
+    }
+}
+
+impl JobsPart {
+    /// Adds what was read. Only what this scenario can run counts as simulated.
+    pub fn simulated_in(self, scenario: Option<&Scenario>, workload: &Workload) -> JobsPart {
+        JobsPart { read: ReadingPart::of(workload, scenario), ..self }
+    }
+
+    /// The jobs that had not ended when they were listed, if there are any.
+    pub fn backlog(&self) -> Option<String> {
+        let backlog = self.read.as_ref()?.trace.backlog;
+        let longest = span(backlog.longest_wait_seconds);
+        let parts = [
+            (backlog.waiting, format!("still waited, for up to {longest} so far")),
+            (backlog.running, "still ran".to_owned()),
+        ];
+        let parts = parts.iter().filter(|(jobs, _)| *jobs > 0);
+        let parts: Vec<String> =
+            parts.map(|(jobs, what)| format!("{} {what}", number(*jobs as f64))).collect();
+        (!parts.is_empty()).then(|| format!("Backlog: when the jobs were listed, {}.", parts.join(", and ")))
+    }
+
+    /// The format, the columns with their units, and the hours of work.
+    pub fn what_was_read(&self) -> Vec<String> {
+        let Some(ReadingPart { trace, hours_simulated: simulated }) = &self.read else { return Vec::new() };
+        let dates = self.from.as_ref().zip(self.until.as_ref());
+        let dates =
+            dates.map_or_else(String::new, |(from, until)| format!(", submitted from {from} to {until}"));
+        let mut lines = vec![format!("{} rows of {}{dates}", number(self.rows as f64), trace.format)];
+        if !trace.columns_used.is_empty() {
+            let used: Vec<String> = trace.columns_used.iter().map(column).collect();
+            lines.push(format!("columns used: {}", used.join(", ")));
+        }
+        if !trace.columns_ignored.is_empty() {
+            let (named, more) = trace.columns_ignored.split_at(trace.columns_ignored.len().min(MOST_IGNORED));
+            let more = if more.is_empty() { String::new() } else { format!(" and {} more", more.len()) };
+            lines.push(format!(
+                "columns ignored: {}{more}; `--columns FIELD=COLUMN` uses one",
+                named.join(", ")
+            ));
+        }
+        let file = trace.hours_in_file;
+        let hours = [
+            ("GPU", file.gpu, simulated.gpu),
+            ("vCPU", file.vcpu, simulated.vcpu),
+            ("node", file.node, simulated.node),
+        ];
+        for (what, file, simulated) in hours.into_iter().filter(|(_, file, _)| *file > 0.0) {
+            // Sums in another order differ in their last bits.
+            let [file, simulated] = [file, simulated].map(|hours| number((hours * 100.0).round() / 100.0));
+            lines.push(format!("{what} hours: {file} recorded, {simulated} simulated"));
+        }
+        lines
+    }
+
+    /// Each rule that has changed or left out rows, with the first lines.
+    pub fn rules(&self) -> Vec<String> {
+        let rule = |done: &str, part: &ReasonPart| {
+            let lines: Vec<String> = part.lines.iter().map(u64::to_string).collect();
+            let more = if part.rows > lines.len() as u64 { ", ..." } else { "" };
+            let word = if part.rows == 1 { "line" } else { "lines" };
+            format!(
+                "{} {done}: {} ({word} {}{more})",
+                number(part.rows as f64),
+                part.reason,
+                lines.join(", ")
+            )
+        };
+        let repaired = self.rows_repaired.iter().map(|part| rule("repaired", part));
+        repaired.chain(self.rows_left_out.iter().map(|part| rule("left out", part))).collect()
+    }
+}
+
+/// In the words of `--columns`, so that a reader sees how to change it.
+fn column(UsedColumn { column, field, units }: &UsedColumn) -> String {
+    let name = if column == field { column.clone() } else { format!("{field}={column}") };
+    if units.is_empty() { name } else { format!("{name} ({})", units.join(", ")) }
+}

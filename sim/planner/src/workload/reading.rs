@@ -1,0 +1,72 @@
+//! How a trace was understood, so that its owner can see a misreading.
+
+use std::ops::AddAssign;
+
+use serde::Serialize;
+use tidegate_sim_base::Micros;
+
+use super::WorkloadJob;
+
+/// What was taken from a trace.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct TraceReading {
+    /// What the file was taken for.
+    pub format: &'static str,
+    pub columns_used: Vec<UsedColumn>,
+    pub columns_ignored: Vec<String>,
+    /// Of all rows with a size and a run time, before any repair.
+    pub hours_in_file: WorkHours,
+    pub backlog: TraceBacklog,
+}
+
+/// A column, and what its values were taken for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct UsedColumn {
+    pub column: String,
+    /// As `--columns` names it.
+    pub field: &'static str,
+    pub units: Vec<&'static str>,
+}
+
+/// Jobs that had not ended when the trace was made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub struct TraceBacklog {
+    pub waiting: u64,
+    pub running: u64,
+    pub longest_wait_seconds: f64,
+}
+
+/// The time for which jobs hold resources.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub struct WorkHours {
+    pub gpu: f64,
+    pub vcpu: f64,
+    /// Of jobs that get whole nodes of any size.
+    pub node: f64,
+}
+
+impl WorkHours {
+    /// What a job holds in an hour.
+    pub fn of(job: &WorkloadJob) -> WorkHours {
+        let instances = f64::from(job.instances);
+        WorkHours {
+            gpu: instances * f64::from(job.needs.gpu_milli) / 1000.0,
+            vcpu: instances * f64::from(job.needs.vcpu),
+            node: if job.whole_node { instances } else { 0.0 },
+        }
+    }
+
+    /// What is held in this time, if `self` is held in an hour.
+    pub fn during(self, time: Micros) -> WorkHours {
+        let hours = time.0 as f64 / 3600e6;
+        WorkHours { gpu: self.gpu * hours, vcpu: self.vcpu * hours, node: self.node * hours }
+    }
+}
+
+impl AddAssign for WorkHours {
+    fn add_assign(&mut self, more: WorkHours) {
+        self.gpu += more.gpu;
+        self.vcpu += more.vcpu;
+        self.node += more.node;
+    }
+}

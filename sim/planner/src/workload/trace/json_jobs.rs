@@ -1,0 +1,145 @@
+//! Jobs in JSON: a list, pages of a list, or one after another. The first one tells whose they are.
+
+use serde_json::{Map, Value};
+
+use super::super::{Workload, spot};
+use super::history::HistoryJobs;
+use super::json::records;
+use super::reader::JobReader;
+use super::systems::{JobSystem, SLURM, SYSTEMS, TABLE, untyped};
+use super::table::plain;
+use super::text::TraceText;
+use super::{TraceError, TraceFormat, TraceOptions};
+
+/// Values under longer names are not looked at.
+const MAX_PATH: usize = 512;
+/// Azure ML's workspaces have far fewer computes.
+const MAX_POOLS: usize = 10_000;
+
+enum JsonJobs<'a> {
+    History(Box<HistoryJobs>),
+    Named(Box<JobReader<'a>>),
+}
+
+/// `system` is `None` if the keys are to tell it.
+pub(crate) fn read(
+    text: TraceText<'_>,
+    system: Option<&'static JobSystem>,
+    options: &TraceOptions,
+) -> Result<Workload, TraceError> {
+    let mut jobs = None;
+    records(text.reader(), &mut |line, record| {
+        if record.contains_key("gap_seconds")
+            || record.get("metadata").is_some_and(|it| it.get("gap_seconds").is_some())
+        {
+            return Err(TraceError::at(line, spot::NO_JOBS));
+        }
+        match jobs.get_or_insert_with(|| (line, JsonJobs::for_first(&record, system, options))) {
+            (_, JsonJobs::History(jobs)) => jobs.take(line, record),
+            (_, JsonJobs::Named(reader)) => take(reader, line, record),
+        }
+    })?;
+    match jobs {
+        Some((_, JsonJobs::History(jobs))) => jobs.finish(),
+        Some((line, JsonJobs::Named(reader))) => reader.finish(line),
+        None => Err(TraceError::new("the trace has no rows")),
+    }
+}
+
+impl<'a> JsonJobs<'a> {
+    fn for_first(
+        record: &Map<String, Value>,
+        system: Option<&'static JobSystem>,
+        options: &'a TraceOptions,
+    ) -> Self {
+        let named = |system| JsonJobs::Named(Box::new(JobReader::new(system, options, b',')));
+        if let Some(system) = system {
+            return named(system);
+        }
+        let keys: Vec<String> = record.keys().map(|key| plain(key)).collect();
+        let has =
+            |marks: &str| marks.split(' ').any(|mark| keys.iter().any(|key| key == mark && !key.is_empty()));
+        let mut table = JobReader::new(&TABLE, options, b',');
+        for key in record.keys() {
+            table.column(key);
+        }
+        let is_nested =
+            |key: &&str| record.get(*key).is_some_and(|value| value.is_array() || value.is_object());
+        let has_parts = ["attempts", "elements", "need"].iter().any(is_nested);
+        if options.columns.is_empty()
+            && (has_parts || (has("submittedat submittedtime") && !table.has_sizes()))
+        {
+            return JsonJobs::History(Box::new(HistoryJobs::new(options)));
+        }
+        // Most marks of Slurm are those of its tables, which own records have too.
+        let is_marked = |system: &&JobSystem| {
+            if system.format == SLURM.format {
+                ["tres", "time"].iter().any(is_nested)
+            } else {
+                has(system.marks)
+            }
+        };
+        named(SYSTEMS.into_iter().find(is_marked).unwrap_or(&TABLE))
+    }
+}
+
+fn take(reader: &mut JobReader<'_>, line: u64, mut record: Map<String, Value>) -> Result<(), TraceError> {
+    match reader.format() {
+        // A line of `az ml compute list`, which says what the nodes of its jobs are.
+        TraceFormat::AzureMl
+            if record.contains_key("provisioning_state") && !record.contains_key("status") =>
+        {
+            let text =
+                |key: &str| record.get(key)?.as_str().filter(|text| text.len() < MAX_PATH).map(str::to_owned);
+            if reader.pool_sizes.len() < MAX_POOLS {
+                reader.pool_sizes.extend(text("name").zip(text("size")));
+            }
+            return Ok(());
+        }
+        TraceFormat::Kubernetes => {
+            let containers = containers(&mut record);
+            record.insert("containers".to_owned(), containers);
+        }
+        _ => {}
+    }
+    record.iter().try_for_each(|(key, value)| put(reader, line, key, value))?;
+    reader.end_row(line)
+}
+
+/// Takes the template of pods from a Job, and gives what each container requests. A limit stands for a missing request.
+fn containers(job: &mut Map<String, Value>) -> Value {
+    let template =
+        job.get_mut("spec").and_then(|spec| spec.as_object_mut()?.remove("template")).unwrap_or_default();
+    let requests = |container: &Value| {
+        let parts =
+            ["limits", "requests"].into_iter().filter_map(|part| container["resources"][part].as_object());
+        Value::Object(parts.flatten().map(|(name, amount)| (name.clone(), amount.clone())).collect())
+    };
+    template["spec"]["containers"].as_array().into_iter().flatten().map(requests).collect()
+}
+
+/// Gives the reader each value under its path, such as `time.start`. An item of a list is known by its `type`.
+fn put(reader: &mut JobReader<'_>, line: u64, path: &str, value: &Value) -> Result<(), TraceError> {
+    match value {
+        _ if path.len() > MAX_PATH => Ok(()),
+        Value::Null => reader.put(line, path, ""),
+        Value::String(text) => reader.put(line, path, text),
+        Value::Bool(_) | Value::Number(_) => reader.put(line, path, &value.to_string()),
+        // Slurm wraps numbers that may be missing.
+        Value::Object(parts) if parts.contains_key("number") => {
+            let is_set = value["set"] != false && value["infinite"] != true;
+            put(reader, line, path, if is_set { &value["number"] } else { &Value::Null })
+        }
+        Value::Object(parts) => {
+            parts.iter().try_for_each(|(key, part)| put(reader, line, &format!("{path}.{key}"), part))
+        }
+        Value::Array(items) => items.iter().try_for_each(|item| {
+            let path = match (item["type"].as_str(), item["name"].as_str().filter(|name| !name.is_empty())) {
+                (Some(kind), Some(name)) => format!("{path}.{}", untyped(&format!("{kind}/{name}"))),
+                (Some(kind), None) => format!("{path}.{kind}"),
+                (None, _) => path.to_owned(),
+            };
+            put(reader, line, &path, item)
+        }),
+    }
+}

@@ -1,0 +1,311 @@
+//! The one reader of rows with named values. A format only splits its text into such rows.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::super::reading::UsedColumn;
+use super::super::{RowRule, Workload};
+use super::drafts::{CUT, Drafts};
+use super::error::excerpt;
+use super::fields::JobField;
+use super::systems::{JobSystem, SplitList};
+use super::table::{MAX_FIELD, plain};
+use super::units::{NO_UNIT, Scale};
+use super::values::{Values, is_missing};
+use super::{DateOrder, TraceError, TraceFormat, TraceOptions};
+
+mod job;
+mod row;
+
+pub(crate) use row::{JobPhase, JobRow};
+
+/// Users choose some keys of JSON, such as labels, so only this many names are remembered.
+const MAX_NAMES: usize = 4096;
+
+/// A name under which the trace has values.
+struct SeenColumn {
+    name: String,
+    /// Its field, its place in the order of preference, and its unit.
+    meaning: Option<(JobField, usize, Scale)>,
+    list: Option<SplitList>,
+    /// The units of its values; `None` as long as no job has used one.
+    units: Option<Vec<&'static str>>,
+}
+
+pub(crate) struct JobReader<'a> {
+    system: &'static JobSystem,
+    options: &'a TraceOptions,
+    /// Plain names in the order of preference: those that the user chose come first.
+    known: Vec<(String, JobField, Scale)>,
+    columns: Vec<SeenColumn>,
+    by_name: HashMap<String, usize>,
+    /// The fields that any column has.
+    fields: BTreeSet<JobField>,
+    row: JobRow,
+    values: Values,
+    drafts: Drafts,
+    /// The VM size of each pool, if the trace describes pools.
+    pub(crate) pool_sizes: BTreeMap<String, String>,
+    with_gpu_model: u64,
+    with_whole_nodes: u64,
+}
+
+impl<'a> JobReader<'a> {
+    pub(crate) fn new(system: &'static JobSystem, options: &'a TraceOptions, separator: u8) -> JobReader<'a> {
+        let chosen = options.columns.chosen().map(|(name, field, scale)| (plain(name), field, scale));
+        let usual = system.names().filter(|(_, field, _)| !options.columns.chooses(*field));
+        let order = (system.format == TraceFormat::Sge).then_some(DateOrder::MonthFirst);
+        let mut values = Values::new(options.dates.or(order), separator);
+        values.saved = options.saved;
+        values.decimal_memory = system.format == TraceFormat::Kubernetes;
+        JobReader {
+            system,
+            options,
+            known: chosen.chain(usual).collect(),
+            columns: Vec::new(),
+            by_name: HashMap::new(),
+            fields: BTreeSet::new(),
+            row: JobRow::default(),
+            values,
+            drafts: Drafts::new(system.name, options),
+            pool_sizes: BTreeMap::new(),
+            with_gpu_model: 0,
+            with_whole_nodes: 0,
+        }
+    }
+
+    pub(crate) fn format(&self) -> TraceFormat {
+        self.system.format
+    }
+
+    pub(crate) fn has(&self, field: JobField) -> bool {
+        self.fields.contains(&field)
+    }
+
+    /// How many fields and lists the columns have.
+    pub(crate) fn understood(&self) -> usize {
+        self.fields.len() + self.columns.iter().filter(|column| column.list.is_some()).count()
+    }
+
+    /// Whether the columns say how large jobs are.
+    pub(crate) fn has_sizes(&self) -> bool {
+        use JobField::{Cpus, Gpus, Nodes, Processors, VmSize};
+        [Cpus, Gpus, Nodes, Processors, VmSize].into_iter().any(|field| self.has(field))
+    }
+
+    /// Notes that the trace has this column. Gives its number if its values are needed.
+    pub(crate) fn column(&mut self, name: &str) -> Option<usize> {
+        let at = match self.by_name.get(name) {
+            Some(at) => *at,
+            None => self.add_column(name)?,
+        };
+        (self.columns[at].meaning.is_some() || self.columns[at].list.is_some()).then_some(at)
+    }
+
+    fn add_column(&mut self, name: &str) -> Option<usize> {
+        let bare = plain(name);
+        let known = || self.known.iter().enumerate();
+        let exact = known().find(|(_, (known, ..))| *known == bare);
+        let with_unit = || {
+            known().filter(|_| self.system.format == TraceFormat::Table).find_map(
+                |(rank, (known, field, _))| {
+                    Some((*field, rank, Scale::parse(*field, bare.strip_prefix(known.as_str())?)?))
+                },
+            )
+        };
+        let meaning = exact.map(|(rank, (_, field, scale))| (*field, rank, *scale)).or_else(with_unit);
+        let list = self.system.lists.iter().find(|(list, _)| *list == bare).map(|(_, split)| *split);
+        let room = if meaning.is_some() || list.is_some() { 2 * MAX_NAMES } else { MAX_NAMES };
+        if self.columns.len() >= room || name.len() > MAX_FIELD {
+            return None;
+        }
+        self.fields.extend(meaning.map(|(field, ..)| field));
+        self.by_name.insert(name.to_owned(), self.columns.len());
+        self.columns.push(SeenColumn { name: excerpt(name), meaning, list, units: None });
+        Some(self.columns.len() - 1)
+    }
+
+    /// Adds a value to the row of this line.
+    pub(crate) fn put(&mut self, line: u64, name: &str, text: &str) -> Result<(), TraceError> {
+        self.column(name).map_or(Ok(()), |column| self.put_at(line, column, text))
+    }
+
+    pub(crate) fn put_at(&mut self, line: u64, at: usize, text: &str) -> Result<(), TraceError> {
+        let (column, text) = (&self.columns[at], text.trim());
+        let error =
+            |problem| TraceError { column: Some(column.name.clone()), ..TraceError::at(line, problem) };
+        match (column.meaning, column.list) {
+            _ if is_missing(text) => {}
+            (Some(_), _) if text.len() > MAX_FIELD => {
+                return Err(error(format!("the value is longer than {MAX_FIELD} bytes")));
+            }
+            (Some((field, rank, _)), _) => self.row.put(field, rank, at, text),
+            (None, Some(_)) if self.system.format == TraceFormat::Sacct && text.ends_with('+') => {
+                return Err(error(format!(
+                    "sacct has cut off `{}`, so the size of the job is unknown; make the list with `{}`",
+                    excerpt(text),
+                    self.system.command
+                )));
+            }
+            (None, Some(split)) => {
+                let list = column.name.clone();
+                for (name, value) in split(text) {
+                    self.put(line, &format!("{list}.{name}"), &value)?;
+                }
+            }
+            (None, None) => {}
+        }
+        Ok(())
+    }
+
+    /// Makes a job of the values that were put.
+    pub(crate) fn end_row(&mut self, line: u64) -> Result<(), TraceError> {
+        self.row.line = line;
+        let draft = self.draft();
+        self.row = JobRow::default();
+        self.drafts.add(line, draft)
+    }
+
+    pub(crate) fn leave_out(&mut self, line: u64, reason: RowRule) -> Result<(), TraceError> {
+        self.drafts.add(line, Err(reason.into()))
+    }
+
+    /// `line` is where the names of the columns are.
+    pub(crate) fn finish(mut self, line: u64) -> Result<Workload, TraceError> {
+        if let Some(problem) = self.lacks() {
+            return Err(TraceError::at(line, problem));
+        }
+        self.values.check()?;
+        self.drafts.notes = self.notes();
+        let (used, ignored) = (self.used(), self.ignored());
+        let mut workload = self.drafts.finish()?;
+        let cut = workload.rows.repaired.get(&CUT).map_or(0, |rows| rows.count);
+        if cut * 2 > workload.jobs.len() as u64 {
+            let advice = "Most jobs ran longer than their limit. If its unit is wrong, write for example \
+                          `--columns time_limit=COLUMN:min`; `--columns time_limit=` reads no limit.";
+            workload.notes.push(advice.to_owned());
+        }
+        (workload.reading.columns_used, workload.reading.columns_ignored) = (used, ignored);
+        Ok(workload)
+    }
+
+    /// Says which column is missing, and what to do.
+    fn lacks(&self) -> Option<String> {
+        use JobField::{Cpus, Duration, End, Start, Submit};
+        let names = excerpt(&self.columns.iter().map(|column| &*column.name).collect::<Vec<_>>().join(", "));
+        let is_seen = |name: &str| self.by_name.keys().any(|seen| plain(seen) == plain(name));
+        if let Some((name, ..)) = self.options.columns.chosen().find(|(name, ..)| !is_seen(name)) {
+            return Some(format!(
+                "there is no column `{}`. The columns are: {names}. Units are written like `took:min` or `ram:GiB/node`",
+                excerpt(name)
+            ));
+        }
+        let is_table = self.system.format == TraceFormat::Table;
+        let has_default_size = matches!(self.system.format, TraceFormat::AzureMl | TraceFormat::Kubernetes);
+        let lasts = self.has(Duration) || (self.has(End) && (is_table || self.has(Start)));
+        let mut needs = [
+            (self.has_sizes() || has_default_size, Cpus, "how large the jobs are", "cpus` or `gpus"),
+            (lasts, Duration, "how long the jobs ran", "duration"),
+            (self.has(Submit) || self.has(Start), Submit, "when the jobs were submitted", "submit_time"),
+        ];
+        if !is_table {
+            needs.reverse();
+        }
+        let (_, field, what, name) = needs.into_iter().find(|(has, ..)| !has && !self.columns.is_empty())?;
+        if is_table {
+            let label = field.label();
+            return Some(format!(
+                "no column says {what}; name it `{name}`. The columns are: {names}. `--columns {label}=COLUMN` chooses one"
+            ));
+        }
+        let of = |field| self.system.columns.iter().find(|(known, _)| *known == field);
+        let usual =
+            of(field).or(of(End)).and_then(|(_, names)| names.split([' ', ':']).next()).unwrap_or(name);
+        Some(format!("{} has no column `{usual}`; make it with `{}`", self.system.name, self.system.command))
+    }
+
+    fn notes(&self) -> Vec<String> {
+        use JobField::{Cpus, Gpus, Processors, Submit};
+        let mut notes = Vec::new();
+        let zone = "The trace names no time zone; its dates were read as UTC.";
+        match self.system.format {
+            _ if !self.values.no_zone => {}
+            // Its dates are in UTC by their names.
+            TraceFormat::AzureMl => {}
+            TraceFormat::Sacct => {
+                notes.push(format!("{zone} `SLURM_TIME_FORMAT=%FT%T%z sacct ...` prints the zone."));
+            }
+            _ => notes.push(zone.to_owned()),
+        }
+        let general = [
+            (
+                self.values.no_year,
+                "The dates have no year; each is the last such day before the file was saved.",
+            ),
+            (
+                !self.has(Submit),
+                "The trace does not say when jobs were submitted; each counts as submitted when it started.",
+            ),
+            (
+                self.has(Gpus) && !self.has(Cpus) && !self.has(Processors),
+                "The trace does not say how many processors a job has; each GPU counts with one.",
+            ),
+        ];
+        let general = general.into_iter().filter_map(|(holds, note)| holds.then_some(note));
+        notes.extend(general.chain(self.system.note).map(str::to_owned));
+        if self.with_gpu_model > 0 {
+            let jobs = self.with_gpu_model;
+            notes.push(format!("{jobs} jobs ask for certain models of GPU; here all GPUs are alike."));
+        }
+        if self.with_whole_nodes > 0 {
+            let computes = if self.system.format == TraceFormat::AzureMl {
+                " The output of `az ml compute list` at the top of the file says it too."
+            } else {
+                ""
+            };
+            notes.push(format!(
+                "{} jobs had whole nodes of an unknown size, so any size holds them. Name the true one with `--size`, or \
+                 in the pools of a scenario file.{computes}",
+                self.with_whole_nodes
+            ));
+        }
+        let has_no_unit = |column: &&SeenColumn| column.units.iter().flatten().any(|unit| *unit == NO_UNIT);
+        notes.extend(self.columns.iter().filter(has_no_unit).map(|SeenColumn { name, .. }| {
+            format!("Numbers in `{name}` have no unit and are not used; write for example `--columns memory={name}:GiB`.")
+        }));
+        notes
+    }
+
+    fn used(&self) -> Vec<UsedColumn> {
+        let used =
+            self.columns.iter().filter_map(|column| Some((column.meaning?, column.units.clone()?, column)));
+        let mut used: Vec<_> = used.collect();
+        used.sort_by_key(|((field, rank, _), ..)| (*field, *rank));
+        used.into_iter()
+            .map(|((field, ..), units, column)| UsedColumn {
+                column: column.name.clone(),
+                field: field.label(),
+                units,
+            })
+            .collect()
+    }
+
+    /// A key of JSON is named without its parts, unless one of these is used.
+    fn ignored(&self) -> Vec<String> {
+        fn root(column: &SeenColumn) -> &str {
+            column.name.split('.').next().unwrap_or_default()
+        }
+        let used: BTreeSet<&str> =
+            self.columns.iter().filter(|column| column.units.is_some()).map(root).collect();
+        let mut named = BTreeSet::new();
+        let unused = self.columns.iter().filter(|column| column.units.is_none());
+        unused
+            .filter(|column| column.list.is_none() || !used.contains(root(column)))
+            .map(|column| {
+                let is_whole = self.system.format == TraceFormat::Table || used.contains(root(column));
+                if is_whole { column.name.as_str() } else { root(column) }
+            })
+            .filter(|name| !name.is_empty() && named.insert(*name))
+            .map(str::to_owned)
+            .collect()
+    }
+}

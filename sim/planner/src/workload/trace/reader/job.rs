@@ -1,0 +1,268 @@
+//! The job that a row describes: when it came and ran, and how large it was.
+
+use std::sync::Arc;
+
+use tidegate_scheduler::resources::Resources;
+use tidegate_sim_base::Micros;
+
+use super::super::super::reading::WorkHours;
+use super::super::super::{RowRule, WorkloadJob};
+use super::super::dates::{self, TraceTime};
+use super::super::drafts::{Draft, HELD, NEVER_RAN, NOT_SUBMITTED, STILL_RAN, Unended};
+use super::super::fields::JobField::{self, *};
+use super::super::size::{Instances, ROUNDED, Size};
+use super::super::table::TableCell;
+use super::super::units::{DATES, Per, ReadAmount};
+use super::super::{RowRefusal, TraceFormat};
+use super::{JobPhase, JobReader};
+
+const BEFORE: RowRule = RowRule("it was submitted before the log begins");
+const ENDS_EARLY: RowRule = RowRule("it ended before it started, or its end is unknown");
+const NO_RUN_TIME: RowRule = RowRule("its run time is unknown");
+const HELD_BACK: RowRule = RowRule("it could not start before it was eligible; it counts as submitted then");
+const NO_SIZE: RowRule = RowRule("it asks for no processor; each node counts with one");
+
+/// In microseconds since 1970. Schedulers write the first or the last second of 32 bits for a moment that never came.
+const TRUE_DATES: std::ops::Range<i64> = 86_400_000_000..4_294_967_294_000_000;
+
+/// Microseconds between two moments; `None` if they are in the wrong order.
+fn span(from: TraceTime, to: TraceTime) -> Option<Micros> {
+    u64::try_from(to.micros().saturating_sub(from.micros())).ok().map(Micros)
+}
+
+fn micros(seconds: f64) -> Micros {
+    Micros((seconds * 1e6).round() as u64)
+}
+
+impl JobReader<'_> {
+    pub(super) fn draft(&mut self) -> Result<Draft, RowRefusal> {
+        self.row.phase = JobPhase::of(self.row.text(State));
+        for field in [State, Step, Completions, Kind] {
+            self.mark(field, "");
+        }
+        (self.system.prepare)(&mut self.row)?;
+        if !self.row.text(Step).is_empty() {
+            return Err(RowRule::STEP.into());
+        }
+        let mut draft = self.times()?;
+        let limit = self.amount(Limit)?.map(|limit| micros(limit.value));
+        draft.job.requested = limit.filter(|limit| limit.0 > 0);
+        self.size(&mut draft)?;
+        let [id, task, name, user, team, pool, model] =
+            [Id, Task, Name, User, Team, Pool, GpuModel].map(|field| {
+                self.mark(field, "");
+                self.row.text(field).to_owned()
+            });
+        draft.job.name = match (id.as_str(), task.as_str()) {
+            ("", _) if name.is_empty() => Arc::from(self.row.line.to_string()),
+            ("", _) => Arc::from(name.as_str()),
+            (id, "") => Arc::from(id),
+            (id, task) => Arc::from(format!("{id}[{task}]")),
+        };
+        if !id.is_empty() {
+            draft.identify([&id, &task, &name, &team]);
+        }
+        [draft.job.user, draft.job.team, draft.job.pool] =
+            [user, team, pool].map(|name| self.drafts.name(&name));
+        draft.elements = self.row.elements.max(1);
+        self.with_gpu_model += u64::from(!model.is_empty());
+        self.with_whole_nodes += u64::from(draft.job.whole_node);
+        draft.cut_to_limit();
+        Ok(draft)
+    }
+
+    /// A job with its times and nothing else.
+    fn times(&mut self) -> Result<Draft, RowRefusal> {
+        // A table that has only starts is read as if no job had waited.
+        let has_both = self.has(Submit) && self.has(Start);
+        let submitted = self.moment(if self.has(Submit) { Submit } else { Start })?.ok_or(NOT_SUBMITTED)?;
+        if submitted < TraceTime::Elapsed(0) {
+            return Err(BEFORE.into());
+        }
+        self.drafts.see(submitted);
+        if matches!(submitted, TraceTime::Date(_)) {
+            let ends = if self.row.phase == JobPhase::Running { &[End][..] } else { &[] };
+            for field in [Eligible, Start].iter().chain(ends) {
+                self.row.change(*field, |text| (text != "0").then_some(text));
+            }
+        }
+        let eligible = self.moment(Eligible)?;
+        let recorded = self.amount(Duration)?.map(|runs| micros(runs.value));
+        let has_run = recorded.is_some_and(|runs| runs.0 > 0);
+        let waits = !has_run && self.row.phase == JobPhase::Waiting;
+        if (!has_run && self.row.phase == JobPhase::Held)
+            || (waits && self.has(Eligible) && eligible.is_none())
+        {
+            return Err(HELD.into());
+        }
+        // The start of a job that waits is an estimate.
+        let start = if waits { None } else { self.moment(Start)? };
+        let eligible = eligible.filter(|at| *at > submitted && start.is_none_or(|start| *at <= start));
+        let ready = eligible.unwrap_or(submitted);
+        let mut draft = Draft::new(self.row.line, ready, WorkloadJob::default());
+        draft.job.waited = start.filter(|_| has_both).map(|start| span(ready, start).unwrap_or_default());
+        if waits {
+            draft.unended = Some(Unended::Waits);
+        } else {
+            self.run_time(&mut draft, start, recorded)?;
+        }
+        if eligible.is_some() {
+            draft.repair(HELD_BACK);
+        }
+        Ok(draft)
+    }
+
+    fn run_time(
+        &mut self,
+        draft: &mut Draft,
+        start: Option<TraceTime>,
+        recorded: Option<Micros>,
+    ) -> Result<(), RowRefusal> {
+        let phase = self.row.phase;
+        let started = start.unwrap_or(draft.submitted);
+        let end = if recorded.is_none() { self.moment(End)? } else { None };
+        [Some(started), end].into_iter().flatten().for_each(|moment| self.drafts.see(moment));
+        let has_starts = self.has(Start) || self.system.format != TraceFormat::Table;
+        // An empty end after a start says that the job still runs. An empty duration says nothing.
+        let is_open = phase == JobPhase::Unknown && start.is_some() && self.has(End);
+        match (recorded, end) {
+            (Some(runs), _) => draft.job.runs = runs,
+            (None, _) if has_starts && start.is_none() && phase != JobPhase::Running => {
+                return Err(NEVER_RAN.into());
+            }
+            (None, Some(end)) => draft.job.runs = span(started, end).ok_or(ENDS_EARLY)?,
+            (None, None) if phase == JobPhase::Running || is_open => {
+                draft.unended = Some(Unended::RunsSince(started));
+                return Ok(());
+            }
+            (None, None) => return Err(NO_RUN_TIME.into()),
+        }
+        self.drafts.see(started.after(draft.job.runs));
+        if phase == JobPhase::Running {
+            draft.unended = Some(Unended::Runs);
+            draft.repair(STILL_RAN);
+        } else if draft.job.runs.0 == 0 {
+            return Err(NEVER_RAN.into());
+        }
+        Ok(())
+    }
+
+    fn size(&mut self, draft: &mut Draft) -> Result<(), RowRefusal> {
+        let nodes = self.amount(Nodes)?.map(|nodes| nodes.value.ceil() as u32).filter(|nodes| *nodes > 0);
+        let count = nodes.unwrap_or(1);
+        let total = |amount: Option<ReadAmount>, cpus: f64| {
+            amount.map_or(0.0, |amount| match amount.per {
+                Per::Job => amount.value,
+                Per::Node => amount.value * f64::from(count),
+                Per::Cpu => amount.value * cpus,
+            })
+        };
+        let processors = total(self.amount(Processors)?, 1.0);
+        let cpus = Some(total(self.amount(Cpus)?, 1.0)).filter(|cpus| *cpus > 0.0).unwrap_or(processors);
+        let mut gpus = total(self.amount(Gpus)?, cpus.max(1.0));
+        let memory_mib = total(self.amount(Memory)?, cpus.max(1.0)).ceil() as u64;
+        let share = self.amount(GpuShare)?.map_or(0.0, |share| share.value / 1000.0);
+        if gpus == 1.0 && share > 0.0 {
+            gpus = share.min(1.0);
+        }
+        let is_table = self.system.format == TraceFormat::Table;
+        let mut size = Size { nodes, cpus: cpus.ceil() as u32, gpus: gpus.ceil() as u32, memory_mib };
+        if cpus + gpus == 0.0 {
+            let has_amounts =
+                self.has(Cpus) || self.has(Processors) || self.system.format == TraceFormat::Kubernetes;
+            let names_nodes = nodes.is_some() && !has_amounts;
+            if names_nodes || !self.row.text(VmSize).is_empty() || self.system.format == TraceFormat::AzureMl
+            {
+                let needs = self.vm_size();
+                (draft.job.instances, draft.job.whole_node) = (count, needs.is_none());
+                draft.job.needs = needs.unwrap_or_default();
+                draft.in_file = (WorkHours::of(&draft.job), draft.job.runs);
+                return Ok(());
+            }
+            if !is_table {
+                size.cpus = count;
+                draft.repair(NO_SIZE);
+            }
+        }
+        let mut parts = size.divide(self.options.node_gpus)?;
+        if processors > 0.0 && gpus == 0.0 {
+            let count = processors.ceil() as u32;
+            let needs =
+                Resources { vcpu: 1, memory_mib: memory_mib.div_ceil(u64::from(count)), gpu_milli: 0 };
+            parts = Instances { count, needs, rounded: false };
+        }
+        if gpus < 1.0 && parts.count == 1 {
+            parts.needs.gpu_milli = (gpus * 1000.0).round() as u32;
+        }
+        if parts.rounded {
+            draft.repair(ROUNDED);
+        }
+        (draft.job.instances, draft.job.needs) = (parts.count, parts.needs);
+        draft.in_file = (WorkHours { gpu: gpus, vcpu: cpus, node: 0.0 }, draft.job.runs);
+        Ok(())
+    }
+
+    /// What a node of the job has, if the row or its pool names a known size.
+    fn vm_size(&mut self) -> Option<Resources> {
+        self.mark(VmSize, "");
+        let of_pool = self.pool_sizes.get(self.row.text(Pool)).map_or("", String::as_str);
+        let find = |name: &str| self.options.vm_sizes.get(&name.to_lowercase()).copied();
+        find(of_pool).or_else(|| find(self.row.text(VmSize)))
+    }
+
+    /// Notes that the value of a field was used, and in which unit.
+    fn mark(&mut self, field: JobField, unit: &'static str) {
+        let Some(given) = &self.row.given[field as usize] else { return };
+        let units = self.columns[given.column].units.get_or_insert_default();
+        if !unit.is_empty() && !units.contains(&unit) {
+            units.push(unit);
+        }
+    }
+
+    fn amount(&mut self, field: JobField) -> Result<Option<ReadAmount>, RowRefusal> {
+        let Some(given) = &self.row.given[field as usize] else { return Ok(None) };
+        let column = &self.columns[given.column];
+        let scale = column.meaning.map(|(.., scale)| scale).unwrap_or_default();
+        let adds = matches!(field, Cpus | Gpus | Memory);
+        let mut sum: Option<ReadAmount> = None;
+        for text in given.texts.iter().take(if adds { usize::MAX } else { 1 }) {
+            let cell = TableCell { line: self.row.line, column: &column.name, text: text.as_str().into() };
+            if let Some(amount) = scale.read(field, &cell, &mut self.values)? {
+                sum = Some(ReadAmount { value: amount.value + sum.map_or(0.0, |sum| sum.value), ..amount });
+            }
+        }
+        let per = match sum.map(|sum| sum.per) {
+            Some(Per::Node) => "per node",
+            Some(Per::Cpu) => "per CPU",
+            Some(Per::Job) if adds && self.has(Nodes) && self.system.format == TraceFormat::Table => {
+                "of all nodes"
+            }
+            _ => "",
+        };
+        self.mark(field, sum.map_or("", |sum| sum.unit));
+        self.mark(field, per);
+        Ok(sum)
+    }
+
+    fn moment(&mut self, field: JobField) -> Result<Option<TraceTime>, RowRefusal> {
+        let Some(given) = &self.row.given[field as usize] else { return Ok(None) };
+        let column = &self.columns[given.column];
+        let cell =
+            TableCell { line: self.row.line, column: &column.name, text: given.texts[0].as_str().into() };
+        let unit = column.meaning.and_then(|(.., scale)| scale.unit);
+        let read = if unit == Some(&DATES) { self.values.calendar(&cell) } else { self.values.moment(&cell) };
+        let (moment, unit) = match (read?, unit) {
+            (Some(TraceTime::Elapsed(micros)), Some(unit)) => {
+                (dates::number(micros as f64 / 1e6 * unit.2), unit.0)
+            }
+            (Some(TraceTime::Elapsed(micros)), None) => (Some(TraceTime::Elapsed(micros)), "seconds"),
+            // An end that never came is no reason to let the job run on.
+            (Some(TraceTime::Date(micros)), _) if !TRUE_DATES.contains(&micros) => {
+                ((field == End && self.row.phase != JobPhase::Running).then_some(TraceTime::Date(0)), "")
+            }
+            (moment, _) => (moment, ""),
+        };
+        self.mark(field, unit);
+        Ok(moment)
+    }
+}

@@ -1,0 +1,81 @@
+//! The values of one row, by field.
+
+use super::super::fields::JobField;
+use super::super::table::plain;
+
+/// How far a job had come when the trace was made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum JobPhase {
+    #[default]
+    Unknown,
+    Waiting,
+    /// It waits for something other than nodes.
+    Held,
+    Running,
+    Ended,
+}
+
+impl JobPhase {
+    /// The meaning of a state, in the words of any scheduler.
+    pub(super) fn of(state: &str) -> JobPhase {
+        match plain(state).as_str() {
+            "" => JobPhase::Unknown,
+            "pending" | "pend" | "pd" | "queued" | "waiting" | "notstarted" | "provisioning"
+            | "preparing" | "starting" => JobPhase::Waiting,
+            "held" | "psusp" | "wait" => JobPhase::Held,
+            "running" | "run" | "suspended" | "ssusp" | "ususp" | "completing" | "finalizing"
+            | "cancelrequested" => JobPhase::Running,
+            _ => JobPhase::Ended,
+        }
+    }
+}
+
+/// What the preferred column says about a field.
+#[derive(Debug)]
+pub(super) struct GivenValue {
+    rank: usize,
+    pub(super) column: usize,
+    /// A column that comes several times has amounts to be added, such as those of containers.
+    pub(super) texts: Vec<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct JobRow {
+    pub(super) line: u64,
+    pub(super) given: [Option<GivenValue>; JobField::COUNT],
+    pub(crate) phase: JobPhase,
+    /// Equal jobs that the row stands for, if there are several.
+    pub(crate) elements: u32,
+}
+
+impl JobRow {
+    pub(super) fn put(&mut self, field: JobField, rank: usize, column: usize, text: &str) {
+        // Nothing is allocated to a job that waits, so its request counts.
+        if text == "0" && matches!(field, JobField::Nodes | JobField::Cpus | JobField::Task) {
+            return;
+        }
+        match &mut self.given[field as usize] {
+            Some(given) if given.column == column => given.texts.push(text.to_owned()),
+            Some(given) if given.rank <= rank => {}
+            place => *place = Some(GivenValue { rank, column, texts: vec![text.to_owned()] }),
+        }
+    }
+
+    /// Empty if the row does not have the field.
+    pub(crate) fn text(&self, field: JobField) -> &str {
+        self.given[field as usize].as_ref().map_or("", |given| &given.texts[0])
+    }
+
+    /// Replaces a value by a part of it, or removes it.
+    pub(crate) fn change(&mut self, field: JobField, part: fn(&str) -> Option<&str>) {
+        let place = &mut self.given[field as usize];
+        *place = place.take().and_then(|given| {
+            let texts = vec![part(&given.texts[0])?.to_owned()];
+            Some(GivenValue { texts, ..given })
+        });
+    }
+
+    pub(crate) fn swap(&mut self, one: JobField, other: JobField) {
+        self.given.swap(one as usize, other as usize);
+    }
+}

@@ -1,0 +1,406 @@
+//! What each scheduler calls the fields of a job. One table serves all forms in which a scheduler prints its jobs.
+
+use std::collections::BTreeSet;
+
+use super::super::RowRule;
+use super::TraceFormat;
+use super::fields::JobField::{self, *};
+use super::reader::{JobPhase, JobRow};
+use super::table::plain;
+use super::units::Scale;
+use super::values::NO_DURATION;
+
+const REQUEUED: RowRule = RowRule("it was queued again; the row of its last start counts");
+const ARRAY: RowRule = RowRule("it is a whole array; only its elements count, which `qstat -t` lists");
+const PARENT: RowRule = RowRule("it only starts other jobs; `az ml job list --parent-job-name` lists them");
+const OTHER_KIND: RowRule = RowRule("it is no Job of Kubernetes");
+
+/// Splits a value such as `cpu=8,mem=4G` into named ones.
+pub(crate) type SplitList = fn(&str) -> Vec<(String, String)>;
+
+/// A scheduler whose jobs can be read.
+pub(crate) struct JobSystem {
+    pub(crate) format: TraceFormat,
+    /// What a file of it is called.
+    pub(crate) name: &'static str,
+    /// Prints all that a plan needs.
+    pub(crate) command: &'static str,
+    /// Plain names of columns or JSON keys by which its files are recognised.
+    pub(crate) marks: &'static str,
+    /// For each field its columns as `NAME` or `NAME:UNIT`. The first one for which a row has a value counts.
+    pub(crate) columns: &'static [(JobField, &'static str)],
+    /// Columns that hold lists, by their plain names. `cpu` in `AllocTRES` becomes the column `AllocTRES.cpu`.
+    pub(crate) lists: &'static [(&'static str, SplitList)],
+    /// Does what the table of columns cannot say.
+    pub(crate) prepare: fn(&mut JobRow) -> Result<(), RowRule>,
+    /// What a reader of the plan must know.
+    pub(crate) note: Option<&'static str>,
+}
+
+impl JobSystem {
+    /// The plain name of each column, in the order of preference.
+    pub(crate) fn names(&self) -> impl Iterator<Item = (String, JobField, Scale)> {
+        self.columns.iter().flat_map(|(field, names)| {
+            names.split_whitespace().map(|name| {
+                let (name, unit) = name.split_once(':').unwrap_or((name, ""));
+                (plain(name), *field, Scale::parse(*field, unit).expect("a test checks the units"))
+            })
+        })
+    }
+}
+
+pub(crate) const SYSTEMS: [&JobSystem; 7] = [&AZURE_ML, &KUBERNETES, &PBS, &SGE, &LSF, &SLURM, &TABLE];
+
+/// Tables such as those of Philly, openb, Batsim, Tiresias and Helios, or one's own. A name may end in a unit.
+pub(crate) const TABLE: JobSystem = JobSystem {
+    format: TraceFormat::Table,
+    name: "a table",
+    command: "",
+    marks: "",
+    columns: &[
+        (Id, "job_id id run_id job_number"),
+        (Task, "task task_id array_index array_task_id job_index"),
+        (Name, "job job_name name run_name"),
+        (
+            Submit,
+            "submit_time submission_time submitted_at:date submitted_time submitted submit creation_time \
+             created_at:date arrival_time sub_time timestamp created queued_at arrival",
+        ),
+        (Eligible, "eligible eligible_time"),
+        (Start, "start_time started_at started scheduled_time starting_time start"),
+        (
+            End,
+            "end_time ended_at ended deletion_time finish_time finish_s end finished_at finished completed_at",
+        ),
+        (Duration, "run_time run_s duration execution_time elapsed elapsed_time"),
+        (Limit, "walltime requested_time time_limit limit_s"),
+        (State, "state status"),
+        (Nodes, "nodes node_num num_nodes instances num_instances instance_count node_count nnodes"),
+        (Processors, "procs processors requested_number_of_resources num_procs nprocs"),
+        (
+            Cpus,
+            "cpus cpu_num num_cpu num_cpus vcpus vcpu cores cpu_milli:milli ncpus cpu_count num_cores cpu_cores \
+             slots AllocTRES.cpu AllocCPUS ReqTRES.cpu ReqCPUS cpu",
+        ),
+        (
+            Gpus,
+            "gpus num_gpu num_gpus gpu_num gpu ngpus ngpu gpu_count AllocTRES.gres/gpu ReqTRES.gres/gpu gres",
+        ),
+        (GpuShare, "gpu_milli"),
+        (GpuModel, "gpu_spec gpu_type gpu_model"),
+        (Memory, "memory mem ram AllocTRES.mem:MiB ReqTRES.mem:MiB ReqMem"),
+        (VmSize, "vm_size instance_type"),
+        (User, "user user_id username owner"),
+        (Team, "vc virtual_cluster team account group project"),
+        (Pool, "pool partition queue"),
+    ],
+    lists: SLURM.lists,
+    prepare: |_| Ok(()),
+    note: None,
+};
+
+/// What was allocated comes first: an exclusive job asks for one processor and gets a node.
+pub(crate) const SLURM: JobSystem = JobSystem {
+    format: TraceFormat::Sacct,
+    name: "the output of sacct",
+    command: "sacct --allusers --parsable2 --allocations \
+              --format=JobID,User,Account,Partition,Submit,Eligible,Start,Elapsed,Timelimit,State,NNodes,ReqTRES,AllocTRES",
+    marks: "elapsed elapsedraw alloccpus reqcpus ncpus nnodes reqtres alloctres exitcode timelimit timelimitraw tres",
+    columns: &[
+        (Id, "JobID JobIDRaw"),
+        (Name, "JobName name"),
+        (Submit, "Submit:date time.submission"),
+        (Eligible, "Eligible:date time.eligible"),
+        (Start, "Start:date time.start"),
+        (End, "End:date time.end"),
+        (Duration, "Elapsed ElapsedRaw time.elapsed"),
+        (Limit, "TimelimitRaw:min Timelimit:min"),
+        (State, "State state.current"),
+        (
+            Nodes,
+            "AllocTRES.node tres.allocated.node.count AllocNodes NNodes allocation_nodes ReqTRES.node \
+             tres.requested.node.count ReqNodes",
+        ),
+        (
+            Cpus,
+            "AllocCPUS AllocTRES.cpu tres.allocated.cpu.count NCPUS ReqTRES.cpu tres.requested.cpu.count ReqCPUS \
+             required.CPUs",
+        ),
+        (
+            Gpus,
+            "AllocTRES.gres/gpu AllocTRES.gres/gpu/TYPE tres.allocated.gres/gpu.count \
+             tres.allocated.gres/gpu/TYPE.count ReqTRES.gres/gpu ReqTRES.gres/gpu/TYPE tres.requested.gres/gpu.count \
+             tres.requested.gres/gpu/TYPE.count AllocGRES ReqGRES",
+        ),
+        (
+            Memory,
+            "AllocTRES.mem:MiB tres.allocated.mem.count:MiB ReqTRES.mem:MiB tres.requested.mem.count:MiB ReqMem:MiB",
+        ),
+        (User, "User"),
+        (Team, "Account Group"),
+        (Pool, "Partition"),
+    ],
+    lists: &[("alloctres", |text| pairs(text, &[','])), ("reqtres", |text| pairs(text, &[',']))],
+    prepare: slurm,
+    note: None,
+};
+
+pub(crate) const PBS: JobSystem = JobSystem {
+    format: TraceFormat::Pbs,
+    name: "the output of PBS",
+    command: "qstat -x -t -f -F json",
+    marks: "resourcelist jobowner",
+    columns: &[
+        (Id, "id"),
+        (Submit, "ctime qtime"),
+        (Eligible, "etime"),
+        (Start, "stime start start_time"),
+        (End, "obittime end comp_time"),
+        (Duration, "resources_used.walltime"),
+        (Limit, "Resource_List.walltime:s"),
+        (State, "job_state"),
+        (Nodes, "unique_node_count Resource_List.nodect"),
+        (Cpus, "total_execution_slots Resource_List.ncpus Resource_List.nodes.ppn:/node Resource_List.procs"),
+        (Gpus, "Resource_List.ngpus Resource_List.nodes.gpus:/node"),
+        (Memory, "Resource_List.mem:bytes Resource_List.pmem:bytes/cpu"),
+        (User, "user euser Job_Owner"),
+        (Team, "account Account_Name group egroup"),
+        (Pool, "queue"),
+    ],
+    lists: &[("resourcelistnodes", |text| pairs(text, &[':', '+']))],
+    prepare: pbs,
+    note: None,
+};
+
+pub(crate) const LSF: JobSystem = JobSystem {
+    format: TraceFormat::Lsf,
+    name: "the output of LSF",
+    command: "bjobs -a -u all -json -o 'jobid jobindex stat user proj_name queue submit_time start_time run_time \
+              runtimelimit nreq_slot exec_host effective_resreq'",
+    marks: "stat nallocslot nreqslot minreqproc exechost nexechost runtimelimit projname effectiveresreq",
+    columns: &[
+        (Id, "JOBID"),
+        (Task, "JOBINDEX idx"),
+        (Name, "JOB_NAME"),
+        (Submit, "SUBMIT_TIME"),
+        (Eligible, "beginTime"),
+        (Start, "START_TIME"),
+        (End, "FINISH_TIME eventTime"),
+        (Duration, "RUN_TIME"),
+        (Limit, "RUNTIMELIMIT:min"),
+        (State, "STAT"),
+        (Nodes, "NEXEC_HOST EXEC_HOST.hosts"),
+        (Cpus, "NALLOC_SLOT SLOTS EXEC_HOST.slots numProcessors NREQ_SLOT MIN_REQ_PROC"),
+        (
+            Gpus,
+            "EFFECTIVE_RESREQ.ngpus_physical:/node GPU_NUM:/node resReq.ngpus_physical:/node \
+             EFFECTIVE_RESREQ.ngpus_excl_p:/node resReq.ngpus_excl_p:/node",
+        ),
+        (Memory, "EFFECTIVE_RESREQ.mem:MiB/node resReq.mem:MiB/node MEMLIMIT:MiB"),
+        (User, "USER userName"),
+        (Team, "PROJ_NAME projectName USER_GROUP"),
+        (Pool, "QUEUE"),
+    ],
+    lists: &[("effectiveresreq", rusage), ("resreq", rusage), ("exechost", hosts)],
+    prepare: lsf,
+    note: None,
+};
+
+pub(crate) const SGE: JobSystem = JobSystem {
+    format: TraceFormat::Sge,
+    name: "the accounting of Grid Engine",
+    command: "qacct -d 30 -j",
+    marks: "qname",
+    columns: &[
+        (Id, "job_number"),
+        (Task, "task_number taskid"),
+        (Submit, "qsub_time submission_time"),
+        (Start, "start_time"),
+        (End, "end_time"),
+        (Limit, "category.h_rt:s"),
+        (Cpus, "slots"),
+        (Gpus, "category.gpu category.gpus category.ngpus category.gpu_card"),
+        (Memory, "category.m_mem_free:bytes/cpu category.mem_free:bytes/cpu category.h_vmem:bytes/cpu"),
+        (User, "owner"),
+        (Team, "project group"),
+        (Pool, "qname"),
+        (Step, "pe_taskid"),
+        (Kind, "granted_pe"),
+    ],
+    lists: &[("category", |text| pairs(text, &[',', ' ']))],
+    prepare: sge,
+    note: Some(
+        "Grid Engine does not record a job's nodes. A job has one, unless `mpi` or `orte` is in the name of its parallel \
+         environment.",
+    ),
+};
+
+pub(crate) const AZURE_ML: JobSystem = JobSystem {
+    format: TraceFormat::AzureMl,
+    name: "the output of Azure ML",
+    command: "az ml job list --all-results true -o json",
+    marks: "creationcontext provisioningstate",
+    columns: &[
+        (Id, "name"),
+        (Submit, "creation_context.created_at"),
+        (Start, "properties.StartTimeUtc"),
+        (End, "properties.EndTimeUtc"),
+        (Limit, "limits.timeout"),
+        (State, "status"),
+        (Nodes, "resources.instance_count"),
+        (VmSize, "resources.instance_type"),
+        (User, "creation_context.created_by"),
+        (Pool, "compute"),
+        (Kind, "type"),
+    ],
+    lists: &[],
+    prepare: azure_ml,
+    note: None,
+};
+
+pub(crate) const KUBERNETES: JobSystem = JobSystem {
+    format: TraceFormat::Kubernetes,
+    name: "the output of kubectl",
+    command: "kubectl get jobs --all-namespaces -o json",
+    marks: "apiversion spec",
+    columns: &[
+        (Id, "metadata.name"),
+        (Submit, "metadata.creationTimestamp"),
+        (Start, "status.startTime"),
+        (End, "status.completionTime status.conditions.Failed.lastTransitionTime"),
+        (Limit, "spec.activeDeadlineSeconds"),
+        (Nodes, "spec.parallelism"),
+        (Cpus, "containers.cpu:/node"),
+        (Gpus, "containers.nvidia.com/gpu:/node containers.amd.com/gpu:/node"),
+        (Memory, "containers.memory:bytes/node"),
+        (Team, "metadata.namespace"),
+        (Pool, "metadata.labels.kueue.x-k8s.io/queue-name"),
+        (Completions, "spec.completions"),
+        (Kind, "kind"),
+    ],
+    lists: &[],
+    prepare: kubernetes,
+    note: Some(
+        "A Job counts with all its parallel pods from its start to its end, also while they were pending. Jobs that were \
+         deleted are missing.",
+    ),
+};
+
+/// An element of an array is `123_4`, and those that wait have one row: `123_[5-9,12%2]`.
+fn slurm(row: &mut JobRow) -> Result<(), RowRule> {
+    let id = row.text(Id);
+    if id.contains('.') {
+        return Err(RowRule::STEP);
+    }
+    if row.text(State).to_ascii_uppercase().starts_with("REQUEUED") {
+        return Err(REQUEUED);
+    }
+    // A spreadsheet has made a part of a day of it.
+    if row.text(Duration).contains(['.', ',']) && !row.text(Duration).contains(':') {
+        return Err(NO_DURATION);
+    }
+    if let Some((_, ranges)) = id.split_once('[') {
+        let count = |range: &str| {
+            let (range, step) = range.split_once(':').unwrap_or((range, "1"));
+            let (first, last) = range.split_once('-')?;
+            let span = last.parse::<u32>().ok()?.checked_sub(first.parse().ok()?)?;
+            span.checked_div(step.parse().ok()?)?.checked_add(1)
+        };
+        let ranges = ranges.split(['%', ']']).next().unwrap_or_default();
+        row.elements = ranges.split(',').map(|range| count(range).unwrap_or(1)).fold(0, u32::saturating_add);
+        if row.phase == JobPhase::Unknown {
+            row.phase = JobPhase::Waiting;
+        }
+    }
+    Ok(())
+}
+
+fn pbs(row: &mut JobRow) -> Result<(), RowRule> {
+    if row.text(Id).contains("[]") {
+        return Err(ARRAY);
+    }
+    row.phase = match row.text(State) {
+        "Q" | "T" => JobPhase::Waiting,
+        "H" | "W" => JobPhase::Held,
+        "R" | "E" | "S" | "U" => JobPhase::Running,
+        _ => JobPhase::Ended,
+    };
+    row.change(User, |owner| owner.split('@').next());
+    Ok(())
+}
+
+/// LSF estimates the end of a job that runs.
+fn lsf(row: &mut JobRow) -> Result<(), RowRule> {
+    if row.phase == JobPhase::Running {
+        row.change(End, |_| None);
+    }
+    Ok(())
+}
+
+fn sge(row: &mut JobRow) -> Result<(), RowRule> {
+    let environment = row.text(Kind).to_ascii_lowercase();
+    if environment.contains("mpi") || environment.contains("orte") {
+        row.swap(Cpus, Processors);
+    }
+    row.phase = JobPhase::Ended;
+    Ok(())
+}
+
+fn azure_ml(row: &mut JobRow) -> Result<(), RowRule> {
+    if matches!(row.text(Kind), "pipeline" | "sweep" | "automl") {
+        return Err(PARENT);
+    }
+    row.change(Pool, |compute| compute.rsplit([':', '/']).next());
+    Ok(())
+}
+
+fn kubernetes(row: &mut JobRow) -> Result<(), RowRule> {
+    if !matches!(row.text(Kind), "Job" | "") {
+        return Err(OTHER_KIND);
+    }
+    row.phase = match (row.text(Start), row.text(End)) {
+        ("", "") => JobPhase::Waiting,
+        (_, "") => JobPhase::Running,
+        _ => JobPhase::Ended,
+    };
+    let count = |field| row.text(field).parse::<u32>().ok();
+    if count(Completions).is_some_and(|pods| Some(pods) < count(Nodes)) {
+        row.swap(Completions, Nodes);
+    }
+    Ok(())
+}
+
+/// The parts of a text that are `NAME=VALUE`. Comparisons such as `mem>=4` are none.
+fn pairs(text: &str, separators: &[char]) -> Vec<(String, String)> {
+    let pairs = text.split(separators).filter_map(|part| part.split_once('='));
+    let pairs =
+        pairs.filter(|(name, value)| name.ends_with(char::is_alphanumeric) && !value.starts_with('='));
+    pairs.map(|(name, value)| (untyped(name).to_owned(), value.to_owned())).collect()
+}
+
+/// Slurm lists GPUs in all and by type, or only by type. All types get one name, so that they are added.
+pub(crate) fn untyped(name: &str) -> &str {
+    if name.starts_with("gres/gpu:") { "gres/gpu:TYPE" } else { name }
+}
+
+/// What LSF reserves: `select[mem>8] rusage[mem=8000:ngpus_physical=2]`. Of alternatives, the first counts.
+fn rusage(text: &str) -> Vec<(String, String)> {
+    let reserved = text.split("rusage[").nth(1).and_then(|rest| rest.split([']', '|']).next());
+    pairs(reserved.unwrap_or_default(), &[':', ',', ' '])
+}
+
+/// Counts the hosts and slots of `4*a:b:b`.
+fn hosts(text: &str) -> Vec<(String, String)> {
+    let (mut names, mut slots) = (BTreeSet::new(), 0u64);
+    for host in text.split(':') {
+        let (count, name) = host.split_once('*').unwrap_or(("1", host));
+        slots += u64::from(count.parse::<u32>().unwrap_or(1));
+        names.insert(name);
+    }
+    vec![("hosts".to_owned(), names.len().to_string()), ("slots".to_owned(), slots.to_string())]
+}
+
+#[cfg(test)]
+mod sacct_tests;
+#[cfg(test)]
+mod tests;
