@@ -70,7 +70,8 @@ impl JobsPart {
         let dates = self.from.as_ref().zip(self.until.as_ref());
         let dates =
             dates.map_or_else(String::new, |(from, until)| format!(", submitted from {from} to {until}"));
-        let mut lines = vec![format!("{} rows of {}{dates}", number(self.rows as f64), trace.format)];
+        let rows = if self.rows == 1 { "row" } else { "rows" };
+        let mut lines = vec![format!("{} {rows} of {}{dates}", number(self.rows as f64), trace.format)];
         if !trace.columns_used.is_empty() {
             let used: Vec<String> = trace.columns_used.iter().map(column).collect();
             lines.push(format!("columns used: {}", used.join(", ")));

@@ -118,7 +118,8 @@ fn containers(job: &mut Map<String, Value>) -> Value {
     template["spec"]["containers"].as_array().into_iter().flatten().map(requests).collect()
 }
 
-/// Gives the reader each value under its path, such as `time.start`. An item of a list is known by its `type`.
+/// Gives the reader each value under its path, such as `time.start`. An item of a list is known by its `type`, and
+/// stands for its `count` if it has one.
 fn put(reader: &mut JobReader<'_>, line: u64, path: &str, value: &Value) -> Result<(), TraceError> {
     match value {
         _ if path.len() > MAX_PATH => Ok(()),
@@ -139,7 +140,7 @@ fn put(reader: &mut JobReader<'_>, line: u64, path: &str, value: &Value) -> Resu
                 (Some(kind), None) => format!("{path}.{kind}"),
                 (None, _) => path.to_owned(),
             };
-            put(reader, line, &path, item)
+            put(reader, line, &path, item.get("count").unwrap_or(item))
         }),
     }
 }

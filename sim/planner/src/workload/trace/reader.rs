@@ -47,6 +47,10 @@ pub(crate) struct JobReader<'a> {
     pub(crate) pool_sizes: BTreeMap<String, String>,
     with_gpu_model: u64,
     with_whole_nodes: u64,
+    /// A moment that is a bare number cannot be a date of a spreadsheet.
+    has_other_moments: bool,
+    /// A moment that is a bare number has a fraction.
+    has_part_of_day: bool,
 }
 
 impl<'a> JobReader<'a> {
@@ -70,6 +74,8 @@ impl<'a> JobReader<'a> {
             pool_sizes: BTreeMap::new(),
             with_gpu_model: 0,
             with_whole_nodes: 0,
+            has_other_moments: false,
+            has_part_of_day: false,
         }
     }
 
@@ -172,6 +178,11 @@ impl<'a> JobReader<'a> {
     /// `line` is where the names of the columns are.
     pub(crate) fn finish(mut self, line: u64) -> Result<Workload, TraceError> {
         if let Some(problem) = self.lacks() {
+            return Err(TraceError::at(line, problem));
+        }
+        if self.has_part_of_day && !self.has_other_moments {
+            let problem = "the times look like a spreadsheet's numbers of days, such as 46155.4; format the cells as dates and \
+                           save again. If they are seconds, say so for each column: `--columns submit=COLUMN:s`";
             return Err(TraceError::at(line, problem));
         }
         self.values.check()?;

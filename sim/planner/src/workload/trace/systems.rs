@@ -118,23 +118,23 @@ pub(crate) const SLURM: JobSystem = JobSystem {
         (State, "State state.current"),
         (
             Nodes,
-            "AllocTRES.node tres.allocated.node.count AllocNodes NNodes allocation_nodes ReqTRES.node \
-             tres.requested.node.count ReqNodes",
+            "AllocTRES.node tres.allocated.node AllocNodes NNodes allocation_nodes ReqTRES.node \
+             tres.requested.node ReqNodes",
         ),
         (
             Cpus,
-            "AllocCPUS AllocTRES.cpu tres.allocated.cpu.count NCPUS ReqTRES.cpu tres.requested.cpu.count ReqCPUS \
+            "AllocCPUS AllocTRES.cpu tres.allocated.cpu NCPUS ReqTRES.cpu tres.requested.cpu ReqCPUS \
              required.CPUs",
         ),
         (
             Gpus,
-            "AllocTRES.gres/gpu AllocTRES.gres/gpu/TYPE tres.allocated.gres/gpu.count \
-             tres.allocated.gres/gpu/TYPE.count ReqTRES.gres/gpu ReqTRES.gres/gpu/TYPE tres.requested.gres/gpu.count \
-             tres.requested.gres/gpu/TYPE.count AllocGRES ReqGRES",
+            "AllocTRES.gres/gpu AllocTRES.gres/gpu/TYPE tres.allocated.gres/gpu \
+             tres.allocated.gres/gpu/TYPE ReqTRES.gres/gpu ReqTRES.gres/gpu/TYPE tres.requested.gres/gpu \
+             tres.requested.gres/gpu/TYPE AllocGRES ReqGRES",
         ),
         (
             Memory,
-            "AllocTRES.mem:MiB tres.allocated.mem.count:MiB ReqTRES.mem:MiB tres.requested.mem.count:MiB ReqMem:MiB",
+            "AllocTRES.mem:MiB tres.allocated.mem:MiB ReqTRES.mem:MiB tres.requested.mem:MiB ReqMem:MiB",
         ),
         (User, "User"),
         (Team, "Account Group"),
@@ -363,7 +363,7 @@ fn kubernetes(row: &mut JobRow) -> Result<(), RowRule> {
         (_, "") => JobPhase::Running,
         _ => JobPhase::Ended,
     };
-    let count = |field| row.text(field).parse::<u32>().ok();
+    let count = |field| row.text(field).parse::<f64>().ok();
     if count(Completions).is_some_and(|pods| Some(pods) < count(Nodes)) {
         row.swap(Completions, Nodes);
     }

@@ -25,6 +25,9 @@ const NO_SIZE: RowRule = RowRule("it asks for no processor; each node counts wit
 /// In microseconds since 1970. Schedulers write the first or the last second of 32 bits for a moment that never came.
 const TRUE_DATES: std::ops::Range<i64> = 86_400_000_000..4_294_967_294_000_000;
 
+/// Spreadsheets count days since 1900. These are the years 2010 to 2050, in millionths.
+const SPREADSHEET_DAYS: std::ops::Range<i64> = 40_179_000_000..54_789_000_000;
+
 /// Microseconds between two moments; `None` if they are in the wrong order.
 fn span(from: TraceTime, to: TraceTime) -> Option<Micros> {
     u64::try_from(to.micros().saturating_sub(from.micros())).ok().map(Micros)
@@ -37,7 +40,7 @@ fn micros(seconds: f64) -> Micros {
 impl JobReader<'_> {
     pub(super) fn draft(&mut self) -> Result<Draft, RowRefusal> {
         self.row.phase = JobPhase::of(self.row.text(State));
-        for field in [State, Step, Completions, Kind] {
+        for field in [State, Nodes, Step, Completions, Kind] {
             self.mark(field, "");
         }
         (self.system.prepare)(&mut self.row)?;
@@ -255,7 +258,11 @@ impl JobReader<'_> {
             (Some(TraceTime::Elapsed(micros)), Some(unit)) => {
                 (dates::number(micros as f64 / 1e6 * unit.2), unit.0)
             }
-            (Some(TraceTime::Elapsed(micros)), None) => (Some(TraceTime::Elapsed(micros)), "seconds"),
+            (Some(TraceTime::Elapsed(micros)), None) => {
+                self.has_other_moments |= !SPREADSHEET_DAYS.contains(&micros);
+                self.has_part_of_day |= micros % 1_000_000 != 0;
+                (Some(TraceTime::Elapsed(micros)), "seconds")
+            }
             // An end that never came is no reason to let the job run on.
             (Some(TraceTime::Date(micros)), _) if !TRUE_DATES.contains(&micros) => {
                 ((field == End && self.row.phase != JobPhase::Running).then_some(TraceTime::Date(0)), "")

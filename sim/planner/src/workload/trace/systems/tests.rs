@@ -14,7 +14,7 @@ use crate::workload::{TraceError, TraceOptions, Workload, read};
 
 const NODE: Resources = Resources { vcpu: 8, memory_mib: 16_384, gpu_milli: 2000 };
 /// 2026-05-01 10:00 UTC.
-const SUBMITTED: u64 = 1777629600_000_000;
+const SUBMITTED: u64 = 1_777_629_600_000_000;
 
 fn sample(name: &str) -> String {
     let seeds = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/seeds/trace");
@@ -140,6 +140,9 @@ fn own_tables_are_not_taken_for_sacct_and_nothing_is_guessed_in_silence() {
     assert_eq!((seconds(&workload), workload.rows.total()), (vec![120, 90], 3));
     assert_eq!((workload.jobs[0].needs.memory_mib, workload.jobs[1].needs.memory_mib), (0, 2048));
     assert!(workload.notes[0].contains("`--columns memory=memory:GiB`"), "{:?}", workload.notes);
+    let days = "submit,duration,cpus\n46155.4,60,1\n46156,60,1\n";
+    assert!(read_with(days, "").unwrap_err().problem.contains("spreadsheet"));
+    assert_eq!(seconds(&read_with(days, "submit=submit:s").unwrap()), [60, 60]);
     let ends = jobs(
         "submit,start,end,cpus\n1777629600,1777629600,0,1\n1777629600,0,0,1\n1777629600,1777629600,1777629660,1\n",
     );
