@@ -45,4 +45,4 @@ pub use window::CostWindow;
 
 pub(super) use ledger::{part_of_vm, work_of};
 pub(super) use shakes::shakes;
-pub(super) use submission::open_pools;
+pub(super) use submission::{open_pools, startable};
