@@ -57,9 +57,10 @@ const SCHEMAS: [(&str, &str); 45] = [
 ];
 
 /// Kinds by the value of `type`.
-const TYPES: [(&str, &str); 42] = [
+const TYPES: [(&str, &str); 43] = [
     ("command", COMMAND_JOB),
     ("webhook", "webhook"),
+    ("quota", "quota"),
     ("pipeline", "job.pipeline"),
     ("sweep", "job.sweep"),
     ("automl", "job.automl"),

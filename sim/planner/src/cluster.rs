@@ -44,4 +44,5 @@ pub use waits::{Limit, WaitsByLimit};
 pub use window::CostWindow;
 
 pub(super) use shakes::shakes;
-pub(super) use submission::open_pools;
+pub(super) use simulation::simulate_unless;
+pub(super) use submission::{misfits, open_pools};

@@ -1,34 +1,46 @@
-//! Answers questions about a cluster: how many nodes, which quota, how much of it low-priority, and what it costs.
+//! Answers questions about a cluster: which sizes and pools, how many nodes, which quota, how to pay, and what it costs.
 //!
-//! A search simulates scenarios that differ in nodes, quota or the share of low-priority nodes, all with the same seeds.
+//! A search simulates scenarios that differ in these, all with the same seeds.
 //!
 //! ```text
 //! forms, target, duration, parse     what can be asked
 //! reply                              answers a question
-//! survey                             what the jobs would use without limits
-//! find_nodes, find_low_priority, change_quota     what to simulate for each form
+//! offers, kinds                      what can be bought, and the sizes and pools that are worth simulating
+//! survey, demand                     what the jobs would use without limits, and where a search begins
+//! find_nodes, find_mix, find_low_priority, change_nodes, change_quota     what to simulate for each form
 //! search                             the fewest nodes that keep targets
 //! sizing, low_priority               scenarios with other nodes
-//! simulations, subject, measure      simulations with as few seeds as are needed, and their figures
+//! simulations, effort, lost          as few simulations as are needed, each ended once its target is lost
+//! subject, measure                   the jobs in question, and their figures
 //! findings, obstacle                 what was found, or why nothing was
-//! answer, figures, commands, words   the answer, with commands that can be run
+//! presentation, answer, figures, owning, commands, headline, words     the answer, with commands that can be run
 //! ```
 
 use tidegate_scheduler::allowance::Period;
 
 mod answer;
+mod change_nodes;
 mod change_quota;
 mod commands;
+mod demand;
 mod duration;
+mod effort;
 mod figures;
 mod find_low_priority;
+mod find_mix;
 mod find_nodes;
 mod findings;
 mod forms;
+mod headline;
+mod kinds;
+mod lost;
 mod low_priority;
 mod measure;
 mod obstacle;
+mod offers;
+mod owning;
 mod parse;
+mod presentation;
 mod reply;
 mod search;
 mod simulations;
@@ -38,16 +50,24 @@ mod survey;
 mod target;
 mod words;
 
-pub use answer::{Answer, Choice};
-pub use figures::ChoiceFigures;
+pub use answer::{Answer, Choice, CurvePoint};
+pub use commands::{AnswerFile, QuotaRequest};
+pub use effort::{SearchProgress, SearchWatch};
+pub use figures::{AskedFigure, ChoiceFigures};
 pub use forms::{Ask, FORMS, Form, Question, QuotaChange, list_of_forms};
+pub use offers::OfferedSize;
+pub use owning::Owning;
 pub use parse::QuestionError;
-pub use reply::{AnswerError, answer};
-pub use simulations::{SearchProgress, SearchWatch};
+pub use reply::{AnswerError, Inquiry, answer};
 pub use survey::NeverStart;
 pub use target::{JobsOf, Statistic, Target, TargetLimit};
 
 pub use super::summary::SeedBand;
+
+/// The cost of a month, from that of a week.
+fn monthly(weekly: f64) -> f64 {
+    weekly * weeks_in(Period::Month)
+}
 
 /// How many weeks a period has.
 fn weeks_in(period: Period) -> f64 {

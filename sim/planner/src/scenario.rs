@@ -12,7 +12,7 @@ pub mod quota;
 
 pub use check::ScenarioError;
 pub use market::{Evictions, HazardPhase, Spread, StockOuts, TraceStep};
-pub use pool::{PlannedPool, PricedSize};
+pub use pool::{Commitment, CommitmentKind, PlannedPool, PricedSize};
 pub use quota::{PlannedQuota, TeamWeight};
 
 /// All assumptions of a simulation. [`Scenario::check`] refuses what is inconsistent or absurd.

@@ -1,8 +1,9 @@
-//! `tidegate apply` brings files of pools, assets and jobs to the server. It checks all before it changes anything.
+//! `tidegate apply` brings files of quotas, pools, assets and jobs to the server. It checks all before it changes anything.
 
 mod files;
 mod item;
 mod order;
+mod quota;
 
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -21,7 +22,7 @@ Examples:
   tidegate apply lab/ --dry-run    say what would change
 
 `$schema`, `type` or the keys of a file tell its kind. All files are checked before anything
-changes. Pools come first, then environments, then jobs in the order of their `after`.
+changes. Quotas and pools come first, then environments, then jobs in the order of their `after`.
 To apply again is harmless, except for a job without `name`: it gets a new run each time.";
 
 #[derive(Debug, Args)]

@@ -1,5 +1,6 @@
 //! `tidegate plan` simulates a workload in virtual time, and says what it would need, wait and cost.
 
+mod answer_files;
 mod ask;
 mod boots;
 mod caution;
@@ -20,8 +21,8 @@ use crate::duration::duration;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::OutputFormat;
-use ask::Asked;
 pub(crate) use ask::mark_questions;
+use ask::{Asked, Choosing};
 use clap::Args;
 use nodes::NodeArgs;
 use progress::PlanProgressBar;
@@ -31,11 +32,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use study::{Study, StudyArgs};
 use tidegate_planner::policies::Policy;
+use tidegate_planner::question::Question;
 use tidegate_planner::study::{Case, Jobs, SimulatedBy, StudyWorkload};
 use trace::TraceArgs;
 
 const EXAMPLES: &str = "\
 Examples:
+  tidegate plan --trace jobs.csv \"what should we buy\" --write pools/
   tidegate plan --from-cluster 30d \"p90 wait < 1h\"          for the runs and pools of your own cluster
   tidegate plan --policy new.yml --against 7d                judge a pool file before it is applied
   tidegate plan --trace jobs.csv --nodes 100 \"p90 wait < 1h\"
@@ -65,9 +68,13 @@ pub(crate) struct PlanArgs {
     /// Judge the policy by the runs that this cluster had in the last 7d or 12h
     #[arg(long, value_name = "SPAN", value_parser = duration, requires = "policy", conflicts_with_all = ["trace", "nodes"])]
     against: Option<Duration>,
-    /// File with prices that replace those of the catalogue: a line such as `Standard_D4s_v5: 0.15` for each size
+    /// File with prices that replace those of the catalogue: a line such as `Standard_D4s_v5: 0.15` for each size, or
+    /// `Standard_D4s_v5: {low_priority: 0.02, reserved: 0.12, owned: 0.07}`, in dollars an hour
     #[arg(long, value_name = "FILE")]
     prices: Option<PathBuf>,
+    /// Write the pools and quotas of the answer to this new folder, for `tidegate apply FOLDER`
+    #[arg(long, value_name = "FOLDER")]
+    write: Option<PathBuf>,
     /// Also simulate the jobs by a reference policy, such as easy or conservative; can be repeated
     #[arg(long, value_name = "POLICY")]
     compare_with: Vec<Policy>,
@@ -81,21 +88,25 @@ impl PlanArgs {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
         self.reports.check()?;
         let Asked { scenario, questions } = Asked::read(&self.asked)?;
-        let mut study = self.study(scenario.as_deref(), global)?;
+        self.write.iter().try_for_each(|folder| answer_files::check(folder, questions.len()))?;
+        let sizes = Sizes::new(self.prices.as_deref())?;
+        let mut study = self.study(scenario.as_deref(), (&sizes, &questions), global)?;
         let base = study.cases.first().cloned();
         let reference = |policy: &Policy| Some(Case { by: SimulatedBy::Reference(*policy), ..base.clone()? });
         study.cases.extend(self.compare_with.iter().filter_map(reference));
         let progress = PlanProgressBar::begin()?;
-        let answers = ask::answers(&questions, &study, &self.simulation, &progress)?;
+        let choosing = Choosing { nodes: &self.nodes, sizes: &sizes, file: scenario.as_deref() };
+        let answers = ask::answers(&questions, (&mut study, &choosing), &self.simulation, &progress)?;
         // Simulations of the whole workload take longer than an answer, so they are made only if there is something to show.
         let simulations = questions.is_empty() || self.reports.are_wanted() || !self.compare_with.is_empty();
-        let answered: Vec<Case> =
-            answers.iter().filter_map(|answer| ask::case(answer, &study.cases)).collect();
-        study.cases.extend(answered);
         let report =
             study.report(&self.simulation, answers, (simulations, self.reports.are_wanted()), &progress)?;
         self.reports.write(&report)?;
-        format.print(&report, printed::summary)?;
+        for (folder, answer) in self.write.iter().zip(&report.answers) {
+            answer_files::write(folder, answer, global)?;
+        }
+        let headlines: String = report.answers.iter().map(|answer| answer.headline() + "\n").collect();
+        format.print(&report, |report| format!("{headlines}{}", printed::summary(report)))?;
         if report.is_complete { Ok(()) } else { Err(CliError::Interrupted) }
     }
 
@@ -104,25 +115,33 @@ impl PlanArgs {
         self.from_cluster.or(self.against)
     }
 
-    fn study(&self, scenario: Option<&Path>, global: &GlobalOptions) -> Result<Study, CliError> {
-        let sizes = Sizes::new(self.prices.as_deref())?;
+    fn study(
+        &self,
+        scenario: Option<&Path>,
+        (sizes, questions): (&Sizes, &[Question]),
+        global: &GlobalOptions,
+    ) -> Result<Study, CliError> {
         if let Some(path) = scenario {
-            let others = [self.trace.trace.is_some(), self.nodes.nodes.is_some(), self.span().is_some()];
+            let others = [self.trace.trace.is_some(), self.nodes.are_given(), self.span().is_some()];
             if others.contains(&true) {
-                let what = "a scenario file says itself which jobs and pools there are; leave out the options that do";
+                let what = "a scenario file says itself which jobs and pools there are; leave out --trace, --from-cluster, --nodes, --size, --low-priority and --paid";
                 return Err(CliError::Usage(what.to_owned()));
             }
-            return Study::of_file(path, &sizes);
+            return Study::of_file(path, sizes);
         }
         if let Some(span) = self.span() {
-            return Study::of_cluster(&global.client()?, span, self.policy.as_deref(), &sizes);
+            if self.nodes.are_given() {
+                let what = "the cluster says itself which pools there are; leave out --size, --low-priority and --paid";
+                return Err(CliError::Usage(what.to_owned()));
+            }
+            return Study::of_cluster(&global.client()?, span, self.policy.as_deref(), sizes);
         }
         if self.trace.trace.is_none() {
             let what = "say what to plan for: --from-cluster 30d, --trace FILE, or a scenario file";
             return Err(CliError::Usage(what.to_owned()));
         }
         let (source, workload) = self.trace.read()?;
-        let (mut scenario, mut assumptions) = self.nodes.scenario(&workload, &sizes)?;
+        let (mut scenario, mut assumptions) = self.nodes.scenario(&workload, sizes, questions)?;
         assumptions.extend(caution::warm_up(&mut scenario, &workload));
         assumptions.extend(workload.notes.iter().cloned());
         let name =

@@ -28,6 +28,10 @@ pub struct PlanSize {
 pub struct PlanPrice {
     pub dedicated: Option<u64>,
     pub low_priority: Option<u64>,
+    /// In each hour of its term, whether it is used or not.
+    pub reserved: Option<u64>,
+    /// Of such a machine of one's own, in each hour of its life.
+    pub owned: Option<u64>,
 }
 
 /// A pool as it would be, and what its provider does. Times are in milliseconds.
@@ -68,7 +72,8 @@ pub struct PlanQuota {
 }
 
 const SIZE: MapSchema = MapSchema { known: &["name", "family", "cpus", "memory", "gpus"], read_only: &[] };
-const PRICE: MapSchema = MapSchema { known: &["dedicated", "low_priority"], read_only: &[] };
+const PRICE: MapSchema =
+    MapSchema { known: &["dedicated", "low_priority", "reserved", "owned"], read_only: &[] };
 const POOL: MapSchema = MapSchema {
     known: &[
         "name",
@@ -125,9 +130,11 @@ pub(super) fn prices(field: &Field<'_>) -> Result<Vec<(String, PlanPrice)>, Spec
                 PlanPrice {
                     dedicated: fields.read("dedicated", dollars)?,
                     low_priority: fields.read("low_priority", dollars)?,
+                    reserved: fields.read("reserved", dollars)?,
+                    owned: fields.read("owned", dollars)?,
                 }
             }
-            _ => PlanPrice { dedicated: Some(dollars(&field)?), low_priority: None },
+            _ => PlanPrice { dedicated: Some(dollars(&field)?), ..PlanPrice::default() },
         };
         Ok((name.to_owned(), price))
     };

@@ -7,11 +7,12 @@ use tidegate_scheduler::Limits;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::forecast::{Fork, IndexedFork, Simulation};
 use tidegate_scheduler::time::Millis;
+use tidegate_sim_base::Micros;
 
 use super::binding::binding_limit;
 use super::identities::{self, BrokenIdentity, StateCounts};
 use super::ledger::{Ledger, micros};
-use super::outcome::{ClusterOutcome, Fate};
+use super::outcome::{ClusterOutcome, Fate, SimulatedJob};
 use super::overtaking::blame_overtaking;
 use super::results;
 use super::set_up::set_up;
@@ -78,6 +79,31 @@ pub fn simulate(
     let end = scenario.length.unwrap_or(Millis::NEVER);
     let is_complete = simulation.go_on(end, watch).is_continue();
     simulation.finish(scenario.length.filter(|_| is_complete), is_complete)
+}
+
+/// The same, but `None` as soon as `is_lost` says so of the jobs until a moment. It is asked a few dozen times.
+pub(crate) fn simulate_unless(
+    workload: &Workload,
+    (scenario, seed): (&Scenario, u64),
+    watch: Watch<'_>,
+    is_lost: &dyn Fn(&[SimulatedJob], Micros) -> bool,
+) -> Result<Option<ClusterOutcome>, SimulationError> {
+    scenario.check()?;
+    let mut simulation = ClusterSimulation::begin(workload, scenario, seed)?;
+    let end = scenario.length.unwrap_or(Millis::NEVER);
+    // A simulation rests before each submission anyway, so a pause there changes nothing.
+    let coming = simulation.coming.iter().step_by(workload.jobs.len() / 32 + 1).rev();
+    let pauses: Vec<Millis> = coming.map(|(at, _)| *at).filter(|at| *at < end).collect();
+    for pause in pauses {
+        if simulation.go_on(pause, watch).is_break() {
+            return simulation.finish(None, false).map(Some);
+        }
+        if is_lost(&simulation.simulation.outside().jobs, micros(pause)) {
+            return Ok(None);
+        }
+    }
+    let is_complete = simulation.go_on(end, watch).is_continue();
+    simulation.finish(scenario.length.filter(|_| is_complete), is_complete).map(Some)
 }
 
 impl<'a> ClusterSimulation<'a> {

@@ -101,15 +101,23 @@ impl PoolLimit<'_> {
     }
 }
 
+/// Why each of these jobs can never start, if it cannot.
+pub(crate) fn misfits(scenario: &Scenario, jobs: &[WorkloadJob]) -> Vec<Option<Misfit>> {
+    let choice = PoolChoice::of(scenario);
+    jobs.iter().map(|job| choice.pool(job).err()).collect()
+}
+
 /// The numbers of the pools that are open to a job: the one that it names, or else those of its team, or else those without a
 /// team.
 pub(crate) fn open_pools(pools: &[PlannedPool], job: &WorkloadJob) -> impl Iterator<Item = usize> {
-    let named = pools.iter().position(|pool| job.pool.as_deref() == Some(&*pool.name));
+    let is_named = |pool: &PlannedPool| {
+        job.pool.as_deref().is_some_and(|name| name == pool.name || Some(name) == pool.instead_of.as_deref())
+    };
+    let names_one = pools.iter().any(is_named);
     let has_pool = |team: &&str| pools.iter().any(|pool| pool.team.as_deref() == Some(*team));
     let team = job.team.as_deref().filter(has_pool);
-    let is_open = move |number: &usize| match named {
-        Some(named) => *number == named,
-        None => pools[*number].team.as_deref() == team,
+    let is_open = move |number: &usize| {
+        if names_one { is_named(&pools[*number]) } else { pools[*number].team.as_deref() == team }
     };
     (0..pools.len()).filter(is_open)
 }

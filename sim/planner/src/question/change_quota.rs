@@ -1,11 +1,11 @@
 //! Finds out what more quota buys, and what less costs.
 
-use super::findings::{Findings, Promise, promise};
+use super::effort::Halt;
+use super::find_nodes::NodeSearch;
+use super::findings::Findings;
 use super::forms::QuotaChange;
-use super::simulations::{Halt, Simulations};
 use super::sizing::{counts, cover_teams, set_nodes, vcpu};
 use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
-use tidegate_sim_base::Micros;
 
 /// The quota that a question is about.
 pub(super) struct ChangedQuota<'a> {
@@ -78,44 +78,55 @@ impl<'a> ChangedQuota<'a> {
                 set_nodes(pool, most.max(1));
             }
         }
+        if let Some(at) = self.at.filter(|_| change > 0 && self.usable(&scenario) <= self.quota.vcpu) {
+            scenario.quotas[at].vcpu = self.quota.vcpu;
+        }
         cover_teams(&mut scenario);
         Some(scenario)
     }
 
-    pub(super) fn answer(&self, simulations: &mut Simulations<'_>, change: i64) -> Result<Findings, Halt> {
-        let mut findings = Findings::default();
+    /// The vCPU of all nodes that its pools may have.
+    fn usable(&self, scenario: &Scenario) -> u64 {
+        let pools = self.pools.iter().map(|pool| &scenario.pools[*pool]);
+        pools.map(|pool| u64::from(pool.max_nodes) * vcpu(scenario, pool)).sum()
+    }
+
+    pub(super) fn answer(&self, search: &mut NodeSearch<'_, '_>, change: i64) -> Result<Findings, Halt> {
+        let there = self.quota.vcpu;
         let Some(changed) = self.with(change) else {
-            let there = self.quota.vcpu;
-            findings.why_none = Some(format!("there are only {there} vCPU, so {} less cannot be", -change));
-            return Ok(findings);
+            let why_none = Some(format!("there are only {there} vCPU, so {} less cannot be", -change));
+            return Ok(Findings { why_none, ..Findings::default() });
         };
         let sizes = self.pools.iter().map(|pool| vcpu(self.scenario, &self.scenario.pools[*pool]));
         let step = sizes.min().unwrap_or(1).max(1);
-        simulations.left = 3 * simulations.seeds.count;
-        simulations.best_so_far = Some(changed.clone());
-        let seeds = simulations.seeds_of_answer();
-        simulations.simulate(self.scenario, seeds)?;
-        let with_jobs = simulations
-            .simulate(&changed, seeds)?
-            .first()
-            .map(|simulation| simulation.pools())
-            .unwrap_or_default();
-        let pools: Vec<usize> = self.pools.iter().copied().filter(|pool| with_jobs.contains(pool)).collect();
-        findings.targets = promise(simulations, (&changed, &pools), Promise::Wait, Micros(0))?;
-        if findings.targets.len() < pools.len() {
-            findings
-                .notes
-                .push("Many jobs still wait when the scenario ends: this quota is far too small.".to_owned());
-        }
-        let (before, after) = (self.quota.vcpu / step, self.quota.vcpu.saturating_add_signed(change) / step);
-        if before == after {
+        let (after, usable) = (there.saturating_add_signed(change), self.usable(self.scenario));
+        let mut findings = search.changed(changed, &self.pools, change > 0)?;
+        if there / step == after / step {
             findings.notes.push(format!(
-                "This changes nothing: a VM has {step} vCPU, and the quota allows {before} of them before and after."
+                "This changes nothing: a VM has {step} vCPU, and the quota allows {} of them before and after.",
+                there / step
             ));
         }
-        findings.less = self.with(change - step as i64);
-        findings.others.extend(self.with(change * 2));
-        findings.best = Some(changed);
+        if change > 0 && usable + step <= there {
+            findings.notes.push(format!(
+                "This quota does not bind: `max_instances` lets its pools use only {usable} of its {there} vCPU. The figures \
+                 are for as many more nodes."
+            ));
+        }
+        let is_narrower = |(at, other): &(usize, &PlannedQuota)| {
+            let is_shared =
+                self.pools.iter().all(|pool| counts(self.scenario, other, &self.scenario.pools[*pool]));
+            Some(*at) != self.at && is_shared && other.vcpu + other.borrow < after
+        };
+        for (_, other) in self.scenario.quotas.iter().enumerate().filter(is_narrower) {
+            let family = other.family.as_deref().unwrap_or("all families");
+            let team = other.team.as_ref().map_or(String::new(), |team| format!(" for team {team}"));
+            findings.notes.push(format!("Another quota binds first: {} vCPU of {family}{team}.", other.vcpu));
+        }
+        if findings.best.is_some() {
+            findings.less = self.with(change - step as i64);
+            findings.others.extend(self.with(change * 2));
+        }
         Ok(findings)
     }
 }

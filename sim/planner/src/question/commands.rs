@@ -1,59 +1,236 @@
-//! Writes the commands of `tidegate` that make one scenario from another.
+//! Writes the commands of `tidegate`, and the files for `tidegate apply`, that make one scenario from another.
 
-use serde_json::json;
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use serde_json::{Value, json};
 use tidegate_scheduler::allowance::Allowance;
-use tidegate_scheduler::command::QuotaKey;
+use tidegate_scheduler::command::{QueueOrder, QuotaKey};
 use tidegate_scheduler::forecast::{quota_command, quoted};
+use tidegate_scheduler::policy::PoolPolicy;
+use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
+use super::sizing::vcpu;
 use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
 
 /// What the program calls the region of pools that name none.
 const REGION: &str = "local";
 
-/// The commands in an order in which each can be run: quota comes before the nodes that need it.
-pub(super) fn commands(before: &Scenario, after: &Scenario) -> Vec<String> {
-    let old = |quota: &PlannedQuota| {
-        let key = |quota: &PlannedQuota| {
-            (quota.region.clone(), quota.family.clone(), quota.tier, quota.team.clone())
-        };
-        before.quotas.iter().find(|old| key(old) == key(quota))
-    };
-    let mut quotas: Vec<&PlannedQuota> =
-        after.quotas.iter().filter(|quota| old(quota) != Some(*quota)).collect();
-    // A region has at least what its teams own: it is raised before them, and lowered after them.
-    quotas.sort_by_key(|quota| {
-        let is_raised = old(quota).is_some_and(|old| old.vcpu < quota.vcpu);
-        (!is_raised, quota.team.is_some() == is_raised)
-    });
-    let known = |pool: &&PlannedPool| before.pools.iter().any(|old| old.name == pool.name);
-    let new = after.pools.iter().filter(|pool| !known(pool)).map(new_pool);
-    let changed = before.pools.iter().filter_map(|old| {
-        let pool = after.pools.iter().find(|pool| pool.name == old.name)?;
-        changed_pool(old, pool)
-    });
-    quotas.into_iter().map(|quota| set_quota(after, quota)).chain(new).chain(changed).collect()
+/// A pool file or a quota file.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct AnswerFile {
+    /// Without a folder, such as `pool-main.yml`.
+    pub name: String,
+    pub content: Value,
+    /// The pool of today whose other settings, such as its provider, this pool should have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub like: Option<String>,
 }
 
-fn set_quota(scenario: &Scenario, quota: &PlannedQuota) -> String {
-    let weight = scenario.teams.iter().find(|team| Some(&team.team) == quota.team.as_ref());
-    let allowance = Allowance { weight: weight.map_or(1, |team| team.weight), ..quota.allowance() };
-    let key = QuotaKey {
+/// Quota that a provider must grant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct QuotaRequest {
+    pub region: String,
+    /// `None` for all families together.
+    pub family: Option<String>,
+    pub tier: Tier,
+    /// The whole limit, not what is added to it.
+    pub vcpu: u64,
+}
+
+/// The way from today's scenario to another one.
+pub(super) struct ScenarioChange<'a> {
+    pub(super) before: &'a Scenario,
+    pub(super) after: &'a Scenario,
+    /// No cluster has today's pools and quotas, so all are made anew.
+    pub(super) is_new: bool,
+}
+
+impl ScenarioChange<'_> {
+    /// The commands in an order in which each can be run: quota comes before the nodes that need it.
+    pub(super) fn commands(&self) -> Vec<String> {
+        let quotas = self.quotas();
+        let quotas = quotas.iter().map(|quota| quota_command(&key(quota), &self.allowance(quota)));
+        // Pools come after their fallbacks, which are mostly behind them.
+        let new = self.after.pools.iter().rev().filter(|pool| self.old(pool).is_none()).map(|pool| {
+            // JSON is YAML, too.
+            let AnswerFile { name, content, .. } = self.pool_file(pool);
+            format!("echo {} > {name} && tidegate pool apply {name}", quoted(&content.to_string()))
+        });
+        let changed = self.after.pools.iter().filter_map(|pool| changed_pool(self.old(pool)?, pool));
+        let machines = self.after.pools.iter().filter(|pool| pool.is_paid).filter_map(|pool| {
+            let had =
+                self.before.pools.iter().find(|old| old.name == pool.name).map_or(0, |old| old.max_nodes);
+            let name = quoted(&pool.name).escape_default().to_string();
+            let join = format!("; `tidegate token create --for worker --pool {name}` lets one join");
+            let join = if pool.max_nodes > had { &*join } else { "" };
+            (had != pool.max_nodes)
+                .then(|| format!("# machines of pool {name}: {} instead of {had}{join}", pool.max_nodes))
+        });
+        quotas.chain(new).chain(changed).chain(machines).collect()
+    }
+
+    /// A file for each quota and each pool that is new or has changed.
+    pub(super) fn files(&self) -> Vec<AnswerFile> {
+        let quotas = self.quotas();
+        let quotas = quotas.iter().map(|quota| self.quota_file(quota));
+        // No file says how many machines a pool has.
+        let differs =
+            |pool: &&PlannedPool| self.old(pool).is_none_or(|old| changed_pool(old, pool).is_some());
+        quotas.chain(self.after.pools.iter().filter(differs).map(|pool| self.pool_file(pool))).collect()
+    }
+
+    /// The quotas of regions that must rise, and what families without a known quota need.
+    pub(super) fn requests(&self) -> Vec<QuotaRequest> {
+        let is_raised = |quota: &&PlannedQuota| {
+            quota.team.is_none() && self.old_quota(quota).is_some_and(|old| old.vcpu < quota.vcpu)
+        };
+        let raised = self.after.quotas.iter().filter(is_raised).cloned();
+        let request = |PlannedQuota { region: name, family, tier, vcpu, .. }| QuotaRequest {
+            region: region(&name).to_owned(),
+            family,
+            tier,
+            vcpu,
+        };
+        raised.chain(self.unknown_quotas()).map(request).collect()
+    }
+
+    /// What the rented pools need of each family that has no quota, unless a cluster has that many vCPU today.
+    fn unknown_quotas(&self) -> Vec<PlannedQuota> {
+        let needs = |scenario: &Scenario| {
+            let mut needs = BTreeMap::new();
+            for pool in scenario.pools.iter().filter(|pool| !pool.is_paid) {
+                let family = scenario.size(&pool.size).map(|size| size.family.clone());
+                *needs.entry((pool.region.clone(), family, pool.tier)).or_insert(0) +=
+                    u64::from(pool.max_nodes) * vcpu(scenario, pool);
+            }
+            needs
+        };
+        let today = if self.is_new { BTreeMap::new() } else { needs(self.before) };
+        let more =
+            needs(self.after).into_iter().filter(|(of, vcpu)| today.get(of).is_none_or(|had| had < vcpu));
+        let quotas = more.map(|((region, family, tier), vcpu)| PlannedQuota {
+            region,
+            family,
+            tier,
+            team: None,
+            vcpu,
+            borrow: 0,
+            lend: None,
+        });
+        quotas.filter(|quota| self.after.quotas.iter().all(|known| key(known) != key(quota))).collect()
+    }
+
+    /// The quotas to set, in the order in which they can be.
+    fn quotas(&self) -> Vec<PlannedQuota> {
+        let differs = |quota: &&PlannedQuota| self.is_new || self.old_quota(quota) != Some(*quota);
+        let mut quotas: Vec<PlannedQuota> = self.after.quotas.iter().filter(differs).cloned().collect();
+        // A cluster that has no quota for a family is not given one: other pools may count on that.
+        if self.is_new {
+            quotas.extend(self.unknown_quotas());
+        }
+        // A region has at least what its teams own: it is raised before them, and lowered after them.
+        quotas.sort_by_key(|quota| {
+            let is_raised = self.is_new || self.old_quota(quota).is_some_and(|old| old.vcpu < quota.vcpu);
+            (!is_raised, quota.team.is_some() == is_raised)
+        });
+        quotas
+    }
+
+    fn old_quota(&self, quota: &PlannedQuota) -> Option<&PlannedQuota> {
+        self.before.quotas.iter().find(|old| key(old) == key(quota))
+    }
+
+    /// The pool as a cluster has it today.
+    fn old(&self, pool: &PlannedPool) -> Option<&PlannedPool> {
+        self.before.pools.iter().find(|old| !self.is_new && old.name == pool.name)
+    }
+
+    fn allowance(&self, quota: &PlannedQuota) -> Allowance {
+        let weight = self.after.teams.iter().find(|team| Some(&team.team) == quota.team.as_ref());
+        Allowance { weight: weight.map_or(1, |team| team.weight), ..quota.allowance() }
+    }
+
+    fn quota_file(&self, quota: &PlannedQuota) -> AnswerFile {
+        let QuotaKey { region, family, tier, workspace, team } = key(quota);
+        let of = [Some(&*region), Some(family.as_deref().unwrap_or("all")), team.as_deref()];
+        let name =
+            file_name(&format!("quota-{}-{tier}", of.into_iter().flatten().collect::<Vec<_>>().join("-")));
+        let mut content = json!({ "type": "quota", "region": region, "tier": tier });
+        if let Some(family) = family {
+            content["family"] = json!(family);
+        }
+        if let Some(team) = team {
+            let Allowance { nominal, borrowing_limit, lending_limit, weight, .. } = self.allowance(quota);
+            (content["workspace"], content["team"]) = (json!(workspace), json!(team));
+            content["allowance"] = json!({
+                "nominal": nominal, "borrowing_limit": borrowing_limit, "lending_limit": lending_limit, "weight": weight,
+            });
+        } else {
+            content["limit"] = json!(quota.vcpu);
+        }
+        AnswerFile { name, content, like: None }
+    }
+
+    fn pool_file(&self, pool: &PlannedPool) -> AnswerFile {
+        let (policy, usual) = (&pool.policy, PoolPolicy::default());
+        let capacity = self.after.size(&pool.size).map(|size| size.capacity).unwrap_or_default();
+        let own = [
+            ("team", pool.team.is_some(), json!(pool.team)),
+            ("order", pool.order != QueueOrder::default(), json!(pool.order)),
+            ("backfill", policy.backfill != usual.backfill, json!(policy.backfill)),
+            ("preemption", policy.preemption != usual.preemption, json!(policy.preemption)),
+            ("min_run_time", policy.min_run_time.0 > 0, json!(policy.min_run_time.0.div_ceil(1000))),
+            ("headroom", policy.headroom > 0 && !pool.is_paid, json!(policy.headroom)),
+            ("fallbacks", !policy.fallbacks.is_empty(), json!(policy.fallbacks)),
+            ("provider", pool.is_paid, json!("static")),
+            ("cpus", pool.is_paid, json!(capacity.vcpu)),
+            ("memory", pool.is_paid, json!(format!("{}Mi", capacity.memory_mib))),
+            ("gpus", pool.is_paid && capacity.gpu_milli > 0, json!(capacity.gpu_milli / 1000)),
+        ];
+        let own =
+            own.into_iter().filter(|(_, is_set, _)| *is_set).map(|(key, _, value)| (key.to_owned(), value));
+        let own: serde_json::Map<String, Value> = own.collect();
+        let mut content = json!({ "type": "amlcompute", "name": pool.name });
+        if !pool.is_paid {
+            (content["size"], content["tier"]) = (json!(pool.size), json!(pool.tier));
+            (content["min_instances"], content["max_instances"]) =
+                (json!(pool.min_nodes), json!(pool.max_nodes));
+            content["location"] = json!(region(&pool.region));
+            content["idle_time_before_scale_down"] = json!(pool.idle.0.div_ceil(1000));
+        }
+        if !own.is_empty() {
+            content["tidegate"] = Value::Object(own);
+        }
+        let giver = self.after.pools.iter().find(|other| other.policy.fallbacks.contains(&pool.name));
+        let names = [Some(pool), giver]
+            .into_iter()
+            .flatten()
+            .flat_map(|pool| [Some(&pool.name), pool.instead_of.as_ref()]);
+        let mut like =
+            names.flatten().filter_map(|name| self.before.pools.iter().find(|old| old.name == *name));
+        let like = like.find(|old| !self.is_new && old.is_paid == pool.is_paid).map(|old| old.name.clone());
+        AnswerFile { name: file_name(&format!("pool-{}", pool.name)), content, like }
+    }
+}
+
+fn key(quota: &PlannedQuota) -> QuotaKey {
+    QuotaKey {
         region: region(&quota.region).to_owned(),
         family: quota.family.clone(),
         tier: quota.tier,
         workspace: quota.team.as_ref().map(|_| DEFAULT_WORKSPACE.to_owned()),
         team: quota.team.clone(),
-    };
-    quota_command(&key, &allowance)
+    }
 }
 
 fn changed_pool(old: &PlannedPool, pool: &PlannedPool) -> Option<String> {
     let mut settings = Vec::new();
-    if old.min_nodes != pool.min_nodes {
+    if old.min_nodes != pool.min_nodes && !pool.is_paid {
         settings.push(format!("min_instances={}", pool.min_nodes));
     }
-    if old.max_nodes != pool.max_nodes {
+    if old.max_nodes != pool.max_nodes && !pool.is_paid {
         settings.push(format!("max_instances={}", pool.max_nodes));
     }
     if old.policy.fallbacks != pool.policy.fallbacks {
@@ -64,24 +241,9 @@ fn changed_pool(old: &PlannedPool, pool: &PlannedPool) -> Option<String> {
     (!settings.is_empty()).then(|| format!("tidegate pool apply --name {name}{settings}"))
 }
 
-/// A pool that does not exist yet needs a file, which the command writes itself. JSON is YAML, too.
-fn new_pool(pool: &PlannedPool) -> String {
-    let mut file = json!({
-        "type": "amlcompute",
-        "name": pool.name,
-        "size": pool.size,
-        "tier": pool.tier,
-        "location": region(&pool.region),
-        "min_instances": pool.min_nodes,
-        "max_instances": pool.max_nodes,
-        "idle_time_before_scale_down": pool.idle.0.div_ceil(1000),
-    });
-    if let Some(team) = &pool.team {
-        file["tidegate"] = json!({ "team": team });
-    }
-    let path = format!("{}.yml", pool.name);
-    let path = quoted(&path);
-    format!("echo {} > {path} && tidegate pool apply {path}", quoted(&file.to_string()))
+/// A name that stays in its folder, and needs no quotes.
+fn file_name(stem: &str) -> String {
+    stem.replace(|c: char| !c.is_ascii_alphanumeric() && c != '-', "_") + ".yml"
 }
 
 fn region(name: &str) -> &str {

@@ -2,21 +2,32 @@
 
 use tidegate_sim_base::Micros;
 
-/// The units and their seconds, the longest first. Minutes may also be written `m`.
+/// The units and their seconds, the longest first.
 const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3_600), ("min", 60), ("s", 1)];
 
-/// Reads a time; `None` if it is none, or is 0.
+/// Reads a time without spaces, whose units may be words; `None` if it is none, or less than a second.
 pub(super) fn read(text: &str) -> Option<Micros> {
-    let (mut rest, mut seconds, mut units) = (text, 0_u64, UNITS.iter());
+    let is_number = |c: char| c.is_ascii_digit() || c == '.';
+    let one = ["an", "a", "one"].iter().find_map(|one| text.strip_prefix(one)).map(|unit| format!("1{unit}"));
+    let (mut rest, mut seconds, mut last) = (one.as_deref().unwrap_or(text), 0.0, f64::INFINITY);
     while !rest.is_empty() {
-        let (number, more) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
-        let (unit, more) = more.split_at(more.find(|c: char| c.is_ascii_digit()).unwrap_or(more.len()));
+        let (number, more) = rest.split_at(rest.find(|c| !is_number(c))?);
+        let (unit, more) = more.split_at(more.find(is_number).unwrap_or(more.len()));
+        let factor = match unit {
+            "w" | "week" | "weeks" => 604_800.0,
+            "d" | "day" | "days" => 86_400.0,
+            "h" | "hr" | "hrs" | "hour" | "hours" => 3_600.0,
+            "m" | "min" | "mins" | "minute" | "minutes" => 60.0,
+            "s" | "sec" | "secs" | "second" | "seconds" => 1.0,
+            _ => return None,
+        };
         // Each unit may come once, the longest first.
-        let (_, factor) = units.find(|(name, _)| *name == unit || (unit == "m" && *name == "min"))?;
-        seconds = seconds.checked_add(number.parse::<u64>().ok()?.checked_mul(*factor)?)?;
-        rest = more;
+        if factor >= last {
+            return None;
+        }
+        (rest, seconds, last) = (more, seconds + number.parse::<f64>().ok()? * factor, factor);
     }
-    (seconds > 0).then_some(Micros(seconds.checked_mul(1_000_000)?))
+    (1.0..1e10).contains(&seconds).then(|| Micros::seconds(seconds.round() as u64))
 }
 
 /// Writes a time as [`read`] reads it, without parts of a second.
@@ -42,12 +53,14 @@ mod tests {
             ("10m", 600, "10min"),
             ("10min", 600, "10min"),
             ("1h30m", 5_400, "1h30min"),
+            ("1.5hours", 5_400, "1h30min"),
+            ("anhour", 3_600, "1h"),
             ("2d", 172_800, "2d"),
         ] {
             assert_eq!(read(text), Some(Micros::seconds(seconds)), "{text}");
             assert_eq!(write(Micros::seconds(seconds)), written);
         }
-        for text in ["", "0s", "h", "10", "5min1h", "1.5h", "soon", "99999999999999999999s"] {
+        for text in ["", "0s", "h", "10", "5min1h", "1.5.h", "5ms", "soon", "99999999999999999999s"] {
             assert_eq!(read(text), None, "{text}");
         }
     }

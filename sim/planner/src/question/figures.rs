@@ -3,9 +3,9 @@
 use serde::Serialize;
 
 use super::findings::band;
-use super::measure::SimulationFigures;
-use super::simulations::{Simulations, TargetSet};
-use super::target::Target;
+use super::measure::{SimulationFigures, pick};
+use super::simulations::{Simulations, TargetSet, limit};
+use super::target::{JobsOf, Statistic, Target};
 use crate::cluster::Limit;
 use crate::outcome::{Measured, Waits};
 use crate::scenario::Scenario;
@@ -22,6 +22,8 @@ pub struct ChoiceFigures {
     pub mean_wait: SeedBand,
     /// The 90th percentile of how much later jobs end than on a free cluster.
     pub p90_delay: SeedBand,
+    /// The times that the targets limit.
+    pub asked: Vec<AskedFigure>,
     /// `None` if a price is unknown.
     pub cost: Option<SeedBand>,
     /// Evicted VMs in a week.
@@ -32,12 +34,23 @@ pub struct ChoiceFigures {
     pub binds: Option<String>,
 }
 
+/// A time that a target limits, in the pool in which it is longest.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct AskedFigure {
+    /// Such as `mean wait for team vision`.
+    pub name: String,
+    pub seconds: SeedBand,
+    /// The loosest of the targets that limit it.
+    #[serde(skip)]
+    pub(super) target: Target,
+}
+
 /// The figures of the simulations that are known of a scenario; `None` without any. If all targets are about one team, so are
 /// the times.
 pub(super) fn choice_figures(
     simulations: &Simulations<'_>,
     (scenario, pools): (&Scenario, &[usize]),
-    targets: &[Target],
+    (targets, of_question): (&[Target], &[Target]),
 ) -> Option<ChoiceFigures> {
     let (subject, figures) = (&simulations.subject, simulations.known(scenario));
     let first = figures.first()?;
@@ -56,9 +69,10 @@ pub(super) fn choice_figures(
     Some(ChoiceFigures {
         seeds: figures.len() as u32,
         met: figures.iter().filter(is_met).count() as u32,
-        p90_wait: times(|(waits, _)| p90(waits)),
+        p90_wait: times(|(waits, _)| pick(waits, Statistic::P90)),
         mean_wait: times(|(waits, _)| waits.mean),
-        p90_delay: times(|(_, delays)| p90(delays)),
+        p90_delay: times(|(_, delays)| pick(delays, Statistic::P90)),
+        asked: asked(simulations, (scenario, pools), &[targets, of_question].concat()),
         cost: costs.map(|costs| band(costs.into_iter())),
         evictions: band(figures.iter().map(|simulation| simulation.evictions)),
         never_start: first.unfit.values().sum(),
@@ -66,17 +80,51 @@ pub(super) fn choice_figures(
     })
 }
 
-fn p90(waits: &Waits) -> Measured<f64> {
-    Measured { value: waits.p90.value.0 as f64 / 1e6, at_least: waits.p90.at_least }
+/// The times that these targets limit. Targets that differ only in their pool or their limit share one.
+fn asked(
+    simulations: &Simulations<'_>,
+    (scenario, pools): (&Scenario, &[usize]),
+    targets: &[Target],
+) -> Vec<AskedFigure> {
+    let name = |target: &Target| {
+        let text = target.to_string();
+        let (figure, limit) = text.split_once(" < ").unwrap_or_default();
+        (figure.to_owned(), limit.find(' ').map_or(String::new(), |at| limit[at..].to_owned()))
+    };
+    let is_of_pool = |target: &Target| matches!(target.jobs, JobsOf::Pool(_));
+    let is_alike = |one: &Target, other: &Target| {
+        name(one).0 == name(other).0 && (one.jobs == other.jobs || (is_of_pool(one) && is_of_pool(other)))
+    };
+    let mut asked: Vec<AskedFigure> = Vec::new();
+    for first in targets.iter().filter(|target| !target.is_cost()) {
+        if asked.iter().any(|known| is_alike(&known.target, first)) {
+            continue;
+        }
+        let alike: Vec<Target> = targets.iter().filter(|target| is_alike(target, first)).cloned().collect();
+        let demands = TargetSet::of_pools(&simulations.subject, pools, &alike);
+        let longest = |simulation: &SimulationFigures| {
+            let concerned = demands.iter().filter(|demand| !demand.targets.is_empty());
+            let times = concerned
+                .filter_map(|demand| simulation.time_so_far(&simulations.subject, first, demand.pool));
+            times.max_by(|one, other| one.value.total_cmp(&other.value))
+        };
+        let seconds =
+            SeedBand::of(simulations.known(scenario).iter().filter_map(longest)).unwrap_or_default();
+        let loosest = alike.iter().max_by(|one, other| limit(one).total_cmp(&limit(other))).unwrap_or(first);
+        let (figure, of) = name(first);
+        let name = if alike.iter().all(|target| target.jobs == first.jobs) { figure + &of } else { figure };
+        asked.push(AskedFigure { name, seconds, target: loosest.clone() });
+    }
+    asked
 }
 
 /// The limit of the pool whose jobs wait longest in all.
-fn binds(scenario: &Scenario, figures: &[SimulationFigures]) -> Option<String> {
+pub(super) fn binds(scenario: &Scenario, figures: &[SimulationFigures]) -> Option<String> {
     let of = |pool: usize| figures.iter().filter_map(move |simulation| simulation.limits.get(&pool));
     let waits = |pool: &usize| of(*pool).flatten().sum::<u64>();
     let pool = (0..scenario.pools.len()).max_by_key(waits)?;
-    let limit = main_limit(of(pool))?;
-    Some(format!("{} (pool {})", words(limit), scenario.pools[pool].name))
+    let main = main_limit(of(pool))?;
+    Some(format!("{} (pool {})", words(main), scenario.pools[pool].name))
 }
 
 /// What most of the waiting time was for. The order of jobs binds only if nothing else does: it takes from some jobs what

@@ -1,12 +1,13 @@
 //! Finds out how many nodes can be low-priority.
 
+use super::effort::Halt;
 use super::find_nodes::NodeSearch;
 use super::findings::{Findings, Promise, promise};
 use super::low_priority;
 use super::obstacle;
 use super::search::fewest;
-use super::simulations::Halt;
-use super::sizing::{Sizing, can_be_low_priority};
+use super::simulations::TargetSet;
+use super::sizing::{NodeMix, Sizing, can_be_low_priority};
 use super::survey::Survey;
 use super::target::Target;
 use tidegate_sim_base::Micros;
@@ -32,9 +33,8 @@ impl NodeSearch<'_, '_> {
             let nodes = twin.map_or(0, |twin| self.scenario.pools[twin].max_nodes);
             (self.scenario.pools[*pool].max_nodes + nodes).min(self.survey.most_vms[*pool].max(1))
         };
-        let all: Vec<u32> = sizing.pools.iter().map(nodes).collect();
-        let mixed = sizing.of_dedicated(all.clone());
-        let dedicated = mixed.scenario(&all);
+        let mut all: Vec<u32> = sizing.pools.iter().map(nodes).collect();
+        let mut dedicated = sizing.with(NodeMix::DedicatedOf(all.clone())).scenario(&all);
         if targets.is_empty() {
             findings.targets = promise(self.simulations, (&dedicated, &sizing.pools), Promise::Delay, LATER)?;
             if findings.targets.len() < sizing.pools.len() {
@@ -42,11 +42,29 @@ impl NodeSearch<'_, '_> {
                 return Ok(findings);
             }
         }
-        let Some(found) = fewest(self.simulations, &mixed, &findings.targets, &all)? else {
-            let missed = obstacle::missed(self.simulations, (&dedicated, &sizing.pools), &findings.targets)?;
-            findings.why_none = Some(format!("dedicated nodes alone do not keep it: {}", missed.0));
+        let demands = TargetSet::of_pools(&self.simulations.subject, &sizing.pools, &findings.targets);
+        if self.simulations.confirm(&dedicated, &demands)?.contains(&false) {
+            let Some(enough) = fewest(self.simulations, &sizing, &findings.targets, None)? else {
+                let free = sizing.scenario(&sizing.top());
+                let missed = obstacle::missed(self.simulations, (&free, &sizing.pools), &findings.targets)?;
+                findings.why_none = Some(format!("dedicated nodes alone do not keep it: {}", missed.0));
+                return Ok(findings);
+            };
+            findings
+                .notes
+                .push("The nodes of today are too few for it, even if all are dedicated.".to_owned());
+            (all, dedicated) = (enough.nodes, enough.scenario);
+        }
+        let mixed = sizing.with(NodeMix::DedicatedOf(all.clone()));
+        let found = fewest(self.simulations, &mixed, &findings.targets, Some(&vec![1; all.len()]))?;
+        let found = found.unwrap_or_else(|| mixed.found(all.clone()));
+        if !self.pays(&found.scenario, targets)? {
+            let unknown = obstacle::unknown_price(&found.scenario, found.scenario.pools.iter());
+            findings.why_none =
+                Some(unknown.unwrap_or_else(|| "even the most low-priority nodes cost more".to_owned()));
+            findings.others.push(found.scenario);
             return Ok(findings);
-        };
+        }
         if !low_priority::is_known(self.scenario) {
             findings.notes.push(low_priority::ASSUMPTION.to_owned());
         }

@@ -1,13 +1,15 @@
 //! Finds the nodes for targets of waits and costs.
 
-use super::findings::{Findings, Promise, band, promise};
+use super::effort::Halt;
+use super::find_mix::as_delay;
+use super::findings::{Findings, Promise, promise};
 use super::low_priority;
 use super::obstacle;
 use super::search::{Found, fewest, lower_shared_quotas, most};
-use super::simulations::{Halt, Simulations, TargetSet};
-use super::sizing::{Sizing, can_be_low_priority};
+use super::simulations::{Simulations, TargetSet};
+use super::sizing::{NodeMix, Sizing};
 use super::survey::Survey;
-use super::target::{Target, TargetLimit};
+use super::target::Target;
 use crate::scenario::Scenario;
 use crate::summary::{Unit, words};
 use tidegate_sim_base::Micros;
@@ -20,18 +22,19 @@ pub(super) struct NodeSearch<'p, 'a> {
     pub(super) simulations: &'p mut Simulations<'a>,
     pub(super) scenario: &'p Scenario,
     pub(super) survey: &'p Survey,
+    /// Whether the answer may also change how the nodes of a pool are had.
+    pub(super) buys: bool,
 }
 
 impl NodeSearch<'_, '_> {
     /// The fewest nodes with which jobs start as soon as with any number.
     pub(super) fn enough(&mut self) -> Result<Findings, Halt> {
         let sizing = Sizing::of_nodes(self.scenario, self.survey);
-        let top = self.top();
-        let free = sizing.scenario(&top);
+        let free = sizing.scenario(&sizing.top());
         let targets = promise(self.simulations, (&free, &sizing.pools), Promise::Wait, AS_SOON)?;
         let mut findings = Findings { targets, ..Findings::default() };
         let is_promised = findings.targets.len() == sizing.pools.len();
-        match fewest(self.simulations, &sizing, &findings.targets, &top)?.filter(|_| is_promised) {
+        match if is_promised { fewest(self.simulations, &sizing, &findings.targets, None)? } else { None } {
             Some(found) => findings.take(found),
             None => {
                 findings.why_none = Some(obstacle::ENDLESS_WAIT.to_owned());
@@ -45,97 +48,107 @@ impl NodeSearch<'_, '_> {
     pub(super) fn for_targets(&mut self, targets: &[Target]) -> Result<Findings, Halt> {
         let (costs, waits): (Vec<Target>, Vec<Target>) =
             targets.iter().cloned().partition(|target| target.is_cost());
+        let used = self.scenario.pools.iter().zip(&self.survey.most_vms).filter(|(_, most)| **most > 0);
         if !costs.is_empty()
-            && let Some(why) = obstacle::unknown_price(self.scenario, self.survey)
+            && let Some(why) = obstacle::unknown_price(self.scenario, used.map(|(pool, _)| pool))
         {
             let why_none = Some(why);
             return Ok(Findings { targets: targets.to_vec(), why_none, ..Findings::default() });
         }
-        if waits.is_empty() { self.for_money(&costs) } else { self.for_waits(&waits, &costs) }
+        let mut findings =
+            if waits.is_empty() { self.for_money(&costs) } else { self.for_waits(&waits, &costs) }?;
+        match (self.lacks_low_priority_price(), &mut findings.why_none) {
+            (Some(lack), Some(why)) if !costs.is_empty() => *why = format!("{why}. {lack}"),
+            (Some(lack), None) => findings.notes.push(format!("{lack}.")),
+            _ => {}
+        }
+        Ok(findings)
     }
 
     fn for_waits(&mut self, waits: &[Target], costs: &[Target]) -> Result<Findings, Halt> {
         let sizing = Sizing::of_nodes(self.scenario, self.survey);
-        let top = self.top();
         let mut findings = Findings { targets: [waits, costs].concat(), ..Findings::default() };
-        let Some(mut found) = fewest(self.simulations, &sizing, waits, &top)? else {
-            let free = sizing.scenario(&top);
+        let Some(mut found) = fewest(self.simulations, &sizing, waits, None)? else {
+            let free = sizing.scenario(&sizing.top());
             let (why, is_boot) = obstacle::missed(self.simulations, (&free, &sizing.pools), waits)?;
-            findings.why_none = Some(why);
-            findings.others.push(free);
-            if is_boot {
-                findings.others.extend(self.kept_ready(waits, &top)?);
+            // Nodes that never go away let no job wait for a boot.
+            let ready = sizing.with(NodeMix::Ready);
+            match if is_boot { fewest(self.simulations, &ready, waits, None)? } else { None } {
+                Some(ready) if self.buys && self.pays(&ready.scenario, costs)? => {
+                    findings.notes.push(
+                        "The nodes are kept ready, since a boot takes longer than jobs may wait.".to_owned(),
+                    );
+                    findings.take(ready);
+                }
+                ready => {
+                    findings.why_none = Some(why);
+                    findings.others.extend([free].into_iter().chain(ready.map(|ready| ready.scenario)));
+                }
             }
             return Ok(findings);
         };
         lower_shared_quotas(self.simulations, &sizing, waits, &mut found)?;
         let delays: Vec<Target> = waits.iter().map(as_delay).collect();
-        let cheaper = self.low_priority_instead(&sizing, &delays, &found)?;
-        let demand = TargetSet::of_costs(costs);
-        let dedicated_pays =
-            self.simulations.keeps_in_most(&found.scenario, std::slice::from_ref(&demand))?[0];
-        let is_known = low_priority::is_known(self.scenario);
-        let Some(cheaper) = cheaper else {
-            if dedicated_pays {
-                findings.take(found)
-            } else {
-                self.too_dear(&mut findings, &found.scenario)
-            }
-            return Ok(findings);
-        };
-        if !is_known {
-            findings.notes.push(low_priority::ASSUMPTION.to_owned());
-        }
-        let low_pays = self.simulations.keeps_in_most(&cheaper.scenario, &[demand])?[0];
+        let mut ways = vec![(found.clone(), waits)];
+        ways.extend(self.committed(waits, &found)?.map(|mixed| (mixed, waits)));
         // What is cheaper only by an assumption is no more than a hint, unless nothing else is cheap enough.
-        if low_pays && (is_known || !dedicated_pays) {
-            findings.targets = [&delays, costs].concat();
-            findings.others.push(found.scenario);
-            findings.take(cheaper);
-        } else if dedicated_pays {
-            findings.others.push(cheaper.scenario);
-            findings.take(found);
+        if low_priority::is_known(self.scenario) || self.cheapest(&mut ways, costs)?.is_none() {
+            ways.extend(
+                self.low_priority_with_note(&delays, &found, &mut findings)?.map(|low| (low, &*delays)),
+            );
         } else {
-            self.too_dear(&mut findings, &cheaper.scenario);
-            findings.others.push(found.scenario);
+            findings.untried = Some(found);
         }
+        if let Some(at) = self.cheapest(&mut ways, costs)? {
+            let (best, kept) = ways.remove(at);
+            findings.targets = [kept, costs].concat();
+            findings.take(best);
+        } else {
+            let cost = words::value(Unit::Dollars, self.simulations.weekly_cost(&ways[0].0.scenario));
+            findings.why_none =
+                Some(format!("the cheapest nodes that keep the wait cost {cost} for the jobs of a week"));
+        }
+        findings.others.extend(ways.into_iter().map(|(other, _)| other.scenario));
         Ok(findings)
     }
 
-    /// The nodes keep the waits, but cost too much.
-    fn too_dear(&self, findings: &mut Findings, scenario: &Scenario) {
-        let cost = words::value(Unit::Dollars, self.weekly_cost(scenario));
-        let why = format!("the cheapest nodes that keep the wait cost {cost} for the jobs of a week");
-        findings.why_none = Some(why);
-        findings.others.push(scenario.clone());
+    /// Adds low-priority nodes as another choice, if they are still to be tried.
+    pub(super) fn hint(&mut self, findings: &mut Findings) -> Result<(), Halt> {
+        let Some(found) = findings.untried.take() else { return Ok(()) };
+        let delays: Vec<Target> = findings.targets.iter().map(as_delay).collect();
+        let low = self.low_priority_with_note(&delays, &found, findings)?;
+        findings.others.extend(low.map(|low| low.scenario));
+        Ok(())
     }
 
-    /// What the jobs of a week cost, in dollars: the middle of the seeds.
-    fn weekly_cost(&self, scenario: &Scenario) -> f64 {
-        band(self.simulations.known(scenario).iter().filter_map(|simulation| simulation.cost)).p50
-    }
-
-    /// The same jobs with as many low-priority nodes as the targets allow, if that costs less.
-    fn low_priority_instead(
+    fn low_priority_with_note(
         &mut self,
-        sizing: &Sizing<'_>,
         delays: &[Target],
         found: &Found,
+        findings: &mut Findings,
     ) -> Result<Option<Found>, Halt> {
-        if !self.has_cheaper_nodes(sizing) {
-            return Ok(None);
+        let low = self.low_priority_instead(delays, found)?;
+        if low.is_some() && !low_priority::is_known(self.scenario) {
+            findings.notes.push(low_priority::ASSUMPTION.to_owned());
         }
-        let mixed = sizing.of_dedicated(found.nodes.clone());
-        let Some(cheaper) = fewest(self.simulations, &mixed, delays, &found.nodes)? else { return Ok(None) };
-        let costs_less = self.weekly_cost(&cheaper.scenario) < self.weekly_cost(&found.scenario);
-        Ok(costs_less.then_some(cheaper))
+        Ok(low)
     }
 
-    /// Whether low-priority nodes could stand in for all that are chosen, and cost less.
-    fn has_cheaper_nodes(&self, sizing: &Sizing<'_>) -> bool {
-        sizing.pools.iter().map(|pool| &self.scenario.pools[*pool]).all(|pool| {
-            can_be_low_priority(pool) && self.scenario.size(&pool.size).is_some_and(low_priority::is_cheaper)
-        })
+    /// Sorts these ways by their cost, and finds the first one that keeps the limits on costs.
+    fn cheapest(&mut self, ways: &mut [(Found, &[Target])], costs: &[Target]) -> Result<Option<usize>, Halt> {
+        let cost = |found: &Found| self.simulations.weekly_cost(&found.scenario);
+        ways.sort_by(|one, other| cost(&one.0).total_cmp(&cost(&other.0)));
+        for (at, (found, _)) in ways.iter().enumerate() {
+            if self.pays(&found.scenario, costs)? {
+                return Ok(Some(at));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether a scenario keeps the limits on costs among these targets.
+    pub(super) fn pays(&mut self, scenario: &Scenario, costs: &[Target]) -> Result<bool, Halt> {
+        Ok(self.simulations.confirm(scenario, &[TargetSet::of_costs(costs)])?[0])
     }
 
     /// The most nodes for this money, but no more than jobs can use. If it does not pay for the work on dedicated nodes,
@@ -145,21 +158,27 @@ impl NodeSearch<'_, '_> {
         let demand = TargetSet::of_costs(costs);
         let sizing = Sizing::of_nodes(self.scenario, self.survey);
         let mut findings = Findings { targets: costs.to_vec(), ..Findings::default() };
-        let all = enough.best.unwrap_or_else(|| sizing.scenario(&self.top()));
+        let all = enough.best.unwrap_or_else(|| sizing.scenario(&sizing.top()));
         let mut promised = Promise::Wait;
-        if self.simulations.keeps_in_most(&all, std::slice::from_ref(&demand))?[0] {
+        if self.pays(&all, costs)? {
             findings.notes.push("This money pays for all nodes that shorten waits.".to_owned());
-            (findings.best, findings.less) = (Some(all), enough.less);
+            (findings.best, findings.less, findings.around) = (Some(all), enough.less, enough.around);
         } else {
+            self.simulations.best_so_far = None;
             let nodes: Vec<u32> = sizing.pools.iter().map(|pool| all.pools[*pool].max_nodes).collect();
             let work = obstacle::work_is_too_dear(self.simulations, &all, costs);
             let mut found = match work {
                 Some(_) => None,
                 None => most(self.simulations, &sizing, &demand, &nodes)?,
             };
-            if found.is_none() && self.has_cheaper_nodes(&sizing) {
+            if found.is_none() && self.has_cheaper_nodes() {
                 promised = Promise::Delay;
-                found = most(self.simulations, &sizing.of_dedicated(nodes.clone()), &demand, &nodes)?;
+                found = most(
+                    self.simulations,
+                    &sizing.with(NodeMix::DedicatedOf(nodes.clone())),
+                    &demand,
+                    &nodes,
+                )?;
                 if found.is_some() && !low_priority::is_known(self.scenario) {
                     findings.notes.push(low_priority::ASSUMPTION.to_owned());
                 }
@@ -170,7 +189,7 @@ impl NodeSearch<'_, '_> {
             match found {
                 Some(found) => findings.take(found),
                 None => {
-                    let dear = || "even one node in each pool costs more".to_owned();
+                    let dear = || "even the fewest nodes cost more".to_owned();
                     findings.why_none = Some(work.unwrap_or_else(dear));
                     findings.others.push(all);
                 }
@@ -181,30 +200,5 @@ impl NodeSearch<'_, '_> {
             findings.targets.extend(waits);
         }
         Ok(findings)
-    }
-
-    /// The fewest nodes that keep the targets if they never go away, so that no job waits for a boot.
-    fn kept_ready(&mut self, waits: &[Target], top: &[u32]) -> Result<Option<Scenario>, Halt> {
-        let mut ready = self.scenario.clone();
-        for pool in &self.survey.pools {
-            ready.pools[*pool].min_nodes = ready.pools[*pool].max_nodes;
-        }
-        let sizing = Sizing::of_nodes(&ready, self.survey);
-        Ok(fewest(self.simulations, &sizing, waits, top)?.map(|found| found.scenario))
-    }
-
-    /// As many nodes as jobs can use at once.
-    fn top(&self) -> Vec<u32> {
-        self.survey.pools.iter().map(|pool| self.survey.most_vms[*pool].max(1)).collect()
-    }
-}
-
-/// The same target for the whole delay: a job that is evicted waits again.
-fn as_delay(target: &Target) -> Target {
-    match target.limit {
-        TargetLimit::Wait { statistic, below } => {
-            Target { limit: TargetLimit::Delay { statistic, below }, ..target.clone() }
-        }
-        TargetLimit::Delay { .. } | TargetLimit::Cost { .. } => target.clone(),
     }
 }

@@ -1,8 +1,9 @@
 //! What a search has found: scenarios, not yet their figures.
 
+use super::effort::Halt;
 use super::measure::SimulationFigures;
 use super::search::Found;
-use super::simulations::{Halt, Simulations};
+use super::simulations::{ONE_IN, Simulations};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::outcome::Measured;
 use crate::scenario::Scenario;
@@ -17,6 +18,12 @@ pub(super) struct Findings {
     pub(super) targets: Vec<Target>,
     pub(super) best: Option<Scenario>,
     pub(super) less: Option<Scenario>,
+    /// The neighbours of the best scenario, for the curve.
+    pub(super) around: Vec<Scenario>,
+    /// Dedicated nodes for which low-priority ones are still to be tried, as a hint.
+    pub(super) untried: Option<Found>,
+    /// The best scenario has fewer nodes than its jobs keep busy.
+    pub(super) is_overloaded: bool,
     pub(super) why_none: Option<String>,
     pub(super) others: Vec<Scenario>,
     pub(super) notes: Vec<String>,
@@ -25,7 +32,7 @@ pub(super) struct Findings {
 impl Findings {
     pub(super) fn take(&mut self, found: Found) {
         self.best = Some(found.scenario);
-        self.less = found.less;
+        (self.less, self.around) = (found.less, found.around);
     }
 }
 
@@ -44,7 +51,7 @@ pub(super) fn promise(
     of: Promise,
     slack: Micros,
 ) -> Result<Vec<Target>, Halt> {
-    simulations.simulate(scenario, simulations.seeds_of_answer())?;
+    simulations.simulate(scenario, simulations.effort.seeds)?;
     let (subject, figures) = (&simulations.subject, simulations.known(scenario));
     let statistic = Statistic::P90;
     let with = |below| match of {
@@ -55,7 +62,9 @@ pub(super) fn promise(
     for pool in pools {
         let target = Target { limit: with(Micros(0)), jobs: JobsOf::All };
         let value = |simulation: &SimulationFigures| simulation.value(subject, &target, Some(*pool));
-        let most = band(figures.iter().map(value)).p95;
+        let values = band(figures.iter().map(value));
+        // A few seeds do not show the worst that others will bring.
+        let most = if figures.len() < ONE_IN { 2.0 * values.p95 - values.p5 } else { values.p95 };
         if most.is_finite() {
             let minutes = (most / MINUTE).floor() as u64 + 1;
             let jobs = match pools {

@@ -19,12 +19,16 @@ pub struct Form {
 /// All kinds of questions.
 pub const FORMS: &[Form] = &[
     Form {
+        example: "what should we buy",
+        answer: "the cheapest VM sizes, pools and mix of owned, reserved, on-demand and low-priority nodes for p90 wait < 1h; add `, mean wait < 10min` for a target of your own",
+    },
+    Form {
         example: "p90 wait < 1h",
-        answer: "the fewest nodes, and their quota, with which 90 % of the jobs start within an hour; also p50, p95, p99, worst, mean",
+        answer: "the fewest nodes, and their quota, with which 90 % of the jobs start within an hour; also median, p95, p99, worst, mean",
     },
     Form {
         example: "cost < 500/week",
-        answer: "the most nodes for this money, and how long jobs then wait; also per day or month",
+        answer: "the most nodes for this money, and how long jobs then wait; also per day, month or year",
     },
     Form { example: "p90 wait < 1h, cost < 500/week", answer: "both at once" },
     Form { example: "mean wait < 10min for team vision", answer: "the same for the jobs of one team" },
@@ -34,6 +38,7 @@ pub const FORMS: &[Form] = &[
     },
     Form { example: "+8 vcpu of standardDSv3Family", answer: "what more quota of a VM family buys" },
     Form { example: "-16 vcpu of standardDSv3Family", answer: "what less quota costs" },
+    Form { example: "+2 nodes", answer: "what more nodes buy; also `-2 nodes`, and `+2 nodes for pool gpu`" },
     Form {
         example: "how much low-priority",
         answer: "how many nodes can be low-priority before jobs end noticeably later; add `, p90 delay < 2h` for a limit of your own",
@@ -60,6 +65,10 @@ pub struct Question {
 pub enum Ask {
     /// Nodes and quota that meet the targets.
     Targets,
+    /// Sizes, pools and ways to pay that meet the targets.
+    Buy,
+    /// What so many more nodes do, in one pool; below 0 for fewer.
+    MoreNodes(i32, Option<String>),
     /// The fewest nodes that keep no job waiting.
     Nodes,
     /// What a change of a quota does.
@@ -78,10 +87,27 @@ pub struct QuotaChange {
     pub team: Option<String>,
 }
 
+impl Question {
+    /// Whether it asks what a change does. Its answer is then no advice.
+    pub fn is_about_a_change(&self) -> bool {
+        matches!(self.ask, Ask::Quota(_) | Ask::MoreNodes(..))
+    }
+
+    /// Whether it can only be answered from the nodes of today.
+    pub fn needs_today(&self) -> bool {
+        self.is_about_a_change() || self.ask == Ask::LowPriority
+    }
+}
+
 impl fmt::Display for Question {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let asked = match &self.ask {
             Ask::Targets => None,
+            Ask::Buy => Some("what should we buy".to_owned()),
+            Ask::MoreNodes(nodes, pool) => {
+                let of = pool.as_ref().map_or(String::new(), |pool| format!(" for pool {pool}"));
+                Some(format!("{nodes:+} node{}{of}", if nodes.abs() == 1 { "" } else { "s" }))
+            }
             Ask::Nodes => Some("nodes".to_owned()),
             Ask::Quota(change) => Some(change.to_string()),
             Ask::LowPriority => Some("how much low-priority".to_owned()),

@@ -3,7 +3,8 @@
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::time::Millis;
 
-use crate::scenario::{Evictions, PlannedPool, PricedSize, Scenario, StockOuts};
+use super::sizing::free_name;
+use crate::scenario::{Evictions, PlannedPool, PricedSize, Scenario};
 
 /// What is assumed if the scenario has no low-priority pool: one in ten VMs is evicted each hour, half a minute after a
 /// notice.
@@ -20,24 +21,13 @@ pub(super) fn add(scenario: &mut Scenario, pool: usize, nodes: u32) -> usize {
         scenario.pools[twin].min_nodes = scenario.pools[twin].min_nodes.min(nodes);
         return twin;
     }
-    let (evictions, notice, stock_outs) = market(scenario);
-    let dedicated = &mut scenario.pools[pool];
-    let name = format!("{}-low-priority", dedicated.name);
-    dedicated.policy.fallbacks.push(name.clone());
-    let mut policy = dedicated.policy.clone();
-    policy.fallbacks.clear();
-    let (tier, min_nodes, max_nodes) = (Tier::LowPriority, 0, nodes);
-    let twin = PlannedPool {
-        name,
-        tier,
-        min_nodes,
-        max_nodes,
-        policy,
-        stock_outs,
-        evictions,
-        notice,
-        ..dedicated.clone()
-    };
+    let dedicated = &scenario.pools[pool];
+    let name = free_name(scenario, format!("{}-low-priority", dedicated.name));
+    let mut twin =
+        PlannedPool { name, min_nodes: 0, max_nodes: nodes, instead_of: None, ..dedicated.clone() };
+    twin.policy.fallbacks.clear();
+    turn(scenario, &mut twin);
+    scenario.pools[pool].policy.fallbacks.push(twin.name.clone());
     scenario.pools.push(twin);
     scenario.pools.len() - 1
 }
@@ -66,12 +56,14 @@ pub(super) fn is_known(scenario: &Scenario) -> bool {
     scenario.pools.iter().any(|pool| pool.tier == Tier::LowPriority)
 }
 
-fn market(scenario: &Scenario) -> (Vec<Evictions>, Millis, Option<StockOuts>) {
+/// Makes a pool low-priority. Its VMs fare like those of the scenario's low-priority pool, or as is assumed.
+pub(super) fn turn(scenario: &Scenario, pool: &mut PlannedPool) {
     let known = scenario.pools.iter().find(|pool| pool.tier == Tier::LowPriority);
-    known.map_or_else(
+    pool.tier = Tier::LowPriority;
+    (pool.evictions, pool.notice, pool.stock_outs) = known.map_or_else(
         || (vec![Evictions::Exponential { mean: LIFE }], NOTICE, None),
-        |pool| (pool.evictions.clone(), pool.notice, pool.stock_outs),
-    )
+        |known| (known.evictions.clone(), known.notice, known.stock_outs),
+    );
 }
 
 /// Whether low-priority VMs of this pool's size are known to cost less than its own.

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::demand::Spans;
 use super::subject::{Group, Subject};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::cluster::{ClusterOutcome, Fate, Limit, SimulatedJob};
-use crate::outcome::{Figures, JobOutcome, Sample, Span, Waits};
+use crate::outcome::{Figures, JobOutcome, Measured, Sample, Span, Waits};
 use crate::workload::WorkloadJob;
 use tidegate_sim_base::Micros;
 
@@ -17,7 +18,6 @@ const MOST_WAITING: u64 = 5;
 /// The figures of one simulation.
 #[derive(Clone, Debug)]
 pub(super) struct SimulationFigures {
-    pub(super) is_complete: bool,
     waits: BTreeMap<Group, Times>,
     delays: BTreeMap<Group, Times>,
     /// Pools with jobs that can never start in this scenario, but could with more nodes; and how many such jobs.
@@ -32,6 +32,8 @@ pub(super) struct SimulationFigures {
     pool_costs: Vec<Option<f64>>,
     /// In a week.
     pub(super) evictions: f64,
+    /// For the jobs of each pool, the part of the time in which the first, the second and each further node has work.
+    pub(super) use_of_nodes: Vec<Vec<f64>>,
 }
 
 /// Times of the jobs of a group.
@@ -56,17 +58,12 @@ struct Observed {
 impl Times {
     /// In seconds; infinite if too many jobs still wait.
     fn statistic(&self, statistic: Statistic) -> f64 {
-        let Waits { p50, p90, p95, p99, worst, .. } = self.final_;
-        let time = match statistic {
-            Statistic::Mean if self.has_mean => return self.so_far.mean.value,
-            Statistic::Mean => return f64::INFINITY,
-            Statistic::P50 => p50,
-            Statistic::P90 => p90,
-            Statistic::P95 => p95,
-            Statistic::P99 => p99,
-            Statistic::Worst => worst,
-        };
-        if time.value >= ENDLESS { f64::INFINITY } else { time.value.0 as f64 / 1e6 }
+        match (statistic, pick(&self.final_, statistic).value) {
+            (Statistic::Mean, _) if self.has_mean => self.so_far.mean.value,
+            (Statistic::Mean, _) => f64::INFINITY,
+            (_, time) if time >= ENDLESS.0 as f64 / 1e6 => f64::INFINITY,
+            (_, time) => time,
+        }
     }
 }
 
@@ -92,7 +89,6 @@ impl SimulationFigures {
         let of_team = |team: &String| outcome.teams.iter().find(|of| of.team.as_deref() == Some(team));
         let evictions: u64 = outcome.pools.iter().map(|pool| pool.evictions).sum();
         SimulationFigures {
-            is_complete: outcome.is_complete,
             waits: times(subject, &observed, |job| job.wait),
             delays: times(subject, &observed, |job| job.delay),
             unfit,
@@ -102,6 +98,9 @@ impl SimulationFigures {
             team_costs: subject.teams.iter().map(|team| of_team(team)?.cost.map(weekly)).collect(),
             pool_costs: outcome.pools.iter().map(|pool| pool.cost.map(|cost| weekly(cost.total()))).collect(),
             evictions: evictions as f64 / subject.weeks,
+            use_of_nodes: (0..subject.free.pools.len())
+                .map(|pool| use_of_nodes(subject, outcome, pool))
+                .collect(),
         }
     }
 
@@ -127,6 +126,21 @@ impl SimulationFigures {
         }
     }
 
+    /// The time that a target limits, for the jobs of one pool, as far as they had come; `None` without such jobs.
+    pub(super) fn time_so_far(
+        &self,
+        subject: &Subject<'_>,
+        target: &Target,
+        pool: Option<usize>,
+    ) -> Option<Measured<f64>> {
+        let (times, statistic) = match target.limit {
+            TargetLimit::Wait { statistic, .. } => (&self.waits, statistic),
+            TargetLimit::Delay { statistic, .. } => (&self.delays, statistic),
+            TargetLimit::Cost { .. } => return None,
+        };
+        Some(pick(&times.get(&(pool, subject.team_number(&target.jobs)))?.so_far, statistic))
+    }
+
     /// The waits and delays of all jobs, or of a team's, as far as they had come.
     pub(super) fn so_far(&self, team: Option<usize>) -> Option<(Waits, Waits)> {
         let of = |times: &BTreeMap<Group, Times>| times.get(&(None, team)).map(|times| times.so_far);
@@ -137,6 +151,29 @@ impl SimulationFigures {
     pub(super) fn pools(&self) -> BTreeSet<usize> {
         self.waits.keys().filter_map(|(pool, _)| *pool).collect()
     }
+}
+
+/// One statistic of some times, in seconds.
+pub(super) fn pick(times: &Waits, statistic: Statistic) -> Measured<f64> {
+    let time = match statistic {
+        Statistic::Mean => return times.mean,
+        Statistic::P50 => times.p50,
+        Statistic::P90 => times.p90,
+        Statistic::P95 => times.p95,
+        Statistic::P99 => times.p99,
+        Statistic::Worst => times.worst,
+    };
+    Measured { value: time.value.0 as f64 / 1e6, at_least: time.at_least }
+}
+
+fn use_of_nodes(subject: &Subject<'_>, outcome: &ClusterOutcome, pool: usize) -> Vec<f64> {
+    let jobs = outcome.jobs.iter().enumerate().filter(|(number, _)| subject.homes[*number] == pool);
+    let spans = jobs.filter_map(|(number, job)| {
+        let started = job.outcome.started?;
+        Some((number, started, started.after(subject.runs(number)).min(outcome.ended)))
+    });
+    let busy = Spans::of(spans).busy(|job| subject.part(job));
+    busy.into_iter().map(|busy| (busy / subject.seconds()).min(1.0)).collect()
 }
 
 fn observe(number: usize, job: &WorkloadJob, simulated: &SimulatedJob, end: Micros) -> Observed {

@@ -1,13 +1,16 @@
 //! Says why a question has no answer.
 
+use std::collections::BTreeSet;
+
 use super::duration;
+use super::effort::Halt;
 use super::figures::main_limit;
 use super::findings::band;
-use super::simulations::{Halt, Simulations, TargetSet, limit};
-use super::survey::Survey;
+use super::offers::how_to_give;
+use super::simulations::{Simulations, TargetSet, limit};
 use super::target::{JobsOf, Target, TargetLimit};
 use crate::cluster::Limit;
-use crate::scenario::Scenario;
+use crate::scenario::{PlannedPool, Scenario};
 use crate::summary::{Unit, words};
 use tidegate_sim_base::Micros;
 
@@ -20,16 +23,20 @@ pub(super) fn missed(
     targets: &[Target],
 ) -> Result<(String, bool), Halt> {
     let demands = TargetSet::of_pools(&simulations.subject, pools, targets);
-    let kept = simulations.keeps_in_most(free, &demands)?;
+    simulations.simulate(free, simulations.effort.seeds_of_others)?;
+    let kept = simulations.confirm(free, &demands)?;
     let figures = simulations.known(free);
     let missed = demands.iter().zip(kept).find(|(_, kept)| !kept).map(|(demand, _)| demand);
     let Some((demand, pool)) = missed.and_then(|demand| Some((demand, demand.pool?))) else {
         return Ok((ENDLESS_WAIT.to_owned(), false));
     };
     let value = |target: &Target| {
-        band(figures.iter().map(|simulation| simulation.value(&simulations.subject, target, Some(pool)))).p50
+        let values =
+            band(figures.iter().map(|simulation| simulation.value(&simulations.subject, target, Some(pool))));
+        if values.p50 >= limit(target) { values.p50 } else { values.p95 }
     };
-    let target = demand.targets.iter().find(|target| value(target) >= limit(target));
+    let over = |target: &Target| value(target) / limit(target);
+    let target = demand.targets.iter().max_by(|one, other| over(one).total_cmp(&over(other)));
     let main = main_limit(figures.iter().filter_map(|simulation| simulation.limits.get(&pool)));
     let plan = &free.pools[pool];
     let why = match main {
@@ -59,18 +66,22 @@ pub(super) fn missed(
     Ok((text, main == Some(Limit::Boot)))
 }
 
-/// The sizes whose unknown price keeps a cost from being told.
-pub(super) fn unknown_price(scenario: &Scenario, survey: &Survey) -> Option<String> {
-    let used = scenario.pools.iter().zip(&survey.most_vms).filter(|(_, most)| **most > 0);
-    let sizes = used.filter_map(|(pool, _)| {
-        let size = scenario.size(&pool.size)?;
-        pool.hourly_price(size).is_none().then(|| format!("{} ({})", size.name, pool.tier))
-    });
-    let mut sizes: Vec<String> = sizes.collect();
-    sizes.sort();
-    sizes.dedup();
-    (!sizes.is_empty())
-        .then(|| format!("the cost is unknown, since these sizes have no price: {}", sizes.join(", ")))
+/// Names the sizes whose unknown price keeps the cost of these pools from being told.
+pub(super) fn unknown_price<'a>(
+    scenario: &Scenario,
+    pools: impl Iterator<Item = &'a PlannedPool>,
+) -> Option<String> {
+    let unknown =
+        pools.filter(|pool| scenario.size(&pool.size).is_some_and(|size| pool.hourly_price(size).is_none()));
+    let key = |pool: &PlannedPool| pool.commitment.map_or(pool.tier.to_string(), |of| of.kind.to_string());
+    let unknown: BTreeSet<(&str, String)> = unknown.map(|pool| (&*pool.size, key(pool))).collect();
+    let (size, key) = unknown.first()?;
+    let sizes: Vec<String> = unknown.iter().map(|(size, key)| format!("{size} ({key})")).collect();
+    Some(format!(
+        "the cost is unknown, since these sizes have no price: {}; {}",
+        sizes.join(", "),
+        how_to_give(size, key)
+    ))
 }
 
 /// Says so if dedicated nodes cannot keep the costs, because the work itself takes more money.

@@ -32,7 +32,7 @@ impl FromStr for Question {
 
     fn from_str(text: &str) -> Result<Question, QuestionError> {
         let (mut ask, mut targets) = (Ask::Targets, Vec::new());
-        for part in text.split(',').map(str::trim) {
+        for part in with_plain_commas(text).split(',').map(str::trim) {
             let refuse = |reason: &str| QuestionError { part: part.to_owned(), reason: reason.to_owned() };
             match read_part(part).map_err(refuse)? {
                 Part::Target(target) => targets.push(target),
@@ -42,7 +42,7 @@ impl FromStr for Question {
                 Part::Ask(asked) => ask = asked,
             }
         }
-        let takes_targets = matches!(ask, Ask::Targets | Ask::LowPriority);
+        let takes_targets = matches!(ask, Ask::Targets | Ask::Buy | Ask::LowPriority);
         if !takes_targets && !targets.is_empty() {
             let reason = "this has no target; ask for the target alone".to_owned();
             return Err(QuestionError { part: text.to_owned(), reason });
@@ -51,12 +51,24 @@ impl FromStr for Question {
     }
 }
 
+/// The text with commas only between its parts: none in `1,500`, and one after `what should we buy?`.
+fn with_plain_commas(text: &str) -> String {
+    let is_in_number = |at: usize| {
+        let digits = text[at + 1..].chars().take_while(char::is_ascii_digit).count();
+        digits == 3 && text[..at].ends_with(|c: char| c.is_ascii_digit())
+    };
+    let kept = text.char_indices().filter(|(at, c)| *c != ',' || !is_in_number(*at));
+    kept.map(|(_, c)| c).collect::<String>().trim_end().replace("? ", ",")
+}
+
 enum Part {
     Ask(Ask),
     Target(Target),
 }
 
 fn read_part(part: &str) -> Result<Part, &'static str> {
+    let part = [" under ", " below "].iter().fold(part.to_owned(), |part, word| part.replace(word, " < "));
+    let part = part.trim_end_matches('?');
     let (asked, limit) = part.split_once('<').unwrap_or((part, ""));
     let (limit, of) = limit.split_once(" for ").unwrap_or((limit, ""));
     // People write `<= 1 h` and `500 / week` too.
@@ -71,7 +83,7 @@ fn read_part(part: &str) -> Result<Part, &'static str> {
     }
     let (words, jobs) = match words.as_slice() {
         [words @ .., "for", "team", team] => (words, JobsOf::Team((*team).to_owned())),
-        [words @ .., "for", "pool", pool] => (words, JobsOf::Pool((*pool).to_owned())),
+        [words @ .., "for" | "in", "pool", pool] => (words, JobsOf::Pool((*pool).to_owned())),
         words => (words, JobsOf::All),
     };
     let lower: Vec<String> = words.iter().map(|word| word.to_lowercase()).collect();
@@ -80,13 +92,19 @@ fn read_part(part: &str) -> Result<Part, &'static str> {
         [] => return Err("there is no question"),
         ["nodes"] if jobs == JobsOf::All => return Ok(Part::Ask(Ask::Nodes)),
         ["how", "much", "low-priority"] if jobs == JobsOf::All => return Ok(Part::Ask(Ask::LowPriority)),
-        [vcpu, "vcpu", "of", _] => return quota(vcpu, Tier::Dedicated, words[3], jobs),
-        [vcpu, "low-priority", "vcpu", "of", _] => return quota(vcpu, Tier::LowPriority, words[4], jobs),
+        ["what", "should", "we" | "i", "buy"] | ["what", "to", "buy"] | ["buy"] if jobs == JobsOf::All => {
+            return Ok(Part::Ask(Ask::Buy));
+        }
+        [nodes, "node" | "nodes"] => return more_nodes(nodes, jobs),
+        [vcpu, "vcpu" | "vcpus", "of", _] => return quota(vcpu, Tier::Dedicated, words[3], jobs),
+        [vcpu, "low-priority", "vcpu" | "vcpus", "of", _] => {
+            return quota(vcpu, Tier::LowPriority, words[4], jobs);
+        }
         ["cost", "<", amount] => cost(amount)?,
         [statistic, measure @ ("wait" | "delay"), "<", below] => {
             let known = Statistic::ALL.iter().find(|(_, name)| name == statistic);
-            let (statistic, _) = *known.ok_or("begin with p50, p90, p95, p99, worst or mean")?;
-            let below = duration::read(below).ok_or("write the time like 90s, 10min, 1h30min or 2d")?;
+            let (statistic, _) = *known.ok_or("begin with median, p90, p95, p99, worst or mean")?;
+            let below = duration::read(below).ok_or("write the time like 90s, 10min, 1.5 hours or 2d")?;
             match *measure {
                 "wait" => TargetLimit::Wait { statistic, below },
                 _ => TargetLimit::Delay { statistic, below },
@@ -95,6 +113,18 @@ fn read_part(part: &str) -> Result<Part, &'static str> {
         _ => return Err("the planner does not know this question"),
     };
     Ok(Part::Target(Target { limit, jobs }))
+}
+
+fn more_nodes(nodes: &str, jobs: JobsOf) -> Result<Part, &'static str> {
+    let is_change =
+        |change: &i32| nodes.starts_with(['+', '-']) && (1..=100_000).contains(&change.unsigned_abs());
+    let nodes =
+        nodes.parse().ok().filter(is_change).ok_or("begin with the change in nodes, such as +2 or -1")?;
+    match jobs {
+        JobsOf::All => Ok(Part::Ask(Ask::MoreNodes(nodes, None))),
+        JobsOf::Pool(pool) => Ok(Part::Ask(Ask::MoreNodes(nodes, Some(pool)))),
+        JobsOf::Team(_) => Err("a pool has nodes, not a team"),
+    }
 }
 
 fn quota(vcpu: &str, tier: Tier, family: &str, jobs: JobsOf) -> Result<Part, &'static str> {
@@ -115,15 +145,24 @@ fn quota(vcpu: &str, tier: Tier, family: &str, jobs: JobsOf) -> Result<Part, &'s
 }
 
 fn cost(amount: &str) -> Result<TargetLimit, &'static str> {
-    let reason = "write the money like 500/week; the period is day, week or month";
-    let (dollars, per) = amount.trim_start_matches('$').split_once('/').ok_or(reason)?;
-    let per = match per {
-        "day" => Period::Day,
-        "week" => Period::Week,
-        "month" => Period::Month,
+    let reason = "write the money like 500/week; the period is hour, day, week, month or year";
+    let amount = amount.trim_start_matches('$');
+    let (dollars, rest) =
+        amount.split_at(amount.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or(reason)?);
+    let (thousands, rest) = rest.strip_prefix('k').map_or((1.0, rest), |rest| (1000.0, rest));
+    let after = |text: &'_ str, words: &[&str]| {
+        words.iter().find_map(|word| text.strip_prefix(word)).map(str::to_owned)
+    };
+    let rest = after(rest, &["$", "usd", "dollars"]).unwrap_or_else(|| rest.to_owned());
+    let (per, times) = match after(&rest, &["/", "per", "an", "a"]).ok_or(reason)?.as_str() {
+        "h" | "hour" => (Period::Day, 24.0),
+        "d" | "day" => (Period::Day, 1.0),
+        "w" | "week" => (Period::Week, 1.0),
+        "mo" | "month" => (Period::Month, 1.0),
+        "y" | "yr" | "year" => (Period::Month, 1.0 / 12.0),
         _ => return Err(reason),
     };
-    let dollars: f64 = dollars.parse().map_err(|_| reason)?;
+    let dollars = dollars.parse::<f64>().map_err(|_| reason)? * thousands * times;
     if (0.01..MOST_MONEY).contains(&dollars) {
         Ok(TargetLimit::Cost { below: (dollars * 1e6).round() as u64, per })
     } else {
@@ -145,6 +184,13 @@ mod tests {
         for (text, written) in [
             ("P99 delay<90m for team Vision", "p99 delay < 1h30min for team Vision"),
             ("cost < $12.50/day", "cost < 12.50/day"),
+            ("median wait < 1 hour", "p50 wait < 1h"),
+            ("average wait under 1.5 hours?", "mean wait < 1h30min"),
+            ("cost < $1,500 a month, max wait < 2 days", "cost < 1500/month, worst wait < 2d"),
+            ("cost < 1,200,000/year", "cost < 100000/month"),
+            ("cost < 2k USD per week", "cost < 2000/week"),
+            ("What should we buy? p95 wait < 10 minutes", "what should we buy, p95 wait < 10min"),
+            ("-1 nodes in pool GPU", "-1 node for pool GPU"),
             ("cost<500 / week", "cost < 500/week"),
             ("p90 wait <= 60 min for team a", "p90 wait < 1h for team a"),
             ("worst wait < 2d for pool a100", "worst wait < 2d for pool a100"),
@@ -162,7 +208,7 @@ mod tests {
             ("how long is it?", "how long is it?"),
             ("p90 wait < 1h, soon", "soon"),
             ("p42 wait < 1h", "p42 wait < 1h"),
-            ("p90 wait < 1.5h", "p90 wait < 1.5h"),
+            ("2 nodes", "2 nodes"),
             ("cost < 500", "cost < 500"),
             ("cost < -5/week", "cost < -5/week"),
             ("cost < NaN/week", "cost < NaN/week"),

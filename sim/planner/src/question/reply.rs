@@ -1,205 +1,273 @@
-//! Answers a question: checks it, lets a search find scenarios, and gives each its figures and commands.
+//! Answers a question: checks it, and lets a search find scenarios for each set of pools that is worth trying.
 
 use std::collections::BTreeSet;
 
-use super::answer::{Answer, Choice};
+use super::answer::Answer;
 use super::change_quota::ChangedQuota;
-use super::commands::commands;
-use super::figures::choice_figures;
+use super::effort::{Halt, SearchEffort, SearchWatch};
 use super::find_nodes::NodeSearch;
 use super::findings::Findings;
 use super::forms::{Ask, Question};
-use super::simulations::{Halt, SEEDS_OF_OTHERS, SearchWatch, Simulations};
+use super::kinds::layouts;
+use super::offers::OfferedSize;
+use super::presentation::Presentation;
+use super::simulations::Simulations;
 use super::subject::Subject;
 use super::survey::{Survey, survey};
-use super::target::{JobsOf, Target};
-use super::{obstacle, words};
+use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::cluster::SimulationError;
 use crate::scenario::Scenario;
+use crate::study::Jobs;
 use crate::workload::Workload;
+use crate::workload::generate::GeneratorError;
+use tidegate_sim_base::Micros;
+
+/// What is bought for if the question names no target.
+const USUAL_TARGET: Target = Target {
+    limit: TargetLimit::Wait { statistic: Statistic::P90, below: Micros::seconds(3600) },
+    jobs: JobsOf::All,
+};
 
 /// Why a question cannot be answered at all.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum AnswerError {
     #[error(transparent)]
     ClusterSimulation(#[from] SimulationError),
+    #[error("workload: {0}")]
+    Jobs(#[from] GeneratorError),
     #[error("there are no jobs to plan for; the workload is empty, or all of it is warm-up")]
     NoJobs,
     #[error("there is no {what} {name}; there are: {known}")]
     Unknown { what: &'static str, name: String, known: String },
+    #[error("there are several pools: {known}; name one, as in `+2 nodes for pool NAME`")]
+    WhichPool { known: String },
     #[error("the search was stopped before it had found anything")]
     Stopped,
 }
 
-/// Answers a question about the jobs of a workload. The same arguments give the same answer on every machine and with any
-/// number of threads. If `watch` breaks, the answer holds what was found until then.
+/// What a question is about, and how it is worked on.
+#[derive(Clone, Copy)]
+pub struct Inquiry<'a> {
+    pub scenario: &'a Scenario,
+    pub jobs: &'a Jobs,
+    /// The sizes that can be bought, and what is known of the scenario's own.
+    pub offers: &'a [OfferedSize],
+    /// No cluster has the scenario's pools, so the commands of an answer make all of them.
+    pub is_new: bool,
+    /// Nobody has chosen the scenario's sizes, so each question about nodes chooses them too.
+    pub is_size_open: bool,
+    /// False if nobody has said how many nodes there are.
+    pub has_today: bool,
+    pub threads: usize,
+    pub watch: SearchWatch<'a>,
+}
+
+impl<'a> Inquiry<'a> {
+    pub(super) fn offer(&self, size: &str) -> Option<&'a OfferedSize> {
+        self.offers.iter().find(|offer| offer.size.name == size)
+    }
+}
+
+/// One set of pools, and what its search has found.
+pub(super) struct Contender<'a> {
+    pub(super) layout: Scenario,
+    pub(super) simulations: Simulations<'a>,
+    pub(super) survey: Survey,
+    pub(super) findings: Findings,
+    /// False if the search was stopped.
+    pub(super) is_complete: bool,
+}
+
+impl Contender<'_> {
+    /// What the jobs of a week cost with its answer; `None` without one.
+    pub(super) fn cost(&self) -> Option<f64> {
+        self.findings.best.as_ref().map(|best| self.simulations.weekly_cost(best))
+    }
+}
+
+/// The change that a question is about.
+enum AskedChange<'a> {
+    Quota(ChangedQuota<'a>, i64),
+    Nodes(usize, i32),
+}
+
+/// A question that was checked.
+struct QuestionSearch<'a> {
+    question: &'a Question,
+    inquiry: &'a Inquiry<'a>,
+    change: Option<AskedChange<'a>>,
+    targets: Vec<Target>,
+    buys: bool,
+}
+
+/// Answers a question. The same arguments give the same answer on every machine and with any number of threads. If the
+/// watch breaks, the answer holds what was found until then.
 ///
 /// # Errors
 /// The question names what is not there, the scenario is refused, or the search was stopped too early.
-pub fn answer(
-    question: &Question,
-    scenario: &Scenario,
-    workload: &Workload,
-    threads: usize,
-    watch: SearchWatch<'_>,
-) -> Result<Answer, AnswerError> {
+pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, AnswerError> {
+    let scenario = inquiry.scenario;
     scenario.check().map_err(SimulationError::from)?;
-    let quota = check(question, scenario, workload)?;
-    let teams: BTreeSet<&String> = question
-        .targets
-        .iter()
-        .filter_map(|target| match &target.jobs {
-            JobsOf::Team(team) => Some(team),
-            JobsOf::All | JobsOf::Pool(_) => None,
-        })
-        .collect();
-    let mut subject = Subject::new(workload, scenario, teams.into_iter().cloned().collect());
-    if (0..workload.jobs.len()).all(|number| subject.leaves_out(number)) {
+    let workload = inquiry.jobs.of_seed(scenario.seeds.first)?;
+    let change = check(question, scenario, &workload)?;
+    let teams = question.targets.iter().filter_map(|target| match &target.jobs {
+        JobsOf::Team(team) => Some(team.clone()),
+        JobsOf::All | JobsOf::Pool(_) => None,
+    });
+    let today = Subject::new(&workload, scenario, teams.collect::<BTreeSet<_>>().into_iter().collect());
+    if workload.jobs.iter().all(|job| job.submitted < Micros::millis(scenario.warm_up.0)) {
         return Err(AnswerError::NoJobs);
     }
-    let survey = survey(&mut subject, scenario, &question.targets, watch)?;
-    let never_start = survey.never_start.clone();
-    let mut simulations = Simulations::new(subject, scenario.seeds, threads, watch);
-    let found = if survey.pools.is_empty() {
-        Ok(Findings { why_none: Some(nothing_to_choose(&survey)), ..Findings::default() })
-    } else {
-        search(question, (scenario, &survey), quota, &mut simulations)
-    };
-    let (findings, mut is_complete) = match found {
-        Ok(findings) => (findings, true),
-        Err(Halt::Failed(error)) => return Err(error.into()),
-        Err(Halt::Stopped) => {
-            let best = Some(simulations.best_so_far.take().ok_or(AnswerError::Stopped)?);
-            (Findings { targets: question.targets.clone(), best, ..Findings::default() }, false)
-        }
-    };
-    let seeds = simulations.seeds_of_answer();
-    simulations.left = 0;
-    let mut choices = Choices {
-        simulations: &mut simulations,
-        scenario,
-        survey: &survey,
-        targets: &findings.targets,
-        is_complete,
-    };
-    let best = choices.of(findings.best.as_ref(), seeds)?;
-    let one_less = choices.of(findings.less.as_ref(), seeds)?;
-    let today = choices.of(Some(scenario), SEEDS_OF_OTHERS)?;
-    let mut others: Vec<Choice> = Vec::new();
-    for other in &findings.others {
-        let shown = [&best, &one_less, &today].into_iter().flatten().chain(&others);
-        if shown.into_iter().all(|shown| shown.scenario != *other) {
-            others.extend(choices.of(Some(other), SEEDS_OF_OTHERS)?);
+    let (search, layouts, mut notes) = QuestionSearch::of(question, inquiry, change, &today);
+    let effort = SearchEffort::new(workload.jobs.len(), scenario.seeds.count, inquiry.threads, inquiry.watch);
+    let mut contenders: Vec<Contender<'_>> = Vec::new();
+    let mut is_complete = true;
+    for layout in layouts {
+        let subject = Subject::new(&workload, &layout, today.teams.clone());
+        let one = || search.contender(layout, Simulations::new(subject, inquiry.jobs, &effort));
+        let found =
+            if contenders.is_empty() { one().map(Some) } else { effort.optional("more VM sizes", one) };
+        let contender = match found {
+            Err(Halt::Stopped) if !contenders.is_empty() => None,
+            found => match found? {
+                None => break,
+                contender => contender,
+            },
+        };
+        is_complete = contender.as_ref().is_some_and(|contender| contender.is_complete);
+        contenders.extend(contender);
+        // Only a wait says what the sizes must give, so that their costs can be compared.
+        if !is_complete || search.targets.iter().all(Target::is_cost) {
+            break;
         }
     }
-    is_complete &= choices.is_complete;
-    let mut notes = findings.notes;
-    notes.extend(obstacle::unknown_price(scenario, &survey).map(|unknown| format!("Here {unknown}.")));
-    if !is_complete {
-        notes.push("The search was stopped: there may be a better answer.".to_owned());
+    let order = |one: &Contender<'_>| (one.cost().is_none() || !one.is_complete, one.cost().unwrap_or(0.0));
+    contenders.sort_by(|one, other| {
+        order(one).0.cmp(&order(other).0).then(order(one).1.total_cmp(&order(other).1))
+    });
+    let Contender { layout, simulations, survey, findings, .. } = &mut contenders[0];
+    if is_complete {
+        match (NodeSearch { simulations, scenario: layout, survey, buys: search.buys }).hint(findings) {
+            Err(Halt::Stopped) => is_complete = false,
+            hinted => hinted?,
+        }
     }
-    let (question, why_none, targets) = (question.clone(), findings.why_none, findings.targets);
-    Ok(Answer { question, never_start, targets, best, why_none, one_less, today, others, notes, is_complete })
+    notes.append(&mut findings.notes);
+    let today = Simulations::new(today, inquiry.jobs, &effort);
+    Presentation { question, inquiry, buys: search.buys, is_complete }.answer(contenders, today, notes)
 }
 
-fn nothing_to_choose(survey: &Survey) -> String {
-    let why = if survey.never_start.is_empty() {
-        "no job in question uses nodes that could be bought"
-    } else {
-        "no job in question can ever start"
-    };
-    why.to_owned()
+impl<'a> QuestionSearch<'a> {
+    /// The search, the sets of pools that it tries, and what a reader must know of them.
+    fn of(
+        question: &'a Question,
+        inquiry: &'a Inquiry<'a>,
+        change: Option<AskedChange<'a>>,
+        today: &Subject<'_>,
+    ) -> (QuestionSearch<'a>, Vec<Scenario>, Vec<String>) {
+        let (mut targets, mut notes) = (question.targets.clone(), Vec::new());
+        if question.ask == Ask::Buy && targets.is_empty() {
+            notes
+                .push(format!("The target is {USUAL_TARGET}; `{question}, p95 wait < 10min` names another."));
+            targets.push(USUAL_TARGET);
+        }
+        let mut buys = question.ask == Ask::Buy || (inquiry.is_size_open && !question.needs_today());
+        if buys && targets.iter().any(|target| matches!(target.jobs, JobsOf::Pool(_))) {
+            notes.push("The question names a pool, so the pools keep their VM sizes.".to_owned());
+            buys = false;
+        }
+        let (layouts, more) =
+            if buys { layouts(today, inquiry) } else { (vec![inquiry.scenario.clone()], Vec::new()) };
+        notes.extend(more);
+        (QuestionSearch { question, inquiry, change, targets, buys }, layouts, notes)
+    }
+
+    fn contender<'s>(
+        &self,
+        layout: Scenario,
+        mut simulations: Simulations<'s>,
+    ) -> Result<Contender<'s>, Halt> {
+        let mut survey = survey(&simulations.subject, self.inquiry, &self.targets, simulations.effort)?;
+        if self.targets.iter().any(|target| matches!(target.jobs, JobsOf::Pool(_))) {
+            // The figures of a pool would miss the nodes that are moved out of it.
+            survey.commitments.fill(None);
+        }
+        let mut nodes =
+            NodeSearch { simulations: &mut simulations, scenario: &layout, survey: &survey, buys: self.buys };
+        let found = match (&self.change, &self.question.ask) {
+            (Some(AskedChange::Nodes(pool, more)), _) => nodes.more_nodes(*pool, *more),
+            _ if survey.pools.is_empty() => {
+                let why = if nodes.simulations.subject.never.iter().all(Option::is_none) {
+                    "no job in question uses nodes that could be bought"
+                } else {
+                    "no job in question can ever start"
+                };
+                Ok(Findings { why_none: Some(why.to_owned()), ..Findings::default() })
+            }
+            (Some(AskedChange::Quota(quota, more)), _) => quota.answer(&mut nodes, *more),
+            (None, Ask::LowPriority) => nodes.low_priority(&self.targets),
+            (None, _) if self.targets.is_empty() => nodes.enough(),
+            (None, _) => nodes.for_targets(&self.targets),
+        };
+        let (findings, is_complete) = match (found, simulations.best_so_far.take()) {
+            (Err(Halt::Stopped), best @ Some(_)) => {
+                (Findings { targets: self.targets.clone(), best, ..Findings::default() }, false)
+            }
+            (found, _) => (found?, true),
+        };
+        Ok(Contender { layout, simulations, survey, findings, is_complete })
+    }
 }
 
-fn search(
-    question: &Question,
-    (scenario, survey): (&Scenario, &Survey),
-    quota: Option<(ChangedQuota<'_>, i64)>,
-    simulations: &mut Simulations<'_>,
-) -> Result<Findings, Halt> {
-    if let Some((quota, change)) = quota {
-        return quota.answer(simulations, change);
-    }
-    let mut nodes = NodeSearch { simulations, scenario, survey };
-    match &question.ask {
-        Ask::LowPriority => nodes.low_priority(&question.targets),
-        Ask::Targets if !question.targets.is_empty() => nodes.for_targets(&question.targets),
-        Ask::Targets | Ask::Nodes | Ask::Quota(_) => nodes.enough(),
-    }
-}
-
-/// Refuses a question about what is not there. Returns the quota that it is about, if it is about one.
+/// Refuses a question about what is not there. Returns the change that it is about, if it is about one.
 fn check<'a>(
     question: &Question,
     scenario: &'a Scenario,
     workload: &Workload,
-) -> Result<Option<(ChangedQuota<'a>, i64)>, AnswerError> {
-    let unknown = |what, name: &str, known: BTreeSet<&str>| {
-        let known = known.into_iter().collect::<Vec<_>>().join(", ");
-        let known = if known.is_empty() { "none".to_owned() } else { known };
-        Err(AnswerError::Unknown { what, name: name.to_owned(), known })
+) -> Result<Option<AskedChange<'a>>, AnswerError> {
+    let list = |known: BTreeSet<&str>| {
+        if known.is_empty() { "none".to_owned() } else { known.into_iter().collect::<Vec<_>>().join(", ") }
     };
+    let unknown = |what, name: &str, known| AnswerError::Unknown { what, name: name.to_owned(), known };
+    let pools = || scenario.pools.iter().map(|pool| &*pool.name);
     for Target { jobs, .. } in &question.targets {
         let (what, name, known): (_, _, BTreeSet<&str>) = match jobs {
             JobsOf::All => continue,
             JobsOf::Team(team) => {
                 ("team", team, workload.jobs.iter().filter_map(|job| job.team.as_deref()).collect())
             }
-            JobsOf::Pool(pool) => ("pool", pool, scenario.pools.iter().map(|pool| &*pool.name).collect()),
+            JobsOf::Pool(pool) => ("pool", pool, pools().collect()),
         };
         if !known.contains(&**name) {
-            return unknown(what, name, known);
+            return Err(unknown(what, name, list(known)));
         }
     }
-    let Ask::Quota(change) = &question.ask else { return Ok(None) };
-    match ChangedQuota::find(scenario, change) {
-        Some(quota) => Ok(Some((quota, change.vcpu))),
-        None => {
+    let change = match &question.ask {
+        Ask::MoreNodes(more, Some(name)) => {
+            let pool = pools().position(|pool| pool == name);
+            AskedChange::Nodes(pool.ok_or_else(|| unknown("pool", name, list(pools().collect())))?, *more)
+        }
+        Ask::MoreNodes(more, None) if scenario.pools.len() == 1 => AskedChange::Nodes(0, *more),
+        Ask::MoreNodes(..) => return Err(AnswerError::WhichPool { known: list(pools().collect()) }),
+        Ask::Quota(change) => {
             let sizes = scenario.pools.iter().filter(|pool| pool.tier == change.tier);
-            let known = sizes.filter_map(|pool| Some(&*scenario.size(&pool.size)?.family));
-            unknown("pool with VMs of family", &change.family, known.collect())
+            let known = list(sizes.filter_map(|pool| Some(&*scenario.size(&pool.size)?.family)).collect());
+            let quota = ChangedQuota::find(scenario, change);
+            AskedChange::Quota(
+                quota.ok_or_else(|| unknown("pool with VMs of family", &change.family, known))?,
+                change.vcpu,
+            )
         }
-    }
-}
-
-/// Gives scenarios their figures.
-struct Choices<'c, 'a> {
-    simulations: &'c mut Simulations<'a>,
-    scenario: &'c Scenario,
-    survey: &'c Survey,
-    targets: &'c [Target],
-    /// False once the search was stopped: then only figures that are known already are shown.
-    is_complete: bool,
-}
-
-impl Choices<'_, '_> {
-    fn of(&mut self, of: Option<&Scenario>, seeds: u32) -> Result<Option<Choice>, AnswerError> {
-        let Some(scenario) = of else { return Ok(None) };
-        if self.is_complete {
-            match self.simulations.simulate(scenario, seeds) {
-                Ok(_) => {}
-                Err(Halt::Stopped) => self.is_complete = false,
-                Err(Halt::Failed(error)) => return Err(error.into()),
-            }
-        }
-        let Some(figures) = choice_figures(self.simulations, (scenario, &self.survey.pools), self.targets)
-        else {
-            return Ok(None);
-        };
-        Ok(Some(Choice {
-            what: words::describe(self.scenario, scenario, &self.survey.pools),
-            commands: commands(self.scenario, scenario),
-            figures,
-            scenario: scenario.clone(),
-        }))
-    }
+        Ask::Targets | Ask::Buy | Ask::Nodes | Ask::LowPriority => return Ok(None),
+    };
+    Ok(Some(change))
 }
 
 impl From<Halt> for AnswerError {
     fn from(halt: Halt) -> AnswerError {
         match halt {
-            Halt::Stopped => AnswerError::Stopped,
-            Halt::Failed(error) => AnswerError::ClusterSimulation(error),
+            Halt::Stopped | Halt::Spent => AnswerError::Stopped,
+            Halt::Failed(error) => error,
         }
     }
 }

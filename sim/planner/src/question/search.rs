@@ -1,8 +1,10 @@
 //! Searches for the fewest nodes that keep targets, and for the most that a budget pays for.
 //!
-//! Each simulation judges the jobs of each pool by themselves, so that all pools are searched at once.
+//! Each simulation judges the jobs of each pool by themselves, so that all pools are searched at once. One seed finds the
+//! nodes, and all seeds confirm or correct them.
 
-use super::simulations::{Halt, Simulations, TargetSet};
+use super::effort::Halt;
+use super::simulations::{ONE_IN, Simulations, TargetSet};
 use super::sizing::{Sizing, counts, vcpu};
 use super::target::Target;
 use crate::scenario::Scenario;
@@ -14,76 +16,110 @@ pub(super) struct Found {
     pub(super) nodes: Vec<u32>,
     pub(super) scenario: Scenario,
     pub(super) less: Option<Scenario>,
+    /// Scenarios with fewer and with more nodes, the nearest first.
+    pub(super) around: Vec<Scenario>,
 }
 
-/// The fewest nodes in each pool with which its jobs keep the targets; `None` if even `top` does not keep them.
+/// What is known of the nodes of one pool. Steps double until they pass the answer, and then halve the rest.
+#[derive(Clone, Copy, Debug)]
+struct NodeBracket {
+    /// The most nodes that are too few.
+    missed: u32,
+    /// The fewest nodes that are enough.
+    kept: Option<u32>,
+    next: u32,
+    step: u32,
+    top: u32,
+}
+
+impl NodeBracket {
+    fn is_open(&self) -> bool {
+        self.kept.map_or(self.missed < self.top, |kept| kept - self.missed > 1)
+    }
+
+    fn learn(&mut self, holds: bool) {
+        if holds {
+            self.kept = Some(self.next);
+        } else {
+            self.missed = self.next;
+        }
+        self.next = match self.kept {
+            None => self.missed.saturating_add(self.step).min(self.top),
+            Some(kept) if self.is_open() => kept.saturating_sub(self.step).max(self.missed.midpoint(kept)),
+            Some(kept) => kept,
+        };
+        self.step = self.step.saturating_mul(2);
+    }
+}
+
+/// The fewest nodes in each pool with which its jobs keep the targets; `None` if the most that the sizing allows do not.
+/// The search begins at `near`, or else near the mean demand.
 pub(super) fn fewest(
     simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
     targets: &[Target],
-    top: &[u32],
+    near: Option<&[u32]>,
 ) -> Result<Option<Found>, Halt> {
     let demands = TargetSet::of_pools(&simulations.subject, &sizing.pools, targets);
-    let mut kept = top.to_vec();
-    simulations.left = 2 * (top.iter().max().map_or(0, |top| top.ilog2()) + 1) + 2 * simulations.seeds.count;
-    let holds = simulations.keeps(&sizing.scenario(&kept), &demands)?;
-    if holds.contains(&false) {
-        return Ok(None);
+    let bracket = |at: usize| {
+        let (least, top) = sizing.range(at);
+        let next = match near {
+            Some(near) => near[at].clamp(least, top),
+            None => sizing.survey.demands[sizing.pools[at]].first_guess(&demands[at].targets, top),
+        };
+        // The answer is seldom near an end of the range, so steps from there are long.
+        let step = if next == least { (top - least) / 8 } else { next / 24 };
+        NodeBracket { missed: least - 1, kept: None, next, step: step.max(1), top }
+    };
+    let mut brackets: Vec<NodeBracket> = (0..demands.len()).map(bracket).collect();
+    walk(simulations, sizing, (&demands, false), &mut brackets)?;
+    let must_all_keep = (simulations.effort.seeds as usize) < ONE_IN;
+    for (at, bracket) in brackets.iter_mut().enumerate() {
+        // If one seed may miss the targets, that can be the first one.
+        let missed = if must_all_keep { bracket.missed } else { sizing.range(at).0 - 1 };
+        *bracket = NodeBracket { missed, kept: None, step: (bracket.next / 48).max(1), ..*bracket };
     }
-    // No pool does without nodes.
-    let mut missed = vec![0; kept.len()];
-    while kept.iter().zip(&missed).any(|(kept, missed)| kept - missed > 1) {
-        simulations.best_so_far = Some(sizing.scenario(&kept));
-        let middle: Vec<u32> =
-            kept.iter().zip(&missed).map(|(kept, missed)| missed + (kept - missed).div_ceil(2)).collect();
-        simulations.left = simulations.left.saturating_sub(2);
-        let holds = simulations.keeps(&sizing.scenario(&middle), &demands)?;
-        for (at, holds) in holds.into_iter().enumerate() {
-            match holds {
-                true => kept[at] = middle[at],
-                // A pool that was settled misses its targets now that others have fewer nodes: this is corrected below.
-                false if middle[at] == kept[at] => {}
-                false => missed[at] = middle[at],
-            }
+    // Pools can take jobs and quota from each other, so their nodes must also keep the targets together.
+    loop {
+        walk(simulations, sizing, (&demands, true), &mut brackets)?;
+        let Some(nodes) = brackets.iter().map(|bracket| bracket.kept).collect() else { return Ok(None) };
+        let found = sizing.found(nodes);
+        let holds = simulations.confirm(&found.scenario, &demands)?;
+        if !holds.contains(&false) {
+            simulations.best_so_far = Some(found.scenario.clone());
+            return Ok(Some(found));
+        }
+        for (bracket, _) in brackets.iter_mut().zip(holds).filter(|(_, holds)| !holds) {
+            (bracket.kept, bracket.step) = (None, 1);
+            bracket.learn(false);
         }
     }
-    settle(simulations, sizing, &demands, kept).map(Some)
 }
 
-/// Corrects the nodes of each pool until they keep the targets with all seeds, and one less does not.
-fn settle(
+/// Simulates until the nodes of each pool are known, with the first seed or with all.
+fn walk(
     simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
-    demands: &[TargetSet],
-    mut nodes: Vec<u32>,
-) -> Result<Found, Halt> {
-    let mut was_raised = vec![false; nodes.len()];
-    let most: Vec<u32> = nodes.iter().map(|nodes| 2 * nodes + 10).collect();
+    (demands, all_seeds): (&[TargetSet], bool),
+    brackets: &mut [NodeBracket],
+) -> Result<(), Halt> {
     loop {
-        let scenario = sizing.scenario(&nodes);
-        let holds = simulations.keeps_in_most(&scenario, demands)?;
-        let lacks = |at: &usize| !holds[*at] && nodes[*at] < most[*at];
-        let lacking: Vec<usize> = (0..nodes.len()).filter(lacks).collect();
-        if !lacking.is_empty() {
-            for at in lacking {
-                nodes[at] += 1;
-                was_raised[at] = true;
-            }
-            continue;
+        let open: Vec<usize> = (0..brackets.len()).filter(|at| brackets[*at].is_open()).collect();
+        if open.is_empty() {
+            return Ok(());
         }
-        simulations.best_so_far = Some(scenario.clone());
-        let fewer: Vec<u32> = nodes.iter().map(|nodes| (nodes - 1).max(1)).collect();
-        if fewer == nodes {
-            return Ok(Found { nodes, scenario, less: None });
+        let nodes: Vec<u32> = brackets.iter().map(|bracket| bracket.next).collect();
+        let (scenario, asked): (_, Vec<_>) =
+            (sizing.scenario(&nodes), open.iter().map(|at| demands[*at].clone()).collect());
+        let holds = if all_seeds {
+            simulations.confirm(&scenario, &asked)?
+        } else {
+            simulations.probe(&scenario, &asked)?
+        };
+        open.iter().zip(&holds).for_each(|(at, holds)| brackets[*at].learn(*holds));
+        if !holds.contains(&false) && brackets.iter().all(|bracket| bracket.kept.is_some()) {
+            simulations.best_so_far = Some(scenario);
         }
-        let less = sizing.scenario(&fewer);
-        let holds = simulations.keeps_in_most(&less, demands)?;
-        let spare = |at: &usize| holds[*at] && fewer[*at] < nodes[*at] && !was_raised[*at];
-        let spared: Vec<usize> = (0..nodes.len()).filter(spare).collect();
-        if spared.is_empty() {
-            return Ok(Found { nodes, scenario, less: Some(less) });
-        }
-        spared.into_iter().for_each(|at| nodes[at] = fewer[at]);
     }
 }
 
@@ -95,6 +131,7 @@ pub(super) fn lower_shared_quotas(
     found: &mut Found,
 ) -> Result<(), Halt> {
     let demands = TargetSet::of_pools(&simulations.subject, &sizing.pools, targets);
+    let effort = simulations.effort;
     for at in 0..sizing.base.quotas.len() {
         let (before, raised) = (sizing.base.quotas[at].vcpu, found.scenario.quotas[at].vcpu);
         let scenario = &found.scenario;
@@ -111,14 +148,17 @@ pub(super) fn lower_shared_quotas(
             scenario
         };
         let (mut kept, mut missed) = (0, (raised - before) / step + 1);
-        while missed - kept > 1 {
-            let middle = kept + (missed - kept) / 2;
-            if simulations.keeps_in_most(&with(middle), &demands)?.contains(&false) {
-                missed = middle;
-            } else {
-                kept = middle;
+        effort.optional("lower quotas for pools that share them", || {
+            while missed - kept > 1 {
+                let middle = kept + (missed - kept) / 2;
+                if simulations.confirm(&with(middle), &demands)?.contains(&false) {
+                    missed = middle;
+                } else {
+                    kept = middle;
+                }
             }
-        }
+            Ok(())
+        })?;
         if kept > 0 {
             let less = (missed * step <= raised - before).then(|| with(missed));
             (found.scenario, found.less) = (with(kept), less.or(found.less.take()));
@@ -127,43 +167,29 @@ pub(super) fn lower_shared_quotas(
     Ok(())
 }
 
-/// The most nodes, up to `top`, with which costs stay within their limits; `None` if one node in each pool costs too much.
+/// The most nodes, up to `top`, with which costs stay within their limits; `None` if the fewest cost too much.
 pub(super) fn most(
     simulations: &mut Simulations<'_>,
     sizing: &Sizing<'_>,
     costs: &TargetSet,
     top: &[u32],
 ) -> Result<Option<Found>, Halt> {
-    let steps = top.iter().max().map_or(0, |top| top - 1);
-    let at = |step: u32| -> Vec<u32> {
-        let part = |top: &u32| (u64::from(top - 1) * u64::from(step) / u64::from(steps.max(1))) as u32;
-        top.iter().map(|top| 1 + part(top)).collect()
+    let ranges: Vec<(u32, u32)> =
+        top.iter().enumerate().map(|(at, top)| (sizing.range(at).0.min(*top), *top)).collect();
+    let steps = ranges.iter().map(|(least, top)| top - least).max().unwrap_or(0);
+    // The search is for the fewest steps down from the top. The top itself is step 1.
+    let nodes = |step: u32| -> Vec<u32> {
+        let less = |all: u32| (u64::from(all) * u64::from(step - 1)).div_ceil(steps.max(1).into()) as u32;
+        ranges.iter().map(|(least, top)| top - less(top - least)).collect()
     };
     let demands = std::slice::from_ref(costs);
-    let pays = |simulations: &mut Simulations<'_>, step| -> Result<bool, Halt> {
-        let scenario = sizing.scenario(&at(step));
-        let pays = !simulations.keeps_in_most(&scenario, demands)?.contains(&false);
-        if pays {
-            simulations.best_so_far = Some(scenario);
-        }
-        Ok(pays)
-    };
-    // The steps from `dear` on cost too much.
-    let (mut paid, mut dear) = (None, steps + 1);
-    loop {
-        let least = paid.map_or(0, |paid| paid + 1);
-        if least >= dear {
-            break;
-        }
-        let middle = least + (dear - least) / 2;
-        if pays(simulations, middle)? {
-            paid = Some(middle);
-        } else {
-            dear = middle;
-        }
+    let mut bracket = NodeBracket { missed: 0, kept: None, next: steps + 1, step: steps + 1, top: steps + 1 };
+    while bracket.is_open() {
+        bracket.learn(simulations.probe(&sizing.scenario(&nodes(bracket.next)), demands)?[0]);
     }
-    let Some(paid) = paid else { return Ok(None) };
-    let nodes = at(paid);
-    let less = (paid > 0).then(|| sizing.scenario(&at(paid - 1)));
-    Ok(Some(Found { scenario: sizing.scenario(&nodes), nodes, less }))
+    (bracket.kept, bracket.step) = (None, (steps / 16).max(1));
+    while bracket.is_open() && bracket.kept.is_none() {
+        bracket.learn(simulations.confirm(&sizing.scenario(&nodes(bracket.next)), demands)?[0]);
+    }
+    Ok(bracket.kept.map(|step| sizing.found(nodes(step))))
 }

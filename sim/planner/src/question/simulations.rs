@@ -2,137 +2,91 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::thread;
 
+use super::effort::{Halt, SearchEffort};
+use super::findings::band;
+use super::lost::is_lost;
 use super::measure::SimulationFigures;
 use super::subject::Subject;
 use super::target::{JobsOf, Target, TargetLimit};
-use crate::cluster::{SimulationError, SimulationProgress, simulate_seeds};
-use crate::scenario::{Scenario, Seeds};
+use crate::cluster::{SimulationProgress, simulate_unless};
+use crate::scenario::Scenario;
+use crate::study::{Jobs, StudyWorkload};
 
-/// A scenario is simulated with so many seeds at first, and with more where they leave it open whether it keeps its targets.
-const STEPS: [u32; 2] = [2, SEEDS_OF_OTHERS];
-/// Scenarios that are only compared with the answer are simulated with so many seeds.
-pub(super) const SEEDS_OF_OTHERS: u32 = 5;
-
-/// Simulations of more jobs take so long that bands over a few seeds must do, where they are clear.
-const MANY_JOBS: usize = 10_000;
-/// Simulations of more jobs take seconds each: the majority of a few seeds must do.
-const TOO_MANY_JOBS_FOR_ALL_SEEDS: usize = 50_000;
-
-/// How far the search for an answer is, in simulations.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct SearchProgress {
-    /// With the simulated part of those that go on.
-    pub done: f64,
-    /// About how many are left.
-    pub left: f64,
-}
-
-/// Called before each few simulations, and now and then by each on its thread. `Break` ends the search with what was found.
-pub type SearchWatch<'a> = &'a (dyn Fn(SearchProgress) -> ControlFlow<()> + Sync);
-
-/// Why a search ended early.
-#[derive(Debug)]
-pub(super) enum Halt {
-    /// The caller has stopped it.
-    Stopped,
-    Failed(SimulationError),
-}
-
-impl From<SimulationError> for Halt {
-    fn from(error: SimulationError) -> Halt {
-        Halt::Failed(error)
-    }
-}
+/// One of so many seeds may miss a target. Fewer seeds must all keep it, with their spread to spare.
+pub(super) const ONE_IN: usize = 10;
 
 /// Targets that must all be kept by the jobs of one pool, or by all jobs together.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct TargetSet {
     pub(super) pool: Option<usize>,
     pub(super) targets: Vec<Target>,
 }
 
-/// Simulations of one workload.
+/// Simulations of scenarios in which jobs go to the same pools.
 pub(super) struct Simulations<'a> {
+    /// The jobs of the first seed.
     pub(super) subject: Subject<'a>,
-    pub(super) seeds: Seeds,
-    threads: usize,
-    watch: SearchWatch<'a>,
+    pub(super) effort: &'a SearchEffort<'a>,
+    /// Where other seeds get their jobs, if these differ.
+    draws: Option<&'a Jobs>,
     known: Vec<(Scenario, Vec<SimulationFigures>)>,
-    done: u32,
-    /// About how many simulations are left after the present ones.
-    pub(super) left: u32,
+    /// Scenarios whose first seed was ended, since it had lost all these demands.
+    lost: Vec<(Scenario, Vec<TargetSet>)>,
     /// What the search would answer if it were stopped now.
     pub(super) best_so_far: Option<Scenario>,
 }
 
 impl<'a> Simulations<'a> {
-    pub(super) fn new(
-        subject: Subject<'a>,
-        seeds: Seeds,
-        threads: usize,
-        watch: SearchWatch<'a>,
-    ) -> Simulations<'a> {
-        Simulations { subject, seeds, threads, watch, known: Vec::new(), done: 0, left: 0, best_so_far: None }
+    pub(super) fn new(subject: Subject<'a>, jobs: &'a Jobs, effort: &'a SearchEffort<'a>) -> Simulations<'a> {
+        let differ = jobs.load != 100 || matches!(jobs.source, StudyWorkload::Drawn(_));
+        let draws = differ.then_some(jobs);
+        Simulations { subject, effort, draws, known: Vec::new(), lost: Vec::new(), best_so_far: None }
     }
 
-    /// The figures of the first seeds, at most so many. All that are left if the search was stopped.
+    /// The figures of the first seeds, at most so many.
     pub(super) fn simulate(&mut self, scenario: &Scenario, seeds: u32) -> Result<&[SimulationFigures], Halt> {
-        let at = match self.known.iter().position(|(known, _)| known == scenario) {
-            Some(at) => at,
-            None => {
-                self.known.push((scenario.clone(), Vec::new()));
-                self.known.len() - 1
-            }
-        };
-        let have = self.known[at].1.len() as u32;
-        let most = if is_random(scenario) { self.seeds.count } else { 1 };
-        let lacks = seeds.min(most).saturating_sub(have);
-        if lacks > 0 {
-            let first = self.seeds.first.wrapping_add(have.into());
-            let part = Scenario { seeds: Seeds { first, count: lacks }, ..scenario.clone() };
-            let (simulated, is_stopped) = self.simulate_part(&part)?;
-            self.done += lacks;
-            self.known[at].1.extend(simulated.into_iter().filter(|figures| figures.is_complete));
-            if is_stopped {
-                return Err(Halt::Stopped);
-            }
-        }
-        let figures = &self.known[at].1;
+        self.extend(scenario, seeds, &[])?;
+        let figures = self.known(scenario);
         Ok(&figures[..figures.len().min(seeds as usize)])
     }
 
-    fn simulate_part(&self, scenario: &Scenario) -> Result<(Vec<SimulationFigures>, bool), Halt> {
-        let is_stopped = AtomicBool::new(false);
-        let parts = Mutex::new(BTreeMap::new());
-        let tell = |simulating: f64| {
-            let (done, left) =
-                (f64::from(self.done) + simulating, f64::from(self.left + scenario.seeds.count));
-            let flow = (self.watch)(SearchProgress { done, left: left - simulating });
-            is_stopped.fetch_or(flow.is_break(), Ordering::Relaxed);
-            flow
-        };
-        if tell(0.0).is_break() {
-            return Err(Halt::Stopped);
+    /// Simulates what is lacking of the first seeds. A seed that loses all of `demands` is ended, and gives no figures.
+    fn extend(&mut self, scenario: &Scenario, seeds: u32, demands: &[TargetSet]) -> Result<(), Halt> {
+        let numbers: Vec<u32> =
+            (self.known(scenario).len() as u32..seeds.min(self.seeds(scenario))).collect();
+        for numbers in numbers.chunks(self.effort.threads) {
+            let tell = self.effort.begin(numbers.len() as u32)?;
+            let parts = Mutex::new(BTreeMap::new());
+            let watch = |progress: SimulationProgress| {
+                let mut parts = parts.lock().unwrap_or_else(PoisonError::into_inner);
+                parts.insert(progress.seed, progress.done as f64 / progress.jobs.max(1) as f64);
+                tell(parts.values().sum())
+            };
+            let jobs = (&self.subject, self.draws);
+            let one = |number: u32| simulate_seed(jobs, (scenario, number), demands, &watch);
+            let simulated: Vec<_> = thread::scope(|scope| {
+                let threads: Vec<_> =
+                    numbers.iter().map(|number| scope.spawn(move || one(*number))).collect();
+                let ends = threads.into_iter().map(|thread| thread.join());
+                ends.map(|end| end.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+            });
+            for figures in simulated {
+                match (figures?, self.known.iter_mut().find(|(known, _)| known == scenario)) {
+                    (Some(figures), Some((_, known))) => known.push(figures),
+                    (Some(figures), None) => self.known.push((scenario.clone(), vec![figures])),
+                    (None, _) => self.effort.ended_early.set(self.effort.ended_early.get() + 1),
+                }
+            }
         }
-        let watch = |progress: SimulationProgress| {
-            let mut parts = parts.lock().unwrap_or_else(PoisonError::into_inner);
-            parts.insert(progress.seed, progress.done as f64 / progress.jobs.max(1) as f64);
-            tell(parts.values().sum())
-        };
-        let measure = |outcome| SimulationFigures::of(&self.subject, &outcome);
-        let simulated = simulate_seeds(self.subject.workload, scenario, self.threads, &watch, measure)?;
-        Ok((simulated, is_stopped.into_inner()))
+        Ok(())
     }
 
-    /// With how many seeds the answer itself is simulated.
-    pub(super) fn seeds_of_answer(&self) -> u32 {
-        match self.subject.workload.jobs.len() {
-            ..=MANY_JOBS => self.seeds.count,
-            _ => SEEDS_OF_OTHERS.min(self.seeds.count),
-        }
+    /// With how many seeds an answer is confirmed: one, if they cannot differ.
+    pub(super) fn seeds(&self, scenario: &Scenario) -> u32 {
+        if self.draws.is_some() || is_random(scenario) { self.effort.seeds } else { 1 }
     }
 
     /// The figures that are known of a scenario.
@@ -140,38 +94,64 @@ impl<'a> Simulations<'a> {
         self.known.iter().find(|(known, _)| known == scenario).map_or(&[], |(_, figures)| figures)
     }
 
-    /// Whether a scenario keeps each of these demands in most seeds, with as few simulations as make it clear.
-    pub(super) fn keeps(&mut self, scenario: &Scenario, demands: &[TargetSet]) -> Result<Vec<bool>, Halt> {
-        for seeds in STEPS {
+    /// What the jobs of a week cost, in dollars: the middle of the known seeds. It is infinite if a price is unknown.
+    pub(super) fn weekly_cost(&self, scenario: &Scenario) -> f64 {
+        band(self.known(scenario).iter().map(|simulation| simulation.cost.unwrap_or(f64::INFINITY))).p50
+    }
+
+    /// Whether the first seed keeps each of these demands. Its simulation ends as soon as it has lost them all.
+    pub(super) fn probe(&mut self, scenario: &Scenario, demands: &[TargetSet]) -> Result<Vec<bool>, Halt> {
+        if !self.lost.iter().any(|(lost, of)| lost == scenario && of == demands) {
+            self.extend(scenario, 1, demands)?;
+        }
+        let Some(first) = self.known(scenario).first() else {
+            self.lost.push((scenario.clone(), demands.to_vec()));
+            return Ok(vec![false; demands.len()]);
+        };
+        Ok(demands.iter().map(|demand| demand.is_kept(&self.subject, first)).collect())
+    }
+
+    /// Whether a scenario keeps each of these demands so well that other seeds will keep it too.
+    pub(super) fn confirm(&mut self, scenario: &Scenario, demands: &[TargetSet]) -> Result<Vec<bool>, Halt> {
+        let all = self.seeds(scenario);
+        let may_miss = all as usize / ONE_IN;
+        if may_miss == 0 && !self.probe(scenario, demands)?.contains(&true) {
+            return Ok(vec![false; demands.len()]);
+        }
+        let mut kept = Vec::new();
+        for seeds in [3, 9, all] {
             self.simulate(scenario, seeds)?;
-            if let Some(kept) = self.clearly_keeps(scenario, demands) {
-                return Ok(kept);
+            let (subject, figures) = (&self.subject, self.known(scenario));
+            let is_kept = |demand: &TargetSet| {
+                let missed = figures.iter().filter(|simulation| !demand.is_kept(subject, simulation));
+                missed.count() <= may_miss && (may_miss > 0 || demand.has_margin(subject, figures))
+            };
+            kept = demands.iter().map(is_kept).collect();
+            if !kept.contains(&true) {
+                break;
             }
         }
-        self.keeps_in_most(scenario, demands)
+        Ok(kept)
     }
+}
 
-    /// The same with all seeds, or with as many as the workload allows.
-    pub(super) fn keeps_in_most(
-        &mut self,
-        scenario: &Scenario,
-        demands: &[TargetSet],
-    ) -> Result<Vec<bool>, Halt> {
-        self.simulate(scenario, self.seeds_of_answer())?;
-        if let Some(kept) = self.clearly_keeps(scenario, demands) {
-            return Ok(kept);
-        }
-        if self.subject.workload.jobs.len() <= TOO_MANY_JOBS_FOR_ALL_SEEDS {
-            self.simulate(scenario, u32::MAX)?;
-        }
-        let (subject, figures) = (&self.subject, self.known(scenario));
-        Ok(demands.iter().map(|demand| demand.is_kept_in_most(subject, figures)).collect())
-    }
-
-    /// Whether a scenario keeps each of these demands, judged by the simulations so far; `None` if they do not make it clear.
-    fn clearly_keeps(&self, scenario: &Scenario, demands: &[TargetSet]) -> Option<Vec<bool>> {
-        let figures = self.known(scenario);
-        demands.iter().map(|demand| demand.is_clearly_kept(&self.subject, figures)).collect()
+/// The figures of the seed with this number; `None` if it has lost all of these demands before its end.
+fn simulate_seed(
+    (first, draws): (&Subject<'_>, Option<&Jobs>),
+    (scenario, number): (&Scenario, u32),
+    demands: &[TargetSet],
+    watch: &(dyn Fn(SimulationProgress) -> ControlFlow<()> + Sync),
+) -> Result<Option<SimulationFigures>, Halt> {
+    let seed = scenario.seeds.first.wrapping_add(number.into());
+    let drawn = draws.filter(|_| number > 0).map(|jobs| jobs.of_seed(seed)).transpose()?;
+    let drawn = drawn.as_deref().map(|workload| Subject::new(workload, &first.free, first.teams.clone()));
+    let subject = drawn.as_ref().unwrap_or(first);
+    let outcome = simulate_unless(subject.workload, (scenario, seed), watch, &|jobs, now| {
+        !demands.is_empty() && demands.iter().all(|demand| is_lost(subject, demand, jobs, now))
+    })?;
+    match outcome {
+        Some(outcome) if !outcome.is_complete => Err(Halt::Stopped),
+        outcome => Ok(outcome.map(|outcome| SimulationFigures::of(subject, &outcome))),
     }
 }
 
@@ -180,7 +160,8 @@ impl TargetSet {
     pub(super) fn of_pools(subject: &Subject<'_>, pools: &[usize], targets: &[Target]) -> Vec<TargetSet> {
         let of = |pool: usize| {
             let concerns = |target: &&Target| match &target.jobs {
-                JobsOf::Pool(_) => subject.pool_number(&target.jobs) == Some(pool),
+                // A pool that the planner has made is not among those of today.
+                JobsOf::Pool(_) => subject.pool_number(&target.jobs).is_none_or(|named| named == pool),
                 JobsOf::All | JobsOf::Team(_) => true,
             };
             let targets = targets.iter().filter(|target| !target.is_cost()).filter(concerns);
@@ -196,40 +177,16 @@ impl TargetSet {
 
     pub(super) fn is_kept(&self, subject: &Subject<'_>, simulation: &SimulationFigures) -> bool {
         let keeps = |target: &Target| simulation.value(subject, target, self.pool) < limit(target);
-        !self.is_unfit(simulation) && self.targets.iter().all(keeps)
+        self.pool.is_none_or(|pool| !simulation.unfit.contains_key(&pool)) && self.targets.iter().all(keeps)
     }
 
-    /// Whether jobs of the pool can never start. That is the same with all seeds.
-    fn is_unfit(&self, simulation: &SimulationFigures) -> bool {
-        self.pool.is_some_and(|pool| simulation.unfit.contains_key(&pool))
-    }
-
-    /// Three of five seeds keep it, or more.
-    pub(super) fn is_kept_in_most(&self, subject: &Subject<'_>, simulations: &[SimulationFigures]) -> bool {
-        let kept = simulations.iter().filter(|simulation| self.is_kept(subject, simulation)).count();
-        !simulations.is_empty() && kept * 5 >= simulations.len() * 3
-    }
-
-    /// The same if no other seeds could change it: all values are farther from the limit than from each other.
-    fn is_clearly_kept(&self, subject: &Subject<'_>, simulations: &[SimulationFigures]) -> Option<bool> {
-        if simulations.iter().any(|simulation| self.is_unfit(simulation)) {
-            return Some(false);
-        }
-        let sides = self.targets.iter().map(|target| {
-            let values = || simulations.iter().map(|simulation| simulation.value(subject, target, self.pool));
-            let (least, most) = (values().fold(f64::INFINITY, f64::min), values().fold(0.0, f64::max));
-            let (limit, spread) = (limit(target), most - least);
-            match () {
-                () if least.is_infinite() || least - spread >= limit => Some(false),
-                () if most + spread < limit => Some(true),
-                () => None,
-            }
-        });
-        let sides: Vec<Option<bool>> = sides.collect();
-        if sides.contains(&Some(false)) {
-            return Some(false);
-        }
-        sides.into_iter().collect::<Option<Vec<bool>>>().map(|_| true)
+    /// Whether all values are farther from their limit than from each other.
+    fn has_margin(&self, subject: &Subject<'_>, simulations: &[SimulationFigures]) -> bool {
+        self.targets.iter().all(|target| {
+            let values =
+                band(simulations.iter().map(|simulation| simulation.value(subject, target, self.pool)));
+            2.0 * values.p95 - values.p5 < limit(target)
+        })
     }
 }
 

@@ -1,54 +1,153 @@
 //! Makes scenarios that differ in the nodes of their pools. Quotas grow with them where they must.
 
+use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::resources::Tier;
 
 use super::low_priority;
+use super::search::Found;
 use super::survey::Survey;
-use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
+use crate::scenario::{Commitment, CommitmentKind, PlannedPool, PlannedQuota, Scenario};
+
+/// No quota counts machines of one's own, so they are in a region that has none.
+const OWN_REGION: &str = "own machines";
+
+/// What the nodes are that a search counts. Lists have a number for each pool of the sizing.
+#[derive(Clone, Debug)]
+pub(super) enum NodeMix {
+    /// Nodes like those of the pool.
+    Alike,
+    /// Nodes that never go away.
+    Ready,
+    /// The dedicated ones among so many nodes; the others are low-priority.
+    DedicatedOf(Vec<u32>),
+    /// Up to so many are reserved or owned, and the others are rented in this tier when jobs need them.
+    Beyond(Vec<u32>, Tier),
+}
 
 /// The pools whose nodes a search chooses.
 #[derive(Clone, Debug)]
 pub(super) struct Sizing<'a> {
     pub(super) base: &'a Scenario,
+    pub(super) survey: &'a Survey,
     pub(super) pools: Vec<usize>,
-    /// The vCPU that each of the other pools can use.
-    others: Vec<u64>,
-    /// If given, each pool has so many nodes in all: those that are not chosen are low-priority.
-    all_nodes: Option<Vec<u32>>,
+    pub(super) mix: NodeMix,
 }
 
 impl<'a> Sizing<'a> {
-    pub(super) fn of_nodes(base: &'a Scenario, survey: &Survey) -> Sizing<'a> {
-        let vcpu = |(number, pool): (usize, &PlannedPool)| {
-            if survey.pools.contains(&number) {
-                0
-            } else {
-                u64::from(pool.max_nodes.min(survey.most_vms[number])) * vcpu(base, pool)
-            }
-        };
-        let others = base.pools.iter().enumerate().map(vcpu).collect();
-        Sizing { base, pools: survey.pools.clone(), others, all_nodes: None }
+    pub(super) fn of_nodes(base: &'a Scenario, survey: &'a Survey) -> Sizing<'a> {
+        Sizing { base, survey, pools: survey.pools.clone(), mix: NodeMix::Alike }
     }
 
-    /// Chooses the dedicated nodes among this many nodes of each pool.
-    pub(super) fn of_dedicated(&self, all_nodes: Vec<u32>) -> Sizing<'a> {
-        Sizing { all_nodes: Some(all_nodes), ..self.clone() }
+    pub(super) fn with(&self, mix: NodeMix) -> Sizing<'a> {
+        Sizing { mix, ..self.clone() }
+    }
+
+    /// The fewest nodes that a pool can do with, and as many as its jobs can use with any seed.
+    pub(super) fn range(&self, at: usize) -> (u32, u32) {
+        let (least, used) = (self.survey.demands[self.pools[at]].least, self.survey.most_vms[self.pools[at]]);
+        let top = |more: u32| (used + used / 2 + more).clamp(least, agreed::INSTANCES);
+        match &self.mix {
+            NodeMix::Alike | NodeMix::Ready => (least, top(0)),
+            NodeMix::DedicatedOf(all) => (1, all[at]),
+            NodeMix::Beyond(fixed, _) => (least, top(fixed[at])),
+        }
+    }
+
+    /// The most nodes of each pool.
+    pub(super) fn top(&self) -> Vec<u32> {
+        (0..self.pools.len()).map(|at| self.range(at).1).collect()
+    }
+
+    /// These nodes as the result of a search, with their neighbours.
+    pub(super) fn found(&self, nodes: Vec<u32>) -> Found {
+        let moved = |by: &dyn Fn(u32) -> i32| {
+            let one = |(at, nodes): (usize, &u32)| {
+                let (least, top) = self.range(at);
+                nodes.saturating_add_signed(by(*nodes)).clamp(least.min(*nodes), top.max(*nodes))
+            };
+            let moved: Vec<u32> = nodes.iter().enumerate().map(one).collect();
+            (moved != nodes).then(|| self.scenario(&moved))
+        };
+        let steps = [-1, 1, -2, 3].into_iter();
+        let mut around = Vec::new();
+        for near in steps.filter_map(|steps| moved(&|nodes| steps * (nodes as i32 / 12).max(1))) {
+            if !around.contains(&near) {
+                around.push(near);
+            }
+        }
+        Found { scenario: self.scenario(&nodes), less: moved(&|_| -1), around, nodes }
     }
 
     /// The scenario with this many nodes in each of the pools.
     pub(super) fn scenario(&self, nodes: &[u32]) -> Scenario {
         let mut scenario = self.base.clone();
         let mut chosen = self.pools.clone();
-        for (at, (number, nodes)) in self.pools.iter().zip(nodes).enumerate() {
-            set_nodes(&mut scenario.pools[*number], *nodes);
-            match self.all_nodes.as_ref().map(|all| all[at].saturating_sub(*nodes)) {
-                Some(0) => low_priority::remove(&mut scenario, *number),
-                Some(low) => chosen.push(low_priority::add(&mut scenario, *number, low)),
-                None => {}
+        for (at, (&number, &nodes)) in self.pools.iter().zip(nodes).enumerate() {
+            set_nodes(&mut scenario.pools[number], nodes);
+            match &self.mix {
+                NodeMix::Alike => {}
+                NodeMix::Ready => scenario.pools[number].min_nodes = nodes,
+                NodeMix::DedicatedOf(all) if all[at] <= nodes => low_priority::remove(&mut scenario, number),
+                NodeMix::DedicatedOf(all) => {
+                    chosen.push(low_priority::add(&mut scenario, number, all[at] - nodes))
+                }
+                NodeMix::Beyond(fixed, tier) => {
+                    chosen.extend(self.divide(&mut scenario, number, fixed[at], *tier))
+                }
             }
+            self.price_added_machines(&mut scenario, number);
         }
         self.raise_quotas(&mut scenario, &chosen);
         scenario
+    }
+
+    /// Makes some nodes of a pool reserved or owned. Jobs that find none free go to a new pool with the others, whose number
+    /// is returned.
+    fn divide(&self, scenario: &mut Scenario, number: usize, fixed: u32, tier: Tier) -> Option<usize> {
+        let whole = scenario.pools[number].clone();
+        let (name, fixed) = (whole.name.clone(), fixed.min(whole.max_nodes));
+        let instead_of = whole.instead_of.clone().or_else(|| Some(name.clone()));
+        let mut rented =
+            PlannedPool { min_nodes: 0, max_nodes: whole.max_nodes - fixed, is_paid: false, ..whole.clone() };
+        if tier == Tier::LowPriority || whole.is_paid {
+            let way = if tier == Tier::LowPriority { "low-priority" } else { "on-demand" };
+            (rented.name, rented.instead_of) =
+                (free_name(scenario, format!("{name}-{way}")), instead_of.clone());
+        }
+        if tier == Tier::LowPriority {
+            low_priority::turn(self.base, &mut rented);
+        }
+        if fixed == 0 {
+            scenario.pools[number] = rented;
+            return None;
+        }
+        let mut first = PlannedPool { min_nodes: fixed, max_nodes: fixed, ..whole };
+        if let Some(commitment) = self.survey.commitments[number].filter(|_| !first.is_paid) {
+            first.name = free_name(scenario, format!("{name}-{}", commitment.kind));
+            (first.commitment, first.instead_of, first.stock_outs) = (Some(commitment), instead_of, None);
+            if commitment.kind == CommitmentKind::Owned {
+                (first.is_paid, first.region) = (true, OWN_REGION.to_owned());
+            }
+        }
+        let is_rented = rented.max_nodes > 0;
+        if is_rented {
+            first.policy.fallbacks.insert(0, rented.name.clone());
+            scenario.pools.push(rented);
+        }
+        scenario.pools[number] = first;
+        is_rented.then_some(scenario.pools.len() - 1)
+    }
+
+    /// Only the machines of today are paid for already. The price of further ones is spread over all of the pool.
+    fn price_added_machines(&self, scenario: &mut Scenario, number: usize) {
+        let (today, pool) = (&self.base.pools[number], &mut scenario.pools[number]);
+        if today.is_paid && pool.max_nodes > today.max_nodes {
+            let given = self.survey.commitments[number].and_then(|commitment| commitment.hourly);
+            let price = given.or_else(|| self.base.size(&pool.size)?.dedicated);
+            let (added, all) = (u64::from(pool.max_nodes - today.max_nodes), u64::from(pool.max_nodes));
+            let hourly = price.map(|price| price * added / all);
+            pool.commitment = Some(Commitment { kind: CommitmentKind::Owned, hourly });
+        }
     }
 
     /// Raises the quotas that do not allow all nodes of the chosen pools.
@@ -56,11 +155,9 @@ impl<'a> Sizing<'a> {
         let needs = |quota: &PlannedQuota| -> u64 {
             let counted = scenario.pools.iter().enumerate().filter(|(_, pool)| counts(scenario, quota, pool));
             let vcpu = counted.map(|(number, pool)| {
-                if chosen.contains(&number) {
-                    u64::from(pool.max_nodes) * vcpu(scenario, pool)
-                } else {
-                    self.others.get(number).copied().unwrap_or(0)
-                }
+                let used = self.survey.most_vms.get(number).filter(|_| !chosen.contains(&number));
+                u64::from(used.map_or(pool.max_nodes, |used| pool.max_nodes.min(*used)))
+                    * vcpu(scenario, pool)
             });
             vcpu.sum()
         };
@@ -90,6 +187,15 @@ pub(super) fn set_nodes(pool: &mut PlannedPool, nodes: u32) {
     let is_fixed = pool.min_nodes == pool.max_nodes;
     pool.max_nodes = nodes;
     pool.min_nodes = if is_fixed { nodes } else { pool.min_nodes.min(nodes) };
+}
+
+/// This name, with a number if a pool has it already.
+pub(super) fn free_name(scenario: &Scenario, name: String) -> String {
+    let is_free = |name: &String| scenario.pools.iter().all(|pool| pool.name != *name);
+    if is_free(&name) {
+        return name;
+    }
+    (2..scenario.pools.len() + 2).map(|number| format!("{name}-{number}")).find(is_free).unwrap_or(name)
 }
 
 pub(super) fn counts(scenario: &Scenario, quota: &PlannedQuota, pool: &PlannedPool) -> bool {

@@ -1,7 +1,10 @@
 //! The jobs that a question is about, and the pools that they go to.
 
+use tidegate_scheduler::limits::agreed;
+
+use super::demand::part;
 use super::target::JobsOf;
-use crate::cluster::{CostWindow, open_pools};
+use crate::cluster::{CostWindow, Misfit, misfits, open_pools};
 use crate::scenario::Scenario;
 use crate::workload::{Workload, WorkloadJob};
 use tidegate_sim_base::Micros;
@@ -15,33 +18,60 @@ pub(super) struct Subject<'a> {
     pub(super) workload: &'a Workload,
     /// The pool that each job goes to at first.
     pub(super) homes: Vec<usize>,
-    /// Jobs that can never start, whatever is bought.
-    pub(super) never: Vec<bool>,
+    /// Why a job can never start, whatever is bought.
+    pub(super) never: Vec<Option<Misfit>>,
     /// The teams that the question names.
     pub(super) teams: Vec<String>,
-    pools: Vec<String>,
+    /// The scenario without limits. Machines that are paid for stay as they are, unless there are no others.
+    pub(super) free: Scenario,
     /// The length of the window that costs are spread over.
     pub(super) weeks: f64,
-    warm_up: Micros,
 }
 
 impl<'a> Subject<'a> {
     pub(super) fn new(workload: &'a Workload, scenario: &Scenario, teams: Vec<String>) -> Subject<'a> {
-        let jobs = &workload.jobs;
+        let mut free = Scenario { quotas: Vec::new(), ..scenario.clone() };
+        let all_paid = scenario.pools.iter().all(|pool| pool.is_paid);
+        for pool in free.pools.iter_mut().filter(|pool| all_paid || !pool.is_paid) {
+            if pool.min_nodes == pool.max_nodes {
+                pool.min_nodes = 0;
+            }
+            pool.max_nodes = agreed::INSTANCES;
+        }
         Subject {
             workload,
-            homes: jobs.iter().map(|job| home(scenario, job)).collect(),
-            never: vec![false; jobs.len()],
+            homes: workload.jobs.iter().map(|job| home(scenario, job)).collect(),
+            never: misfits(&free, &workload.jobs),
             teams,
-            pools: scenario.pools.iter().map(|pool| pool.name.clone()).collect(),
+            free,
             weeks: CostWindow::of(workload, scenario).weeks(),
-            warm_up: Micros::millis(scenario.warm_up.0),
         }
+    }
+
+    pub(super) fn can_start(&self, number: usize) -> bool {
+        self.never[number].is_none()
     }
 
     /// Whether no figure counts this job.
     pub(super) fn leaves_out(&self, number: usize) -> bool {
-        self.never[number] || self.workload.jobs[number].submitted < self.warm_up
+        !self.can_start(number) || self.workload.jobs[number].submitted < Micros::millis(self.free.warm_up.0)
+    }
+
+    /// How long a job runs in a simulation.
+    pub(super) fn runs(&self, number: usize) -> Micros {
+        let job = &self.workload.jobs[number];
+        if self.free.stops_at_requested { job.runs_within_limit() } else { job.runs }
+    }
+
+    /// What a job takes of the nodes of its pool.
+    pub(super) fn part(&self, number: usize) -> u64 {
+        let size = self.free.size(&self.free.pools[self.homes[number]].size);
+        size.map_or(0, |size| part(&self.workload.jobs[number], &size.capacity))
+    }
+
+    /// The length of the window in seconds.
+    pub(super) fn seconds(&self) -> f64 {
+        self.weeks * 7.0 * 86_400.0
     }
 
     /// The number of the team that these jobs are of, if they are of one.
@@ -54,7 +84,7 @@ impl<'a> Subject<'a> {
 
     pub(super) fn pool_number(&self, jobs: &JobsOf) -> Option<usize> {
         match jobs {
-            JobsOf::Pool(pool) => self.pools.iter().position(|known| known == pool),
+            JobsOf::Pool(pool) => self.free.pools.iter().position(|known| known.name == *pool),
             JobsOf::All | JobsOf::Team(_) => None,
         }
     }

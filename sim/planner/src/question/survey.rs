@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use tidegate_scheduler::limits::agreed;
 
-use super::simulations::{Halt, SearchProgress, SearchWatch};
+use super::demand::PoolDemand;
+use super::effort::{Halt, SearchEffort};
+use super::reply::Inquiry;
 use super::subject::Subject;
 use super::target::{JobsOf, Target};
-use crate::cluster::{Fate, SimulationProgress, simulate};
-use crate::scenario::Scenario;
+use crate::cluster::{SimulationProgress, simulate};
+use crate::scenario::{Commitment, CommitmentKind, PlannedPool};
 
 /// Jobs that can never start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -25,51 +26,59 @@ pub struct NeverStart {
 pub(super) struct Survey {
     /// The most VMs of each pool at one moment.
     pub(super) most_vms: Vec<u32>,
-    /// The pools whose nodes can be chosen: those with jobs in question. Machines that are paid for stay as they are,
-    /// unless there are no others.
+    pub(super) demands: Vec<PoolDemand>,
+    /// What reserving or owning a node of each pool costs, if that was given.
+    pub(super) commitments: Vec<Option<Commitment>>,
+    /// The pools whose nodes can be chosen.
     pub(super) pools: Vec<usize>,
-    pub(super) never_start: Vec<NeverStart>,
 }
 
-/// Simulates the workload without limits, and marks the jobs that can never start.
+/// Simulates the workload without limits.
 pub(super) fn survey(
-    subject: &mut Subject<'_>,
-    scenario: &Scenario,
+    subject: &Subject<'_>,
+    inquiry: &Inquiry<'_>,
     targets: &[Target],
-    watch: SearchWatch<'_>,
+    effort: &SearchEffort<'_>,
 ) -> Result<Survey, Halt> {
-    let mut free = Scenario { quotas: Vec::new(), ..scenario.clone() };
-    let all_paid = scenario.pools.iter().all(|pool| pool.is_paid);
-    for pool in free.pools.iter_mut().filter(|pool| all_paid || !pool.is_paid) {
-        if pool.min_nodes == pool.max_nodes {
-            pool.min_nodes = 0;
-        }
-        pool.max_nodes = agreed::INSTANCES;
-    }
-    let tell = |progress: SimulationProgress| {
-        let done = progress.done as f64 / progress.jobs.max(1) as f64;
-        // Each further simulation takes about as long; an answer needs some dozens.
-        watch(SearchProgress { done, left: 50.0 - done })
-    };
-    let outcome = simulate(subject.workload, &free, scenario.seeds.first, &tell)?;
+    let (free, tell) = (&subject.free, effort.begin(1)?);
+    let watch = |progress: SimulationProgress| tell(progress.done as f64 / progress.jobs.max(1) as f64);
+    let outcome = simulate(subject.workload, free, free.seeds.first, &watch)?;
     if !outcome.is_complete {
         return Err(Halt::Stopped);
     }
-    let mut never: BTreeMap<String, NeverStart> = BTreeMap::new();
-    for (number, simulated) in outcome.jobs.iter().enumerate() {
-        let Fate::NeverFits(misfit) = simulated.fate else { continue };
-        subject.never[number] = true;
-        let (job, why) = (subject.workload.jobs[number].name.to_string(), misfit.to_string());
-        never.entry(why.clone()).or_insert(NeverStart { job, jobs: 0, why }).jobs += 1;
-    }
-    let most_vms: Vec<u32> = outcome.pools.iter().map(|pool| pool.most_vms).collect();
-    let mut asked = vec![false; scenario.pools.len()];
+    let commitment = |pool: &PlannedPool| match inquiry.offer(&pool.size)? {
+        offer if pool.is_paid => {
+            offer.owned.map(|price| Commitment { kind: CommitmentKind::Owned, hourly: Some(price) })
+        }
+        offer => offer.commitment(),
+    };
+    Ok(Survey {
+        most_vms: outcome.pools.iter().map(|pool| pool.most_vms).collect(),
+        demands: (0..free.pools.len()).map(|pool| PoolDemand::of(subject, pool)).collect(),
+        commitments: free.pools.iter().map(commitment).collect(),
+        pools: pools_in_question(subject, targets),
+    })
+}
+
+/// The pools with jobs in question. Machines that are paid for stay as they are, unless there are no others.
+pub(super) fn pools_in_question(subject: &Subject<'_>, targets: &[Target]) -> Vec<usize> {
+    let pools = &subject.free.pools;
+    let mut asked = vec![false; pools.len()];
     for (number, home) in subject.homes.iter().enumerate() {
         asked[*home] |= !subject.leaves_out(number) && is_asked(subject, number, targets);
     }
-    let can_change = |pool: &usize| asked[*pool] && (all_paid || !scenario.pools[*pool].is_paid);
-    let pools = (0..scenario.pools.len()).filter(can_change).collect();
-    Ok(Survey { most_vms, pools, never_start: never.into_values().collect() })
+    let all_paid = pools.iter().all(|pool| pool.is_paid);
+    (0..pools.len()).filter(|pool| asked[*pool] && (all_paid || !pools[*pool].is_paid)).collect()
+}
+
+/// The jobs that can never start, by reason.
+pub(super) fn never_start(subject: &Subject<'_>) -> Vec<NeverStart> {
+    let mut never: BTreeMap<String, NeverStart> = BTreeMap::new();
+    for (job, misfit) in subject.workload.jobs.iter().zip(&subject.never) {
+        let Some(why) = misfit.map(|misfit| misfit.to_string()) else { continue };
+        never.entry(why.clone()).or_insert(NeverStart { job: job.name.to_string(), jobs: 0, why }).jobs += 1;
+    }
+    never.into_values().collect()
 }
 
 /// Whether a target is about this job; all jobs are in question if there is no target.

@@ -52,16 +52,43 @@ impl Target {
     pub fn is_cost(&self) -> bool {
         matches!(self.limit, TargetLimit::Cost { .. })
     }
+
+    /// Whether jobs that wait at least so long miss the target. Waits say nothing about a cost.
+    pub(super) fn is_missed_by(&self, waits: impl Iterator<Item = Micros>) -> bool {
+        let (TargetLimit::Wait { statistic, below } | TargetLimit::Delay { statistic, below }) = self.limit
+        else {
+            return false;
+        };
+        let (mut jobs, mut soon, mut sum) = (0_u128, 0_u128, 0_u128);
+        for wait in waits {
+            (jobs, soon, sum) = (jobs + 1, soon + u128::from(wait < below), sum + u128::from(wait.0));
+        }
+        let percent = match statistic {
+            Statistic::Mean => return jobs > 0 && sum >= jobs * u128::from(below.0),
+            Statistic::P50 => 50,
+            Statistic::P90 => 90,
+            Statistic::P95 => 95,
+            Statistic::P99 => 99,
+            Statistic::Worst => 100,
+        };
+        soon * 100 < jobs * percent
+    }
 }
 
 impl Statistic {
-    pub(super) const ALL: [(Statistic, &str); 6] = [
+    /// What each is called. Its first name is the one that is written.
+    pub(super) const ALL: [(Statistic, &str); 11] = [
         (Statistic::Mean, "mean"),
         (Statistic::P50, "p50"),
         (Statistic::P90, "p90"),
         (Statistic::P95, "p95"),
         (Statistic::P99, "p99"),
         (Statistic::Worst, "worst"),
+        (Statistic::Mean, "average"),
+        (Statistic::P50, "median"),
+        (Statistic::Worst, "longest"),
+        (Statistic::Worst, "max"),
+        (Statistic::Worst, "maximum"),
     ];
 }
 

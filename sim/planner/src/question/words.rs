@@ -5,38 +5,37 @@ use std::fmt;
 use tidegate_scheduler::resources::Tier;
 
 use super::answer::{Answer, Choice};
-use crate::scenario::{PlannedPool, Scenario};
+use super::commands::ScenarioChange;
+use crate::scenario::PlannedPool;
 use crate::summary::{Unit, words::band};
 
 /// If more pools have changed, only the sum of their nodes is told.
-const MOST_POOLS: usize = 4;
+pub(super) const MOST_POOLS: usize = 4;
 
-/// What these pools have in a scenario, and the quotas that differ from the one before.
-pub(super) fn describe(before: &Scenario, after: &Scenario, pools: &[usize]) -> String {
-    let of_new = before.pools.len()..after.pools.len();
-    let pools: Vec<_> = pools.iter().copied().chain(of_new).map(|pool| &after.pools[pool]).collect();
+/// What these pools have, and the quotas that differ from those of today.
+pub(super) fn describe(change: &ScenarioChange<'_>, pools: &[&PlannedPool], with_sizes: bool) -> String {
     let nodes = |nodes: u32, tier| {
         let tier = if tier == Tier::LowPriority { "low-priority " } else { "" };
         format!("{nodes} {tier}node{}", if nodes == 1 { "" } else { "s" })
     };
+    let part = |pool: &&PlannedPool| {
+        let ready = match pool.min_nodes {
+            0 => String::new(),
+            min if min == pool.max_nodes => ", always ready".to_owned(),
+            min => format!(", {min} always ready"),
+        };
+        let what =
+            if with_sizes { super::headline::nodes(&[pool]) } else { nodes(pool.max_nodes, pool.tier) };
+        format!("{what} in {}{ready}", pool.name)
+    };
     let mut parts: Vec<String> = match pools.len() {
-        ..=MOST_POOLS => {
-            let part = |pool: &&PlannedPool| {
-                let ready = match pool.min_nodes {
-                    0 => String::new(),
-                    min if min == pool.max_nodes => ", always ready".to_owned(),
-                    min => format!(", {min} always ready"),
-                };
-                format!("{} in {}{ready}", nodes(pool.max_nodes, pool.tier), pool.name)
-            };
-            pools.iter().map(part).collect()
-        }
+        ..=MOST_POOLS => pools.iter().map(part).collect(),
         many => vec![format!(
             "{} in {many} pools",
             nodes(pools.iter().map(|pool| pool.max_nodes).sum(), Tier::Dedicated)
         )],
     };
-    let quotas = after.quotas.iter().filter(|quota| !before.quotas.contains(quota));
+    let quotas = change.after.quotas.iter().filter(|quota| !change.before.quotas.contains(quota));
     parts.extend(quotas.map(|quota| {
         let family = quota.family.as_deref().unwrap_or("all families");
         let team = quota.team.as_ref().map_or(String::new(), |team| format!(" for team {team}"));
@@ -45,21 +44,78 @@ pub(super) fn describe(before: &Scenario, after: &Scenario, pools: &[usize]) -> 
     parts.join(", ")
 }
 
-impl Choice {
-    fn row(&self, name: &str) -> [String; 5] {
-        let figures = &self.figures;
-        let cost = figures.cost.map_or("unknown".to_owned(), |cost| band(Unit::Dollars, &cost));
-        let kept = match figures.never_start {
-            0 => format!("{} of {}", figures.met, figures.seeds),
-            jobs => format!("{} of {}; jobs that can never start: {jobs}", figures.met, figures.seeds),
+/// Rows of equal length as aligned lines.
+pub(super) fn columns(rows: &[Vec<String>]) -> String {
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let line = |row: &Vec<String>| {
+        let cells = row.iter().enumerate().map(|(at, cell)| format!("{cell:0$}", width(at)));
+        format!("{}\n", cells.collect::<Vec<_>>().join("  ").trim_end())
+    };
+    rows.iter().map(line).collect()
+}
+
+impl Answer {
+    /// The headings of the table, and a row for each choice; nothing without a choice. The times that were asked for come first.
+    pub fn table(&self) -> Vec<Vec<String>> {
+        let first = if self.question.is_about_a_change() { "with it" } else { "best" };
+        let named = [(first, &self.best), ("one less", &self.one_less), ("today", &self.today)];
+        let named = named.into_iter().filter_map(|(name, choice)| Some((name, choice.as_ref()?)));
+        let other = if self.best.is_none() && self.question.is_about_a_change() { first } else { "or" };
+        let choices: Vec<(&str, &Choice)> =
+            named.chain(self.others.iter().map(|choice| (other, choice))).collect();
+        let Some((_, top)) = choices.first() else { return Vec::new() };
+        let mut times: Vec<&str> = top.figures.asked.iter().map(|asked| &*asked.name).collect();
+        let usual: Vec<&str> =
+            ["p90 wait", "p90 delay"].into_iter().filter(|name| !times.contains(name)).collect();
+        times.extend(usual);
+        let row = |(name, choice): &(&str, &Choice)| {
+            let figures = &choice.figures;
+            let time = |name: &&str| {
+                let asked = figures.asked.iter().find(|asked| asked.name == *name).map(|asked| asked.seconds);
+                let usual = [("p90 wait", figures.p90_wait), ("p90 delay", figures.p90_delay)];
+                let usual = usual.into_iter().find(|(usual, _)| usual == name).map(|(_, seconds)| seconds);
+                asked.or(usual).map_or("-".to_owned(), |seconds| band(Unit::Seconds, &seconds))
+            };
+            let cost = figures.cost.map_or("unknown".to_owned(), |cost| band(Unit::Dollars, &cost));
+            let kept = match figures.never_start {
+                0 => format!("{} of {}", figures.met, figures.seeds),
+                jobs => format!("{} of {}; jobs that can never start: {jobs}", figures.met, figures.seeds),
+            };
+            [format!("{name}: {}", choice.what)]
+                .into_iter()
+                .chain(times.iter().map(time))
+                .chain([cost, kept])
+                .collect()
         };
-        [
-            format!("{name}: {}", self.what),
-            band(Unit::Seconds, &figures.p90_wait),
-            band(Unit::Seconds, &figures.p90_delay),
-            cost,
-            kept,
-        ]
+        let headings =
+            [""].into_iter().chain(times.iter().copied()).chain(["cost a week", "seeds that keep it"]);
+        [headings.map(str::to_owned).collect()].into_iter().chain(choices.iter().map(row)).collect()
+    }
+
+    /// What stands below the table, as sentences.
+    pub fn remarks(&self) -> Vec<String> {
+        let mut remarks = Vec::new();
+        if let Some(best) = &self.best {
+            remarks.extend(best.figures.binds.iter().map(|binds| format!("Jobs wait most for {binds}.")));
+            remarks.extend(best.quota_requests.iter().map(|request| {
+                let family = request.family.as_deref().unwrap_or("all families");
+                format!("The provider must allow {} {} vCPU of {family}.", request.vcpu, request.tier)
+                    .replace("low_", "low-")
+            }));
+        }
+        if !self.targets.is_empty() {
+            let targets: Vec<String> = self.targets.iter().map(ToString::to_string).collect();
+            let has_wait = self.targets.iter().any(|target| !target.is_cost());
+            let each = if has_wait { " Times count for each pool by itself." } else { "" };
+            remarks.push(format!("A seed keeps it if {}.{each}", targets.join(", ")));
+        }
+        remarks.extend(self.owning.iter().take(MOST_POOLS).map(ToString::to_string));
+        remarks.extend(self.notes.iter().cloned());
+        remarks.push(format!(
+            "Simulations for this answer: {}, of which {} ended as soon as their target was lost.",
+            self.simulations, self.ended_early
+        ));
+        remarks
     }
 }
 
@@ -69,39 +125,16 @@ impl fmt::Display for Answer {
             let jobs = if never.jobs == 1 { "1 job" } else { &format!("{} jobs", never.jobs) };
             writeln!(f, "{jobs} can never start, such as {}: {}.", never.job, never.why)?;
         }
-        match (&self.best, &self.why_none) {
-            (Some(best), _) => {
-                writeln!(f, "{}: {}", self.question, best.what)?;
-                best.commands.iter().try_for_each(|command| writeln!(f, "  {command}"))?;
-                if best.commands.is_empty() {
-                    writeln!(f, "  That is what there is: nothing has to change.")?;
-                }
+        if let Some(best) = &self.best {
+            writeln!(f, "{}: {}", self.question, best.what)?;
+            best.commands.iter().try_for_each(|command| writeln!(f, "  {command}"))?;
+            if best.commands.is_empty() {
+                writeln!(f, "  That is what there is: nothing has to change.")?;
             }
-            (None, Some(why)) => writeln!(f, "{}: nothing gives that: {why}.", self.question)?,
-            (None, None) => {
-                writeln!(f, "{}: the search was stopped before it had found an answer.", self.question)?
-            }
+        } else {
+            writeln!(f, "{}", self.sentence)?;
         }
-        let headings = ["", "p90 wait", "p90 delay", "cost a week", "seeds that keep it"].map(str::to_owned);
-        let named = [("best", &self.best), ("one less", &self.one_less), ("today", &self.today)];
-        let named = named.into_iter().filter_map(|(name, choice)| Some(choice.as_ref()?.row(name)));
-        let others = self.others.iter().map(|choice| choice.row("or"));
-        let rows: Vec<[String; 5]> = std::iter::once(headings).chain(named).chain(others).collect();
-        let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-        let widths: Vec<usize> = (0..5).map(width).collect();
-        for row in &rows {
-            let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-            writeln!(f, "{}", cells.collect::<Vec<_>>().join("  ").trim_end())?;
-        }
-        if let Some(binds) = self.best.as_ref().and_then(|best| best.figures.binds.as_ref()) {
-            writeln!(f, "Jobs wait most for {binds}.")?;
-        }
-        if !self.targets.is_empty() {
-            let targets: Vec<String> = self.targets.iter().map(ToString::to_string).collect();
-            let has_wait = self.targets.iter().any(|target| !target.is_cost());
-            let each = if has_wait { " Times count for each pool by itself." } else { "" };
-            writeln!(f, "A seed keeps it if {}.{each}", targets.join(", "))?;
-        }
-        self.notes.iter().try_for_each(|note| writeln!(f, "{note}"))
+        f.write_str(&columns(&self.table()))?;
+        self.remarks().iter().try_for_each(|remark| writeln!(f, "{remark}"))
     }
 }

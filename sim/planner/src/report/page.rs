@@ -10,6 +10,7 @@ use crate::summary::{Figure, Group, SeedBand};
 mod answers;
 mod caveats;
 mod charts;
+mod curve;
 
 /// The page shows so many teams; JSON and CSV have all.
 const MOST_TEAMS: usize = 20;
@@ -25,6 +26,7 @@ pub fn page(report: &PlanReport) -> String {
          <meta name=\"color-scheme\" content=\"light dark\"><title>{title}</title>\n<style>\n{STYLE}</style></head>\n\
          <body><main>\n<h1>{title}</h1>\n"
     );
+    page.push_str(&answers::headlines(report));
     page.push_str(&caveats::first_lines(report));
     if let Some(back_test) = &report.back_test {
         page.push_str(&predicted_and_happened(back_test));

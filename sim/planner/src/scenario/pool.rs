@@ -1,5 +1,7 @@
 //! Pools of VMs, and what their VMs cost.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::command::QueueOrder;
 use tidegate_scheduler::policy::PoolPolicy;
@@ -78,6 +80,40 @@ pub struct PlannedPool {
     /// The mean time until a VM breaks, counted from when it is ready; never when absent.
     #[serde(default)]
     pub breaks_after: Option<Millis>,
+    /// What its nodes cost if they are reserved or owned, in place of the size's price; none when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commitment: Option<Commitment>,
+    /// Jobs that name this other pool can go here too; none when absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instead_of: Option<String>,
+}
+
+/// Nodes that are paid for around the clock, at a price of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Commitment {
+    pub kind: CommitmentKind,
+    /// For each node and hour, in millionths of a dollar; unknown when absent.
+    pub hourly: Option<u64>,
+}
+
+/// Why nodes are paid for around the clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CommitmentKind {
+    /// VMs that are rented for a year or longer.
+    Reserved,
+    /// Machines of one's own.
+    Owned,
+}
+
+impl fmt::Display for CommitmentKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            CommitmentKind::Reserved => "reserved",
+            CommitmentKind::Owned => "owned",
+        })
+    }
 }
 
 fn dedicated() -> Tier {
@@ -113,11 +149,16 @@ impl PlannedPool {
             evictions: Vec::new(),
             notice: Millis(0),
             breaks_after: None,
+            commitment: None,
+            instead_of: None,
         }
     }
 
     /// What a VM of this pool costs an hour; `None` if that is unknown.
     pub fn hourly_price(&self, size: &PricedSize) -> Option<u64> {
+        if let Some(commitment) = self.commitment {
+            return commitment.hourly;
+        }
         match self.tier {
             _ if self.is_paid => Some(0),
             Tier::Dedicated => size.dedicated,

@@ -1,6 +1,7 @@
 //! Finds the files to apply, and reads each as its kind demands.
 
 use super::item::{ApplyItem, Content};
+use super::quota;
 use crate::commands::assets::AssetFile;
 use crate::commands::capacity::pool;
 use crate::commands::submit::JobFile;
@@ -99,6 +100,7 @@ pub(super) fn read(
             );
         }
         (_, Some(FileKind::Job)) => Content::Job(Box::new(JobFile::read(path)?)),
+        (_, Some(FileKind::Other(kind))) if kind == quota::QUOTA => quota::read(path)?,
         (Some(kind), _) => {
             let asset = AssetFile::read(*kind, path)?;
             // A job can name such a file as its environment.

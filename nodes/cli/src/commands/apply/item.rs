@@ -1,5 +1,6 @@
 //! One file to apply: what it would do, and what it has done.
 
+use super::quota;
 use crate::commands::assets::AssetFile;
 use crate::commands::submit::JobFile;
 use crate::commands::warnings::ClusterNames;
@@ -9,7 +10,7 @@ use serde::Serialize;
 use serde_json::Value;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use tidegate_api::{Problem, PutEffect, PutPreview};
+use tidegate_api::{Problem, PutEffect, PutPreview, QuotaPut};
 use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
 use tidegate_spec::{CommandJob, EnvironmentRef};
@@ -22,8 +23,9 @@ pub(super) struct ApplyItem {
     pub(super) content: Content,
 }
 
-/// Pools and assets come with their names.
+/// Quotas, pools and assets come with their names.
 pub(super) enum Content {
+    Quota(String, QuotaPut),
     Pool(String, Value),
     Asset(String, AssetFile),
     Job(Box<JobFile>),
@@ -68,6 +70,7 @@ impl ApplyItem {
     /// The kind, the name and the version that the file gives.
     pub(super) fn identity(&self) -> (&'static str, Option<&str>, Option<&str>) {
         match &self.content {
+            Content::Quota(name, _) => (quota::QUOTA, Some(name), None),
             Content::Pool(name, _) => (POOL, Some(name), None),
             Content::Asset(name, asset) => (asset.kind.name, Some(name), asset.put.version.as_deref()),
             Content::Job(file) => (RUN, file.job.name.as_deref(), None),
@@ -87,6 +90,7 @@ impl ApplyItem {
             PutEffect::Unchanged => (ItemResult::Unchanged, version),
         };
         let (result, version) = match &self.content {
+            Content::Quota(_, wanted) => (quota::effect(wanted, client)?, None),
             Content::Pool(name, body) => of_put(client.dry_run_pool(name, body)?),
             Content::Asset(name, asset) => of_put(client.dry_run_asset(asset.kind, name, &asset.put)?),
             Content::Job(file) => (self.dry_run_job(file, earlier, is_dry_run, client)?, None),
@@ -147,6 +151,10 @@ impl ApplyItem {
 
     pub(super) fn apply(&self, preview: ItemReport, client: &Client) -> Result<ItemReport, CliError> {
         let apply = || match &self.content {
+            Content::Quota(_, wanted) => {
+                client.set_quota(wanted)?;
+                Ok(preview)
+            }
             Content::Pool(name, body) => {
                 let view = client.apply_pool(name, body)?;
                 ClusterNames::warn(client, |names| names.about_pool(&view));

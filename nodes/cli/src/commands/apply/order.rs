@@ -4,10 +4,14 @@ use super::item::{ApplyItem, Content};
 use crate::error::CliError;
 use tidegate_scheduler::asset::AssetKind;
 
-/// Pools, then assets in the order of their kinds, then jobs in the order of their `after`.
+/// Quotas, pools, then assets in the order of their kinds, then jobs in the order of their `after`.
 pub(super) fn by_dependencies(mut items: Vec<ApplyItem>) -> Result<Vec<ApplyItem>, CliError> {
     refuse_duplicates(&items)?;
     items.sort_by_key(|item| match &item.content {
+        // A region has at least what its workspaces and teams own, so it comes before them.
+        Content::Quota(_, quota) => {
+            (-3 + i32::from(quota.workspace.is_some()) + i32::from(quota.team.is_some()), None, false, None)
+        }
         Content::Pool(..) => (0, None, false, None),
         // The version that is added last is the latest. A file without one is compared with the latest: if it came first,
         // the next `apply` would add it again.

@@ -154,7 +154,7 @@ fn has_machines(pool: &PoolView) -> bool {
 }
 
 /// Converts an existing pool back to a pool file.
-fn spec_of(pool: &PoolView) -> Result<PoolSpec, CliError> {
+pub(crate) fn spec_of(pool: &PoolView) -> Result<PoolSpec, CliError> {
     let mut tidegate = pool.tidegate.as_object().cloned().unwrap_or_default();
     let shares = json!({
         "order": pool.order, "backfill": pool.backfill, "preemption": pool.preemption, "headroom": pool.headroom,

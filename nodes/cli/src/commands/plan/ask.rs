@@ -1,13 +1,18 @@
 //! The questions of a command line, and their answers.
 
+use super::nodes::NodeArgs;
 use super::progress::PlanProgressBar;
+use super::sizes::Sizes;
 use super::study::{Study, StudyArgs};
 use crate::error::CliError;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use tidegate_planner::question::{Answer, Question, SearchProgress, answer, list_of_forms};
+use tidegate_planner::question::{
+    Answer, Ask, Choice, Inquiry, Question, SearchProgress, answer, list_of_forms,
+};
 use tidegate_planner::scenario::Scenario;
-use tidegate_planner::study::{Case, StudyWorkload};
+use tidegate_planner::study::Case;
+use tidegate_spec::read_plan;
 
 /// What stands on the command line beside the options.
 pub(super) struct Asked {
@@ -47,39 +52,86 @@ pub(super) fn help(examples: &str) -> String {
     format!("{examples}\n\nQuestions:\n{}", list_of_forms())
 }
 
-/// Answers each question about the first case.
+/// What the questions may choose from.
+pub(super) struct Choosing<'a> {
+    pub(super) nodes: &'a NodeArgs,
+    pub(super) sizes: &'a Sizes,
+    pub(super) file: Option<&'a Path>,
+}
+
+/// Answers each question about the first case. Each answer becomes a plan of the study, in place of nodes that nobody gave.
 pub(super) fn answers(
     questions: &[Question],
-    study: &Study,
+    (study, choosing): (&mut Study, &Choosing<'_>),
     options: &StudyArgs,
     progress: &PlanProgressBar,
 ) -> Result<Vec<Answer>, CliError> {
-    let Some(case) = study.cases.first().filter(|_| !questions.is_empty()) else { return Ok(Vec::new()) };
-    let seeds = options.seeds(study.seeds);
-    let scenario = Scenario { seeds, ..case.scenario.clone() };
-    let workload = case.jobs.of_seed(seeds.first).map_err(|error| CliError::Usage(error.to_string()))?;
+    let Choosing { nodes, sizes, file } = choosing;
+    let is_trace = file.is_none() && !study.has_history;
+    let is_size_open = is_trace && nodes.is_size_open();
+    if !nodes.sizes.is_empty() && !is_size_open && questions.iter().all(|question| question.ask != Ask::Buy) {
+        return Err(CliError::Usage("--sizes changes nothing here; ask \"what should we buy\"".to_owned()));
+    }
+    let Some(first) = study.cases.first().filter(|_| !questions.is_empty()).cloned() else {
+        return Ok(Vec::new());
+    };
+    let scenario = Scenario { seeds: options.seeds(study.seeds), ..first.scenario.clone() };
+    let spec = file.map(read_plan).transpose()?.map(|file| file.scenario);
+    let named =
+        if is_trace && !is_size_open { vec![scenario.pools[0].size.clone()] } else { nodes.sizes.clone() };
     let watch = |search: SearchProgress| progress.tell(search.done / (search.done + search.left).max(1.0));
+    let inquiry = Inquiry {
+        scenario: &scenario,
+        jobs: &first.jobs,
+        offers: &sizes.offers(&named, spec.as_ref(), &scenario.sizes)?,
+        is_new: !study.has_history,
+        is_size_open,
+        has_today: !is_trace || nodes.nodes.is_some(),
+        threads: options.threads(),
+        watch: &watch,
+    };
     let ask = |question: &Question| {
-        let mut answer = answer(question, &scenario, &workload, options.threads(), &watch)
-            .map_err(|error| CliError::Usage(format!("{question}: {error}")))?;
-        if matches!(case.jobs.source, StudyWorkload::Drawn(_)) {
-            answer
-                .notes
-                .push("The answer rests on one draw of the jobs; `--first-seed` draws others.".to_owned());
-        }
-        if !study.has_history && answer.best.as_ref().is_some_and(|best| !best.commands.is_empty()) {
-            let note = "The pools are those of the plan: a cluster that lacks them needs them first, by `tidegate pool apply FILE`.";
-            answer.notes.push(note.to_owned());
-        }
+        let mut answer =
+            answer(question, &inquiry).map_err(|error| CliError::Usage(format!("{question}: {error}")))?;
+        let notes = answer.best.as_ref().map(|best| before_applying(best, &inquiry, sizes));
+        answer.notes.extend(notes.into_iter().flatten());
         Ok(answer)
     };
-    questions.iter().map(ask).collect()
+    let answers = questions.iter().map(ask).collect::<Result<Vec<_>, CliError>>()?;
+    let case = |choice: &Choice| Case {
+        name: choice.what.clone(),
+        scenario: choice.scenario.clone(),
+        ..first.clone()
+    };
+    let best = answers.iter().filter_map(|answer| answer.best.as_ref());
+    let mut cases: Vec<Case> =
+        best.filter(|best| !inquiry.has_today || best.scenario != scenario).map(case).collect();
+    if !inquiry.has_today {
+        let others = answers.iter().flat_map(|answer| &answer.others).take(usize::from(cases.is_empty()));
+        cases.extend(others.map(case));
+        if let Some(instead) = (!cases.is_empty()).then(|| cases.remove(0)) {
+            study.cases.iter_mut().for_each(|case| *case = Case { by: case.by, ..instead.clone() });
+        }
+    }
+    study.cases.extend(cases);
+    Ok(answers)
 }
 
-/// The answer as a plan that is simulated beside the first one.
-pub(super) fn case(answer: &Answer, cases: &[Case]) -> Option<Case> {
-    let best = answer.best.as_ref().filter(|best| !best.commands.is_empty())?;
-    Some(Case { name: best.what.clone(), scenario: best.scenario.clone(), ..cases.first()?.clone() })
+/// What the commands of a choice cannot know.
+fn before_applying(choice: &Choice, inquiry: &Inquiry<'_>, sizes: &Sizes) -> Vec<String> {
+    let is_new = |name: &str| inquiry.is_new || inquiry.scenario.pools.iter().all(|pool| pool.name != name);
+    let rented: Vec<_> =
+        choice.scenario.pools.iter().filter(|pool| !pool.is_paid && is_new(&pool.name)).collect();
+    let mut notes = Vec::new();
+    if inquiry.is_new && !rented.is_empty() {
+        notes.push("The commands set whole pools and quotas, for a cluster that has no others. A pool rents VMs once its file has `tidegate: {provider: ACCOUNT}`.".to_owned());
+    } else if !rented.is_empty() {
+        notes.push("The commands give new pools no provider; the files of `--write FOLDER` have that of today's pools.".to_owned());
+    }
+    if let Some(pool) = rented.iter().find(|pool| inquiry.is_new && sizes.named(&pool.size).is_err()) {
+        notes.push(format!("The server's configuration must have the size {} first.", pool.size));
+    }
+    notes
 }
 
 /// Lets questions such as `-16 vcpu of FAMILY` pass as words: clap takes all that begins with `-` for options.

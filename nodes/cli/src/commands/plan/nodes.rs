@@ -3,6 +3,7 @@
 use super::sizes::Sizes;
 use crate::error::CliError;
 use clap::Args;
+use tidegate_planner::question::Question;
 use tidegate_planner::scenario::{PlannedPool, Scenario, Spread};
 use tidegate_planner::workload::Workload;
 use tidegate_scheduler::resources::Tier;
@@ -13,12 +14,15 @@ pub(super) const SHAKE: Millis = Millis::seconds(60);
 
 #[derive(Debug, Args)]
 pub(super) struct NodeArgs {
-    /// The most nodes of the pool
+    /// The most nodes of the pool; a question about what to buy does without
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(super) nodes: Option<u32>,
-    /// VM size of the nodes, from `tidegate size list` [default: the smallest that can hold each job]
+    /// VM size of the nodes, from `tidegate size list` [default: the cheapest that can hold each job; a question chooses]
     #[arg(long, value_name = "NAME")]
     pub(super) size: Option<String>,
+    /// VM sizes that an answer may choose from [default: all that suit any program]
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', conflicts_with = "size")]
+    pub(super) sizes: Vec<String>,
     /// The nodes are low-priority VMs
     #[arg(long)]
     pub(super) low_priority: bool,
@@ -28,32 +32,54 @@ pub(super) struct NodeArgs {
 }
 
 impl NodeArgs {
-    /// The cluster, and what was assumed about it.
+    /// Whether an option describes the pool.
+    pub(super) fn are_given(&self) -> bool {
+        self.nodes.is_some() || self.size.is_some() || self.low_priority || self.paid
+    }
+
+    /// Whether a question may choose the size.
+    pub(super) fn is_size_open(&self) -> bool {
+        self.size.is_none() && !self.paid
+    }
+
+    /// The cluster, and what was assumed about it. Without `--nodes`, the questions must find them.
     pub(super) fn scenario(
         &self,
         workload: &Workload,
         sizes: &Sizes,
+        questions: &[Question],
     ) -> Result<(Scenario, Vec<String>), CliError> {
+        let is_chosen = !questions.is_empty() && !self.paid && !questions.iter().any(Question::needs_today);
+        let tier = if self.low_priority { Tier::LowPriority } else { Tier::Dedicated };
         let size = match &self.size {
             Some(name) => sizes.named(name).map_err(|error| CliError::Usage(format!("--size: {error}")))?,
-            None => sizes.smallest_for(&workload.jobs).ok_or_else(|| {
-                let what = "no VM size of the catalogue can hold each job; choose one with --size, and larger jobs are left out";
-                CliError::Usage(what.to_owned())
-            })?,
+            None => {
+                let offers = sizes.offers(&self.sizes, None, &[])?;
+                // An answer can give each kind of job a size of its own, and names the jobs that none holds.
+                let any = || Sizes::cheapest_for(&offers, &[], tier).filter(|_| is_chosen);
+                Sizes::cheapest_for(&offers, &workload.jobs, tier).or_else(any).ok_or_else(|| {
+                    let what =
+                        "no VM size can hold each job; choose one with --size, and larger jobs are left out";
+                    CliError::Usage(what.to_owned())
+                })?
+            }
         };
-        let Some(nodes) = self.nodes else {
-            return Err(CliError::Usage("say how many nodes there may be, with --nodes N".to_owned()));
+        let Some(nodes) = self.nodes.or(is_chosen.then_some(1)) else {
+            let what = "say how many nodes there may be, with --nodes N, or ask \"what should we buy\"";
+            return Err(CliError::Usage(what.to_owned()));
         };
-        let mut pool = PlannedPool::new("main", size.name.clone(), nodes);
-        let mut assumptions = vec![match self.size {
-            Some(_) => format!("Each node is a {}.", size.name),
-            None => format!(
-                "Each node is a {}, the smallest size that can hold each job. `--size` names another.",
+        let mut pool = PlannedPool { tier, ..PlannedPool::new("main", size.name.clone(), nodes) };
+        let mut assumptions = Vec::new();
+        match (&self.size, self.nodes) {
+            (Some(_), _) => assumptions.push(format!("Each node is a {}.", size.name)),
+            (None, Some(_)) => assumptions.push(format!(
+                "Each of the {nodes} nodes is a {}, the cheapest size that can hold each job. `--size` names another, and \
+                 \"what should we buy\" finds a size for each kind of job.",
                 size.name
-            ),
-        }];
+            )),
+            (None, None) => {}
+        }
         if self.low_priority {
-            pool.tier = Tier::LowPriority;
             assumptions
                 .push("The provider takes no VM away. A scenario file can say how often it does.".to_owned());
         }

@@ -1,11 +1,13 @@
 //! VM sizes with their prices: those of the catalogue, unless a file says otherwise.
 
 use crate::error::CliError;
+use std::collections::BTreeMap;
 use std::path::Path;
+use tidegate_planner::question::OfferedSize;
 use tidegate_planner::scenario::PricedSize;
 use tidegate_planner::workload::WorkloadJob;
 use tidegate_provider::{Catalogue, UnknownVmSize};
-use tidegate_scheduler::resources::{Resources, VmSize};
+use tidegate_scheduler::resources::{Resources, Tier, VmSize};
 use tidegate_spec::{PlanPrice, PlanSpec, SpecError, read_prices};
 
 /// All known sizes, and the prices that replace those of the catalogue.
@@ -84,16 +86,57 @@ impl Sizes {
         with_price(listed, &self.prices)
     }
 
-    /// The smallest size that can hold each instance of each job, and of these the cheapest; `None` if there is none.
-    pub(super) fn smallest_for(&self, jobs: &[WorkloadJob]) -> Option<PricedSize> {
-        let largest = jobs.iter().fold(Resources::default(), |most, job| Resources {
-            vcpu: most.vcpu.max(job.needs.vcpu),
-            memory_mib: most.memory_mib.max(job.needs.memory_mib),
-            gpu_milli: most.gpu_milli.max(job.needs.gpu_milli),
+    /// The cheapest of these sizes that can hold each instance of each job; `None` if there is none.
+    pub(super) fn cheapest_for(
+        offers: &[OfferedSize],
+        jobs: &[WorkloadJob],
+        tier: Tier,
+    ) -> Option<PricedSize> {
+        let holds_all = |size: &&PricedSize| jobs.iter().all(|job| size.capacity.fits(&job.needs));
+        let price =
+            |size: &PricedSize| if tier == Tier::LowPriority { size.low_priority } else { size.dedicated };
+        let mut sizes: Vec<&PricedSize> =
+            offers.iter().filter(|offer| offer.can_be_chosen).map(|offer| &offer.size).collect();
+        sizes.sort_by_key(|size| {
+            (size.capacity.gpu_milli > 0, price(size).unwrap_or(u64::MAX), size.capacity)
         });
-        let fits = |size: &&VmSize| size.capacity.fits(&largest) && size.hourly_price_micros > 0;
-        let order = |size: &&VmSize| (size.capacity.gpu_milli, size.capacity.vcpu, size.hourly_price_micros);
-        self.catalogue.general_purpose_sizes().filter(fits).min_by_key(order).map(|size| self.priced(size))
+        sizes.into_iter().find(holds_all).cloned()
+    }
+
+    /// What can be bought: the sizes that are named, or else those that suit any program and those that `spec` or the
+    /// scenario has. The others are there with their prices.
+    pub(super) fn offers(
+        &self,
+        named: &[String],
+        spec: Option<&PlanSpec>,
+        in_use: &[PricedSize],
+    ) -> Result<Vec<OfferedSize>, CliError> {
+        let find = |name: &str| spec.map_or_else(|| self.named(name), |spec| self.find(name, spec));
+        let find = |name: &str| find(name).map_err(|error| CliError::Usage(format!("--sizes: {error}")));
+        // Sizes with an FPGA have a model and no GPU.
+        let is_plain =
+            |size: &&VmSize| size.capacity.gpu_milli > 0 || self.catalogue.gpu_model(&size.name).is_none();
+        let usual = self.catalogue.general_purpose_sizes().filter(is_plain).map(|size| &size.name);
+        let own = spec.into_iter().flat_map(|spec| &spec.sizes).map(|size| &size.name);
+        let names: Vec<&String> =
+            if named.is_empty() { own.chain(usual).collect() } else { named.iter().collect() };
+        let listed = names.into_iter().map(|name| find(name)).collect::<Result<Vec<_>, _>>()?;
+        let mut offers: BTreeMap<String, OfferedSize> = BTreeMap::new();
+        for size in in_use.iter().cloned().chain(listed) {
+            let prices = spec.into_iter().flat_map(|spec| &spec.prices).chain(&self.prices);
+            let given =
+                prices.filter(|(name, _)| name.eq_ignore_ascii_case(&size.name)).map(|(_, price)| price);
+            let offer = OfferedSize {
+                gpu_model: self.catalogue.gpu_model(&size.name).map(str::to_owned),
+                reserved: given.clone().find_map(|price| price.reserved),
+                owned: given.clone().find_map(|price| price.owned),
+                can_be_chosen: named.is_empty()
+                    || named.iter().any(|name| find(name).is_ok_and(|named| named.name == size.name)),
+                size,
+            };
+            offers.entry(offer.size.name.clone()).or_insert(offer);
+        }
+        Ok(offers.into_values().collect())
     }
 }
 

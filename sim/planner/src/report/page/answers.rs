@@ -1,10 +1,23 @@
 //! The questions that were asked, with what to buy.
 
 use super::super::PlanReport;
-use super::super::words::{span, value};
-use super::{escape, headings, table};
-use crate::question::{Answer, Choice};
-use crate::summary::Unit;
+use super::{curve, escape, table};
+use crate::question::Answer;
+
+/// What the page begins with: the sentence of each answer, and its curve.
+pub(super) fn headlines(report: &PlanReport) -> String {
+    let headline = |answer: &Answer| {
+        // What a change does is no advice, so it is not green.
+        let class = match &answer.best {
+            None => " warning",
+            Some(_) if answer.question.is_about_a_change() || !answer.never_start.is_empty() => "",
+            Some(_) => " good",
+        };
+        let sentence = escape(&answer.sentence);
+        format!("<section><p class=\"sentence{class}\">{sentence}</p>\n{}</section>\n", curve::curve(answer))
+    };
+    report.answers.iter().map(headline).collect()
+}
 
 pub(super) fn answers(report: &PlanReport) -> String {
     report.answers.iter().map(answer).collect()
@@ -13,40 +26,18 @@ pub(super) fn answers(report: &PlanReport) -> String {
 fn answer(answer: &Answer) -> String {
     let question = escape(&answer.question.to_string());
     let mut text = format!("<section><h2>{question}</h2>\n");
-    match &answer.best {
-        Some(best) => {
-            text.push_str(&format!("<p class=\"good\"><b>{}</b></p>\n", escape(&best.what)));
-            let commands: Vec<String> = best.commands.iter().map(|command| escape(command)).collect();
-            if commands.is_empty() {
-                text.push_str("<p>That is what there is: nothing has to change.</p>\n")
-            } else {
-                text.push_str(&format!("<pre>{}</pre>\n", commands.join("\n")))
-            }
+    match answer.best.as_ref().map(|best| &best.commands) {
+        Some(commands) if commands.is_empty() => {
+            text.push_str("<p>That is what there is: nothing has to change.</p>\n")
         }
-        None => {
-            let why = answer.why_none.as_deref().unwrap_or("the search found nothing");
-            text.push_str(&format!("<p class=\"warning\">Nothing gives that: {}.</p>\n", escape(why)));
-        }
+        Some(commands) => text.push_str(&format!("<pre>{}</pre>\n", escape(&commands.join("\n")))),
+        None => {}
     }
-    let named = [("best", &answer.best), ("one less", &answer.one_less), ("today", &answer.today)];
-    let named = named.into_iter().filter_map(|(name, choice)| Some((name, choice.as_ref()?)));
-    let rows = named.chain(answer.others.iter().map(|choice| ("or", choice))).map(row);
-    text.push_str(&table(
-        &headings(["", "nodes", "90th percentile of waits", "cost a week", "seeds that keep it"]),
-        rows,
-    ));
-    let notes: String = answer.notes.iter().map(|note| format!("<li>{}</li>", escape(note))).collect();
-    text + &format!("<ul>{notes}</ul></section>\n")
-}
-
-fn row((name, choice): (&str, &Choice)) -> Vec<String> {
-    let figures = &choice.figures;
-    let cost = figures.cost.map_or_else(|| "unknown".to_owned(), |cost| value(Unit::Dollars, cost.p50));
-    vec![
-        name.to_owned(),
-        escape(&choice.what),
-        span(figures.p90_wait.p50),
-        cost,
-        format!("{} of {}", figures.met, figures.seeds),
-    ]
+    let mut rows =
+        answer.table().into_iter().map(|row| row.iter().map(|cell| escape(cell)).collect::<Vec<_>>());
+    if let Some(headings) = rows.next() {
+        text.push_str(&table(&headings, rows));
+    }
+    let notes: String = answer.remarks().iter().map(|note| format!("<li>{}</li>", escape(note))).collect();
+    text + &format!("<ul class=\"remarks\">{notes}</ul></section>\n")
 }

@@ -1,0 +1,91 @@
+//! Finds out what a change of nodes or quota does. Its answer tells figures, and advises only what helps.
+
+use super::effort::Halt;
+use super::figures::binds;
+use super::find_nodes::NodeSearch;
+use super::findings::{Findings, Promise, band, promise};
+use super::sizing::Sizing;
+use super::target::{JobsOf, Statistic, Target, TargetLimit};
+use crate::scenario::Scenario;
+use tidegate_scheduler::limits::agreed;
+use tidegate_sim_base::Micros;
+
+/// A change helps if it leaves less than this part of the mean wait.
+const HELPS: f64 = 0.98;
+
+impl NodeSearch<'_, '_> {
+    /// What so many more nodes in a pool do; below 0 for fewer.
+    pub(super) fn more_nodes(&mut self, pool: usize, more: i32) -> Result<Findings, Halt> {
+        let sizing = Sizing { pools: vec![pool], ..Sizing::of_nodes(self.scenario, self.survey) };
+        let today = &self.scenario.pools[pool];
+        let with = |more: i32| {
+            let nodes = today.max_nodes.checked_add_signed(more);
+            nodes
+                .filter(|nodes| (1..=agreed::INSTANCES).contains(nodes))
+                .map(|nodes| sizing.scenario(&[nodes]))
+        };
+        let Some(changed) = with(more) else {
+            let (name, nodes) = (&today.name, today.max_nodes);
+            let why = format!("pool {name} has {nodes}, and a pool has 1 to {} nodes", agreed::INSTANCES);
+            return Ok(Findings { why_none: Some(why), ..Findings::default() });
+        };
+        let mut findings = self.changed(changed, &[pool], more > 0)?;
+        if findings.best.is_some() {
+            findings.less = with(more - 1);
+            findings.others.extend(with(more * 2));
+        }
+        Ok(findings)
+    }
+
+    /// What a change does to the jobs of these pools. More that shortens no wait is no answer.
+    pub(super) fn changed(
+        &mut self,
+        changed: Scenario,
+        pools: &[usize],
+        is_more: bool,
+    ) -> Result<Findings, Halt> {
+        let mut findings = Findings::default();
+        let seeds = self.simulations.effort.seeds;
+        self.simulations.simulate(self.scenario, seeds)?;
+        let with_jobs = self.simulations.simulate(&changed, seeds)?.first().map(|figures| figures.pools());
+        let has_jobs = |pool: &usize| with_jobs.as_ref().is_some_and(|pools| pools.contains(pool));
+        let pools: Vec<usize> = pools.iter().copied().filter(has_jobs).collect();
+        findings.targets = promise(self.simulations, (&changed, &pools), Promise::Wait, Micros(0))?;
+        if findings.targets.len() < pools.len() {
+            findings.notes.push("Many jobs never start, or still wait when the scenario ends.".to_owned());
+        }
+        for pool in &pools {
+            let (plan, mean) = (&changed.pools[*pool], self.survey.demands[*pool].mean);
+            let quota = changed.size(&plan.size).and_then(|size| changed.within_quota(plan, size));
+            let nodes = quota.unwrap_or(u64::MAX).min(plan.max_nodes.into());
+            if mean > nodes as f64 && plan.policy.fallbacks.is_empty() {
+                findings.is_overloaded = true;
+                findings.notes.push(format!(
+                    "Pool {} is overloaded: its jobs keep {mean:.1} nodes busy on average, and it can have {nodes}.",
+                    plan.name
+                ));
+            }
+        }
+        if is_more && self.mean_waits(&changed, &pools) >= self.mean_waits(self.scenario, &pools) * HELPS {
+            let waits_for = binds(&changed, self.simulations.known(&changed));
+            let why =
+                waits_for.map_or("no job waits".to_owned(), |what| format!("jobs wait most for {what}"));
+            findings.why_none = Some(format!("this shortens no wait, since {why}"));
+            findings.others.push(changed);
+        } else {
+            findings.best = Some(changed);
+        }
+        Ok(findings)
+    }
+
+    /// The sum of the mean waits in these pools, in seconds.
+    fn mean_waits(&self, scenario: &Scenario, pools: &[usize]) -> f64 {
+        let limit = TargetLimit::Wait { statistic: Statistic::Mean, below: Micros(0) };
+        let (target, subject) = (Target { limit, jobs: JobsOf::All }, &self.simulations.subject);
+        let sums = self.simulations.known(scenario).iter().map(|figures| {
+            let waits = pools.iter().filter_map(|pool| figures.time_so_far(subject, &target, Some(*pool)));
+            waits.map(|wait| wait.value).sum()
+        });
+        band(sums).p50
+    }
+}

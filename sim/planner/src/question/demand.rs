@@ -1,0 +1,102 @@
+//! Estimates without a simulation how many nodes jobs keep busy, and how many they need.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+
+use tidegate_scheduler::resources::Resources;
+
+use super::subject::Subject;
+use super::target::Target;
+use crate::workload::WorkloadJob;
+use tidegate_sim_base::Micros;
+
+/// The parts of one node.
+const WHOLE: u64 = 1_000_000;
+
+/// What all instances of a job take of nodes of this size, if the jobs beside it are like it.
+pub(super) fn part(job: &WorkloadJob, capacity: &Resources) -> u64 {
+    let each = if job.whole_node { 1 } else { capacity.times(&job.needs).clamp(1, WHOLE) };
+    u64::from(job.instances.max(1)) * WHOLE / each
+}
+
+/// When jobs begin and end, in the order of time: the moment, whether it is a begin, and the number of the job.
+pub(super) struct Spans(Vec<(Micros, bool, usize)>);
+
+impl Spans {
+    pub(super) fn of(spans: impl Iterator<Item = (usize, Micros, Micros)>) -> Spans {
+        let spans = spans.filter(|(_, from, until)| from < until);
+        let mut moments: Vec<_> =
+            spans.flat_map(|(job, from, until)| [(from, true, job), (until, false, job)]).collect();
+        moments.sort_unstable();
+        Spans(moments)
+    }
+
+    /// For how many seconds the first, the second and each further node has work, if jobs are packed tightly.
+    pub(super) fn busy(&self, part: impl Fn(usize) -> u64) -> Vec<f64> {
+        let (mut times, mut taken, mut since) = (Vec::new(), 0_u64, Micros(0));
+        for (moment, begins, job) in &self.0 {
+            if taken > 0 && *moment > since {
+                let nodes = taken.div_ceil(WHOLE) as usize;
+                times.resize(times.len().max(nodes), 0.0);
+                times[nodes - 1] += moment.since(since).0 as f64 / 1e6;
+            }
+            (taken, since) = (if *begins { taken + part(*job) } else { taken - part(*job) }, *moment);
+        }
+        (1..times.len()).rev().for_each(|at| times[at - 1] += times[at]);
+        times
+    }
+}
+
+/// The jobs of one pool, in the order of their submission: when each comes, how long it runs, and its part of the nodes.
+#[derive(Clone, Debug)]
+pub(super) struct PoolDemand {
+    jobs: Vec<(Micros, Micros, u64)>,
+    /// How many nodes they keep busy on average.
+    pub(super) mean: f64,
+    /// How many nodes the largest job needs at once.
+    pub(super) least: u32,
+}
+
+impl PoolDemand {
+    pub(super) fn of(subject: &Subject<'_>, pool: usize) -> PoolDemand {
+        let numbers =
+            (0..subject.homes.len()).filter(|job| subject.homes[*job] == pool && subject.can_start(*job));
+        let of = |job: usize| (subject.workload.jobs[job].submitted, subject.runs(job), subject.part(job));
+        let jobs: Vec<_> = numbers.map(of).collect();
+        let work: f64 = jobs.iter().map(|(_, runs, part)| runs.0 as f64 / 1e6 * *part as f64).sum();
+        let least = jobs.iter().map(|(.., part)| part.div_ceil(WHOLE) as u32).max().unwrap_or(1);
+        PoolDemand { jobs, mean: work / WHOLE as f64 / subject.seconds(), least }
+    }
+
+    /// Where a search begins: at the mean demand, or as far above it as a plain queue needs to keep the targets.
+    pub(super) fn first_guess(&self, targets: &[Target], top: u32) -> u32 {
+        let (mut from, mut enough) = ((self.mean.ceil() as u32).max(self.least).min(top), top);
+        while from < enough {
+            let middle = from + (enough - from) / 2;
+            let waits = self.waits(middle);
+            if targets.iter().any(|target| target.is_missed_by(waits.iter().copied())) {
+                from = middle + 1;
+            } else {
+                enough = middle;
+            }
+        }
+        enough
+    }
+
+    /// The waits if jobs start in their order on so many nodes, which are always there.
+    fn waits(&self, nodes: u32) -> Vec<Micros> {
+        let (mut running, mut taken, mut now) = (BinaryHeap::new(), 0, Micros(0));
+        let wait = |(submitted, runs, part): &(Micros, Micros, u64)| {
+            now = now.max(*submitted);
+            while taken + part > u64::from(nodes) * WHOLE
+                && let Some(Reverse((end, freed))) = running.pop()
+            {
+                (now, taken) = (now.max(end), taken - freed);
+            }
+            running.push(Reverse((now.after(*runs), *part)));
+            taken += part;
+            now.since(*submitted)
+        };
+        self.jobs.iter().map(wait).collect()
+    }
+}

@@ -1,0 +1,135 @@
+//! Finds other ways to pay for the nodes that keep a wait: reserved, owned and low-priority.
+
+use tidegate_scheduler::resources::Tier;
+
+use super::effort::Halt;
+use super::find_nodes::NodeSearch;
+use super::low_priority;
+use super::offers::how_to_give;
+use super::search::{Found, fewest};
+use super::sizing::{NodeMix, Sizing, can_be_low_priority};
+use super::target::{Target, TargetLimit};
+
+/// A node is tried as reserved or owned from this part of the use at which that pays: boots and idle time count too.
+const NEARLY: f64 = 0.9;
+
+impl NodeSearch<'_, '_> {
+    /// The cheapest mix of reserved or owned nodes with on-demand ones, if a price makes it worth trying.
+    pub(super) fn committed(&mut self, waits: &[Target], found: &Found) -> Result<Option<Found>, Halt> {
+        let sizing = Sizing::of_nodes(self.scenario, self.survey);
+        let first: Vec<u32> = sizing.pools.iter().map(|pool| self.worth_committing(*pool, found)).collect();
+        if first.iter().all(|fixed| *fixed == 0) {
+            return Ok(None);
+        }
+        let with = |search: &mut Self, what, fixed: &[u32], near: &[u32]| {
+            let mixed = sizing.with(NodeMix::Beyond(fixed.to_vec(), Tier::Dedicated));
+            let effort = search.simulations.effort;
+            let found = effort.optional(what, || fewest(search.simulations, &mixed, waits, Some(near)))?;
+            Ok::<_, Halt>(
+                found.flatten().map(|found| (search.simulations.weekly_cost(&found.scenario), found)),
+            )
+        };
+        let Some(mut best) = with(self, "reserved or owned nodes", &first, &found.nodes)? else {
+            return Ok(None);
+        };
+        // Jobs do not move back to a node that becomes free, so the estimate can be a few nodes off.
+        let mut fixed = first.clone();
+        let can_vary = |at: &usize| first[*at] > 0 && !sizing.base.pools[sizing.pools[*at]].is_paid;
+        for (at, sign) in (0..first.len()).filter(can_vary).flat_map(|at| [(at, -1), (at, 1)]) {
+            loop {
+                let mut next = fixed.clone();
+                next[at] = fixed[at].saturating_add_signed(sign * (fixed[at] as i32 / 12).max(1));
+                match with(self, "more numbers of reserved or owned nodes", &next, &best.1.nodes)? {
+                    Some(other) if other.0 < best.0 => (best, fixed) = (other, next),
+                    _ => break,
+                }
+            }
+        }
+        Ok(Some(best.1))
+    }
+
+    /// How many nodes of a pool have so much work that they should be paid for around the clock.
+    fn worth_committing(&self, number: usize, found: &Found) -> u32 {
+        let pool = &self.scenario.pools[number];
+        let Some(rent) = self.scenario.size(&pool.size).and_then(|size| size.dedicated) else { return 0 };
+        if pool.is_paid {
+            return if self.buys { pool.max_nodes } else { 0 };
+        }
+        let price = self.survey.commitments[number].and_then(|commitment| commitment.hourly);
+        let figures = self.simulations.known(&found.scenario).first();
+        let (Some(price), Some(figures), false) = (price, figures, self.is_fallback(number)) else {
+            return 0;
+        };
+        let pays = |used: &&f64| **used * rent as f64 >= price as f64 * NEARLY;
+        if can_be_low_priority(pool) {
+            figures.use_of_nodes[number].iter().filter(pays).count() as u32
+        } else {
+            0
+        }
+    }
+
+    /// Whether other pools name this one, so that it must keep its name.
+    fn is_fallback(&self, number: usize) -> bool {
+        let name = &self.scenario.pools[number].name;
+        self.scenario.pools.iter().any(|pool| pool.policy.fallbacks.contains(name))
+    }
+
+    /// The same jobs with as many low-priority nodes as the delays allow, if that costs less.
+    pub(super) fn low_priority_instead(
+        &mut self,
+        delays: &[Target],
+        found: &Found,
+    ) -> Result<Option<Found>, Halt> {
+        let sizing = Sizing::of_nodes(self.scenario, self.survey);
+        let mut mixes = Vec::new();
+        if self.has_cheaper_nodes() {
+            mixes.push((NodeMix::DedicatedOf(found.nodes.clone()), vec![1; found.nodes.len()]));
+            if self.buys && !sizing.pools.iter().any(|pool| self.is_fallback(*pool)) {
+                mixes.push((
+                    NodeMix::Beyond(vec![0; found.nodes.len()], Tier::LowPriority),
+                    found.nodes.clone(),
+                ));
+            }
+        }
+        let (effort, mut best) = (self.simulations.effort, None);
+        let mut least = self.simulations.weekly_cost(&found.scenario);
+        for (mix, near) in mixes {
+            let search = || fewest(self.simulations, &sizing.with(mix), delays, Some(&near));
+            let Some(other) = effort.optional("more low-priority nodes", search)?.flatten() else { continue };
+            let cost = self.simulations.weekly_cost(&other.scenario);
+            if cost < least {
+                (least, best) = (cost, Some(other));
+            }
+        }
+        Ok(best)
+    }
+
+    /// Whether low-priority nodes could stand in for all that are chosen, and cost less.
+    pub(super) fn has_cheaper_nodes(&self) -> bool {
+        self.survey.pools.iter().map(|pool| &self.scenario.pools[*pool]).all(|pool| {
+            can_be_low_priority(pool) && self.scenario.size(&pool.size).is_some_and(low_priority::is_cheaper)
+        })
+    }
+
+    /// Names the size whose missing price keeps low-priority nodes from being tried.
+    pub(super) fn lacks_low_priority_price(&self) -> Option<String> {
+        let pools = self.survey.pools.iter().map(|pool| &self.scenario.pools[*pool]);
+        let mut sizes =
+            pools.filter(|pool| can_be_low_priority(pool)).filter_map(|pool| self.scenario.size(&pool.size));
+        let size = &sizes.find(|size| size.low_priority.is_none())?.name;
+        Some(format!(
+            "Low-priority nodes were not tried, since {size} has no low-priority price; {}",
+            how_to_give(size, "low_priority")
+        ))
+    }
+}
+
+/// The same target for the whole delay: a job that is evicted waits again.
+pub(super) fn as_delay(target: &Target) -> Target {
+    match target.limit {
+        TargetLimit::Wait { statistic, below } => {
+            Target { limit: TargetLimit::Delay { statistic, below }, ..target.clone() }
+        }
+        TargetLimit::Delay { .. } | TargetLimit::Cost { .. } => target.clone(),
+    }
+}

@@ -1,0 +1,142 @@
+//! What an answer begins with: one sentence, and the curve of cost against wait.
+
+use tidegate_scheduler::resources::Tier;
+
+use super::answer::{Answer, Choice};
+use super::simulations::limit;
+use super::target::{JobsOf, Statistic, TargetLimit};
+use super::words::{MOST_POOLS, columns};
+use crate::scenario::PlannedPool;
+use crate::summary::words::{number, span, value};
+use crate::summary::{SeedBand, Unit};
+
+/// The length of the bar of the longest wait.
+const BAR: f64 = 24.0;
+
+/// The nodes of these pools, such as `6 x D4s_v5 + 2 x NC6s_v3 low-priority`.
+pub(super) fn nodes(pools: &[&PlannedPool]) -> String {
+    let mut kinds: Vec<(String, u32)> = Vec::new();
+    for pool in pools {
+        let way = match pool.commitment {
+            _ if pool.is_paid => " owned",
+            Some(_) => " reserved",
+            None if pool.tier == Tier::LowPriority => " low-priority",
+            None => "",
+        };
+        let kind = format!("{}{way}", pool.size.trim_start_matches("Standard_"));
+        match kinds.iter_mut().find(|(known, _)| *known == kind) {
+            Some((_, nodes)) => *nodes += pool.max_nodes,
+            None => kinds.push((kind, pool.max_nodes)),
+        }
+    }
+    if kinds.len() > 2 * MOST_POOLS {
+        return format!(
+            "{} nodes in {} pools",
+            kinds.iter().map(|(_, nodes)| nodes).sum::<u32>(),
+            pools.len()
+        );
+    }
+    kinds.iter().map(|(kind, nodes)| format!("{nodes} x {kind}")).collect::<Vec<_>>().join(" + ")
+}
+
+/// The name and the band of the time that the answer is about.
+pub(super) fn wait(choice: &Choice) -> (&str, SeedBand) {
+    choice
+        .figures
+        .asked
+        .first()
+        .map_or(("p90 wait", choice.figures.p90_wait), |asked| (&asked.name, asked.seconds))
+}
+
+/// What to buy, what to ask for, what it costs and what it gives.
+pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
+    let question = &answer.question;
+    let Some(best) = &answer.best else {
+        let why =
+            answer.why_none.as_deref().unwrap_or("the search was stopped before it had found an answer");
+        let verdict = if question.is_about_a_change() { "not advised" } else { "nothing gives that" };
+        return format!("{question}: {verdict}: {why}.");
+    };
+    let mut text = if question.is_about_a_change() { format!("With {question}: ") } else { String::new() };
+    text.push_str(&best.nodes);
+    let vcpu = |of_family: bool| {
+        let requests = best.quota_requests.iter().filter(|request| request.family.is_some() == of_family);
+        requests.map(|request| request.vcpu).sum::<u64>()
+    };
+    if let Some(vcpu) = [vcpu(true), vcpu(false)].into_iter().find(|vcpu| *vcpu > 0) {
+        text.push_str(&format!(", ask for {} vCPU", number(vcpu as f64)));
+    }
+    text.push_str(&best.figures.cost.map_or(", at an unknown cost".to_owned(), |cost| {
+        format!(", {} a month", value(Unit::Dollars, super::monthly(cost.p50)))
+    }));
+    text.push_str(&format!("; {}", promise(best)));
+    if is_overloaded {
+        text.push_str(", and the queue grows for as long as runs come");
+    }
+    match answer.never_start.iter().map(|never| never.jobs).sum::<u64>() + best.figures.never_start {
+        0 => text + ".",
+        1 => text + "; 1 run can never start.",
+        runs => format!("{text}; {runs} runs can never start."),
+    }
+}
+
+/// A time that other seeds keep too: that of the worst seeds, and their spread once more.
+fn promise(best: &Choice) -> String {
+    let figures = &best.figures;
+    let Some(asked) = figures.asked.first().filter(|asked| !asked.seconds.at_least) else {
+        return format!("one of ten runs waits for {} or longer", in_words(figures.p90_wait.p50));
+    };
+    let SeedBand { p5, p95, .. } = asked.seconds;
+    let kept = limit(&asked.target);
+    let time = in_words(if p95 < kept { (2.0 * p95 - p5 + 1.0).min(kept) } else { p95 });
+    let (statistic, verb) = match asked.target.limit {
+        TargetLimit::Delay { statistic, .. } => (statistic, format!("end at most {time} late")),
+        TargetLimit::Wait { statistic, .. } => (statistic, format!("start within {time}")),
+        TargetLimit::Cost { .. } => (Statistic::P90, format!("start within {time}")),
+    };
+    let runs = match &asked.target.jobs {
+        JobsOf::Team(team) => format!("runs of team {team}"),
+        JobsOf::Pool(pool) if asked.name.contains(" for pool ") => format!("runs of pool {pool}"),
+        JobsOf::All | JobsOf::Pool(_) => "runs".to_owned(),
+    };
+    match statistic {
+        Statistic::Mean => format!("{runs} {verb} on average"),
+        Statistic::P50 => format!("half of the {runs} {verb}"),
+        Statistic::P90 => format!("nine of ten {runs} {verb}"),
+        Statistic::P95 => format!("95 of 100 {runs} {verb}"),
+        Statistic::P99 => format!("99 of 100 {runs} {verb}"),
+        Statistic::Worst => format!("all {runs} {verb}"),
+    }
+}
+
+/// A time in one unit, rounded up.
+fn in_words(seconds: f64) -> String {
+    let (unit, length) = match seconds {
+        ..120.0 => ("second", 1.0),
+        ..7_200.0 => ("minute", 60.0),
+        ..259_200.0 => ("hour", 3_600.0),
+        _ => ("day", 86_400.0),
+    };
+    let count = (seconds / length).ceil();
+    format!("{count} {unit}{}", if count == 1.0 { "" } else { "s" })
+}
+
+impl Answer {
+    /// The sentence and the curve, as a terminal shows them.
+    pub fn headline(&self) -> String {
+        if self.curve.len() < 2 {
+            return format!("{}\n", self.sentence);
+        }
+        let longest = self.curve.iter().map(|point| point.wait_seconds).fold(1.0, f64::max);
+        let rows = self.curve.iter().map(|point| {
+            vec![
+                format!("{} {}", if point.is_answer { '>' } else { ' ' }, point.what),
+                point.cost_per_month.map_or("unknown".to_owned(), |cost| value(Unit::Dollars, cost)),
+                span(point.wait_seconds),
+                "█".repeat((point.wait_seconds / longest * BAR).ceil() as usize),
+            ]
+        });
+        let headings = ["", "cost a month", &self.curve_shows, ""].map(str::to_owned).to_vec();
+        format!("{}\n\n{}", self.sentence, columns(&[headings].into_iter().chain(rows).collect::<Vec<_>>()))
+    }
+}

@@ -1,0 +1,249 @@
+//! Chooses VM sizes, and a pool for each kind of job, by an estimate of the cost. Simulations decide among the best.
+//!
+//! Jobs with GPUs and jobs without are kinds of their own. A kind is divided further if a few large jobs would otherwise
+//! make all nodes large. Each job goes to the cheapest of the sizes that holds it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use tidegate_scheduler::limits::agreed;
+
+use super::demand::{Spans, part};
+use super::low_priority;
+use super::offers::OfferedSize;
+use super::reply::Inquiry;
+use super::sizing::free_name;
+use super::subject::Subject;
+use crate::scenario::{PlannedPool, Scenario};
+use crate::workload::WorkloadJob;
+use tidegate_sim_base::Micros;
+
+/// The jobs with GPUs, and those without, get at most so many pools each.
+const MOST_SIZES: usize = 3;
+/// Each further pool must save this much.
+const FURTHER_POOL: f64 = 1.05;
+/// Sizes whose estimate is more than so many times the best one are not simulated.
+const DEARER: f64 = 1.5;
+/// No more sets of pools are simulated.
+const MOST_LAYOUTS: usize = 6;
+
+/// Sizes for one kind of job, the cheapest first, each with the most nodes that its jobs use at once.
+type SizeSet<'a> = Vec<(&'a OfferedSize, u32)>;
+/// What an hour of a size costs in a pool.
+type PriceOf<'a> = &'a dyn Fn(&OfferedSize, &PlannedPool) -> Option<u64>;
+
+/// The jobs of one pool with GPUs, or without.
+struct JobKind<'a> {
+    pool: usize,
+    jobs: Vec<&'a WorkloadJob>,
+    spans: Spans,
+    offered: Vec<&'a OfferedSize>,
+}
+
+/// Scenarios with other sizes and pools, the most promising first, and the pools that must stay as they are.
+pub(super) fn layouts(subject: &Subject<'_>, inquiry: &Inquiry<'_>) -> (Vec<Scenario>, Vec<String>) {
+    let scenario = inquiry.scenario;
+    let (mut kinds, mut notes) = (Vec::new(), Vec::new());
+    for (number, pool) in scenario.pools.iter().enumerate().filter(|(_, pool)| !pool.is_paid) {
+        match kinds_of(subject, inquiry, number) {
+            Ok(more) => kinds.extend(more),
+            Err(why) => notes.push(format!("Pool {} keeps its VM size: {why}.", pool.name)),
+        }
+    }
+    let listed = |offer: &OfferedSize, pool: &PlannedPool| pool.hourly_price(&offer.size);
+    let least =
+        |listed: Option<u64>, other: Option<u64>| listed.map(|price| price.min(other.unwrap_or(price)));
+    let ranked = |price: PriceOf<'_>| -> Vec<_> {
+        kinds.iter().map(|kind| kind.ranked(&scenario.pools[kind.pool], price)).collect()
+    };
+    let on_demand = ranked(&listed);
+    // Other sizes may be cheaper once they are reserved, owned or low-priority.
+    let mut ways = Vec::new();
+    if inquiry.offers.iter().any(|offer| offer.commitment().is_some()) {
+        ways.push(ranked(&|offer, pool| {
+            least(listed(offer, pool), offer.commitment().and_then(|c| c.hourly))
+        }));
+    }
+    if low_priority::is_known(scenario) {
+        ways.push(ranked(&|offer, pool| least(listed(offer, pool), offer.size.low_priority)));
+    }
+    let mut chosen: Vec<Vec<&SizeSet<'_>>> = [&on_demand]
+        .into_iter()
+        .chain(&ways)
+        .map(|way| way.iter().map(|sets| &sets[0].1).collect())
+        .collect();
+    let mut swaps = Vec::new();
+    for (at, sets) in on_demand.iter().enumerate() {
+        let near = sets[1..].iter().filter(|(cost, _)| *cost <= sets[0].0 * DEARER);
+        swaps.extend(near.map(|(cost, set)| (cost - sets[0].0, at, set)));
+    }
+    swaps.sort_by(|one, other| one.0.total_cmp(&other.0));
+    for (_, at, set) in swaps.into_iter().take(MOST_LAYOUTS) {
+        let mut sets = chosen[0].clone();
+        sets[at] = set;
+        chosen.push(sets);
+    }
+    let mut layouts = Vec::new();
+    for layout in chosen.iter().map(|sets| layout(inquiry, &kinds, sets)) {
+        if layouts.len() < MOST_LAYOUTS && !layouts.contains(&layout) {
+            layouts.push(layout);
+        }
+    }
+    (layouts, notes)
+}
+
+/// The kinds of a pool's jobs, or why its size must stay. Jobs that no size holds are of no kind.
+fn kinds_of<'a>(
+    subject: &Subject<'a>,
+    inquiry: &Inquiry<'a>,
+    number: usize,
+) -> Result<Vec<JobKind<'a>>, &'static str> {
+    let (scenario, jobs) = (inquiry.scenario, &subject.workload.jobs);
+    let pool = &scenario.pools[number];
+    let is_here = |job: &usize| subject.homes[*job] == number && jobs[*job].instances <= agreed::MEMBERS;
+    let numbers: Vec<usize> = (0..jobs.len()).filter(is_here).collect();
+    if numbers.is_empty() {
+        return Ok(Vec::new());
+    }
+    let is_fallback = scenario.pools.iter().any(|other| other.policy.fallbacks.contains(&pool.name));
+    if is_fallback || !pool.policy.fallbacks.is_empty() {
+        return Err("jobs move between it and its fallbacks");
+    }
+    if !inquiry.is_size_open && numbers.iter().any(|job| jobs[*job].whole_node) {
+        return Err("some of its jobs take whole nodes, and do not say what they need");
+    }
+    let has_gpus = scenario.size(&pool.size).is_some_and(|size| size.capacity.gpu_milli > 0);
+    let model = inquiry.offer(&pool.size).and_then(|offer| offer.gpu_model.as_ref());
+    let suits = |offer: &&OfferedSize| {
+        let is_alike = inquiry.is_size_open || !has_gpus || offer.gpu_model.as_ref() == model;
+        let is_priced = pool.hourly_price(&offer.size).is_some();
+        offer.can_be_chosen && is_priced && (offer.size.capacity.gpu_milli == 0 || is_alike)
+    };
+    let (plain, with_gpus): (Vec<_>, Vec<_>) =
+        inquiry.offers.iter().filter(suits).partition(|offer| offer.size.capacity.gpu_milli == 0);
+    let holds = |offered: &[&OfferedSize], job: usize| {
+        offered.iter().any(|offer| offer.size.capacity.fits(&jobs[job].needs))
+    };
+    let (small, others): (Vec<usize>, Vec<usize>) = numbers.into_iter().partition(|job| holds(&plain, *job));
+    let (large, unfit): (Vec<usize>, Vec<usize>) =
+        others.into_iter().partition(|job| holds(&with_gpus, *job));
+    if unfit.iter().any(|job| subject.can_start(*job)) {
+        return Err("no size with a known price holds all of its jobs");
+    }
+    // A node is also paid for while it boots, and while it is idle after its jobs.
+    let around = Micros::millis(pool.boot.0[pool.boot.0.len() / 2].0 + pool.idle.0.min(3_600_000));
+    let kind = |(numbers, offered): (Vec<usize>, Vec<&'a OfferedSize>)| {
+        let spans = numbers.iter().enumerate().map(|(at, job)| {
+            (at, jobs[*job].submitted, jobs[*job].submitted.after(subject.runs(*job)).after(around))
+        });
+        let (spans, jobs) = (Spans::of(spans), numbers.iter().map(|job| &jobs[*job]).collect());
+        (!numbers.is_empty()).then_some(JobKind { pool: number, jobs, spans, offered })
+    };
+    Ok([(small, plain), (large, with_gpus)].into_iter().filter_map(kind).collect())
+}
+
+impl<'a> JobKind<'a> {
+    /// Sets of sizes that hold all jobs, with their estimates, the cheapest first. There is at least one.
+    fn ranked(&self, pool: &PlannedPool, price: PriceOf<'_>) -> Vec<(f64, SizeSet<'a>)> {
+        let sizes = self.worth_their_price(pool, price);
+        let mut cover: Vec<usize> = Vec::new();
+        for job in &self.jobs {
+            let holds = |at: &usize| sizes[*at].1.size.capacity.fits(&job.needs);
+            if !cover.iter().any(holds) {
+                cover.extend((0..sizes.len()).find(holds));
+            }
+        }
+        let mut tried: BTreeMap<Vec<usize>, Option<(f64, SizeSet<'a>)>> = BTreeMap::new();
+        let mut next: Vec<Vec<usize>> = (0..sizes.len()).map(|at| vec![at]).chain([cover]).collect();
+        // Each round adds or replaces one size in the best set so far.
+        loop {
+            let before = tried.len();
+            for mut set in next {
+                set.sort_unstable();
+                set.dedup();
+                tried.entry(set).or_insert_with_key(|set| self.estimate(set.iter().map(|at| sizes[*at])));
+            }
+            let held = tried.iter().filter_map(|(set, estimate)| Some((set, estimate.as_ref()?)));
+            let best =
+                held.min_by(|one, other| one.1.0.total_cmp(&other.1.0).then(one.0.len().cmp(&other.0.len())));
+            let Some((best, _)) = best.filter(|_| tried.len() > before) else { break };
+            let places = 0..best.len() + usize::from(best.len() < MOST_SIZES);
+            let with = |place: usize, size: usize| {
+                best.iter()
+                    .enumerate()
+                    .filter(|(at, _)| *at != place)
+                    .map(|(_, size)| *size)
+                    .chain([size])
+                    .collect()
+            };
+            next = places.flat_map(|place| (0..sizes.len()).map(move |size| with(place, size))).collect();
+        }
+        let mut ranked: Vec<(f64, SizeSet<'a>)> = tried.into_values().flatten().collect();
+        ranked.sort_by(|one, other| one.0.total_cmp(&other.0));
+        ranked.dedup_by(|one, other| one.1 == other.1);
+        ranked
+    }
+
+    /// The sizes that no other beats in price and in each resource, with their prices, the cheapest first.
+    fn worth_their_price(&self, pool: &PlannedPool, price: PriceOf<'_>) -> Vec<(u64, &'a OfferedSize)> {
+        let mut all: Vec<(u64, &OfferedSize)> =
+            self.offered.iter().filter_map(|offer| Some((price(offer, pool)?, *offer))).collect();
+        // Among equals: the size of today, then one that can be low-priority, then the latest series.
+        all.sort_by_key(|(price, OfferedSize { size, .. })| {
+            let order = (size.name != pool.size, size.low_priority.is_none(), Reverse(size.name.clone()));
+            (*price, Reverse(size.capacity), order)
+        });
+        let mut worth: Vec<(u64, &OfferedSize)> = Vec::new();
+        for (price, offer) in all {
+            if !worth.iter().any(|(_, cheaper)| cheaper.size.capacity.fits(&offer.size.capacity)) {
+                worth.push((price, offer));
+            }
+        }
+        worth
+    }
+
+    /// What the jobs cost on these sizes if none waits, and the sizes that get jobs; `None` if a job fits into none.
+    fn estimate(&self, sizes: impl Iterator<Item = (u64, &'a OfferedSize)>) -> Option<(f64, SizeSet<'a>)> {
+        let sizes: Vec<(u64, &OfferedSize)> = sizes.collect();
+        let place = |job: &&WorkloadJob| {
+            let at = sizes.iter().position(|(_, offer)| offer.size.capacity.fits(&job.needs))?;
+            Some((at, part(job, &sizes[at].1.size.capacity)))
+        };
+        let places: Vec<(usize, u64)> = self.jobs.iter().map(place).collect::<Option<_>>()?;
+        let (mut cost, mut used) = (0.0, Vec::new());
+        for (at, (price, offer)) in sizes.into_iter().enumerate() {
+            if places.iter().any(|(place, _)| *place == at) {
+                let busy = self.spans.busy(|job| if places[job].0 == at { places[job].1 } else { 0 });
+                cost += price as f64 * busy.iter().sum::<f64>();
+                used.push((offer, (busy.len() as u32).clamp(1, agreed::INSTANCES)));
+            }
+        }
+        Some((used.iter().fold(cost, |cost, _| cost * FURTHER_POOL), used))
+    }
+}
+
+/// The scenario in which each kind has pools of these sizes, in the place of the pool that has its jobs today.
+fn layout(inquiry: &Inquiry<'_>, kinds: &[JobKind<'_>], sets: &[&SizeSet<'_>]) -> Scenario {
+    let today = inquiry.scenario;
+    let mut layout = today.clone();
+    for (number, pool) in today.pools.iter().enumerate().rev() {
+        let of_pool = kinds.iter().zip(sets).filter(|(kind, _)| kind.pool == number);
+        let sizes: Vec<_> = of_pool.flat_map(|(_, set)| set.iter()).collect();
+        for (at, (OfferedSize { size, .. }, nodes)) in sizes.iter().enumerate() {
+            let mut new =
+                PlannedPool { size: size.name.clone(), min_nodes: 0, max_nodes: *nodes, ..pool.clone() };
+            // A pool that exists keeps its name only with its size.
+            let is_other = if inquiry.is_new { sizes.len() > 1 } else { size.name != pool.size };
+            if is_other {
+                let kind = if size.capacity.gpu_milli > 0 { "gpu" } else { "cpu" };
+                new.name = free_name(&layout, format!("{}-{kind}", pool.name));
+                new.instead_of = Some(pool.name.clone());
+            }
+            layout.pools.splice(number + at..number + at.max(1), [new]);
+            if layout.size(&size.name).is_none() {
+                layout.sizes.push(size.clone());
+            }
+        }
+    }
+    layout
+}

@@ -1,0 +1,27 @@
+//! Tells in the middle of a simulation that a target cannot be kept any more.
+
+use super::simulations::TargetSet;
+use super::subject::Subject;
+use super::target::Target;
+use crate::cluster::{Fate, SimulatedJob};
+use tidegate_sim_base::Micros;
+
+/// Whether the demand is missed, however soon all other jobs start. A delay is never shorter than the wait.
+pub(super) fn is_lost(subject: &Subject<'_>, demand: &TargetSet, jobs: &[SimulatedJob], now: Micros) -> bool {
+    // A seed submits each job up to this much later than the workload says.
+    let later = Micros::millis(subject.free.shake.0.saturating_add(subject.free.resolution.0));
+    let waited = |number: usize| {
+        let (job, submitted) = (&jobs[number], subject.workload.jobs[number].submitted);
+        match (job.outcome.started, job.fate) {
+            (Some(started), _) => started.since(submitted).min(Micros::millis(job.waits.total().0)),
+            (None, Fate::Waiting) => now.since(submitted.after(later)),
+            (None, _) => Micros(0),
+        }
+    };
+    demand.targets.iter().any(|target: &Target| {
+        let group = (demand.pool, subject.team_number(&target.jobs));
+        let counts =
+            |number: &usize| !subject.leaves_out(*number) && subject.groups(*number).any(|of| of == group);
+        target.is_missed_by((0..jobs.len()).filter(counts).map(waited))
+    })
+}

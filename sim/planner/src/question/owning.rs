@@ -1,0 +1,84 @@
+//! Tells from which use reserving or owning a node pays. No price is assumed for either.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use super::offers::how_to_give;
+use super::reply::Inquiry;
+use super::simulations::Simulations;
+use super::sizing::can_be_low_priority;
+use crate::scenario::Scenario;
+use crate::summary::{Unit, words::value};
+
+/// What decides whether the nodes of a pool should be rented by the hour.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Owning {
+    pub pool: String,
+    pub size: String,
+    /// What an hour of a dedicated VM costs, in dollars.
+    pub on_demand: f64,
+    /// The part of the time in which the first, the second and each further node has work.
+    pub use_of_nodes: Vec<f64>,
+    /// The use from which a reserved node pays; `None` if its price was not given.
+    pub reserving_pays_from: Option<f64>,
+    /// The same for a machine of one's own.
+    pub owning_pays_from: Option<f64>,
+}
+
+/// The same for each of these pools of `layout` that rents dedicated VMs at a known price, with the jobs as `best` runs them.
+pub(super) fn owning(
+    inquiry: &Inquiry<'_>,
+    simulations: &Simulations<'_>,
+    (layout, pools): (&Scenario, &[usize]),
+    best: &Scenario,
+) -> Vec<Owning> {
+    let of = |number: &usize| {
+        let pool = Some(&layout.pools[*number]).filter(|pool| can_be_low_priority(pool))?;
+        let rent = layout.size(&pool.size)?.dedicated.filter(|rent| *rent > 0)? as f64;
+        let (offer, first) = (inquiry.offer(&pool.size), &best.pools[*number]);
+        let further = best.pools[layout.pools.len()..]
+            .iter()
+            .filter(|more| first.policy.fallbacks.contains(&more.name));
+        let nodes = first.max_nodes + further.map(|more| more.max_nodes).sum::<u32>();
+        let used = &simulations.known(best).first()?.use_of_nodes[*number];
+        Some(Owning {
+            pool: pool.name.clone(),
+            size: pool.size.clone(),
+            on_demand: rent / 1e6,
+            use_of_nodes: used.iter().copied().take(nodes as usize).collect(),
+            reserving_pays_from: offer.and_then(|offer| offer.reserved).map(|price| price as f64 / rent),
+            owning_pays_from: offer.and_then(|offer| offer.owned).map(|price| price as f64 / rent),
+        })
+    };
+    pools.iter().filter_map(of).collect()
+}
+
+impl fmt::Display for Owning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Owning { pool, size, use_of_nodes: used, .. } = self;
+        let percent = |part: f64| value(Unit::Part, part);
+        let ways = [("Reserving", self.reserving_pays_from), ("Owning", self.owning_pays_from)];
+        let given = ways.into_iter().filter_map(|(way, from)| Some((way, from?))).map(|(way, from)| {
+            let busy = used.iter().filter(|used| **used >= from).count();
+            format!(
+                "{way} a {size} pays from a use of {}, which {busy} of the {} nodes for {pool} reach.",
+                percent(from),
+                used.len()
+            )
+        });
+        let given: Vec<String> = given.collect();
+        if !given.is_empty() {
+            return f.write_str(&given.join(" "));
+        }
+        let first = used.first().copied().unwrap_or(0.0);
+        write!(
+            f,
+            "Reserving or owning the busiest node of {pool}, which has work {} of the time, pays below {} a month. No such \
+             price is known; {}, or `owned`.",
+            percent(first),
+            value(Unit::Dollars, super::monthly(first * self.on_demand * 168.0)),
+            how_to_give(size, "reserved")
+        )
+    }
+}

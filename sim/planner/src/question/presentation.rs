@@ -1,0 +1,244 @@
+//! Makes an answer of what a search has found: each scenario gets its figures, commands and files.
+
+use tidegate_scheduler::resources::Resources;
+
+use super::answer::{Answer, Choice, CurvePoint};
+use super::commands::ScenarioChange;
+use super::effort::Halt;
+use super::figures::choice_figures;
+use super::forms::Question;
+use super::owning::owning;
+use super::reply::{AnswerError, Contender, Inquiry};
+use super::simulations::Simulations;
+use super::survey::{never_start, pools_in_question};
+use super::target::Target;
+use super::{headline, obstacle, words};
+use crate::scenario::{PlannedPool, Scenario};
+
+/// So many other sets of sizes are shown beside the cheapest.
+const RUNNERS_UP: usize = 2;
+
+/// How the scenarios of one question are shown.
+pub(super) struct Presentation<'a> {
+    pub(super) question: &'a Question,
+    pub(super) inquiry: &'a Inquiry<'a>,
+    /// Whether the planner has chosen the sizes.
+    pub(super) buys: bool,
+    /// False once the search was stopped: then only figures that are known already are shown.
+    pub(super) is_complete: bool,
+}
+
+impl Presentation<'_> {
+    /// The answer of the first contender, with the others beside it. `today` simulates the scenario as it was given.
+    pub(super) fn answer<'s>(
+        mut self,
+        mut contenders: Vec<Contender<'s>>,
+        mut today: Simulations<'s>,
+        mut notes: Vec<String>,
+    ) -> Result<Answer, AnswerError> {
+        let Contender { layout, mut simulations, survey, findings, .. } = contenders.remove(0);
+        let (effort, targets, pools) = (simulations.effort, &findings.targets, &survey.pools);
+        let few = effort.seeds_of_others;
+        let best = self.choice(&mut simulations, (findings.best.as_ref(), pools), targets, effort.seeds)?;
+        let one_less = self.choice(&mut simulations, (findings.less.as_ref(), pools), targets, few)?;
+        let given = Some(self.inquiry.scenario).filter(|_| self.inquiry.has_today);
+        let of_today = pools_in_question(&today.subject, &self.question.targets);
+        let same = if given == Some(&layout) { &mut simulations } else { &mut today };
+        let today = self.choice(same, (given, &of_today), targets, few)?;
+        let mut others: Vec<Choice> = Vec::new();
+        for other in &findings.others {
+            if [&best, &one_less, &today]
+                .into_iter()
+                .flatten()
+                .chain(&others)
+                .all(|shown| shown.scenario != *other)
+            {
+                others.extend(self.choice(&mut simulations, (Some(other), pools), targets, few)?);
+            }
+        }
+        for Contender { simulations, survey, findings, .. } in contenders.iter_mut().take(RUNNERS_UP) {
+            others.extend(self.choice(
+                simulations,
+                (findings.best.as_ref(), &survey.pools),
+                &findings.targets,
+                0,
+            )?);
+        }
+        let mut around = Vec::new();
+        for near in &findings.around {
+            let seeds = if effort.allows(few) { few } else { 0 };
+            around.extend(self.choice(&mut simulations, (Some(near), pools), targets, seeds)?);
+        }
+        if findings.around.is_empty() {
+            around.extend([&one_less, &today].into_iter().flatten().chain(&others).cloned());
+        }
+        let shown = [&best, &today]
+            .into_iter()
+            .flatten()
+            .chain(&others)
+            .filter(|choice| choice.figures.cost.is_none());
+        let unknown = shown
+            .filter_map(|choice| obstacle::unknown_price(&choice.scenario, choice.scenario.pools.iter()))
+            .next();
+        let is_told = |unknown: &String| findings.why_none.as_ref() == Some(unknown);
+        notes.extend(unknown.filter(|unknown| !is_told(unknown)).map(|unknown| format!("Here {unknown}.")));
+        notes.extend(best.iter().flat_map(|best| self.notes(&best.scenario, &simulations)));
+        notes.extend(
+            effort
+                .skipped
+                .borrow()
+                .iter()
+                .map(|what| format!("To keep the search short, {what} were not tried.")),
+        );
+        if !self.is_complete {
+            notes.push("The search was stopped: there may be a better answer.".to_owned());
+        }
+        let advised = findings.best.as_ref().filter(|_| !self.question.is_about_a_change());
+        let mut answer = Answer {
+            question: self.question.clone(),
+            sentence: String::new(),
+            curve: best.as_ref().map(|best| curve(best, &around)).unwrap_or_default(),
+            curve_shows: best.as_ref().map(|best| headline::wait(best).0.to_owned()).unwrap_or_default(),
+            never_start: never_start(&simulations.subject),
+            owning: advised
+                .map(|best| owning(self.inquiry, &simulations, (&layout, pools), best))
+                .unwrap_or_default(),
+            targets: findings.targets,
+            why_none: findings.why_none,
+            best,
+            one_less,
+            today,
+            others,
+            notes,
+            simulations: effort.done.get(),
+            ended_early: effort.ended_early.get(),
+            is_complete: self.is_complete,
+        };
+        answer.sentence = headline::sentence(&answer, findings.is_overloaded);
+        Ok(answer)
+    }
+
+    /// A scenario with the figures of at least so many seeds; `None` if none is known.
+    fn choice(
+        &mut self,
+        simulations: &mut Simulations<'_>,
+        (scenario, pools): (Option<&Scenario>, &[usize]),
+        targets: &[Target],
+        seeds: u32,
+    ) -> Result<Option<Choice>, AnswerError> {
+        let Some(scenario) = scenario else { return Ok(None) };
+        if self.is_complete {
+            match simulations.simulate(scenario, seeds) {
+                Err(Halt::Stopped) => self.is_complete = false,
+                simulated => drop(simulated?),
+            }
+        }
+        let figures = choice_figures(simulations, (scenario, pools), (targets, &self.question.targets));
+        let change =
+            ScenarioChange { before: self.inquiry.scenario, after: scenario, is_new: self.inquiry.is_new };
+        let today = &self.inquiry.scenario.pools;
+        let is_shown =
+            |(number, pool): &(usize, &PlannedPool)| pools.contains(number) || !today.contains(pool);
+        let shown: Vec<&PlannedPool> =
+            scenario.pools.iter().enumerate().filter(is_shown).map(|(_, pool)| pool).collect();
+        Ok(figures.map(|figures| Choice {
+            what: words::describe(&change, &shown, self.buys),
+            nodes: headline::nodes(&shown),
+            commands: change.commands(),
+            files: change.files(),
+            quota_requests: change.requests(),
+            figures,
+            scenario: scenario.clone(),
+        }))
+    }
+
+    /// What a reader must know of the pools of the answer.
+    fn notes(&self, best: &Scenario, simulations: &Simulations<'_>) -> Vec<String> {
+        let mut notes = Vec::new();
+        let capacity =
+            |pool: &PlannedPool| best.size(&pool.size).map_or(Resources::default(), |size| size.capacity);
+        let is_fallback =
+            |pool: &PlannedPool| best.pools.iter().any(|other| other.policy.fallbacks.contains(&pool.name));
+        for today in &self.inquiry.scenario.pools {
+            let is_heir = |pool: &&PlannedPool| {
+                pool.name == today.name || pool.instead_of.as_ref() == Some(&today.name)
+            };
+            let heirs: Vec<&PlannedPool> =
+                best.pools.iter().filter(is_heir).filter(|pool| !is_fallback(pool)).collect();
+            if heirs.iter().any(|pool| pool.name != today.name) {
+                let heirs: Vec<String> =
+                    heirs.iter().map(|pool| format!("{} ({})", pool.name, capacity(pool))).collect();
+                notes.push(format!(
+                    "In place of {}, each run must name in `compute:` the first pool that holds it: {}.",
+                    today.name,
+                    heirs.join(", ")
+                ));
+            }
+            let Some(pool) = best.pools.iter().find(|pool| pool.name == today.name && today.is_paid) else {
+                continue;
+            };
+            if let Some(hourly) = pool.commitment.and_then(|commitment| commitment.hourly) {
+                let added = pool.max_nodes - today.max_nodes;
+                let price = hourly as f64 / 1e6 * f64::from(pool.max_nodes) / f64::from(added);
+                let is_given = self.inquiry.offer(&pool.size).is_some_and(|offer| offer.owned.is_some());
+                let whose = if is_given {
+                    "as given"
+                } else {
+                    "the price of such a VM; `owned` in `--prices FILE` gives yours"
+                };
+                notes.push(format!(
+                    "Pool {} has {} machines that are paid for. Each further one counts around the clock with ${price:.3} an hour, {whose}.",
+                    pool.name, today.max_nodes
+                ));
+            }
+        }
+        let subject = &simulations.subject;
+        let is_left = |number: &usize| subject.free.pools[*number].is_paid && subject.homes.contains(number);
+        if subject.free.pools.iter().any(|pool| !pool.is_paid)
+            && (0..subject.free.pools.len()).any(|pool| is_left(&pool))
+        {
+            notes.push(
+                "Pools of machines that are paid for stay as they are, and their jobs are not judged."
+                    .to_owned(),
+            );
+        }
+        if self.buys {
+            let models = best.pools.iter().filter_map(|pool| {
+                let model = self
+                    .inquiry
+                    .offer(&pool.size)?
+                    .gpu_model
+                    .as_ref()
+                    .filter(|_| self.inquiry.is_size_open)?;
+                Some(format!(" Any GPU counts as one, and {} has {model}.", pool.size))
+            });
+            let models: std::collections::BTreeSet<String> = models.collect();
+            notes.push(format!(
+                "Runs are taken to be as fast on each size that holds them.{} `--sizes A,B` names the sizes to choose from.",
+                models.into_iter().collect::<String>()
+            ));
+        }
+        notes
+    }
+}
+
+/// The answer among its neighbours, the longest wait first.
+fn curve(best: &Choice, around: &[Choice]) -> Vec<CurvePoint> {
+    let point = |choice: &Choice, is_answer| CurvePoint {
+        what: choice.nodes.clone(),
+        cost_per_month: choice.figures.cost.map(|cost| super::monthly(cost.p50)),
+        wait_seconds: headline::wait(choice).1.p50,
+        is_answer,
+    };
+    let mut points = vec![point(best, true)];
+    for near in around.iter().filter(|near| near.figures.never_start == 0) {
+        if points.iter().all(|point| point.what != near.nodes) {
+            points.push(point(near, false));
+        }
+    }
+    let cost = |point: &CurvePoint| point.cost_per_month.unwrap_or(0.0);
+    points.sort_by(|one, other| {
+        other.wait_seconds.total_cmp(&one.wait_seconds).then(cost(one).total_cmp(&cost(other)))
+    });
+    points
+}
