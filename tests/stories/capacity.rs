@@ -1,5 +1,6 @@
 //! Evictions, runs that need several nodes at once, and plans for them.
 
+mod buying;
 mod evictions;
 mod gangs;
 mod planner;

@@ -178,6 +178,7 @@ pages! {
     monitoring: "docs/monitoring.md",
     benchmarks: "docs/benchmarks.md",
     capacity_planner: "docs/capacity-planner.md",
+    what_to_buy: "docs/what-to-buy.md",
     checkpoints: "docs/checkpoints.md",
     cluster: "docs/cluster.md",
     controllers: "docs/controllers.md",

@@ -3,7 +3,7 @@
 use super::effort::Halt;
 use super::measure::SimulationFigures;
 use super::search::Found;
-use super::simulations::{ONE_IN, Simulations};
+use super::simulations::{FEW_SEEDS, Simulations};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::outcome::Measured;
 use crate::scenario::Scenario;
@@ -63,8 +63,7 @@ pub(super) fn promise(
         let target = Target { limit: with(Micros(0)), jobs: JobsOf::All };
         let value = |simulation: &SimulationFigures| simulation.value(subject, &target, Some(*pool));
         let values = band(figures.iter().map(value));
-        // A few seeds do not show the worst that others will bring.
-        let most = if figures.len() < ONE_IN { 2.0 * values.p95 - values.p5 } else { values.p95 };
+        let most = if figures.len() < FEW_SEEDS { 2.0 * values.p95 - values.p5 } else { values.p95 };
         if most.is_finite() {
             let minutes = (most / MINUTE).floor() as u64 + 1;
             let jobs = match pools {

@@ -168,9 +168,10 @@ impl Presentation<'_> {
             if heirs.iter().any(|pool| pool.name != today.name) {
                 let heirs: Vec<String> =
                     heirs.iter().map(|pool| format!("{} ({})", pool.name, capacity(pool))).collect();
+                let instead = format!(" in place of {}", today.name);
                 notes.push(format!(
-                    "In place of {}, each run must name in `compute:` the first pool that holds it: {}.",
-                    today.name,
+                    "Each run must name in `compute:` the first pool that holds it{}: {}.",
+                    if self.inquiry.has_today { &*instead } else { "" },
                     heirs.join(", ")
                 ));
             }
@@ -227,7 +228,7 @@ fn curve(best: &Choice, around: &[Choice]) -> Vec<CurvePoint> {
     let point = |choice: &Choice, is_answer| CurvePoint {
         what: choice.nodes.clone(),
         cost_per_month: choice.figures.cost.map(|cost| super::monthly(cost.p50)),
-        wait_seconds: headline::wait(choice).1.p50,
+        wait_seconds: headline::wait(choice).1.p50.round(),
         is_answer,
     };
     let mut points = vec![point(best, true)];

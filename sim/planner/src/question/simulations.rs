@@ -15,8 +15,10 @@ use crate::cluster::{SimulationProgress, simulate_unless};
 use crate::scenario::Scenario;
 use crate::study::{Jobs, StudyWorkload};
 
-/// One of so many seeds may miss a target. Fewer seeds must all keep it, with their spread to spare.
-pub(super) const ONE_IN: usize = 10;
+/// One of so many seeds may miss a target.
+pub(super) const ONE_IN: usize = 20;
+/// Fewer seeds do not show the worst that others will bring, so they must keep a target with their spread to spare.
+pub(super) const FEW_SEEDS: usize = 10;
 
 /// Targets that must all be kept by the jobs of one pool, or by all jobs together.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,7 +126,8 @@ impl<'a> Simulations<'a> {
             let (subject, figures) = (&self.subject, self.known(scenario));
             let is_kept = |demand: &TargetSet| {
                 let missed = figures.iter().filter(|simulation| !demand.is_kept(subject, simulation));
-                missed.count() <= may_miss && (may_miss > 0 || demand.has_margin(subject, figures))
+                missed.count() <= may_miss
+                    && (all as usize >= FEW_SEEDS || demand.has_margin(subject, figures))
             };
             kept = demands.iter().map(is_kept).collect();
             if !kept.contains(&true) {

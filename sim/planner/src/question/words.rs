@@ -65,8 +65,13 @@ impl Answer {
             named.chain(self.others.iter().map(|choice| (other, choice))).collect();
         let Some((_, top)) = choices.first() else { return Vec::new() };
         let mut times: Vec<&str> = top.figures.asked.iter().map(|asked| &*asked.name).collect();
-        let usual: Vec<&str> =
-            ["p90 wait", "p90 delay"].into_iter().filter(|name| !times.contains(name)).collect();
+        // Without evictions, a delay is the wait.
+        let is_evicted = choices.iter().any(|(_, choice)| choice.figures.evictions.p95 > 0.0);
+        let usual: Vec<&str> = ["p90 wait", "p90 delay"]
+            .into_iter()
+            .take(1 + usize::from(is_evicted))
+            .filter(|name| !times.contains(name))
+            .collect();
         times.extend(usual);
         let row = |(name, choice): &(&str, &Choice)| {
             let figures = &choice.figures;
@@ -132,7 +137,7 @@ impl fmt::Display for Answer {
                 writeln!(f, "  That is what there is: nothing has to change.")?;
             }
         } else {
-            writeln!(f, "{}", self.sentence)?;
+            writeln!(f, "{}: what was tried", self.question)?;
         }
         f.write_str(&columns(&self.table()))?;
         self.remarks().iter().try_for_each(|remark| writeln!(f, "{remark}"))

@@ -1,6 +1,8 @@
 //! Questions to the capacity planner: the commands of an answer do what it promises, and a question without an answer says
 //! why.
 
+mod buying;
+mod changes;
 mod judge;
 mod no_answer;
 mod promises;
@@ -9,8 +11,9 @@ mod typed_commands;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use tidegate_planner::question::{Answer, AnswerError, SearchProgress, answer};
+use tidegate_planner::question::{Answer, AnswerError, Inquiry, SearchProgress, answer};
 use tidegate_planner::scenario::{PlannedPool, PlannedQuota, PricedSize, Scenario, Seeds};
+use tidegate_planner::study::{Jobs, StudyWorkload};
 use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::Millis;
@@ -67,11 +70,21 @@ fn unwatched(_: SearchProgress) -> ControlFlow<()> {
     ControlFlow::Continue(())
 }
 
+fn trace(workload: &Workload) -> Jobs {
+    Jobs { source: StudyWorkload::Trace(Arc::new(workload.clone())), load: 100 }
+}
+
+/// A question about a cluster that has these pools.
+fn inquiry<'a>(scenario: &'a Scenario, jobs: &'a Jobs) -> Inquiry<'a> {
+    let (is_new, is_size_open, has_today) = (false, false, true);
+    Inquiry { scenario, jobs, offers: &[], is_new, is_size_open, has_today, threads: 2, watch: &unwatched }
+}
+
 fn ask(question: &str, scenario: &Scenario, workload: &Workload) -> Result<Answer, AnswerError> {
     let question = question.parse().unwrap_or_else(|error| panic!("{error}"));
-    let answer = answer(&question, scenario, workload, 2, &unwatched);
+    let answer = answer(&question, &inquiry(scenario, &trace(workload)));
     match &answer {
-        Ok(answer) => println!("{answer}"),
+        Ok(answer) => println!("{}{answer}", answer.headline()),
         Err(error) => println!("{question}: {error}"),
     }
     answer

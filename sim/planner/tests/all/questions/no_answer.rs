@@ -44,11 +44,6 @@ fn a_cost_without_prices_is_unknown() {
     let answer = ask("p90 wait < 1h", &scenario, &jobs()).expect("the question can be asked");
     assert_eq!(answer.best.expect("nodes").figures.cost, None);
     assert!(answer.notes.iter().any(|note| note.contains("Standard_D8s_v3")), "{:?}", answer.notes);
-    scenario.pools[0].is_paid = true;
-    let answer = ask("p90 wait < 1h", &scenario, &jobs()).expect("the question can be asked");
-    let cost =
-        answer.best.expect("nodes").figures.cost.expect("machines that are paid for cost nothing more");
-    assert_eq!(cost.p95, 0.0);
 }
 
 #[test]

@@ -3,12 +3,12 @@
 use std::ops::ControlFlow;
 
 use tidegate_planner::cluster::simulate_seeds;
-use tidegate_planner::question::{Choice, FORMS, SearchProgress, Target, answer};
+use tidegate_planner::question::{Choice, FORMS, Inquiry, SearchProgress, Target, answer};
 use tidegate_planner::scenario::{Scenario, Seeds};
 
 use super::judge::keeps;
 use super::typed_commands::apply;
-use super::{ask, cluster, jobs};
+use super::{ask, cluster, inquiry, jobs, trace};
 
 /// In how many of 20 other seeds the commands of a choice keep the targets.
 fn kept(choice: &Choice, targets: &[Target], scenario: &Scenario) -> usize {
@@ -32,7 +32,7 @@ fn each_form_is_answered_with_commands_that_keep_their_promise() {
         let (with, without) =
             (kept(&best, &answer.targets, &scenario), kept(&less, &answer.targets, &scenario));
         println!("{}: kept with {with} of 20 other seeds, with one less {without}\n", form.example);
-        assert!(with > 10 && without < 10, "{}: {with} and {without} of 20", form.example);
+        assert!(with >= 16 && without < 16, "{}: {with} and {without} of 20", form.example);
     }
 }
 
@@ -41,7 +41,7 @@ fn an_answer_does_not_depend_on_the_number_of_threads() {
     let (workload, scenario) = (jobs(), cluster());
     let question = "p90 wait < 1h".parse().expect("a question");
     let [one, four] = [1, 4].map(|threads| {
-        let answer = answer(&question, &scenario, &workload, threads, &super::unwatched);
+        let answer = answer(&question, &Inquiry { threads, ..inquiry(&scenario, &trace(&workload)) });
         serde_json::to_string(&answer.expect("an answer")).expect("an answer can be written")
     });
     assert_eq!(one, four);
@@ -54,7 +54,9 @@ fn a_stopped_search_keeps_what_it_has_found() {
     let stops = |progress: SearchProgress| {
         if progress.done >= 8.0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
-    let stopped = answer(&question, &scenario, &workload, 1, &stops).expect("something was found");
+    let stopped =
+        answer(&question, &Inquiry { threads: 1, watch: &stops, ..inquiry(&scenario, &trace(&workload)) })
+            .expect("something was found");
     let best = stopped.best.expect("the best until then");
     println!("{}", best.what);
     assert!(!stopped.is_complete);

@@ -1,0 +1,245 @@
+//! What to buy: the search finds what trying everything finds, within its budget of simulations.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex};
+
+use tidegate_planner::cluster::{ClusterOutcome, simulate};
+use tidegate_planner::question::{Answer, Inquiry, OfferedSize, SearchProgress, answer};
+use tidegate_planner::scenario::{
+    Commitment, CommitmentKind, PlannedPool, PricedSize, Scenario, Seeds, Spread,
+};
+use tidegate_planner::study::{Jobs, StudyWorkload};
+use tidegate_planner::workload::generate::{JobSize, RunTimes};
+use tidegate_planner::workload::{Generator, Workload, WorkloadJob};
+use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::time::Millis;
+use tidegate_sim_base::{Micros, Random};
+
+use super::judge::keeps;
+use super::{MINUTE, inquiry, trace};
+
+/// Sizes by name, vCPU, GPUs and cents an hour, the cheapest first.
+const SIZES: [(&str, u32, u32, u64); 6] = [
+    ("c2", 2, 0, 11),
+    ("c4", 4, 0, 17),
+    ("c8", 8, 0, 36),
+    ("g1", 4, 1, 90),
+    ("c32", 32, 0, 130),
+    ("g8", 40, 8, 2200),
+];
+
+fn needs(vcpu: u32, gpus: u32) -> Resources {
+    Resources { vcpu, memory_mib: 0, gpu_milli: gpus * 1000 }
+}
+
+fn offers() -> Vec<OfferedSize> {
+    let offer = |(name, vcpu, gpus, cents): (&str, u32, u32, u64)| {
+        let (name, family, capacity) = (name.to_owned(), name[..1].to_owned(), needs(vcpu, gpus));
+        OfferedSize::new(PricedSize {
+            name,
+            family,
+            capacity,
+            dedicated: Some(cents * 10_000),
+            low_priority: None,
+        })
+    };
+    SIZES.map(offer).to_vec()
+}
+
+/// Jobs of about an hour that come so many seconds apart, with what `kind` makes of their numbers.
+fn workload(seed: u64, (count, apart): (usize, u64), kind: impl Fn(usize) -> Resources) -> Workload {
+    let (mut random, mut now) = (Random::new(seed), 0);
+    let job = |number| {
+        now += random.exponential(apart * 1000);
+        WorkloadJob {
+            name: Arc::from(format!("job-{number}")),
+            submitted: Micros::millis(now),
+            instances: 1,
+            needs: kind(number),
+            runs: Micros::millis(random.exponential(60 * MINUTE).max(1)),
+            ..WorkloadJob::default()
+        }
+    };
+    Workload { jobs: (0..count).map(job).collect(), ..Workload::default() }
+}
+
+/// Pools that leave nothing to chance.
+fn scenario(pools: Vec<PlannedPool>) -> Scenario {
+    Scenario { sizes: offers().into_iter().map(|offer| offer.size).collect(), pools, ..Scenario::default() }
+}
+
+fn buy(question: &str, today: &Scenario, jobs: &Jobs, offers: &[OfferedSize]) -> Answer {
+    let inquiry =
+        Inquiry { offers, is_new: true, is_size_open: true, has_today: false, ..inquiry(today, jobs) };
+    let answer = answer(&question.parse().expect("a question"), &inquiry).expect("an answer");
+    println!("{}{answer}", answer.headline());
+    answer
+}
+
+fn largest() -> Scenario {
+    scenario(vec![PlannedPool::new("main", "g8", 1)])
+}
+
+fn run(workload: &Workload, scenario: &Scenario, seed: u64) -> ClusterOutcome {
+    simulate(workload, scenario, seed, &|_| ControlFlow::Continue(())).expect("the scenario is valid")
+}
+
+/// Whether nine of ten of these jobs start within an hour.
+fn start_soon(outcome: &ClusterOutcome, jobs: &[usize]) -> bool {
+    let soon = jobs.iter().filter(|job| outcome.jobs[**job].waits.total() < Millis(60 * MINUTE)).count();
+    soon * 10 >= jobs.len() * 9
+}
+
+fn cost(outcome: &ClusterOutcome) -> u64 {
+    outcome.cost().expect("prices are known").total()
+}
+
+/// The least cost of all sets of sizes with all numbers of nodes. Pools share nothing, so each has its own best number.
+fn cheapest_of_all(workload: &Workload) -> u64 {
+    let of_set = |set: u32| {
+        let sizes: Vec<_> =
+            SIZES.iter().enumerate().filter(|(at, _)| set >> at & 1 == 1).map(|(_, size)| size).collect();
+        let mut jobs = vec![Vec::new(); sizes.len()];
+        for (number, job) in workload.jobs.iter().enumerate() {
+            jobs[sizes.iter().position(|size| needs(size.1, size.2).fits(&job.needs))?].push(number);
+        }
+        if jobs.iter().any(Vec::is_empty) {
+            return None;
+        }
+        let with =
+            |nodes| scenario(sizes.iter().map(|size| PlannedPool::new(size.0, size.0, nodes)).collect());
+        let outcomes: Vec<ClusterOutcome> = (1..=8).map(|nodes| run(workload, &with(nodes), 1)).collect();
+        let least = |pool: usize| {
+            let kept = outcomes.iter().filter(|outcome| start_soon(outcome, &jobs[pool]));
+            kept.map(|outcome| outcome.pools[pool].cost.expect("a price").total()).min()
+        };
+        (0..sizes.len()).map(least).sum::<Option<u64>>()
+    };
+    (1..1 << SIZES.len()).filter_map(of_set).min().expect("some sizes hold all jobs")
+}
+
+#[test]
+fn the_search_finds_the_cheapest_sizes_that_trying_everything_finds() {
+    let kinds: [(&str, fn(usize) -> Resources); 4] = [
+        ("alike", |_| needs(2, 0)),
+        ("one with eight GPUs", |job| if job == 40 { needs(8, 8) } else { needs(4, 0) }),
+        ("one with many processors", |job| if job == 40 { needs(32, 0) } else { needs(2, 0) }),
+        ("of three kinds", |job| [needs(1, 0), needs(4, 0), needs(2, 1)][job % 3]),
+    ];
+    for (seed, (name, kind)) in (1..).zip(kinds) {
+        let workload = workload(seed, (80, 1200), kind);
+        let best = buy("what should we buy", &largest(), &trace(&workload), &offers()).best.expect("a plan");
+        let (found, least) = (cost(&run(&workload, &best.scenario, 1)), cheapest_of_all(&workload));
+        // One node more can save a boot by chance.
+        assert!(
+            found <= least + least / 200,
+            "{name}: {} costs {found}, and the cheapest {least}",
+            best.what
+        );
+    }
+}
+
+#[test]
+fn one_large_job_gets_a_pool_of_its_own_and_files_to_apply() {
+    let workload = workload(7, (120, 900), |job| if job == 60 { needs(8, 8) } else { needs(4, 0) });
+    let answer = buy("p90 wait < 1h", &largest(), &trace(&workload), &offers());
+    let best = answer.best.as_ref().expect("a plan");
+    let [cpu, gpu] = best.scenario.pools.as_slice() else { panic!("two pools: {}", best.what) };
+    assert_eq!((&*cpu.size, &*gpu.size, gpu.max_nodes), ("c4", "g8", 1));
+    let begin = format!("{} x c4 + 1 x g8, ask for {} vCPU, $", cpu.max_nodes, cpu.max_nodes * 4 + 40);
+    assert!(
+        answer.sentence.starts_with(&begin)
+            && answer.sentence.contains("a month; nine of ten runs start within")
+    );
+    let files: Vec<&str> = best.files.iter().map(|file| &*file.name).collect();
+    assert_eq!(
+        files,
+        [
+            "quota-local-c-dedicated.yml",
+            "quota-local-g-dedicated.yml",
+            "pool-main-cpu.yml",
+            "pool-main-gpu.yml"
+        ]
+    );
+    let at = answer.curve.iter().position(|point| point.is_answer).expect("the answer is on its curve");
+    assert!(answer.curve[at - 1].wait_seconds > 3600.0 && answer.curve[at + 1].wait_seconds < 3600.0);
+    assert!(answer.owning.iter().all(|of| of.owning_pays_from.is_none()), "no price is invented");
+    assert!(answer.to_string().contains("No such price is known; `--prices FILE`"));
+}
+
+#[test]
+fn the_search_owns_as_many_nodes_as_trying_everything_does() {
+    let workload = workload(3, (150, 900), |_| needs(4, 0));
+    let offers = [OfferedSize { owned: Some(70_000), reserved: Some(119_000), ..offers().swap_remove(1) }];
+    let answer = buy("what should we buy", &largest(), &trace(&workload), &offers);
+    let mixed = |(owned, rented): (u32, u32)| {
+        let commitment = Some(Commitment { kind: CommitmentKind::Owned, hourly: Some(70_000) });
+        let mut own = PlannedPool { min_nodes: owned, commitment, ..PlannedPool::new("own", "c4", owned) };
+        own.policy.fallbacks.extend((rented > 0).then(|| "rented".to_owned()));
+        let pools = [own, PlannedPool::new("rented", "c4", rented)];
+        run(&workload, &scenario(pools.into_iter().filter(|pool| pool.max_nodes > 0).collect()), 1)
+    };
+    let all: Vec<usize> = (0..150).collect();
+    let outcomes = (0..8).flat_map(|owned| (0..8).map(move |rented| (owned, rented))).skip(1).map(mixed);
+    let least = outcomes.filter(|outcome| start_soon(outcome, &all)).map(|outcome| cost(&outcome)).min();
+    let best = answer.best.as_ref().expect("a plan");
+    assert!(best.nodes.contains("c4 owned"), "{}", best.nodes);
+    assert_eq!(Some(cost(&run(&workload, &best.scenario, 1))), least);
+    let text = answer.owning[0].to_string();
+    assert!(
+        text.contains("Reserving a c4 pays from a use of 70 %")
+            && text.contains("Owning a c4 pays from a use of 41 %")
+    );
+}
+
+#[test]
+fn a_question_on_ten_thousand_jobs_takes_at_most_thirty_simulations() {
+    let workload = workload(5, (10_000, 60), |job| needs([4, 4, 2][job % 3], 0));
+    let mut offers = offers();
+    offers[1].reserved = Some(110_000);
+    let mut today = Scenario { shake: Millis(MINUTE), ..largest() };
+    today.pools[0].boot = Spread([1, 2, 4].map(|minutes| Millis(minutes * MINUTE)).to_vec());
+    // The watch is told a whole number before each simulation, so it counts them by itself.
+    let begun = Mutex::new(BTreeSet::new());
+    let watch = |progress: SearchProgress| {
+        begun.lock().expect("no panic").insert(progress.done as u32);
+        ControlFlow::Continue(())
+    };
+    let jobs = trace(&workload);
+    let inquiry =
+        Inquiry { offers: &offers, is_new: true, threads: 1, watch: &watch, ..inquiry(&today, &jobs) };
+    let answer = answer(&"what should we buy".parse().expect("a question"), &inquiry).expect("an answer");
+    println!("{}{answer}", answer.headline());
+    let json = serde_json::to_value(&answer).expect("an answer can be written");
+    assert_eq!(json["simulations"], begun.lock().expect("no panic").len());
+    assert!(answer.simulations <= 30 && answer.ended_early > 0 && answer.curve.len() >= 4);
+    let best = answer.best.expect("a plan");
+    assert!(
+        keeps(&answer.targets, &workload, &run(&workload, &best.scenario, 1001)),
+        "another seed keeps it"
+    );
+}
+
+#[test]
+fn an_answer_about_drawn_jobs_holds_for_other_draws() {
+    let generator = Generator {
+        length: Micros::seconds(86_400),
+        begins: None,
+        hourly: vec![4.0],
+        runs: RunTimes::Exponential(Micros::seconds(3600)),
+        overestimate: 1,
+        sizes: vec![(1, JobSize { instances: 1, needs: needs(4, 0) })],
+        teams: Vec::new(),
+    };
+    let jobs = Jobs { source: StudyWorkload::Drawn(Arc::new(generator)), load: 100 };
+    let today = Scenario { seeds: Seeds { first: 1, count: 20 }, ..largest() };
+    let answer = buy("p90 wait < 30min", &today, &jobs, &offers()[1..2]);
+    let best = answer.best.expect("a plan");
+    let is_kept = |seed: &u64| {
+        let workload = jobs.of_seed(*seed).expect("jobs can be drawn");
+        keeps(&answer.targets, &workload, &run(&workload, &best.scenario, *seed))
+    };
+    let kept = (1001..1041).filter(is_kept).count();
+    assert!(kept >= 32, "{kept} of 40 other draws keep it");
+}

@@ -1,0 +1,93 @@
+//! An answer shows what was asked for, advises only what helps, and names what it cannot know.
+
+use tidegate_planner::question::Answer;
+use tidegate_planner::scenario::{PlannedQuota, Scenario};
+use tidegate_scheduler::resources::Tier;
+
+use super::{ask, cluster, jobs};
+
+fn asked(question: &str, change: impl FnOnce(&mut Scenario)) -> Answer {
+    let mut scenario = cluster();
+    scenario.seeds.count = 2;
+    change(&mut scenario);
+    ask(question, &scenario, &jobs()).expect("the question can be asked")
+}
+
+#[test]
+fn the_table_and_the_sentence_have_the_figure_that_was_asked_for() {
+    let answer = asked("average wait < 10 minutes for team vision", |_| {});
+    assert_eq!(answer.table()[0][1], "mean wait for team vision");
+    assert!(
+        answer.sentence.contains("runs of team vision start within")
+            && answer.sentence.ends_with("on average.")
+    );
+    assert!(answer.best.expect("nodes").figures.asked[0].seconds.p95 < 600.0);
+}
+
+#[test]
+fn low_priority_nodes_are_counted_among_enough_nodes_if_today_has_too_few() {
+    let answer = asked("how much low-priority, p90 delay < 2h", |scenario| {
+        (scenario.pools[0].min_nodes, scenario.pools[0].max_nodes) = (0, 2);
+    });
+    let nodes: u32 =
+        answer.best.expect("more nodes keep it").scenario.pools.iter().map(|pool| pool.max_nodes).sum();
+    assert!(nodes > 5, "{nodes}");
+}
+
+#[test]
+fn a_quota_that_does_not_bind_is_not_asked_for() {
+    let roomy = asked("+8 vcpu of standardDSv3Family", |scenario| scenario.quotas[0].vcpu = 200);
+    assert!(roomy.to_string().contains("This quota does not bind"));
+    let best = roomy.best.expect("one more node helps");
+    assert_eq!((best.quota_requests.len(), best.commands.len()), (0, 1), "{:?}", best.commands);
+    let narrow = asked("+8 vcpu of standardDSv3Family", |scenario| {
+        scenario.pools[0].min_nodes = 0;
+        scenario.quotas.push(PlannedQuota { family: None, ..scenario.quotas[0].clone() });
+    });
+    assert!(narrow.best.is_none() && narrow.sentence.contains("not advised: this shortens no wait"));
+    assert!(narrow.to_string().contains("Another quota binds first: 48 vCPU of all families."));
+}
+
+#[test]
+fn too_little_is_called_overloaded_and_not_best() {
+    for question in ["-16 vcpu of standardDSv3Family", "-2 nodes"] {
+        let answer = asked(question, |_| {});
+        assert!(
+            answer.sentence.ends_with("the queue grows for as long as runs come."),
+            "{}",
+            answer.sentence
+        );
+        assert!(answer.table()[1][0].starts_with("with it: 4 nodes"));
+    }
+}
+
+#[test]
+fn only_the_machines_of_today_are_paid_for() {
+    let answer = asked("p90 wait < 10min", |scenario| scenario.pools[0].is_paid = true);
+    let best = answer.best.expect("machines");
+    let added = f64::from(best.scenario.pools[0].max_nodes - 6);
+    let cost = best.figures.cost.expect("a VM's price stands in").p50;
+    assert!(added > 0.0 && (cost - added * 0.384 * 168.0).abs() < 0.01, "{added} machines cost {cost}");
+    assert!(answer.notes.iter().any(|note| note.contains("$0.384 an hour, the price of such a VM")));
+    assert!(
+        best.commands.iter().all(|command| !command.contains("max_instances")),
+        "a pool of machines has no such key"
+    );
+}
+
+#[test]
+fn a_missing_low_priority_price_is_named_with_the_option_that_gives_it() {
+    for (question, tier) in [
+        ("cost < 200/week", Tier::Dedicated),
+        ("cost < 200/week", Tier::LowPriority),
+        ("how much low-priority, p90 delay < 9h", Tier::Dedicated),
+    ] {
+        let answer = asked(question, |scenario| {
+            (scenario.sizes[0].low_priority, scenario.pools[0].tier) = (None, tier)
+        });
+        assert!(
+            (answer.headline() + &answer.to_string())
+                .contains("`--prices FILE` gives it, with a line `Standard_D8s_v3: {low_priority: ")
+        );
+    }
+}
