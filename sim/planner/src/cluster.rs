@@ -43,6 +43,7 @@ pub use simulation::{SimulationError, SimulationProgress, Watch, simulate};
 pub use waits::{Limit, WaitsByLimit};
 pub use window::CostWindow;
 
+pub(super) use ledger::{part_of_vm, work_of};
 pub(super) use shakes::shakes;
 pub(super) use simulation::simulate_unless;
 pub(super) use submission::{misfits, open_pools};

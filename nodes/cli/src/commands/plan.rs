@@ -7,6 +7,7 @@ mod caution;
 mod evictions;
 mod file;
 mod history;
+mod node_time;
 mod nodes;
 mod policy;
 mod printed;
@@ -101,7 +102,7 @@ impl PlanArgs {
         let simulations = questions.is_empty() || self.reports.are_wanted() || !self.compare_with.is_empty();
         let report =
             study.report(&self.simulation, answers, (simulations, self.reports.are_wanted()), &progress)?;
-        self.reports.write(&report)?;
+        self.reports.write(&report, |to| study.write_jobs(to, &self.simulation, &progress))?;
         for (folder, answer) in self.write.iter().zip(&report.answers) {
             answer_files::write(folder, answer, global)?;
         }
@@ -155,6 +156,7 @@ impl PlanArgs {
             seeds: None,
             assumptions,
             has_history: false,
+            recorded: None,
         })
     }
 }

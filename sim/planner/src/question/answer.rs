@@ -20,6 +20,8 @@ pub struct Answer {
     pub curve: Vec<CurvePoint>,
     /// Which wait the curve shows, such as `p90 wait`.
     pub curve_shows: String,
+    /// The time in which the jobs came, in seconds. Costs of a week or a month are for jobs that go on like this.
+    pub window_seconds: f64,
     /// Jobs that no VM of their pool can hold, whatever is bought. They come first, and count in no figure.
     pub never_start: Vec<NeverStart>,
     /// What [`Answer::best`] keeps: the targets of the question, or those that the planner has found for it.

@@ -12,6 +12,7 @@ use crate::summary::{SeedBand, Unit};
 
 /// The length of the bar of the longest wait.
 const BAR: f64 = 24.0;
+const DAY: f64 = 86_400.0;
 
 /// The nodes of these pools, such as `6 x D4s_v5 + 2 x NC6s_v3 low-priority`.
 pub(super) fn nodes(pools: &[&PlannedPool]) -> String {
@@ -67,7 +68,7 @@ pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
         text.push_str(&format!(", ask for {} vCPU", number(vcpu as f64)));
     }
     text.push_str(&best.figures.cost.map_or(", at an unknown cost".to_owned(), |cost| {
-        format!(", {} a month", value(Unit::Dollars, super::monthly(cost.p50)))
+        format!(", {} {}", answer.dollars(super::monthly(cost.p50)), answer.cost_is_for())
     }));
     text.push_str(&format!("; {}", promise(best)));
     if is_overloaded {
@@ -115,13 +116,25 @@ fn in_words(seconds: f64) -> String {
         ..120.0 => ("second", 1.0),
         ..7_200.0 => ("minute", 60.0),
         ..259_200.0 => ("hour", 3_600.0),
-        _ => ("day", 86_400.0),
+        _ => ("day", DAY),
     };
     let count = (seconds / length).ceil();
     format!("{count} {unit}{}", if count == 1.0 { "" } else { "s" })
 }
 
 impl Answer {
+    /// What the costs of the sentence and the curve are for. The jobs of some hours say nothing of a month.
+    pub fn cost_is_for(&self) -> &'static str {
+        if self.window_seconds < DAY { "for these runs" } else { "a month" }
+    }
+
+    /// The cost of a month, as the sentence and the curve tell it.
+    pub fn dollars(&self, per_month: f64) -> String {
+        let months =
+            if self.window_seconds < DAY { self.window_seconds / super::monthly(7.0 * DAY) } else { 1.0 };
+        value(Unit::Dollars, per_month * months)
+    }
+
     /// The sentence and the curve, as a terminal shows them.
     pub fn headline(&self) -> String {
         if self.curve.len() < 2 {
@@ -131,12 +144,13 @@ impl Answer {
         let rows = self.curve.iter().map(|point| {
             vec![
                 format!("{} {}", if point.is_answer { '>' } else { ' ' }, point.what),
-                point.cost_per_month.map_or("unknown".to_owned(), |cost| value(Unit::Dollars, cost)),
+                point.cost_per_month.map_or("unknown".to_owned(), |cost| self.dollars(cost)),
                 span(point.wait_seconds),
                 "█".repeat((point.wait_seconds / longest * BAR).ceil() as usize),
             ]
         });
-        let headings = ["", "cost a month", &self.curve_shows, ""].map(str::to_owned).to_vec();
+        let headings =
+            ["", &format!("cost {}", self.cost_is_for()), &self.curve_shows, ""].map(str::to_owned).to_vec();
         format!("{}\n\n{}", self.sentence, columns(&[headings].into_iter().chain(rows).collect::<Vec<_>>()))
     }
 }

@@ -99,6 +99,7 @@ impl Presentation<'_> {
             sentence: String::new(),
             curve: best.as_ref().map(|best| curve(best, &around)).unwrap_or_default(),
             curve_shows: best.as_ref().map(|best| headline::wait(best).0.to_owned()).unwrap_or_default(),
+            window_seconds: simulations.subject.seconds(),
             never_start: never_start(&simulations.subject),
             owning: advised
                 .map(|best| owning(self.inquiry, &simulations, (&layout, pools), best))

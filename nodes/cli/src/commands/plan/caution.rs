@@ -1,5 +1,6 @@
 //! What a reader must know of a replay, because its jobs were recorded elsewhere.
 
+use tidegate_planner::cluster::CostWindow;
 use tidegate_planner::report::{PlanPart, words::span};
 use tidegate_planner::scenario::Scenario;
 use tidegate_planner::summary::Figure;
@@ -14,25 +15,17 @@ const LONGEST: Millis = Millis::seconds(7 * 24 * 3600);
 
 /// Lets the cluster fill up before jobs are judged, and says so.
 pub(super) fn warm_up(scenario: &mut Scenario, workload: &Workload) -> Option<String> {
-    let submitted = workload.jobs.last().map_or(0, |job| job.submitted.0 / 1000);
-    if submitted < LONG.0 {
+    let window = CostWindow::of(workload, scenario);
+    let time = Millis(window.length().0 / PART).min(LONGEST);
+    let until = window.from.after(time);
+    // A batch of long jobs has a long window too, and would be left out whole.
+    let middle = workload.jobs.get(workload.jobs.len() / 2)?;
+    if window.length() < LONG || middle.submitted.0 / 1000 < until.0 {
         return None;
     }
-    scenario.warm_up = Millis(submitted / PART).min(LONGEST);
-    let time = span(scenario.warm_up.0 as f64 / 1000.0);
-    Some(format!("The cluster is empty at first, so jobs of the first {time} are simulated and not judged."))
-}
-
-/// What the jobs of some hours cost says little of a week.
-pub(super) fn short_record(workload: &Workload) -> Option<String> {
-    let submitted = workload.jobs.last().map_or(0.0, |job| job.submitted.0 as f64 / 1e6);
-    (submitted < LONGEST.0 as f64 / 1000.0).then(|| {
-        format!(
-            "The jobs came within {}. `Cost a week` is what a whole week of such jobs would cost, even if the nodes could not \
-             do them all in a week.",
-            span(submitted)
-        )
-    })
+    scenario.warm_up = until;
+    let time = span(time.0 as f64 / 1000.0);
+    Some(format!("The cluster is empty at first, so the waits of the first {time} are not judged."))
 }
 
 /// People would not have submitted the same jobs if these had waited much longer.
@@ -50,4 +43,28 @@ pub(super) fn longer_waits(workload: &Workload, plan: &PlanPart) -> Option<Strin
             span(simulated)
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tidegate_planner::Micros;
+    use tidegate_planner::workload::WorkloadJob;
+
+    #[test]
+    fn the_warm_up_begins_with_the_jobs_and_leaves_most_of_them() {
+        const DAY: u64 = 24 * 3600;
+        let until = |days: &[u64]| {
+            let job = |day: &u64| WorkloadJob {
+                submitted: Micros::seconds(day * DAY),
+                runs: Micros::seconds(7 * DAY),
+                ..WorkloadJob::default()
+            };
+            let mut scenario = Scenario::default();
+            warm_up(&mut scenario, &Workload { jobs: days.iter().map(job).collect(), ..Workload::default() });
+            scenario.warm_up
+        };
+        assert_eq!(until(&[100, 105, 110, 115]), Millis::seconds(101 * DAY));
+        assert_eq!(until(&[100, 100]), Millis(0));
+    }
 }

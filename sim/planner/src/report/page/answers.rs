@@ -1,6 +1,7 @@
 //! The questions that were asked, with what to buy.
 
 use super::super::PlanReport;
+use super::verdicts::with_code;
 use super::{curve, escape, table};
 use crate::question::Answer;
 
@@ -13,7 +14,7 @@ pub(super) fn headlines(report: &PlanReport) -> String {
             Some(_) if answer.question.is_about_a_change() || !answer.never_start.is_empty() => "",
             Some(_) => " good",
         };
-        let sentence = escape(&answer.sentence);
+        let sentence = with_code(&answer.sentence);
         format!("<section><p class=\"sentence{class}\">{sentence}</p>\n{}</section>\n", curve::curve(answer))
     };
     report.answers.iter().map(headline).collect()
@@ -38,6 +39,6 @@ fn answer(answer: &Answer) -> String {
     if let Some(headings) = rows.next() {
         text.push_str(&table(&headings, rows));
     }
-    let notes: String = answer.remarks().iter().map(|note| format!("<li>{}</li>", escape(note))).collect();
+    let notes: String = answer.remarks().iter().map(|note| format!("<li>{}</li>", with_code(note))).collect();
     text + &format!("<ul class=\"remarks\">{notes}</ul></section>\n")
 }

@@ -1,9 +1,8 @@
 //! The curve of cost against wait around an answer. Its labels are text of the page, which stays readable on a phone.
 
-use super::super::words::{span, value};
+use super::super::words::span;
 use super::{escape, table};
 use crate::question::{Answer, CurvePoint};
-use crate::summary::Unit;
 
 /// The points keep this much of the width, in percent, away from each side.
 const MARGIN: f64 = 6.0;
@@ -17,17 +16,22 @@ pub(super) fn curve(answer: &Answer) -> String {
     }
     let shows = escape(&answer.curve_shows);
     let row = |(at, point): (usize, &CurvePoint)| {
-        let cost = point.cost_per_month.map_or("unknown".to_owned(), |cost| value(Unit::Dollars, cost));
-        let cells = [format!("{}. {}", at + 1, escape(&point.what)), cost, span(point.wait_seconds)];
+        let cost = point.cost_per_month.map_or("unknown".to_owned(), |cost| answer.dollars(cost));
+        let cells = [format!("{}: {}", letter(at), escape(&point.what)), cost, span(point.wait_seconds)];
         cells.map(|cell| if point.is_answer { format!("<b>{cell}</b>") } else { cell }).to_vec()
     };
-    let headings = ["nodes".to_owned(), "cost a month".to_owned(), shows.clone()];
-    chart(&answer.curve, &shows).unwrap_or_default()
-        + &table(&headings, answer.curve.iter().enumerate().map(row))
+    let headings = ["nodes".to_owned(), format!("cost {}", answer.cost_is_for()), shows.clone()];
+    chart(answer, &shows).unwrap_or_default() + &table(&headings, answer.curve.iter().enumerate().map(row))
+}
+
+/// The name of a point. A number would be taken for one of nodes.
+fn letter(at: usize) -> char {
+    ('A'..='Z').nth(at).unwrap_or('Z')
 }
 
 /// Waits are on a logarithmic axis, since a node less often multiplies them.
-fn chart(points: &[CurvePoint], shows: &str) -> Option<String> {
+fn chart(answer: &Answer, shows: &str) -> Option<String> {
+    let (points, period) = (&answer.curve, answer.cost_is_for());
     let costs: Vec<f64> = points.iter().map(|point| point.cost_per_month).collect::<Option<_>>()?;
     let top = Some(costs.iter().copied().fold(0.0, f64::max) * ABOVE).filter(|top| *top > 0.0)?;
     let log = |seconds: f64| libm::log(seconds + 60.0);
@@ -39,14 +43,14 @@ fn chart(points: &[CurvePoint], shows: &str) -> Option<String> {
         let y = 100.0 - 100.0 * cost / top;
         path.push_str(&format!("{}{x:.1} {y:.1}", if at == 0 { 'M' } else { 'L' }));
         let class = if point.is_answer { " class=\"chosen\"" } else { "" };
-        dots.push_str(&format!("<b{class} style=\"left:{x:.1}%;top:{y:.1}%\">{}</b>", at + 1));
+        dots.push_str(&format!("<b{class} style=\"left:{x:.1}%;top:{y:.1}%\">{}</b>", letter(at)));
     }
-    let [top, half] = [top, top / 2.0].map(|cost| value(Unit::Dollars, cost));
+    let [top, half] = [top, top / 2.0].map(|cost| answer.dollars(cost));
     Some(format!(
-        "<h3>Cost a month against {shows}</h3>\n<div class=\"chart\"><div class=\"high\"><span>{top}</span><span>{half}</span>\
+        "<h3>Cost {period} against {shows}</h3>\n<div class=\"chart\"><div class=\"high\"><span>{top}</span><span>{half}</span>\
          <span>$0</span></div><div class=\"curve\"><svg viewBox=\"0 0 100 100\" preserveAspectRatio=\"none\" role=\"img\" \
          aria-label=\"Cost against wait; the table below has the figures\"><path class=\"nodes\" d=\"{path}\"/></svg>{dots}</div>\
-         <div class=\"long\"><span>{}</span><span></span><span>{}</span></div></div>\n",
+         <div class=\"long\"><span>{}</span><span>logarithmic</span><span>{}</span></div></div>\n",
         span(shortest),
         span(longest)
     ))
