@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 
 use super::reply::AnswerError;
 use crate::cluster::SimulationError;
+use crate::workload::WorkloadJob;
 use crate::workload::generate::GeneratorError;
 
 /// A question may simulate about so many jobs in all.
@@ -63,11 +64,18 @@ pub(super) struct SearchEffort<'a> {
     pub(super) ended_early: Cell<u32>,
     is_optional: Cell<bool>,
     /// What the budget did not pay for.
-    pub(super) skipped: RefCell<BTreeSet<&'static str>>,
+    skipped: RefCell<BTreeSet<&'static str>>,
 }
 
 impl<'a> SearchEffort<'a> {
-    pub(super) fn new(jobs: usize, seeds: u32, threads: usize, watch: SearchWatch<'a>) -> SearchEffort<'a> {
+    pub(super) fn new(
+        jobs: &[WorkloadJob],
+        seeds: u32,
+        threads: usize,
+        watch: SearchWatch<'a>,
+    ) -> SearchEffort<'a> {
+        // A distributed job takes as long to simulate as several small ones.
+        let jobs: usize = jobs.iter().map(|job| job.instances.div_ceil(4).max(1) as usize).sum();
         let budget = (JOBS / jobs.max(1)).max(SIMULATIONS) as u32;
         let seeds = seeds.min(budget / 10);
         SearchEffort {
@@ -101,6 +109,14 @@ impl<'a> SearchEffort<'a> {
         }
         self.done.set(self.done.get() + count);
         Ok(tell)
+    }
+
+    /// Says what the search has left out.
+    pub(super) fn notes(&self, is_complete: bool) -> Vec<String> {
+        let skipped = self.skipped.borrow();
+        let skipped = skipped.iter().map(|what| format!("To keep the search short, {what} were not tried."));
+        let stopped = "The search was stopped: there may be a better answer.";
+        skipped.chain((!is_complete).then(|| stopped.to_owned())).collect()
     }
 
     /// Searches for something that an answer can do without; `None` if the budget does not pay for it.

@@ -7,13 +7,47 @@ use super::find_nodes::NodeSearch;
 use super::low_priority;
 use super::offers::how_to_give;
 use super::search::{Found, fewest};
+use super::simulations::TargetSet;
 use super::sizing::{NodeMix, Sizing, can_be_low_priority};
 use super::target::{Target, TargetLimit};
 
 /// A node is tried as reserved or owned from this part of the use at which that pays: boots and idle time count too.
 const NEARLY: f64 = 0.9;
 
+/// More nodes than keep the wait are advised only for less than this part of the cost.
+const SAVES: f64 = 0.99;
+
 impl NodeSearch<'_, '_> {
+    /// More nodes than keep the wait, if they cost less: nodes are idle while a distributed job waits for further ones.
+    pub(super) fn more_for_less(&mut self, waits: &[Target], found: &Found) -> Result<Option<Found>, Halt> {
+        let cost = |search: &Self, found: &Found| search.simulations.known(&found.scenario).first()?.cost;
+        let Some((mut least, unlimited)) = cost(self, found).zip(self.survey.cost) else { return Ok(None) };
+        if !self.buys
+            || unlimited >= least * SAVES
+            || self.survey.pools.iter().any(|pool| self.scenario.pools[*pool].is_paid)
+        {
+            return Ok(None);
+        }
+        let (sizing, effort) = (Sizing::of_nodes(self.scenario, self.survey), self.simulations.effort);
+        let demands = TargetSet::of_pools(&self.simulations.subject, &sizing.pools, waits);
+        let search = || {
+            let mut best = None;
+            for quarters in 1..=4 {
+                let between = |(pool, nodes): (&usize, &u32)| {
+                    nodes + (self.survey.most_vms[*pool].saturating_sub(*nodes) * quarters).div_ceil(4)
+                };
+                let more = sizing.found(sizing.pools.iter().zip(&found.nodes).map(between).collect());
+                self.simulations.simulate(&more.scenario, 1)?;
+                if let Some(cost) = cost(self, &more).filter(|cost| *cost < least * SAVES) {
+                    (least, best) = (cost, Some(more));
+                }
+            }
+            let Some(best) = best else { return Ok(None) };
+            Ok((!self.simulations.confirm(&best.scenario, &demands)?.contains(&false)).then_some(best))
+        };
+        Ok(effort.optional("more nodes than keep the wait", search)?.flatten())
+    }
+
     /// The cheapest mix of reserved or owned nodes with on-demand ones, if a price makes it worth trying.
     pub(super) fn committed(&mut self, waits: &[Target], found: &Found) -> Result<Option<Found>, Halt> {
         let sizing = Sizing::of_nodes(self.scenario, self.survey);

@@ -90,6 +90,7 @@ impl NodeSearch<'_, '_> {
         lower_shared_quotas(self.simulations, &sizing, waits, &mut found)?;
         let delays: Vec<Target> = waits.iter().map(as_delay).collect();
         let mut ways = vec![(found.clone(), waits)];
+        ways.extend(self.more_for_less(waits, &found)?.map(|more| (more, waits)));
         ways.extend(self.committed(waits, &found)?.map(|mixed| (mixed, waits)));
         // What is cheaper only by an assumption is no more than a hint, unless nothing else is cheap enough.
         if low_priority::is_known(self.scenario) || self.cheapest(&mut ways, costs)?.is_none() {

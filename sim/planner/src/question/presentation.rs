@@ -47,22 +47,14 @@ impl Presentation<'_> {
         let today = self.choice(same, (given, &of_today), targets, few)?;
         let mut others: Vec<Choice> = Vec::new();
         for other in &findings.others {
-            if [&best, &one_less, &today]
-                .into_iter()
-                .flatten()
-                .chain(&others)
-                .all(|shown| shown.scenario != *other)
-            {
+            let shown = [&best, &one_less, &today].into_iter().flatten().chain(&others);
+            if shown.into_iter().all(|shown| shown.scenario != *other) {
                 others.extend(self.choice(&mut simulations, (Some(other), pools), targets, few)?);
             }
         }
         for Contender { simulations, survey, findings, .. } in contenders.iter_mut().take(RUNNERS_UP) {
-            others.extend(self.choice(
-                simulations,
-                (findings.best.as_ref(), &survey.pools),
-                &findings.targets,
-                0,
-            )?);
+            let found = (findings.best.as_ref(), &*survey.pools);
+            others.extend(self.choice(simulations, found, &findings.targets, 0)?);
         }
         let mut around = Vec::new();
         for near in &findings.around {
@@ -72,28 +64,12 @@ impl Presentation<'_> {
         if findings.around.is_empty() {
             around.extend([&one_less, &today].into_iter().flatten().chain(&others).cloned());
         }
-        let shown = [&best, &today]
-            .into_iter()
-            .flatten()
-            .chain(&others)
-            .filter(|choice| choice.figures.cost.is_none());
-        let unknown = shown
-            .filter_map(|choice| obstacle::unknown_price(&choice.scenario, choice.scenario.pools.iter()))
-            .next();
-        let is_told = |unknown: &String| findings.why_none.as_ref() == Some(unknown);
-        notes.extend(unknown.filter(|unknown| !is_told(unknown)).map(|unknown| format!("Here {unknown}.")));
+        let shown = [&best, &today].into_iter().flatten().chain(&others);
+        notes.extend(unknown_price(shown, findings.why_none.as_ref()));
         notes.extend(best.iter().flat_map(|best| self.notes(&best.scenario, &simulations)));
-        notes.extend(
-            effort
-                .skipped
-                .borrow()
-                .iter()
-                .map(|what| format!("To keep the search short, {what} were not tried.")),
-        );
-        if !self.is_complete {
-            notes.push("The search was stopped: there may be a better answer.".to_owned());
-        }
+        notes.extend(effort.notes(self.is_complete));
         let advised = findings.best.as_ref().filter(|_| !self.question.is_about_a_change());
+        let owning = advised.map(|best| owning(self.inquiry, &simulations, (&layout, pools), best));
         let mut answer = Answer {
             question: self.question.clone(),
             sentence: String::new(),
@@ -101,9 +77,7 @@ impl Presentation<'_> {
             curve_shows: best.as_ref().map(|best| headline::wait(best).0.to_owned()).unwrap_or_default(),
             window_seconds: simulations.subject.seconds(),
             never_start: never_start(&simulations.subject),
-            owning: advised
-                .map(|best| owning(self.inquiry, &simulations, (&layout, pools), best))
-                .unwrap_or_default(),
+            owning: owning.unwrap_or_default(),
             targets: findings.targets,
             why_none: findings.why_none,
             best,
@@ -222,6 +196,13 @@ impl Presentation<'_> {
         }
         notes
     }
+}
+
+/// Names the missing prices of the first choice whose cost is unknown, unless that is why there is no answer.
+fn unknown_price<'a>(shown: impl Iterator<Item = &'a Choice>, why_none: Option<&String>) -> Option<String> {
+    let mut unpriced = shown.filter(|choice| choice.figures.cost.is_none()).map(|choice| &choice.scenario);
+    let unknown = unpriced.find_map(|scenario| obstacle::unknown_price(scenario, scenario.pools.iter()))?;
+    (why_none != Some(&unknown)).then(|| format!("Here {unknown}."))
 }
 
 /// The answer among its neighbours, the longest wait first.

@@ -119,7 +119,7 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Answ
         return Err(AnswerError::NoJobs);
     }
     let (search, layouts, mut notes) = QuestionSearch::of(question, inquiry, change, &today);
-    let effort = SearchEffort::new(workload.jobs.len(), scenario.seeds.count, inquiry.threads, inquiry.watch);
+    let effort = SearchEffort::new(&workload.jobs, scenario.seeds.count, inquiry.threads, inquiry.watch);
     let mut contenders: Vec<Contender<'_>> = Vec::new();
     let mut is_complete = true;
     for layout in layouts {

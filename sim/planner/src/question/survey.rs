@@ -26,6 +26,8 @@ pub struct NeverStart {
 pub(super) struct Survey {
     /// The most VMs of each pool at one moment.
     pub(super) most_vms: Vec<u32>,
+    /// What the jobs of a week then cost, in dollars; `None` if a price is unknown.
+    pub(super) cost: Option<f64>,
     pub(super) demands: Vec<PoolDemand>,
     /// What reserving or owning a node of each pool costs, if that was given.
     pub(super) commitments: Vec<Option<Commitment>>,
@@ -54,6 +56,7 @@ pub(super) fn survey(
     };
     Ok(Survey {
         most_vms: outcome.pools.iter().map(|pool| pool.most_vms).collect(),
+        cost: outcome.cost().ok().map(|cost| cost.total() as f64 / 1e6 / subject.weeks),
         demands: (0..free.pools.len()).map(|pool| PoolDemand::of(subject, pool)).collect(),
         commitments: free.pools.iter().map(commitment).collect(),
         pools: pools_in_question(subject, targets),

@@ -194,6 +194,17 @@ fn the_search_owns_as_many_nodes_as_trying_everything_does() {
 }
 
 #[test]
+fn more_nodes_than_keep_the_wait_are_bought_if_they_cost_less() {
+    let mut workload = workload(9, (60, 1800), |_| needs(4, 0));
+    workload.jobs.iter_mut().step_by(4).for_each(|job| job.instances = 8);
+    let answer = buy("what should we buy, p90 wait < 1d", &largest(), &trace(&workload), &offers()[1..2]);
+    let with = |nodes| cost(&run(&workload, &scenario(vec![PlannedPool::new("main", "c4", nodes)]), 1));
+    let least = (8..=40).map(with).min().expect("costs");
+    let found = cost(&run(&workload, &answer.best.expect("a plan").scenario, 1));
+    assert!(found <= least + least / 50 && with(8) > least + least / 10, "{found}, {least}, {}", with(8));
+}
+
+#[test]
 fn a_question_on_ten_thousand_jobs_takes_at_most_thirty_simulations() {
     let workload = workload(5, (10_000, 60), |job| needs([4, 4, 2][job % 3], 0));
     let mut offers = offers();
