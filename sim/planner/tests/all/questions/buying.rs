@@ -121,7 +121,8 @@ fn cheapest_of_all(workload: &Workload) -> u64 {
 
 #[test]
 fn the_search_finds_the_cheapest_sizes_that_trying_everything_finds() {
-    let kinds: [(&str, fn(usize) -> Resources); 4] = [
+    type NeedsOf = fn(usize) -> Resources;
+    let kinds: [(&str, NeedsOf); 4] = [
         ("alike", |_| needs(2, 0)),
         ("one with eight GPUs", |job| if job == 40 { needs(8, 8) } else { needs(4, 0) }),
         ("one with many processors", |job| if job == 40 { needs(32, 0) } else { needs(2, 0) }),
