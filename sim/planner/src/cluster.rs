@@ -45,4 +45,5 @@ pub use window::CostWindow;
 
 pub(super) use ledger::{part_of_vm, work_of};
 pub(super) use shakes::shakes;
-pub(super) use submission::{open_pools, startable};
+pub(super) use simulation::simulate_unless;
+pub(super) use submission::{misfits, open_pools, startable};

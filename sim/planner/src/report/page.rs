@@ -11,6 +11,7 @@ mod answers;
 mod caveats;
 mod charts;
 mod costs;
+mod curve;
 mod verdicts;
 
 /// The page shows so many teams; JSON and CSV have all.
@@ -27,6 +28,7 @@ pub fn page(report: &PlanReport) -> String {
          <meta name=\"color-scheme\" content=\"light dark\"><title>{title}</title>\n<style>\n{STYLE}</style></head>\n\
          <body><main>\n<h1>{title}</h1>\n"
     );
+    page.push_str(&answers::headlines(report));
     page.push_str(&verdicts::sentence(report));
     page.push_str(&caveats::first_lines(report));
     page.push_str(&answers::answers(report));
