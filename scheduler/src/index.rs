@@ -1,8 +1,12 @@
 //! The planner's index: derived from the state on every replica, from what `apply` touched.
 
+mod demands;
+mod needs;
 mod nodes;
 mod queue;
 
+pub(crate) use demands::{DemandBounds, DemandClass, Demands};
+pub(crate) use needs::NeedCounts;
 pub use nodes::PoolNodes;
 pub(crate) use nodes::{Nodes, TakenCapacity};
 pub use queue::{Queue, Rank, Ranked, ShapeQueue};

@@ -8,6 +8,7 @@
 mod capacity_index;
 mod free_capacity;
 mod from_state;
+pub(crate) mod kd_tree;
 mod node_groups;
 mod placement_rule;
 mod rating_cache;

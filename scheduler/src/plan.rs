@@ -24,6 +24,7 @@ mod place;
 mod pool_growth;
 mod preempt;
 mod projected_quota;
+mod queue_walk;
 mod reclaim;
 mod reservation;
 mod retention;
@@ -91,7 +92,7 @@ pub(crate) fn plan_ahead(
         let (queues, nodes) = index.parts_mut();
         let mut unplaced = Unplaced::default();
         if let Some(queue) = queues.get(id).filter(|_| !pool.deleting) {
-            band_promotion::promote(situation, pool, queue, &mut plan);
+            band_promotion::promote(situation, queue, &mut plan);
             let open = u32::try_from(growth.nodes(*id, pool)).unwrap_or(u32::MAX);
             let placing = PoolPlacement::new(
                 situation,
@@ -106,16 +107,9 @@ pub(crate) fn plan_ahead(
             fallback::fall_back(situation, (*id, pool), (queue, pools), &unplaced, &mut growth, &mut plan);
         }
         let open = growth.nodes(*id, pool);
-        requests.extend(scale::scale(
-            situation,
-            index.pool_nodes(*id),
-            (*id, pool),
-            &unplaced,
-            open,
-            &mut plan,
-        ));
+        requests.extend(scale::scale(situation, nodes.pool(*id), (*id, pool), &unplaced, open, &mut plan));
         // Preempt only if the pool can get no node.
-        if let Some(nodes) = index.pool_nodes(*id)
+        if let Some(nodes) = nodes.pool(*id)
             && growth.nodes(*id, pool) == 0
             && !plan.unfinished.contains(id)
         {

@@ -111,6 +111,8 @@ pub struct WorkloadMix {
     pub membership: u32,
     /// Rate of runs with which a hold, a change, a deletion or a drain comes along.
     pub controls: u32,
+    /// Whether each run that shares a node needs another amount of memory, as real ones do.
+    pub are_unlike: bool,
 }
 
 impl WorkloadMix {
@@ -130,6 +132,7 @@ impl WorkloadMix {
         let mut apart = Random::new(random.clone().bits());
         let serverless = if apart.flip() { apart.between(0..=1_000_000) as u32 } else { 0 };
         let controls = if apart.flip() { apart.between(20_000..=300_000) as u32 } else { 0 };
+        let are_unlike = apart.below(3) == 0;
         WorkloadMix {
             clients: random.between(1..=6),
             commands: random.between(200..=300),
@@ -166,6 +169,7 @@ impl WorkloadMix {
             watch_every: Micros::millis([0, 0, 200, 1000][random.below(4) as usize]),
             membership,
             controls,
+            are_unlike,
         }
     }
 

@@ -84,11 +84,15 @@ fn missing_nodes(state: &State, index: &Index, (id, pool): (PoolId, &Pool)) -> u
     let coming = nodes.filter(|_| !state.has_failed(pool)).map_or(0, |nodes| nodes.coming().len());
     let spare = (coming + nodes.map_or(0, |nodes| nodes.idle().len())) as u64;
     let may_start = state.workspace_of(pool.workspace).is_some_and(|workspace| workspace.room() > 0);
-    let shapes = index.queue(id).filter(|_| may_start).into_iter().flat_map(|queue| queue.shapes());
-    let needs = shapes.filter(|(_, _, shape)| shape.waiting() > 0).map(|(_, demand, _)| {
-        u64::from(demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)))
-    });
-    let for_runs = needs.max().unwrap_or(0).saturating_sub(spare);
+    let mut needs = 0;
+    if let Some(queue) = index.queue(id).filter(|_| may_start) {
+        queue.search(|_, demands| {
+            let least = &demands.bounds.least;
+            needs = needs.max(least.members.div_ceil(elements_per_node(pool.capacity(), &least.need)));
+            least.members > 1
+        });
+    }
+    let for_runs = u64::from(needs).saturating_sub(spare);
     for_runs.max((pool.nodes < pool.settings.min_instances).into())
 }
 

@@ -12,6 +12,7 @@ use crate::state::pools::Pool;
 use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 /// What the index knows of a node, by its phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,6 +177,11 @@ impl PoolNodes {
         self.leaving.len()
     }
 
+    /// Whether nodes are on their way, or being released.
+    pub(crate) fn is_changing(&self) -> bool {
+        !self.coming.is_empty() || !self.leaving.is_empty()
+    }
+
     /// How many nodes are ready or on their way.
     pub fn serving(&self) -> u32 {
         (self.clearing.len() + self.coming.len()) as u32
@@ -211,14 +217,38 @@ impl PoolNodes {
 
     /// How many times `need` fits on each ready node; nodes where it does not fit are left out.
     pub(crate) fn hosts(&self, need: &Need) -> Vec<(NodeId, u32)> {
-        match need {
-            Need::WholeNode => self.whole().map(|node| (node, 1)).collect(),
-            Need::Part(part) => {
-                let Some(shape) = packing::task_shape(part) else { return Vec::new() };
-                let times = self.rooms.iter().map(|(node, room)| (node, room.times(&shape)));
-                times.filter(|(_, times)| *times > 0).collect()
-            }
+        let mut hosts = Vec::new();
+        self.visit_hosts(need, |node, times| {
+            hosts.push((node, times));
+            ControlFlow::<()>::Continue(())
+        });
+        if *need != Need::WholeNode {
+            hosts.sort_unstable();
         }
+        hosts
+    }
+
+    /// One of the nodes that together have room for so many elements, except for those in `without`; `None` if there
+    /// is too little room.
+    pub(crate) fn last_host(&self, need: &Need, elements: u64, without: &BTreeSet<NodeId>) -> Option<NodeId> {
+        let mut room = 0;
+        self.visit_hosts(need, |node, times| {
+            room += if without.contains(&node) { 0 } else { u64::from(times) };
+            if room >= elements { ControlFlow::Break(node) } else { ControlFlow::Continue(()) }
+        })
+    }
+
+    fn visit_hosts<T>(&self, need: &Need, mut visit: impl FnMut(NodeId, u32) -> ControlFlow<T>) -> Option<T> {
+        match need {
+            Need::WholeNode => self.whole().try_for_each(|node| visit(node, 1)).break_value(),
+            Need::Part(part) => self.rooms.hosts(&packing::task_shape(part)?, visit),
+        }
+    }
+
+    /// Whether `need` is part of a node, and fits on this one.
+    pub(crate) fn has_room_on(&self, node: NodeId, need: &Need) -> bool {
+        let Need::Part(part) = need else { return false };
+        self.rooms.room(node).zip(packing::task_shape(part)).is_some_and(|(room, shape)| room.fits(&shape))
     }
 
     fn put(&mut self, id: NodeId, entry: IndexedNode) {

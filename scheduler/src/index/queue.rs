@@ -1,9 +1,12 @@
 //! The queue of one pool: by team and demand, and within these by rank.
 
+use super::demands::{self, DemandBounds, DemandClass, Demands};
+use super::needs::NeedCounts;
 use crate::command::QueueOrder;
 use crate::demand::Demand;
 use crate::ids::RunId;
-use crate::state::runs::{Band, Run, promotion};
+use crate::packing::kd_tree::KdTree;
+use crate::state::runs::{Band, Run};
 use crate::time::Millis;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, btree_map};
@@ -42,21 +45,24 @@ impl Rank {
     pub(crate) fn band(&self) -> Reverse<Band> {
         self.band
     }
+}
 
-    /// A moment before which the run is not promoted, see [`Run::rises_at`]. In fair order a run is never queued
-    /// before its key, since priorities only make the key earlier.
-    pub(crate) fn rises_after(&self) -> Millis {
-        Millis(u64::try_from(self.key).unwrap_or(0)).after(promotion())
-    }
+/// What the queue knows of a run.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct QueuedRun {
+    /// How many of its elements may start.
+    waiting: u32,
+    queued: Millis,
+    rises_at: Millis,
 }
 
 /// Runs by rank, each with the number of its elements that may start.
 #[derive(Clone, Debug)]
 pub struct Ranked<'a> {
-    runs: &'a BTreeMap<Rank, u32>,
+    shape: &'a ShapeQueue,
     first: Option<(Rank, u32)>,
     /// The runs behind the first, once one of them was asked for.
-    others: Option<btree_map::Iter<'a, Rank, u32>>,
+    others: Option<btree_map::Iter<'a, Rank, QueuedRun>>,
 }
 
 impl Iterator for Ranked<'_> {
@@ -64,12 +70,8 @@ impl Iterator for Ranked<'_> {
 
     fn next(&mut self) -> Option<(Rank, u32)> {
         self.first.take().or_else(|| {
-            let behind = || {
-                let mut runs = self.runs.iter();
-                runs.next();
-                runs
-            };
-            self.others.get_or_insert_with(behind).next().map(|(rank, waiting)| (*rank, *waiting))
+            let others = self.others.get_or_insert_with(|| self.shape.others.iter());
+            others.next().map(|(rank, run)| (*rank, run.waiting))
         })
     }
 }
@@ -77,9 +79,9 @@ impl Iterator for Ranked<'_> {
 /// The waiting runs with one demand.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ShapeQueue {
-    runs: BTreeMap<Rank, u32>,
-    /// A copy of the first entry, which every pass reads: a lookup in the map would go through cold memory.
-    first: Option<(Rank, u32)>,
+    /// Apart from the others, since a pass mostly reads only this one, and many demands have no other.
+    first: Option<(Rank, QueuedRun)>,
+    others: BTreeMap<Rank, QueuedRun>,
     waiting: u64,
     /// How many runs there are of each band.
     bands: [u32; 3],
@@ -88,19 +90,19 @@ pub struct ShapeQueue {
 impl ShapeQueue {
     /// The runs by rank, each with the number of its elements that may start.
     pub fn runs(&self) -> Ranked<'_> {
-        Ranked { runs: &self.runs, first: self.first, others: None }
+        Ranked { shape: self, first: self.first.map(|(rank, run)| (rank, run.waiting)), others: None }
     }
 
-    /// The first rank of a band; `None` if no run has this band.
-    pub fn head(&self, band: Band) -> Option<Rank> {
-        if self.bands[band as usize] == 0 {
-            return None;
-        }
-        let of_band = |rank: &Rank| rank.band.0 == band;
-        self.first.map(|(first, _)| first).filter(of_band).or_else(|| {
-            let before = Rank { band: Reverse(band), key: i64::MIN, run: RunId(0) };
-            self.runs.range(before..).next().map(|(rank, _)| *rank)
-        })
+    /// The first run of each band that can rise, with the moment at which it does.
+    pub(crate) fn promotions(&self) -> impl Iterator<Item = (RunId, Millis)> + '_ {
+        let bands = [Band::Low, Band::Medium].into_iter().filter(|band| self.bands[*band as usize] > 0);
+        let heads = bands.filter_map(|band| {
+            self.first.filter(|(rank, _)| rank.band.0 == band).or_else(|| {
+                let before = Rank { band: Reverse(band), key: i64::MIN, run: RunId(0) };
+                self.others.range(before..).next().map(|(rank, run)| (*rank, *run))
+            })
+        });
+        heads.map(|(rank, run)| (rank.run, run.rises_at))
     }
 
     /// How many elements may start.
@@ -108,26 +110,78 @@ impl ShapeQueue {
         self.waiting
     }
 
-    fn set(&mut self, rank: Rank, waiting: u32) {
-        let before = match waiting {
-            0 => self.runs.remove(&rank),
-            waiting => self.runs.insert(rank, waiting),
+    fn len(&self) -> u64 {
+        u64::from(self.first.is_some()) + self.others.len() as u64
+    }
+
+    fn bounds(&self, demand: Demand) -> Option<DemandBounds> {
+        let (first, QueuedRun { queued, .. }) = self.first?;
+        let rises_at = self.promotions().map(|(_, at)| at).min().unwrap_or(Millis::NEVER);
+        Some(DemandBounds { least: demand, first, queued, rises_at })
+    }
+
+    fn remove(&mut self, rank: Rank) {
+        let removed = match self.first {
+            Some((first, run)) if first == rank => {
+                self.first = self.others.pop_first();
+                Some(run)
+            }
+            _ => self.others.remove(&rank),
         };
-        let runs = &mut self.bands[rank.band.0 as usize];
-        *runs = *runs + u32::from(waiting > 0) - u32::from(before.is_some());
-        self.waiting = self.waiting + u64::from(waiting) - u64::from(before.unwrap_or(0));
-        if self.first.is_none_or(|(first, _)| rank <= first) {
-            self.first = self.runs.first_key_value().map(|(rank, waiting)| (*rank, *waiting));
+        if let Some(run) = removed {
+            self.bands[rank.band.0 as usize] -= 1;
+            self.waiting -= u64::from(run.waiting);
         }
+    }
+
+    fn set(&mut self, rank: Rank, run: QueuedRun) {
+        let before = match &mut self.first {
+            _ if run.waiting == 0 => return self.remove(rank),
+            Some((first, known)) if *first == rank => Some(std::mem::replace(known, run)),
+            Some((first, _)) if *first < rank => self.others.insert(rank, run),
+            first => {
+                self.others.extend(first.replace((rank, run)));
+                None
+            }
+        };
+        self.bands[rank.band.0 as usize] += u32::from(before.is_none());
+        self.waiting = self.waiting + u64::from(run.waiting) - before.map_or(0, |run| u64::from(run.waiting));
+    }
+}
+
+/// The waiting runs of one team.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct TeamQueue {
+    shapes: BTreeMap<Demand, ShapeQueue>,
+    /// The same demands, for searches.
+    trees: BTreeMap<DemandClass, KdTree<DemandBounds>>,
+}
+
+impl TeamQueue {
+    /// Sets what the trees know of a demand; `None` removes it.
+    fn set_bounds(&mut self, demand: &Demand, bounds: Option<DemandBounds>) {
+        let class = DemandClass::of(demand);
+        let tree = self.trees.entry(class).or_default();
+        if let Some(bounds) = bounds {
+            return tree.insert(bounds);
+        }
+        tree.remove(&demands::key(demand));
+        if tree.root().is_none() {
+            self.trees.remove(&class);
+        }
+        self.shapes.remove(demand);
     }
 }
 
 /// All runs that wait for one pool.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Queue {
-    teams: BTreeMap<Box<str>, BTreeMap<Demand, ShapeQueue>>,
+    teams: BTreeMap<Box<str>, TeamQueue>,
     /// Runs that were evicted as often as they allow.
     evicted_too_often: BTreeSet<RunId>,
+    singles: NeedCounts,
+    waiting: u64,
+    runs: u64,
 }
 
 impl Queue {
@@ -148,26 +202,33 @@ impl Queue {
         };
         let team = run.team();
         if waiting > 0 && !self.teams.contains_key(team) {
-            self.teams.insert(team.into(), BTreeMap::new());
+            self.teams.insert(team.into(), TeamQueue::default());
         }
-        let Some(shapes) = self.teams.get_mut(team) else { return };
+        let Some(of_team) = self.teams.get_mut(team) else { return };
         let demand = run.demand();
-        if waiting == 0 && !shapes.contains_key(&demand) {
-            return;
-        }
-        let shape = shapes.entry(demand).or_default();
+        let shape = match of_team.shapes.entry(demand) {
+            btree_map::Entry::Vacant(_) if waiting == 0 => return,
+            entry => entry.or_default(),
+        };
+        let (had_waiting, had_runs, had_bounds) = (shape.waiting, shape.len(), shape.bounds(demand));
         let rank = Rank::of(id, run, order);
         // Remove the entries that the run had before it was promoted.
         let mut band = Band::of(run.priority);
         while order == QueueOrder::Fair && band < run.band {
-            shape.set(Rank { band: Reverse(band), ..rank }, 0);
+            shape.remove(Rank { band: Reverse(band), ..rank });
             band = band.higher();
         }
-        shape.set(rank, waiting);
-        if shape.runs.is_empty() {
-            shapes.remove(&demand);
+        shape.set(rank, QueuedRun { waiting, queued: run.queued, rises_at: run.rises_at(order) });
+        self.waiting = self.waiting + shape.waiting - had_waiting;
+        self.runs = self.runs + shape.len() - had_runs;
+        if demand.members == 1 && shape.waiting != had_waiting {
+            self.singles.add(demand.need, shape.waiting as i64 - had_waiting as i64);
         }
-        if shapes.is_empty() {
+        let bounds = shape.bounds(demand);
+        if bounds != had_bounds {
+            of_team.set_bounds(&demand, bounds);
+        }
+        if of_team.shapes.is_empty() {
             self.teams.remove(team);
         }
     }
@@ -182,29 +243,52 @@ impl Queue {
         self.teams.keys().map(|team| &**team)
     }
 
-    /// The teams and demands, each with its queue.
+    /// The teams and demands, each with its queue. There may be as many as there are runs.
     pub fn shapes(&self) -> impl Iterator<Item = (&str, &Demand, &ShapeQueue)> {
-        self.teams
-            .iter()
-            .flat_map(|(team, shapes)| shapes.iter().map(move |(demand, shape)| (&**team, demand, shape)))
+        self.teams.iter().flat_map(|(team, of_team)| {
+            of_team.shapes.iter().map(move |(demand, shape)| (&**team, demand, shape))
+        })
+    }
+
+    /// The runs of a team with this demand.
+    pub(crate) fn shape(&self, team: &str, demand: &Demand) -> Option<&ShapeQueue> {
+        self.teams.get(team)?.shapes.get(demand)
+    }
+
+    /// All demands, in one branch for each team and class.
+    pub(crate) fn demands(&self) -> impl Iterator<Item = (&str, &Demands)> {
+        self.teams.iter().flat_map(|(team, of_team)| {
+            of_team.trees.values().filter_map(move |tree| Some((&**team, tree.root()?)))
+        })
+    }
+
+    /// Visits all demands from the largest branches down, and enters only the branches for which `enters` is true. Returns
+    /// the number of steps.
+    pub(crate) fn search<'a>(&'a self, mut enters: impl FnMut(&'a str, &'a Demands) -> bool) -> u64 {
+        self.demands().map(|(team, root)| root.search(&mut |demands| enters(team, demands))).sum()
+    }
+
+    /// The elements that start one by one.
+    pub(crate) fn singles(&self) -> &NeedCounts {
+        &self.singles
     }
 
     /// How many elements may start.
     pub fn waiting(&self) -> u64 {
-        self.shapes().map(|(_, _, shape)| shape.waiting()).sum()
+        self.waiting
     }
 
     /// How many runs wait.
     pub fn runs(&self) -> u64 {
-        self.shapes().map(|(_, _, shape)| shape.runs.len() as u64).sum()
+        self.runs
     }
 
     /// How many elements come before this rank, and how many there are in total, whatever their team and demand. A
     /// gang counts as one.
     pub fn position(&self, rank: Rank) -> (u64, u64) {
         let places = self.shapes().flat_map(|(_, demand, shape)| {
-            let one = |waiting: u32| if demand.members > 1 { 1 } else { u64::from(waiting) };
-            shape.runs.iter().map(move |(other, waiting)| (*other < rank, one(*waiting)))
+            let one = move |waiting: u32| if demand.members > 1 { 1 } else { u64::from(waiting) };
+            shape.runs().map(move |(other, waiting)| (other < rank, one(waiting)))
         });
         places.fold((0, 0), |(ahead, all), (before, count)| (ahead + u64::from(before) * count, all + count))
     }

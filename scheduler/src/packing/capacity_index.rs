@@ -1,5 +1,6 @@
 //! Finds the best node for a task without rating every node: nodes with the same free capacity are rated once, and
-//! only capacities that are new since a shape was last asked for are rated again.
+//! only capacities that are new since a shape was last asked for are rated again. A rare shape is rated anew each
+//! time, but only where it fits.
 
 use super::node_groups::{GroupId, Groups, NewGroup};
 use super::rating_cache::{Ratings, SHAPES};
@@ -9,10 +10,16 @@ use crate::page_map::PageMap;
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::ops::ControlFlow;
 
 /// A ranking drops groups that no longer exist after this many births at least. Small in tests, so that
 /// it happens there.
 const GONE: u64 = if cfg!(test) { 2 } else { 512 };
+
+/// A shape gets a ranking when it is asked for this often. Where every run differs, each would displace another one.
+const FREQUENT: u8 = if cfg!(test) { 2 } else { 8 };
+/// For how many shapes without a ranking the questions are counted.
+const RARE_SHAPES: usize = 1024;
 
 /// The free capacity of all nodes, rated by a rule.
 #[derive(Clone, Debug)]
@@ -25,6 +32,8 @@ pub struct CapacityIndex<R> {
     /// is forgotten first.
     shapes: BTreeMap<TaskShape, usize>,
     rankings: Vec<Ranking>,
+    /// How often shapes without a ranking were asked for lately.
+    rare: BTreeMap<TaskShape, u8>,
     ratings: Ratings,
     questions: u64,
 }
@@ -71,6 +80,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
             groups: Groups::default(),
             shapes: BTreeMap::new(),
             rankings: Vec::new(),
+            rare: BTreeMap::new(),
             ratings: Ratings::default(),
             questions: 0,
         }
@@ -144,7 +154,48 @@ impl<R: PlacementRule> CapacityIndex<R> {
     /// The best node for a task of this shape, except for those in `without`; of equal ones the node with
     /// the smallest number.
     pub fn best(&mut self, shape: &TaskShape, without: &BTreeSet<NodeId>) -> Option<NodeChoice> {
-        let number = self.number(shape);
+        let (rating, Reverse(node)) = match self.number(shape) {
+            Some(number) => self.best_ranked(shape, number, without),
+            None => self.best_rated(shape, without),
+        }?;
+        let devices = match self.room(node)?.unshared(shape.gpu) {
+            Some(devices) => devices,
+            // Rate the node itself, since its group has the GPUs in another order.
+            None => self.rate(node, shape)?.devices,
+        };
+        Some(NodeChoice { node, devices, rating })
+    }
+
+    /// Visits the nodes on which a shape fits, each with how often it does, until `visit` breaks.
+    pub(crate) fn hosts<T>(
+        &self,
+        shape: &TaskShape,
+        mut visit: impl FnMut(NodeId, u32) -> ControlFlow<T>,
+    ) -> Option<T> {
+        self.groups.fitting(shape, |group| {
+            let times = group.room.times(shape);
+            group.nodes.iter().try_for_each(|node| visit(*node, times))
+        })
+    }
+
+    fn best_rated(&self, shape: &TaskShape, without: &BTreeSet<NodeId>) -> Option<GroupRank> {
+        let mut found = None;
+        self.groups.fitting(shape, |group| {
+            if let Some(first) = group.nodes.iter().find(|node| !without.contains(node)) {
+                let rated = self.rule.rate(&group.room, group.counted, shape);
+                found = found.max(rated.map(|rated| (rated.rating, Reverse(*first))));
+            }
+            ControlFlow::<()>::Continue(())
+        });
+        found
+    }
+
+    fn best_ranked(
+        &mut self,
+        shape: &TaskShape,
+        number: usize,
+        without: &BTreeSet<NodeId>,
+    ) -> Option<GroupRank> {
         self.refresh(shape, number);
         let ranking = &mut self.rankings[number];
         let mut found: Option<GroupRank> = None;
@@ -171,20 +222,23 @@ impl<R: PlacementRule> CapacityIndex<R> {
             }
         }
         passed.into_iter().for_each(|rank| ranking.groups.push(rank));
-        let (rating, Reverse(node)) = found?;
-        let devices = match self.room(node)?.unshared(shape.gpu) {
-            Some(devices) => devices,
-            // Rate the node itself, since its group has the GPUs in another order.
-            None => self.rate(node, shape)?.devices,
-        };
-        Some(NodeChoice { node, devices, rating })
+        found
     }
 
-    /// The number of a shape's ranking; makes one if there is none.
-    fn number(&mut self, shape: &TaskShape) -> usize {
+    /// The number of a shape's ranking; makes one if the shape has become frequent.
+    fn number(&mut self, shape: &TaskShape) -> Option<usize> {
         if let Some(number) = self.shapes.get(shape) {
-            return *number;
+            return Some(*number);
         }
+        if self.rare.len() >= RARE_SHAPES {
+            self.rare.clear();
+        }
+        let asked = self.rare.entry(*shape).or_default();
+        *asked += 1;
+        if *asked < FREQUENT {
+            return None;
+        }
+        self.rare.remove(shape);
         let oldest = self.shapes.iter().min_by_key(|(_, number)| self.rankings[**number].asked);
         let number = match oldest.map(|(shape, number)| (*shape, *number)) {
             Some((oldest, number)) if self.rankings.len() >= SHAPES => {
@@ -199,7 +253,7 @@ impl<R: PlacementRule> CapacityIndex<R> {
             }
         };
         self.shapes.insert(*shape, number);
-        number
+        Some(number)
     }
 
     /// Ranks the groups that are new since the shape was last asked for.

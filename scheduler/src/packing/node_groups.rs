@@ -1,8 +1,10 @@
 //! Groups nodes that are alike for every task, so that each group is rated once.
 
-use super::{FreeCapacity, PlacementRule, TaskShape};
+use super::kd_tree::{KdBounds, KdBranch, KdKey, KdTree, interleaved};
+use super::{FreeCapacity, Gpus, PlacementRule, TaskShape};
 use crate::ids::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 /// How many capacities are remembered that no node has now: many return soon. Small in tests, so that some
 /// are forgotten there.
@@ -20,6 +22,8 @@ pub(super) struct Groups {
     hand: usize,
     /// The slots of all remembered capacities.
     by_room: BTreeMap<FreeCapacity, u32>,
+    /// The slots that have nodes, by capacity.
+    by_size: KdTree<RoomBounds>,
     /// Groups by birth; those that no longer exist are dropped now and then.
     born: Vec<GroupBirth>,
     births: u64,
@@ -41,11 +45,11 @@ struct GroupHead {
 
 /// The group in a slot. Without nodes its capacity is remembered until the slot is reused.
 #[derive(Clone, Debug)]
-struct NodeGroup {
-    room: FreeCapacity,
+pub(super) struct NodeGroup {
+    pub(super) room: FreeCapacity,
     /// What the rule counts in the capacity.
-    counted: i64,
-    nodes: BTreeSet<NodeId>,
+    pub(super) counted: i64,
+    pub(super) nodes: BTreeSet<NodeId>,
 }
 
 /// Sums that show, without a look at the group, that most shapes do not fit.
@@ -55,6 +59,39 @@ struct GroupBirth {
     cpu: u64,
     memory_mib: u64,
     gpu_milli: u32,
+}
+
+/// The most that any of some groups has free.
+#[derive(Clone, Copy, Debug)]
+struct RoomBounds {
+    cpu: u64,
+    memory_mib: u64,
+    /// The most that one task can get: all unused GPUs, or else the largest share.
+    gpu_milli: u32,
+    slot: u32,
+}
+
+impl RoomBounds {
+    fn of(room: &FreeCapacity, slot: u32) -> RoomBounds {
+        let share = room.gpus.free().iter().copied().max().unwrap_or(0);
+        let gpu_milli = room.gpus.with(Gpus::WHOLE).1.max(share.into());
+        RoomBounds { cpu: room.cpu, memory_mib: room.memory_mib, gpu_milli, slot }
+    }
+}
+
+impl KdBounds for RoomBounds {
+    fn key(&self) -> KdKey {
+        [interleaved([self.gpu_milli.into(), self.cpu, self.memory_mib]), self.slot.into(), 0, 0, 0, 0]
+    }
+
+    fn join(&self, other: &RoomBounds) -> RoomBounds {
+        RoomBounds {
+            cpu: self.cpu.max(other.cpu),
+            memory_mib: self.memory_mib.max(other.memory_mib),
+            gpu_milli: self.gpu_milli.max(other.gpu_milli),
+            slot: self.slot,
+        }
+    }
 }
 
 /// A group that a shape has not seen yet.
@@ -93,7 +130,10 @@ impl Groups {
         let slot = known.unwrap_or_else(|| self.remember(room, rule.count(&room)));
         self.slots[slot as usize].nodes.insert(node);
         let before = self.heads[slot as usize].first;
-        self.alive += usize::from(before.is_none());
+        if before.is_none() {
+            self.alive += 1;
+            self.by_size.insert(RoomBounds::of(&room, slot));
+        }
         if before.is_none_or(|first| node < first) {
             self.record_birth(slot, node);
         }
@@ -102,12 +142,42 @@ impl Groups {
 
     /// Removes a node from its group.
     pub(super) fn remove(&mut self, node: NodeId, slot: u32) {
-        let (nodes, head) = (&mut self.slots[slot as usize].nodes, &mut self.heads[slot as usize]);
-        nodes.remove(&node);
+        let (group, head) = (&mut self.slots[slot as usize], &mut self.heads[slot as usize]);
+        group.nodes.remove(&node);
         if head.first == Some(node) {
-            head.first = nodes.first().copied();
-            self.alive -= usize::from(head.first.is_none());
+            head.first = group.nodes.first().copied();
+            if head.first.is_none() {
+                self.alive -= 1;
+                self.by_size.remove(&RoomBounds::of(&group.room, slot).key());
+            }
         }
+    }
+
+    /// Visits the groups in which a shape fits, large ones first, until `visit` breaks.
+    pub(super) fn fitting<T>(
+        &self,
+        shape: &TaskShape,
+        mut visit: impl FnMut(&NodeGroup) -> ControlFlow<T>,
+    ) -> Option<T> {
+        self.search(self.by_size.root()?, shape, &mut visit).break_value()
+    }
+
+    fn search<T>(
+        &self,
+        branch: &KdBranch<RoomBounds>,
+        shape: &TaskShape,
+        visit: &mut impl FnMut(&NodeGroup) -> ControlFlow<T>,
+    ) -> ControlFlow<T> {
+        let RoomBounds { cpu, memory_mib, gpu_milli, slot } = branch.bounds;
+        if cpu < shape.cpu || memory_mib < shape.memory_mib || gpu_milli < shape.gpu.milli() {
+            return ControlFlow::Continue(());
+        }
+        if let Some([smaller, larger]) = branch.sides() {
+            self.search(larger, shape, visit)?;
+            return self.search(smaller, shape, visit);
+        }
+        let group = &self.slots[slot as usize];
+        if group.room.fits(shape) { visit(group) } else { ControlFlow::Continue(()) }
     }
 
     /// Finds a slot for a capacity that has none.

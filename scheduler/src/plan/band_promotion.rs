@@ -5,22 +5,24 @@
 use super::pass::{Plan, Situation};
 use crate::command::PlanCommand;
 use crate::index::Queue;
-use crate::state::pools::Pool;
-use crate::state::runs::Band;
+use crate::time::Millis;
 
-pub(super) fn promote(situation: &Situation<'_>, pool: &Pool, queue: &Queue, plan: &mut Plan) {
+pub(super) fn promote(situation: &Situation<'_>, queue: &Queue, plan: &mut Plan) {
     let mut due = Vec::new();
-    for (_, _, shape) in queue.shapes() {
-        for head in [Band::Low, Band::Medium].into_iter().filter_map(|band| shape.head(band)) {
-            let mut at = head.rises_after();
-            if at <= situation.now {
-                // Look the run up only now: few runs have waited this long.
-                let Some(run) = situation.state.run(head.run()) else { continue };
-                at = run.rises_at(pool.settings.order);
+    let steps = queue.search(|team, demands| {
+        if demands.bounds.rises_at > situation.now {
+            if demands.bounds.rises_at < Millis::NEVER {
+                plan.look_again_at(demands.bounds.rises_at);
             }
-            if at <= situation.now { due.push(head.run()) } else { plan.look_again_at(at) }
+            return false;
         }
-    }
+        let shape = demands.is_item().then(|| queue.shape(team, &demands.bounds.least)).flatten();
+        for (run, at) in shape.into_iter().flat_map(|shape| shape.promotions()) {
+            if at <= situation.now { due.push(run) } else { plan.look_again_at(at) }
+        }
+        true
+    });
+    plan.steps += steps;
     if !due.is_empty() {
         plan.commands.push(PlanCommand::Promote { runs: due });
     }

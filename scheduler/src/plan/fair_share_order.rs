@@ -4,7 +4,8 @@
 //! workspace that comes first with that request, as in Kueue's fair sharing (KEP-1714).
 
 use super::node_request::NodeRequest;
-use crate::state::quota::{Level, Now, Quota};
+use crate::ids::PoolId;
+use crate::state::quota::{Level, Now, Quota, Standing};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
@@ -20,15 +21,20 @@ pub(super) struct FairShareOrder {
     groups: Vec<BinaryHeap<Reverse<(RequestRank, usize)>>>,
     /// The workspaces by rank, each with its first request.
     best: BinaryHeap<Reverse<(Level, usize, usize)>>,
+    /// The standing of each pool after a batch of so many nodes, and whether that is within its own quota. A long queue
+    /// has many gangs that lack as many nodes. Valid until the next grant.
+    standings: BTreeMap<(PoolId, u64), (Standing, bool)>,
     now: Now,
 }
 
 impl FairShareOrder {
     pub(super) fn of(requests: Vec<NodeRequest>, quota: &Quota, now: Now) -> FairShareOrder {
-        let mut order = FairShareOrder { requests, groups: Vec::new(), best: BinaryHeap::new(), now };
+        let (groups, best, standings) = (Vec::new(), BinaryHeap::new(), BTreeMap::new());
+        let mut order = FairShareOrder { requests, groups, best, standings, now };
+        let ranks: Vec<RequestRank> = (0..order.requests.len()).map(|at| order.rank(at, quota)).collect();
         let mut groups: BTreeMap<&str, BinaryHeap<_>> = BTreeMap::new();
         for (at, request) in order.requests.iter().enumerate() {
-            groups.entry(&request.account.workspace).or_default().push(Reverse((order.rank(at, quota), at)));
+            groups.entry(&request.account.workspace).or_default().push(Reverse((ranks[at], at)));
         }
         order.groups = groups.into_values().collect();
         (0..order.groups.len()).for_each(|group| order.requeue(group, quota));
@@ -49,17 +55,25 @@ impl FairShareOrder {
     }
 
     /// A request within its team's own quota comes before all that borrow, whatever the rest of its workspace uses.
-    fn workspace_rank(&self, at: usize, quota: &Quota) -> Level {
-        let request = &self.requests[at];
-        let standing = quota.standing(&request.account, request.batch_vcpu(), self.now);
-        let (borrows, share) = standing.workspace;
-        let is_own = || quota.owned(&request.account) > 0 && standing.claim().is_some();
-        (borrows && !is_own(), share)
+    fn workspace_rank(&mut self, at: usize, quota: &Quota) -> Level {
+        let (Standing { workspace: (borrows, share), .. }, is_own) = self.standing(at, quota);
+        (borrows && !is_own, share)
     }
 
-    fn rank(&self, at: usize, quota: &Quota) -> RequestRank {
+    fn rank(&mut self, at: usize, quota: &Quota) -> RequestRank {
+        (self.standing(at, quota).0.own, self.requests[at].has)
+    }
+
+    fn standing(&mut self, at: usize, quota: &Quota) -> (Standing, bool) {
         let request = &self.requests[at];
-        (quota.standing(&request.account, request.batch_vcpu(), self.now).own, request.has)
+        *self.standings.entry((request.pool, request.batch)).or_insert_with(|| {
+            let standing = quota.standing(&request.account, request.batch_vcpu(), self.now);
+            // It matters only if the workspace borrows.
+            (
+                standing,
+                standing.workspace.0 && standing.claim().is_some() && quota.owned(&request.account) > 0,
+            )
+        })
     }
 
     /// The first request of a workspace by the present shares.
@@ -77,7 +91,8 @@ impl FairShareOrder {
 
     fn requeue(&mut self, group: usize, quota: &Quota) {
         if let Some(at) = self.first_of(group, quota) {
-            self.best.push(Reverse((self.workspace_rank(at, quota), at, group)));
+            let rank = self.workspace_rank(at, quota);
+            self.best.push(Reverse((rank, at, group)));
         }
     }
 }
@@ -96,6 +111,7 @@ impl NextRequest<'_> {
 
     /// Counts one granted batch.
     pub(super) fn granted(self, quota: &Quota) {
+        self.order.standings.clear();
         let request = &mut self.order.requests[self.at];
         request.nodes -= request.batch;
         request.has += request.batch_vcpu();

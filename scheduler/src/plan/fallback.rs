@@ -4,7 +4,7 @@
 use super::deadlines::behind_at;
 use super::pass::{Plan, Situation};
 use super::pool_growth::{Growth, PoolsView};
-use super::run_moves::{MoveResult, dedicated, move_run};
+use super::run_moves::{MoveResult, dedicated, destination, move_run};
 use super::unplaced::Unplaced;
 use crate::ids::PoolId;
 use crate::index::Queue;
@@ -19,7 +19,7 @@ pub(super) fn fall_back(
     situation: &Situation<'_>,
     (id, pool): (PoolId, &Pool),
     (queue, pools): (&Queue, PoolsView<'_>),
-    unplaced: &Unplaced,
+    unplaced: &Unplaced<'_>,
     growth: &mut Growth<'_>,
     plan: &mut Plan,
 ) {
@@ -44,8 +44,15 @@ pub(super) fn fall_back(
     let decided = plan.decided();
     let cheap: Vec<(PoolId, &Pool)> =
         others.iter().copied().filter(|(_, other)| other.settings.tier == Tier::LowPriority).collect();
-    let mut moves = RUNS;
+    let (mut moves, mut searched_at) = (RUNS, None);
     for (_, _, shape) in queue.shapes() {
+        // Mostly the fallbacks are full too, or become so with the first moves.
+        if searched_at.replace(moves) != Some(moves)
+            && !any_can_move(situation, queue, (&others, pools), growth, plan)
+        {
+            return;
+        }
+        plan.steps += 1;
         let runs = shape.runs().map(|(rank, _)| rank.run()).filter(|run| !decided.contains(run));
         for run in runs.take(RUNS) {
             // A run that is on schedule for its deadline waits for a low-priority VM.
@@ -63,4 +70,21 @@ pub(super) fn fall_back(
             }
         }
     }
+}
+
+/// Whether one of these pools can get the nodes for any demand in the queue.
+fn any_can_move(
+    situation: &Situation<'_>,
+    queue: &Queue,
+    to: (&[(PoolId, &Pool)], PoolsView<'_>),
+    growth: &mut Growth<'_>,
+    plan: &mut Plan,
+) -> bool {
+    let mut is_found = false;
+    plan.steps += queue.search(|_, demands| {
+        let may_move = !is_found && destination(situation, &demands.bounds.least, to, growth).is_some();
+        is_found |= may_move && demands.is_item();
+        may_move
+    });
+    is_found
 }

@@ -12,6 +12,7 @@ use super::pass::{DrainMode, Plan, Situation};
 use super::projected_quota::ProjectedQuota;
 use super::reclaim::QuotaReclaim;
 use crate::command::PlanCommand;
+use crate::ids::PoolId;
 use crate::index::Index;
 use crate::mutants::{self, Mutant};
 use crate::state::quota::{Account, Now, Quota};
@@ -38,6 +39,7 @@ pub(super) fn grant(
         reclaim: QuotaReclaim::default(),
         drains: FairShareDrain::of(situation, &requests),
         reserved_for: BTreeSet::new(),
+        refused: BTreeMap::new(),
     };
     if let [single] = requests.as_mut_slice() {
         grants.grant_at_once(single, plan);
@@ -75,6 +77,8 @@ struct QuotaGrants<'a> {
     drains: FairShareDrain,
     /// Accounts for which quota is reserved.
     reserved_for: BTreeSet<Account>,
+    /// The smallest batch that each pool was refused since the last grant, by whether others may lose nodes for it.
+    refused: BTreeMap<(PoolId, bool), u64>,
 }
 
 impl QuotaGrants<'_> {
@@ -90,6 +94,10 @@ impl QuotaGrants<'_> {
 
     /// Grants a batch, now or as soon as quota is free; returns whether it did.
     fn grant_batch(&mut self, request: &NodeRequest, plan: &mut Plan) -> bool {
+        let asker = (request.pool, request.may_take);
+        if self.refused.get(&asker).is_some_and(|batch| *batch <= request.batch) {
+            return false;
+        }
         let is_free = self.quota.room(&request.account, request.vcpu, self.now) >= request.batch;
         if is_free {
             request_nodes(plan, request, request.batch);
@@ -97,8 +105,11 @@ impl QuotaGrants<'_> {
             plan.holds.insert(request.pool);
             self.reserved_for.insert(request.account.clone());
         } else {
+            self.refused.insert(asker, request.batch);
             return false;
         }
+        // Nodes that were taken for this batch may leave more quota than it needs.
+        self.refused.clear();
         self.quota.grant(&request.account, request.batch_vcpu(), self.now);
         if let Some(projected) = &mut self.projected {
             projected.grant(&request.account, request.batch_vcpu());

@@ -2,35 +2,62 @@
 //! first node with enough free capacity.
 
 use crate::ids::NodeId;
+use crate::index::NeedCounts;
 use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::pools::Pool;
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
-/// How many empty nodes hold all elements that start one by one, counted up to `most`.
-pub(super) fn nodes_for(singles: &BTreeMap<Need, u64>, capacity: &Resources, most: u64) -> u64 {
+/// How many empty nodes hold the largest `elements` of those that wait and were not placed, counted up to `most`.
+pub(super) fn nodes_for_singles(
+    (waiting, placed): (&NeedCounts, &NeedCounts),
+    mut elements: u64,
+    pool: &Pool,
+    most: u64,
+) -> u64 {
+    // The sums show at once that a long queue fills all nodes. Of unequal machines, some needs may exceed the capacity.
+    let is_all = elements == waiting.elements() - placed.elements();
+    if is_all && !pool.is_unequal() && waiting.least_nodes(placed, pool.capacity()) >= most {
+        return most;
+    }
+    let largest = waiting.without(placed).map_while(|(need, count)| {
+        let count = count.min(elements);
+        elements -= count;
+        (count > 0).then_some((need, count))
+    });
+    nodes_for(largest, pool.capacity(), most)
+}
+
+/// How many empty nodes hold these elements, which are sorted by need, the largest first; counted up to `most`.
+fn nodes_for(singles: impl Iterator<Item = (Need, u64)>, capacity: &Resources, most: u64) -> u64 {
     let mut nodes: u64 = 0;
     // Partly filled nodes, by free capacity.
     let mut open: BTreeMap<Resources, u64> = BTreeMap::new();
-    for (need, waiting) in singles.iter().rev() {
-        let mut waiting = *waiting;
-        let part = match need {
+    for (need, mut waiting) in singles {
+        let part = match &need {
             Need::WholeNode => {
                 nodes = nodes.saturating_add(waiting);
                 continue;
             }
             Need::Part(part) => part,
         };
-        for (free, count) in std::mem::take(&mut open) {
+        // What is left of a node sorts before what it had, so no node is met twice.
+        let mut from = Bound::Included(*part);
+        let has_room = |(free, _): &(&Resources, &u64)| free.fits(part) && times(free, part) > 0;
+        while waiting > 0
+            && let Some((&free, &count)) = open.range((from, Bound::Unbounded)).find(has_room)
+        {
             let each = times(&free, part).min(waiting);
-            let used = if each == 0 { 0 } else { waiting.div_ceil(each).min(count) };
-            let full = used.min(waiting / each.max(1));
+            let used = waiting.div_ceil(each).min(count);
+            let full = used.min(waiting / each);
+            open.remove(&free);
             add(&mut open, free, count - used);
             add(&mut open, free_after(&free, part, each), full);
             add(&mut open, free_after(&free, part, waiting - full * each), used - full);
-            waiting = waiting.saturating_sub(used * each);
+            (waiting, from) = (waiting.saturating_sub(used * each), Bound::Excluded(free));
         }
-        let each = u64::from(elements_per_node(capacity, need)).min(waiting).max(1);
+        let each = u64::from(elements_per_node(capacity, &need)).min(waiting).max(1);
         let full = waiting / each;
         add(&mut open, free_after(capacity, part, each), full);
         add(&mut open, free_after(capacity, part, waiting % each), u64::from(waiting % each > 0));
@@ -111,7 +138,7 @@ mod tests {
 
     fn count(left: &[(Need, u64)]) -> u64 {
         let capacity = Resources { vcpu: 4, memory_mib: 1024, gpu_milli: 2000 };
-        nodes_for(&left.iter().copied().collect(), &capacity, 1000)
+        nodes_for(left.iter().copied().collect::<BTreeMap<_, _>>().into_iter().rev(), &capacity, 1000)
     }
 
     #[test]

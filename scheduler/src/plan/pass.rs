@@ -64,6 +64,8 @@ pub struct Plan {
     pub over_quota: BTreeSet<NodeId>,
     /// Nodes that are reserved for waiting runs: no run may start there that would delay them.
     pub kept: Vec<ReservedNodes>,
+    /// How often the pass looked at a demand, or at a branch of several: a measure of its cost.
+    pub steps: u64,
 }
 
 /// Nodes that are reserved for a waiting run.

@@ -1,70 +1,70 @@
 //! Places runs in queue order: each element where it leaves the fewest gaps, and all members of a gang at once.
 //!
 //! A pass walks demands, not runs: free capacity only shrinks during a pass, so a demand that did not fit
-//! once is done.
+//! once is done. It takes them from their trees branch by branch, and skips each branch that cannot matter.
+
+mod skipping;
 
 use super::excluded_nodes::excluded_nodes;
 use super::gang;
 use super::node_count::elements_per_node;
 use super::pass::{Plan, ReservedNodes, Situation};
+use super::queue_walk::QueueWalk;
 use super::reservation::{ReservationRequest, Reservations};
 use super::running_limit::RunningLimit;
 use super::team_share::TeamShares;
-use super::unplaced::{EqualGangs, ScatteredGang, Unplaced};
+use super::unplaced::{BlockedGangs, EqualGangs, ScatteredGang, Unplaced};
 use crate::command::PlanCommand;
 use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId, Slot};
-use crate::index::{Nodes, PoolNodes, Queue, Rank, Ranked, ShapeQueue, TakenCapacity};
+use crate::index::{Demands, Nodes, PoolNodes, Queue, Rank, Ranked, TakenCapacity};
 use crate::mutants::{self, Mutant};
 use crate::policy::{Backfill, Topology};
 use crate::resources::{Need, Resources};
 use crate::state::State;
 use crate::state::elements::Waiting;
 use crate::state::pools::Pool;
-use crate::state::quota::Ratio;
-use crate::state::runs::Band;
 use crate::time::Millis;
-use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use skipping::KnownFits;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// The placement of one pool's runs in a pass.
-pub(super) struct PoolPlacement<'a> {
-    pub(super) situation: &'a Situation<'a>,
-    pub(super) id: PoolId,
-    pub(super) pool: &'a Pool,
-    pub(super) queue: &'a Queue,
-    pub(super) nodes: &'a mut Nodes,
-    pub(super) taken: &'a mut Vec<TakenCapacity>,
+/// The placement of one pool's runs in a pass. What it leaves refers to the queue, which lives for `'q`.
+pub(super) struct PoolPlacement<'a, 'q> {
+    situation: &'a Situation<'a>,
+    id: PoolId,
+    pool: &'a Pool,
+    queue: &'q Queue,
+    nodes: &'a mut Nodes,
+    taken: &'a mut Vec<TakenCapacity>,
     /// How many more elements the pool's workspace may run.
-    pub(super) limit: &'a mut RunningLimit,
+    limit: &'a mut RunningLimit,
     /// How many more nodes the pool could request now.
-    pub(super) growth: u32,
+    growth: u32,
     reservations: Reservations,
-    /// Nodes on which nothing may be placed: silent ones, and those above the pool's maximum or a quota.
-    excluded: BTreeSet<NodeId>,
-    /// Nodes on which nothing with this requirement that takes this long may be placed.
-    barred: ((Millis, u64), BTreeSet<NodeId>),
-    /// Needs that fit nowhere, each with the number of members and the required labels.
-    full: BTreeSet<(Need, u32, u64)>,
-    /// Nodes that are not released: reserved ones, and those near to each other for a gang that lacks more of them.
-    kept: BTreeSet<NodeId>,
+    /// Nodes on which nothing may be placed that takes this long and has this requirement.
+    barred: BTreeMap<(Millis, u64), BTreeSet<NodeId>>,
+    known: KnownFits,
+    unplaced: Unplaced<'q>,
+}
+
+/// A part of the queue that waits for its turn.
+enum WaitingPart<'a, 'q> {
+    Demands(&'q Demands),
+    Group(Box<RunGroup<'a, 'q>>),
 }
 
 /// The waiting runs of one team with one demand, from the current run on.
-struct RunGroup<'a> {
-    team: &'a str,
+struct RunGroup<'a, 'q> {
+    team: &'q str,
     demand: Demand,
     /// How many runs wait in total.
     count: u64,
-    runs: Ranked<'a>,
+    runs: Ranked<'q>,
     /// How many elements of the current run may still be placed.
     remaining: u32,
     /// The numbers of these elements; looked up only once one fits.
     elements: Option<Waiting<'a>>,
 }
-
-/// Sort key of the next run: its band, the share of its team, its rank in the queue.
-type RunSortKey = (Reverse<Band>, Ratio, Rank);
 
 /// How many elements of a run were placed.
 enum PlaceResult {
@@ -74,18 +74,23 @@ enum PlaceResult {
     Blocked(u32),
 }
 
-impl<'a> PoolPlacement<'a> {
+impl<'a, 'q> PoolPlacement<'a, 'q> {
     pub(super) fn new(
         situation: &'a Situation<'a>,
         (id, pool): (PoolId, &'a Pool),
-        (queue, nodes): (&'a Queue, &'a mut Nodes),
+        (queue, nodes): (&'q Queue, &'a mut Nodes),
         taken: &'a mut Vec<TakenCapacity>,
         (limit, growth): (&'a mut RunningLimit, u32),
-    ) -> PoolPlacement<'a> {
+    ) -> PoolPlacement<'a, 'q> {
         let reservations = Reservations::under(pool.settings.policy.backfill);
-        let excluded = excluded_nodes(situation, pool, nodes.pool(id));
-        let barred = ((Millis::NEVER, 0), excluded.clone());
-        let (full, kept) = (BTreeSet::new(), BTreeSet::new());
+        let unplaced = Unplaced {
+            queue: Some(queue),
+            shares: TeamShares::of(situation, pool, queue),
+            singles: queue.singles().elements(),
+            excluded: excluded_nodes(situation, pool, nodes.pool(id)),
+            ..Unplaced::default()
+        };
+        let (barred, known) = (BTreeMap::new(), KnownFits::default());
         PoolPlacement {
             situation,
             id,
@@ -96,33 +101,33 @@ impl<'a> PoolPlacement<'a> {
             limit,
             growth,
             reservations,
-            excluded,
             barred,
-            full,
-            kept,
+            known,
+            unplaced,
         }
     }
 
-    /// Sets the nodes on which a run with this demand may not start: excluded ones, those without the labels that it
-    /// requires, and those where it would delay a reservation.
-    fn bar(&mut self, run: RunId, demand: &Demand) {
-        let key = (demand.time, demand.require);
-        if self.barred.0 != key {
+    /// Lists the nodes on which a run with this demand may not start: excluded ones, those without the labels that it
+    /// requires, and those where it would delay a reservation. Returns their key in `barred`.
+    fn bar(&mut self, run: RunId, demand: &Demand) -> (Millis, u64) {
+        let key = (self.reservations.shortest_alike(demand.time, self.situation.now), demand.require);
+        if !self.barred.contains_key(&key) {
             let mut without = self.without_labels(run, demand);
             without.extend(self.reservations.delaying_nodes(demand.time, self.situation.now));
-            self.barred = (key, without);
+            self.barred.insert(key, without);
         }
+        key
     }
 
     /// The barred nodes and those on which the run has failed, if there are such. It goes to these only if it fits nowhere else.
-    fn avoided(&self, run: RunId) -> Option<BTreeSet<NodeId>> {
+    fn avoided(&self, run: RunId, barred: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
         let failed_on = self.situation.state.run(run)?.failed_on()?;
-        (!mutants::is(Mutant::RetryOnSameNode)).then(|| failed_on | &self.barred.1)
+        (!mutants::is(Mutant::RetryOnSameNode)).then(|| failed_on | barred)
     }
 
     /// The excluded nodes, and those that lack a label which the run requires.
     fn without_labels(&self, run: RunId, demand: &Demand) -> BTreeSet<NodeId> {
-        let mut without = self.excluded.clone();
+        let mut without = self.unplaced.excluded.clone();
         if demand.require != 0 {
             let state = self.situation.state;
             let ready = self.nodes.pool(self.id).into_iter().flat_map(PoolNodes::free);
@@ -132,34 +137,28 @@ impl<'a> PoolPlacement<'a> {
     }
 
     /// Places what fits, and returns the rest.
-    pub(super) fn place(mut self, plan: &mut Plan) -> Unplaced {
-        self.excluded.extend(&plan.over_quota);
-        self.barred.1.extend(&plan.over_quota);
-        let queue = self.queue;
-        let mut unplaced = Unplaced::default();
-        let mut shares = TeamShares::of(self.situation, self.pool, queue);
-        let mut groups: Vec<RunGroup<'a>> =
-            queue.shapes().map(|(team, demand, shape)| RunGroup::new(team, *demand, shape)).collect();
-        let mut order = BinaryHeap::new();
-        for (at, group) in groups.iter_mut().enumerate() {
-            order.extend(self.next(group, &shares).map(|key| Reverse((key, at))));
-        }
-        while let Some(Reverse((key, at))) = order.pop() {
-            let group = &mut groups[at];
-            let share = shares.share(group.team);
-            if share > key.1 {
-                // Another run of the same team was placed meanwhile.
-                order.push(Reverse(((key.0, share, key.2), at)));
-                continue;
-            }
-            if plan.commands.len() >= self.situation.limits.placements_per_pass {
+    pub(super) fn place(mut self, plan: &mut Plan) -> Unplaced<'q> {
+        self.unplaced.excluded.extend(&plan.over_quota);
+        let roots =
+            self.queue.demands().map(|(team, root)| (team, root.bounds.first, WaitingPart::Demands(root)));
+        let mut walk = QueueWalk::of(roots, &self.unplaced.shares);
+        let budget = self.situation.limits.placements_per_pass;
+        let is_spent = |plan: &Plan| plan.commands.len() >= budget;
+        while let Some((team, rank, part)) = walk.next(&self.unplaced.shares) {
+            if is_spent(plan) {
                 plan.unfinished.insert(self.id);
                 break;
             }
             if self.limit.all() == 0 {
                 break;
             }
-            let limit = self.limit.of(self.situation.state, key.2.run());
+            let group = match part {
+                WaitingPart::Demands(demands) => self.first_group(team, demands, &mut walk, plan),
+                WaitingPart::Group(group) => Some(group),
+            };
+            let Some(mut group) = group else { continue };
+            plan.steps += 1;
+            let limit = self.limit.of(self.situation.state, rank.run());
             if group.demand.members > limit {
                 // The workspace may not run it now, but may run a smaller or more urgent one. What is reserved for a
                 // gang also changes with other pools, so plan again before long.
@@ -167,21 +166,16 @@ impl<'a> PoolPlacement<'a> {
                 continue;
             }
             // Without competing teams the order need not be checked after each element.
-            let most = if shares.is_empty() { limit } else { 1 };
-            let result = self.place_elements(key.2.run(), group, most, plan);
+            let most = if self.unplaced.shares.is_empty() { limit } else { 1 };
+            let result = self.place_elements(rank.run(), &mut group, most, plan);
             let (PlaceResult::Placed(count) | PlaceResult::Blocked(count)) = result;
-            self.limit.take(key.2.run(), count);
-            group.count -= u64::from(count / group.demand.members);
-            if !shares.is_empty() {
-                let part = group.demand.need.on(self.pool.capacity()).dominant_part(self.pool.capacity());
-                shares.take(group.team, part * u64::from(count));
-            }
+            self.count_placed(rank, &mut group, count);
             let blocked = matches!(result, PlaceResult::Blocked(_));
-            if blocked && !self.record_blocked(key.2.run(), group, &mut unplaced, plan) {
+            if blocked && !self.record_blocked(rank, &group, plan) {
                 if self.pool.settings.policy.backfill == Backfill::None {
                     if group.demand.members > 1 {
                         // Request no nodes for the runs behind the gang: they would stand idle.
-                        groups.clear();
+                        self.unplaced.singles = 0;
                     }
                     break;
                 }
@@ -189,64 +183,94 @@ impl<'a> PoolPlacement<'a> {
             }
             // A run whose elements are all placed waits for nothing: it has no further turn, and no reservation.
             let again = !blocked && group.demand.members == 1 && group.remaining > 0;
-            let again = again.then(|| (key.0, shares.share(group.team), key.2));
-            let next = again.or_else(|| self.next(group, &shares));
-            order.extend(next.map(|key| Reverse((key, at))));
-        }
-        self.conclude(&groups, unplaced, plan)
-    }
-
-    /// Collects what is left, and marks the pool if another pass is due at once.
-    fn conclude(self, groups: &[RunGroup<'_>], mut unplaced: Unplaced, plan: &mut Plan) -> Unplaced {
-        for group in groups.iter().filter(|group| group.demand.members == 1 && group.count > 0) {
-            *unplaced.singles.entry(group.demand.need).or_default() += group.count;
+            if let Some(next) = again.then_some(rank).or_else(|| group.next_run()) {
+                walk.push(next, WaitingPart::Group(group));
+            }
         }
         // The steps may have run out within the last run.
-        if plan.commands.len() >= self.situation.limits.placements_per_pass && !unplaced.singles.is_empty() {
+        if is_spent(plan) && self.unplaced.singles > 0 {
             plan.unfinished.insert(self.id);
         }
-        unplaced.kept = self.kept;
-        unplaced.excluded = self.excluded;
-        unplaced
+        self.unplaced
     }
 
-    /// Moves on to the next run of a group.
-    fn next(&self, group: &mut RunGroup<'a>, shares: &TeamShares<'_>) -> Option<RunSortKey> {
-        let (rank, startable) = group.runs.next()?;
-        (group.remaining, group.elements) = (startable, None);
-        Some((rank.band(), shares.share(group.team), rank))
+    /// Descends to the demand of the first run, and leaves the other branches for their turns. `None` if it is skipped.
+    fn first_group(
+        &mut self,
+        team: &'q str,
+        mut demands: &'q Demands,
+        walk: &mut QueueWalk<'q, WaitingPart<'a, 'q>>,
+        plan: &mut Plan,
+    ) -> Option<Box<RunGroup<'a, 'q>>> {
+        loop {
+            plan.steps += 1;
+            if self.is_beyond_limit(&demands.bounds) {
+                plan.waits |= self.limit.unreserved() < self.limit.all();
+                return None;
+            }
+            if !self.may_matter(&demands.bounds, plan) {
+                if demands.bounds.least.members > 1 {
+                    self.unplaced.gangs.push((team, demands.bounds.first, BlockedGangs::Skipped(demands)));
+                }
+                return None;
+            }
+            let Some([first, later]) = demands.in_order() else { break };
+            walk.push(later.bounds.first, WaitingPart::Demands(later));
+            demands = first;
+        }
+        let demand = demands.bounds.least;
+        let shape = self.queue.shape(team, &demand)?;
+        let count = shape.waiting() / u64::from(demand.members);
+        let mut group =
+            Box::new(RunGroup { team, demand, count, runs: shape.runs(), remaining: 0, elements: None });
+        group.next_run().map(|_| group)
+    }
+
+    /// Counts placed elements for the workspace, the team and the pool's size.
+    fn count_placed(&mut self, rank: Rank, group: &mut RunGroup<'a, 'q>, count: u32) {
+        let Demand { need, members, .. } = group.demand;
+        if count == 0 {
+            return;
+        }
+        self.limit.take(rank.run(), count);
+        group.count -= u64::from(count / members);
+        if members == 1 {
+            self.unplaced.placed.add(need, count.into());
+            self.unplaced.singles -= u64::from(count);
+        }
+        if !self.unplaced.shares.is_empty() {
+            let part = need.on(self.pool.capacity()).dominant_part(self.pool.capacity());
+            self.unplaced.shares.take(group.team, rank, part * u64::from(count));
+        }
     }
 
     /// Records a run that does not fit, and reserves nodes for it if the backfill policy allows. Returns whether the
     /// next run of its group is to be checked too.
-    fn record_blocked(
-        &mut self,
-        run: RunId,
-        group: &RunGroup<'_>,
-        unplaced: &mut Unplaced,
-        plan: &mut Plan,
-    ) -> bool {
-        unplaced.blocked.push(run);
-        let Demand { need, members, .. } = group.demand;
+    fn record_blocked(&mut self, rank: Rank, group: &RunGroup<'a, 'q>, plan: &mut Plan) -> bool {
+        let (run, Demand { need, members, .. }) = (rank.run(), group.demand);
+        self.unplaced.blocked.push(run);
         let without = self.without_labels(run, &group.demand);
         let is_scattered = self.is_scattered(&group.demand, &without);
         let nodes = self.nodes.pool(self.id);
-        let changes = |nodes: &PoolNodes| nodes.coming().len() + nodes.leaving() > 0;
-        if is_scattered || (group.demand.topology == Topology::Required && nodes.is_some_and(changes)) {
+        if is_scattered
+            || (group.demand.topology == Topology::Required && nodes.is_some_and(PoolNodes::is_changing))
+        {
             // Nodes near to each other are not released while other nodes come or leave: new ones may be near them.
             let nearest = nodes.map(|nodes| gang::nearest(self.situation.state, nodes, &need, &without));
-            self.kept.extend(nearest.into_iter().flatten());
+            self.unplaced.kept.extend(nearest.into_iter().flatten());
         }
         if is_scattered {
             let lacks = nodes.map_or(0, |nodes| {
                 gang::missing_nearby(self.situation.state, nodes, &group.demand, &without)
             });
             let lacks = u64::from(lacks.div_ceil(elements_per_node(self.pool.capacity(), &need)));
-            unplaced.scattered.get_or_insert(ScatteredGang { run, members, lacks });
-        } else if members > 1
-            && !unplaced.gangs.iter().any(|known| (known.need, known.members) == (need, members))
-        {
-            unplaced.gangs.push(EqualGangs { first: run, need, members, count: group.count });
+            self.unplaced.scattered.get_or_insert(ScatteredGang { run, members, lacks });
+        } else if members > 1 {
+            let gangs = EqualGangs { first: run, need, members, count: group.count };
+            self.unplaced.gangs.push((group.team, rank, BlockedGangs::Tried(gangs)));
+        }
+        if members == 1 {
+            self.unplaced.first_single.get_or_insert(run);
         }
         self.reservations.are_open() && self.reserve(run, &group.demand, (is_scattered, &without), plan)
     }
@@ -286,15 +310,15 @@ impl<'a> PoolPlacement<'a> {
                 // If the free nodes are too far apart, others may come in their place before busy ones are free.
                 let soon = self.situation.now.after(self.pool.settings.idle_time_before_scale_down);
                 if !is_scattered || from <= soon {
-                    self.kept.extend(&nodes);
+                    self.unplaced.kept.extend(&nodes);
                 }
                 plan.kept.push(ReservedNodes { pool: self.id, run, from, nodes });
+                // The reservation may bar more nodes.
+                self.barred.clear();
             }
             None if patience_ends > self.situation.now => plan.look_again_at(patience_ends),
             None => {}
         }
-        // The reservation may bar more nodes: compute them again.
-        self.barred.0.0 = Millis(u64::MAX - 1);
         // Conservative backfill goes on until a reservation fails.
         made.is_some() && self.reservations.are_open()
     }
@@ -313,33 +337,26 @@ impl<'a> PoolPlacement<'a> {
     fn place_elements(
         &mut self,
         run: RunId,
-        group: &mut RunGroup<'a>,
+        group: &mut RunGroup<'a, 'q>,
         most: u32,
         plan: &mut Plan,
     ) -> PlaceResult {
-        let Demand { need, members, time, require, .. } = group.demand;
-        if self.full.contains(&(need, members, require)) {
-            return PlaceResult::Blocked(0);
-        }
-        self.bar(run, &group.demand);
+        let Demand { need, members, time, .. } = group.demand;
+        let barred = self.bar(run, &group.demand);
         let until = self.situation.now.after(time);
         if members > 1 {
-            let placed = self.place_gang(run, group.demand, plan);
+            let placed = self.place_gang(run, group.demand, barred, plan);
             return if placed { PlaceResult::Placed(members) } else { PlaceResult::Blocked(0) };
         }
         let budget = self.situation.limits.placements_per_pass.saturating_sub(plan.commands.len());
         let most = most.min(group.remaining).min(u32::try_from(budget).unwrap_or(u32::MAX));
-        let avoided = self.avoided(run);
+        let barred = &self.barred[&barred];
+        let avoided = self.avoided(run, barred);
         for placed in 0..most {
             let best = self.nodes.pool_mut(self.id).and_then(|nodes| {
-                avoided.iter().chain([&self.barred.1]).find_map(|without| nodes.best_fit(&need, without))
+                avoided.iter().chain([barred]).find_map(|without| nodes.best_fit(&need, without))
             });
-            let Some((node, devices)) = best else {
-                if self.reservations.is_empty() {
-                    self.full.insert((need, members, require));
-                }
-                return PlaceResult::Blocked(placed);
-            };
+            let Some((node, devices)) = best else { return PlaceResult::Blocked(placed) };
             let is_suspect = avoided.as_ref().is_some_and(|avoided| avoided.contains(&node));
             let Some(element) = group.element(self.situation.state, run, is_suspect) else {
                 return PlaceResult::Placed(placed);
@@ -361,17 +378,13 @@ impl<'a> PoolPlacement<'a> {
     }
 
     /// Places all members of a gang, or none.
-    fn place_gang(&mut self, run: RunId, demand: Demand, plan: &mut Plan) -> bool {
+    fn place_gang(&mut self, run: RunId, demand: Demand, barred: (Millis, u64), plan: &mut Plan) -> bool {
         let Some(nodes) = self.nodes.pool(self.id) else { return false };
         let choose = |without: &BTreeSet<NodeId>| gang::choose(self.situation.state, nodes, &demand, without);
+        let barred = &self.barred[&barred];
         let chosen =
-            self.avoided(run).and_then(|avoided| choose(&avoided)).or_else(|| choose(&self.barred.1));
-        let Some(chosen) = chosen else {
-            if self.reservations.is_empty() && demand.topology == Topology::Any {
-                self.full.insert((demand.need, demand.members, demand.require));
-            }
-            return false;
-        };
+            self.avoided(run, barred).and_then(|avoided| choose(&avoided)).or_else(|| choose(barred));
+        let Some(chosen) = chosen else { return false };
         let until = self.situation.now.after(demand.time);
         let mut places = Vec::with_capacity(chosen.len());
         for node in chosen {
@@ -389,10 +402,12 @@ impl<'a> PoolPlacement<'a> {
     }
 }
 
-impl<'a> RunGroup<'a> {
-    fn new(team: &'a str, demand: Demand, shape: &'a ShapeQueue) -> RunGroup<'a> {
-        let count = shape.waiting() / u64::from(demand.members);
-        RunGroup { team, demand, count, runs: shape.runs(), remaining: 0, elements: None }
+impl<'a> RunGroup<'a, '_> {
+    /// Moves on to the next run, and returns its rank.
+    fn next_run(&mut self) -> Option<Rank> {
+        let (rank, startable) = self.runs.next()?;
+        (self.remaining, self.elements) = (startable, None);
+        Some(rank)
     }
 
     /// The next element of the current run.

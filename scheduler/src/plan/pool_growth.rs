@@ -1,11 +1,10 @@
 //! How many more nodes each pool can get, and how many of them are for runs from other pools.
 
-use super::node_count::{elements_per_node, nodes_for};
+use super::node_count::{elements_per_node, nodes_for_singles};
 use super::pass::Situation;
 use crate::demand::Demand;
 use crate::ids::PoolId;
-use crate::index::{Index, Nodes, PoolNodes, Queue};
-use crate::resources::Need;
+use crate::index::{Index, NeedCounts, Nodes, PoolNodes, Queue};
 use crate::state::pools::Pool;
 use std::collections::BTreeMap;
 
@@ -33,14 +32,11 @@ impl<'a> Growth<'a> {
         self.limit(id, pool).open
     }
 
-    /// Takes nodes of a pool for a run that moves to it; returns whether there are enough.
-    pub(super) fn take(&mut self, id: PoolId, pool: &Pool, pools: PoolsView<'_>, nodes: u64) -> bool {
+    /// How many nodes of a pool runs that move to it may still take.
+    pub(super) fn spare(&mut self, id: PoolId, pool: &Pool, pools: PoolsView<'_>) -> &mut u64 {
         let situation = self.situation;
         let GrowthLimit { open, spare } = self.limit(id, pool);
-        let spare = spare.get_or_insert_with(|| pools.spare(situation, (id, pool), *open));
-        let fits = nodes <= *spare;
-        *spare -= if fits { nodes } else { 0 };
-        fits
+        spare.get_or_insert_with(|| pools.spare(situation, (id, pool), *open))
     }
 
     fn limit(&mut self, id: PoolId, pool: &Pool) -> &mut GrowthLimit {
@@ -87,18 +83,21 @@ fn needed_nodes(situation: &Situation<'_>, pool: &Pool, queue: &Queue, most: u64
     let state = situation.state;
     let limits = state.workspace_of(pool.workspace).map(|workspace| &workspace.limits);
     let running = limits.and_then(|limits| limits.max_running).unwrap_or(u32::MAX);
-    let mut singles: BTreeMap<Need, u64> = BTreeMap::new();
-    let mut needed_nodes: u64 = 0;
-    for (_, Demand { need, members, .. }, shape) in queue.shapes() {
-        if *members == 1 {
-            *singles.entry(*need).or_default() += shape.waiting();
-            continue;
+    let singles = queue.singles();
+    let mut needed_nodes =
+        nodes_for_singles((singles, &NeedCounts::default()), singles.elements(), pool, most);
+    queue.search(|team, demands| {
+        let least @ Demand { need, members, .. } = demands.bounds.least;
+        let each = u64::from(members.div_ceil(elements_per_node(pool.capacity(), &need)));
+        let counts = (2..=running).contains(&members) && each <= most && needed_nodes < most;
+        if counts
+            && demands.is_item()
+            && state.run(demands.bounds.first.run()).is_some_and(|run| run.gang_at() <= situation.now)
+            && let Some(shape) = queue.shape(team, &least)
+        {
+            needed_nodes = needed_nodes.saturating_add(each * (shape.waiting() / u64::from(members)));
         }
-        let first = shape.runs().next().and_then(|(rank, _)| state.run(rank.run()));
-        let each = u64::from(members.div_ceil(elements_per_node(pool.capacity(), need)));
-        if *members <= running && each <= most && first.is_some_and(|run| run.gang_at() <= situation.now) {
-            needed_nodes = needed_nodes.saturating_add(each * (shape.waiting() / u64::from(*members)));
-        }
-    }
-    needed_nodes.saturating_add(nodes_for(&singles, pool.capacity(), most))
+        counts
+    });
+    needed_nodes
 }

@@ -28,6 +28,11 @@ const PAUSE: Millis = Millis::seconds(10);
 /// For how many runs one pass considers preemption.
 const RUNS: usize = 4;
 
+/// How many of the first runs that do not fit a pass must know: any one shows that runs wait.
+pub(super) fn candidates(pool: &Pool) -> usize {
+    if pool.settings.policy.preemption == Preemption::None { 1 } else { RUNS }
+}
+
 /// From when on runs of a pool may be stopped for others again.
 pub(super) fn rests_until(pool: &Pool) -> Millis {
     if pool.preempted.0 == 0 { Millis(0) } else { pool.preempted.after(PAUSE) }
@@ -39,7 +44,7 @@ pub(super) fn preempt(
     situation: &Situation<'_>,
     pool: &Pool,
     nodes: &PoolNodes,
-    unplaced: &Unplaced,
+    unplaced: &Unplaced<'_>,
     plan: &mut Plan,
 ) {
     if pool.settings.policy.preemption == Preemption::None || unplaced.blocked.is_empty() {
@@ -87,7 +92,7 @@ fn freed(state: &State, victims: &[Fence]) -> BTreeSet<NodeId> {
 fn would_be_reserved(
     situation: &Situation<'_>,
     (pool, nodes): (&Pool, &PoolNodes),
-    unplaced: &Unplaced,
+    unplaced: &Unplaced<'_>,
     run: RunId,
     freed: &BTreeSet<NodeId>,
 ) -> bool {

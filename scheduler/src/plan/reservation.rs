@@ -75,13 +75,16 @@ impl Reservations {
         self.made.len() < self.most
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.made.is_empty()
-    }
-
     /// The nodes of the newest reservation.
     pub(super) fn newest(&self) -> Vec<NodeId> {
         self.made.last().map(|reservation| reservation.nodes.clone()).unwrap_or_default()
+    }
+
+    /// The shortest time of a run that would delay the same reservations as one that takes `time`.
+    pub(super) fn shortest_alike(&self, time: Millis, now: Millis) -> Millis {
+        let delayed =
+            self.made.iter().map(|reservation| reservation.from).filter(|from| now.after(time) > *from);
+        delayed.max().map_or(Millis(0), |from| from.after(Millis(1)).since(now))
     }
 
     /// The reserved nodes on which a run that takes `time` would delay the reservation.
@@ -103,9 +106,39 @@ impl Reservations {
         nodes: &PoolNodes,
         request: &ReservationRequest<'_>,
     ) -> Option<Millis> {
-        let ReservationRequest { demand, without, growth, patience_ends } = *request;
-        let now = situation.now;
-        let count = demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)) as usize;
+        let found = self.earliest(situation, pool, nodes, request);
+        let (from, nodes) =
+            found.filter(|(from, _)| *from != Millis::NEVER || request.patience_ends <= situation.now)?;
+        // Of unequal machines, this is only the least number.
+        let unnamed = least_nodes(pool, request.demand).saturating_sub(nodes.len());
+        self.made.push(NodeReservation { from, to: from.after(request.demand.time), nodes, unnamed });
+        Some(from)
+    }
+
+    /// For a run that demands at least this, at any later point of the pass: `None` if the pool has too few nodes, and
+    /// `NEVER` if it is unknown when they will be free.
+    pub(super) fn not_before(
+        &self,
+        situation: &Situation<'_>,
+        pool: &Pool,
+        nodes: &PoolNodes,
+        request: &ReservationRequest<'_>,
+    ) -> Option<Millis> {
+        // A placement on a node that is late can open a gap before a reservation. Only a run without an end fits no gap.
+        let reservations = if request.demand.time == Millis::NEVER { self } else { &Reservations::default() };
+        Some(reservations.earliest(situation, pool, nodes, request)?.0)
+    }
+
+    /// The first nodes that a run can have, and from when on.
+    fn earliest(
+        &self,
+        situation: &Situation<'_>,
+        pool: &Pool,
+        nodes: &PoolNodes,
+        request: &ReservationRequest<'_>,
+    ) -> Option<(Millis, Vec<NodeId>)> {
+        let ReservationRequest { demand, without, growth, .. } = *request;
+        let (now, count) = (situation.now, least_nodes(pool, demand));
         let boot = pool.usual_boot_time();
         let coming =
             nodes.coming().filter(|_| growth.is_some()).map(|(since, _)| (since.after(boot).max(now), None));
@@ -117,7 +150,7 @@ impl Reservations {
         let room = |node| room_on(situation.state, pool, node, &demand.need);
         let wanted = WantedRoom { members: demand.members.into(), on: &room };
         let ready = ready(nodes, without, now).filter(|(_, node)| room(*node) > 0);
-        let found = match demand.topology {
+        match demand.topology {
             Topology::Any | Topology::Preferred => self.first(merged(ready, new), wanted, demand.time),
             Topology::Required => {
                 // New nodes may come near to any of the existing ones.
@@ -128,12 +161,7 @@ impl Reservations {
                 });
                 found.min_by_key(|(from, nodes)| (*from, Reverse(nodes.len())))
             }
-        };
-        let (from, nodes) = found.filter(|(from, _)| *from != Millis::NEVER || patience_ends <= now)?;
-        // Of unequal machines, `count` is only the least number.
-        let unnamed = count.saturating_sub(nodes.len());
-        self.made.push(NodeReservation { from, to: from.after(demand.time), nodes, unnamed });
-        Some(from)
+        }
     }
 
     /// The first moment from which enough of these nodes are free for `time`.
@@ -148,6 +176,11 @@ impl Reservations {
             made => first_gap(&free.into_iter().take(NODES).collect::<Vec<_>>(), made, wanted, time),
         }
     }
+}
+
+/// How many nodes of the pool's size hold all members.
+fn least_nodes(pool: &Pool, demand: &Demand) -> usize {
+    demand.members.div_ceil(elements_per_node(pool.capacity(), &demand.need)) as usize
 }
 
 /// The existing nodes by when they should be free. An attempt that is late is expected to need the same time again:

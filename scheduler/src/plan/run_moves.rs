@@ -47,9 +47,24 @@ pub(super) fn move_run(
     let Some(run) = situation.state.run(id).filter(|run| run.elements.counts().placed == 0) else {
         return MoveResult::PartlyPlaced;
     };
-    let Demand { need, members, require, .. } = run.demand();
+    let Some((to, pool, nodes)) = destination(situation, &run.demand(), (to, pools), growth) else {
+        return MoveResult::NoPool;
+    };
+    *growth.spare(to, pool, pools) -= nodes;
+    plan.commands.push(PlanCommand::Move { run: id, pool: to });
+    MoveResult::Moved
+}
+
+/// The first of these pools that can get the nodes for a demand, and how many nodes these are.
+pub(super) fn destination<'a>(
+    situation: &Situation<'_>,
+    demand: &Demand,
+    (to, pools): (&[(PoolId, &'a Pool)], PoolsView<'_>),
+    growth: &mut Growth<'_>,
+) -> Option<(PoolId, &'a Pool, u64)> {
+    let Demand { need, members, require, .. } = *demand;
     let has_labels = |pool| require == 0 || situation.state.machines().has_pool(pool);
-    let found = to.iter().filter(|(id, _)| has_labels(*id)).find_map(|(id, pool)| {
+    to.iter().filter(|(id, _)| has_labels(*id)).find_map(|(id, pool)| {
         // Of unequal machines, the idle ones may be too small.
         let room = || {
             pools
@@ -64,9 +79,7 @@ pub(super) fn move_run(
         let healthy = !situation.state.has_failed(pool)
             || situation.state.retry_at(pool).after(agreed::BOOT_RETRY_MAX) <= situation.now;
         let may_choose = situation.state.may_choose_pool(*id);
-        (fits && healthy && may_choose && growth.take(*id, pool, pools, wants)).then_some(*id)
-    });
-    let Some(pool) = found else { return MoveResult::NoPool };
-    plan.commands.push(PlanCommand::Move { run: id, pool });
-    MoveResult::Moved
+        let has_nodes = fits && healthy && may_choose && wants <= *growth.spare(*id, pool, pools);
+        has_nodes.then_some((*id, *pool, wants))
+    })
 }

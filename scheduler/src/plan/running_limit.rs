@@ -8,7 +8,8 @@ use super::pass::Situation;
 use super::pool_growth::Growth;
 use crate::demand::Demand;
 use crate::ids::{RunId, WorkspaceId};
-use crate::index::{Index, PoolNodes};
+use crate::index::{DemandBounds, Index, PoolNodes};
+use crate::policy::Topology;
 use crate::state::State;
 use crate::state::pools::Pool;
 use crate::state::runs::Band;
@@ -103,29 +104,33 @@ fn gang_to_reserve_for(
     (workspace, most): (WorkspaceId, u32),
 ) -> Option<WaitingGang> {
     let state = situation.state;
-    let mut due = Vec::new();
+    let mut found: Option<WaitingGang> = None;
     for (id, pool) in state.pools().filter(|(_, pool)| pool.workspace == workspace) {
         let Some(queue) = index.queue(id) else { continue };
-        let gangs = queue.shapes().filter(|(_, demand, _)| (2..=most).contains(&demand.members));
-        for (_, demand, shape) in gangs {
-            let Some((first, run)) =
-                shape.runs().next().and_then(|(rank, _)| Some((rank.run(), state.run(rank.run())?)))
-            else {
-                continue;
-            };
-            let reserve_from = run.queued.after(situation.limits.patience).max(run.gang_at());
-            if reserve_from <= situation.now {
-                let (band, members) = (Reverse(run.band), demand.members);
-                due.push((WaitingGang { band, queued: run.queued, run: first, members }, (id, pool), demand));
+        queue.search(|_, demands| {
+            let DemandBounds { least, first, queued, .. } = demands.bounds;
+            let is_behind = |found: WaitingGang| (first.band(), queued) > (found.band, found.queued);
+            if !(2..=most).contains(&least.members)
+                || queued.after(situation.limits.patience) > situation.now
+                || found.is_some_and(is_behind)
+            {
+                return false;
             }
-        }
+            // A larger gang may wait for new nodes where the least one is scattered.
+            let demand = if demands.is_item() { least } else { Demand { topology: Topology::Any, ..least } };
+            let fits = fits_pool(situation, (pool, index.pool_nodes(id)), &demand, growth.nodes(id, pool));
+            if fits
+                && demands.is_item()
+                && let Some(run) = state.run(first.run()).filter(|run| run.gang_at() <= situation.now)
+            {
+                let gang =
+                    WaitingGang { band: Reverse(run.band), queued, run: first.run(), members: least.members };
+                found = Some(found.map_or(gang, |found| found.min(gang)));
+            }
+            fits
+        });
     }
-    // The check for free capacity is slow. It ends with the first gang that fits, which is mostly the first of all.
-    due.sort_unstable_by_key(|(gang, ..)| *gang);
-    let found = due.into_iter().find(|(_, (id, pool), demand)| {
-        fits_pool(situation, (pool, index.pool_nodes(*id)), demand, growth.nodes(*id, pool))
-    });
-    found.map(|(gang, ..)| gang)
+    found
 }
 
 /// Whether a gang fits on the pool's nodes, with those on their way and those that the pool could request.
@@ -139,7 +144,8 @@ fn fits_pool(
     let there = nodes.map_or(0, |nodes| gang::members_that_fit(&gang::hosts(nodes, &demand.need, &excluded)));
     if there >= demand.members {
         // There are enough nodes, if they are near enough to each other. It is unknown whether others would be.
-        return nodes.is_some_and(|nodes| gang::choose(situation.state, nodes, demand, &excluded).is_some());
+        return demand.topology != Topology::Required
+            || nodes.is_some_and(|nodes| gang::choose(situation.state, nodes, demand, &excluded).is_some());
     }
     let new = nodes.map_or(0, |nodes| nodes.coming().len() as u64) + growth;
     u64::from(there) + new * u64::from(elements_per_node(pool.capacity(), &demand.need))

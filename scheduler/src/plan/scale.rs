@@ -1,11 +1,12 @@
 //! Sets how many nodes a pool has: more for queued runs, fewer after the idle time.
 
-use super::node_count::{elements_per_node, nodes_for};
+use super::node_count::elements_per_node;
 use super::node_request::NodeRequest;
 use super::pass::{DrainMode, Plan, Situation};
 use super::running_limit::RunningLimit;
 use super::unplaced::{EqualGangs, ScatteredGang, Unplaced};
-use crate::command::{PlanCommand, ReleaseReason};
+use crate::command::{PlanCommand, QuotaKey, ReleaseReason};
+use crate::demand::Demand;
 use crate::ids::{NodeId, PoolId, RunId};
 use crate::index::PoolNodes;
 use crate::mutants::{self, Mutant};
@@ -30,7 +31,7 @@ pub(super) fn scale(
     situation: &Situation<'_>,
     nodes: Option<&PoolNodes>,
     (id, pool): (PoolId, &Pool),
-    unplaced: &Unplaced,
+    unplaced: &Unplaced<'_>,
     growth: u64,
     plan: &mut Plan,
 ) -> Vec<NodeRequest> {
@@ -141,7 +142,7 @@ fn node_requests(
     nodes: Option<&PoolNodes>,
     (released, growth): (u32, u64),
     (id, pool): (PoolId, &Pool),
-    unplaced: &Unplaced,
+    unplaced: &Unplaced<'_>,
     plan: &mut Plan,
 ) -> Vec<NodeRequest> {
     let serving = nodes.map_or(0, PoolNodes::serving) - released;
@@ -167,8 +168,8 @@ fn node_requests(
     // Nodes that a gang requests beyond the present quota may never come, so they are not counted.
     let asked = open - supply.open;
     let NodeSupply { coming: spare, open, limit, .. } = supply;
-    let singles = unplaced.singles_within(situation.state, &limit);
-    let singles = nodes_for(&singles, pool.capacity(), open + spare).saturating_sub(spare);
+    let most = open.min(most_granted(situation.state, pool, growth)) + spare;
+    let singles = unplaced.nodes_for_singles(situation.state, pool, &limit, most).saturating_sub(spare);
     let singles = singles.max(below.saturating_sub(asked)).min(open);
     let account = pool.account();
     let vcpu = u64::from(pool.capacity().vcpu);
@@ -193,6 +194,13 @@ fn node_requests(
     batches.chain(singles).chain(extra).collect()
 }
 
+/// More nodes than one pass can grant to a pool, even if all others lose theirs. A larger request would change nothing.
+fn most_granted(state: &State, pool: &Pool, growth: u64) -> u64 {
+    let (region, tier) = (pool.settings.region.clone(), pool.settings.tier);
+    let used = state.quota().usage(&QuotaKey { region, family: None, tier, workspace: None, team: None });
+    growth + used.total().div_ceil(pool.capacity().vcpu.max(1).into()) + 1
+}
+
 /// Where the next nodes of a pool come from.
 struct NodeSupply {
     /// Nodes on their way that no gang has been given yet.
@@ -211,13 +219,22 @@ fn gang_requests(
     situation: &Situation<'_>,
     nodes: Option<&PoolNodes>,
     pool: &Pool,
-    unplaced: &Unplaced,
+    unplaced: &Unplaced<'_>,
     supply: &mut NodeSupply,
     plan: &mut Plan,
 ) -> Vec<u64> {
     let mut batches = Vec::new();
     let mut used: u64 = 0;
-    for EqualGangs { first, need, members, count } in &unplaced.gangs {
+    let mut gangs = unplaced.walk_gangs(situation.state);
+    while batches.len() < GANGS {
+        let is_in_reach = |Demand { need, members, .. }: &Demand| {
+            let new = (supply.coming + supply.open) * u64::from(elements_per_node(pool.capacity(), need));
+            let lacks = u64::from(*members).saturating_sub(new);
+            let is_there =
+                |nodes: &PoolNodes| nodes.last_host(need, lacks + used, situation.silent).is_some();
+            *members <= supply.limit.all() && (lacks == 0 || nodes.is_some_and(is_there))
+        };
+        let Some(EqualGangs { first, need, members, count }) = &gangs.next(is_in_reach) else { break };
         if !may_request(situation, *first, plan) {
             continue;
         }
@@ -247,6 +264,7 @@ fn gang_requests(
             supply.limit.take(*first, members as u32);
         }
     }
+    plan.steps += gangs.steps;
     batches
 }
 
@@ -283,7 +301,7 @@ fn release_idle(
     situation: &Situation<'_>,
     nodes: &PoolNodes,
     pool: &Pool,
-    unplaced: &Unplaced,
+    unplaced: &Unplaced<'_>,
     plan: &mut Plan,
 ) -> u32 {
     let settings = &pool.settings;
@@ -299,7 +317,7 @@ fn release_idle(
     let shrinks = |serving| pool.deleting || serving > settings.max_instances;
     let kept = |node: &NodeId| unplaced.kept.contains(node) || situation.silent.contains(node);
     // The gang for which the nodes stood idle, if it waited all that time.
-    let gang = unplaced.gangs.first().map(|gangs| gangs.first).or(unplaced.scattered.map(|gang| gang.run));
+    let gang = unplaced.first_gang.or(unplaced.scattered.map(|gang| gang.run));
     let gang = gang.and_then(|run| Some((run, situation.state.run(run)?.queued)));
     let held_for = |since| gang.filter(|(_, queued)| *queued <= since).map(|(run, _)| run);
     for (since, node) in nodes.idle().filter(|(_, node)| !over_quota.contains(node)).chain(coming) {

@@ -2,7 +2,7 @@
 
 use super::pass::Situation;
 use crate::command::{QueueOrder, QuotaKey};
-use crate::index::Queue;
+use crate::index::{Queue, Rank};
 use crate::mutants::{self, Mutant};
 use crate::state::pools::Pool;
 use crate::state::quota::{Account, Ratio};
@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 /// The share of each team, updated during a pass.
 #[derive(Default)]
 pub(super) struct TeamShares<'a> {
-    teams: BTreeMap<&'a str, (Ratio, u128)>,
+    /// The share before the pass, and what the team had taken after each of its placed runs.
+    teams: BTreeMap<&'a str, (Ratio, Vec<(Rank, u128)>)>,
 }
 
 impl<'a> TeamShares<'a> {
@@ -20,7 +21,7 @@ impl<'a> TeamShares<'a> {
         if pool.settings.order == QueueOrder::Strict || queue.teams().len() < 2 {
             return TeamShares::default();
         }
-        let share = |team: &'a str| (team, (share_with(situation, pool, team, 0), 0));
+        let share = |team: &'a str| (team, (share_with(situation, pool, team, 0), Vec::new()));
         TeamShares { teams: queue.teams().map(share).collect() }
     }
 
@@ -29,18 +30,21 @@ impl<'a> TeamShares<'a> {
         self.teams.is_empty()
     }
 
-    /// The share of a team: the smallest is next.
-    pub(super) fn share(&self, team: &str) -> Ratio {
+    /// The share of a team at the turn of its run with this rank: the smallest is next.
+    pub(super) fn share_at(&self, team: &str, rank: Rank) -> Ratio {
         match self.teams.get(team).filter(|_| !mutants::is(Mutant::IgnoreShares)) {
-            Some((Ratio { over, under }, taken)) => Ratio { over: over + taken, under: *under },
+            Some((Ratio { over, under }, taken)) => {
+                let before = taken[..taken.partition_point(|(placed, _)| *placed <= rank)].last();
+                Ratio { over: over + before.map_or(0, |(_, taken)| *taken), under: *under }
+            }
             None => Ratio::NOTHING,
         }
     }
 
-    /// Adds millionths of a node to what a team has.
-    pub(super) fn take(&mut self, team: &str, part: u64) {
+    /// Adds millionths of a node to what a team has, for its run with this rank. Runs are placed in the order of their ranks.
+    pub(super) fn take(&mut self, team: &str, rank: Rank, part: u64) {
         if let Some((_, taken)) = self.teams.get_mut(team) {
-            *taken += u128::from(part) * 1000;
+            taken.push((rank, taken.last().map_or(0, |(_, taken)| *taken) + u128::from(part) * 1000));
         }
     }
 }

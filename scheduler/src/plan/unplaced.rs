@@ -1,19 +1,36 @@
-//! What remains in a pool's queue after a pass.
+//! What remains in a pool's queue after a pass. It refers to the queue and copies nothing, so that later stages read only
+//! as much as they need.
 
+use super::node_count::nodes_for_singles;
+use super::queue_walk::QueueWalk;
 use super::running_limit::RunningLimit;
+use super::team_share::TeamShares;
+use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
+use crate::index::{Demands, NeedCounts, Queue, Rank};
+use crate::limits::agreed;
 use crate::resources::Need;
 use crate::state::State;
-use std::collections::{BTreeMap, BTreeSet};
+use crate::state::pools::Pool;
+use std::collections::BTreeSet;
 
 /// Gangs with the same need and the same number of members.
-#[derive(Debug)]
+#[derive(Clone, Copy)]
 pub(super) struct EqualGangs {
     pub(super) first: RunId,
     pub(super) need: Need,
     pub(super) members: u32,
     /// How many such gangs wait.
     pub(super) count: u64,
+}
+
+/// Gangs that lack nodes.
+#[derive(Clone, Copy)]
+pub(super) enum BlockedGangs<'a> {
+    /// The pass has tried the first of them.
+    Tried(EqualGangs),
+    /// The pass has skipped these demands.
+    Skipped(&'a Demands),
 }
 
 /// A gang for which there is enough free capacity, but not within one domain.
@@ -26,14 +43,24 @@ pub(super) struct ScatteredGang {
 }
 
 /// The runs that did not fit.
-#[derive(Debug, Default)]
-pub(super) struct Unplaced {
-    /// Elements that start one by one, by need.
-    pub(super) singles: BTreeMap<Need, u64>,
-    pub(super) gangs: Vec<EqualGangs>,
+#[derive(Default)]
+pub(super) struct Unplaced<'a> {
+    pub(super) queue: Option<&'a Queue>,
+    pub(super) shares: TeamShares<'a>,
+    /// Elements that start one by one, and were placed.
+    pub(super) placed: NeedCounts,
+    /// For how many of the others nodes may be requested.
+    pub(super) singles: u64,
+    /// In the order of their first runs, each with its team and the rank of that run.
+    pub(super) gangs: Vec<(&'a str, Rank, BlockedGangs<'a>)>,
+    /// The first of these gangs that the workspace may run.
+    pub(super) first_gang: Option<RunId>,
     pub(super) scattered: Option<ScatteredGang>,
-    /// The first run of each demand that did not fit, in queue order over all teams.
+    /// The first runs of demands that did not fit, in queue order over all teams. The list has no gap as far as preemption
+    /// reads it.
     pub(super) blocked: Vec<RunId>,
+    /// The first run that lacks a node and whose elements start one by one.
+    pub(super) first_single: Option<RunId>,
     /// Nodes that are not released, because waiting runs will have them.
     pub(super) kept: BTreeSet<NodeId>,
     /// Nodes on which nothing may be placed.
@@ -42,46 +69,92 @@ pub(super) struct Unplaced {
     pub(super) limit: RunningLimit,
 }
 
-fn cut(singles: &mut BTreeMap<Need, u64>, limit: u32) {
-    let mut limit = u64::from(limit);
-    for waiting in singles.values_mut().rev() {
-        *waiting = (*waiting).min(limit);
-        limit -= *waiting;
-    }
-    singles.retain(|_, waiting| *waiting > 0);
-}
-
-impl Unplaced {
+impl<'a> Unplaced<'a> {
     /// Drops the elements that the workspace may not run, since they need no node. `is_all` tells whether the pass has
     /// seen the whole queue.
-    pub(super) fn within(mut self, state: &State, limit: &RunningLimit, is_all: bool) -> Unplaced {
+    pub(super) fn within(mut self, state: &State, limit: &RunningLimit, is_all: bool) -> Unplaced<'a> {
         self.limit = *limit;
-        self.gangs.retain(|gangs| gangs.members <= limit.of(state, gangs.first));
-        self.singles = match self.first_single(state) {
+        self.first_gang = if limit.unreserved() >= agreed::MEMBERS {
+            self.gangs.first().map(|(_, rank, _)| rank.run())
+        } else {
+            self.walk_gangs(state).next(|_| true).map(|gangs| gangs.first)
+        };
+        self.singles = match self.first_single {
             // None of them lacks a node: those that wait may not run.
-            None if is_all => BTreeMap::new(),
+            None if is_all => 0,
             _ => self.singles_within(state, limit),
         };
         self
     }
 
-    /// Elements that start one by one, within the limit of the workspace: the largest first.
-    pub(super) fn singles_within(&self, state: &State, limit: &RunningLimit) -> BTreeMap<Need, u64> {
+    fn singles_within(&self, state: &State, limit: &RunningLimit) -> u64 {
         // An unfinished pass may have looked at no run.
-        let most = self.first_single(state).map_or(limit.unreserved(), |first| limit.of(state, first));
-        let mut singles = self.singles.clone();
-        cut(&mut singles, most);
-        singles
+        let most = self.first_single.map_or(limit.unreserved(), |first| limit.of(state, first));
+        self.singles.min(most.into())
     }
 
-    /// The first run that lacks a node and whose elements start one by one.
-    fn first_single(&self, state: &State) -> Option<RunId> {
-        let is_single = |id: &RunId| state.run(*id).is_some_and(|run| run.gang().is_none());
-        self.blocked.iter().copied().find(is_single)
+    /// How many empty nodes hold the elements that start one by one, within this limit of the workspace; up to `most`.
+    pub(super) fn nodes_for_singles(
+        &self,
+        state: &State,
+        pool: &Pool,
+        limit: &RunningLimit,
+        most: u64,
+    ) -> u64 {
+        let elements = self.singles_within(state, limit);
+        self.queue.map_or(0, |queue| nodes_for_singles((queue.singles(), &self.placed), elements, pool, most))
+    }
+
+    /// Begins a walk over the gangs that the workspace may run.
+    pub(super) fn walk_gangs<'b>(&'b self, state: &'b State) -> GangWalk<'b> {
+        let walk = QueueWalk::of(self.gangs.iter().copied(), &self.shares);
+        GangWalk { unplaced: self, state, walk, seen: BTreeSet::new(), steps: 0 }
     }
 
     /// Whether another node would help no run.
     pub(super) fn is_empty(&self) -> bool {
-        self.singles.is_empty() && self.gangs.is_empty()
+        self.singles == 0 && self.first_gang.is_none()
+    }
+}
+
+/// The gangs that lack nodes, in queue order; only the first ones of each need and number of members.
+pub(super) struct GangWalk<'a> {
+    unplaced: &'a Unplaced<'a>,
+    state: &'a State,
+    walk: QueueWalk<'a, BlockedGangs<'a>>,
+    seen: BTreeSet<(Need, u32)>,
+    pub(super) steps: u64,
+}
+
+impl GangWalk<'_> {
+    /// The next gangs. It may skip all that demand at least as much as one for which `matters` is false.
+    pub(super) fn next(&mut self, matters: impl Fn(&Demand) -> bool) -> Option<EqualGangs> {
+        let Unplaced { queue, shares, limit, .. } = self.unplaced;
+        loop {
+            let (team, rank, gangs) = self.walk.next(shares)?;
+            self.steps += 1;
+            let gangs = match gangs {
+                BlockedGangs::Tried(gangs) => gangs,
+                BlockedGangs::Skipped(demands) => {
+                    let least @ Demand { need, members, .. } = demands.bounds.least;
+                    if members > limit.all() || !matters(&least) {
+                        continue;
+                    }
+                    if let Some(sides) = demands.sides() {
+                        sides
+                            .iter()
+                            .for_each(|side| self.walk.push(side.bounds.first, BlockedGangs::Skipped(side)));
+                        continue;
+                    }
+                    let count = (*queue)?.shape(team, &least)?.waiting() / u64::from(members);
+                    EqualGangs { first: rank.run(), need, members, count }
+                }
+            };
+            if gangs.members <= limit.of(self.state, gangs.first)
+                && self.seen.insert((gangs.need, gangs.members))
+            {
+                return Some(gangs);
+            }
+        }
     }
 }

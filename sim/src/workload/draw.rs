@@ -199,10 +199,16 @@ impl Draw<'_> {
         }
     }
 
-    fn submit_run(&mut self, at: Micros, submit: Submit) {
-        // Some clients use the older command, as releases are mixed.
+    fn submit_run(&mut self, at: Micros, mut submit: Submit) {
         let number = self.runs.len() as u64;
+        if let Need::Part(part) = &mut submit.need
+            && self.mix.are_unlike
+        {
+            // Up to nearly all of the smallest node, so that memory decides what fits. The modulus is a prime.
+            part.memory_mib = 1 + number * 3571 % 8191;
+        }
         self.runs.push((submit.clone(), at));
+        // Some clients use the older command, as releases are mixed.
         self.command(
             at,
             match number / 4 % 3 {

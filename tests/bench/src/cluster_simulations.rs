@@ -5,7 +5,7 @@ mod region;
 
 use std::ops::ControlFlow;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use tidegate_planner::cluster::{Fate, simulate};
 
 use crate::cpu::{own_micros, resident_bytes};
@@ -27,9 +27,12 @@ const SIMULATIONS: [RegionSimulation; 5] = [
     RegionSimulation { name: "plan_400000_jobs", jobs: 400_000, nodes: 1_000, percent: 70 },
     RegionSimulation { name: "plan_1000000_jobs_10000_nodes", jobs: 1_000_000, nodes: 10_000, percent: 70 },
 ];
-/// Targets of the last simulation.
-const SECONDS: f64 = 600.0;
+/// Targets of the last simulation. Release 83587b1 took 421 s on the machine of docs/benchmarks.md.
+const SECONDS: f64 = 421.0 / 5.0;
 const GIB: f64 = 2.0;
+/// The nodes of an overloaded cluster, and how much longer ten times the jobs may take there.
+const OVERLOADED_NODES: u32 = 200;
+const GROWTH: f64 = 12.0;
 
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
     report.title("Simulations of a region by the capacity planner, on one processor");
@@ -61,6 +64,34 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         let relative =
             BenchFigure::new(format!("{name}_relative"), jobs as f64 / seconds / first, "x of the first");
         report.add(name, vec![rate, relative, took, memory], None)?;
+    }
+    Ok(())
+}
+
+/// How the time grows with the jobs if they all differ, and come faster than the nodes can run them.
+pub(crate) fn overload(report: &mut BenchReport) -> Result<()> {
+    report.title("Simulations of unlike jobs at 130 % load by the capacity planner, on one processor");
+    let clusters =
+        [("pool", region::one_pool(OVERLOADED_NODES)), ("region", region::scenario(OVERLOADED_NODES))];
+    for (name, scenario) in clusters {
+        let seconds = |jobs: usize| {
+            let workload = region::unlike(region::workload(jobs, OVERLOADED_NODES, 130));
+            let before = own_micros();
+            let outcome = simulate(&workload, &scenario, 1, &|_| ControlFlow::Continue(()))?;
+            let waiting = outcome.jobs.iter().filter(|job| job.fate == Fate::Waiting).count();
+            ensure!(waiting == 0, "{waiting} of {jobs} jobs still wait at the end of the simulation");
+            Ok((own_micros() - before) as f64 / 1e6)
+        };
+        // The short one is measured before and after, since the machine's speed changes.
+        let (before, long, after) = (seconds(10_000)?, seconds(100_000)?, seconds(10_000)?);
+        let (name, short) = (format!("overload_{name}"), (before + after) / 2.0);
+        let figures = vec![
+            BenchFigure::new(format!("{name}_10000_cpu"), short, "s"),
+            BenchFigure::new(format!("{name}_100000_cpu"), long, "s"),
+            BenchFigure::new(format!("{name}_ratio"), long / short, "x of 10,000")
+                .target(FigureBound::Below(GROWTH)),
+        ];
+        report.add(&name, figures, None)?;
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ mod hyperqueue;
 mod job;
 mod kueue;
 mod latency;
+mod long_queue;
 mod lost_machines;
 mod machine;
 mod many_agents;
@@ -42,7 +43,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 22] = [
+const MEASUREMENTS: [(&str, Measure); 25] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -52,9 +53,12 @@ const MEASUREMENTS: [(&str, Measure); 22] = [
     ("placements_uniform", placements::uniform),
     ("placements_mixed", placements::mixed),
     ("placements_blocked", placements::blocked),
+    ("placements_unlike", placements::unlike),
+    ("behind_unlike", long_queue::measure),
     ("kueue", kueue::measure),
     ("policy_easy", reference_policy::measure),
     ("plan", cluster_simulations::measure),
+    ("overload", cluster_simulations::overload),
     ("quorum", quorum::measure),
     ("failover", failover::measure),
     ("lost_machines", lost_machines::measure),

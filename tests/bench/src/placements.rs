@@ -47,6 +47,10 @@ pub(crate) fn blocked(report: &mut BenchReport) -> Result<()> {
     measure(report, "blocked", Shapes::Blocked)
 }
 
+pub(crate) fn unlike(report: &mut BenchReport) -> Result<()> {
+    measure(report, "unlike", Shapes::Unlike)
+}
+
 fn measure(report: &mut BenchReport, name: &str, shapes: Shapes) -> Result<()> {
     report.title(&format!("Placements of the scheduler core alone, each with a completion: {name}"));
     for nodes in [1_000, 10_000] {

@@ -188,8 +188,8 @@ impl<'a> ClusterSimulation<'a> {
             };
             return ledger.vms.pools.iter().all(at_rest);
         }
-        ledger.open.values().all(|job| job.attempt.is_none())
-            && self.simulation.now().since(ledger.last_change) > PATIENCE
+        self.simulation.now().since(ledger.last_change) > PATIENCE
+            && ledger.open.values().all(|job| job.attempt.is_none())
     }
 
     fn finish(mut self, end: Option<Millis>, is_complete: bool) -> Result<ClusterOutcome, SimulationError> {

@@ -71,6 +71,21 @@ pub(crate) fn scenario(nodes: u32) -> Scenario {
     }
 }
 
+/// The same VMs in one pool that all teams share, without quotas.
+pub(crate) fn one_pool(nodes: u32) -> Scenario {
+    Scenario { pools: vec![PlannedPool::new("all", "8-gpus", nodes)], quotas: Vec::new(), ..scenario(nodes) }
+}
+
+/// The same jobs, but each with its own memory and time limit.
+pub(crate) fn unlike(mut workload: Workload) -> Workload {
+    let mut random = Random::stream(1, "unlike");
+    for job in &mut workload.jobs {
+        job.needs.memory_mib = random.between(job.needs.memory_mib / 4..=job.needs.memory_mib);
+        job.requested = Some(Micros(random.between(job.runs.0..=4 * job.runs.0)));
+    }
+    workload
+}
+
 fn team_name(team: u32) -> String {
     format!("team-{team}")
 }

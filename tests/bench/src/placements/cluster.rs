@@ -68,7 +68,9 @@ impl ChurningCluster {
 
     fn submit(&mut self, need: Need) {
         self.submitted += 1;
-        let command = ClientCommand::Submit(Box::new(run(self.submitted, need)));
+        let mut submit = run(self.submitted, need);
+        submit.scheduling.expected_time = self.shapes.expected_time(self.submitted);
+        let command = ClientCommand::Submit(Box::new(submit));
         self.single.step(Input::Client { token: ClientToken(self.submitted), key: None, command });
     }
 

@@ -1,9 +1,15 @@
 //! The resources that queued runs need.
 
 use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::time::Millis;
 
 /// Each node has 16 vCPUs, 128 GiB and 4 GPUs.
 pub(super) const NODE: Resources = Resources { vcpu: 16, memory_mib: 128 << 10, gpu_milli: 4_000 };
+
+/// How many amounts of memory and how many expected times unlike runs have. The two have no common divisor, so that
+/// a pair returns only after their product.
+const AMOUNTS: u64 = 18_433;
+const TIMES: u64 = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Shapes {
@@ -14,6 +20,8 @@ pub(super) enum Shapes {
     /// One in a hundred runs needs two vCPUs. The others, with a hundred different needs, need a GPU, and none
     /// is ever free.
     Blocked,
+    /// As `Mixed`, but no two of a million runs have the same memory and expected time.
+    Unlike,
 }
 
 impl Shapes {
@@ -23,9 +31,12 @@ impl Shapes {
         let dice = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 33;
         match self {
             Shapes::Uniform => Need::Part(small),
-            Shapes::Mixed => Need::Part(Resources {
+            Shapes::Mixed | Shapes::Unlike => Need::Part(Resources {
                 vcpu: 1 + (dice % 4) as u32,
-                memory_mib: (1 + dice / 4 % 10) << 11,
+                memory_mib: match self {
+                    Shapes::Unlike => 2048 + number * 7919 % AMOUNTS,
+                    _ => (1 + dice / 4 % 10) << 11,
+                },
                 gpu_milli: 500 * (dice / 40 % 5).saturating_sub(2) as u32,
             }),
             Shapes::Blocked if number.is_multiple_of(100) => Need::Part(small),
@@ -33,6 +44,12 @@ impl Shapes {
                 Need::Part(Resources { vcpu: 1, memory_mib: 1024 + dice % 100, gpu_milli: 1_000 })
             }
         }
+    }
+
+    /// From two minutes to nine hours, in steps that the core does not round.
+    pub(super) fn expected_time(self, number: u64) -> Option<Millis> {
+        let step = number * 27 % TIMES;
+        (self == Shapes::Unlike).then_some(Millis((8 + step % 8) << (14 + step / 8)))
     }
 
     /// The need of a run that occupies a part of each node permanently, if there is one.
@@ -45,7 +62,7 @@ impl Shapes {
     pub(super) fn filling(self, number: u64) -> Need {
         match self {
             Shapes::Blocked => Shapes::Uniform.need(number),
-            Shapes::Uniform | Shapes::Mixed => self.need(number),
+            Shapes::Uniform | Shapes::Mixed | Shapes::Unlike => self.need(number),
         }
     }
 }

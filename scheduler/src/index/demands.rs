@@ -1,0 +1,85 @@
+//! The demands of a queue in trees, so that a pass skips all that are too large or too long in one step.
+
+use super::Rank;
+use crate::demand::Demand;
+use crate::packing::kd_tree::{KdBounds, KdBranch, KdKey, interleaved};
+use crate::policy::Topology;
+use crate::resources::{Need, Resources};
+use crate::time::Millis;
+
+/// One demand of a team, or several of one class.
+pub(crate) type Demands = KdBranch<DemandBounds>;
+
+/// What is no amount in a demand. Each class has a tree of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DemandClass {
+    is_gang: bool,
+    is_whole: bool,
+    topology: Topology,
+    require: u64,
+}
+
+impl DemandClass {
+    pub(crate) fn of(demand: &Demand) -> DemandClass {
+        let Demand { need, members, topology, require, .. } = *demand;
+        DemandClass { is_gang: members > 1, is_whole: need == Need::WholeNode, topology, require }
+    }
+}
+
+/// What is known of some demands without a look at each.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct DemandBounds {
+    /// The least of each amount: where this does not fit, none of them does.
+    pub(crate) least: Demand,
+    /// The first of all their runs.
+    pub(crate) first: Rank,
+    /// The earliest moment at which the first run of a demand was queued.
+    pub(crate) queued: Millis,
+    /// The earliest moment at which the first run of a demand and band is promoted.
+    pub(crate) rises_at: Millis,
+}
+
+pub(super) fn key(demand: &Demand) -> KdKey {
+    let Resources { vcpu, memory_mib, gpu_milli } = demand.need.on(&Resources::default());
+    let amounts = [demand.members.into(), gpu_milli.into(), vcpu.into(), demand.time.0, memory_mib];
+    let [members, gpus, vcpu, time, memory] = amounts;
+    [interleaved(amounts), members, gpus, vcpu, time, memory]
+}
+
+impl KdBounds for DemandBounds {
+    fn key(&self) -> KdKey {
+        key(&self.least)
+    }
+
+    fn join(&self, other: &DemandBounds) -> DemandBounds {
+        let need = match (self.least.need, other.least.need) {
+            (Need::Part(one), Need::Part(other)) => Need::Part(Resources {
+                vcpu: one.vcpu.min(other.vcpu),
+                memory_mib: one.memory_mib.min(other.memory_mib),
+                gpu_milli: one.gpu_milli.min(other.gpu_milli),
+            }),
+            _ => Need::WholeNode,
+        };
+        let members = self.least.members.min(other.least.members);
+        DemandBounds {
+            least: Demand { need, members, time: self.least.time.min(other.least.time), ..self.least },
+            first: self.first.min(other.first),
+            queued: self.queued.min(other.queued),
+            rises_at: self.rises_at.min(other.rises_at),
+        }
+    }
+}
+
+impl Demands {
+    /// The part with the first run, and the other one; `None` for a single demand.
+    pub(crate) fn in_order(&self) -> Option<[&Demands; 2]> {
+        let [one, other] = self.sides()?;
+        Some(if one.bounds.first < other.bounds.first { [one, other] } else { [other, one] })
+    }
+
+    /// Visits this branch, and the parts of each branch for which `enters` is true. Returns how many it has visited.
+    pub(super) fn search<'a>(&'a self, enters: &mut impl FnMut(&'a Demands) -> bool) -> u64 {
+        let sides = enters(self).then(|| self.in_order()).flatten();
+        1 + sides.into_iter().flatten().map(|side| side.search(enters)).sum::<u64>()
+    }
+}

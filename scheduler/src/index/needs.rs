@@ -1,0 +1,55 @@
+//! The waiting elements that start one by one, by need: all that the size of a pool depends on.
+
+use crate::resources::{Need, Resources};
+use std::collections::BTreeMap;
+
+/// Elements by need, with their sums.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct NeedCounts {
+    by_need: BTreeMap<Need, u64>,
+    elements: u64,
+    /// The vCPU, memory and GPUs of all that need part of a node.
+    sums: [u128; 3],
+}
+
+fn amounts(resources: &Resources) -> [u128; 3] {
+    [resources.vcpu.into(), resources.memory_mib.into(), resources.gpu_milli.into()]
+}
+
+impl NeedCounts {
+    /// Counts more or fewer elements.
+    pub(crate) fn add(&mut self, need: Need, more: i64) {
+        let count = self.by_need.entry(need).or_default();
+        *count = count.saturating_add_signed(more);
+        if *count == 0 {
+            self.by_need.remove(&need);
+        }
+        self.elements = self.elements.saturating_add_signed(more);
+        for (sum, amount) in self.sums.iter_mut().zip(amounts(&need.on(&Resources::default()))) {
+            *sum = sum.saturating_add_signed(amount as i128 * i128::from(more));
+        }
+    }
+
+    /// How many elements there are.
+    pub(crate) fn elements(&self) -> u64 {
+        self.elements
+    }
+
+    fn of(&self, need: &Need) -> u64 {
+        self.by_need.get(need).copied().unwrap_or(0)
+    }
+
+    /// The elements that are not in `gone`, the largest need first.
+    pub(crate) fn without<'a>(&'a self, gone: &'a NeedCounts) -> impl Iterator<Item = (Need, u64)> + 'a {
+        let left = self.by_need.iter().rev().map(|(need, count)| (*need, count - gone.of(need)));
+        left.filter(|(_, count)| *count > 0)
+    }
+
+    /// How many nodes the elements that are not in `gone` would fill if they left no gaps.
+    pub(crate) fn least_nodes(&self, gone: &NeedCounts, capacity: &Resources) -> u64 {
+        let left = self.sums.iter().zip(gone.sums).map(|(sum, gone)| sum - gone);
+        let shared = left.zip(amounts(capacity)).filter_map(|(left, each)| left.checked_div(each)).max();
+        let whole = self.of(&Need::WholeNode) - gone.of(&Need::WholeNode);
+        whole.saturating_add(u64::try_from(shared.unwrap_or(0)).unwrap_or(u64::MAX))
+    }
+}
