@@ -8,11 +8,14 @@ use crate::state::pools::Pool;
 use crate::state::quota::{Account, Ratio};
 use std::collections::BTreeMap;
 
+/// What a team had taken in a pass after each of its placed runs.
+type TakenByRank = Vec<(Rank, u128)>;
+
 /// The share of each team, updated during a pass.
 #[derive(Default)]
 pub(super) struct TeamShares<'a> {
-    /// The share before the pass, and what the team had taken after each of its placed runs.
-    teams: BTreeMap<&'a str, (Ratio, Vec<(Rank, u128)>)>,
+    /// Each with its share before the pass.
+    teams: BTreeMap<&'a str, (Ratio, TakenByRank)>,
 }
 
 impl<'a> TeamShares<'a> {
