@@ -152,7 +152,7 @@ fn a_copy_cannot_leave_while_the_original_is_connected() {
         let original = machine(folder.path(), "a", "gpu1");
         let link = attach(&original, address(&running).await).await.unwrap();
         let leave = |boot| {
-            controller.leave_machine(tidegate_scheduler::ids::RequestKey([1; 16]), &request, Some(boot))
+            controller.leave_machine(tidegate_scheduler::ids::RequestKey([1; 16]), &request, Some(boot), true)
         };
         let refused = leave("b").await.unwrap_err().to_string();
         for part in ["n1 is connected from gpu1", "delete its data folder", "worker join TOKEN --new"] {

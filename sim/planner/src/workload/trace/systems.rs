@@ -161,13 +161,13 @@ pub(crate) const PBS: JobSystem = JobSystem {
         (State, "job_state"),
         (Nodes, "unique_node_count Resource_List.nodect"),
         (Cpus, "total_execution_slots Resource_List.ncpus Resource_List.nodes.ppn:/node Resource_List.procs"),
-        (Gpus, "Resource_List.ngpus Resource_List.nodes.gpus:/node"),
+        (Gpus, "Resource_List.ngpus Resource_List.select.ngpus Resource_List.nodes.gpus:/node"),
         (Memory, "Resource_List.mem:bytes Resource_List.pmem:bytes/cpu"),
         (User, "user euser Job_Owner"),
         (Team, "account Account_Name group egroup"),
         (Pool, "queue"),
     ],
-    lists: &[("resourcelistnodes", |text| pairs(text, &[':', '+']))],
+    lists: &[("resourcelistnodes", |text| pairs(text, &[':', '+'])), ("resourcelistselect", chunks)],
     prepare: pbs,
     note: None,
 };
@@ -282,7 +282,7 @@ pub(crate) const KUBERNETES: JobSystem = JobSystem {
     prepare: kubernetes,
     note: Some(
         "A Job counts with all its parallel pods from its start to its end, also while they were pending. Jobs that were \
-         deleted are missing.",
+         deleted are missing. Slices of a GPU (MIG) are not read.",
     ),
 };
 
@@ -381,6 +381,17 @@ fn pairs(text: &str, separators: &[char]) -> Vec<(String, String)> {
 /// Slurm lists GPUs in all and by type, or only by type. All types get one name, so that they are added.
 pub(crate) fn untyped(name: &str) -> &str {
     if name.starts_with("gres/gpu:") { "gres/gpu:TYPE" } else { name }
+}
+
+/// The GPUs of `2:ncpus=8:ngpus=2+1:ngpus=1`. PBS adds them up only if its administrator has asked for that.
+fn chunks(text: &str) -> Vec<(String, String)> {
+    let gpus = |chunk: &str| {
+        let count = chunk.split(':').next()?.parse::<u16>().unwrap_or(1);
+        let each = chunk.split(':').find_map(|part| part.strip_prefix("ngpus="))?.parse::<u16>().ok()?;
+        Some(u64::from(count) * u64::from(each))
+    };
+    let all = text.split('+').filter_map(gpus).reduce(u64::saturating_add);
+    all.map(|all| ("ngpus".to_owned(), all.to_string())).into_iter().collect()
 }
 
 /// What LSF reserves: `select[mem>8] rusage[mem=8000:ngpus_physical=2]`. Of alternatives, the first counts.

@@ -20,6 +20,7 @@ const BEFORE: RowRule = RowRule("it was submitted before the log begins");
 const ENDS_EARLY: RowRule = RowRule("it ended before it started, or its end is unknown");
 const NO_RUN_TIME: RowRule = RowRule("its run time is unknown");
 const HELD_BACK: RowRule = RowRule("it could not start before it was eligible; it counts as submitted then");
+const PART_OF_CPU: RowRule = RowRule("it asks for a part of a processor, which counts as a whole one");
 const NO_SIZE: RowRule = RowRule("it asks for no processor; each node counts with one");
 
 /// In microseconds since 1970. Schedulers write the first or the last second of 32 bits for a moment that never came.
@@ -199,6 +200,9 @@ impl JobReader<'_> {
         }
         if parts.rounded {
             draft.repair(ROUNDED);
+        }
+        if cpus.fract() > 0.0 {
+            draft.repair(PART_OF_CPU);
         }
         (draft.job.instances, draft.job.needs) = (parts.count, parts.needs);
         draft.in_file = (WorkHours { gpu: gpus, vcpu: cpus, node: 0.0 }, draft.job.runs);

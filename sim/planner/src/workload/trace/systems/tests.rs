@@ -194,3 +194,13 @@ fn a_job_in_json_has_a_limited_size() {
     let error = read_with(&format!("[{{\"a\": [{}0]}}]", " ".repeat(9 << 20)), "").unwrap_err();
     assert!(error.problem.contains("a job is longer than"), "{error}");
 }
+
+#[test]
+fn gpus_of_pbs_chunks_are_added_and_rounded_processors_are_told() {
+    let record = "11/02/2026 12:01:00;E;1.s;user=a ctime=1793613600 start=1793613660 Resource_List.ncpus=24 \
+                  Resource_List.nodect=3 Resource_List.select=2:ncpus=8:ngpus=2+ncpus=8:ngpus=2 end=1793620860\n";
+    let job = &read_with(record, "").unwrap().jobs[0];
+    assert_eq!((job.instances, job.needs.gpu_milli), (3, 2000));
+    let small = read_with("submit,duration,cpus\n0,60,0.1\n", "").unwrap();
+    assert!(JobsPart::of(String::new(), &small).rules().concat().contains("a part of a processor"));
+}
