@@ -17,6 +17,8 @@ use super::{
 const MARGIN: u64 = 20;
 /// The part of `lost_after` that a grace period takes at most.
 const GRACE: u64 = 4;
+/// A first attempt begins under an earlier lease if that has room for so many grace periods.
+const FRESH: u64 = 3;
 
 impl Attempts {
     fn needs_lease(&self) -> bool {
@@ -37,7 +39,13 @@ impl Attempts {
 
     /// A leased attempt was assigned. If others were there before, a request is on its way or follows with the next tick.
     pub(super) fn ask_for_first_lease(&mut self) {
-        if !self.has_lease() && !self.needs_lease() {
+        if self.needs_lease() {
+            return;
+        }
+        // Nothing has renewed the lease since the last attempt. The rest of an old one may end before the next answer.
+        self.lease =
+            self.lease.filter(|lease| self.now.elapsed.0 + FRESH * lease.grace_max_ms < lease.end_ms);
+        if self.lease.is_none() {
             self.say(FromWorker::Renew { sent: self.now.elapsed });
         }
     }

@@ -47,6 +47,16 @@ fn a_leased_attempt_begins_once_the_leader_has_granted_a_lease() {
 }
 
 #[test]
+fn an_attempt_does_not_begin_under_the_rest_of_an_old_lease() {
+    for (second, expected) in [(1, "prepare 1; tell soon"), (41, "say Renew { sent: 41000ms }")] {
+        let mut bench = AttemptsBench::new();
+        renewed(&mut bench, 0, 60);
+        bench.now.elapsed = Millis::seconds(second);
+        assert_eq!(bench.says(ToWorker::Start(Box::new(leased(1, 20)))), expected);
+    }
+}
+
+#[test]
 fn attempts_end_before_their_lease_and_as_late_as_possible() {
     for (lost_after, stop, grace) in [(60, 42_000, 15_000), (5, 3500, 1250)] {
         let mut bench = running(leased(1, 20), lost_after);
