@@ -23,6 +23,7 @@ use serde::Serialize;
 
 use super::back_test::BackTest;
 use super::question::Answer;
+use super::summary::rate::OUTGROWN;
 
 /// All results of a plan. The same input and seeds give the same report.
 #[derive(Clone, Debug, Serialize)]
@@ -54,6 +55,9 @@ impl PlanReport {
         let Some((_, first)) = windows().next() else { return Vec::new() };
         let others = windows().filter(|(_, window)| *window != first);
         let others = others.map(|(plan, window)| format!("{}: {}", plan.name, window.in_words()));
-        std::iter::once(first.in_words()).chain(others).collect()
+        let is_outgrown =
+            |plan: &&PlanPart| plan.verdict.as_ref().is_some_and(|of| of.nodes_needed.is_some());
+        let outgrown = self.plans.iter().filter(is_outgrown).map(|plan| format!("{}: {OUTGROWN}", plan.name));
+        std::iter::once(first.in_words()).chain(others).chain(outgrown).collect()
     }
 }

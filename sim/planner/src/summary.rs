@@ -7,6 +7,7 @@ mod group;
 mod of_cluster;
 mod of_policy;
 mod overload;
+pub(crate) mod rate;
 pub mod words;
 
 pub use band::SeedBand;

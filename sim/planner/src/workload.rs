@@ -31,6 +31,8 @@ pub struct Workload {
     pub begins: Option<WallMicros>,
     /// For how long jobs were drawn. A trace does not say for how long it was recorded.
     pub drawn_for: Option<Micros>,
+    /// The jobs are those of the span of a cluster's history that its user has asked about.
+    pub is_history: bool,
     /// Number of processors of the machine that the trace was recorded on, if the trace says it.
     pub processors: Option<u32>,
     /// What became of each row of the trace.

@@ -100,6 +100,15 @@ fn reports_say_that_a_plan_is_overloaded_and_never_replace_a_trace() -> Result<(
     };
     plan("jobs.csv")?.ended_with(2)?;
     assert_eq!(fs::read_to_string(&trace)?, text);
+    symlink(&trace, trace.with_file_name("link.json"))?;
+    plan("link.json")?.ended_with(2)?;
+    let runs = home.write("runs.csv", &text)?;
+    let scenario =
+        "{workload: {trace: runs.csv}, pools: [{name: a, size: Standard_D4s_v5, max_instances: 1}]}";
+    let mut command = home.command(&tidegate_binary()?);
+    command.arg("plan").arg(home.write("plan.yml", scenario)?).arg("--report").arg(&runs);
+    CommandResult::run(&mut command)?.ended_with(2)?;
+    assert_eq!([fs::read_to_string(&trace)?, fs::read_to_string(&runs)?], [&*text; 2]);
     plan("plan-jobs.csv")?.succeeded()?;
     let jobs = fs::read_to_string(trace.with_file_name("plan-jobs.csv"))?;
     assert_eq!((jobs.lines().count(), jobs.matches("the pool was full").count()), (73, 71), "{jobs}");
@@ -107,7 +116,7 @@ fn reports_say_that_a_plan_is_overloaded_and_never_replace_a_trace() -> Result<(
     let page = fs::read_to_string(trace.with_file_name("plan.html"))?;
     let first =
         page.split("</h1>").nth(1).and_then(|body| body.split("</p>").next()).context("a first sentence")?;
-    assert!(first.contains("1 x D4s_v5") && first.contains("a week; overloaded"), "{first}");
+    assert!(first.contains("1 x D4s_v5") && first.contains("about 3 nodes); overloaded"), "{first}");
     Ok(())
 }
 

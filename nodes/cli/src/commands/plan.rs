@@ -87,8 +87,12 @@ pub(crate) struct PlanArgs {
 
 impl PlanArgs {
     pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
-        self.reports.check()?;
         let Asked { scenario, questions } = Asked::read(&self.asked)?;
+        let mut inputs = scenario.as_deref().map(file::named_files).transpose()?.unwrap_or_default();
+        inputs.extend(
+            [&scenario, &self.trace.trace, &self.prices, &self.policy].into_iter().flatten().cloned(),
+        );
+        self.reports.check(&inputs)?;
         self.write.iter().try_for_each(|folder| answer_files::check(folder, questions.len()))?;
         let sizes = Sizes::new(self.prices.as_deref())?;
         let mut study = self.study(scenario.as_deref(), (&sizes, &questions), global)?;
@@ -143,7 +147,7 @@ impl PlanArgs {
         }
         let (source, workload) = self.trace.read()?;
         let (mut scenario, mut assumptions) = self.nodes.scenario(&workload, sizes, questions)?;
-        assumptions.extend(caution::warm_up(&mut scenario, &workload));
+        caution::warm_up(&mut scenario, &workload);
         assumptions.extend(workload.notes.iter().cloned());
         let name =
             scenario.pools.first().map_or_else(String::new, |pool| format!("{} nodes", pool.max_nodes));

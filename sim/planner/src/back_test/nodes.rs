@@ -63,9 +63,13 @@ impl RecordedNodes {
         };
         let (happened, predicted) = match self {
             RecordedNodes::Billed { pools, from, until, hours, cost } => {
-                let ended = Millis(outcome.ended.0 / 1000);
+                let simulated = (outcome.window.first_job, Millis(outcome.ended.0 / 1000));
                 let billed = sum(&|plan, pool| {
-                    if pools.contains(&plan.name) { existed(plan, pool, (*from, *until), ended) } else { 0.0 }
+                    if pools.contains(&plan.name) {
+                        existed(plan, pool, (*from, *until), simulated)
+                    } else {
+                        0.0
+                    }
                 });
                 ((*hours, Some(*cost)), billed)
             }
@@ -82,13 +86,20 @@ impl RecordedNodes {
     }
 }
 
-/// Milliseconds of a pool's VMs between two moments. Those that always exist outlast the simulation.
-fn existed(plan: &PlannedPool, pool: &PoolOutcome, (from, until): (Millis, Millis), ended: Millis) -> f64 {
+/// Milliseconds of a pool's VMs between two moments. Those that always exist do so before the first job and after the last.
+fn existed(
+    plan: &PlannedPool,
+    pool: &PoolOutcome,
+    (from, until): (Millis, Millis),
+    (first, ended): (Millis, Millis),
+) -> f64 {
     let simulated = pool.series.points().map(|(begins, [vms, ..])| {
+        let begins = first.after(begins);
         let ends = begins.after(pool.series.width()).min(ended).min(until);
         vms as f64 / 1000.0 * ends.since(begins.max(from)).0 as f64
     });
-    simulated.sum::<f64>() + f64::from(plan.min_nodes) * until.since(ended.max(from)).0 as f64
+    let around = first.min(until).since(from).after(until.since(ended.max(from)));
+    simulated.sum::<f64>() + f64::from(plan.min_nodes) * around.0 as f64
 }
 
 impl ComparedNodes {

@@ -57,7 +57,10 @@ impl PoolGauge {
         if self.jobs_waiting > 0 {
             self.waits.add(self.limit.unwrap_or(Limit::Fairness), span);
         }
-        self.series.add(now, [u64::from(self.size()) * 1000, self.running, self.waiting]);
+        self.series.add(
+            now.since(self.window.first_job),
+            [u64::from(self.size()) * 1000, self.running, self.waiting],
+        );
         self.at = now;
     }
 

@@ -111,7 +111,8 @@ pub struct PoolOutcome {
     pub evictions: u64,
     /// VMs that the provider did not have.
     pub refused: u64,
-    /// The average number of VMs, and the demand of running and of waiting jobs, in thousandths of a VM.
+    /// The average number of VMs, and the demand of running and of waiting jobs, in thousandths of a VM. It begins with the
+    /// first job.
     pub series: LoadSeries<QUANTITIES>,
 }
 

@@ -8,6 +8,7 @@ use super::forms::Question;
 use super::owning::Owning;
 use super::survey::NeverStart;
 use super::target::Target;
+use crate::cluster::CostWindow;
 use crate::scenario::Scenario;
 
 /// The answer to a question. Its text is what a terminal shows.
@@ -22,6 +23,8 @@ pub struct Answer {
     pub curve_shows: String,
     /// The time in which the jobs came, in seconds. Costs of a week or a month are for jobs that go on like this.
     pub window_seconds: f64,
+    #[serde(skip)]
+    pub(super) window: CostWindow,
     /// Jobs that no VM of their pool can hold, whatever is bought. They come first, and count in no figure.
     pub never_start: Vec<NeverStart>,
     /// What [`Answer::best`] keeps: the targets of the question, or those that the planner has found for it.

@@ -9,7 +9,7 @@ use super::target::{JobsOf, Statistic, Target};
 use crate::cluster::Limit;
 use crate::outcome::{Measured, Waits};
 use crate::scenario::Scenario;
-use crate::summary::SeedBand;
+use crate::summary::{SeedBand, rate};
 
 /// What a choice gives. Times are in seconds, money is in dollars for the jobs of a week.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -26,6 +26,9 @@ pub struct ChoiceFigures {
     pub asked: Vec<AskedFigure>,
     /// `None` if a price is unknown.
     pub cost: Option<SeedBand>,
+    /// The nodes that such jobs need if they keep coming. Absent if their work fits into the time in which they came.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nodes_needed: Option<String>,
     /// Evicted VMs in a week.
     pub evictions: SeedBand,
     /// Jobs that need more nodes at once than there are.
@@ -74,6 +77,9 @@ pub(super) fn choice_figures(
         p90_delay: times(|(_, delays)| pick(delays, Statistic::P90)),
         asked: asked(simulations, (scenario, pools), &[targets, of_question].concat()),
         cost: costs.map(|costs| band(costs.into_iter())),
+        nodes_needed: rate::nodes_needed(scenario, subject.window, |pool| {
+            band(figures.iter().filter_map(|simulation| simulation.vm_hours.get(pool).copied())).p50
+        }),
         evictions: band(figures.iter().map(|simulation| simulation.evictions)),
         never_start: first.unfit.values().sum(),
         binds: binds(scenario, figures),

@@ -8,7 +8,7 @@ use super::target::{JobsOf, Statistic, TargetLimit};
 use super::words::{MOST_POOLS, columns};
 use crate::scenario::PlannedPool;
 use crate::summary::words::{number, span, value};
-use crate::summary::{SeedBand, Unit};
+use crate::summary::{SeedBand, Unit, rate};
 
 /// The length of the bar of the longest wait.
 const BAR: f64 = 24.0;
@@ -67,9 +67,7 @@ pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
     if let Some(vcpu) = [vcpu(true), vcpu(false)].into_iter().find(|vcpu| *vcpu > 0) {
         text.push_str(&format!(", ask for {} vCPU", number(vcpu as f64)));
     }
-    text.push_str(&best.figures.cost.map_or(", at an unknown cost".to_owned(), |cost| {
-        format!(", {} {}", answer.dollars(super::monthly(cost.p50)), answer.cost_is_for())
-    }));
+    text.push_str(&format!(", {}", answer.cost_in_words(best)));
     text.push_str(&format!("; {}", promise(best)));
     if is_overloaded {
         text.push_str(", and the queue grows for as long as runs come");
@@ -123,15 +121,37 @@ fn in_words(seconds: f64) -> String {
 }
 
 impl Answer {
-    /// What the costs of the sentence and the curve are for. The jobs of some hours say nothing of a month.
-    pub fn cost_is_for(&self) -> &'static str {
-        if self.window_seconds < DAY { "for these runs" } else { "a month" }
+    fn has_rate(&self) -> bool {
+        rate::has_rate(self.window, self.best.as_ref().and_then(|best| best.figures.nodes_needed.as_deref()))
     }
 
-    /// The cost of a month, as the sentence and the curve tell it.
+    /// The cost in the sentence. It names the week too, which the tables show.
+    fn cost_in_words(&self, best: &Choice) -> String {
+        let cost = match best.figures.cost.map(|cost| cost.p50) {
+            None => "at an unknown cost".to_owned(),
+            Some(week) if self.has_rate() => {
+                format!(
+                    "{} a week or {} a month",
+                    value(Unit::Dollars, week),
+                    self.dollars(super::monthly(week))
+                )
+            }
+            Some(week) => rate::of_these_runs(week * self.window.weeks(), self.window),
+        };
+        let goes_on =
+            self.window.is_batch() && best.scenario.pools.iter().any(|pool| pool.commitment.is_some());
+        let after = if goes_on { " (owned and reserved nodes go on costing after them)" } else { "" };
+        cost + after + &rate::if_they_go_on(best.figures.nodes_needed.as_deref())
+    }
+
+    /// What the costs of the curve are for.
+    pub fn cost_is_for(&self) -> &'static str {
+        if self.has_rate() { "a month" } else { "for these runs" }
+    }
+
+    /// The cost of a month, as the curve tells it.
     pub fn dollars(&self, per_month: f64) -> String {
-        let months =
-            if self.window_seconds < DAY { self.window_seconds / super::monthly(7.0 * DAY) } else { 1.0 };
+        let months = if self.has_rate() { 1.0 } else { self.window.weeks() / super::monthly(1.0) };
         value(Unit::Dollars, per_month * months)
     }
 

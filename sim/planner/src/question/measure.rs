@@ -30,6 +30,8 @@ pub(super) struct SimulationFigures {
     pub(super) work_cost: Option<f64>,
     team_costs: Vec<Option<f64>>,
     pool_costs: Vec<Option<f64>>,
+    /// The paid hours of the VMs of each pool.
+    pub(super) vm_hours: Vec<f64>,
     /// In a week.
     pub(super) evictions: f64,
     /// For the jobs of each pool, the part of the time in which the first, the second and each further node has work.
@@ -97,6 +99,7 @@ impl SimulationFigures {
             work_cost: outcome.cost().ok().map(|cost| weekly(cost.work)),
             team_costs: subject.teams.iter().map(|team| of_team(team)?.cost.map(weekly)).collect(),
             pool_costs: outcome.pools.iter().map(|pool| pool.cost.map(|cost| weekly(cost.total()))).collect(),
+            vm_hours: outcome.pools.iter().map(|pool| pool.vm_time.total() as f64 / 3.6e6).collect(),
             evictions: evictions as f64 / subject.weeks,
             use_of_nodes: (0..subject.free.pools.len())
                 .map(|pool| use_of_nodes(subject, outcome, pool))

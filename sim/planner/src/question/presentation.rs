@@ -14,6 +14,7 @@ use super::survey::{never_start, pools_in_question};
 use super::target::Target;
 use super::{headline, obstacle, words};
 use crate::scenario::{PlannedPool, Scenario};
+use crate::summary::rate::OUTGROWN;
 
 /// So many other sets of sizes are shown beside the cheapest.
 const RUNNERS_UP: usize = 2;
@@ -68,6 +69,7 @@ impl Presentation<'_> {
         notes.extend(unknown_price(shown, findings.why_none.as_ref()));
         notes.extend(best.iter().flat_map(|best| self.notes(&best.scenario, &simulations)));
         notes.extend(effort.notes(self.is_complete));
+        notes.extend(best.as_ref().and_then(outgrown));
         let advised = findings.best.as_ref().filter(|_| !self.question.is_about_a_change());
         let owning = advised.map(|best| owning(self.inquiry, &simulations, (&layout, pools), best));
         let mut answer = Answer {
@@ -76,6 +78,7 @@ impl Presentation<'_> {
             curve: best.as_ref().map(|best| curve(best, &around)).unwrap_or_default(),
             curve_shows: best.as_ref().map(|best| headline::wait(best).0.to_owned()).unwrap_or_default(),
             window_seconds: simulations.subject.seconds(),
+            window: simulations.subject.window,
             never_start: never_start(&simulations.subject),
             owning: owning.unwrap_or_default(),
             targets: findings.targets,
@@ -196,6 +199,11 @@ impl Presentation<'_> {
         }
         notes
     }
+}
+
+/// Why the cost a week of a choice is no bill, if it is none.
+fn outgrown(choice: &Choice) -> Option<String> {
+    choice.figures.nodes_needed.is_some().then(|| OUTGROWN.to_owned())
 }
 
 /// Names the missing prices of the first choice whose cost is unknown, unless that is why there is no answer.

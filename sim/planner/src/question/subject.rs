@@ -26,6 +26,7 @@ pub(super) struct Subject<'a> {
     pub(super) free: Scenario,
     /// The length of the window that costs are spread over.
     pub(super) weeks: f64,
+    pub(super) window: CostWindow,
 }
 
 impl<'a> Subject<'a> {
@@ -38,13 +39,15 @@ impl<'a> Subject<'a> {
             }
             pool.max_nodes = agreed::INSTANCES;
         }
+        let window = CostWindow::of(workload, scenario);
         Subject {
             workload,
             homes: workload.jobs.iter().map(|job| home(scenario, job)).collect(),
             never: misfits(&free, &workload.jobs),
             teams,
             free,
-            weeks: CostWindow::of(workload, scenario).weeks(),
+            weeks: window.weeks(),
+            window,
         }
     }
 

@@ -43,6 +43,7 @@ pub(super) fn supply(supply: &PoolSupply, begins: Option<WallMicros>) -> String 
     }
     svg.push_str("</svg>");
     let length = supply.every_seconds * supply.nodes.len() as f64;
+    let begins = begins.map(|begins| WallMicros(begins.0.saturating_add((supply.from_seconds * 1e6) as u64)));
     let times: String = (0..5)
         .map(|part| format!("<span>{}</span>", moment(begins, length * f64::from(part) / 4.0, length)))
         .collect();

@@ -6,7 +6,7 @@ use tidegate_scheduler::resources::Tier;
 use super::words::{number, span, value};
 use crate::cluster::{CostWindow, Limit};
 use crate::scenario::{PlannedPool, PlannedQuota, Scenario};
-use crate::summary::{Bands, Figure, Group, Unit};
+use crate::summary::{Bands, Figure, Group, Unit, rate};
 
 /// A plan with more kinds of nodes is described by their number.
 const MOST_KINDS: usize = 3;
@@ -21,6 +21,9 @@ pub struct PlanVerdict {
     pub overload: Option<String>,
     /// What jobs wait for most, and what else would shorten that. Empty if they do not wait.
     pub binds: Vec<String>,
+    /// The nodes that such jobs need if they keep coming. Absent if their work fits into the window.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nodes_needed: Option<String>,
 }
 
 struct JudgedPlan<'a> {
@@ -36,8 +39,11 @@ impl PlanVerdict {
             Figure::WAITS_BY_LIMIT.map(|wait| plan.of_pool(pool, wait)).iter().sum::<f64>()
         };
         let slowest = overloaded.or_else(|| plan.worst(waits));
+        let needed =
+            rate::nodes_needed(scenario, window, |at| plan.of_pool(&scenario.pools[at], Figure::VmHours));
         PlanVerdict {
-            sentence: plan.sentence(overloaded.is_some()),
+            sentence: plan.sentence(overloaded.is_some(), window, needed.as_deref()),
+            nodes_needed: needed,
             overload: overloaded.map(|pool| plan.overload(pool, window)),
             binds: slowest.and_then(|pool| plan.binds(pool)).into_iter().collect(),
         }
@@ -56,11 +62,14 @@ impl<'a> JudgedPlan<'a> {
         pools.max_by(|one, other| of(one).total_cmp(&of(other)))
     }
 
-    fn sentence(&self, is_overloaded: bool) -> String {
+    fn sentence(&self, is_overloaded: bool, window: CostWindow, needed: Option<&str>) -> String {
         let all = |figure: Figure| self.bands.get(&Group::All)?.get(&figure);
-        let cost = match all(Figure::CostPerWeek) {
+        let cost = match all(Figure::CostPerWeek).zip(all(Figure::Cost)) {
             _ if self.scenario.pools.iter().all(|pool| pool.is_paid) => "paid for already".to_owned(),
-            Some(cost) => format!("{} a week", value(Unit::Dollars, cost.p50)),
+            Some((cost, _)) if rate::has_rate(window, needed) => {
+                format!("{} a week", value(Unit::Dollars, cost.p50))
+            }
+            Some((_, cost)) => rate::of_these_runs(cost.p50, window),
             None => format!("cost unknown (`--prices` can give that of {})", self.unpriced()),
         };
         let wait = match all(Figure::WaitP90) {
@@ -72,7 +81,12 @@ impl<'a> JudgedPlan<'a> {
         };
         let never = all(Figure::NeverFit).filter(|never| never.p50 > 0.0);
         let never = never.map(|never| format!("; {} can never start", number(never.p50)));
-        format!("{}, {cost}; {wait}{}.", self.nodes(), never.unwrap_or_default())
+        format!(
+            "{}, {cost}{}; {wait}{}.",
+            self.nodes(),
+            rate::if_they_go_on(needed),
+            never.unwrap_or_default()
+        )
     }
 
     fn nodes(&self) -> String {

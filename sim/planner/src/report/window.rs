@@ -48,10 +48,10 @@ impl WindowPart {
             1 => text.push_str(" 1 job came far outside it, and is paid for too."),
             jobs => text.push_str(&format!(" {jobs} jobs came far outside it, and are paid for too.")),
         }
-        if self.weeks < 0.9 {
-            text.push_str(
-                " That is less than a week: the figure holds if jobs keep coming like this, day and night.",
-            );
+        if self.seconds < 86_400.0 {
+            text.push_str(" That is less than a day: the figure is scaled up, and is no forecast of a week.");
+        } else if self.weeks < 0.9 {
+            text.push_str(" That is less than a week: the figure is scaled up.");
         }
         text
     }

@@ -9,6 +9,8 @@ use crate::scenario::Scenario;
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct PoolSupply {
     pub pool: String,
+    /// When the lists begin, in seconds since the begin of the workload: with the first job.
+    pub from_seconds: f64,
     /// The time that each value is the average of, in seconds.
     pub every_seconds: f64,
     pub nodes: Vec<f64>,
@@ -36,6 +38,7 @@ pub(super) fn of_pools(scenario: &Scenario, outcome: &ClusterOutcome) -> Vec<Poo
         let list = |at: usize| points.iter().map(|values| values[at] as f64 / 1000.0).collect();
         PoolSupply {
             pool: plan.name.clone(),
+            from_seconds: outcome.window.first_job.0 as f64 / 1000.0,
             every_seconds: pool.series.width().0 as f64 / 1000.0,
             nodes: list(0),
             running: list(1),

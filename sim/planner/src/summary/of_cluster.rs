@@ -50,7 +50,7 @@ pub fn of_cluster(workload: &Workload, scenario: &Scenario, outcome: &ClusterOut
         sums.write(figures);
         waits.get(&group).into_iter().for_each(|waits| super::of_policy::write_waits(waits, figures));
     }
-    write_costs(outcome, &mut all);
+    write_costs(outcome, has_teams, &mut all);
     let mut worst = 0.0_f64;
     for (name, load) in names.into_iter().zip(PoolLoad::of_pools(workload, scenario, outcome)) {
         // The jobs that a stopped simulation leaves waiting say nothing.
@@ -116,7 +116,7 @@ impl JobSums {
     }
 }
 
-fn write_costs(outcome: &ClusterOutcome, all: &mut SimulationFigures) {
+fn write_costs(outcome: &ClusterOutcome, has_teams: bool, all: &mut SimulationFigures) {
     let put_cost = |figures: &mut BTreeMap<Figure, Measured<f64>>, cost: u64| {
         // A simulation that was stopped has not paid for its later jobs.
         let dollars = |value| Measured { value, at_least: !outcome.is_complete };
@@ -140,7 +140,9 @@ fn write_costs(outcome: &ClusterOutcome, all: &mut SimulationFigures) {
     put_nodes(all.entry(Group::All).or_default(), &outcome.pools);
     for team in &outcome.teams {
         let group = team.team.clone().map_or(Group::NoTeam, Group::Team);
-        if let (Some(figures), Some(cost)) = (all.get_mut(&group), team.cost) {
+        // A team pays also if none of its jobs is judged.
+        if let Some(cost) = team.cost.filter(|cost| all.contains_key(&group) || (has_teams && *cost > 0)) {
+            let figures = all.entry(group).or_default();
             put_cost(figures, cost);
             figures.insert(Figure::VmHours, exactly(team.vm_time as f64 / HOUR_MILLIS));
         }

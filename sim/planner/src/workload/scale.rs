@@ -78,6 +78,7 @@ pub fn scale(workload: &Workload, percent: u32, seed: u64) -> (Workload, ScaledL
         jobs,
         begins: workload.begins,
         drawn_for: workload.drawn_for,
+        is_history: workload.is_history,
         processors: workload.processors,
         rows: workload.rows.clone(),
         notes: workload.notes.clone(),

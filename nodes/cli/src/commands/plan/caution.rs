@@ -1,10 +1,11 @@
 //! What a reader must know of a replay, because its jobs were recorded elsewhere.
 
+use std::collections::BTreeSet;
 use tidegate_planner::cluster::CostWindow;
 use tidegate_planner::report::{PlanPart, words::span};
 use tidegate_planner::scenario::Scenario;
 use tidegate_planner::summary::Figure;
-use tidegate_planner::workload::Workload;
+use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_scheduler::time::Millis;
 
 /// Shorter records have no warm-up: too little would be left.
@@ -12,20 +13,39 @@ const LONG: Millis = Millis::seconds(2 * 24 * 3600);
 /// The warm-up is this part of a record, up to a week.
 const PART: u64 = 20;
 const LONGEST: Millis = Millis::seconds(7 * 24 * 3600);
+/// There is no warm-up if more of the jobs would come in it, in percent.
+const MOST_JOBS: usize = 6;
 
-/// Lets the cluster fill up before jobs are judged, and says so.
-pub(super) fn warm_up(scenario: &mut Scenario, workload: &Workload) -> Option<String> {
+/// Lets the cluster fill up before jobs are judged, unless that hides many jobs, or all of a team or pool.
+pub(super) fn warm_up(scenario: &mut Scenario, workload: &Workload) {
     let window = CostWindow::of(workload, scenario);
-    let time = Millis(window.length().0 / PART).min(LONGEST);
-    let until = window.from.after(time);
-    // A batch of long jobs has a long window too, and would be left out whole.
-    let middle = workload.jobs.get(workload.jobs.len() / 2)?;
-    if window.length() < LONG || middle.submitted.0 / 1000 < until.0 {
-        return None;
+    let until = window.from.after(Millis(window.length().0 / PART).min(LONGEST));
+    let (early, judged) = divide(workload, until);
+    let known: BTreeSet<_> = judged.iter().map(|job| (&job.team, &job.pool)).collect();
+    if window.length() >= LONG
+        && early.len() * 100 <= workload.jobs.len() * MOST_JOBS
+        && early.iter().all(|job| known.contains(&(&job.team, &job.pool)))
+    {
+        scenario.warm_up = until;
     }
-    scenario.warm_up = until;
-    let time = span(time.0 as f64 / 1000.0);
-    Some(format!("The cluster is empty at first, so the waits of the first {time} are not judged."))
+}
+
+/// The jobs before a moment, and the others.
+fn divide(workload: &Workload, at: Millis) -> (&[WorkloadJob], &[WorkloadJob]) {
+    workload.jobs.split_at(workload.jobs.partition_point(|job| job.submitted.0 / 1000 < at.0))
+}
+
+/// How many jobs come within the warm-up, if any do.
+pub(super) fn not_judged(scenario: &Scenario, workload: &Workload) -> Option<String> {
+    let early = divide(workload, scenario.warm_up).0.len();
+    (early > 0).then(|| {
+        format!(
+            "The cluster is empty at first, so the waits of the first {early} of {} runs are not judged (`warm_up: {}s` in a \
+             scenario file). Their cost counts.",
+            workload.jobs.len(),
+            scenario.warm_up.0.div_ceil(1000)
+        )
+    })
 }
 
 /// People would not have submitted the same jobs if these had waited much longer.
@@ -49,22 +69,24 @@ pub(super) fn longer_waits(workload: &Workload, plan: &PlanPart) -> Option<Strin
 mod tests {
     use super::*;
     use tidegate_planner::Micros;
-    use tidegate_planner::workload::WorkloadJob;
 
     #[test]
-    fn the_warm_up_begins_with_the_jobs_and_leaves_most_of_them() {
+    fn the_warm_up_begins_with_the_jobs_and_hides_few_of_them_and_no_team() {
         const DAY: u64 = 24 * 3600;
-        let until = |days: &[u64]| {
-            let job = |day: &u64| WorkloadJob {
-                submitted: Micros::seconds(day * DAY),
-                runs: Micros::seconds(7 * DAY),
-                ..WorkloadJob::default()
+        let told = |more: usize, team: Option<&str>| {
+            let job =
+                |day: u64| WorkloadJob { submitted: Micros::seconds(day * DAY), ..WorkloadJob::default() };
+            let first = vec![WorkloadJob { team: team.map(Into::into), ..job(100) }; more];
+            let workload = Workload {
+                jobs: first.into_iter().chain((101..140).map(job)).collect(),
+                ..Workload::default()
             };
             let mut scenario = Scenario::default();
-            warm_up(&mut scenario, &Workload { jobs: days.iter().map(job).collect(), ..Workload::default() });
-            scenario.warm_up
+            warm_up(&mut scenario, &workload);
+            not_judged(&scenario, &workload)
         };
-        assert_eq!(until(&[100, 105, 110, 115]), Millis::seconds(101 * DAY));
-        assert_eq!(until(&[100, 100]), Millis(0));
+        let few = told(1, None).unwrap();
+        assert!(few.contains("first 2 of 40 runs") && few.contains(&format!("{}s", 102 * DAY)), "{few}");
+        assert_eq!([told(10, None), told(1, Some("big"))], [None, None]);
     }
 }

@@ -17,8 +17,8 @@ use tidegate_planner::workload::{ColumnNames, DateOrder, Generator, TraceFormat,
 use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_spec::{
-    PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanQuota, PlanRunTimes, PlanSpec, PlanWorkload,
-    read_plan,
+    PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanQuota, PlanRunTimes, PlanSpec,
+    PlanWorkload, read_plan,
 };
 
 /// The cases of a scenario file, with what a reader must know.
@@ -47,6 +47,24 @@ pub(super) fn read_scenario(path: &Path, sizes: &Sizes) -> Result<ReadFile, CliE
         policies.into_iter().map(|policy| Case { by: SimulatedBy::Reference(policy), ..base.clone() }),
     );
     Ok(ReadFile { title, cases, seeds: seeds.map(|(count, first)| Seeds { first, count }) })
+}
+
+/// The traces of jobs and of evictions that a scenario file or one of its variations names.
+pub(super) fn named_files(path: &Path) -> Result<Vec<PathBuf>, CliError> {
+    let PlanFile { scenario, variations, .. } = read_plan(path)?;
+    let folder = path.parent().unwrap_or(path);
+    let mut files = Vec::new();
+    for spec in variations.iter().map(|(_, variation)| variation).chain([&scenario]) {
+        if let PlanWorkload::Trace { path, .. } = &spec.workload {
+            files.push(folder.join(path));
+        }
+        for reason in spec.pools.iter().flat_map(|pool| &pool.evictions) {
+            if let PlanEvictions::Trace { path, .. } = reason {
+                files.push(folder.join(path));
+            }
+        }
+    }
+    Ok(files)
 }
 
 /// Reads each trace once, though several variations use it.

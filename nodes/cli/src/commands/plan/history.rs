@@ -59,6 +59,7 @@ impl History {
             .map_err(anyhow::Error::from)?;
         let turnaround = Turnaround::of(&runs);
         turnaround.add_to(&mut workload.jobs);
+        workload.is_history = true;
         let pools = client.pools()?;
         let quotas = client.quotas()?;
         one_workspace(&pools.items)?;

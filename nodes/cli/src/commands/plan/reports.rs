@@ -6,6 +6,7 @@ use anyhow::Context;
 use clap::Args;
 use std::fs::File;
 use std::io::{BufWriter, Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use tidegate_planner::report::{PlanReport, page, rows};
 
@@ -18,12 +19,16 @@ pub(super) struct ReportArgs {
 }
 
 impl ReportArgs {
-    /// Refuses files that could not be written, before hours are spent on simulations.
-    pub(super) fn check(&self) -> Result<(), CliError> {
+    /// Refuses files that could not be written or are among the `inputs`, before hours are spent on simulations.
+    pub(super) fn check(&self, inputs: &[PathBuf]) -> Result<(), CliError> {
         self.files.iter().try_for_each(|file| {
             let folder =
                 file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
             match extension(file).as_str() {
+                _ if inputs.iter().any(|input| is_same(input, file)) => Err(CliError::Usage(format!(
+                    "--report {}: the plan reads this file, and the report would replace it; choose another name",
+                    file.display()
+                ))),
                 "csv" if is_of_jobs(file) && has_other_data(file) => Err(CliError::Usage(format!(
                     "--report {}: the file exists and is no report, so it may be a trace; choose a name such as plan-jobs.csv",
                     file.display()
@@ -68,6 +73,12 @@ impl ReportArgs {
         }
         Ok(())
     }
+}
+
+/// Whether two paths lead to one file, also through links.
+fn is_same(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| path.metadata().ok().map(|about| (about.dev(), about.ino()));
+    identity(one).is_some_and(|one| Some(one) == identity(other))
 }
 
 fn extension(file: &Path) -> String {

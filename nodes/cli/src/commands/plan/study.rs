@@ -96,7 +96,7 @@ impl Study {
     ) -> Result<Study, CliError> {
         let History { workload, mut scenario, mut assumptions, recorded } =
             History::read(client, span, sizes)?;
-        assumptions.extend(caution::warm_up(&mut scenario, &workload));
+        caution::warm_up(&mut scenario, &workload);
         assumptions.extend(workload.notes.iter().cloned());
         let jobs = Jobs { source: StudyWorkload::Trace(workload.into()), load: 100 };
         let today = Case { name: "today".to_owned(), by: SimulatedBy::Tidegate, scenario, jobs };
@@ -193,6 +193,7 @@ impl Study {
             |(at, (case, simulated))| PlanPart::of(case, simulated, base.filter(|_| at > 0), workload.begins);
         let mut plans: Vec<PlanPart> = cases.iter().zip(&simulated).enumerate().map(part).collect();
         let mut assumptions = self.assumptions.clone();
+        assumptions.extend(caution::not_judged(&self.cases[0].scenario, &workload));
         assumptions.extend(plans.first().and_then(|plan| caution::longer_waits(&workload, plan)));
         if let Some((base, verdict)) = base.zip(plans.first_mut().and_then(|plan| plan.verdict.as_mut())) {
             verdict.binds.extend(self.time_limits(&workload, base, progress)?);

@@ -225,6 +225,7 @@ impl Drafts {
             jobs,
             begins,
             drawn_for: None,
+            is_history: false,
             processors,
             rows: self.rows,
             notes: self.notes,

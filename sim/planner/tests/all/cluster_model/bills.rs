@@ -1,6 +1,7 @@
 //! Bills that are worked out by hand. A VM costs $1 an hour.
 
 use tidegate_planner::back_test::RecordedNodes;
+use tidegate_planner::cluster::CostWindow;
 use tidegate_planner::scenario::{Checkpoints, Evictions, PlannedPool, Scenario, TraceStep};
 use tidegate_planner::summary::{Figure, Group, of_cluster};
 use tidegate_planner::workload::WorkloadJob;
@@ -108,6 +109,33 @@ fn the_window_of_nightly_batches_ends_with_the_last_day() {
 }
 
 #[test]
+fn neither_a_sweep_nor_one_long_pause_decides_the_window() {
+    let days = |moments: Vec<u64>| {
+        let window =
+            CostWindow::of(&workload(moments.into_iter().map(|at| job(at, 1, HOUR))), &Scenario::default());
+        ((window.weeks() * 7.0).round(), window.strays)
+    };
+    for (at, apart) in [(0, 0), (15 * DAY, 0), (29 * DAY, 1000)] {
+        let sweep = (0..3000).map(|number| at + number * apart);
+        assert_eq!(days((0..30).map(|day| day * DAY).chain(sweep).collect()), (30.0, 0), "at {at}");
+    }
+    let hourly = |from: u64| (0..48).map(move |hour| from + hour * HOUR);
+    assert_eq!(days(hourly(0).chain(hourly(20 * DAY)).collect()), (23.0, 0));
+    assert_eq!(days(hourly(20 * DAY).chain([0, 0, 5 * DAY]).collect()), (2.0, 3));
+}
+
+#[test]
+fn a_team_whose_jobs_are_not_judged_has_its_cost() {
+    let of = |team: &str, day| WorkloadJob { team: Some(team.into()), ..job(day * DAY, 1, HOUR) };
+    let jobs = workload([of("early", 0), of("late", 2)]);
+    let scenario = Scenario { warm_up: Millis(DAY), ..scenario(1, on_demand(1)) };
+    let figures = of_cluster(&jobs, &scenario, &simulated(&jobs, &scenario, 1));
+    let [early, late, all] = [Group::Team("early".into()), Group::Team("late".into()), Group::All]
+        .map(|group| figures[&group][&Figure::Cost].value);
+    assert!((early + late - all).abs() < 1e-6, "{early} + {late} and {all}");
+}
+
+#[test]
 fn the_back_test_says_when_the_bill_was_another() {
     let scenario = scenario(1, PlannedPool { min_nodes: 1, ..on_demand(1) });
     let outcome = simulated(&workload(daily(3, HOUR)), &scenario, 1);
@@ -120,6 +148,13 @@ fn the_back_test_says_when_the_bill_was_another() {
         billed(75.0).holds && (billed(75.0).node_hours.predicted - 72.0).abs() < 0.01,
         "{:?}",
         billed(75.0)
+    );
+    let late = simulated(&workload([job(2 * DAY, 1, HOUR)]), &scenario, 1);
+    let (from, until) = (Millis(DAY), Millis(4 * DAY));
+    let bill = RecordedNodes::Billed { pools: vec!["main".into()], from, until, hours: 72.0, cost: 72.0 };
+    assert!(
+        (bill.compare(&scenario, &late).node_hours.predicted - 72.0).abs() < 0.01,
+        "the node exists before the job"
     );
     assert!(billed(90.0).in_words().contains("off by more than 10 %"), "{}", billed(90.0).in_words());
     let busy =

@@ -77,6 +77,25 @@ fn the_parts_of_a_week_are_those_of_one_seed() {
 }
 
 #[test]
+fn the_sentence_has_a_week_only_if_such_weeks_can_follow_each_other() {
+    let hourly = |jobs: u64, runs| workload((0..jobs).map(|number| job(number * HOUR, 1, runs)));
+    let sentence = |jobs: &Workload| verdict(jobs, scenario(1, pool(48, MINUTE))).sentence;
+    let has = |jobs: Workload, text: &str| assert!(sentence(&jobs).contains(text), "{}", sentence(&jobs));
+    has(hourly(48, HOUR), " a week; ");
+    has(hourly(5, HOUR), " for these runs, which came in less than a day; ");
+    has(Workload { is_history: true, ..hourly(48, HOUR) }, " for these runs, which came in 2d");
+    has(hourly(48, 100 * HOUR), "$4,80");
+    has(hourly(48, 100 * HOUR), "(if runs keep coming like this, they need about 100 nodes); ");
+}
+
+#[test]
+fn the_demand_begins_with_the_jobs() {
+    let supply =
+        once(&case(&workload([job(999 * HOUR, 1, HOUR)]), scenario(1, pool(1, MINUTE)))).supply.remove(0);
+    assert!(supply.from_seconds == 999.0 * 3600.0 && supply.running[5] == 1.0, "{supply:?}");
+}
+
+#[test]
 fn a_peak_at_the_end_is_no_overload() {
     let jobs = workload((0..110).map(|number: u64| job(number.min(100) * HOUR, 1, 30 * MINUTE)));
     assert_eq!(verdict(&jobs, scenario(1, pool(1, MINUTE))).overload, None);

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use tidegate_planner::cluster::simulate_seeds;
 use tidegate_planner::question::{Choice, FORMS, Inquiry, SearchProgress, Target, answer};
 use tidegate_planner::scenario::{Scenario, Seeds};
+use tidegate_sim_base::Micros;
 
 use super::judge::keeps;
 use super::typed_commands::apply;
@@ -61,4 +62,22 @@ fn a_stopped_search_keeps_what_it_has_found() {
     println!("{}", best.what);
     assert!(!stopped.is_complete);
     assert!(kept(&best, &question.targets, &scenario) > 10);
+}
+
+#[test]
+fn an_answer_has_no_month_that_its_nodes_cannot_cost() {
+    let mut workload = jobs();
+    workload.jobs.truncate(6);
+    for (number, job) in (0..).zip(&mut workload.jobs) {
+        job.submitted = Micros::seconds(number * 6 * 3600);
+        (job.runs, job.requested) = (Micros::seconds(3 * 86_400), None);
+    }
+    let scenario = Scenario { seeds: Seeds { first: 1, count: 2 }, ..cluster() };
+    let answer = ask("p90 wait < 1h", &scenario, &workload).expect("an answer");
+    let sentence = &answer.sentence;
+    assert!(
+        sentence.contains(" for these runs, ") && sentence.contains("they need about 12 nodes"),
+        "{sentence}"
+    );
+    assert_eq!(answer.cost_is_for(), "for these runs");
 }
