@@ -8,7 +8,7 @@
 //! offers, kinds                      what can be bought, and the sizes and pools that are worth simulating
 //! survey, demand                     what the jobs would use without limits, and where a search begins
 //! find_nodes, find_mix, find_low_priority, change_nodes, change_quota     what to simulate for each form
-//! search                             the fewest nodes that keep targets
+//! search, settle                     the fewest nodes that keep targets, also with fresh seeds
 //! sizing, low_priority               scenarios with other nodes
 //! simulations, effort, lost          as few simulations as are needed, each ended once its target is lost
 //! subject, measure                   the jobs in question, and their figures
@@ -43,6 +43,7 @@ mod parse;
 mod presentation;
 mod reply;
 mod search;
+mod settle;
 mod simulations;
 mod sizing;
 mod subject;

@@ -74,3 +74,18 @@ fn the_commands_of_an_answer_about_a_trace_need_no_pool_to_exist() -> Result<()>
     cluster.tidegate(["plan", text(&scenario)?, "--size", "Standard_D8s_v5"])?.ended_with(2)?;
     Ok(())
 }
+
+#[test]
+fn an_answer_keeps_the_gpu_model_that_runs_had_and_names_sizes_that_it_guessed() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let jobs = "submit_time,duration,vm_size\n0,600,Standard_NC24ads_A100_v4\n9000,600,unheard_of\n";
+    let trace = cluster.home().write("jobs.csv", jobs)?;
+    let report = cluster.json(["plan", "what should we buy", "--seeds", "1", "--trace", text(&trace)?])?;
+    let answer = &report["answers"][0];
+    assert!(answer["sentence"].to_string().contains("_A100_"), "{answer}");
+    assert!(
+        answer["caveats"][0].to_string().contains("1 of 2 runs had nodes of an unknown size"),
+        "{answer}"
+    );
+    Ok(())
+}

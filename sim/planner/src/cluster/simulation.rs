@@ -27,6 +27,9 @@ use crate::workload::{Workload, WorkloadJob};
 const ROUND: u64 = 4096;
 /// A simulation ends when jobs wait but nothing has happened to any for this long: what they wait for does not come.
 const PATIENCE: Millis = Millis::seconds(30 * 24 * 3600);
+/// It also ends when no job has come or ended for that long and so many times the longest run: jobs that are evicted again
+/// and again may never end.
+const LONGEST_RUNS: u64 = 20;
 
 /// How far a simulation is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +64,10 @@ struct ClusterSimulation<'a> {
     misfits: u64,
     /// Runs that have ended when the caller was last told.
     told: u64,
+    /// How many runs have ended, and when the last job came or ended.
+    headway: (u64, Millis),
+    /// For how long a simulation goes on without that.
+    endurance: Millis,
     seed: u64,
 }
 
@@ -118,6 +125,7 @@ impl<'a> ClusterSimulation<'a> {
         let state = set_up(scenario, &mut ledger, workload.begins.unwrap_or_default())?;
         // Runs are dropped after each round, not by the planner.
         let limits = Limits { retained_runs: u64::MAX, retention: Millis::NEVER, ..Limits::default() };
+        let longest = workload.jobs.iter().map(|job| job.runs.0 / 1000).max().unwrap_or(0);
         Ok(ClusterSimulation {
             simulation: Simulation::from(IndexedFork::of(Fork::of_state(&state, limits)), ledger),
             counts: StateCounts::default(),
@@ -126,6 +134,8 @@ impl<'a> ClusterSimulation<'a> {
             pools: vec![None; workload.jobs.len()],
             misfits: 0,
             told: 0,
+            headway: (0, Millis(0)),
+            endurance: Millis(longest.saturating_mul(LONGEST_RUNS).saturating_add(PATIENCE.0)),
             seed,
         })
     }
@@ -146,6 +156,7 @@ impl<'a> ClusterSimulation<'a> {
             }
             let requests = self.requests(next);
             self.simulation.ask_at(next, requests);
+            self.headway.1 = next;
             self.count();
         }
     }
@@ -173,6 +184,10 @@ impl<'a> ClusterSimulation<'a> {
     /// Counts the time since the last step, and finds what jobs wait for from now on.
     fn count(&mut self) {
         let now = self.simulation.now();
+        let ended = self.simulation.outside().ended;
+        if ended > self.headway.0 {
+            self.headway = (ended, now);
+        }
         self.counts.advance(now);
         self.counts.read(self.simulation.state());
         let pools = self.simulation.outside().vms.pools.len();
@@ -205,7 +220,7 @@ impl<'a> ClusterSimulation<'a> {
         })
     }
 
-    /// Whether nothing more will happen that matters: all jobs have ended and surplus VMs are gone, or none can start.
+    /// Whether nothing more will happen that matters: all jobs have ended and surplus VMs are gone, or none can start or end.
     fn is_over(&self) -> bool {
         let ledger = self.simulation.outside();
         if ledger.open.is_empty() {
@@ -213,6 +228,9 @@ impl<'a> ClusterSimulation<'a> {
                 pool.plan.idle == Millis::NEVER || pool.gauge.size() <= pool.plan.min_nodes
             };
             return ledger.vms.pools.iter().all(at_rest);
+        }
+        if self.simulation.now().since(self.headway.1) > self.endurance {
+            return true;
         }
         self.simulation.now().since(ledger.last_change) > PATIENCE
             && ledger.open.values().all(|job| job.attempt.is_none())

@@ -16,6 +16,8 @@ pub struct Answer {
     pub question: Question,
     /// The whole answer in one sentence: nodes, quota, cost and wait.
     pub sentence: String,
+    /// What the sentence rests on, and a reader may not expect. Sentences that stand right below it.
+    pub caveats: Vec<String>,
     /// Cost against wait around the answer, the longest wait first.
     pub curve: Vec<CurvePoint>,
     /// Which wait the curve shows, such as `p90 wait`.

@@ -4,7 +4,7 @@ use super::effort::Halt;
 use super::figures::binds;
 use super::find_nodes::NodeSearch;
 use super::findings::{Findings, Promise, band, promise};
-use super::sizing::Sizing;
+use super::sizing::{Sizing, counts, cover_teams, vcpu};
 use super::target::{JobsOf, Statistic, Target, TargetLimit};
 use crate::scenario::Scenario;
 use tidegate_scheduler::limits::agreed;
@@ -22,19 +22,39 @@ impl NodeSearch<'_, '_> {
             let nodes = today.max_nodes.checked_add_signed(more);
             nodes
                 .filter(|nodes| (1..=agreed::INSTANCES).contains(nodes))
-                .map(|nodes| sizing.scenario(&[nodes]))
+                .map(|nodes| self.with_own_quota(sizing.scenario(&[nodes]), pool))
         };
         let Some(changed) = with(more) else {
             let (name, nodes) = (&today.name, today.max_nodes);
             let why = format!("pool {name} has {nodes}, and a pool has 1 to {} nodes", agreed::INSTANCES);
             return Ok(Findings { why_none: Some(why), ..Findings::default() });
         };
+        let (less, twice) = (with(more - 1), with(more * 2));
+        let has_more_quota = changed.quotas != self.scenario.quotas;
         let mut findings = self.changed(changed, &[pool], more > 0)?;
+        if has_more_quota {
+            findings.notes.push(
+                "The quota of this pool rises with its nodes; the figures are those of both.".to_owned(),
+            );
+        }
         if findings.best.is_some() {
-            findings.less = with(more - 1);
-            findings.others.extend(with(more * 2));
+            findings.less = less;
+            findings.others.extend(twice);
         }
         Ok(findings)
+    }
+
+    /// Leaves a quota no higher than the further nodes of this pool need it, so that they get no credit for others.
+    fn with_own_quota(&self, mut changed: Scenario, number: usize) -> Scenario {
+        let (today, nodes) = (&self.scenario.pools[number], u64::from(changed.pools[number].max_nodes));
+        let (added, each) = (nodes.saturating_sub(today.max_nodes.into()), vcpu(self.scenario, today));
+        for (quota, old) in changed.quotas.iter_mut().zip(&self.scenario.quotas) {
+            let is_needed = added > 0 && counts(self.scenario, old, today);
+            let most = if is_needed { (old.vcpu + added * each).max(nodes * each) } else { old.vcpu };
+            quota.vcpu = quota.vcpu.min(most);
+        }
+        cover_teams(&mut changed);
+        changed
     }
 
     /// What a change does to the jobs of these pools. More that shortens no wait is no answer.
@@ -50,6 +70,11 @@ impl NodeSearch<'_, '_> {
         let with_jobs = self.simulations.simulate(&changed, seeds)?.first().map(|figures| figures.pools());
         let has_jobs = |pool: &usize| with_jobs.as_ref().is_some_and(|pools| pools.contains(pool));
         let pools: Vec<usize> = pools.iter().copied().filter(has_jobs).collect();
+        let is_in_vain =
+            is_more && self.mean_waits(&changed, &pools) >= self.mean_waits(self.scenario, &pools) * HELPS;
+        if !is_in_vain {
+            self.simulations.with_fresh_seeds(&changed)?;
+        }
         findings.targets = promise(self.simulations, (&changed, &pools), Promise::Wait, Micros(0))?;
         if findings.targets.len() < pools.len() {
             findings.notes.push("Many jobs never start, or still wait when the scenario ends.".to_owned());
@@ -66,7 +91,7 @@ impl NodeSearch<'_, '_> {
                 ));
             }
         }
-        if is_more && self.mean_waits(&changed, &pools) >= self.mean_waits(self.scenario, &pools) * HELPS {
+        if is_in_vain {
             let waits_for = binds(&changed, self.simulations.known(&changed));
             let why =
                 waits_for.map_or("no job waits".to_owned(), |what| format!("jobs wait most for {what}"));

@@ -13,6 +13,9 @@ use crate::workload::generate::GeneratorError;
 const JOBS: usize = 300_000;
 /// A question may make so many simulations, however many jobs each has.
 const SIMULATIONS: usize = 30;
+/// An answer is put to the test with up to so many seeds that its search has not used. If all of them keep a target, it is
+/// unlikely that more than one in twenty others miss it.
+const FRESH_SEEDS: u32 = 60;
 /// So many rows and points are simulated after the search: one less, today, and the curve.
 const SHOWN: u32 = 6;
 
@@ -57,6 +60,8 @@ pub(super) struct SearchEffort<'a> {
     budget: u32,
     /// With how many seeds an answer is confirmed.
     pub(super) seeds: u32,
+    /// With how many further seeds it is then put to the test.
+    pub(super) fresh_seeds: u32,
     /// With how many seeds the scenarios beside it are shown.
     pub(super) seeds_of_others: u32,
     pub(super) done: Cell<u32>,
@@ -83,6 +88,7 @@ impl<'a> SearchEffort<'a> {
             watch,
             budget,
             seeds,
+            fresh_seeds: ((budget - SIMULATIONS as u32) / 3).min(FRESH_SEEDS),
             seeds_of_others: (budget / 30).min(5).min(seeds),
             done: Cell::new(0),
             ended_early: Cell::new(0),
@@ -96,13 +102,19 @@ impl<'a> SearchEffort<'a> {
         self.done.get() + simulations <= self.budget
     }
 
+    /// No search ends with fewer simulations than this asks for, so none are wasted on its beginning.
+    pub(super) fn has_room_for_a_search(&self) -> bool {
+        self.allows(1 + self.seeds + SHOWN * self.seeds_of_others)
+    }
+
     /// Counts simulations that begin. Returns what tells the caller how many of them are done.
     pub(super) fn begin(&self, count: u32) -> Result<impl Fn(f64) -> ControlFlow<()> + Sync + use<'a>, Halt> {
         if self.is_optional.get() && !self.allows(count + SHOWN * self.seeds_of_others) {
             return Err(Halt::Spent);
         }
         let (watch, before) = (self.watch, f64::from(self.done.get()));
-        let all = f64::from(self.budget.min(20 + 5 * self.seeds)).max(before + f64::from(count + SHOWN));
+        let all = f64::from(self.budget.min(20 + 5 * self.seeds + 2 * self.fresh_seeds))
+            .max(before + f64::from(count + SHOWN));
         let tell = move |done: f64| watch(SearchProgress { done: before + done, left: all - before - done });
         if tell(0.0).is_break() {
             return Err(Halt::Stopped);
@@ -126,9 +138,7 @@ impl<'a> SearchEffort<'a> {
         search: impl FnOnce() -> Result<T, Halt>,
     ) -> Result<Option<T>, Halt> {
         let before = self.is_optional.replace(true);
-        // No search ends with fewer simulations, so none are wasted on its beginning.
-        let is_paid = self.allows(1 + self.seeds + SHOWN * self.seeds_of_others);
-        let found = if is_paid { search() } else { Err(Halt::Spent) };
+        let found = if self.has_room_for_a_search() { search() } else { Err(Halt::Spent) };
         self.is_optional.set(before);
         if let Err(Halt::Spent) = found {
             self.skipped.borrow_mut().insert(what);

@@ -30,6 +30,8 @@ pub struct ChoiceFigures {
     pub evictions: SeedBand,
     /// Jobs that need more nodes at once than there are.
     pub never_start: u64,
+    /// Jobs that are stopped again and again, so that figures have only a part of their cost and delay.
+    pub never_end: u64,
     /// What jobs wait for most, and where; `None` if they do not wait.
     pub binds: Option<String>,
 }
@@ -40,6 +42,9 @@ pub struct AskedFigure {
     /// Such as `mean wait for team vision`.
     pub name: String,
     pub seconds: SeedBand,
+    /// In the worst seed.
+    #[serde(skip)]
+    pub(super) worst: f64,
     /// The loosest of the targets that limit it.
     #[serde(skip)]
     pub(super) target: Target,
@@ -54,8 +59,7 @@ pub(super) fn choice_figures(
 ) -> Option<ChoiceFigures> {
     let (subject, figures) = (&simulations.subject, simulations.known(scenario));
     let first = figures.first()?;
-    let mut demands = TargetSet::of_pools(subject, pools, targets);
-    demands.push(TargetSet::of_costs(targets));
+    let demands = TargetSet::of_all(subject, pools, targets);
     let is_met =
         |simulation: &&SimulationFigures| demands.iter().all(|demand| demand.is_kept(subject, simulation));
     let teams: Vec<Option<usize>> = targets.iter().map(|target| subject.team_number(&target.jobs)).collect();
@@ -76,6 +80,7 @@ pub(super) fn choice_figures(
         cost: costs.map(|costs| band(costs.into_iter())),
         evictions: band(figures.iter().map(|simulation| simulation.evictions)),
         never_start: first.unfit.values().sum(),
+        never_end: first.unended,
         binds: binds(scenario, figures),
     })
 }
@@ -108,12 +113,13 @@ fn asked(
                 .filter_map(|demand| simulation.time_so_far(&simulations.subject, first, demand.pool));
             times.max_by(|one, other| one.value.total_cmp(&other.value))
         };
-        let seconds =
-            SeedBand::of(simulations.known(scenario).iter().filter_map(longest)).unwrap_or_default();
+        let times: Vec<Measured<f64>> = simulations.known(scenario).iter().filter_map(longest).collect();
+        let worst = times.iter().map(|time| time.value).fold(0.0, f64::max);
+        let seconds = SeedBand::of(times).unwrap_or_default();
         let loosest = alike.iter().max_by(|one, other| limit(one).total_cmp(&limit(other))).unwrap_or(first);
         let (figure, of) = name(first);
         let name = if alike.iter().all(|target| target.jobs == first.jobs) { figure + &of } else { figure };
-        asked.push(AskedFigure { name, seconds, target: loosest.clone() });
+        asked.push(AskedFigure { name, seconds, worst, target: loosest.clone() });
     }
     asked
 }
@@ -124,7 +130,10 @@ pub(super) fn binds(scenario: &Scenario, figures: &[SimulationFigures]) -> Optio
     let waits = |pool: &usize| of(*pool).flatten().sum::<u64>();
     let pool = (0..scenario.pools.len()).max_by_key(waits)?;
     let main = main_limit(of(pool))?;
-    Some(format!("{} (pool {})", words(main), scenario.pools[pool].name))
+    let pool = &scenario.pools[pool];
+    let names: Vec<&str> =
+        [&pool.name].into_iter().chain(&pool.policy.fallbacks).map(String::as_str).collect();
+    Some(format!("{} (pool {})", words(main), names.join(", then ")))
 }
 
 /// What most of the waiting time was for. The order of jobs binds only if nothing else does: it takes from some jobs what

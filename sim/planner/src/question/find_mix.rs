@@ -15,7 +15,7 @@ use super::target::{Target, TargetLimit};
 const NEARLY: f64 = 0.9;
 
 /// More nodes than keep the wait are advised only for less than this part of the cost.
-const SAVES: f64 = 0.99;
+pub(super) const SAVES: f64 = 0.99;
 
 impl NodeSearch<'_, '_> {
     /// More nodes than keep the wait, if they cost less: nodes are idle while a distributed job waits for further ones.
@@ -106,6 +106,15 @@ impl NodeSearch<'_, '_> {
     fn is_fallback(&self, number: usize) -> bool {
         let name = &self.scenario.pools[number].name;
         self.scenario.pools.iter().any(|pool| pool.policy.fallbacks.contains(name))
+    }
+
+    /// Dedicated nodes in place of the low-priority ones that are evicted; `None` if there are no such.
+    pub(super) fn dedicated_instead(&mut self, waits: &[Target]) -> Result<Option<Found>, Halt> {
+        let sizing = Sizing::of_nodes(self.scenario, self.survey).with(NodeMix::Dedicated);
+        if !sizing.pools.iter().any(|pool| low_priority::can_be_dedicated(self.scenario, *pool)) {
+            return Ok(None);
+        }
+        fewest(self.simulations, &sizing, waits, None)
     }
 
     /// The same jobs with as many low-priority nodes as the delays allow, if that costs less.

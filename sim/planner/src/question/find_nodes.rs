@@ -67,38 +67,21 @@ impl NodeSearch<'_, '_> {
 
     fn for_waits(&mut self, waits: &[Target], costs: &[Target]) -> Result<Findings, Halt> {
         let sizing = Sizing::of_nodes(self.scenario, self.survey);
-        let mut findings = Findings { targets: [waits, costs].concat(), ..Findings::default() };
-        let Some(mut found) = fewest(self.simulations, &sizing, waits, None)? else {
-            let free = sizing.scenario(&sizing.top());
-            let (why, is_boot) = obstacle::missed(self.simulations, (&free, &sizing.pools), waits)?;
-            // Nodes that never go away let no job wait for a boot.
-            let ready = sizing.with(NodeMix::Ready);
-            match if is_boot { fewest(self.simulations, &ready, waits, None)? } else { None } {
-                Some(ready) if self.buys && self.pays(&ready.scenario, costs)? => {
-                    findings.notes.push(
-                        "The nodes are kept ready, since a boot takes longer than jobs may wait.".to_owned(),
-                    );
-                    findings.take(ready);
-                }
-                ready => {
-                    findings.why_none = Some(why);
-                    findings.others.extend([free].into_iter().chain(ready.map(|ready| ready.scenario)));
-                }
-            }
-            return Ok(findings);
-        };
-        lower_shared_quotas(self.simulations, &sizing, waits, &mut found)?;
         let delays: Vec<Target> = waits.iter().map(as_delay).collect();
-        let mut ways = vec![(found.clone(), waits)];
-        ways.extend(self.more_for_less(waits, &found)?.map(|more| (more, waits)));
-        ways.extend(self.committed(waits, &found)?.map(|mixed| (mixed, waits)));
-        // What is cheaper only by an assumption is no more than a hint, unless nothing else is cheap enough.
-        if low_priority::is_known(self.scenario) || self.cheapest(&mut ways, costs)?.is_none() {
-            ways.extend(
-                self.low_priority_with_note(&delays, &found, &mut findings)?.map(|low| (low, &*delays)),
-            );
-        } else {
-            findings.untried = Some(found);
+        let dedicated = self.dedicated_instead(waits)?.map(|dedicated| (dedicated, waits));
+        // An early start is worth nothing if evictions let the run end late.
+        let waits = if self.buys && dedicated.is_some() { &delays } else { waits };
+        let mut findings = Findings { targets: [waits, costs].concat(), ..Findings::default() };
+        findings.others.extend(dedicated.iter().map(|(dedicated, _)| dedicated.scenario.clone()));
+        let mut ways: Vec<(Found, &[Target])> = dedicated.into_iter().filter(|_| self.buys).collect();
+        match fewest(self.simulations, &sizing, waits, None)? {
+            Some(found) => self.add_ways((found, &mut ways), (waits, &delays, costs), &mut findings)?,
+            None if ways.is_empty() => return self.kept_ready(waits, costs, findings),
+            None => {
+                findings
+                    .notes
+                    .push("With any number of low-priority nodes, runs would end too late.".to_owned());
+            }
         }
         if let Some(at) = self.cheapest(&mut ways, costs)? {
             let (best, kept) = ways.remove(at);
@@ -110,6 +93,61 @@ impl NodeSearch<'_, '_> {
                 Some(format!("the cheapest nodes that keep the wait cost {cost} for the jobs of a week"));
         }
         findings.others.extend(ways.into_iter().map(|(other, _)| other.scenario));
+        Ok(findings)
+    }
+
+    /// Adds these nodes to the ways to keep the waits, and what may cost less than they do.
+    fn add_ways<'t>(
+        &mut self,
+        (mut found, ways): (Found, &mut Vec<(Found, &'t [Target])>),
+        (waits, delays, costs): (&'t [Target], &'t [Target], &[Target]),
+        findings: &mut Findings,
+    ) -> Result<(), Halt> {
+        lower_shared_quotas(
+            self.simulations,
+            &Sizing::of_nodes(self.scenario, self.survey),
+            waits,
+            &mut found,
+        )?;
+        ways.push((found.clone(), waits));
+        ways.extend(self.more_for_less(waits, &found)?.map(|more| (more, waits)));
+        ways.extend(self.committed(waits, &found)?.map(|mixed| (mixed, waits)));
+        // What is cheaper only by an assumption is no more than a hint, unless nothing else is cheap enough.
+        if low_priority::is_known(self.scenario) || self.cheapest(ways, costs)?.is_none() {
+            ways.extend(self.low_priority_with_note(delays, &found, findings)?.map(|low| (low, delays)));
+        } else {
+            findings.untried = Some(found);
+        }
+        Ok(())
+    }
+
+    /// For waits that no number of nodes keeps. Nodes that never go away let no job wait for a boot.
+    fn kept_ready(
+        &mut self,
+        waits: &[Target],
+        costs: &[Target],
+        mut findings: Findings,
+    ) -> Result<Findings, Halt> {
+        let sizing = Sizing::of_nodes(self.scenario, self.survey);
+        let free = sizing.scenario(&sizing.top());
+        let (why, is_boot) = obstacle::missed(self.simulations, (&free, &sizing.pools), waits)?;
+        match if is_boot {
+            fewest(self.simulations, &sizing.with(NodeMix::Ready), waits, None)?
+        } else {
+            None
+        } {
+            Some(ready) if self.pays(&ready.scenario, costs)? => {
+                findings.notes.push(format!(
+                    "All nodes are kept ready, since otherwise, {why}. Fewer ready nodes, `headroom` or a longer idle time \
+                     were not tried, and may cost less; the variations of a scenario file compare them."
+                ));
+                findings.take(ready);
+            }
+            ready => {
+                findings.why_none = Some(why);
+                findings.others.extend([free].into_iter().chain(ready.map(|ready| ready.scenario)));
+            }
+        }
         Ok(findings)
     }
 
@@ -167,7 +205,9 @@ impl NodeSearch<'_, '_> {
         } else {
             self.simulations.best_so_far = None;
             let nodes: Vec<u32> = sizing.pools.iter().map(|pool| all.pools[*pool].max_nodes).collect();
-            let work = obstacle::work_is_too_dear(self.simulations, &all, costs);
+            // Machines that are paid for do the work for nothing, however long that takes.
+            let is_rented = sizing.pools.iter().all(|pool| !self.scenario.pools[*pool].is_paid);
+            let work = obstacle::work_is_too_dear(self.simulations, &all, costs).filter(|_| is_rented);
             let mut found = match work {
                 Some(_) => None,
                 None => most(self.simulations, &sizing, &demand, &nodes)?,
@@ -197,6 +237,7 @@ impl NodeSearch<'_, '_> {
             }
         }
         if let Some(best) = &findings.best {
+            self.simulations.with_fresh_seeds(best)?;
             let waits = promise(self.simulations, (best, &sizing.pools), promised, Micros(0))?;
             findings.targets.extend(waits);
         }

@@ -17,6 +17,8 @@ const MINUTE: f64 = 60.0;
 pub(super) struct Findings {
     pub(super) targets: Vec<Target>,
     pub(super) best: Option<Scenario>,
+    /// What the best scenario was made of, if a search has found it.
+    pub(super) found: Option<Found>,
     pub(super) less: Option<Scenario>,
     /// The neighbours of the best scenario, for the curve.
     pub(super) around: Vec<Scenario>,
@@ -31,6 +33,7 @@ pub(super) struct Findings {
 
 impl Findings {
     pub(super) fn take(&mut self, found: Found) {
+        self.found = Some(found.clone());
         self.best = Some(found.scenario);
         (self.less, self.around) = (found.less, found.around);
     }
@@ -43,7 +46,7 @@ pub(super) enum Promise {
     Delay,
 }
 
-/// The 90th percentiles that the jobs of these pools exceed in no more than one of twenty seeds, and a little more: up to
+/// The 90th percentiles that the jobs of these pools exceed in none of the known seeds, and a little more: up to
 /// a whole minute, and then `slack`. A pool whose jobs wait without end promises nothing.
 pub(super) fn promise(
     simulations: &mut Simulations<'_>,
@@ -63,7 +66,8 @@ pub(super) fn promise(
         let target = Target { limit: with(Micros(0)), jobs: JobsOf::All };
         let value = |simulation: &SimulationFigures| simulation.value(subject, &target, Some(*pool));
         let values = band(figures.iter().map(value));
-        let most = if figures.len() < FEW_SEEDS { 2.0 * values.p95 - values.p5 } else { values.p95 };
+        let worst = figures.iter().map(value).filter(|value| value.is_finite()).fold(values.p95, f64::max);
+        let most = if figures.len() < FEW_SEEDS { 2.0 * values.p95 - values.p5 } else { worst };
         if most.is_finite() {
             let minutes = (most / MINUTE).floor() as u64 + 1;
             let jobs = match pools {

@@ -1,9 +1,13 @@
 //! What an answer begins with: one sentence, and the curve of cost against wait.
 
+use std::collections::BTreeMap;
+
 use tidegate_scheduler::resources::Tier;
+use tidegate_sim_base::Micros;
 
 use super::answer::{Answer, Choice};
-use super::simulations::limit;
+use super::duration;
+use super::simulations::{ONE_IN, limit};
 use super::target::{JobsOf, Statistic, TargetLimit};
 use super::words::{MOST_POOLS, columns};
 use crate::scenario::PlannedPool;
@@ -55,22 +59,27 @@ pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
     let Some(best) = &answer.best else {
         let why =
             answer.why_none.as_deref().unwrap_or("the search was stopped before it had found an answer");
-        let verdict = if question.is_about_a_change() { "not advised" } else { "nothing gives that" };
+        let keeps =
+            |choice: &&Choice| choice.figures.met == choice.figures.seeds && !question.targets.is_empty();
+        let verdict = match answer.today.iter().chain(&answer.others).find(keeps) {
+            _ if question.is_about_a_change() => "not advised".to_owned(),
+            Some(other) => format!(
+                "{} keeps it in the seeds that were tried, but the search found no answer",
+                other.nodes
+            ),
+            None => "nothing gives that".to_owned(),
+        };
         return format!("{question}: {verdict}: {why}.");
     };
     let mut text = if question.is_about_a_change() { format!("With {question}: ") } else { String::new() };
     text.push_str(&best.nodes);
-    let vcpu = |of_family: bool| {
-        let requests = best.quota_requests.iter().filter(|request| request.family.is_some() == of_family);
-        requests.map(|request| request.vcpu).sum::<u64>()
-    };
-    if let Some(vcpu) = [vcpu(true), vcpu(false)].into_iter().find(|vcpu| *vcpu > 0) {
+    if let vcpu @ 1.. = requested_vcpu(best) {
         text.push_str(&format!(", ask for {} vCPU", number(vcpu as f64)));
     }
     text.push_str(&best.figures.cost.map_or(", at an unknown cost".to_owned(), |cost| {
         format!(", {} {}", answer.dollars(super::monthly(cost.p50)), answer.cost_is_for())
     }));
-    text.push_str(&format!("; {}", promise(best)));
+    text.push_str(&format!("; {}{}", promise(best), limits_of_promise(best)));
     if is_overloaded {
         text.push_str(", and the queue grows for as long as runs come");
     }
@@ -81,15 +90,54 @@ pub(super) fn sentence(answer: &Answer, is_overloaded: bool) -> String {
     }
 }
 
-/// A time that other seeds keep too: that of the worst seeds, and their spread once more.
+/// The vCPU to ask for, of all regions and tiers. Where there is a request for all families, those of families are parts of it.
+fn requested_vcpu(best: &Choice) -> u64 {
+    let mut sums = BTreeMap::new();
+    for request in &best.quota_requests {
+        let (all, families) = sums.entry((&request.region, request.tier)).or_insert((None, 0));
+        match request.family {
+            Some(_) => *families += request.vcpu,
+            None => *all = Some(request.vcpu),
+        }
+    }
+    sums.into_values().map(|(all, families)| all.unwrap_or(families)).sum()
+}
+
+/// What takes away from the promise: seeds that miss it, and evictions after the start.
+fn limits_of_promise(best: &Choice) -> String {
+    let (figures, mut text) = (&best.figures, String::new());
+    let Some(asked) = figures.asked.first() else { return text };
+    if (figures.seeds - figures.met) as usize * ONE_IN > figures.seeds as usize {
+        text.push_str(&format!(", but only {} of {} seeds keep the target", figures.met, figures.seeds));
+    }
+    let is_of_starts = matches!(asked.target.limit, TargetLimit::Wait { .. });
+    let is_late = figures.p90_delay.p50 > limit(&asked.target).max(figures.p90_wait.p95);
+    if is_of_starts && is_late && figures.evictions.p95 > 0.0 {
+        text.push_str(&format!(
+            ", but with evictions one of ten ends {} late or more",
+            span(figures.p90_delay.p50)
+        ));
+    }
+    if figures.never_end > 0 {
+        text.push_str(&format!(
+            "; runs that are stopped again and again, and had not ended: {}",
+            figures.never_end
+        ));
+    }
+    text
+}
+
+/// A time that other seeds keep too: that of the worst seed, or of the worse ones with their spread once more. It is never
+/// above the target.
 fn promise(best: &Choice) -> String {
     let figures = &best.figures;
     let Some(asked) = figures.asked.first().filter(|asked| !asked.seconds.at_least) else {
-        return format!("one of ten runs waits for {} or longer", in_words(figures.p90_wait.p50));
+        return format!("one of ten runs waits for {} or longer", in_words(figures.p90_wait.p50).1);
     };
     let SeedBand { p5, p95, .. } = asked.seconds;
     let kept = limit(&asked.target);
-    let time = in_words(if p95 < kept { (2.0 * p95 - p5 + 1.0).min(kept) } else { p95 });
+    let (seconds, rounded) = in_words((asked.worst.max(2.0 * p95 - p5) + 1.0).min(kept));
+    let time = if seconds <= kept { rounded } else { duration::write(Micros::seconds(kept as u64)) };
     let (statistic, verb) = match asked.target.limit {
         TargetLimit::Delay { statistic, .. } => (statistic, format!("end at most {time} late")),
         TargetLimit::Wait { statistic, .. } => (statistic, format!("start within {time}")),
@@ -110,8 +158,8 @@ fn promise(best: &Choice) -> String {
     }
 }
 
-/// A time in one unit, rounded up.
-fn in_words(seconds: f64) -> String {
+/// A time in one unit, rounded up: its seconds, and its words.
+fn in_words(seconds: f64) -> (f64, String) {
     let (unit, length) = match seconds {
         ..120.0 => ("second", 1.0),
         ..7_200.0 => ("minute", 60.0),
@@ -119,7 +167,7 @@ fn in_words(seconds: f64) -> String {
         _ => ("day", DAY),
     };
     let count = (seconds / length).ceil();
-    format!("{count} {unit}{}", if count == 1.0 { "" } else { "s" })
+    (count * length, format!("{count} {unit}{}", if count == 1.0 { "" } else { "s" }))
 }
 
 impl Answer {
@@ -137,8 +185,9 @@ impl Answer {
 
     /// The sentence and the curve, as a terminal shows them.
     pub fn headline(&self) -> String {
+        let sentences = [std::slice::from_ref(&self.sentence), &self.caveats].concat().join("\n");
         if self.curve.len() < 2 {
-            return format!("{}\n", self.sentence);
+            return format!("{sentences}\n");
         }
         let longest = self.curve.iter().map(|point| point.wait_seconds).fold(1.0, f64::max);
         let rows = self.curve.iter().map(|point| {
@@ -151,6 +200,6 @@ impl Answer {
         });
         let headings =
             ["", &format!("cost {}", self.cost_is_for()), &self.curve_shows, ""].map(str::to_owned).to_vec();
-        format!("{}\n\n{}", self.sentence, columns(&[headings].into_iter().chain(rows).collect::<Vec<_>>()))
+        format!("{sentences}\n\n{}", columns(&[headings].into_iter().chain(rows).collect::<Vec<_>>()))
     }
 }

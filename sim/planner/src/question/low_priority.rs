@@ -66,6 +66,24 @@ pub(super) fn turn(scenario: &Scenario, pool: &mut PlannedPool) {
     );
 }
 
+/// Whether the VMs of a pool are evicted, and dedicated ones could stand in. A fallback must keep its name, and so its tier.
+pub(super) fn can_be_dedicated(scenario: &Scenario, pool: usize) -> bool {
+    let pool = &scenario.pools[pool];
+    pool.tier == Tier::LowPriority
+        && !pool.evictions.is_empty()
+        && scenario.pools.iter().all(|other| !other.policy.fallbacks.contains(&pool.name))
+}
+
+/// Puts a pool of dedicated VMs in the place of a low-priority one.
+pub(super) fn make_dedicated(scenario: &mut Scenario, pool: usize) {
+    let name = free_name(scenario, format!("{}-dedicated", scenario.pools[pool].name));
+    let pool = &mut scenario.pools[pool];
+    let old = std::mem::replace(&mut pool.name, name);
+    pool.instead_of.get_or_insert(old);
+    (pool.tier, pool.evictions, pool.notice, pool.stock_outs) =
+        (Tier::Dedicated, Vec::new(), Millis(0), None);
+}
+
 /// Whether low-priority VMs of this pool's size are known to cost less than its own.
 pub(super) fn is_cheaper(size: &PricedSize) -> bool {
     size.low_priority.zip(size.dedicated).is_some_and(|(low, dedicated)| low < dedicated)

@@ -22,6 +22,8 @@ pub(super) struct SimulationFigures {
     delays: BTreeMap<Group, Times>,
     /// Pools with jobs that can never start in this scenario, but could with more nodes; and how many such jobs.
     pub(super) unfit: BTreeMap<usize, u64>,
+    /// Jobs that were stopped again and again, until the simulation gave up.
+    pub(super) unended: u64,
     /// How long the jobs of each pool waited, by limit.
     pub(super) limits: BTreeMap<usize, [u64; Limit::ALL.len()]>,
     /// In dollars for the jobs of a week; `None` if a price is unknown.
@@ -88,7 +90,10 @@ impl SimulationFigures {
         let weekly = |cost: u64| cost as f64 / 1e6 / subject.weeks;
         let of_team = |team: &String| outcome.teams.iter().find(|of| of.team.as_deref() == Some(team));
         let evictions: u64 = outcome.pools.iter().map(|pool| pool.evictions).sum();
+        let is_open =
+            |job: &&SimulatedJob| job.stops > 0 && matches!(job.fate, Fate::Waiting | Fate::Running);
         SimulationFigures {
+            unended: subject.free.length.map_or(outcome.jobs.iter().filter(is_open).count() as u64, |_| 0),
             waits: times(subject, &observed, |job| job.wait),
             delays: times(subject, &observed, |job| job.delay),
             unfit,

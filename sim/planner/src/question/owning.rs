@@ -69,7 +69,11 @@ impl fmt::Display for Owning {
         });
         let given: Vec<String> = given.collect();
         if !given.is_empty() {
-            return f.write_str(&given.join(" "));
+            return write!(
+                f,
+                "{} Simulations add boots and idle time, so their number can differ.",
+                given.join(" ")
+            );
         }
         let first = used.first().copied().unwrap_or(0.0);
         write!(

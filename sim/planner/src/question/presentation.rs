@@ -6,11 +6,12 @@ use super::answer::{Answer, Choice, CurvePoint};
 use super::commands::ScenarioChange;
 use super::effort::Halt;
 use super::figures::choice_figures;
+use super::find_mix::SAVES;
 use super::forms::Question;
 use super::owning::owning;
 use super::reply::{AnswerError, Contender, Inquiry};
 use super::simulations::Simulations;
-use super::survey::{never_start, pools_in_question};
+use super::survey::{Survey, never_start, pools_in_question};
 use super::target::Target;
 use super::{headline, obstacle, words};
 use crate::scenario::{PlannedPool, Scenario};
@@ -59,7 +60,8 @@ impl Presentation<'_> {
         let mut around = Vec::new();
         for near in &findings.around {
             let seeds = if effort.allows(few) { few } else { 0 };
-            around.extend(self.choice(&mut simulations, (Some(near), pools), targets, seeds)?);
+            let near = self.choice(&mut simulations, (Some(near), pools), targets, seeds)?;
+            around.extend(near.map(|near| with_overload(near, &survey)));
         }
         if findings.around.is_empty() {
             around.extend([&one_less, &today].into_iter().flatten().chain(&others).cloned());
@@ -70,11 +72,14 @@ impl Presentation<'_> {
         notes.extend(effort.notes(self.is_complete));
         let advised = findings.best.as_ref().filter(|_| !self.question.is_about_a_change());
         let owning = advised.map(|best| owning(self.inquiry, &simulations, (&layout, pools), best));
+        let curve = best.as_ref().map(|best| curve(&simulations, best, &around)).unwrap_or_default();
+        notes.extend(advised.and_then(|_| cheaper_point(&curve)));
         let mut answer = Answer {
             question: self.question.clone(),
             sentence: String::new(),
-            curve: best.as_ref().map(|best| curve(best, &around)).unwrap_or_default(),
-            curve_shows: best.as_ref().map(|best| headline::wait(best).0.to_owned()).unwrap_or_default(),
+            caveats: advised.and_then(|best| self.idle_gpus(best, &simulations)).into_iter().collect(),
+            curve,
+            curve_shows: best.as_ref().map(words::name_of_wait).unwrap_or_default(),
             window_seconds: simulations.subject.seconds(),
             never_start: never_start(&simulations.subject),
             owning: owning.unwrap_or_default(),
@@ -125,6 +130,22 @@ impl Presentation<'_> {
             figures,
             scenario: scenario.clone(),
         }))
+    }
+
+    /// Says so if the planner has put jobs without GPUs on nodes with GPUs.
+    fn idle_gpus(&self, best: &Scenario, simulations: &Simulations<'_>) -> Option<String> {
+        let subject = &simulations.subject;
+        let has_gpus =
+            |pool: usize| best.size(&best.pools[pool].size).is_some_and(|size| size.capacity.gpu_milli > 0);
+        let jobs = subject.workload.jobs.iter().zip(&subject.homes);
+        let jobs = jobs
+            .filter(|(job, home)| job.needs.gpu_milli == 0 && !job.whole_node && has_gpus(**home))
+            .count();
+        let is_cheaper_known =
+            self.inquiry.offers.iter().any(|offer| offer.can_be_chosen && offer.size.capacity.gpu_milli == 0);
+        (self.buys && jobs > 0 && !is_cheaper_known).then(|| {
+            format!("Runs that need no GPU, and get nodes with GPUs: {jobs}. `--sizes` can name a size for them too.")
+        })
     }
 
     /// What a reader must know of the pools of the answer.
@@ -179,20 +200,7 @@ impl Presentation<'_> {
             );
         }
         if self.buys {
-            let models = best.pools.iter().filter_map(|pool| {
-                let model = self
-                    .inquiry
-                    .offer(&pool.size)?
-                    .gpu_model
-                    .as_ref()
-                    .filter(|_| self.inquiry.is_size_open)?;
-                Some(format!(" Any GPU counts as one, and {} has {model}.", pool.size))
-            });
-            let models: std::collections::BTreeSet<String> = models.collect();
-            notes.push(format!(
-                "Runs are taken to be as fast on each size that holds them.{} `--sizes A,B` names the sizes to choose from.",
-                models.into_iter().collect::<String>()
-            ));
+            notes.push("Runs are taken to be as fast on each size that holds them. `--sizes A,B` names the sizes to choose from.".to_owned());
         }
         notes
     }
@@ -205,11 +213,45 @@ fn unknown_price<'a>(shown: impl Iterator<Item = &'a Choice>, why_none: Option<&
     (why_none != Some(&unknown)).then(|| format!("Here {unknown}."))
 }
 
+/// Marks a neighbour of the answer that has fewer nodes than its jobs keep busy.
+fn with_overload(mut near: Choice, survey: &Survey) -> Choice {
+    let pools = &near.scenario.pools;
+    let is_overloaded = |number: &usize| {
+        let pool = &pools[*number];
+        let further = pools.iter().filter(|other| pool.policy.fallbacks.contains(&other.name));
+        survey.demands[*number].mean
+            > f64::from(pool.max_nodes + further.map(|other| other.max_nodes).sum::<u32>())
+    };
+    if survey.pools.iter().any(is_overloaded) {
+        near.nodes.push_str(", overloaded");
+    }
+    near
+}
+
+/// Names the point of the curve that costs less than the answer, and has no longer wait.
+fn cheaper_point(curve: &[CurvePoint]) -> Option<String> {
+    let answer = curve.iter().find(|point| point.is_answer)?;
+    let least = answer.cost_per_month? * SAVES;
+    let is_better = |point: &&CurvePoint| {
+        point.wait_seconds <= answer.wait_seconds && point.cost_per_month.is_some_and(|cost| cost < least)
+    };
+    let better = &curve.iter().find(is_better)?.what;
+    Some(format!(
+        "{better} cost less and wait no longer, with the few seeds of the curve. The answer has the fewest nodes that keep the target."
+    ))
+}
+
 /// The answer among its neighbours, the longest wait first.
-fn curve(best: &Choice, around: &[Choice]) -> Vec<CurvePoint> {
+fn curve(simulations: &Simulations<'_>, best: &Choice, around: &[Choice]) -> Vec<CurvePoint> {
+    // Neighbours have fewer seeds. Their cost differs from that of the answer as it does with these seeds.
+    let to_all_seeds = |choice: &Choice| {
+        let factor = simulations.weekly_cost(&best.scenario)
+            / simulations.cost_of_first(&best.scenario, choice.figures.seeds);
+        if factor.is_finite() { factor } else { 1.0 }
+    };
     let point = |choice: &Choice, is_answer| CurvePoint {
         what: choice.nodes.clone(),
-        cost_per_month: choice.figures.cost.map(|cost| super::monthly(cost.p50)),
+        cost_per_month: choice.figures.cost.map(|cost| super::monthly(cost.p50 * to_all_seeds(choice))),
         wait_seconds: headline::wait(choice).1.p50.round(),
         is_answer,
     };

@@ -39,6 +39,10 @@ pub enum AnswerError {
     NoJobs,
     #[error("there is no {what} {name}; there are: {known}")]
     Unknown { what: &'static str, name: String, known: String },
+    #[error(
+        "jobs name the pool {name}, but the plan has only: {known}; a scenario file can give {name} nodes of its own"
+    )]
+    PoolOfJobs { name: String, known: String },
     #[error("there are several pools: {known}; name one, as in `+2 nodes for pool NAME`")]
     WhichPool { known: String },
     #[error("the search was stopped before it had found anything")]
@@ -147,7 +151,8 @@ pub fn answer(question: &Question, inquiry: &Inquiry<'_>) -> Result<Answer, Answ
     });
     let Contender { layout, simulations, survey, findings, .. } = &mut contenders[0];
     if is_complete {
-        match (NodeSearch { simulations, scenario: layout, survey, buys: search.buys }).hint(findings) {
+        let mut nodes = NodeSearch { simulations, scenario: layout, survey, buys: search.buys };
+        match nodes.hint(findings).and_then(|()| nodes.settle(findings)) {
             Err(Halt::Stopped) => is_complete = false,
             hinted => hinted?,
         }
@@ -228,7 +233,12 @@ fn check<'a>(
     let list = |known: BTreeSet<&str>| {
         if known.is_empty() { "none".to_owned() } else { known.into_iter().collect::<Vec<_>>().join(", ") }
     };
-    let unknown = |what, name: &str, known| AnswerError::Unknown { what, name: name.to_owned(), known };
+    let unknown = |what, name: &str, known| {
+        if what == "pool" && workload.jobs.iter().any(|job| job.pool.as_deref() == Some(name)) {
+            return AnswerError::PoolOfJobs { name: name.to_owned(), known };
+        }
+        AnswerError::Unknown { what, name: name.to_owned(), known }
+    };
     let pools = || scenario.pools.iter().map(|pool| &*pool.name);
     for Target { jobs, .. } in &question.targets {
         let (what, name, known): (_, _, BTreeSet<&str>) = match jobs {

@@ -5,14 +5,17 @@
 
 use super::effort::Halt;
 use super::simulations::{ONE_IN, Simulations, TargetSet};
-use super::sizing::{Sizing, counts, vcpu};
+use super::sizing::{NodeMix, Sizing, counts, vcpu};
 use super::target::Target;
 use crate::scenario::Scenario;
 
 /// A scenario that keeps its targets, and the next smaller one, which does not.
 #[derive(Clone, Debug)]
 pub(super) struct Found {
-    /// In each pool of the sizing.
+    /// Those of the sizing that has made it.
+    pub(super) pools: Vec<usize>,
+    pub(super) mix: NodeMix,
+    /// In each of these pools.
     pub(super) nodes: Vec<u32>,
     pub(super) scenario: Scenario,
     pub(super) less: Option<Scenario>,

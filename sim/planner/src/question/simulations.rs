@@ -50,15 +50,28 @@ impl<'a> Simulations<'a> {
 
     /// The figures of the first seeds, at most so many.
     pub(super) fn simulate(&mut self, scenario: &Scenario, seeds: u32) -> Result<&[SimulationFigures], Halt> {
-        self.extend(scenario, seeds, &[])?;
+        self.extend(scenario, seeds.min(self.seeds(scenario)), &[])?;
         let figures = self.known(scenario);
         Ok(&figures[..figures.len().min(seeds as usize)])
     }
 
+    /// Simulates the seeds of the search, and those that no search uses.
+    pub(super) fn with_fresh_seeds(&mut self, scenario: &Scenario) -> Result<(), Halt> {
+        self.extend(scenario, self.seeds(scenario) + self.fresh_seeds(scenario), &[])
+    }
+
+    /// Seeds that share their jobs differ little, so fewer of them do.
+    pub(super) fn fresh_seeds(&self, scenario: &Scenario) -> u32 {
+        match self.draws {
+            Some(_) => self.effort.fresh_seeds,
+            None if is_random(scenario) => self.effort.fresh_seeds.min(ONE_IN as u32),
+            None => 0,
+        }
+    }
+
     /// Simulates what is lacking of the first seeds. A seed that loses all of `demands` is ended, and gives no figures.
     fn extend(&mut self, scenario: &Scenario, seeds: u32, demands: &[TargetSet]) -> Result<(), Halt> {
-        let numbers: Vec<u32> =
-            (self.known(scenario).len() as u32..seeds.min(self.seeds(scenario))).collect();
+        let numbers: Vec<u32> = (self.known(scenario).len() as u32..seeds).collect();
         for numbers in numbers.chunks(self.effort.threads) {
             let tell = self.effort.begin(numbers.len() as u32)?;
             let parts = Mutex::new(BTreeMap::new());
@@ -98,7 +111,13 @@ impl<'a> Simulations<'a> {
 
     /// What the jobs of a week cost, in dollars: the middle of the known seeds. It is infinite if a price is unknown.
     pub(super) fn weekly_cost(&self, scenario: &Scenario) -> f64 {
-        band(self.known(scenario).iter().map(|simulation| simulation.cost.unwrap_or(f64::INFINITY))).p50
+        self.cost_of_first(scenario, u32::MAX)
+    }
+
+    /// The same for the first seeds alone, so that scenarios can be compared.
+    pub(super) fn cost_of_first(&self, scenario: &Scenario, seeds: u32) -> f64 {
+        let figures = self.known(scenario).iter().take(seeds as usize);
+        band(figures.map(|simulation| simulation.cost.unwrap_or(f64::INFINITY))).p50
     }
 
     /// Whether the first seed keeps each of these demands. Its simulation ends as soon as it has lost them all.
@@ -171,6 +190,13 @@ impl TargetSet {
             TargetSet { pool: Some(pool), targets: targets.cloned().collect() }
         };
         pools.iter().map(|pool| of(*pool)).collect()
+    }
+
+    /// The demands on each of these pools, and last that on costs.
+    pub(super) fn of_all(subject: &Subject<'_>, pools: &[usize], targets: &[Target]) -> Vec<TargetSet> {
+        let mut demands = TargetSet::of_pools(subject, pools, targets);
+        demands.push(TargetSet::of_costs(targets));
+        demands
     }
 
     /// The demand that costs stay within their limits.

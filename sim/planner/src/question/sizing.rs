@@ -18,6 +18,8 @@ pub(super) enum NodeMix {
     Alike,
     /// Nodes that never go away.
     Ready,
+    /// Dedicated nodes, also in pools whose low-priority ones are evicted.
+    Dedicated,
     /// The dedicated ones among so many nodes; the others are low-priority.
     DedicatedOf(Vec<u32>),
     /// Up to so many are reserved or owned, and the others are rented in this tier when jobs need them.
@@ -47,7 +49,7 @@ impl<'a> Sizing<'a> {
         let (least, used) = (self.survey.demands[self.pools[at]].least, self.survey.most_vms[self.pools[at]]);
         let top = |more: u32| (used + used / 2 + more).clamp(least, agreed::INSTANCES);
         match &self.mix {
-            NodeMix::Alike | NodeMix::Ready => (least, top(0)),
+            NodeMix::Alike | NodeMix::Ready | NodeMix::Dedicated => (least, top(0)),
             NodeMix::DedicatedOf(all) => (1, all[at]),
             NodeMix::Beyond(fixed, _) => (least, top(fixed[at])),
         }
@@ -58,24 +60,35 @@ impl<'a> Sizing<'a> {
         (0..self.pools.len()).map(|at| self.range(at).1).collect()
     }
 
+    /// How far the neighbours of a pool with so many nodes are apart.
+    pub(super) fn step(nodes: u32) -> i32 {
+        (nodes as i32 / 12).max(1)
+    }
+
+    /// So many more nodes in each pool, as far as its range goes.
+    pub(super) fn moved(&self, nodes: &[u32], by: impl Fn(u32) -> i32) -> Vec<u32> {
+        let one = |(at, nodes): (usize, &u32)| {
+            let (least, top) = self.range(at);
+            nodes.saturating_add_signed(by(*nodes)).clamp(least.min(*nodes), top.max(*nodes))
+        };
+        nodes.iter().enumerate().map(one).collect()
+    }
+
     /// These nodes as the result of a search, with their neighbours.
     pub(super) fn found(&self, nodes: Vec<u32>) -> Found {
         let moved = |by: &dyn Fn(u32) -> i32| {
-            let one = |(at, nodes): (usize, &u32)| {
-                let (least, top) = self.range(at);
-                nodes.saturating_add_signed(by(*nodes)).clamp(least.min(*nodes), top.max(*nodes))
-            };
-            let moved: Vec<u32> = nodes.iter().enumerate().map(one).collect();
+            let moved = self.moved(&nodes, by);
             (moved != nodes).then(|| self.scenario(&moved))
         };
         let steps = [-1, 1, -2, 3].into_iter();
         let mut around = Vec::new();
-        for near in steps.filter_map(|steps| moved(&|nodes| steps * (nodes as i32 / 12).max(1))) {
+        for near in steps.filter_map(|steps| moved(&|nodes| steps * Sizing::step(nodes))) {
             if !around.contains(&near) {
                 around.push(near);
             }
         }
-        Found { scenario: self.scenario(&nodes), less: moved(&|_| -1), around, nodes }
+        let (pools, mix) = (self.pools.clone(), self.mix.clone());
+        Found { pools, mix, scenario: self.scenario(&nodes), less: moved(&|_| -1), around, nodes }
     }
 
     /// The scenario with this many nodes in each of the pools.
@@ -85,7 +98,10 @@ impl<'a> Sizing<'a> {
         for (at, (&number, &nodes)) in self.pools.iter().zip(nodes).enumerate() {
             set_nodes(&mut scenario.pools[number], nodes);
             match &self.mix {
-                NodeMix::Alike => {}
+                NodeMix::Dedicated if low_priority::can_be_dedicated(self.base, number) => {
+                    low_priority::make_dedicated(&mut scenario, number)
+                }
+                NodeMix::Alike | NodeMix::Dedicated => {}
                 NodeMix::Ready => scenario.pools[number].min_nodes = nodes,
                 NodeMix::DedicatedOf(all) if all[at] <= nodes => low_priority::remove(&mut scenario, number),
                 NodeMix::DedicatedOf(all) => {
@@ -150,9 +166,12 @@ impl<'a> Sizing<'a> {
         }
     }
 
-    /// Raises the quotas that do not allow all nodes of the chosen pools.
+    /// Raises the quotas that do not allow all nodes of the chosen pools. Quotas of other pools stay as they are.
     fn raise_quotas(&self, scenario: &mut Scenario, chosen: &[usize]) {
         let needs = |quota: &PlannedQuota| -> u64 {
+            if !chosen.iter().any(|pool| counts(scenario, quota, &scenario.pools[*pool])) {
+                return 0;
+            }
             let counted = scenario.pools.iter().enumerate().filter(|(_, pool)| counts(scenario, quota, pool));
             let vcpu = counted.map(|(number, pool)| {
                 let used = self.survey.most_vms.get(number).filter(|_| !chosen.contains(&number));

@@ -9,7 +9,7 @@ use super::commands::ScenarioChange;
 use crate::scenario::PlannedPool;
 use crate::summary::{Unit, words::band};
 
-/// If more pools have changed, only the sum of their nodes is told.
+/// If more pools have changed, their nodes are told without their names.
 pub(super) const MOST_POOLS: usize = 4;
 
 /// What these pools have, and the quotas that differ from those of today.
@@ -30,18 +30,31 @@ pub(super) fn describe(change: &ScenarioChange<'_>, pools: &[&PlannedPool], with
     };
     let mut parts: Vec<String> = match pools.len() {
         ..=MOST_POOLS => pools.iter().map(part).collect(),
-        many => vec![format!(
-            "{} in {many} pools",
-            nodes(pools.iter().map(|pool| pool.max_nodes).sum(), Tier::Dedicated)
-        )],
+        _ => vec![super::headline::nodes(pools)],
     };
     let quotas = change.after.quotas.iter().filter(|quota| !change.before.quotas.contains(quota));
     parts.extend(quotas.map(|quota| {
         let family = quota.family.as_deref().unwrap_or("all families");
         let team = quota.team.as_ref().map_or(String::new(), |team| format!(" for team {team}"));
-        format!("{} vCPU of {family}{team}", quota.vcpu)
+        let tier = if quota.tier == Tier::LowPriority { "low-priority " } else { "" };
+        format!("{} {tier}vCPU of {family}{team}", quota.vcpu)
     }));
     parts.join(", ")
+}
+
+/// What tells a time that a target limits from that of all runs, where there are several pools.
+const OF_SLOWEST: &str = ", slowest pool";
+
+/// The name of the time that the curve shows.
+pub(super) fn name_of_wait(best: &Choice) -> String {
+    let name = super::headline::wait(best).0;
+    let is_of_slowest = best.scenario.pools.len() > 1 && !best.figures.asked.is_empty();
+    heading(name, if is_of_slowest { OF_SLOWEST } else { "" })
+}
+
+/// The name of a time, and whose it is unless the name says so.
+fn heading(name: &str, whose: &str) -> String {
+    if name.contains(" for pool ") { name.to_owned() } else { format!("{name}{whose}") }
 }
 
 /// Rows of equal length as aligned lines.
@@ -72,6 +85,11 @@ impl Answer {
             .take(1 + usize::from(is_evicted))
             .filter(|name| !times.contains(name))
             .collect();
+        let has_pools = choices.iter().any(|(_, choice)| choice.scenario.pools.len() > 1);
+        let (of_asked, of_usual) = if has_pools { (OF_SLOWEST, ", all pools") } else { ("", "") };
+        let mut headings = vec![String::new()];
+        headings.extend(times.iter().map(|name| heading(name, of_asked)));
+        headings.extend(usual.iter().map(|name| heading(name, of_usual)));
         times.extend(usual);
         let row = |(name, choice): &(&str, &Choice)| {
             let figures = &choice.figures;
@@ -92,9 +110,8 @@ impl Answer {
                 .chain([cost, kept])
                 .collect()
         };
-        let headings =
-            [""].into_iter().chain(times.iter().copied()).chain(["cost a week", "seeds that keep it"]);
-        [headings.map(str::to_owned).collect()].into_iter().chain(choices.iter().map(row)).collect()
+        headings.extend(["cost a week", "seeds that keep it"].map(str::to_owned));
+        [headings].into_iter().chain(choices.iter().map(row)).collect()
     }
 
     /// What stands below the table, as sentences.
@@ -113,6 +130,14 @@ impl Answer {
             let has_wait = self.targets.iter().any(|target| !target.is_cost());
             let each = if has_wait { " Times count for each pool by itself." } else { "" };
             remarks.push(format!("A seed keeps it if {}.{each}", targets.join(", ")));
+        }
+        if self.one_less.as_ref().is_some_and(|less| less.scenario.pools.len() > 1)
+            && !self.question.is_about_a_change()
+        {
+            remarks.push(
+                "\"One less\" has a node less in each pool that can spare one, or less of a shared quota."
+                    .to_owned(),
+            );
         }
         remarks.extend(self.owning.iter().take(MOST_POOLS).map(ToString::to_string));
         remarks.extend(self.notes.iter().cloned());

@@ -1,5 +1,6 @@
 //! How a trace was understood, so that its owner can see a misreading.
 
+use std::collections::BTreeSet;
 use std::ops::AddAssign;
 
 use serde::Serialize;
@@ -17,6 +18,12 @@ pub struct TraceReading {
     /// Of all rows with a size and a run time, before any repair.
     pub hours_in_file: WorkHours,
     pub backlog: TraceBacklog,
+    /// The known VM sizes that jobs ran on, in small letters.
+    #[serde(skip)]
+    pub vm_sizes: BTreeSet<String>,
+    /// Whether jobs name models of GPU, which no simulation looks at.
+    #[serde(skip)]
+    pub names_gpu_models: bool,
 }
 
 /// A column, and what its values were taken for.

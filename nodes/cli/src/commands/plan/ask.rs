@@ -5,13 +5,15 @@ use super::progress::PlanProgressBar;
 use super::sizes::Sizes;
 use super::study::{Study, StudyArgs};
 use crate::error::CliError;
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use tidegate_planner::question::{
     Answer, Ask, Choice, Inquiry, Question, SearchProgress, answer, list_of_forms,
 };
-use tidegate_planner::scenario::Scenario;
-use tidegate_planner::study::Case;
+use tidegate_planner::scenario::{Scenario, Spread};
+use tidegate_planner::study::{Case, StudyWorkload};
+use tidegate_planner::workload::Workload;
 use tidegate_spec::read_plan;
 
 /// What stands on the command line beside the options.
@@ -80,10 +82,16 @@ pub(super) fn answers(
     let named =
         if is_trace && !is_size_open { vec![scenario.pools[0].size.clone()] } else { nodes.sizes.clone() };
     let watch = |search: SearchProgress| progress.tell(search.done / (search.done + search.left).max(1.0));
+    let (offers, trace) = match &first.jobs.source {
+        StudyWorkload::Trace(trace) if is_size_open => {
+            (sizes.offers_for(trace, &named, &scenario.sizes)?, Some(trace))
+        }
+        _ => (sizes.offers(&named, spec.as_ref(), &scenario.sizes)?, None),
+    };
     let inquiry = Inquiry {
         scenario: &scenario,
         jobs: &first.jobs,
-        offers: &sizes.offers(&named, spec.as_ref(), &scenario.sizes)?,
+        offers: &offers,
         is_new: !study.has_history,
         is_size_open,
         has_today: !is_trace || nodes.nodes.is_some(),
@@ -95,6 +103,12 @@ pub(super) fn answers(
             answer(question, &inquiry).map_err(|error| CliError::Usage(format!("{question}: {error}")))?;
         let notes = answer.best.as_ref().map(|best| before_applying(best, &inquiry, sizes));
         answer.notes.extend(notes.into_iter().flatten());
+        let caveats = answer
+            .best
+            .as_ref()
+            .zip(trace)
+            .map(|(best, trace)| guessed_sizes(best, trace, choosing, &inquiry));
+        answer.caveats.extend(caveats.into_iter().flatten());
         Ok(answer)
     };
     let answers = questions.iter().map(ask).collect::<Result<Vec<_>, CliError>>()?;
@@ -117,6 +131,40 @@ pub(super) fn answers(
     Ok(answers)
 }
 
+/// What the sizes of a choice rest on, where the trace does not tell them.
+fn guessed_sizes(
+    choice: &Choice,
+    trace: &Workload,
+    choosing: &Choosing<'_>,
+    inquiry: &Inquiry<'_>,
+) -> Vec<String> {
+    let mut caveats = Vec::new();
+    if let unknown @ 1.. = trace.jobs.iter().filter(|job| job.whole_node).count() {
+        caveats.push(format!(
+            "{unknown} of {} runs had nodes of an unknown size and get the cheapest, so the true cost may be far higher. \
+             `--size` names theirs.",
+            trace.jobs.len()
+        ));
+    }
+    let is_chosen = |size: &str| choice.scenario.pools.iter().any(|pool| pool.size == size);
+    let chosen = inquiry.offers.iter().filter(|offer| is_chosen(&offer.size.name));
+    let models: BTreeSet<&str> = chosen.filter_map(|offer| offer.gpu_model.as_deref()).collect();
+    let ran_on = choosing.sizes.gpu_models(trace).len();
+    let is_told = if choosing.nodes.sizes.is_empty() { ran_on == 1 } else { models.len() == 1 };
+    if !models.is_empty() && !is_told {
+        let why = match ran_on {
+            2.. => "The runs had several models of GPU, which the planner does not tell apart",
+            _ if trace.reading.names_gpu_models => "The trace names models of GPU, which the planner ignores",
+            _ => "Any GPU counts as one",
+        };
+        let models = models.into_iter().collect::<Vec<_>>().join(" and ");
+        caveats.push(format!(
+            "{why}: it chose {models} by price. `--sizes A,B` names the sizes to choose from."
+        ));
+    }
+    caveats
+}
+
 /// What the commands of a choice cannot know.
 fn before_applying(choice: &Choice, inquiry: &Inquiry<'_>, sizes: &Sizes) -> Vec<String> {
     let is_new = |name: &str| inquiry.is_new || inquiry.scenario.pools.iter().all(|pool| pool.name != name);
@@ -127,6 +175,11 @@ fn before_applying(choice: &Choice, inquiry: &Inquiry<'_>, sizes: &Sizes) -> Vec
         notes.push("The commands set whole pools and quotas, for a cluster that has no others. A pool rents VMs once its file has `tidegate: {provider: ACCOUNT}`.".to_owned());
     } else if !rented.is_empty() {
         notes.push("The commands give new pools no provider; the files of `--write FOLDER` have that of today's pools.".to_owned());
+    }
+    if inquiry.is_new && rented.iter().any(|pool| pool.boot == Spread::default()) {
+        notes.push(
+            "Nodes boot in exactly 1 minute, where a pool of the scenario has no other `boot`.".to_owned(),
+        );
     }
     if let Some(pool) = rented.iter().find(|pool| inquiry.is_new && sizes.named(&pool.size).is_err()) {
         notes.push(format!("The server's configuration must have the size {} first.", pool.size));

@@ -3,7 +3,7 @@
 use super::sizes::Sizes;
 use crate::error::CliError;
 use clap::Args;
-use tidegate_planner::question::Question;
+use tidegate_planner::question::{Ask, Question};
 use tidegate_planner::scenario::{PlannedPool, Scenario, Spread};
 use tidegate_planner::workload::Workload;
 use tidegate_scheduler::resources::Tier;
@@ -54,7 +54,7 @@ impl NodeArgs {
         let size = match &self.size {
             Some(name) => sizes.named(name).map_err(|error| CliError::Usage(format!("--size: {error}")))?,
             None => {
-                let offers = sizes.offers(&self.sizes, None, &[])?;
+                let offers = sizes.offers_for(workload, &self.sizes, &[])?;
                 // An answer can give each kind of job a size of its own, and names the jobs that none holds.
                 let any = || Sizes::cheapest_for(&offers, &[], tier).filter(|_| is_chosen);
                 Sizes::cheapest_for(&offers, &workload.jobs, tier).or_else(any).ok_or_else(|| {
@@ -83,13 +83,18 @@ impl NodeArgs {
             assumptions
                 .push("The provider takes no VM away. A scenario file can say how often it does.".to_owned());
         }
+        let boot = Spread(vec![Millis::seconds(60), Millis::seconds(120), Millis::seconds(240)]);
         if self.paid {
             pool.min_nodes = nodes;
             pool.is_paid = true;
             assumptions
                 .push("The nodes exist already, so they are always ready and cost nothing more.".to_owned());
+            if questions.iter().any(|question| question.ask == Ask::Buy) {
+                pool.boot = boot;
+                assumptions.push("Rented nodes beside them boot for 1 to 4 minutes, and are released after 2 idle minutes.".to_owned());
+            }
         } else {
-            pool.boot = Spread(vec![Millis::seconds(60), Millis::seconds(120), Millis::seconds(240)]);
+            pool.boot = boot;
             assumptions.push("Nodes are started when jobs wait, boot for 1 to 4 minutes, and are released after 2 idle minutes.".to_owned());
         }
         let scenario = Scenario { sizes: vec![size], pools: vec![pool], shake: SHAKE, ..Scenario::default() };

@@ -6,15 +6,19 @@ use crate::table::span;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 /// The bar has this many steps.
 const STEPS: u64 = 1000;
+/// Without a terminal, a line tells the progress after each so many seconds.
+const LINE_AFTER: u64 = 20;
 
 pub(super) struct PlanProgressBar {
     bar: ProgressBar,
     begun: Instant,
+    /// How many lines have stood in for the bar.
+    lines: AtomicU64,
     interrupted: Arc<AtomicBool>,
 }
 
@@ -36,7 +40,7 @@ impl PlanProgressBar {
         let style = ProgressStyle::with_template("simulating {wide_bar} {percent} %, {msg}")
             .map_err(anyhow::Error::from)?;
         let bar = ProgressBar::new(STEPS).with_style(style);
-        Ok(PlanProgressBar { bar, begun: Instant::now(), interrupted })
+        Ok(PlanProgressBar { bar, begun: Instant::now(), lines: AtomicU64::new(0), interrupted })
     }
 
     /// `done` is a part from 0 to 1. The time left follows from it.
@@ -48,6 +52,10 @@ impl PlanProgressBar {
         if done > 0.0 {
             let left = self.begun.elapsed().as_secs_f64() * (1.0 - done) / done;
             self.bar.set_message(format!("{} left", span(left)));
+        }
+        let due = self.begun.elapsed().as_secs() / LINE_AFTER;
+        if self.bar.is_hidden() && self.lines.fetch_max(due, Ordering::Relaxed) < due {
+            note(format!("simulating: about {:.0} % done", done * 100.0));
         }
         self.bar.set_position((done * STEPS as f64) as u64);
         if self.is_interrupted() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }

@@ -1,11 +1,11 @@
 //! VM sizes with their prices: those of the catalogue, unless a file says otherwise.
 
 use crate::error::CliError;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use tidegate_planner::question::OfferedSize;
 use tidegate_planner::scenario::PricedSize;
-use tidegate_planner::workload::WorkloadJob;
+use tidegate_planner::workload::{Workload, WorkloadJob};
 use tidegate_provider::{Catalogue, UnknownVmSize};
 use tidegate_scheduler::resources::{Resources, Tier, VmSize};
 use tidegate_spec::{PlanPrice, PlanSpec, SpecError, read_prices};
@@ -101,6 +101,32 @@ impl Sizes {
             (size.capacity.gpu_milli > 0, price(size).unwrap_or(u64::MAX), size.capacity)
         });
         sizes.into_iter().find(holds_all).cloned()
+    }
+
+    /// The models of GPU of the VM sizes that the jobs of a trace ran on.
+    pub(super) fn gpu_models(&self, workload: &Workload) -> BTreeSet<&str> {
+        workload.reading.vm_sizes.iter().filter_map(|size| self.catalogue.gpu_model(size)).collect()
+    }
+
+    /// What can be bought for a trace. Unless sizes are named, GPUs are of a model that its jobs ran on, if it tells one.
+    pub(super) fn offers_for(
+        &self,
+        workload: &Workload,
+        named: &[String],
+        in_use: &[PricedSize],
+    ) -> Result<Vec<OfferedSize>, CliError> {
+        let models = self.gpu_models(workload);
+        if models.is_empty() || !named.is_empty() {
+            return self.offers(named, None, in_use);
+        }
+        let ran_on = workload.reading.vm_sizes.iter().filter_map(|size| self.named(size).ok());
+        let known: Vec<PricedSize> =
+            in_use.iter().cloned().chain(ran_on.filter(|size| size.capacity.gpu_milli > 0)).collect();
+        let mut offers = self.offers(named, None, &known)?;
+        for offer in &mut offers {
+            offer.can_be_chosen &= offer.gpu_model.as_deref().is_none_or(|model| models.contains(model));
+        }
+        Ok(offers)
     }
 
     /// What can be bought: the sizes that are named, or else those that suit any program and those that `spec` or the

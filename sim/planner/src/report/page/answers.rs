@@ -15,7 +15,12 @@ pub(super) fn headlines(report: &PlanReport) -> String {
             Some(_) => " good",
         };
         let sentence = with_code(&answer.sentence);
-        format!("<section><p class=\"sentence{class}\">{sentence}</p>\n{}</section>\n", curve::curve(answer))
+        let caveat = |caveat: &String| format!("<p class=\"warning\">{}</p>\n", with_code(caveat));
+        let caveats: String = answer.caveats.iter().map(caveat).collect();
+        format!(
+            "<section><p class=\"sentence{class}\">{sentence}</p>\n{caveats}{}</section>\n",
+            curve::curve(answer)
+        )
     };
     report.answers.iter().map(headline).collect()
 }

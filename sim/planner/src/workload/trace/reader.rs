@@ -47,6 +47,8 @@ pub(crate) struct JobReader<'a> {
     pub(crate) pool_sizes: BTreeMap<String, String>,
     with_gpu_model: u64,
     with_whole_nodes: u64,
+    /// The known VM sizes that jobs ran on.
+    vm_sizes: BTreeSet<String>,
     /// A moment that is a bare number cannot be a date of a spreadsheet.
     has_other_moments: bool,
     /// A moment that is a bare number has a fraction.
@@ -74,6 +76,7 @@ impl<'a> JobReader<'a> {
             pool_sizes: BTreeMap::new(),
             with_gpu_model: 0,
             with_whole_nodes: 0,
+            vm_sizes: BTreeSet::new(),
             has_other_moments: false,
             has_part_of_day: false,
         }
@@ -196,6 +199,10 @@ impl<'a> JobReader<'a> {
             workload.notes.push(advice.to_owned());
         }
         (workload.reading.columns_used, workload.reading.columns_ignored) = (used, ignored);
+        let is_typed =
+            |column: &SeenColumn| column.name.ends_with("TYPE") && column.name.contains("gres/gpu");
+        workload.reading.names_gpu_models = self.with_gpu_model > 0 || self.columns.iter().any(is_typed);
+        workload.reading.vm_sizes = self.vm_sizes;
         Ok(workload)
     }
 

@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex};
 use tidegate_planner::cluster::{ClusterOutcome, simulate};
 use tidegate_planner::question::{Answer, Inquiry, OfferedSize, SearchProgress, answer};
 use tidegate_planner::scenario::{
-    Commitment, CommitmentKind, PlannedPool, PricedSize, Scenario, Seeds, Spread,
+    Commitment, CommitmentKind, Evictions, PlannedPool, PricedSize, Scenario, Seeds, Spread,
 };
 use tidegate_planner::study::{Jobs, StudyWorkload};
 use tidegate_planner::workload::generate::{JobSize, RunTimes};
 use tidegate_planner::workload::{Generator, Workload, WorkloadJob};
-use tidegate_scheduler::resources::Resources;
+use tidegate_scheduler::resources::{Resources, Tier};
 use tidegate_scheduler::time::Millis;
 use tidegate_sim_base::{Micros, Random};
 
@@ -245,7 +245,7 @@ fn an_answer_about_drawn_jobs_holds_for_other_draws() {
         teams: Vec::new(),
     };
     let jobs = Jobs { source: StudyWorkload::Drawn(Arc::new(generator)), load: 100 };
-    let today = Scenario { seeds: Seeds { first: 1, count: 20 }, ..largest() };
+    let today = Scenario { seeds: Seeds { first: 1, count: 2 }, ..largest() };
     let answer = buy("p90 wait < 30min", &today, &jobs, &offers()[1..2]);
     let best = answer.best.expect("a plan");
     let is_kept = |seed: &u64| {
@@ -253,5 +253,36 @@ fn an_answer_about_drawn_jobs_holds_for_other_draws() {
         keeps(&answer.targets, &workload, &run(&workload, &best.scenario, *seed))
     };
     let kept = (1001..1041).filter(is_kept).count();
-    assert!(kept >= 32, "{kept} of 40 other draws keep it");
+    assert!(best.figures.met == 62 && best.figures.seeds == 62, "{}", answer.sentence);
+    assert!(kept >= 38, "{kept} of 40 other draws keep it");
+}
+
+#[test]
+fn the_sentence_promises_no_more_than_the_target() {
+    let mut today = largest();
+    today.pools[0].boot = Spread(vec![Millis::seconds(130)]);
+    let jobs = trace(&workload(1, (5, 86_400), |_| needs(4, 0)));
+    let answer = buy("p90 wait < 150s", &today, &jobs, &offers()[1..2]);
+    assert!(answer.sentence.ends_with("start within 2min30s."), "{}", answer.sentence);
+}
+
+#[test]
+fn low_priority_nodes_on_which_runs_never_end_are_not_bought() {
+    let mut workload = workload(2, (3, 3600), |_| needs(4, 0));
+    workload.jobs.iter_mut().for_each(|job| job.runs = Micros::seconds(20 * 86_400));
+    let evictions = vec![Evictions::Exponential { mean: Millis(1440 * MINUTE) }];
+    let pool = PlannedPool { tier: Tier::LowPriority, evictions, ..PlannedPool::new("spot", "c4", 3) };
+    let mut today = Scenario { seeds: Seeds { first: 1, count: 1 }, ..scenario(vec![pool]) };
+    today.sizes[1].low_priority = Some(1);
+    let (jobs, offers) = (trace(&workload), [OfferedSize::new(today.sizes[1].clone())]);
+    let bought = buy("what should we buy", &today, &jobs, &offers);
+    assert_eq!(bought.best.expect("a plan").nodes, "3 x c4");
+    let question = "p90 wait < 1h".parse().expect("a question");
+    let asked = answer(&question, &inquiry(&today, &jobs)).expect("an answer");
+    assert!(
+        asked.sentence.contains("late or more") && asked.sentence.ends_with("had not ended: 3."),
+        "{}",
+        asked.sentence
+    );
+    assert!(asked.others.iter().any(|other| other.nodes == "3 x c4"), "{asked}");
 }

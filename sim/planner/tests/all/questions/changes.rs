@@ -1,7 +1,7 @@
 //! An answer shows what was asked for, advises only what helps, and names what it cannot know.
 
 use tidegate_planner::question::Answer;
-use tidegate_planner::scenario::{PlannedQuota, Scenario};
+use tidegate_planner::scenario::{PlannedPool, PlannedQuota, Scenario};
 use tidegate_scheduler::resources::Tier;
 
 use super::{ask, cluster, jobs};
@@ -90,4 +90,19 @@ fn a_missing_low_priority_price_is_named_with_the_option_that_gives_it() {
                 .contains("`--prices FILE` gives it, with a line `Standard_D8s_v3: {low_priority: ")
         );
     }
+}
+
+#[test]
+fn more_nodes_raise_only_the_quota_that_they_need() {
+    let answer = asked("+1 nodes for pool main", |scenario| {
+        let spot = PlannedPool::new("spot", "Standard_D8s_v3", 4);
+        scenario.pools.push(PlannedPool { tier: Tier::LowPriority, min_nodes: 0, ..spot });
+        let all = PlannedQuota { family: None, ..scenario.quotas[0].clone() };
+        scenario.quotas.extend([PlannedQuota { tier: Tier::LowPriority, vcpu: 8, ..all.clone() }, all]);
+    });
+    assert!(answer.sentence.contains("ask for 56 vCPU"), "{}", answer.sentence);
+    assert_eq!(answer.table()[0][1], "p90 wait, slowest pool");
+    let quotas: Vec<u64> =
+        answer.best.expect("it helps").scenario.quotas.iter().map(|quota| quota.vcpu).collect();
+    assert_eq!(quotas, [56, 8, 56]);
 }

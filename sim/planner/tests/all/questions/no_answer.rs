@@ -20,9 +20,10 @@ fn a_wait_that_is_boot_time_needs_nodes_that_are_kept_ready() {
     scenario.pools[0] =
         PlannedPool { boot, idle: Millis(0), ..PlannedPool::new("main", "Standard_D8s_v3", 6) };
     let answer = ask("p90 wait < 2min", &scenario, &jobs()).expect("the question can be asked");
-    let why = answer.why_none.expect("a reason");
+    let why = answer.notes.join(" ");
+    assert!(why.contains("`headroom`"), "what was not tried is named");
     assert!(why.contains("p90 wait of jobs in pool main is 5min") && why.contains("to boot"), "{why}");
-    let ready = answer.others.iter().find(|choice| choice.what.contains("always ready")).expect("a way out");
+    let ready = answer.best.filter(|choice| choice.what.contains("always ready")).expect("an answer");
     assert!(ready.commands.iter().any(|command| command.contains("min_instances=")), "{:?}", ready.commands);
     assert_eq!(ready.figures.met, ready.figures.seeds);
 }
@@ -33,6 +34,14 @@ fn money_that_does_not_pay_for_the_work_is_too_little() {
     scenario.sizes[0].low_priority = None;
     let why = why("cost < 200/week", &scenario);
     assert!(why.contains("work of a week takes $"), "{why}");
+}
+
+#[test]
+fn machines_that_are_paid_for_keep_any_limit_on_costs() {
+    let mut scenario = cluster();
+    (scenario.pools[0].is_paid, scenario.seeds.count) = (true, 1);
+    let answer = ask("cost < 10/month", &scenario, &jobs()).expect("the question can be asked");
+    assert_eq!(answer.best.expect("those of today").scenario.pools[0].max_nodes, 6);
 }
 
 #[test]
@@ -67,6 +76,11 @@ fn a_job_that_can_never_start_is_named_first() {
 fn a_question_about_what_is_not_there_names_what_is() {
     let error = |question| ask(question, &cluster(), &jobs()).expect_err("it is not there").to_string();
     assert_eq!(error("p90 wait < 1h for team nlp"), "there is no team nlp; there are: speech, vision");
+    let mut named = jobs();
+    named.jobs[0].pool = Some("gpu".into());
+    let message =
+        ask("p90 wait < 1h for pool gpu", &cluster(), &named).expect_err("no such pool").to_string();
+    assert!(message.starts_with("jobs name the pool gpu, but the plan has only: main"), "{message}");
     let message = error("+8 vcpu of standardNDv2Family");
     assert!(message.ends_with("there are: standardDSv3Family"), "{message}");
     let message = ask("nodes", &cluster(), &Workload::default()).expect_err("there are no jobs").to_string();

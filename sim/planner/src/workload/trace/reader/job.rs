@@ -209,8 +209,10 @@ impl JobReader<'_> {
     fn vm_size(&mut self) -> Option<Resources> {
         self.mark(VmSize, "");
         let of_pool = self.pool_sizes.get(self.row.text(Pool)).map_or("", String::as_str);
-        let find = |name: &str| self.options.vm_sizes.get(&name.to_lowercase()).copied();
-        find(of_pool).or_else(|| find(self.row.text(VmSize)))
+        let find = |name: &str| self.options.vm_sizes.get_key_value(&name.to_lowercase());
+        let (name, capacity) = find(of_pool).or_else(|| find(self.row.text(VmSize)))?;
+        self.vm_sizes.insert(name.clone());
+        Some(*capacity)
     }
 
     /// Notes that the value of a field was used, and in which unit.

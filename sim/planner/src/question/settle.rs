@@ -1,0 +1,115 @@
+//! The last steps of a search: a cheaper neighbour takes the place of the answer, and fresh seeds put the answer to the test.
+//!
+//! A search picks the nodes with which its own seeds were lucky, so these seeds say too little about others.
+
+use tidegate_scheduler::limits::agreed;
+
+use super::effort::Halt;
+use super::find_mix::SAVES;
+use super::find_nodes::NodeSearch;
+use super::findings::Findings;
+use super::search::Found;
+use super::simulations::{Simulations, TargetSet};
+use super::sizing::Sizing;
+use super::target::Target;
+use crate::scenario::Scenario;
+
+/// An answer grows, or moves to a cheaper neighbour, at most so many times.
+const ROUNDS: u32 = 6;
+/// It stops growing once so many rounds in a row have not helped.
+const IN_VAIN: u32 = 2;
+
+impl NodeSearch<'_, '_> {
+    /// Simulates the answer with fresh seeds, and gives it more nodes if it needs them.
+    pub(super) fn settle(&mut self, findings: &mut Findings) -> Result<(), Halt> {
+        if let Some(found) = findings.found.clone() {
+            let (pools, mix) = (found.pools.clone(), found.mix.clone());
+            let sizing = Sizing { pools, mix, ..Sizing::of_nodes(self.scenario, self.survey) };
+            let found = self.cheaper_neighbour(&sizing, found, &findings.targets)?;
+            let found = grown(self.simulations, &sizing, found, &findings.targets)?;
+            findings.take(found);
+        }
+        findings.best.iter().try_for_each(|best| self.simulations.with_fresh_seeds(best))
+    }
+
+    /// Moves along the curve to more nodes for as long as these cost less.
+    fn cheaper_neighbour(
+        &mut self,
+        sizing: &Sizing<'_>,
+        mut found: Found,
+        targets: &[Target],
+    ) -> Result<Found, Halt> {
+        let (effort, simulations) = (self.simulations.effort, &mut *self.simulations);
+        let demands = TargetSet::of_all(&simulations.subject, &sizing.pools, targets);
+        let few = effort.seeds_of_others;
+        for _ in 0..ROUNDS {
+            if !self.buys || !effort.has_room_for_a_search() {
+                break;
+            }
+            simulations.simulate(&found.scenario, few)?;
+            let (mut least, mut cheaper) = (simulations.cost_of_first(&found.scenario, few) * SAVES, None);
+            for steps in [1, 3] {
+                let more = sizing.found(sizing.moved(&found.nodes, |nodes| steps * Sizing::step(nodes)));
+                simulations.simulate(&more.scenario, few)?;
+                let cost = simulations.cost_of_first(&more.scenario, few);
+                if cost < least {
+                    (least, cheaper) = (cost, Some(more));
+                }
+            }
+            match cheaper {
+                Some(more) if !simulations.confirm(&more.scenario, &demands)?.contains(&false) => {
+                    found = more
+                }
+                _ => break,
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// The fewest nodes from these on that no seed misses the targets with, or else those that the fewest seeds miss them with.
+fn grown(
+    simulations: &mut Simulations<'_>,
+    sizing: &Sizing<'_>,
+    mut found: Found,
+    targets: &[Target],
+) -> Result<Found, Halt> {
+    if simulations.fresh_seeds(&found.scenario) == 0 {
+        return Ok(found);
+    }
+    let demands = TargetSet::of_all(&simulations.subject, &sizing.pools, targets);
+    let mut missed = misses(simulations, &found.scenario, &demands)?;
+    let (mut best, mut fewest, mut in_vain) = (found.clone(), missed.iter().sum::<usize>(), 0);
+    for round in 0..ROUNDS {
+        let more = |(nodes, missed): (&u32, &usize)| {
+            let step = if *missed > 0 { (nodes / 24).max(1) << (round / 2) } else { 0 };
+            (nodes + step).min(agreed::INSTANCES)
+        };
+        let nodes: Vec<u32> = found.nodes.iter().zip(&missed).map(more).collect();
+        if nodes == found.nodes || in_vain == IN_VAIN {
+            break;
+        }
+        found = sizing.found(nodes);
+        missed = misses(simulations, &found.scenario, &demands)?;
+        let all = missed.iter().sum::<usize>();
+        // More nodes must not break a limit on costs.
+        if all < fewest && missed.last() == Some(&0) {
+            (best, fewest, in_vain) = (found.clone(), all, 0);
+        } else {
+            in_vain += 1;
+        }
+    }
+    Ok(best)
+}
+
+/// How many of all seeds miss each of these demands.
+fn misses(
+    simulations: &mut Simulations<'_>,
+    scenario: &Scenario,
+    demands: &[TargetSet],
+) -> Result<Vec<usize>, Halt> {
+    simulations.with_fresh_seeds(scenario)?;
+    let (subject, figures) = (&simulations.subject, simulations.known(scenario));
+    let missed = |demand: &TargetSet| figures.iter().filter(|seed| !demand.is_kept(subject, seed)).count();
+    Ok(demands.iter().map(missed).collect())
+}
