@@ -76,6 +76,11 @@ impl NodeSearch<'_, '_> {
             self.simulations.with_fresh_seeds(&changed)?;
         }
         findings.targets = promise(self.simulations, (&changed, &pools), Promise::Wait, Micros(0))?;
+        if let ([pool], [target]) = (&*pools, &mut *findings.targets)
+            && self.survey.pools != pools
+        {
+            target.jobs = JobsOf::Pool(changed.pools[*pool].name.clone());
+        }
         if findings.targets.len() < pools.len() {
             findings.notes.push("Many jobs never start, or still wait when the scenario ends.".to_owned());
         }

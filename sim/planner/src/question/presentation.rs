@@ -44,8 +44,9 @@ impl Presentation<'_> {
         let one_less = self.choice(&mut simulations, (findings.less.as_ref(), pools), targets, few)?;
         let given = Some(self.inquiry.scenario).filter(|_| self.inquiry.has_today);
         let of_today = pools_in_question(&today.subject, &self.question.targets);
-        let same = if given == Some(&layout) { &mut simulations } else { &mut today };
-        let today = self.choice(same, (given, &of_today), targets, few)?;
+        let (same, of_today) =
+            if given == Some(&layout) { (&mut simulations, pools) } else { (&mut today, &of_today) };
+        let today = self.choice(same, (given, of_today), targets, few)?;
         let mut others: Vec<Choice> = Vec::new();
         for other in &findings.others {
             let shown = [&best, &one_less, &today].into_iter().flatten().chain(&others);

@@ -197,6 +197,11 @@ impl<'a> QuestionSearch<'a> {
             // The figures of a pool would miss the nodes that are moved out of it.
             survey.commitments.fill(None);
         }
+        if let Some(AskedChange::Nodes(pool, _)) = self.change
+            && !survey.pools.contains(&pool)
+        {
+            survey.pools.push(pool);
+        }
         let mut nodes =
             NodeSearch { simulations: &mut simulations, scenario: &layout, survey: &survey, buys: self.buys };
         let found = match (&self.change, &self.question.ask) {

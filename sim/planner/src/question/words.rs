@@ -12,6 +12,9 @@ use crate::summary::{Unit, words::band};
 /// If more pools have changed, their nodes are told without their names.
 pub(super) const MOST_POOLS: usize = 4;
 
+/// If the costs of seeds differ by this factor, those of rows cannot simply be compared.
+const UNEVEN: f64 = 1.1;
+
 /// What these pools have, and the quotas that differ from those of today.
 pub(super) fn describe(change: &ScenarioChange<'_>, pools: &[&PlannedPool], with_sizes: bool) -> String {
     let nodes = |nodes: u32, tier| {
@@ -119,6 +122,9 @@ impl Answer {
         let mut remarks = Vec::new();
         if let Some(best) = &self.best {
             remarks.extend(best.figures.binds.iter().map(|binds| format!("Jobs wait most for {binds}.")));
+            if best.figures.cost.is_some_and(|cost| cost.p95 > cost.p5 * UNEVEN) {
+                remarks.push("Costs vary with the seed, and rows have unlike numbers of seeds. The curve allows for that.".to_owned());
+            }
             remarks.extend(best.quota_requests.iter().map(|request| {
                 let family = request.family.as_deref().unwrap_or("all families");
                 format!("The provider must allow {} {} vCPU of {family}.", request.vcpu, request.tier)

@@ -93,6 +93,16 @@ fn a_missing_low_priority_price_is_named_with_the_option_that_gives_it() {
 }
 
 #[test]
+fn a_change_of_one_pool_is_judged_by_its_own_runs() {
+    let (mut scenario, mut workload) = (cluster(), jobs());
+    (scenario.seeds.count, scenario.shake.0, scenario.quotas) = (1, 0, Vec::new());
+    scenario.pools.push(PlannedPool::new("small", "Standard_D8s_v3", 1));
+    workload.jobs.iter_mut().step_by(2).for_each(|job| job.pool = Some("small".into()));
+    let sentence = ask("+3 nodes for pool small", &scenario, &workload).expect("an answer").sentence;
+    assert!(sentence.contains("runs of pool small start within") && !sentence.contains("only"), "{sentence}");
+}
+
+#[test]
 fn more_nodes_raise_only_the_quota_that_they_need() {
     let answer = asked("+1 nodes for pool main", |scenario| {
         let spot = PlannedPool::new("spot", "Standard_D8s_v3", 4);
