@@ -7,6 +7,7 @@ use super::commands::ScenarioChange;
 use super::effort::Halt;
 use super::figures::choice_figures;
 use super::find_mix::SAVES;
+use super::findings::Findings;
 use super::forms::Question;
 use super::owning::owning;
 use super::reply::{AnswerError, Contender, Inquiry};
@@ -58,12 +59,7 @@ impl Presentation<'_> {
             let found = (findings.best.as_ref(), &*survey.pools);
             others.extend(self.choice(simulations, found, &findings.targets, 0)?);
         }
-        let mut around = Vec::new();
-        for near in &findings.around {
-            let seeds = if effort.allows(few) { few } else { 0 };
-            let near = self.choice(&mut simulations, (Some(near), pools), targets, seeds)?;
-            around.extend(near.map(|near| with_overload(near, &survey)));
-        }
+        let mut around = self.neighbours(&mut simulations, &findings, &survey)?;
         if findings.around.is_empty() {
             around.extend([&one_less, &today].into_iter().flatten().chain(&others).cloned());
         }
@@ -97,6 +93,22 @@ impl Presentation<'_> {
         };
         answer.sentence = headline::sentence(&answer, findings.is_overloaded);
         Ok(answer)
+    }
+
+    /// The other points of the curve, as far as the budget pays for them.
+    fn neighbours(
+        &mut self,
+        simulations: &mut Simulations<'_>,
+        findings: &Findings,
+        survey: &Survey,
+    ) -> Result<Vec<Choice>, AnswerError> {
+        let (effort, mut around) = (simulations.effort, Vec::new());
+        for near in &findings.around {
+            let seeds = if effort.allows(effort.seeds_of_others) { effort.seeds_of_others } else { 0 };
+            let near = self.choice(simulations, (Some(near), &survey.pools), &findings.targets, seeds)?;
+            around.extend(near.map(|near| with_overload(near, survey)));
+        }
+        Ok(around)
     }
 
     /// A scenario with the figures of at least so many seeds; `None` if none is known.
