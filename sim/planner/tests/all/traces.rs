@@ -85,7 +85,8 @@ fn openb_has_its_8152_pods_and_those_that_never_started_are_left_out() {
         println!("{name}: {:?}, {} hours", changes(&pods), hours(&pods));
     }
     let Some(pods) = trace("openb/openb_pod_list_default.csv.gz", &TraceOptions::default()) else { return };
-    assert_eq!(changes(&pods), BTreeMap::from([("it never ran", 897)]));
+    let rounded = ("it asks for a part of a processor, which counts as a whole one", 4983);
+    assert_eq!(changes(&pods), BTreeMap::from([rounded, ("it never ran", 897)]));
     assert!(pods.rows.are_doubtful(), "more than 5 % of the pods are missing");
     let Some(list) = open("openb/openb_pod_list_multigpu20.csv.gz") else { return };
     let error = read(list, &TraceOptions::default()).expect_err("this list has no times").to_string();

@@ -115,7 +115,7 @@ Total,9,9,9,9,,9,9,9
         (Some(Micros::seconds(10)), Micros::seconds(40))
     );
     let left_out: u64 = workload.rows.left_out.values().map(|rows| rows.count).sum();
-    assert_eq!((workload.rows.used, left_out, workload.rows.total()), (2, 5, 7));
+    assert_eq!((workload.rows.used, left_out, workload.rows.total()), (1, 5, 7), "p1 is repaired");
     assert_eq!(workload.rows.left_out[&drafts::NEVER_RAN].first_lines, [4, 5]);
     assert_eq!(workload.rows.left_out[&RowRule("a value is not a number")].first_lines, [7]);
     assert_eq!(workload.notes, ["1 jobs ask for certain models of GPU; here all GPUs are alike."]);
