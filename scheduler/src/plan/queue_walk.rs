@@ -69,7 +69,7 @@ impl<'a, T> QueueWalk<'a, T> {
         parts.pop().map(|QueuePart(rank, part)| (*team, rank, part))
     }
 
-    /// Adds a part of the team whose turn it was last.
+    /// Adds a part to the queue of the team that was served last.
     pub(super) fn push(&mut self, rank: Rank, part: T) {
         self.teams[self.current].1.push(QueuePart(rank, part));
     }
