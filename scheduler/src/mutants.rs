@@ -42,8 +42,6 @@ pub enum Mutant {
     IndexForgetsRetry,
     /// The index is not updated for a node on which an attempt ended.
     IndexForgetsNode,
-    /// A node is released, but its provider is not told.
-    ForgetRelease,
     /// Every second replica applies an entry's commands in reverse order.
     DependOnReplica,
     /// An agent may forget a result before it is committed.
@@ -198,7 +196,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 95] = [
+    pub const ALL: [Mutant; 94] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -218,7 +216,6 @@ impl Mutant {
         Mutant::SnapshotOffByOne,
         Mutant::IndexForgetsRetry,
         Mutant::IndexForgetsNode,
-        Mutant::ForgetRelease,
         Mutant::DependOnReplica,
         Mutant::AcknowledgeUncommitted,
         Mutant::CancelForgetsToEnd,

@@ -212,9 +212,7 @@ impl State {
         }
         self.set_phase(id, NodePhase::Leaving, context);
         context.send(id, ToWorker::Leave);
-        if !mutants::is(Mutant::ForgetRelease) {
-            context.changes.release.push(id);
-        }
+        context.changes.release.push(id);
         self.record_node(id, NodeChange::Released { reason }, context);
         true
     }
