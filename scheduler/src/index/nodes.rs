@@ -10,6 +10,7 @@ use crate::state::State;
 use crate::state::nodes::{Node, NodePhase};
 use crate::state::pools::Pool;
 use crate::time::Millis;
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -325,6 +326,11 @@ pub(crate) struct Nodes {
 impl Nodes {
     pub(crate) fn pool(&self, pool: PoolId) -> Option<&PoolNodes> {
         self.pools.get(&pool)
+    }
+
+    /// The nodes of a pool, also if it has none yet.
+    pub(crate) fn pool_or_empty(&self, pool: PoolId) -> Cow<'_, PoolNodes> {
+        self.pool(pool).map_or_else(Cow::default, Cow::Borrowed)
     }
 
     /// The nodes of all pools that are draining, unusable or being released.

@@ -285,14 +285,7 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
     ) -> bool {
         let waits = self.situation.state.run(run).map_or(Millis::default(), |run| run.queued);
         let patience_ends = waits.after(self.situation.limits.patience);
-        let none;
-        let nodes = match self.nodes.pool(self.id) {
-            Some(nodes) => nodes,
-            None => {
-                none = PoolNodes::default();
-                &none
-            }
-        };
+        let nodes = self.nodes.pool_or_empty(self.id);
         let growth = Some(self.growth);
         let offers = match (is_scattered, self.situation.state.has_failed(self.pool)) {
             (true, _) => vec![None],
@@ -301,9 +294,9 @@ impl<'a, 'q> PoolPlacement<'a, 'q> {
             (false, false) => vec![growth],
         };
         let request = |growth| ReservationRequest { demand, without, growth, patience_ends };
-        let made = offers
-            .into_iter()
-            .find_map(|growth| self.reservations.reserve(self.situation, self.pool, nodes, &request(growth)));
+        let made = offers.into_iter().find_map(|growth| {
+            self.reservations.reserve(self.situation, self.pool, &nodes, &request(growth))
+        });
         match made {
             Some(from) => {
                 let nodes = self.reservations.newest();

@@ -8,7 +8,7 @@ use super::PoolPlacement;
 use crate::command::QueueOrder;
 use crate::demand::Demand;
 use crate::ids::{NodeId, RunId};
-use crate::index::{DemandBounds, DemandClass, PoolNodes};
+use crate::index::{DemandBounds, DemandClass};
 use crate::plan::pass::Plan;
 use crate::plan::preempt;
 use crate::plan::reservation::ReservationRequest;
@@ -102,15 +102,8 @@ impl PoolPlacement<'_, '_> {
             growth: Some(self.growth),
             patience_ends,
         };
-        let none;
-        let nodes = match self.nodes.pool(self.id) {
-            Some(nodes) => nodes,
-            None => {
-                none = PoolNodes::default();
-                &none
-            }
-        };
-        let earliest = self.reservations.not_before(self.situation, self.pool, nodes, &request);
+        let nodes = self.nodes.pool_or_empty(self.id);
+        let earliest = self.reservations.not_before(self.situation, self.pool, &nodes, &request);
         if earliest == Some(Millis::NEVER) && patience_ends > self.situation.now {
             plan.look_again_at(patience_ends);
             return false;
