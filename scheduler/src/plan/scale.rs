@@ -214,7 +214,8 @@ struct NodeSupply {
 }
 
 /// How many nodes each gang lacks, beside those that are free or on their way. A gang that exceeds the present quota
-/// requests nodes too, since its own quota may have been lent.
+/// requests nodes too, since its own quota may have been lent. Others lose nodes for such requests, so together they stay
+/// within the pool's maximum. Beyond that only a gang that lacks fewer nodes than all before it asks: they may be refused.
 fn gang_requests(
     situation: &Situation<'_>,
     nodes: Option<&PoolNodes>,
@@ -226,9 +227,12 @@ fn gang_requests(
     let mut batches = Vec::new();
     let mut used: u64 = 0;
     let mut gangs = unplaced.walk_gangs(situation.state);
+    // Of the batches that exceed the present quota: their sum, and the smallest.
+    let (mut unmet, mut smallest) = (0, u64::MAX);
     while batches.len() < GANGS {
+        let most = supply.open.saturating_sub(unmet).max(smallest - 1).min(supply.open);
         let is_in_reach = |Demand { need, members, .. }: &Demand| {
-            let new = (supply.coming + supply.open) * u64::from(elements_per_node(pool.capacity(), need));
+            let new = (supply.coming + most) * u64::from(elements_per_node(pool.capacity(), need));
             let lacks = u64::from(*members).saturating_sub(new);
             let is_there =
                 |nodes: &PoolNodes| nodes.last_host(need, lacks + used, situation.silent).is_some();
@@ -249,11 +253,12 @@ fn gang_requests(
             let taken = missing.min(supply.coming);
             let asked = missing - taken;
             let limit = u64::from(supply.limit.of(situation.state, *first));
-            if asked > supply.open || batches.len() >= GANGS || members > limit {
+            if asked > supply.open.min(most) || batches.len() >= GANGS || members > limit {
                 break;
             }
             batches.extend((asked > 0).then_some(asked));
             if asked > supply.growth {
+                (unmet, smallest) = (unmet + asked, smallest.min(asked));
                 break;
             }
             used += members.min(there);

@@ -5,7 +5,7 @@ use tidegate_scheduler::command::{ClientCommand, PoolSettings, QuotaKey, Schedul
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::message::End;
 use tidegate_scheduler::policy::{Gang, PoolPolicy, Scarcity};
-use tidegate_scheduler::resources::Need;
+use tidegate_scheduler::resources::{Need, Resources};
 use tidegate_scheduler::state::quota::Allowance;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Input, ProviderEvent};
@@ -420,6 +420,21 @@ fn no_more_runs_are_stopped_than_the_owners_nominal_quota_needs() {
     assert_eq!(stopping, 1, "{}", cluster.layout());
     advance_with_ends(&mut cluster, Millis::seconds(60), Millis::seconds(3600));
     assert_eq!(running_counts(&cluster, ["y", "x"]), [1, 0], "{}", cluster.layout());
+}
+
+#[test]
+fn unlike_gangs_reclaim_no_more_nodes_than_their_pool_may_have() {
+    let mut cluster = cluster_with_quota(16, &["a"]);
+    cluster.apply_pool(PoolSettings { team: Some("b".into()), ..pool("pool-b", 2, 0, 2) });
+    set_nominal_quota(&mut cluster, "b", 12);
+    cluster.submit(team_run("a", 100));
+    for memory_mib in 1..=3 {
+        let need = Need::Part(Resources { vcpu: 2, memory_mib, gpu_milli: 0 });
+        cluster.submit(Submit { name: format!("b{memory_mib}"), need, ..team_gang("b", 2) });
+    }
+    cluster.advance(Millis::seconds(30));
+    let stopping = cluster.workers.values().map(|worker| worker.stopping.len()).sum::<usize>();
+    assert_eq!(stopping, 2, "{}", cluster.layout());
 }
 
 /// Team a has no nominal quota, but its workspace has, and does not exceed it. So the team's nodes must not be reclaimed.
