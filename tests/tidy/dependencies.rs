@@ -59,6 +59,8 @@ const OURS: &[(&str, &str, &[&str])] = &[
     ("tidegate-cloud", "nodes/cloud", &["provider", "scheduler", "transport"]),
     ("tidegate-wire", "nodes/wire", &["scheduler"]),
     ("tidegate-store", "nodes/store", &["wire", "scheduler"]),
+    ("tidegate-disk", "nodes/disk", &["wire", "scheduler"]),
+    ("tidegate-embedded", "nodes/embedded", &["disk", "transport", "wire", "scheduler"]),
     ("tidegate-keeper", "nodes/keeper", &["frame"]),
     ("tidegate-launch", "nodes/launch", &["keeper", "transport", "wire"]),
     (
@@ -69,7 +71,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
     (
         "tidegate-controller",
         "nodes/controller",
-        &["api", "cloud", "scheduler", "transport", "spec", "provider", "store", "wire"],
+        &["api", "cloud", "disk", "scheduler", "transport", "spec", "provider", "store", "wire"],
     ),
     ("tidegate-api", "nodes/api", &["scheduler"]),
     (
@@ -145,7 +147,7 @@ const OURS: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("tidegate-skip", "tests/skip", &[]),
-    ("tidegate-bench", "tests/bench", &["tests", "scheduler", "planner"]),
+    ("tidegate-bench", "tests/bench", &["tests", "scheduler", "planner", "embedded"]),
 ];
 
 #[test]
@@ -219,6 +221,25 @@ fn the_keeper_has_no_async_runtime() {
 }
 
 #[test]
+fn the_embedded_scheduler_needs_no_database_and_no_network_by_default() {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--offline", "-p", "tidegate-embedded", "--edges", "normal", "--prefix", "none"])
+        .current_dir(tree::root())
+        .output()
+        .expect("cargo runs");
+    let crates = String::from_utf8_lossy(&output.stdout);
+    assert!(crates.contains("tidegate-scheduler"), "{}", String::from_utf8_lossy(&output.stderr));
+    let heavy = ["sqlite", "http", "actix", "ureq", "quinn", "rustls", "raft-engine"];
+    let names = crates.lines().filter_map(|line| line.split(' ').next());
+    let offenders = names.filter(|name| heavy.iter().any(|heavy| name.contains(heavy))).map(str::to_owned);
+    refuse(
+        "the default features of tidegate-embedded need neither SQLite nor HTTP nor QUIC",
+        "Make the dependency optional, and name it in a feature.",
+        &offenders.collect::<Vec<_>>(),
+    );
+}
+
+#[test]
 fn each_library_is_used_only_by_its_crates() {
     let owners: [(&str, &[&str]); 7] = [
         ("anyhow", &["tidegate", "tidegate-machine", "tidegate-tests", "tidegate-bench"]),
@@ -227,7 +248,7 @@ fn each_library_is_used_only_by_its_crates() {
         ("quinn", &["tidegate-transport"]),
         ("rustls", &["tidegate-transport"]),
         ("tokio-rustls", &["tidegate-transport"]),
-        ("raft-engine", &["tidegate-controller"]),
+        ("raft-engine", &["tidegate-disk"]),
     ];
     let mut offenders = Vec::new();
     for package in packages() {

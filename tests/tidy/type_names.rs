@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::{refuse, tree};
 
 /// The names that several types may have, by the reason.
-const SHARED: [&[&str]; 4] = [
+const SHARED: [&[&str]; 5] = [
     // The same thing in a file, in the REST API, in a message, or as replicas store it. OpenAPI's names are a promise.
     &[
         "After",
@@ -23,6 +23,8 @@ const SHARED: [&[&str]; 4] = [
     &["Cgroup", "CgroupRoot"],
     // The scheduler library has them, and does not rename what programs may use.
     &["Controller", "LeaderView", "Progress"],
+    // What a program embeds, and what the capacity planner simulates in its place.
+    &["Scheduler"],
 ];
 
 /// The name of the type that a line defines.

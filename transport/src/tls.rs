@@ -12,6 +12,7 @@ mod private_file;
 mod renewal;
 mod request;
 mod sealed;
+mod shared_secret;
 mod verify;
 pub mod web;
 

@@ -19,7 +19,6 @@ mod config;
 mod configuration;
 mod controller;
 mod core_handle;
-pub mod disk;
 mod effects;
 mod handles;
 mod leader_watch;
@@ -66,6 +65,7 @@ pub use replicate::leader_view::NotCaughtUp;
 pub use start::error::StartError;
 pub use start::{RunningController, start};
 pub use stop_signals::{FatalSignal, RemovalSignal};
+pub use tidegate_disk as disk;
 pub use tidegate_provider::{
     InvalidSettings, LocalSettings, MachineSettings, ProviderSettings, RentedSettings,
 };

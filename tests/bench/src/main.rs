@@ -11,6 +11,7 @@ mod connection;
 mod cpu;
 mod cpu_cgroup;
 mod durable;
+mod embedded;
 mod environments;
 mod failover;
 mod hyperqueue;
@@ -43,13 +44,14 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 25] = [
+const MEASUREMENTS: [(&str, Measure); 26] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
     ("hyperqueue", hyperqueue::measure),
     ("submit_to_start", latency::measure),
     ("durable", durable::measure),
+    ("embedded", embedded::measure),
     ("placements_uniform", placements::uniform),
     ("placements_mixed", placements::mixed),
     ("placements_blocked", placements::blocked),

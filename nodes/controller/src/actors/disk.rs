@@ -1,6 +1,6 @@
 //! The actor that owns the durable log, on its own thread. Writes that wait together share one sync.
 
-use crate::disk::{DurableLog, LogError};
+use crate::disk::DurableLog;
 use crate::handles::Handles;
 use crate::messages::{CompactLog, WriteLog};
 use crate::stop_signals::PanicGuard;
@@ -8,7 +8,7 @@ use actix::{Actor, AsyncContext, Context, Handler, Message};
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_scheduler::Input;
-use tidegate_scheduler::consensus::{HardState, Persist};
+use tidegate_scheduler::consensus::Persist;
 
 /// How often the free disk space is checked.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -32,28 +32,11 @@ impl DiskActor {
     fn flush(&mut self) {
         let batch = std::mem::take(&mut self.waiting);
         let Some(last) = batch.last().map(|persist| persist.number) else { return };
-        match self.write(&batch) {
+        match self.log.persist(&batch) {
             Ok(()) => self.handles.core.input(Input::Persisted { number: last }),
             Err(error) => self.handles.fatal.report(format!("the durable log cannot be written: {error}")),
         }
         self.report_pressure();
-    }
-
-    /// A write with another controller's snapshot restarts the log after that snapshot, between the writes before and after.
-    fn write(&mut self, batch: &[Persist]) -> Result<(), LogError> {
-        let mut rest = batch;
-        while let Some(at) = rest.iter().position(|persist| persist.snapshot.is_some()) {
-            let (before, after) = rest.split_at(at);
-            self.log.append(before)?;
-            let mut begins = after[0].clone();
-            if let Some(point) = begins.snapshot.take() {
-                let known = begins.hard_state.unwrap_or_else(|| self.log.hard_state());
-                self.log.restart_after(&point, HardState { commit: point.index, ..known })?;
-            }
-            self.log.append(&[begins])?;
-            rest = &after[1..];
-        }
-        self.log.append(rest)
     }
 
     fn report_pressure(&mut self) {

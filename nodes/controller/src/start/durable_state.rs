@@ -5,11 +5,8 @@ use crate::disk::{DataFolder, DurableLog, LogOptions, SnapshotStore};
 use crate::membership::{self, Membership};
 use crate::start::error::StartError;
 use tidegate_scheduler::State;
-use tidegate_scheduler::consensus::{HardState, Restored};
+use tidegate_scheduler::consensus::Restored;
 use tidegate_store::{BlobStore, RunHistory};
-
-/// The most bytes of log entries that are read at once.
-const MAX_READ: usize = 8 << 20;
 
 /// The log, the snapshots and the state that they give.
 pub(crate) struct DurableState {
@@ -47,7 +44,7 @@ pub(crate) fn load(
     if member.begun && !has_log(folder) {
         return Err(StartError::LogLost { id: member.id });
     }
-    let (mut log, mut recovered) = DurableLog::open(folder, options.clone())?;
+    let (mut log, recovered) = DurableLog::open(folder, options.clone())?;
     notices.extend(recovered.torn_tail.as_ref().map(ToString::to_string));
     if !member.begun {
         membership::write(folder.path(), &Membership { begun: true, ..member.clone() })?;
@@ -64,30 +61,11 @@ pub(crate) fn load(
         None => Default::default(),
     };
     let state = if point.index == 0 { State::founded(&member.founders) } else { state };
-    // The log restarts after a snapshot of another controller that is ahead of the log or does not fit it. That happens if
-    // the process ended after it had stored the snapshot and before it had changed the log.
-    let leads_there = point.index == 0
-        || point.index + 1 < recovered.first_index
-        || log.term(point.index).is_ok_and(|term| term == point.term);
-    if !leads_there {
-        let term = recovered.hard_state.term.max(point.term);
-        let hard_state = HardState { term, commit: point.index, ..recovered.hard_state };
-        log.restart_after(&point, hard_state)?;
-        notices.push(format!("the log was restarted after the snapshot at entry {}", point.index));
-        recovered.hard_state = hard_state;
-        (recovered.first_index, recovered.last_index) = (point.index + 1, point.index);
+    let (first, snapshot) = (recovered.first_index, point.index);
+    let restored = log.resume(point)?.ok_or(StartError::Gap { first, snapshot })?;
+    if log.first_index() != first {
+        notices.push(format!("the log was restarted after the snapshot at entry {snapshot}"));
     }
-    if recovered.first_index > point.index + 1 {
-        return Err(StartError::Gap { first: recovered.first_index, snapshot: point.index });
-    }
-    let mut entries = Vec::new();
-    let mut from = point.index + 1;
-    while from <= recovered.last_index {
-        let read = log.entries(from, recovered.last_index + 1, MAX_READ)?;
-        from += read.len() as u64;
-        entries.extend(read);
-    }
-    let restored = Restored { hard_state: recovered.hard_state, point, entries };
     Ok(DurableState { log, snapshots, state, restored, notices })
 }
 

@@ -8,7 +8,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use super::*;
 
 const FOLDER: &str = "TIDEGATE_TEST_CRASH_FOLDER";
-const NAME: &str = "disk::tests::crash::acknowledged_entries_survive_a_kill_during_writes";
+const NAME: &str = "tests::crash::acknowledged_entries_survive_a_kill_during_writes";
 
 /// The child process: writes to the log for ever, and prints the last index after each write.
 fn write_forever(path: &str) -> ! {

@@ -28,7 +28,7 @@ const fn of_machine_version(machine_version: u32) -> u32 {
 
 /// The format of an open data folder.
 #[derive(Debug, Clone)]
-pub(crate) struct Format {
+pub struct Format {
     folder: PathBuf,
     number: u32,
     /// This process has made the folder, so no older release has used it.
@@ -66,7 +66,7 @@ impl Format {
     }
 
     /// Raises the format to the one of this machine version. The change is durable when this returns.
-    pub(crate) fn raise_to(&mut self, machine_version: u32) -> Result<(), FolderError> {
+    pub fn raise_to(&mut self, machine_version: u32) -> Result<(), FolderError> {
         let number = of_machine_version(machine_version);
         if number <= self.number {
             return Ok(());

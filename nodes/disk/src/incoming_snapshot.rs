@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use tidegate_scheduler::consensus::SnapshotPoint;
 use tidegate_scheduler::state::snapshot::ImageError;
-use tidegate_store::Digest;
+use tidegate_wire::Digest;
 
 /// The file of a snapshot that is being received.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! A controller's files: the data folder, the durable log and the snapshots.
+//! The files of a controller or an embedded scheduler: the data folder, the durable log and the snapshots.
 //!
 //! - When [`DurableLog::append`] returns, its entries are on disk.
 //! - After a crash, [`DurableLog::open`] returns all acknowledged entries, or fails and changes nothing.
@@ -22,16 +22,17 @@ mod record;
 mod recovery;
 mod repair;
 mod reserve;
+mod resume;
 mod snapshot;
 
 #[cfg(test)]
 mod tests;
 
 pub use error::LogError;
-pub(crate) use folder::TLS_FOLDER;
+pub use folder::TLS_FOLDER;
 pub use folder::{DataFolder, lock_folder};
 pub use folder_error::FolderError;
-pub(crate) use format::Format;
+pub use format::Format;
 pub use incoming_snapshot::IncomingSnapshot;
 pub use log::{DurableLog, RecoveredLog};
 pub use options::LogOptions;

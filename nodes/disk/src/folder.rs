@@ -27,7 +27,7 @@ const FILES: [&str; 10] = [
     "controller.toml",
 ];
 /// The folder for keys and certificates.
-pub(crate) const TLS_FOLDER: &str = "tls";
+pub const TLS_FOLDER: &str = "tls";
 /// The folder of local nodes.
 const NODES: &str = "nodes";
 const PARTS: [&str; 5] = ["log", "snapshots", "store", TLS_FOLDER, NODES];
@@ -94,7 +94,8 @@ impl DataFolder {
         &self.path
     }
 
-    pub(crate) fn format(&self) -> Format {
+    /// The format of the folder, which its user raises with the machine version.
+    pub fn format(&self) -> Format {
         self.format.clone()
     }
 

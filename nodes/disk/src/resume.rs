@@ -1,0 +1,59 @@
+//! Lets the log continue a snapshot: one that is found at the start, or one that another member has sent.
+
+use tidegate_scheduler::consensus::{HardState, Persist, Restored, SnapshotPoint};
+
+use super::error::LogError;
+use super::log::DurableLog;
+
+/// The most bytes of log entries that are read at once.
+const MAX_READ: usize = 8 << 20;
+
+impl DurableLog {
+    /// A write with another controller's snapshot restarts the log after that snapshot, between the writes before and after.
+    ///
+    /// # Errors
+    /// As [`DurableLog::append`] and [`DurableLog::restart_after`].
+    pub fn persist(&mut self, batch: &[Persist]) -> Result<(), LogError> {
+        let mut rest = batch;
+        while let Some(at) = rest.iter().position(|persist| persist.snapshot.is_some()) {
+            let (before, after) = rest.split_at(at);
+            self.append(before)?;
+            let mut begins = after[0].clone();
+            if let Some(point) = begins.snapshot.take() {
+                let known = begins.hard_state.unwrap_or_else(|| self.hard_state());
+                self.restart_after(&point, HardState { commit: point.index, ..known })?;
+            }
+            self.append(&[begins])?;
+            rest = &after[1..];
+        }
+        self.append(rest)
+    }
+
+    /// Reads what a core needs beside the snapshot at `point`. `None` if entries between the snapshot and the log are missing.
+    ///
+    /// # Errors
+    /// When the log cannot be read or restarted.
+    pub fn resume(&mut self, point: SnapshotPoint) -> Result<Option<Restored>, LogError> {
+        // The log restarts after a snapshot of another member that is ahead of the log or does not fit it. That happens if
+        // the process ended after it had stored the snapshot and before it had changed the log.
+        let leads_there = point.index == 0
+            || point.index + 1 < self.first_index()
+            || self.term(point.index).is_ok_and(|term| term == point.term);
+        if !leads_there {
+            let known = self.hard_state();
+            let term = known.term.max(point.term);
+            self.restart_after(&point, HardState { term, commit: point.index, ..known })?;
+        }
+        if self.first_index() > point.index + 1 {
+            return Ok(None);
+        }
+        let mut entries = Vec::new();
+        let mut from = point.index + 1;
+        while from <= self.last_index() {
+            let read = self.entries(from, self.last_index() + 1, MAX_READ)?;
+            from += read.len() as u64;
+            entries.extend(read);
+        }
+        Ok(Some(Restored { hard_state: self.hard_state(), point, entries }))
+    }
+}

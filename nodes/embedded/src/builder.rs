@@ -1,0 +1,174 @@
+//! The settings of a scheduler, and its start.
+
+use crate::driver::{DriverParts, DriverStatus, EmbeddedDriver};
+use crate::error::{BoxError, SchedulerError};
+use crate::function::{self, CallContext, FunctionTable, Prepare};
+use crate::message::DriverInbox;
+use crate::millis;
+use crate::pool::WorkPool;
+use crate::scheduler::{Scheduler, quota_command};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+use std::time::Duration;
+use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Limits, Member};
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, watch};
+
+/// A scheduler that has not started yet. Pools and quota are applied at each start; stored ones that it does not name stay.
+#[must_use]
+#[derive(Default)]
+pub struct SchedulerBuilder {
+    functions: Vec<(String, Prepare)>,
+    pools: Vec<WorkPool>,
+    quotas: Vec<ClientCommand>,
+    keep: Option<(u64, Duration)>,
+    #[cfg(feature = "disk")]
+    pub(crate) folder: Option<std::path::PathBuf>,
+    #[cfg(feature = "peers")]
+    peers: Option<crate::ReplicaSet>,
+}
+
+impl SchedulerBuilder {
+    /// Registers an async function. Stored work has only its name, so keep the name when the code changes.
+    ///
+    /// It runs as a task, and must not block its thread. To stop it, its future is dropped.
+    pub fn function<A, R, F>(
+        mut self,
+        name: impl Into<String>,
+        function: impl Fn(A, CallContext) -> F + Send + Sync + 'static,
+    ) -> SchedulerBuilder
+    where
+        A: DeserializeOwned + Send + 'static,
+        R: Serialize,
+        F: Future<Output = Result<R, BoxError>> + Send + 'static,
+    {
+        self.functions.push((name.into(), function::of_async(function)));
+        self
+    }
+
+    /// Registers a function that may block its thread for any time. Nothing can stop a thread from outside, so a long one should
+    /// look at [`CallContext::is_stopping`].
+    pub fn blocking_function<A: DeserializeOwned + Send + 'static, R: Serialize>(
+        mut self,
+        name: impl Into<String>,
+        function: impl Fn(A, CallContext) -> Result<R, BoxError> + Send + Sync + 'static,
+    ) -> SchedulerBuilder {
+        self.functions.push((name.into(), function::of_blocking(function)));
+        self
+    }
+
+    /// How many calls run at once in the default pool, on all replicas together. Without a limit and without a pool it is the
+    /// number of this machine's processors.
+    pub fn limit(self, calls: u32) -> SchedulerBuilder {
+        self.pool(WorkPool::new("default", calls))
+    }
+
+    /// Adds a pool. Work that names none gets the one called `default`, or else the oldest.
+    pub fn pool(mut self, pool: WorkPool) -> SchedulerBuilder {
+        self.pools.retain(|known| !known.settings.name.eq_ignore_ascii_case(&pool.settings.name));
+        self.pools.push(pool);
+        self
+    }
+
+    /// The vCPU that the nodes of all pools may have together.
+    pub fn total_vcpu(mut self, vcpu: u64) -> SchedulerBuilder {
+        self.quotas.push(quota_command(None, Some(Allowance::limited(vcpu))));
+        self
+    }
+
+    /// The vCPU that the [pools of a team](WorkPool::team) own of the total, and what they may borrow and lend.
+    pub fn quota(mut self, team: &str, allowance: Allowance) -> SchedulerBuilder {
+        self.quotas.push(quota_command(Some(team), Some(allowance)));
+        self
+    }
+
+    /// Ended work is removed, with its result and its key, beyond this number or this age: 100,000 and a week by default.
+    pub fn keep(mut self, count: u64, age: Duration) -> SchedulerBuilder {
+        self.keep = Some((count, age));
+        self
+    }
+
+    /// Makes this scheduler one replica of a cluster. Every replica takes every call, and runs functions.
+    #[cfg(feature = "peers")]
+    pub fn with_peers(mut self, peers: crate::ReplicaSet) -> SchedulerBuilder {
+        self.peers = Some(peers);
+        self
+    }
+
+    /// Starts the scheduler on the current tokio runtime. A replica does not wait for the others.
+    ///
+    /// # Errors
+    /// A setting is refused, or the folder or the port cannot be used.
+    pub async fn start(self) -> Result<Scheduler, SchedulerError> {
+        let runtime = Handle::try_current().map_err(|error| SchedulerError::Runtime(error.to_string()))?;
+        // A runtime without I/O panics where a socket is made. That ends only this task.
+        let started = runtime.spawn(self.open(runtime.clone())).await;
+        started.map_err(|error| SchedulerError::Runtime(error.to_string()))?
+    }
+
+    async fn open(mut self, runtime: Handle) -> Result<Scheduler, SchedulerError> {
+        let mut functions = FunctionTable::default();
+        for (name, prepare) in std::mem::take(&mut self.functions) {
+            if functions.0.insert(name.clone(), prepare).is_some() {
+                return Err(SchedulerError::DuplicateFunction(name));
+            }
+        }
+        if self.pools.is_empty() {
+            let processors = std::thread::available_parallelism().map_or(1, |count| count.get() as u32);
+            self = self.limit(processors);
+        }
+        let (sender, jobs) = mpsc::unbounded_channel();
+        let (inbox, functions) = (DriverInbox(sender), Arc::new(functions));
+        let mut parts = self.parts(&inbox).await?;
+        let closers = std::mem::take(&mut parts.closers);
+        let mut driver = EmbeddedDriver::new(parts, self.limits(), functions.clone(), inbox.clone())?;
+        for WorkPool { settings, source } in self.pools {
+            driver.nodes.sources.extend(source.map(|source| (settings.name.to_ascii_lowercase(), source)));
+            driver.command(ClientCommand::ApplyPool(Box::new(settings)), None);
+        }
+        self.quotas.into_iter().for_each(|quota| driver.command(quota, None));
+        let (status, watched) = watch::channel(DriverStatus::Starting);
+        runtime.spawn(async move {
+            let ended = driver.run(jobs, &status).await;
+            for closer in closers.into_iter().rev() {
+                closer.await;
+            }
+            status.send_replace(DriverStatus::Ended(ended));
+        });
+        Scheduler::started(inbox, functions, watched, runtime).await
+    }
+
+    #[allow(unused_variables, reason = "only a folder and a network use the inbox")]
+    async fn parts(&self, inbox: &DriverInbox) -> Result<DriverParts, SchedulerError> {
+        let alone = Member { id: 1, founders: vec![1] };
+        #[cfg(feature = "peers")]
+        if let Some(peers) = &self.peers {
+            return peers.open(self.folder.clone(), inbox).await;
+        }
+        #[cfg(feature = "disk")]
+        if let Some(folder) = &self.folder {
+            return Ok(crate::storage::open(folder.clone(), alone, inbox.clone()).await?.parts);
+        }
+        Ok(DriverParts::empty(alone))
+    }
+
+    fn limits(&self) -> Limits {
+        let (count, age) = self.keep.unwrap_or((100_000, Duration::from_secs(7 * 24 * 3600)));
+        // Nodes have no agents that could fall silent. Replicas can, which the driver watches.
+        let never = Millis::seconds(100 * 365 * 24 * 3600);
+        Limits {
+            lease: never,
+            lost_after: never,
+            retained_runs: count,
+            retention: millis(age),
+            // A snapshot costs as much as is kept, so the log between two may be about as long.
+            entries_per_snapshot: count.clamp(100, 100_000),
+            bytes_per_snapshot: 64 << 20,
+            ..Limits::default()
+        }
+    }
+}

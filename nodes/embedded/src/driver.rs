@@ -1,0 +1,336 @@
+//! The one task that owns the core. It passes inputs to it, and carries out its effects.
+
+mod calls;
+mod leading;
+mod nodes;
+mod requests;
+
+use crate::error::SchedulerError;
+use crate::events::{EventReaders, WorkEvent};
+use crate::function::FunctionTable;
+use crate::ledger::{Incarnation, WorkLedger};
+use crate::message::{DriverInbox, DriverJob, FolderJob, ReplicaLinks, ReplicaMessage};
+use crate::{BoxFuture, millis, random};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tidegate_scheduler::consensus::Restored;
+use tidegate_scheduler::controllers::ControllerCard;
+use tidegate_scheduler::event::{Event, What};
+use tidegate_scheduler::ids::ControllerId;
+use tidegate_scheduler::time::{Millis, Moment, WallMicros};
+use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member, Refusal, State, version};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+/// The machine version that every release of this crate supports, and that its notes need.
+const FIRST_VERSION: u32 = version::LATE_REPORTS;
+/// How often time limits, leases and unanswered requests are checked.
+const TICK: Millis = Millis(100);
+/// How long a replica that shuts down tries to tell the others.
+const FAREWELL: Millis = Millis::seconds(2);
+
+#[derive(Clone)]
+pub(crate) enum DriverStatus {
+    Starting,
+    Running(Result<(), SchedulerError>),
+    Ended(Result<(), SchedulerError>),
+}
+
+/// What a driver starts from: nothing, or a folder and perhaps a network.
+pub(crate) struct DriverParts {
+    pub(crate) member: Member,
+    pub(crate) loaded: Loaded,
+    pub(crate) ledger: WorkLedger,
+    pub(crate) restored: Restored,
+    pub(crate) folder: Option<std::sync::mpsc::Sender<FolderJob>>,
+    pub(crate) links: Option<Box<dyn ReplicaLinks>>,
+    /// How long a silent replica keeps its calls; for ever if there is only one.
+    pub(crate) lost_after: Millis,
+    /// They run after the driver's end, the last one first, and end when the folder or the port is free.
+    pub(crate) closers: Vec<BoxFuture<()>>,
+}
+
+impl DriverParts {
+    pub(crate) fn empty(member: Member) -> DriverParts {
+        DriverParts {
+            loaded: Loaded::of(State::founded(&member.founders)),
+            member,
+            ledger: WorkLedger::default(),
+            restored: Restored::default(),
+            folder: None,
+            links: None,
+            lost_after: Millis::NEVER,
+            closers: Vec::new(),
+        }
+    }
+}
+
+pub(crate) struct EmbeddedDriver {
+    pub(crate) core: Core,
+    pub(crate) ledger: WorkLedger,
+    /// The ledger of the snapshot that the core is just offered.
+    pub(crate) offered: Option<WorkLedger>,
+    pub(crate) readers: EventReaders,
+    pub(crate) nodes: nodes::SourcedNodes,
+    requests: requests::OpenRequests,
+    calls: calls::OwnCalls,
+    leading: leading::LeaderDuties,
+    functions: Arc<FunctionTable>,
+    inbox: DriverInbox,
+    folder: Option<std::sync::mpsc::Sender<FolderJob>>,
+    links: Option<Box<dyn ReplicaLinks>>,
+    began: Instant,
+    now: Millis,
+    next_tick: Millis,
+    /// The entry and the machine version that the driver has acted on.
+    followed: (u64, u32),
+    process: Incarnation,
+    lost_after: Millis,
+    lease_until: Millis,
+    next_alive: Millis,
+    /// Once it shuts down: until when it tries to tell the others.
+    closing: Option<Millis>,
+    ended: Option<Result<(), SchedulerError>>,
+}
+
+fn wall() -> WallMicros {
+    WallMicros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64)
+}
+
+impl EmbeddedDriver {
+    pub(crate) fn new(
+        parts: DriverParts,
+        limits: Limits,
+        functions: Arc<FunctionTable>,
+        inbox: DriverInbox,
+    ) -> Result<EmbeddedDriver, SchedulerError> {
+        let DriverParts { member, loaded, ledger, restored, folder, links, lost_after, closers: _ } = parts;
+        let start = Moment { elapsed: Millis(0), wall: wall() };
+        let mut core =
+            Core::new(&member, loaded, restored, limits, start).map_err(SchedulerError::storage)?;
+        // So a majority can begin before it has heard all founders.
+        let founders = member.founders.iter().map(|id| (*id, FIRST_VERSION));
+        for (id, supports) in founders.chain([(member.id, version::NEWEST)]) {
+            core.step(start, supports_version(id, supports));
+        }
+        let mut driver = EmbeddedDriver {
+            core,
+            ledger,
+            offered: None,
+            readers: EventReaders::default(),
+            nodes: nodes::SourcedNodes::default(),
+            requests: requests::OpenRequests::new(),
+            calls: calls::OwnCalls::default(),
+            leading: leading::LeaderDuties::default(),
+            functions,
+            inbox,
+            folder,
+            links,
+            began: Instant::now(),
+            now: Millis(0),
+            next_tick: Millis(0),
+            followed: (0, 0),
+            process: Incarnation { replica: member.id, nonce: random() },
+            lost_after,
+            lease_until: Millis(0),
+            next_alive: Millis(0),
+            closing: None,
+            ended: None,
+        };
+        driver.extend_lease(Millis(0));
+        Ok(driver)
+    }
+
+    /// Runs until it is shut down or fails. Its functions and its calls to sources end with it.
+    pub(crate) async fn run(
+        mut self,
+        mut jobs: mpsc::UnboundedReceiver<DriverJob>,
+        status: &watch::Sender<DriverStatus>,
+    ) -> Result<(), SchedulerError> {
+        let mut batch = Vec::new();
+        self.step(Input::Wake);
+        loop {
+            self.read_clock();
+            batch.drain(..).for_each(|job: DriverJob| job(&mut self));
+            self.collect_calls();
+            self.follow_up();
+            if let Some(ended) = self.ended.take() {
+                self.calls = calls::OwnCalls::default();
+                return ended.and(self.delete_unremembered_nodes().await);
+            }
+            if self.is_set_up() || self.links.is_some() {
+                status.send_replace(DriverStatus::Running(self.health()));
+            }
+            let wake = self.core.next_wakeup().unwrap_or(Millis::NEVER).min(self.next_tick);
+            tokio::select! {
+                _ = jobs.recv_many(&mut batch, 4096) => {}
+                Some(returned) = self.calls.tasks.join_next_with_id() => self.calls.returned.push(returned),
+                () = tokio::time::sleep(Duration::from_millis(wake.since(self.now).0)) => {}
+            }
+        }
+    }
+
+    /// A replica whose lease has ended begins a new life, before it acts on anything. The leader may have given up the old one.
+    fn read_clock(&mut self) {
+        self.now = millis(self.began.elapsed());
+        if self.lease_until <= self.now {
+            tracing::warn!(
+                "no leader has renewed this replica's lease: its functions are stopped, and start again"
+            );
+            self.process.nonce = random();
+            self.extend_lease(self.now);
+            (self.next_tick, self.next_alive) = (self.now, self.now);
+        }
+    }
+
+    /// The lease ends a third earlier than the leader's patience, which leaves time to stop functions.
+    fn extend_lease(&mut self, from: Millis) {
+        self.lease_until = self.lease_until.max(from.after(Millis(self.lost_after.0 / 3 * 2)));
+    }
+
+    /// Does what follows from the time and from the state.
+    fn follow_up(&mut self) {
+        if self.core.next_wakeup().is_some_and(|at| at <= self.now) {
+            self.step(Input::Wake);
+        }
+        let is_due = self.next_tick <= self.now;
+        if is_due {
+            self.next_tick = self.now.after(TICK);
+            self.check_waiters();
+            self.drop_silent_replicas();
+        }
+        self.send_requests(is_due);
+        let applied = self.core.state().applied();
+        let has_changed = std::mem::replace(&mut self.followed.0, applied) != applied;
+        if has_changed || is_due {
+            self.follow_attempts();
+        }
+        if let Some(until) = self.closing.filter(|_| self.calls.is_idle()) {
+            self.leave(until, has_changed || is_due);
+        } else if self.next_alive <= self.now {
+            self.next_alive = self.now.after(Millis(self.lost_after.0 / 10).min(Millis(500)));
+            self.tell_leader(ReplicaMessage::Alive { process: self.process, sent: self.now });
+            self.adopt_parked_work();
+        }
+    }
+
+    /// Begins to shut down: functions are asked to stop.
+    pub(crate) fn close(&mut self) {
+        self.closing.get_or_insert(Millis::NEVER);
+        self.next_tick = self.now;
+    }
+
+    /// Leaves the roster once its results are stored, so that its other calls start elsewhere at once.
+    fn leave(&mut self, until: Millis, is_due: bool) {
+        let is_cut_off = self.links.is_some() && until <= self.now;
+        if is_cut_off || !self.ledger.roster.contains_key(&self.process) {
+            self.ended.get_or_insert(Ok(()));
+        } else if (is_due || until == Millis::NEVER) && self.calls.is_reported() {
+            self.tell_leader(ReplicaMessage::Leave(self.process));
+        }
+        self.closing = Some(until.min(self.now.after(FAREWELL)));
+    }
+
+    pub(crate) fn fail(&mut self, error: SchedulerError) {
+        if self.ended.is_none() {
+            tracing::error!(%error, "the scheduler stops");
+            self.ended = Some(Err(error));
+        }
+    }
+
+    fn health(&self) -> Result<(), SchedulerError> {
+        self.leader().ok_or(SchedulerError::NoMajority)?;
+        let full = self.core.pressure().map(|reason| Refusal::Unavailable(reason.to_owned()));
+        full.map_or(Ok(()), |full| Err(SchedulerError::Refused(full)))
+    }
+
+    /// When this returns, the ledger is at the same entry as the state.
+    pub(crate) fn step(&mut self, input: Input) {
+        if self.ended.is_some() {
+            return;
+        }
+        self.core.step(Moment { elapsed: self.now, wall: wall() }, input);
+        let version = self.core.state().version();
+        if std::mem::replace(&mut self.followed.1, version) != version {
+            self.store(FolderJob::Version(version));
+        }
+        while self.ended.is_none()
+            && let Some(effect) = self.core.poll_effect()
+        {
+            self.carry_out(effect);
+        }
+    }
+
+    /// Never steps the core: what an effect leads to goes through the inbox.
+    fn carry_out(&mut self, effect: Effect) {
+        match effect {
+            Effect::Persist(write) => self.store(FolderJob::Write(write)),
+            Effect::Snapshot { point, state } => {
+                self.store(FolderJob::Save { point, state, ledger: Box::new(self.ledger.clone()) });
+            }
+            Effect::Compact { index } => self.store(FolderJob::Compact(index)),
+            Effect::SendPeer { to, message } => self.links.iter().for_each(|links| links.raft(to, &message)),
+            Effect::SendSnapshot { to, message } => {
+                if let Some(links) = &self.links {
+                    links.snapshot(to, *message);
+                }
+            }
+            Effect::Installed { index } => match self.offered.take() {
+                Some(ledger) => {
+                    self.ledger = ledger;
+                    self.readers.send(&WorkEvent::Missed);
+                }
+                None => self
+                    .fail(SchedulerError::Unreadable { index, reason: "its snapshot has no results".into() }),
+            },
+            Effect::Lead { .. } | Effect::Follow => {
+                self.leading.forget_term();
+                self.nodes.tasks.clear();
+            }
+            Effect::Record(event) => self.record(&event),
+            Effect::Reply { token, result } => self.answer(token, result),
+            Effect::Readable { token } => self.inbox.run(move |driver| driver.readable(token)),
+            Effect::Provision { node } => self.provision(node),
+            Effect::Release { node } => self.release(node),
+            // Each replica reads its calls from its own copy of the log, and links do not depend on the members.
+            Effect::SendWorker { .. } | Effect::Members => {}
+            Effect::Removed => {
+                let reason = "another replica has replaced it; delete its folder".into();
+                self.fail(SchedulerError::Replica { number: self.process.replica, reason });
+            }
+            Effect::Unsupported(why) => self.fail(SchedulerError::storage(why)),
+            Effect::Unreadable { index, reason } => self.fail(SchedulerError::Unreadable { index, reason }),
+        }
+    }
+
+    fn store(&mut self, job: FolderJob) {
+        match (&self.folder, job) {
+            // If the thread has ended, it has said why.
+            (Some(folder), job) => drop(folder.send(job)),
+            // The answer waits behind the jobs that have come meanwhile, so they share the next entry.
+            (None, FolderJob::Write(write)) if write.must_sync => {
+                self.inbox.step(Input::Persisted { number: write.number });
+            }
+            (None, FolderJob::Save { point, .. }) => self.inbox.step(Input::SnapshotSaved { point }),
+            (None, FolderJob::Write(_) | FolderJob::Compact(_) | FolderJob::Version(_)) => {}
+        }
+    }
+
+    fn record(&mut self, event: &Event) {
+        if let Err(error) = self.ledger.apply(&event.what) {
+            return self.fail(SchedulerError::Unreadable { index: event.index, reason: error.to_string() });
+        }
+        self.readers.record(&event.what, &self.ledger);
+        if let What::RunEnded { run, .. } = event.what {
+            self.answer_waiters(run);
+        }
+    }
+}
+
+/// Tells the core the highest machine version of a replica. It raises that of the cluster once all support more.
+pub(crate) fn supports_version(replica: u64, supports: u32) -> Input {
+    Input::PeerSaid {
+        peer: ControllerId(replica),
+        card: ControllerCard { supports, ..ControllerCard::default() },
+    }
+}

@@ -1,0 +1,191 @@
+//! Makes the calls that the ledger gives to this process, stops those that it should not make, and reports their ends.
+
+use super::EmbeddedDriver;
+use crate::error::{SchedulerError, panic_text};
+use crate::function::{CallContext, CallReturn, PreparedCall};
+use crate::ledger::{self, PANICKED};
+use crate::message::ReplicaMessage;
+use crate::millis;
+use crate::work::{WorkBody, WorkId};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use tidegate_scheduler::ids::{Fence, RunId, Slot};
+use tidegate_scheduler::message::{End, Report};
+use tidegate_scheduler::time::Millis;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
+
+struct RunningCall {
+    slot: Slot,
+    task: AbortHandle,
+    stop: watch::Sender<bool>,
+    out_of_time: Millis,
+    grace: Millis,
+    /// Once it is asked to stop: what is reported unless it succeeds, and when it is dropped.
+    stopping: Option<(End, Millis)>,
+}
+
+#[derive(Default)]
+pub(super) struct OwnCalls {
+    pub(super) tasks: JoinSet<CallReturn>,
+    pub(super) returned: Vec<Result<(Id, CallReturn), JoinError>>,
+    fences: HashMap<Id, Fence>,
+    running: BTreeMap<Fence, RunningCall>,
+    /// The number of the request with each report that the log does not have yet.
+    reported: BTreeMap<Fence, u64>,
+    /// Parked work that this process cannot read either.
+    unreadable: BTreeSet<RunId>,
+}
+
+impl OwnCalls {
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    pub(super) fn is_reported(&self) -> bool {
+        self.reported.is_empty()
+    }
+}
+
+impl EmbeddedDriver {
+    pub(super) fn follow_attempts(&mut self) {
+        let state = self.core.state();
+        for (_, number) in self.calls.reported.extract_if(.., |fence, _| state.attempt(*fence).is_none()) {
+            self.requests.withdraw(number);
+        }
+        self.stop_calls();
+        let (mut own, mut orphans) = (Vec::new(), Vec::new());
+        for (fence, caller) in self.ledger.callers.values() {
+            let Some(caller) = caller.filter(|_| !self.calls.reported.contains_key(fence)) else { continue };
+            if !self.ledger.roster.contains_key(&caller) {
+                orphans.extend(self.core.is_leading().then_some((*fence, caller.replica)));
+            } else if caller == self.process
+                && self.closing.is_none()
+                && !self.calls.running.contains_key(fence)
+            {
+                own.push(*fence);
+            }
+        }
+        for (fence, replica) in orphans {
+            let reason = format!("replica {replica} has stopped, or was silent for too long");
+            self.report(ledger::report(fence, End::System { reason }));
+        }
+        for fence in own {
+            self.start_call(fence);
+        }
+    }
+
+    fn stop_calls(&mut self) {
+        let now = self.now;
+        for (fence, call) in &mut self.calls.running {
+            let is_own = self.ledger.callers.get(&call.slot) == Some(&(*fence, Some(self.process)));
+            let is_asked =
+                self.core.state().attempt(*fence).is_some_and(|attempt| attempt.stopping.is_some());
+            if !is_own {
+                // It may start elsewhere at any moment, so there is no grace.
+                call.stopping = Some((End::Stopped, now));
+            } else if is_asked || self.closing.is_some() {
+                call.stopping.get_or_insert((End::Stopped, now.after(call.grace)));
+            } else if call.out_of_time <= now {
+                call.stopping.get_or_insert((End::TimedOut, now.after(call.grace)));
+            }
+            if let Some((_, dropped_at)) = &call.stopping {
+                call.stop.send_replace(true);
+                if *dropped_at <= now {
+                    call.task.abort();
+                }
+            }
+        }
+    }
+
+    fn prepare(&self, run: RunId) -> Option<Result<(WorkBody, PreparedCall), SchedulerError>> {
+        let body = self.ledger.work(run)?.body().map_err(SchedulerError::storage);
+        Some(body.and_then(|body| self.functions.prepare(&body).map(|call| (body, call))))
+    }
+
+    fn start_call(&mut self, fence: Fence) -> Option<()> {
+        let state = self.core.state();
+        let (given, attempt) = (state.assignment(fence)?, state.attempt(fence)?);
+        if attempt.stopping.is_some() {
+            return self.report(ledger::report(fence, End::Stopped));
+        }
+        let (body, call) = match self.prepare(given.slot.run)? {
+            Ok(prepared) => prepared,
+            Err(error) => {
+                tracing::warn!(work = given.run, %error, "work waits for a replica that can read it");
+                let reason = format!("it waits for a replica that can read it: {error}");
+                return self.report(ledger::unreadable(fence, reason));
+            }
+        };
+        let (stop, stopped) = watch::channel(false);
+        let context = CallContext {
+            id: WorkId(given.run),
+            index: given.slot.element,
+            count: given.count,
+            attempt: given.attempt,
+            fence: fence.0,
+            node: attempt.node,
+            address: state.node(attempt.node)?.address.to_string(),
+            members: given.gang.map(|gang| gang.addresses).unwrap_or_default(),
+            gpus: given.devices.iter().collect(),
+            stop: stopped,
+        };
+        let task = match call {
+            PreparedCall::Async(call) => self.calls.tasks.spawn(call(context)),
+            PreparedCall::Blocking(call) => self.calls.tasks.spawn_blocking(|| call(context)),
+        };
+        let out_of_time = body.time_limit.map_or(Millis::NEVER, |limit| self.now.after(millis(limit)));
+        self.calls.fences.insert(task.id(), fence);
+        let call =
+            RunningCall { slot: given.slot, task, stop, out_of_time, grace: given.grace, stopping: None };
+        self.calls.running.insert(fence, call);
+        Some(())
+    }
+
+    /// Reports the calls that have ended. A call that was stopped has ended once its future is dropped.
+    pub(super) fn collect_calls(&mut self) {
+        while let Some(returned) =
+            self.calls.returned.pop().or_else(|| self.calls.tasks.try_join_next_with_id())
+        {
+            let id = returned.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
+            let Some(fence) = self.calls.fences.remove(&id) else { continue };
+            let Some(call) = self.calls.running.remove(&fence) else { continue };
+            let with = |end| ledger::report(fence, end);
+            let failed = |code, text| Report { notes: vec![text], ..with(End::Exited { code }) };
+            let report = match (returned.map_err(JoinError::try_into_panic), call.stopping) {
+                (Ok((_, CallReturn::Value(artifacts))), _) => Report { artifacts, ..with(End::Succeeded) },
+                (_, Some((end, _))) => with(end),
+                (Ok((_, CallReturn::Error(text))), None) => failed(1, text),
+                (Ok((_, CallReturn::Unstorable(reason))), None) => with(End::CannotStart { reason }),
+                (Err(Ok(panic)), None) => failed(PANICKED, panic_text(&*panic)),
+                (Err(Err(_)), None) => with(End::Stopped),
+            };
+            let is_own = self.ledger.callers.get(&call.slot) == Some(&(fence, Some(self.process)));
+            // While it is in the roster, a process that shuts down could get the same call again.
+            if is_own && (self.closing.is_none() || report.end != End::Stopped) {
+                self.report(report);
+            }
+        }
+    }
+
+    fn report(&mut self, report: Report) -> Option<()> {
+        let node = self.core.state().attempt(report.fence)?.node;
+        let number = self.requests.number();
+        self.calls.reported.insert(report.fence, number);
+        self.request(number, ReplicaMessage::Ended { node, report: Box::new(report) }, None);
+        Some(())
+    }
+
+    pub(super) fn adopt_parked_work(&mut self) {
+        let parked = &self.ledger.parked;
+        self.calls.unreadable.retain(|run| parked.contains_key(run));
+        let untried: Vec<RunId> =
+            parked.keys().filter(|run| !self.calls.unreadable.contains(run)).copied().collect();
+        for run in untried {
+            if !matches!(self.prepare(run), Some(Ok(_))) {
+                self.calls.unreadable.insert(run);
+            } else if self.closing.is_none() {
+                self.tell_leader(ReplicaMessage::Adopt { run, by: self.process });
+            }
+        }
+    }
+}

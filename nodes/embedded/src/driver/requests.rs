@@ -1,0 +1,229 @@
+//! What this replica waits for: answers of the leader, confirmed reads, and the ends of work.
+
+use super::{EmbeddedDriver, FIRST_VERSION};
+use crate::error::SchedulerError;
+use crate::ledger::ElementResult;
+use crate::message::{ReplicaMessage, Responder};
+use crate::random;
+use crate::work::WorkId;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::ids::{ClientToken, DEFAULT_WORKSPACE, RequestKey, RunId};
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::{Input, Outcome, Refusal};
+
+/// How long a request waits for a majority. A scheduler without peers waits for its disk, however slow that is.
+const PATIENCE: Millis = Millis::seconds(30);
+/// A request or its answer is lost with a link, so it is sent again after this time.
+const REPEAT_AFTER: Millis = Millis::seconds(2);
+/// The failures in a row after which those that wait are told that a pool gets no node.
+const FAILED_NODES: u32 = 3;
+
+/// Gets the driver once it has all that was committed before the call, or an error.
+pub(crate) type DriverRead = Box<dyn FnOnce(Result<&mut EmbeddedDriver, SchedulerError>) + Send>;
+
+/// A message that is repeated until it is answered or withdrawn.
+struct LeaderRequest {
+    message: ReplicaMessage,
+    repeat_at: Millis,
+    responder: Option<(Responder<Outcome>, Millis)>,
+}
+
+pub(super) struct OpenRequests {
+    /// It begins anywhere, so that an answer to an earlier process fits no request.
+    last_number: u64,
+    to_leader: BTreeMap<u64, LeaderRequest>,
+    /// The commands for the builder's pools and quota. All others wait for them.
+    setup: BTreeSet<u64>,
+    /// The leader and the term to which requests were sent last.
+    route: Option<(u64, u64)>,
+    reads: BTreeMap<u64, (DriverRead, Millis)>,
+    waiters: BTreeMap<RunId, (WorkId, Vec<Responder<Vec<ElementResult>>>)>,
+}
+
+impl OpenRequests {
+    pub(super) fn new() -> OpenRequests {
+        OpenRequests {
+            last_number: random() / 2,
+            to_leader: BTreeMap::new(),
+            setup: BTreeSet::new(),
+            route: None,
+            reads: BTreeMap::new(),
+            waiters: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    pub(super) fn withdraw(&mut self, number: u64) {
+        self.to_leader.remove(&number);
+    }
+}
+
+impl EmbeddedDriver {
+    /// The replica that takes requests now.
+    pub(super) fn leader(&self) -> Option<u64> {
+        let leader =
+            self.core.leader().filter(|leader| *leader != self.core.id() || self.core.is_leading())?;
+        (self.core.state().version() >= FIRST_VERSION).then_some(leader.0)
+    }
+
+    pub(super) fn tell_leader(&mut self, message: ReplicaMessage) -> bool {
+        self.leader().is_some_and(|leader| self.tell(leader, message))
+    }
+
+    pub(super) fn tell(&self, to: u64, message: ReplicaMessage) -> bool {
+        if to != self.process.replica {
+            return self.links.as_ref().is_some_and(|links| links.tell(to, &message));
+        }
+        self.inbox.run(move |driver| driver.receive(to, message));
+        true
+    }
+
+    pub(super) fn is_set_up(&self) -> bool {
+        self.requests.setup.is_empty() && self.leader().is_some()
+    }
+
+    fn deadline(&self) -> Millis {
+        if self.links.is_some() { self.now.after(PATIENCE) } else { Millis::NEVER }
+    }
+
+    /// Without a responder the command is one of the builder, and its refusal stops the scheduler.
+    pub(crate) fn command(&mut self, command: ClientCommand, responder: Option<Responder<Outcome>>) {
+        let number = self.requests.number();
+        if responder.is_none() {
+            self.requests.setup.insert(number);
+        }
+        // A submission has its name as key, for as long as the work is kept.
+        let key = || RequestKey(((u128::from(random()) << 64) | u128::from(number)).to_be_bytes());
+        let message =
+            ReplicaMessage::Command { number, key: command.submission().is_none().then(key), command };
+        self.request(number, message, responder);
+    }
+
+    pub(super) fn request(
+        &mut self,
+        number: u64,
+        message: ReplicaMessage,
+        responder: Option<Responder<Outcome>>,
+    ) {
+        let responder = responder.map(|responder| (responder, self.deadline()));
+        self.requests.to_leader.insert(number, LeaderRequest { message, repeat_at: Millis(0), responder });
+        self.send_request(number);
+    }
+
+    fn send_request(&mut self, number: u64) {
+        let Some(leader) = self.leader() else { return };
+        let is_next = self.requests.setup.is_empty() || self.requests.setup.contains(&number);
+        let Some(request) = self.requests.to_leader.get(&number).filter(|_| is_next) else { return };
+        let is_sent = self.tell(leader, request.message.clone());
+        if let Some(request) = self.requests.to_leader.get_mut(&number).filter(|_| is_sent) {
+            let is_own = leader == self.process.replica;
+            request.repeat_at = if is_own { Millis::NEVER } else { self.now.after(REPEAT_AFTER) };
+        }
+    }
+
+    /// Sends everything to a new leader, and otherwise what is due. Gives up what has waited too long.
+    pub(super) fn send_requests(&mut self, is_due: bool) {
+        let (now, route) = (self.now, self.leader().map(|leader| (leader, self.core.term())));
+        if std::mem::replace(&mut self.requests.route, route) != route {
+            self.requests.to_leader.values_mut().for_each(|request| request.repeat_at = now);
+            self.next_alive = now;
+        } else if !is_due {
+            return;
+        }
+        let is_over = |_: &u64, request: &mut LeaderRequest| {
+            request.responder.as_ref().is_some_and(|(_, deadline)| *deadline <= now)
+        };
+        let over =
+            self.requests.to_leader.extract_if(.., is_over).filter_map(|(_, request)| request.responder);
+        over.for_each(|(responder, _)| drop(responder.send(Err(SchedulerError::NoMajority))));
+        let over = self.requests.reads.extract_if(.., |_, (_, deadline)| *deadline <= now);
+        over.for_each(|(_, (read, _))| read(Err(SchedulerError::NoMajority)));
+        let due = self.requests.to_leader.iter().filter(|(_, request)| request.repeat_at <= now);
+        let due: Vec<u64> = due.map(|(number, _)| *number).collect();
+        due.into_iter().for_each(|number| self.send_request(number));
+    }
+
+    pub(super) fn answered(&mut self, number: u64, result: Result<Outcome, Refusal>) {
+        if matches!(result, Err(Refusal::NotLeader | Refusal::Uncertain)) {
+            if let Some(request) = self.requests.to_leader.get_mut(&number) {
+                request.repeat_at = self.now;
+            }
+            return;
+        }
+        let Some(request) = self.requests.to_leader.remove(&number) else { return };
+        if self.requests.setup.remove(&number) {
+            self.next_tick = self.now;
+        }
+        match (request.responder, result.map_err(SchedulerError::Refused)) {
+            (Some((responder, _)), result) => drop(responder.send(result)),
+            (None, Err(error)) => self.fail(error),
+            (None, Ok(_)) => {}
+        }
+    }
+
+    pub(crate) fn read(&mut self, read: DriverRead) {
+        let (number, deadline) = (self.requests.number(), self.deadline());
+        self.requests.reads.insert(number, (read, deadline));
+        self.step(Input::Read { token: ClientToken(number) });
+    }
+
+    pub(super) fn readable(&mut self, token: ClientToken) {
+        if let Some((read, _)) = self.requests.reads.remove(&token.0) {
+            read(Ok(self));
+        }
+    }
+
+    pub(crate) fn find(&self, id: &WorkId) -> Result<RunId, SchedulerError> {
+        let found = self.core.state().find_run(DEFAULT_WORKSPACE, &id.0);
+        found.map(|(run, _)| run).ok_or_else(|| SchedulerError::UnknownWork(id.clone()))
+    }
+
+    pub(crate) fn wait(&mut self, id: WorkId, responder: Responder<Vec<ElementResult>>) {
+        if let Ok(run) = self.find(&id) {
+            self.requests.waiters.entry(run).or_insert((id, Vec::new())).1.push(responder);
+            return self.answer_waiters(run);
+        }
+        // This replica may only be behind.
+        self.read(Box::new(move |driver| match driver.and_then(|driver| driver.find(&id).map(|_| driver)) {
+            Ok(driver) => driver.wait(id, responder),
+            Err(error) => drop(responder.send(Err(error))),
+        }));
+    }
+
+    pub(super) fn answer_waiters(&mut self, run: RunId) {
+        let Some((id, _)) = self.requests.waiters.get(&run) else { return };
+        let answer = match self.ledger.work(run) {
+            Some(work) => work.results().map(Ok).or_else(|| self.lack_of_nodes(run, id).map(Err)),
+            None => Some(Err(SchedulerError::UnknownWork(id.clone()))),
+        };
+        if let Some(answer) = answer
+            && let Some((_, responders)) = self.requests.waiters.remove(&run)
+        {
+            responders.into_iter().for_each(|responder| drop(responder.send(answer.clone())));
+        }
+    }
+
+    fn lack_of_nodes(&self, run: RunId, id: &WorkId) -> Option<SchedulerError> {
+        let state = self.core.state();
+        let run = state.run(run).filter(|run| run.startable() > 0)?;
+        let pool = state.pool(run.pool).filter(|pool| pool.boot_failures >= FAILED_NODES)?;
+        let (pool, reason) = (pool.settings.name.clone(), pool.last_failure.clone()?);
+        let has_node = state.nodes().any(|(_, node)| node.pool == run.pool && node.is_up());
+        (!has_node).then(|| SchedulerError::NoNode { id: id.clone(), pool, reason })
+    }
+
+    /// Finds what no event announces: waits that were given up, pools without nodes, and ends inside a snapshot.
+    pub(super) fn check_waiters(&mut self) {
+        self.requests.waiters.retain(|_, (_, responders)| {
+            responders.retain(|responder| !responder.is_closed());
+            !responders.is_empty()
+        });
+        let runs: Vec<RunId> = self.requests.waiters.keys().copied().collect();
+        runs.into_iter().for_each(|run| self.answer_waiters(run));
+    }
+}

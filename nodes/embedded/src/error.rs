@@ -1,0 +1,124 @@
+//! The errors of calls, and the ways in which work can fail.
+
+use crate::work::WorkId;
+use serde::{Deserialize, Serialize};
+use std::any::Any;
+use std::sync::Arc;
+use thiserror::Error;
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::ids::NodeId;
+
+/// Any error, so that `?` works in your functions.
+pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Why a call to the scheduler has no result.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum SchedulerError {
+    /// The work has ended without a result.
+    #[error("work {id} {failure}")]
+    Failed { id: WorkId, failure: WorkFailure },
+    #[error(
+        "there is no work {0}: it was never submitted, or has ended and was removed; `keep` sets when that happens"
+    )]
+    UnknownWork(WorkId),
+    #[error("no function `{0}` is registered; add it with `function` before `start`")]
+    UnknownFunction(String),
+    #[error("function `{0}` is registered twice; give each function a name of its own")]
+    DuplicateFunction(String),
+    /// The argument cannot be stored, is too large, or is not what the function takes.
+    #[error("function `{function}` cannot take the argument: {reason}")]
+    Argument { function: String, reason: String },
+    #[error("the result of work {id} is no `{wanted}`: {reason}; ask for the type that the function returns")]
+    ResultType { id: WorkId, wanted: &'static str, reason: String },
+    #[error("work {id} has {count} results; call `wait_all`")]
+    SeveralResults { id: WorkId, count: usize },
+    /// The scheduler refuses the request, and has changed nothing.
+    #[error("{}", refusal_text(.0))]
+    Refused(Refusal),
+    /// The pool has no node, and its source has failed three times in a row.
+    #[error("work {id} is still queued, but pool {pool} gets no node: {reason}; wait again, or cancel it")]
+    NoNode { id: WorkId, pool: String, reason: String },
+    #[error("node {node} could not be deleted at the end: {reason}; delete its machine yourself")]
+    NodeLeft { node: NodeId, reason: String },
+    /// A change may or may not have been made.
+    #[error(
+        "no majority of the replicas answers; check that they run, with the same secret and each other's addresses; a \
+         submission may have been stored, and can be repeated with the same key"
+    )]
+    NoMajority,
+    /// The folder cannot be used.
+    #[error("{0}")]
+    Storage(Arc<dyn std::error::Error + Send + Sync>),
+    /// The log has something that this release does not know. It is never skipped.
+    #[error(
+        "entry {index} of the log cannot be read: {reason}; a newer release may have written it: start that one"
+    )]
+    Unreadable { index: u64, reason: String },
+    /// The settings of the replicas are wrong, or do not fit the folder.
+    #[error("replica {number} cannot take part: {reason}")]
+    Replica { number: u64, reason: String },
+    #[error("the scheduler needs a tokio runtime with timers and I/O, which lives as long as it does: {0}")]
+    Runtime(String),
+    #[error("the scheduler was shut down")]
+    ShutDown,
+}
+
+impl SchedulerError {
+    pub(crate) fn storage(error: impl Into<BoxError>) -> SchedulerError {
+        SchedulerError::Storage(error.into().into())
+    }
+}
+
+/// The core's hints name commands and YAML keys, which a program that embeds it does not have.
+fn refusal_text(refusal: &Refusal) -> String {
+    let hint = match refusal {
+        Refusal::UnknownPool(_) | Refusal::NoPool => "add one with `pool` or `apply_pool`",
+        Refusal::NeverFits { .. } => "ask for less, or name a pool with larger nodes",
+        Refusal::NameConflict { .. } => "a key stands for one function with one argument: choose another key",
+        Refusal::UnknownRun(_) => "it was never submitted, or has ended and was removed",
+        Refusal::UnknownController(_) => "replicas are numbered from 1",
+        _ => return refusal.to_string(),
+    };
+    format!("{}; {hint}", without_hint(refusal.to_string(), refusal.hint().map(|hint| hint.text)))
+}
+
+pub(crate) fn without_hint(text: String, hint: Option<String>) -> String {
+    let bare = hint.and_then(|hint| text.strip_suffix(&format!("; {hint}")).map(str::to_owned));
+    bare.unwrap_or(text)
+}
+
+/// How work, or one element of an array, has ended without a result.
+#[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum WorkFailure {
+    /// The function has returned this error in its last attempt.
+    #[error("failed: {0}")]
+    Error(String),
+    #[error("panicked: {0}")]
+    Panicked(String),
+    #[error("ran longer than its time limit")]
+    TimedOut,
+    #[error("was cancelled")]
+    Canceled,
+    /// Ten attempts were interrupted.
+    #[error("was interrupted too often: {0}")]
+    Lost(String),
+}
+
+/// An error with its causes.
+pub(crate) fn error_text(error: &BoxError) -> String {
+    let first: &dyn std::error::Error = &**error;
+    let chain = std::iter::successors(Some(first), |error| error.source());
+    shortened(&chain.map(ToString::to_string).collect::<Vec<_>>().join(": "))
+}
+
+pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    shortened(text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("without a message"))
+}
+
+/// These texts go into the log.
+fn shortened(text: &str) -> String {
+    text.char_indices().nth(4000).map_or_else(|| text.to_owned(), |(at, _)| format!("{}...", &text[..at]))
+}

@@ -1,0 +1,348 @@
+//! The links between replicas: QUIC with mutual TLS, by certificates that follow from their shared secret.
+
+use crate::driver::{DriverParts, supports_version};
+use crate::error::{BoxError, SchedulerError};
+use crate::ledger::WorkLedger;
+use crate::message::{DriverInbox, ReplicaLinks, ReplicaMessage};
+use crate::storage::{self, OpenFolder, ReplicaIdentity};
+use crate::{millis, random};
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tidegate_disk::SnapshotStore;
+use tidegate_scheduler::consensus::PeerMessage;
+use tidegate_scheduler::{Input, Member, version};
+use tidegate_transport::bulk::BulkStream;
+use tidegate_transport::config::Config;
+use tidegate_transport::dial::{DialPolicy, Dialer};
+use tidegate_transport::endpoint::Endpoint;
+use tidegate_transport::link::{Link, MessageClass};
+use tidegate_transport::tls::{ClusterCa, PeerRole};
+use tidegate_wire::Digest;
+use tokio::task::{JoinSet, spawn_blocking};
+use tracing::Instrument;
+
+/// The shortest secret. A certificate lets anyone test guesses, so a password is not enough.
+const SECRET_BYTES: usize = 32;
+/// The largest snapshot that is received.
+const SNAPSHOT_BYTES: u64 = 64 << 30;
+/// The version of [`ReplicaMessage`].
+const PROTOCOL: u32 = 1;
+
+/// The replicas of your service, and which of them this one is.
+#[must_use]
+#[derive(Clone)]
+pub struct ReplicaSet {
+    number: u64,
+    addresses: Vec<String>,
+    secret: Vec<u8>,
+    listen: Option<String>,
+    lost_after: Duration,
+}
+
+impl ReplicaSet {
+    /// Replica `number`, counted from 1, of as many as there are `addresses`. Each is `host:port` for UDP, and this replica
+    /// listens on the one at its own place. Addresses may change between starts; the numbers and their count may not.
+    ///
+    /// All replicas have the same `secret`: at least 32 random characters, such as those of `openssl rand -hex 32`.
+    pub fn new(
+        number: u64,
+        addresses: impl IntoIterator<Item = impl Into<String>>,
+        secret: impl AsRef<[u8]>,
+    ) -> ReplicaSet {
+        let (addresses, secret) = (addresses.into_iter().map(Into::into).collect(), secret.as_ref().to_vec());
+        ReplicaSet { number, addresses, secret, listen: None, lost_after: Duration::from_secs(15) }
+    }
+
+    /// Listens here instead, such as on `0.0.0.0:7000`. The successor of a replaced replica needs it.
+    pub fn listen(mut self, address: impl Into<String>) -> ReplicaSet {
+        self.listen = Some(address.into());
+        self
+    }
+
+    /// The calls of a replica that is silent for this long start elsewhere; one that hears no leader stops them after two thirds
+    /// of it. 15 s by default, at least 1 s, and the same on all replicas.
+    pub fn lost_after(mut self, time: Duration) -> ReplicaSet {
+        self.lost_after = time;
+        self
+    }
+
+    fn refuse(&self, reason: impl ToString) -> SchedulerError {
+        SchedulerError::Replica { number: self.number, reason: reason.to_string() }
+    }
+
+    pub(crate) async fn open(
+        &self,
+        folder: Option<PathBuf>,
+        inbox: &DriverInbox,
+    ) -> Result<DriverParts, SchedulerError> {
+        let folder =
+            folder.ok_or_else(|| self.refuse("a replica must remember its votes; use `Scheduler::at`"))?;
+        let endpoint = self.bind().await.map_err(|error| self.refuse(error))?;
+        let member = Member { id: self.number, founders: (1..=self.addresses.len() as u64).collect() };
+        let OpenFolder { mut parts, identity, snapshots } =
+            storage::open(folder, member, inbox.clone()).await?;
+        let network = Arc::new(ReplicaNetwork {
+            number: self.number,
+            identity: Mutex::new(identity),
+            links: Mutex::default(),
+            snapshots,
+            inbox: inbox.clone(),
+        });
+        let mut tasks = JoinSet::new();
+        tasks.spawn(network.clone().accept(endpoint.clone()));
+        for address in &self.addresses {
+            let span = tracing::warn_span!("replica", address);
+            tasks.spawn(network.clone().dial(endpoint.clone(), address.clone()).instrument(span));
+        }
+        parts.links = Some(Box::new(network));
+        parts.lost_after = millis(self.lost_after);
+        parts.closers.push(Box::pin(async move {
+            tasks.shutdown().await;
+            // A peer that is not told notices the silence.
+            drop(tokio::time::timeout(Duration::from_secs(1), endpoint.close("the replica stops")).await);
+        }));
+        Ok(parts)
+    }
+
+    async fn bind(&self) -> Result<Endpoint, BoxError> {
+        let count = self.addresses.len();
+        if self.secret.len() < SECRET_BYTES {
+            let reason = format!(
+                "its secret has fewer than {SECRET_BYTES} bytes; make one with `openssl rand -hex 32`"
+            );
+            return Err(reason.into());
+        }
+        if self.lost_after < Duration::from_secs(1) {
+            return Err("`lost_after` is shorter than an election; allow 1 s or more".into());
+        }
+        let has_port =
+            |address: &&String| address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        if let Some(bad) = self.addresses.iter().find(|address| !has_port(address)) {
+            return Err(format!("`{bad}` is no address; write `host:port`").into());
+        }
+        let place = self
+            .number
+            .checked_sub(1)
+            .filter(|_| count > 0)
+            .ok_or("it needs a number from 1 on, and addresses")?;
+        let own = self.listen.as_ref().or(self.addresses.get(place as usize));
+        let own = own
+            .ok_or_else(|| format!("there are only {count} addresses; say with `listen` which is its own"))?;
+        let address =
+            resolve(own.clone()).await.map_err(|error| format!("cannot listen on {own}: {error}"))?;
+        // Replicas that disagree about their count would disagree about majorities, so they get different CAs.
+        let authority = ClusterCa::of_secret(&format!("embedded-{count}"), &self.secret)?;
+        let identity = authority.issue(PeerRole::Controller, &self.number.to_string(), Duration::MAX)?;
+        let accept = vec![PeerRole::Controller];
+        let config = Config { accept, protocol_min: PROTOCOL, protocol_max: PROTOCOL, ..Config::default() };
+        // The socket of a scheduler that has just shut down is closed by a task of its own, a moment later.
+        for _ in 0..20 {
+            if let Ok(endpoint) = Endpoint::bind(address, &identity, authority.cert(), config.clone()) {
+                return Ok(endpoint);
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Ok(Endpoint::bind(address, &identity, authority.cert(), config)?)
+    }
+}
+
+async fn resolve(address: String) -> io::Result<SocketAddr> {
+    // IPv4 first, so that all replicas choose the same family.
+    let found = tokio::net::lookup_host(address).await?.min_by_key(SocketAddr::is_ipv6);
+    found.ok_or_else(|| io::ErrorKind::NotFound.into())
+}
+
+/// No code that could panic runs under these locks.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The first message on a link, in both directions.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct ReplicaGreeting {
+    /// As in [`ReplicaIdentity::folders`].
+    folders: BTreeMap<u64, u64>,
+    /// The highest machine version of the sender.
+    supports: u32,
+}
+
+struct ReplicaNetwork {
+    number: u64,
+    identity: Mutex<ReplicaIdentity>,
+    /// Each replica dials every other, and the newest link serves. So one that returns is reached as soon as it has dialled.
+    links: Mutex<BTreeMap<u64, Vec<Link>>>,
+    snapshots: SnapshotStore,
+    inbox: DriverInbox,
+}
+
+impl ReplicaNetwork {
+    async fn accept(self: Arc<Self>, endpoint: Endpoint) {
+        let mut links = JoinSet::new();
+        while let Some(accepted) = endpoint.accept().await {
+            while links.try_join_next().is_some() {}
+            match accepted {
+                Ok(link) => drop(links.spawn(self.clone().serve(link))),
+                Err(error) => tracing::debug!(%error, "a connection was refused"),
+            }
+        }
+    }
+
+    async fn dial(self: Arc<Self>, endpoint: Endpoint, address: String) {
+        let policy = DialPolicy::new(random());
+        let mut dialer =
+            Dialer::new(endpoint, PeerRole::Controller, policy, move || resolve(address.clone()));
+        loop {
+            let link = dialer.link().await;
+            self.clone().serve(link.clone()).await;
+            link.close(tidegate_transport::close::CloseCode::Done, "the link is not used");
+        }
+    }
+
+    /// The link of a replica to itself stays open and unused, so that it is not dialled again and again.
+    async fn serve(self: Arc<Self>, link: Link) {
+        match self.greet(&link).await {
+            Ok(Some(peer)) => {
+                let mut links = lock(&self.links);
+                let known = links.entry(peer).or_default();
+                known.retain(|link| link.close_reason().is_none());
+                known.push(link.clone());
+            }
+            Ok(None) => return drop(link.closed().await),
+            Err(error) => {
+                tracing::warn!(peer = link.peer().name, %error, "a replica is refused");
+                // It finds the reason in the greeting, and needs time to read that.
+                return drop(tokio::time::timeout(Duration::from_secs(5), link.closed()).await);
+            }
+        }
+        if let Err(error) = self.listen(&link).await {
+            tracing::info!(peer = link.peer().name, %error, "a link has ended");
+        }
+        link.close(tidegate_transport::close::CloseCode::Done, "the link has failed");
+    }
+
+    /// Returns the number of the peer, unless that is this replica itself.
+    async fn greet(self: &Arc<Self>, link: &Link) -> Result<Option<u64>, BoxError> {
+        let (peer, folders) = (link.peer().name.parse::<u64>()?, lock(&self.identity).folders.clone());
+        link.send(
+            MessageClass::Control,
+            &ReplicaGreeting { folders: folders.clone(), supports: version::NEWEST },
+        )
+        .await?;
+        let theirs: ReplicaGreeting = link.recv(MessageClass::Control).await?;
+        let folder = *theirs.folders.get(&peer).ok_or("it names no folder")?;
+        if folders.get(&peer).is_some_and(|known| *known != folder) {
+            return Err("a replica with its number had another folder".into());
+        }
+        if theirs.folders.get(&self.number).is_some_and(|known| Some(known) != folders.get(&self.number)) {
+            let reason = format!(
+                "replica {peer} knows this number with another folder; start on that folder, or if it is lost, call \
+                 `replace_replica` on another replica, and start on an empty folder with the number that it returns"
+            );
+            self.inbox.fail(SchedulerError::Replica { number: self.number, reason });
+            return Ok(None);
+        }
+        if !folders.contains_key(&peer) {
+            let network = self.clone();
+            spawn_blocking(move || {
+                let mut identity = lock(&network.identity);
+                identity.folders.entry(peer).or_insert(folder);
+                identity.save()
+            })
+            .await??;
+        }
+        self.inbox.step(supports_version(peer, theirs.supports));
+        Ok(Some(peer).filter(|peer| *peer != self.number))
+    }
+
+    async fn listen(self: &Arc<Self>, link: &Link) -> Result<(), BoxError> {
+        let peer: u64 = link.peer().name.parse()?;
+        let mut transfers = JoinSet::new();
+        loop {
+            tokio::select! {
+                message = link.recv::<Box<PeerMessage>>(MessageClass::Consensus) => {
+                    let message = Some(message?).filter(|message| message.from == peer).ok_or("it speaks for another")?;
+                    self.inbox.step(Input::Peer { message });
+                }
+                message = link.recv::<ReplicaMessage>(MessageClass::Control) => {
+                    let message = message?;
+                    self.inbox.run(move |driver| driver.receive(peer, message));
+                }
+                request = link.accept_bulk::<Box<PeerMessage>>() => {
+                    let (message, stream) = request?;
+                    transfers.spawn(self.clone().receive_snapshot(message, stream));
+                }
+                Some(Ok(Err(error))) = transfers.join_next() => tracing::warn!(peer, %error, "a snapshot was not received"),
+            }
+        }
+    }
+
+    fn link(&self, to: u64) -> Option<Link> {
+        lock(&self.links).get(&to)?.iter().rev().find(|link| link.close_reason().is_none()).cloned()
+    }
+
+    async fn send_snapshot(&self, to: u64, message: PeerMessage) -> Result<(), BoxError> {
+        let link = self.link(to).ok_or("the replica is not connected")?;
+        let (store, point) =
+            (self.snapshots.clone(), message.snapshot.clone().ok_or("no snapshot is named")?);
+        let read = move || -> Result<Vec<u8>, BoxError> {
+            let mut bytes = Vec::new();
+            store.open(&point)?.read_to_end(&mut bytes)?;
+            Ok(bytes)
+        };
+        let bytes = spawn_blocking(read).await??;
+        let mut stream = link.open_bulk(&message).await?;
+        stream.send.copy_body(bytes.as_slice(), bytes.len() as u64).await?;
+        stream.send.finish()?;
+        Ok(stream.recv.message::<()>().await?)
+    }
+
+    async fn receive_snapshot(
+        self: Arc<Self>,
+        message: Box<PeerMessage>,
+        mut stream: BulkStream,
+    ) -> Result<(), BoxError> {
+        let (store, point) =
+            (self.snapshots.clone(), message.snapshot.clone().ok_or("no snapshot is named")?);
+        let mut bytes = Vec::new();
+        stream.recv.copy_body(&mut bytes, SNAPSHOT_BYTES).await?;
+        let save = move || {
+            let mut file = store.receive(&point, Digest::of(&bytes), bytes.len() as u64)?;
+            file.write(&bytes[file.len() as usize..])?;
+            file.finish(WorkLedger::read_image)
+        };
+        let (ledger, loaded) = spawn_blocking(save).await??;
+        self.inbox.run(|driver| {
+            driver.offered = Some(ledger);
+            driver.step(Input::SnapshotArrived { message, loaded: Box::new(loaded) });
+            driver.offered = None;
+        });
+        stream.send.message(&()).await?;
+        Ok(stream.send.finish()?)
+    }
+}
+
+impl ReplicaLinks for Arc<ReplicaNetwork> {
+    fn raft(&self, to: u64, message: &PeerMessage) {
+        if self.link(to).is_none_or(|link| link.try_send(MessageClass::Consensus, message).is_err()) {
+            self.inbox.step(Input::PeerUnreachable { peer: to });
+        }
+    }
+
+    fn tell(&self, to: u64, message: &ReplicaMessage) -> bool {
+        self.link(to).is_some_and(|link| link.try_send(MessageClass::Control, message).is_ok())
+    }
+
+    fn snapshot(&self, to: u64, message: PeerMessage) {
+        let network = self.clone();
+        tokio::spawn(async move {
+            let sent = network.send_snapshot(to, message).await;
+            let delivered =
+                sent.inspect_err(|error| tracing::info!(to, %error, "a snapshot was not sent")).is_ok();
+            network.inbox.step(Input::SnapshotSent { to, delivered });
+        });
+    }
+}

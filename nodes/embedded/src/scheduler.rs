@@ -1,0 +1,299 @@
+//! The handle through which a program uses its scheduler.
+
+use crate::builder::SchedulerBuilder;
+use crate::driver::{DriverStatus, EmbeddedDriver};
+use crate::error::{SchedulerError, without_hint};
+use crate::events::WorkEvents;
+use crate::function::FunctionTable;
+use crate::ledger::ElementResult;
+use crate::message::{DriverInbox, Responder};
+use crate::pool::WorkPool;
+use crate::work::{Work, WorkId};
+use serde::de::DeserializeOwned;
+use std::fmt;
+use std::sync::Arc;
+use tidegate_scheduler::allowance::Allowance;
+use tidegate_scheduler::command::{ClientCommand, QuotaKey, RunSelector};
+use tidegate_scheduler::forecast::{self, Advice, Blocker, Fork};
+use tidegate_scheduler::ids::{ControllerId, DEFAULT_WORKSPACE};
+use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::resources::Tier;
+use tidegate_scheduler::state::elements::Counts;
+use tidegate_scheduler::{Outcome, Refusal, State};
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+
+/// A running scheduler. Clones share it; when the last one is dropped, it shuts down in the background.
+#[derive(Clone)]
+pub struct Scheduler(Arc<SchedulerHandle>);
+
+struct SchedulerHandle {
+    inbox: DriverInbox,
+    functions: Arc<FunctionTable>,
+    status: watch::Receiver<DriverStatus>,
+    runtime: Handle,
+}
+
+impl Drop for SchedulerHandle {
+    fn drop(&mut self) {
+        self.inbox.run(EmbeddedDriver::close);
+    }
+}
+
+impl fmt::Debug for Scheduler {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Scheduler").field("health", &self.health()).finish_non_exhaustive()
+    }
+}
+
+/// How far a piece of work is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkStatus {
+    /// Its elements by their state. Those that are `placed` run.
+    pub counts: Counts,
+    /// Set once all elements have ended.
+    pub ending: Option<Ending>,
+}
+
+/// Why a piece of work waits. It prints as sentences.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct WorkExplanation {
+    /// Empty if it does not wait.
+    pub reasons: Vec<String>,
+    /// The reasons as values, with its place in the queue and when it should start.
+    pub advice: Advice,
+}
+
+impl fmt::Display for WorkExplanation {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let known = self.advice.estimate.and_then(|estimate| estimate.p50_ms);
+        let lines: Vec<String> = self.reasons.iter().cloned().chain(known.and(self.advice.start())).collect();
+        if lines.is_empty() { out.write_str("it does not wait") } else { out.write_str(&lines.join("\n")) }
+    }
+}
+
+pub(crate) fn quota_command(team: Option<&str>, allowance: Option<Allowance>) -> ClientCommand {
+    let (workspace, team) = (team.map(|_| DEFAULT_WORKSPACE.into()), team.map(str::to_owned));
+    let key = QuotaKey { region: "local".into(), family: None, tier: Tier::Dedicated, workspace, team };
+    ClientCommand::SetQuota { key, allowance }
+}
+
+fn vanished() -> SchedulerError {
+    SchedulerError::Runtime("its task has ended".into())
+}
+
+fn decode<R: DeserializeOwned>(id: &WorkId, result: &ElementResult) -> Result<R, SchedulerError> {
+    let bytes = result
+        .as_ref()
+        .map_err(|failure| SchedulerError::Failed { id: id.clone(), failure: failure.clone() })?;
+    rmp_serde::from_slice(bytes).map_err(|error| SchedulerError::ResultType {
+        id: id.clone(),
+        wanted: std::any::type_name::<R>(),
+        reason: error.to_string(),
+    })
+}
+
+impl Scheduler {
+    /// A scheduler that stores nothing.
+    pub fn in_memory() -> SchedulerBuilder {
+        SchedulerBuilder::default()
+    }
+
+    /// A scheduler whose work and results are in this folder, which is made if it does not exist.
+    #[cfg(feature = "disk")]
+    pub fn at(folder: impl Into<std::path::PathBuf>) -> SchedulerBuilder {
+        let mut builder = SchedulerBuilder::default();
+        builder.folder = Some(folder.into());
+        builder
+    }
+
+    pub(crate) async fn started(
+        inbox: DriverInbox,
+        functions: Arc<FunctionTable>,
+        mut status: watch::Receiver<DriverStatus>,
+        runtime: Handle,
+    ) -> Result<Scheduler, SchedulerError> {
+        let scheduler =
+            Scheduler(Arc::new(SchedulerHandle { inbox, functions, status: status.clone(), runtime }));
+        match status.wait_for(|status| !matches!(status, DriverStatus::Starting)).await.as_deref() {
+            Ok(DriverStatus::Ended(Err(error))) => Err(error.clone()),
+            Ok(_) => Ok(scheduler),
+            Err(_) => Err(vanished()),
+        }
+    }
+
+    /// Queues the work, and returns once that is stored. A change of leader neither fails nor doubles it.
+    pub async fn submit(&self, work: Work) -> Result<WorkId, SchedulerError> {
+        let (id, command) = work.into_command(&self.0.functions)?;
+        self.command(command).await.map(|_| id)
+    }
+
+    /// Waits for the result of the work, whichever process has submitted it. Dropping the future does not cancel the work.
+    pub async fn wait<R: DeserializeOwned>(&self, id: &WorkId) -> Result<R, SchedulerError> {
+        match self.results(id).await?.as_slice() {
+            [only] => decode(id, only),
+            all => Err(SchedulerError::SeveralResults { id: id.clone(), count: all.len() }),
+        }
+    }
+
+    /// Waits for all elements of an array or gang. Each has its result or its error, in the order of their indices.
+    pub async fn wait_all<R: DeserializeOwned>(
+        &self,
+        id: &WorkId,
+    ) -> Result<Vec<Result<R, SchedulerError>>, SchedulerError> {
+        Ok(self.results(id).await?.iter().map(|result| decode(id, result)).collect())
+    }
+
+    async fn results(&self, id: &WorkId) -> Result<Vec<ElementResult>, SchedulerError> {
+        let id = id.clone();
+        self.ask(|driver, responder| driver.wait(id, responder)).await
+    }
+
+    /// Cancels the work, and returns whether it was still open. It has ended when its functions have: `wait` tells when.
+    pub async fn cancel(&self, id: &WorkId) -> Result<bool, SchedulerError> {
+        let which = RunSelector { workspace: DEFAULT_WORKSPACE.into(), run: id.0.clone(), element: None };
+        self.change_work(id, ClientCommand::Cancel(which)).await
+    }
+
+    /// Lets [held](Work::held) work start, and returns whether it was still open.
+    pub async fn release(&self, id: &WorkId) -> Result<bool, SchedulerError> {
+        let command =
+            ClientCommand::Hold { workspace: DEFAULT_WORKSPACE.into(), run: id.0.clone(), held: false };
+        self.change_work(id, command).await
+    }
+
+    async fn change_work(&self, id: &WorkId, command: ClientCommand) -> Result<bool, SchedulerError> {
+        match self.command(command).await {
+            Err(SchedulerError::Refused(Refusal::AlreadyEnded(_))) => Ok(false),
+            Err(SchedulerError::Refused(Refusal::UnknownRun(_))) => {
+                Err(SchedulerError::UnknownWork(id.clone()))
+            }
+            other => other.map(|_| true),
+        }
+    }
+
+    /// How many of the work's elements wait, run and have ended.
+    pub async fn status(&self, id: &WorkId) -> Result<WorkStatus, SchedulerError> {
+        let id = id.clone();
+        self.read(move |driver| {
+            let run = driver.core.state().run(driver.find(&id)?).ok_or(SchedulerError::UnknownWork(id))?;
+            Ok(WorkStatus { counts: run.elements.counts(), ending: run.elements.ending() })
+        })
+        .await
+    }
+
+    /// Why the work waits, and when it should start.
+    pub async fn explain(&self, id: &WorkId) -> Result<WorkExplanation, SchedulerError> {
+        let id = id.clone();
+        let look = move |driver: &EmbeddedDriver| {
+            let run = driver.find(&id)?;
+            Ok((run, Fork::of(&driver.core), driver.ledger.parked.get(&run).cloned()))
+        };
+        let (run, fork, parked) = self.read(look).await?;
+        let advice = self.0.runtime.spawn_blocking(move || forecast::explain(fork, run)).await;
+        let advice = advice.map_err(|error| SchedulerError::Runtime(error.to_string()))?;
+        let sentence = |reason: &Blocker| match (reason, &parked) {
+            (Blocker::Held { .. }, Some(parked)) => parked.clone(),
+            (Blocker::Held { .. }, None) => "it is held; `release` lets it start".to_owned(),
+            _ => without_hint(reason.to_string(), reason.hint().map(|hint| hint.text)),
+        };
+        Ok(WorkExplanation { reasons: advice.reasons.iter().map(sentence).collect(), advice })
+    }
+
+    /// What happens from now on, as this replica learns it.
+    pub fn events(&self) -> WorkEvents {
+        let (reader, events) = WorkEvents::channel();
+        self.0.inbox.run(|driver| driver.readers.0.push(reader));
+        events
+    }
+
+    /// Adds a pool, or changes one. Its source is known only to this process: with peers, or for the next start, give a pool with
+    /// a source to the builder.
+    pub async fn apply_pool(&self, pool: WorkPool) -> Result<(), SchedulerError> {
+        let WorkPool { settings, source } = pool;
+        let source = source.map(|source| (settings.name.to_ascii_lowercase(), source));
+        self.0.inbox.run(|driver| driver.nodes.sources.extend(source));
+        self.command(ClientCommand::ApplyPool(Box::new(settings))).await.map(drop)
+    }
+
+    /// Sets the quota of a team, or without a team the total. `None` as allowance removes it.
+    pub async fn set_quota(
+        &self,
+        team: Option<&str>,
+        allowance: Option<Allowance>,
+    ) -> Result<(), SchedulerError> {
+        self.command(quota_command(team, allowance)).await.map(drop)
+    }
+
+    /// Gives up a replica whose folder is lost. Returns the number with which its successor starts, on an empty folder.
+    pub async fn replace_replica(&self, number: u64) -> Result<u64, SchedulerError> {
+        let replaces = Some(ControllerId(number));
+        match self.command(ClientCommand::AddController { voter: true, replaces }).await? {
+            Outcome::Controller { id } => Ok(id.0),
+            other => {
+                Err(SchedulerError::Replica { number, reason: format!("the leader has answered {other:?}") })
+            }
+        }
+    }
+
+    /// Any command of the core, such as `Retry`, `DeletePool` or `EvictNode`. It is carried out once.
+    pub async fn command(&self, command: ClientCommand) -> Result<Outcome, SchedulerError> {
+        self.ask(|driver, responder| driver.command(command, Some(responder))).await
+    }
+
+    /// A cheap copy of the core's state, with all pools, nodes, quota and work.
+    pub async fn state(&self) -> Result<State, SchedulerError> {
+        self.read(|driver| Ok(driver.core.state().fork())).await
+    }
+
+    /// For a health check: why this scheduler cannot take work now.
+    pub fn health(&self) -> Result<(), SchedulerError> {
+        let is_gone = self.0.status.has_changed().is_err();
+        match &*self.0.status.borrow() {
+            DriverStatus::Ended(ended) => ended.clone().and(Err(SchedulerError::ShutDown)),
+            DriverStatus::Running(health) if !is_gone => health.clone(),
+            DriverStatus::Running(_) | DriverStatus::Starting => Err(vanished()),
+        }
+    }
+
+    /// Waits until the scheduler has stopped, and returns the error if one has stopped it.
+    pub async fn stopped(&self) -> Result<(), SchedulerError> {
+        let mut status = self.0.status.clone();
+        match status.wait_for(|status| matches!(status, DriverStatus::Ended(_))).await.as_deref() {
+            Ok(DriverStatus::Ended(ended)) => ended.clone(),
+            _ => Err(vanished()),
+        }
+    }
+
+    /// Stops the functions that run here, waits for them, and frees folder and port. With a folder their work starts again: on
+    /// another replica, or at the next start. Without one it is lost, and the machines of sources are deleted.
+    pub async fn shutdown(&self) -> Result<(), SchedulerError> {
+        self.0.inbox.run(EmbeddedDriver::close);
+        self.stopped().await
+    }
+
+    async fn ask<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut EmbeddedDriver, Responder<T>) + Send + 'static,
+    ) -> Result<T, SchedulerError> {
+        let (responder, answer) = oneshot::channel();
+        self.0.inbox.run(|driver| job(driver, responder));
+        match answer.await {
+            Ok(answer) => answer,
+            Err(_) => self.stopped().await.and(Err(SchedulerError::ShutDown)),
+        }
+    }
+
+    /// Looks at the driver once it has all that was committed before this call.
+    async fn read<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&EmbeddedDriver) -> Result<T, SchedulerError> + Send + 'static,
+    ) -> Result<T, SchedulerError> {
+        self.ask(|driver, responder| {
+            driver.read(Box::new(|driver| drop(responder.send(driver.and_then(|driver| look(driver))))));
+        })
+        .await
+    }
+}

@@ -1,0 +1,182 @@
+//! A piece of work: the name of a function, its argument, and how it is scheduled.
+
+use crate::error::SchedulerError;
+use crate::function::FunctionTable;
+use crate::{millis, random};
+use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
+use std::fmt;
+use std::time::Duration;
+use tidegate_scheduler::command::{After, ClientCommand, DependsOn, Submit};
+use tidegate_scheduler::ids::ContentId;
+use tidegate_scheduler::job::{Job, JobSettings};
+use tidegate_scheduler::limits::agreed::BODY_BYTES;
+use tidegate_scheduler::policy::Gang;
+use tidegate_scheduler::resources::{Need, Resources};
+use tidegate_scheduler::stored;
+use tidegate_scheduler::time::Millis;
+use tidegate_wire::Digest;
+
+/// Names a piece of work on every replica and after a restart. It is the key of the work, if that has one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct WorkId(pub String);
+
+impl<T: Into<String>> From<T> for WorkId {
+    fn from(text: T) -> WorkId {
+        WorkId(text.into())
+    }
+}
+
+impl fmt::Display for WorkId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.0)
+    }
+}
+
+/// What the log stores as the body of a run.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct WorkBody {
+    pub(crate) function: String,
+    pub(crate) argument: ByteBuf,
+    pub(crate) time_limit: Option<Duration>,
+}
+
+/// A call of a registered function. By default it takes 1 vCPU of the default pool, and is not retried.
+#[must_use]
+#[derive(Debug)]
+pub struct Work {
+    function: String,
+    argument: Result<Vec<u8>, rmp_serde::encode::Error>,
+    time_limit: Option<Duration>,
+    need: Resources,
+    submit: Submit,
+    settings: JobSettings,
+}
+
+impl Work {
+    /// The argument is stored as MessagePack with the names of its fields, in at most 64 KiB.
+    pub fn new(function: impl Into<String>, argument: impl Serialize) -> Work {
+        let name = format!("{:016x}{:016x}", random(), random());
+        Work {
+            function: function.into(),
+            argument: rmp_serde::to_vec_named(&argument),
+            time_limit: None,
+            need: Resources { vcpu: 1, ..Resources::default() },
+            submit: Submit { grace: Millis(0), ..Submit::new(name, Need::WholeNode, ContentId([0; 32])) },
+            settings: JobSettings::default(),
+        }
+    }
+
+    /// Becomes the id. While the work is kept, the same key with the same function and argument adds nothing.
+    pub fn key(mut self, key: impl Into<String>) -> Work {
+        self.submit.name = key.into();
+        self
+    }
+
+    /// The work does not start before [`Scheduler::release`](crate::Scheduler::release).
+    pub fn held(mut self) -> Work {
+        self.settings.starts_held = true;
+        self
+    }
+
+    /// Higher values start first; the default is 50. Up to 37 is the low band, and from 63 on the high one.
+    pub fn priority(mut self, priority: u8) -> Work {
+        self.submit.priority = priority;
+        self
+    }
+
+    /// Teams share a pool fairly. A team is any name, such as that of a user.
+    pub fn team(mut self, team: impl Into<String>) -> Work {
+        self.submit.scheduling.team = Some(team.into());
+        self
+    }
+
+    /// Names the pool, in place of the default one.
+    pub fn pool(mut self, pool: impl Into<String>) -> Work {
+        self.submit.pool = Some(pool.into());
+        self
+    }
+
+    /// The vCPU that each call takes of its node.
+    pub fn vcpu(mut self, vcpu: u32) -> Work {
+        self.need.vcpu = vcpu;
+        self
+    }
+
+    /// The memory that each call takes of its node. It is counted, not enforced.
+    pub fn memory_mib(mut self, memory_mib: u64) -> Work {
+        self.need.memory_mib = memory_mib;
+        self
+    }
+
+    /// The GPUs that each call takes of its node.
+    pub fn gpus(mut self, gpus: u8) -> Work {
+        self.need.gpu_milli = u32::from(gpus) * 1000;
+        self
+    }
+
+    /// Calls the function `count` times, each with its [index](crate::CallContext::index).
+    pub fn array(mut self, count: u32) -> Work {
+        self.submit.count = count;
+        self
+    }
+
+    /// An array whose calls start at once or not at all. If one must start again, all do.
+    pub fn gang(mut self, count: u32) -> Work {
+        self.submit.scheduling.gang = Some(Gang::default());
+        self.array(count)
+    }
+
+    /// How often a call starts again after an error, a panic or its time limit.
+    pub fn retries(mut self, retries: u16) -> Work {
+        self.submit.retries = retries;
+        self
+    }
+
+    /// Starts when the other work has completed, and is cancelled if that does not.
+    pub fn after(mut self, other: &WorkId) -> Work {
+        self.submit.scheduling.after.push(After { run: other.0.clone(), on: DependsOn::Completed });
+        self
+    }
+
+    /// An attempt that runs longer is stopped, and counts as failed.
+    pub fn time_limit(mut self, limit: Duration) -> Work {
+        self.time_limit = Some(limit);
+        self
+    }
+
+    /// How long an async function may go on once it is [asked to stop](crate::CallContext::stopping). The default is 0.
+    pub fn grace(mut self, grace: Duration) -> Work {
+        self.submit.grace = millis(grace);
+        self
+    }
+
+    /// Changes any other setting of the core, such as `max_concurrent` or `expected_time`.
+    pub fn scheduling(mut self, change: impl FnOnce(&mut tidegate_scheduler::job::Scheduling)) -> Work {
+        change(&mut self.submit.scheduling);
+        self
+    }
+
+    /// Refuses work that this program could not run: that is a mistake far more often than a plan.
+    pub(crate) fn into_command(
+        self,
+        functions: &FunctionTable,
+    ) -> Result<(WorkId, ClientCommand), SchedulerError> {
+        let Work { function, argument, time_limit, need, submit, settings } = self;
+        let bad = |reason| SchedulerError::Argument { function: function.clone(), reason };
+        let argument = ByteBuf::from(argument.map_err(|error| bad(error.to_string()))?);
+        let call = WorkBody { function: function.clone(), argument, time_limit };
+        let body = stored::write(&call);
+        if body.len() > BODY_BYTES {
+            let size = body.len();
+            return Err(bad(format!(
+                "it takes {size} bytes of {BODY_BYTES} allowed; store it elsewhere, and pass its address"
+            )));
+        }
+        functions.prepare(&call)?;
+        let digest = ContentId(*Digest::of(&body).as_bytes());
+        let submit = Submit { need: Need::Part(need), digest, body, ..submit };
+        Ok((WorkId(submit.name.clone()), ClientCommand::SubmitJob(Box::new(Job::new(submit, settings)))))
+    }
+}

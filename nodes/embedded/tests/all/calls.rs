@@ -1,0 +1,140 @@
+use crate::support::*;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tidegate_embedded::{CallContext, Ending, Scheduler, Work, WorkEvent, WorkFailure};
+use tokio::sync::{Barrier, Notify};
+
+#[tokio::test]
+async fn errors_panics_and_time_limits_are_retried_and_reach_the_caller() -> Tested {
+    let scheduler = with_functions(Scheduler::in_memory())
+        .function("fails", |until: u32, call: CallContext| async move {
+            if call.attempt < until {
+                Err(format!("attempt {}", call.attempt).into())
+            } else {
+                Ok(call.attempt)
+            }
+        })
+        .function("panics", |list: Vec<u32>, _| async move { Ok(*list.first().expect("no first")) })
+        .blocking_function("large", |size: usize, _| Ok("x".repeat(size)))
+        .start()
+        .await?;
+    assert_eq!(run::<u32>(&scheduler, Work::new("fails", 3).retries(2)).await?, 3);
+    let id = scheduler.submit(Work::new("fails", 3).retries(1)).await?;
+    assert_eq!(failure(&scheduler, &id).await, WorkFailure::Error("attempt 2".into()));
+    let id = scheduler.submit(Work::new("panics", [0; 0])).await?;
+    assert_eq!(failure(&scheduler, &id).await, WorkFailure::Panicked("no first".into()));
+    let id = scheduler.submit(Work::new("first-hangs", ()).time_limit(Duration::from_millis(1))).await?;
+    assert_eq!(failure(&scheduler, &id).await, WorkFailure::TimedOut);
+    assert_error(run::<String>(&scheduler, Work::new("large", 2 << 20)).await, "return its address");
+    Ok(scheduler.health()?)
+}
+
+#[tokio::test]
+async fn mistakes_are_refused_with_what_to_do() -> Tested {
+    let scheduler = with_functions(Scheduler::in_memory()).start().await?;
+    assert_error(scheduler.submit(Work::new("ecoh", 1)).await, "no function `ecoh`");
+    assert_error(scheduler.submit(Work::new("echo", "one")).await, "cannot take the argument");
+    assert_error(scheduler.submit(Work::new("echo", "x".repeat(70_000))).await, "pass its address");
+    assert_error(scheduler.submit(echo(1).gpus(1)).await, "needs 1 GPU");
+    assert_error(scheduler.submit(echo(1).pool("other")).await, "add one with `pool`");
+    assert_error(scheduler.wait::<u64>(&"nothing".into()).await, "there is no work nothing");
+    assert_error(run::<String>(&scheduler, echo(1)).await, "String");
+    assert_error(run::<u64>(&scheduler, echo(1).array(2)).await, "wait_all");
+    assert_error(with_functions(with_functions(Scheduler::in_memory())).start().await, "twice");
+    assert_error(Scheduler::in_memory().quota("a b", Default::default()).start().await, "not a usable team");
+    scheduler.shutdown().await?;
+    assert_error(scheduler.submit(echo(1)).await, "shut down");
+    assert_error(scheduler.health(), "shut down");
+    Ok(())
+}
+
+#[tokio::test]
+async fn held_work_waits_for_its_release_and_a_key_adds_it_once() -> Tested {
+    let scheduler = with_functions(Scheduler::in_memory()).start().await?;
+    let mut events = scheduler.events();
+    let id = scheduler.submit(echo(7).key("order-7").held()).await?;
+    assert_eq!(scheduler.submit(echo(7).key("order-7").held()).await?, id);
+    assert_error(scheduler.submit(echo(8).key("order-7")).await, "choose another key");
+    assert_eq!(scheduler.explain(&id).await?.to_string(), "it is held; `release` lets it start");
+    assert!(scheduler.release(&id).await?);
+    assert_eq!(scheduler.wait::<u64>(&id).await?, 7);
+    assert!(!scheduler.release(&id).await?, "it has ended");
+    scheduler.shutdown().await?;
+    let mut seen = Vec::new();
+    while let Some(event) = events.next().await {
+        seen.extend((!matches!(event, WorkEvent::Node { .. })).then_some(event));
+    }
+    use WorkEvent::{Ended, Started, Submitted};
+    assert!(
+        matches!(seen[..], [Submitted { .. }, Started { .. }, Ended { ending: Ending::Completed, .. }]),
+        "{seen:?}"
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn work_is_cancelled_only_when_its_function_has_ended() -> Tested {
+    let (started, has_ended) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
+    let shared = (started.clone(), has_ended.clone());
+    let blocks = move |(): (), call: CallContext| {
+        shared.0.notify_one();
+        tokio::runtime::Handle::current().block_on(call.stopping());
+        shared.1.store(call.is_stopping(), Ordering::SeqCst);
+        Err::<(), _>("stopped".into())
+    };
+    let scheduler =
+        with_functions(Scheduler::in_memory()).blocking_function("blocks", blocks).limit(2).start().await?;
+    let blocking = scheduler.submit(Work::new("blocks", ())).await?;
+    let running = hanging(&scheduler, |work| work).await?;
+    let dependent = scheduler.submit(echo(1).after(&running)).await?;
+    started.notified().await;
+    assert!(scheduler.cancel(&blocking).await? && scheduler.cancel(&running).await?);
+    for id in [blocking, running, dependent] {
+        assert_eq!(failure(&scheduler, &id).await, WorkFailure::Canceled);
+        assert!(has_ended.load(Ordering::SeqCst));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_array_has_errors_in_place_and_a_gang_starts_again_as_a_whole() -> Tested {
+    let all = Arc::new(Barrier::new(3));
+    let scheduler = Scheduler::in_memory()
+        .function("even", |(): (), call: CallContext| async move {
+            if call.index.is_multiple_of(2) { Ok(call.index) } else { Err("odd".into()) }
+        })
+        .function("meets", move |(): (), call: CallContext| {
+            let all = all.clone();
+            async move {
+                all.wait().await;
+                if (call.index, call.attempt) == (1, 1) { Err("once".into()) } else { Ok(call.attempt) }
+            }
+        })
+        .limit(3)
+        .start()
+        .await?;
+    let values = async |work| -> Result<Vec<Option<u32>>, tidegate_embedded::BoxError> {
+        let id = scheduler.submit(work).await?;
+        Ok(scheduler.wait_all(&id).await?.into_iter().map(Result::ok).collect())
+    };
+    assert_eq!(values(Work::new("meets", ()).gang(3).retries(1)).await?, [Some(2); 3]);
+    assert_eq!(values(Work::new("even", ()).array(4)).await?, [Some(0), None, Some(2), None]);
+    Ok(())
+}
+
+#[test]
+fn a_missing_or_ended_runtime_is_an_error() -> Tested {
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    let outside = std::pin::pin!(Scheduler::in_memory().start()).poll(&mut context);
+    assert!(matches!(outside, std::task::Poll::Ready(Err(_))), "{outside:?}");
+
+    let (first, second) = (tokio::runtime::Runtime::new()?, tokio::runtime::Runtime::new()?);
+    let scheduler = first.block_on(with_functions(Scheduler::in_memory()).start())?;
+    assert_eq!(second.block_on(run::<u64>(&scheduler, echo(1)))?, 1);
+    drop(first);
+    assert_error(scheduler.health(), "tokio runtime");
+    assert_error(second.block_on(scheduler.stopped()), "tokio runtime");
+    assert_error(second.block_on(scheduler.submit(echo(1))), "tokio runtime");
+    Ok(())
+}

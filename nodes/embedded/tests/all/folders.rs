@@ -1,0 +1,93 @@
+use crate::support::*;
+use std::time::Duration;
+use tidegate_disk::{DataFolder, DurableLog, LogOptions};
+use tidegate_embedded::tidegate_scheduler::consensus::{EntryKind, HardState, LogEntry, Persist};
+use tidegate_embedded::{Scheduler, Work};
+
+#[tokio::test]
+async fn work_results_and_keys_survive_restarts_and_snapshots_stay_bounded() -> Tested {
+    let folder = tempfile::tempdir()?;
+    let start = || with_functions(Scheduler::at(folder.path())).limit(2).keep(5, Duration::MAX).start();
+    let scheduler = start().await?;
+    assert_error(start().await, "is in use");
+    let interrupted = hanging(&scheduler, |work| work).await?;
+    let held = scheduler.submit(echo(1000).held()).await?;
+    for number in 0..120 {
+        assert_eq!(run::<u64>(&scheduler, echo(number).key(format!("n{number}"))).await?, number);
+    }
+    scheduler.shutdown().await?;
+    assert_eq!(std::fs::read_dir(folder.path().join("snapshots"))?.count(), 2);
+
+    let scheduler = start().await?;
+    assert_eq!(scheduler.wait::<u64>(&"n119".into()).await?, 119);
+    assert_error(scheduler.submit(echo(0).key("n119")).await, "another key");
+    assert_error(scheduler.wait::<u64>(&"n0".into()).await, "was removed");
+    assert_eq!(scheduler.wait::<u32>(&interrupted).await?, 2);
+    scheduler.release(&held).await?;
+    assert_eq!(scheduler.wait::<u64>(&held).await?, 1000);
+    Ok(())
+}
+
+#[tokio::test]
+async fn work_that_cannot_be_read_waits_for_a_program_that_can() -> Tested {
+    let folder = tempfile::tempdir()?;
+    let builder = || with_functions(Scheduler::at(folder.path())).limit(1);
+    let original = || builder().function("greet", |name: String, _| async move { Ok(name) });
+    let scheduler = original().start().await?;
+    let id = scheduler.submit(Work::new("greet", "Ada").held()).await?;
+    scheduler.shutdown().await?;
+
+    // More starts than a run may lose attempts.
+    for start in 0..11 {
+        let scheduler =
+            builder().function("greet", |number: u64, _| async move { Ok(number) }).start().await?;
+        if start == 0 {
+            scheduler.release(&id).await?;
+        }
+        until_explained(&scheduler, &id, "function `greet` cannot take the argument").await;
+        assert_eq!(run::<u64>(&scheduler, echo(1)).await?, 1);
+        scheduler.shutdown().await?;
+    }
+    assert_eq!(original().start().await?.wait::<String>(&id).await?, "Ada");
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_unknown_entry_or_a_lost_part_of_the_folder_stops_the_start() -> Tested {
+    let folder = tempfile::tempdir()?;
+    let start = || Scheduler::at(folder.path()).start();
+    start().await?.shutdown().await?;
+    let options = LogOptions { reserve_bytes: 1 << 20, ..LogOptions::default() };
+    let (mut log, found) = DurableLog::open(&DataFolder::open(folder.path())?, options)?;
+    let (index, term) = (found.last_index + 1, found.hard_state.term);
+    let entries =
+        vec![LogEntry { index, term, kind: EntryKind::Commands, data: b"of a later release".to_vec() }];
+    let hard_state = Some(HardState { commit: index, ..found.hard_state });
+    log.append(&[Persist { number: 1, hard_state, snapshot: None, entries, must_sync: true }])?;
+    drop(log);
+    assert_error(start().await, &format!("entry {index} of the log cannot be read"));
+    std::fs::remove_dir_all(folder.path().join("log"))?;
+    assert_error(start().await, "has lost its log");
+    Ok(())
+}
+
+#[test]
+fn a_function_that_blocks_every_thread_of_the_runtime_delays_no_write() -> Tested {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).enable_all().build()?;
+    let (folder, (unblock, blocked)) = (tempfile::tempdir()?, std::sync::mpsc::channel::<()>());
+    let blocked = std::sync::Mutex::new(blocked);
+    let blocks = move |(): (), call: tidegate_embedded::CallContext| {
+        blocked.lock().unwrap().recv()?;
+        Ok(call.attempt)
+    };
+    runtime.block_on(async {
+        let builder = with_functions(Scheduler::at(folder.path())).blocking_function("blocks", blocks);
+        let scheduler = builder.limit(2).start().await?;
+        let id = scheduler.submit(Work::new("blocks", ())).await?;
+        assert_eq!(run::<u64>(&scheduler, echo(1)).await?, 1);
+        unblock.send(())?;
+        assert_eq!(scheduler.wait::<u32>(&id).await?, 1);
+        Ok(scheduler.shutdown().await?)
+    })
+}

@@ -1,0 +1,146 @@
+use crate::support::*;
+use std::time::Duration;
+use tempfile::TempDir;
+use tidegate_embedded::{BoxError, CallContext, ReplicaSet, Scheduler, SchedulerBuilder, Work, WorkEvent};
+use tokio::sync::mpsc::unbounded_channel;
+
+/// The folders and addresses of three replicas.
+struct ThreeFolders {
+    root: TempDir,
+    port: u16,
+    lost_after: Duration,
+}
+
+impl ThreeFolders {
+    fn new(port: u16) -> std::io::Result<ThreeFolders> {
+        Ok(ThreeFolders { root: tempfile::tempdir()?, port, lost_after: Duration::from_secs(60) })
+    }
+
+    fn peers(&self, number: u64) -> ReplicaSet {
+        ReplicaSet::new(number, addresses(self.port), SECRET).lost_after(self.lost_after)
+    }
+
+    fn replica(&self, number: u64) -> SchedulerBuilder {
+        let builder = Scheduler::at(self.root.path().join(number.to_string())).with_peers(self.peers(number));
+        with_functions(builder).limit(3).keep(100, Duration::MAX)
+    }
+
+    async fn start(&self, number: u64) -> Result<Scheduler, BoxError> {
+        Ok(self.replica(number).start().await?)
+    }
+}
+
+#[tokio::test]
+async fn all_replicas_return_on_new_ports_and_a_late_one_gets_results_by_a_snapshot() -> Tested {
+    let mut folders = ThreeFolders::new(19_000)?;
+    let (one, two) = (folders.start(1).await?, folders.start(2).await?);
+    let held = two.submit(echo(1000).held()).await?;
+    for number in 0..45 {
+        one.submit(echo(number).key(format!("n{number}"))).await?;
+        assert_eq!(two.wait::<u64>(&format!("n{number}").into()).await?, number);
+    }
+    tokio::try_join!(one.shutdown(), two.shutdown())?;
+
+    folders.port += 3;
+    let three = folders.start(3).await?;
+    let mut events = three.events();
+    let _others = (folders.start(1).await?, folders.start(2).await?);
+    assert_eq!(three.wait::<u64>(&"n0".into()).await?, 0);
+    assert_eq!(events.next().await, Some(WorkEvent::Missed));
+    three.release(&held).await?;
+    assert_eq!(three.wait::<u64>(&held).await?, 1000);
+    assert!(
+        rustls::crypto::CryptoProvider::get_default().is_none(),
+        "the program's choice of TLS stays open"
+    );
+    Ok(())
+}
+
+#[test]
+fn the_calls_of_a_dead_replica_start_elsewhere_and_one_without_a_majority_stops_its_own() -> Tested {
+    let folders = ThreeFolders { lost_after: Duration::from_secs(3), ..ThreeFolders::new(19_010)? };
+    let (started, mut starts) = unbounded_channel();
+    let runtime = tokio::runtime::Runtime::new()?;
+    let mut replicas = std::collections::BTreeMap::new();
+    for number in 1..=3 {
+        let (own, started) = (tokio::runtime::Runtime::new()?, started.clone());
+        let stays = move |(): (), _| {
+            let (dropped, is_dropped) = tokio::sync::oneshot::channel::<()>();
+            let sent = started.send((number, is_dropped));
+            async move {
+                let _kept = (dropped, sent?);
+                Ok(std::future::pending::<()>().await)
+            }
+        };
+        let scheduler = own.block_on(folders.replica(number).function("stays", stays).start())?;
+        replicas.insert(number, (own, scheduler));
+    }
+    runtime.block_on(replicas[&1].1.submit(Work::new("stays", ())))?;
+    let mut next_start = || runtime.block_on(starts.recv()).expect("a sender is left");
+    let (dead, _) = next_start();
+    let mut events = replicas[&(dead % 3 + 1)].1.events();
+    // The end of its runtime gives a replica no chance to tell the others.
+    drop(replicas.remove(&dead));
+    let (heir, is_dropped) = std::iter::repeat_with(next_start).find(|(number, _)| *number != dead).unwrap();
+    runtime.block_on(async {
+        let is_loss = |reason: &str| reason.contains(&format!("replica {dead} has stopped, or was silent"));
+        while !matches!(events.next().await.unwrap(), WorkEvent::Requeued { reason, .. } if is_loss(&reason))
+        {
+        }
+    });
+
+    replicas.retain(|number, _| *number == heir);
+    assert!(runtime.block_on(is_dropped).is_err(), "the function's future is dropped");
+    runtime.block_on(until(async || replicas[&heir].1.health().is_err()));
+    assert_error(replicas[&heir].1.health(), "no majority");
+    Ok(())
+}
+
+#[tokio::test]
+async fn work_finds_the_one_replica_that_knows_its_function() -> Tested {
+    let folders = ThreeFolders::new(19_020)?;
+    let (one, _two) = (folders.start(1).await?, folders.start(2).await?);
+    run::<u64>(&one, echo(1)).await?;
+    let newer = folders.replica(3).function("new", |(): (), call: CallContext| async move { Ok(call.index) });
+    let three = newer.start().await?;
+    let id = three.submit(Work::new("new", ()).array(6)).await?;
+    let results: Result<Vec<u32>, _> = one.wait_all(&id).await?.into_iter().collect();
+    assert_eq!(results?, [0, 1, 2, 3, 4, 5]);
+    Ok(three.health()?)
+}
+
+#[tokio::test]
+async fn a_replica_that_has_lost_its_folder_is_refused_and_can_be_replaced() -> Tested {
+    let folders = ThreeFolders::new(19_030)?;
+    let (one, three) = (folders.start(1).await?, folders.start(3).await?);
+    let id = three.submit(echo(7)).await?;
+    let two = folders.start(2).await?;
+    two.wait::<u64>(&id).await?;
+    three.shutdown().await?;
+    std::fs::remove_dir_all(folders.root.path().join("3"))?;
+    let refused = async { folders.replica(3).start().await?.stopped().await };
+    assert_error(refused.await, "`replace_replica`");
+
+    let number = one.replace_replica(3).await?;
+    let peers = folders.peers(number).listen(addresses(folders.port).remove(2));
+    let successor = folders.replica(number).with_peers(peers).start().await?;
+    assert_eq!(successor.wait::<u64>(&id).await?, 7);
+    until(async || successor.state().await.is_ok_and(|state| state.controllers().count() == 3)).await;
+    one.shutdown().await?;
+    assert_eq!(run::<u64>(&successor, echo(8)).await?, 8);
+    Ok(())
+}
+
+#[tokio::test]
+async fn wrong_settings_of_replicas_are_refused() -> Tested {
+    let folders = ThreeFolders::new(19_040)?;
+    let with = |peers| folders.replica(1).with_peers(peers).start();
+    assert_error(with(ReplicaSet::new(1, addresses(19_040), "password")).await, "openssl rand");
+    assert_error(with(ReplicaSet::new(1, ["localhost"], SECRET)).await, "host:port");
+    assert_error(with(folders.peers(4)).await, "only 3 addresses");
+    assert_error(Scheduler::in_memory().with_peers(folders.peers(1)).start().await, "Scheduler::at");
+    folders.start(1).await?.shutdown().await?;
+    assert_error(with(folders.peers(2)).await, "is that of replica 1 of 3, not 2 of 3");
+    assert_error(Scheduler::at(folders.root.path().join("1")).start().await, "not 1 of 1");
+    Ok(())
+}

@@ -1,0 +1,80 @@
+use std::time::Duration;
+use tidegate_embedded::{
+    BoxError, CallContext, Scheduler, SchedulerBuilder, SchedulerError, Work, WorkEvent, WorkEvents,
+    WorkFailure, WorkId,
+};
+
+pub(crate) type Tested = Result<(), BoxError>;
+
+/// Registers `echo`, and `first-hangs`, which returns the number of any later attempt.
+pub(crate) fn with_functions(builder: SchedulerBuilder) -> SchedulerBuilder {
+    builder.function("echo", |number: u64, _| async move { Ok(number) }).function("first-hangs", first_hangs)
+}
+
+async fn first_hangs((): (), call: CallContext) -> Result<u32, BoxError> {
+    if call.attempt == 1 {
+        std::future::pending::<()>().await;
+    }
+    Ok(call.attempt)
+}
+
+pub(crate) fn echo(number: u64) -> Work {
+    Work::new("echo", number)
+}
+
+pub(crate) async fn run<R: serde::de::DeserializeOwned>(
+    scheduler: &Scheduler,
+    work: Work,
+) -> Result<R, SchedulerError> {
+    scheduler.wait(&scheduler.submit(work).await?).await
+}
+
+pub(crate) async fn failure(scheduler: &Scheduler, id: &WorkId) -> WorkFailure {
+    match scheduler.wait::<u32>(id).await {
+        Err(SchedulerError::Failed { failure, .. }) => failure,
+        other => panic!("{id} has not failed: {other:?}"),
+    }
+}
+
+pub(crate) async fn next_start(events: &mut WorkEvents) -> WorkId {
+    loop {
+        if let WorkEvent::Started { id, .. } = events.next().await.expect("the scheduler runs") {
+            return id;
+        }
+    }
+}
+
+/// Submits `first-hangs`, and waits for its start.
+pub(crate) async fn hanging(
+    scheduler: &Scheduler,
+    change: impl FnOnce(Work) -> Work,
+) -> Result<WorkId, BoxError> {
+    let mut events = scheduler.events();
+    let id = scheduler.submit(change(Work::new("first-hangs", ()))).await?;
+    while next_start(&mut events).await != id {}
+    Ok(id)
+}
+
+pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
+    while !holds().await {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+pub(crate) async fn until_explained(scheduler: &Scheduler, id: &WorkId, part: &str) {
+    until(async || scheduler.explain(id).await.is_ok_and(|why| why.to_string().contains(part))).await;
+}
+
+/// Three addresses from `port` on. Each test process has a loopback address of its own, so ports stay free over a restart.
+pub(crate) fn addresses(port: u16) -> Vec<String> {
+    let [_, a, b, c] = std::process::id().to_be_bytes();
+    (port..port + 3).map(|port| format!("127.{}.{b}.{c}:{port}", a + 128)).collect()
+}
+
+pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
+
+#[track_caller]
+pub(crate) fn assert_error<T: std::fmt::Debug>(result: Result<T, SchedulerError>, part: &str) {
+    let text = result.expect_err(part).to_string();
+    assert!(text.contains(part) && !text.contains("tidegate "), "{text}");
+}
