@@ -72,7 +72,8 @@ fn one_file_of_the_core_knows_the_command_line() {
 fn each_library_is_named_only_in_its_folders() {
     let owners: [(&[&str], &[&str]); 4] = [
         (&["raft::", "raft_proto::", "eraftpb::"], &["scheduler/src/consensus/"]),
-        (&["quinn::", "quinn_proto::", "rustls::"], &["transport/"]),
+        // The tests of the embedded scheduler check that it installs no TLS provider.
+        (&["quinn::", "quinn_proto::", "rustls::"], &["transport/", "nodes/embedded/tests/"]),
         (
             &["actix::", "actix_rt::", "dashmap::"],
             &[

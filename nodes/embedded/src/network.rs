@@ -85,7 +85,7 @@ impl ReplicaSet {
         let member = Member { id: self.number, founders: (1..=self.addresses.len() as u64).collect() };
         let OpenFolder { mut parts, identity, snapshots } =
             storage::open(folder, member, inbox.clone()).await?;
-        let network = Arc::new(ReplicaNetwork {
+        let network = Arc::new(ReplicaMesh {
             number: self.number,
             identity: Mutex::new(identity),
             links: Mutex::default(),
@@ -102,8 +102,8 @@ impl ReplicaSet {
         parts.lost_after = millis(self.lost_after);
         parts.closers.push(Box::pin(async move {
             tasks.shutdown().await;
-            // A peer that is not told notices the silence.
-            drop(tokio::time::timeout(Duration::from_secs(1), endpoint.close("the replica stops")).await);
+            // Closed connections keep the socket for some round trips, which are long on a busy machine.
+            drop(tokio::time::timeout(Duration::from_secs(10), endpoint.close("the replica stops")).await);
         }));
         Ok(parts)
     }
@@ -170,7 +170,7 @@ struct ReplicaGreeting {
     supports: u32,
 }
 
-struct ReplicaNetwork {
+struct ReplicaMesh {
     number: u64,
     identity: Mutex<ReplicaIdentity>,
     /// Each replica dials every other, and the newest link serves. So one that returns is reached as soon as it has dialled.
@@ -179,7 +179,7 @@ struct ReplicaNetwork {
     inbox: DriverInbox,
 }
 
-impl ReplicaNetwork {
+impl ReplicaMesh {
     async fn accept(self: Arc<Self>, endpoint: Endpoint) {
         let mut links = JoinSet::new();
         while let Some(accepted) = endpoint.accept().await {
@@ -325,7 +325,7 @@ impl ReplicaNetwork {
     }
 }
 
-impl ReplicaLinks for Arc<ReplicaNetwork> {
+impl ReplicaLinks for Arc<ReplicaMesh> {
     fn raft(&self, to: u64, message: &PeerMessage) {
         if self.link(to).is_none_or(|link| link.try_send(MessageClass::Consensus, message).is_err()) {
             self.inbox.step(Input::PeerUnreachable { peer: to });

@@ -144,3 +144,22 @@ async fn wrong_settings_of_replicas_are_refused() -> Tested {
     assert_error(Scheduler::at(folders.root.path().join("1")).start().await, "not 1 of 1");
     Ok(())
 }
+
+#[tokio::test]
+async fn only_the_same_secret_opens_a_link() -> Tested {
+    use tidegate_transport::tls::{ClusterCa, PeerRole};
+    use tidegate_transport::{config::Config, endpoint::Endpoint, error::ConnectError};
+    let folders = ThreeFolders::new(19_070)?;
+    let (_one, all) = (folders.start(1).await?, addresses(folders.port));
+    let dial = async |secret: &str, from: &str| -> Result<_, BoxError> {
+        let authority = ClusterCa::of_secret("embedded-3", secret.as_bytes())?;
+        let identity = authority.issue(PeerRole::Controller, "2", Duration::MAX)?;
+        let config = Config { protocol_min: 1, ..Config::default() };
+        let endpoint = Endpoint::bind(from.parse()?, &identity, authority.cert(), config)?;
+        Ok(endpoint.connect(all[0].parse()?, PeerRole::Controller).await.map(drop))
+    };
+    dial(SECRET, &all[1]).await??;
+    let refused = dial(&SECRET.to_uppercase(), &all[2]).await?;
+    assert!(matches!(refused, Err(ConnectError::Refused { .. })), "{refused:?}");
+    Ok(())
+}
