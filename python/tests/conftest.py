@@ -1,0 +1,44 @@
+"""A real server for the tests. `TIDEGATE_BIN` names the program; without it, that of the installed package is used."""
+
+import os
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+import tidegate
+
+
+@pytest.fixture(scope="session", autouse=True)
+def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """Hides the contexts and the cluster of the user from all tests."""
+    folder = tmp_path_factory.mktemp("home")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TIDEGATE_BIN", tidegate.program())
+        for name in list(os.environ):
+            if name.startswith(("TIDEGATE_", "XDG_")) and name != "TIDEGATE_BIN":
+                patch.delenv(name)
+        patch.setenv("HOME", str(folder))
+        yield folder
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The current folder of a test, which is empty."""
+    (tmp_path / "project").mkdir()
+    monkeypatch.chdir(tmp_path / "project")
+    return tmp_path / "project"
+
+
+@pytest.fixture(scope="session")
+def client(home: Path) -> Iterator[tidegate.LocalServer]:
+    """The server that tests share. `tidegate.Client()` uses it too."""
+    with tidegate.up() as server:
+        yield server
+
+
+def until(is_reached: Callable[[], object]) -> None:
+    """Waits for a state. The time limit of the test ends a wait in vain."""
+    while not is_reached():
+        time.sleep(0.02)

@@ -1,0 +1,273 @@
+"""Sends a request to the controllers of a cluster until one of them answers."""
+
+import itertools
+import json
+import os
+import ssl
+import time
+import uuid
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from contextlib import aclosing, suppress
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+import httpx
+
+from ._display import Table
+from ._modes import Awaiting, Blocking
+from ._program import log, run_program
+from ._trust import trust
+from .errors import Refused, Unreachable, UsageError
+
+#: Seconds for which servers are tried that have never accepted a connection: probably none is running.
+START_SECONDS = 3
+#: Seconds that one of several servers may take to answer, and the only one. They double with each round.
+ANSWER_SECONDS, ANSWER_SECONDS_ALONE = 5, 60
+#: The server sends something at least this often in a stream of events.
+KEEP_ALIVE_SECONDS = 15
+
+
+def segment(name: str) -> str:
+    """A name as a part of a path."""
+    if name in ("", ".", ".."):
+        raise UsageError(f"{name!r} is not a name")
+    return quote(name, safe="")
+
+
+class Link:
+    """The way to one cluster. Threads and tasks may share it."""
+
+    def __init__(
+        self,
+        mode: Blocking | Awaiting,
+        server: str | None,
+        token: str | None,
+        context: str | None,
+        workspace: str | None,
+        retry_for: float,
+    ) -> None:
+        self.mode, self.retry_for = mode, retry_for
+        self.workspace = workspace or os.environ.get("TIDEGATE_WORKSPACE")
+        self.servers: list[str] = []
+        #: Why no request can succeed any more.
+        self.ended: str | None = None
+        self._token, self._at, self._had_contact = token, 0, False
+        self._options = [f"--{key}={value}" for key, value in [("server", server), ("context", context)] if value]
+        self._environment = dict(os.environ) | ({"TIDEGATE_TOKEN": token} if token else {})
+        self._context: str | None = None
+        self._authority: str | None = None
+        self._learns = False
+        self._restored: dict[str, str] = {}
+        self._pool: tuple[object, Any] = (None, None)
+        if server and token and not context and all(url.startswith("http://") for url in server.split(",")):
+            self.servers = [url.strip().rstrip("/") for url in server.split(",")]
+
+    async def _look_up(self) -> None:
+        """Lets the program choose the cluster, so that commands and this client always agree."""
+        if self.servers:
+            found = await self.program(["context", "export"])
+        else:
+            found = await run_program(self.mode, [*self._options, "context", "export"], self._environment)
+            self._token = self._token or found.get("token")
+        self._context = found.get("context") if self._token == found.get("token") else None
+        self._authority = found.get("authority")
+        self._learns = bool(self._context and self._authority)
+        self.servers = found["servers"]
+
+    async def variables(self) -> dict[str, str]:
+        """The environment variables with which a command uses the same cluster."""
+        if self.ended:
+            raise Unreachable(self.ended)
+        if not self.servers:
+            await self._look_up()
+        at = self._at % len(self.servers)
+        named = {"SERVER": ",".join(self.servers[at:] + self.servers[:at]), "TOKEN": self._token, "WORKSPACE": self.workspace}
+        return {f"TIDEGATE_{key}": value for key, value in named.items() if value}
+
+    async def program(self, arguments: Sequence[str], **how: Any) -> Any:
+        """Runs a command against this cluster. The token is not in its arguments, which other users can see."""
+        chosen = await self.variables()
+        environment = {key: value for key, value in os.environ.items() if key not in ("TIDEGATE_CONTEXT", "TIDEGATE_WORKSPACE")}
+        options = [f"--context={self._context}"] if self._context else []
+        return await run_program(self.mode, [*options, *arguments], environment | chosen, **how)
+
+    async def endpoint(self) -> tuple[str, dict[str, str], ssl.SSLContext | None]:
+        """The URL of a controller that answers now, with the headers and the TLS for a connection of one's own."""
+        response, _ = await self.send("GET", "/whoami")
+        url = str(response.url).partition("/api/")[0]
+        return url, {"Authorization": f"Bearer {self._token}"}, trust(self._authority) if url.startswith("https:") else None
+
+    def _http(self) -> Any:
+        owner, (made_for, http) = (self.mode.owner(), self._authority), self._pool
+        if made_for != owner:
+            # Loading this machine's certificates takes long. A context without any trusts no server.
+            is_plain = all(url.startswith("http://") for url in self.servers)
+            verify = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if is_plain else trust(self._authority)
+            # The server closes a connection that is idle for five seconds.
+            limits = httpx.Limits(max_connections=None, max_keepalive_connections=20, keepalive_expiry=4)
+            http = self.mode.http(verify=verify, trust_env=False, limits=limits)
+            self._pool = owner, http
+        return http
+
+    async def close(self) -> None:
+        (made_for, http), self._pool = self._pool, (None, None)
+        if made_for == (self.mode.owner(), self._authority):
+            await self.mode.close(http)
+
+    async def send(
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, object] | None = None,
+        body: object = None,
+        *,
+        content: bytes | Path | None = None,
+        headers: Mapping[str, str] | None = None,
+        held: float = 0,
+        retry_for: float | None = None,
+        read: bool = True,
+    ) -> tuple[httpx.Response, bytes]:
+        """Returns a successful answer, with its body if it is to be `read`. The server may hold the request for `held` seconds."""
+        await self.variables()
+        sent = httpx.Headers({"Authorization": f"Bearer {self._token}"} if self._token else {})
+        if method not in ("GET", "HEAD"):
+            # All tries have the same key, so the change is made once.
+            sent["Idempotency-Key"] = uuid.uuid4().hex
+        if isinstance(content, Path):
+            sent["Content-Length"] = str(content.stat().st_size)
+        sent.update(headers)
+        given = {"workspace": self.workspace, **(query or {})}
+        params: Any = {key: value for key, value in given.items() if value is not None}
+        path = path if path.startswith(("/api/", "/openapi.json")) else "/api/v1" + path
+        failing_since, refusals, is_reported, is_renewed = None, 0, False, False
+        for tries in itertools.count(1):
+            at, count = self._at, len(self.servers)
+            server, rounds = self.servers[at % count], min((tries - 1) // count, 6)
+            seconds = (ANSWER_SECONDS if count > 1 else ANSWER_SECONDS_ALONE) * 2**rounds
+            sent.update({"Tidegate-Controllers": "?", **self._restored} if self._learns else {})
+            http = self._http()
+            source = self.mode.file(content) if isinstance(content, Path) else content
+            timeout = httpx.Timeout(3 * seconds, connect=ANSWER_SECONDS, read=seconds + held)
+            request = http.build_request(
+                method, server + path, params=params, json=body, content=source, headers=sent, timeout=timeout
+            )
+            pause = min(0.05 * 2**rounds, 0.8)
+            try:
+                response = await self.mode.send(http, request)
+                self._had_contact = True
+                answer = b"".join([piece async for piece in self._body(response)]) if read or not response.is_success else b""
+            except httpx.TransportError as error:
+                reason = f"{server}: {str(error) or type(error).__name__}"
+                if _is_untrusted(error) and tries % count == 0:
+                    if is_renewed or not self._authority:
+                        raise Unreachable(f"{reason}; `tidegate login {server}` lets this machine trust the cluster") from error
+                    # The program follows a renewal of the CA, which the former CA confirms.
+                    await self._look_up()
+                    is_renewed = True
+            else:
+                if response.is_success:
+                    self._learn(response.headers)
+                    return response, answer
+                refusal = _refusal(server, response, answer)
+                # Such a server takes no more changes, but another one may.
+                is_closed = response.status_code == 507 or (refusal.kind == "unavailable" and method != "GET")
+                refusals += is_closed
+                is_temporary = response.status_code in (502, 504) or "Retry-After" in response.headers
+                if refusals >= count or not (is_closed or is_temporary):
+                    raise refusal
+                reason = str(refusal)
+                with suppress(ValueError):
+                    pause = float(response.headers.get("Retry-After", 1)) if response.status_code == 429 else pause
+            self._at = at + 1 if self._at == at else self._at
+            failing_since = failing_since or time.monotonic()
+            if tries % count == 0:
+                failing = time.monotonic() - failing_since
+                limit = self.retry_for if retry_for is None else min(retry_for, self.retry_for)
+                if self.ended or failing >= (limit if self._had_contact else min(limit, START_SECONDS)):
+                    advice = "`tidegate status` checks the cluster, and `tidegate.up()` starts a server for this program"
+                    raise Unreachable(self.ended or f"no answer from {', '.join(self.servers)} ({reason}); {advice}")
+                if failing > START_SECONDS and not is_reported:
+                    log.warning("%s; trying again for up to %.0f s", reason, limit)
+                    is_reported = True
+                await self.mode.sleep(pause)
+        raise AssertionError("the tries do not end")
+
+    async def _body(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
+        try:
+            async with aclosing(self.mode.body(response)) as pieces:
+                async for piece in pieces:
+                    yield piece
+        finally:
+            await self.mode.close(response)
+
+    def _learn(self, headers: httpx.Headers) -> None:
+        """Notes the other controllers, and the latest restore: the cluster from before it must not answer."""
+        if self._learns:
+            others = [url for url in headers.get("Tidegate-Controllers", "").split(",") if url.startswith("https://")]
+            self.servers = list(dict.fromkeys(self.servers + others))
+            if restored := headers.get("Tidegate-Restored"):
+                self._restored = {"Tidegate-Restored": restored}
+
+    async def ask(self, method: str, path: str, query: Mapping[str, object] | None = None, body: object = None, **how: Any) -> Any:
+        """The JSON of an answer; `None` if it is empty."""
+        response, answer = await self.send(method, path, query, body, **how)
+        try:
+            return json.loads(answer or "null")
+        except ValueError:
+            raise UsageError(f"{response.url} has not answered with JSON, but with {answer[:100]!r}") from None
+
+    async def table(
+        self, path: str, columns: str, query: Mapping[str, object] | None = None, limit: int | None = None
+    ) -> Table[Any]:
+        """The items of all pages of a list, or its first `limit` ones."""
+        table: Table[Any] = Table(columns=columns.split())
+        cursor = None
+        while limit is None or len(table) < limit:
+            size = {} if limit is None else {"limit": min(limit - len(table), 1000)}
+            page = await self.ask("GET", path, {**(query or {}), **size, "cursor": cursor})
+            table += page["items"]
+            if not (cursor := page.get("next_cursor")):
+                break
+        table.has_more = bool(cursor)
+        return table
+
+    async def events(self, path: str, query: Mapping[str, object]) -> AsyncGenerator[tuple[str, Any], None]:
+        """The kinds and data of server-sent events, up to `end`. A stream that breaks off goes on after its last event."""
+        headers, empty = {"Accept": "text/event-stream"}, 0
+        while empty < 20:
+            response, _ = await self.send("GET", path, query, headers=headers, held=KEEP_ALIVE_SECONDS, read=False)
+            rest, empty = b"", empty + 1
+            with suppress(httpx.TransportError):
+                async with aclosing(self._body(response)) as pieces:
+                    async for piece in pieces:
+                        *events, rest = (rest + piece).split(b"\n\n")
+                        for event in events:
+                            empty = 0
+                            fields = dict(line.partition(": ")[::2] for line in event.decode().split("\n"))
+                            if "id" in fields:
+                                headers["Last-Event-ID"] = fields["id"]
+                            if fields.get("event") == "end":
+                                return
+                            if "data" in fields:
+                                yield fields["event"], json.loads(fields["data"])
+            if response.status_code == 204:
+                return
+            await self.mode.sleep(0.2)
+        raise Unreachable(f"the stream of {path} breaks off again and again; `tidegate doctor` checks the cluster")
+
+
+def _is_untrusted(error: BaseException | None) -> bool:
+    return error is not None and (
+        isinstance(error, ssl.SSLCertVerificationError) or _is_untrusted(error.__cause__ or error.__context__)
+    )
+
+
+def _refusal(server: str, response: httpx.Response, answer: bytes) -> Refused:
+    with suppress(ValueError, KeyError, TypeError):
+        problem = json.loads(answer)
+        return Refused(problem["detail"], problem)
+    detail = f"{server} has answered {response.status_code} {response.reason_phrase}: {answer[:500].decode(errors='replace')}"
+    return Refused(
+        detail, {"type": "about:blank", "title": response.reason_phrase, "status": response.status_code, "detail": detail}
+    )

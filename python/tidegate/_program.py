@@ -1,0 +1,99 @@
+"""Finds and runs the program `tidegate`, which reads job files and contexts, and packs and unpacks folders."""
+
+import importlib.metadata
+import json
+import logging
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from ._display import ProgressBar
+from ._modes import Awaiting, Blocking
+from .errors import Refused, Unreachable, UsageError
+
+log = logging.getLogger("tidegate")
+
+
+def program() -> str:
+    """The path of the program: `TIDEGATE_BIN`, the one that was installed with this package, or the one in `PATH`."""
+    found = os.environ.get("TIDEGATE_BIN") or _installed() or shutil.which("tidegate")
+    if not found:
+        raise UsageError("the program `tidegate` is missing; install the wheel again, or set TIDEGATE_BIN to its path")
+    return os.path.abspath(shutil.which(found) or found)
+
+
+@cache
+def _installed() -> str | None:
+    packages = Path(__file__).parent.parent
+    # The installer has recorded where it put the program. Only `pip install --target` moves it afterwards.
+    places = [packages / "bin/tidegate"]
+    for package in importlib.metadata.distributions(name="tidegate", path=[str(packages)]):
+        places += [packages / file for file in package.files or [] if file.name == "tidegate"]
+    return next((str(place.resolve()) for place in places if place.is_file()), None)
+
+
+async def run_program(
+    mode: Blocking | Awaiting,
+    arguments: Sequence[str],
+    environment: Mapping[str, str],
+    *,
+    stdin: bytes = b"",
+    folder: str | os.PathLike[str] | None = None,
+    progress: bool | None = None,
+) -> Any:
+    """Returns what a command prints as JSON. Its messages go to the logger, or into the error."""
+    # The program shows the progress of a transfer only to a terminal.
+    ours, theirs = os.openpty()
+    os.set_blocking(ours, False)
+    with (
+        open(ours, "rb", buffering=0) as terminal,
+        open(theirs, "wb") as stderr,
+        tempfile.TemporaryFile() as given,
+        tempfile.TemporaryFile() as printed,
+        ProgressBar(progress) as bar,
+    ):
+        given.write(stdin)
+        given.seek(0)
+        command, variables = [program(), "--output=json", *arguments], {**environment, "NO_COLOR": "1", "TERM": "xterm"}
+        try:
+            process = subprocess.Popen(command, stdin=given, stdout=printed, stderr=stderr, cwd=folder, env=variables)
+        except OSError as error:
+            raise UsageError(f"cannot start {command[0]}: {error}") from error
+        said, pause = b"", 0.001
+        try:
+            while True:
+                code = process.poll()
+                while piece := terminal.read(1 << 16):
+                    said += piece
+                if code is not None:
+                    break
+                if frame := _visible(said.rpartition(b"\n")[2]):
+                    drawn = re.search("[█░]+", frame)
+                    bar.show(re.sub(" *[█░]+", "", frame), drawn[0].count("█") / len(drawn[0]) if drawn else None)
+                await mode.sleep(pause := min(pause * 1.2, 0.1))
+        finally:
+            process.kill()
+            process.wait()
+        printed.seek(0)
+        answer = printed.read()
+    messages = [line for line in map(_visible, said.split(b"\r\n")) if line]
+    if code != 0:
+        text = re.sub(r"(?m)^error: ", "", "\n".join(line for line in messages if not line.startswith("code: ")))
+        raise {3: Refused, 4: Unreachable}.get(code, UsageError)(text or f"{command[0]} has ended with code {code}")
+    for line in messages:
+        log.log(logging.INFO if line.startswith("code: ") else logging.WARNING, "%s", line)
+    with suppress(ValueError):
+        return json.loads(answer or "null")
+    return answer.decode(errors="replace")
+
+
+def _visible(line: bytes) -> str:
+    """What a terminal shows of a line that was drawn several times."""
+    return re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", line.rpartition(b"\r")[2].decode(errors="replace")).rstrip()

@@ -1,0 +1,46 @@
+"""What the client raises. Each text says what failed, and what to do."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from .types import Problem, RunStatus
+
+
+class TidegateError(Exception):
+    """The base of all errors of this package."""
+
+
+class UsageError(TidegateError, ValueError):
+    """A wrong job, option or context, or a failure on this machine."""
+
+
+class Unreachable(TidegateError, ConnectionError):
+    """No controller has answered, or none was trusted."""
+
+
+class Refused(TidegateError):
+    """The server refused a request. `problem` is missing where the program has sent it, as in `submit`."""
+
+    def __init__(self, message: str, problem: Problem | None = None) -> None:
+        super().__init__(message)
+        self.problem = problem
+        self.status = problem["status"] if problem else None
+        #: The last word of the problem's `type`, such as `unknown-pool`. It stays the same between releases.
+        self.kind = problem["type"].rpartition(":")[2] if problem else None
+
+
+class RunFailed(TidegateError):
+    """A run that was waited for has failed or was cancelled; `status["state"]` says which."""
+
+    def __init__(self, message: str, status: RunStatus) -> None:
+        super().__init__(message)
+        self.status = status
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (str(self), self.status)
+
+
+class WaitTimeout(TidegateError, TimeoutError):
+    """The time of a wait is over. The run goes on."""

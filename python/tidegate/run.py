@@ -1,0 +1,238 @@
+"""The handle of a run."""
+
+import html
+import os
+import sys
+import time
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing, contextmanager
+from pathlib import Path
+from typing import Any, Literal
+
+from typing_extensions import Unpack
+
+from ._display import ProgressBar, Table
+from ._link import Link, segment
+from ._modes import Awaiting, HasCalls, Mode, call, stream
+from ._program import log
+from .errors import Refused, RunFailed, Unreachable, WaitTimeout
+from .types import ElementView, Explanation, KeepAnswer, OutputView, RunChange, RunDetails, RunState, RunStatus, Touched
+
+LogStream = Literal["stdout", "stderr", "both"]
+
+#: Seconds for which the server holds a wait. They are few, so that a server that hangs is noticed.
+LONG_POLL = 15
+
+
+class Run(HasCalls[Mode]):
+    """A run of the cluster. It holds only the name: any process gets the same run by `client.run(name)`.
+
+    `element` is an index of an array, or the rank of an instance. `attempt` counts from 1; the default is the latest.
+    """
+
+    def __init__(self, mode: Mode, link: Link, name: str) -> None:
+        self._mode: Mode = mode
+        self._link, self._path, self.name = link, f"/runs/{segment(name)}", name
+
+    def __repr__(self) -> str:
+        return f"<tidegate.Run {self.name}>"
+
+    def _repr_html_(self) -> str:
+        return f"run <code>{html.escape(self.name)}</code>"
+
+    async def _ask(self, method: str, route: str = "", body: object = None, **query: object) -> Any:
+        return await self._link.ask(method, self._path + route, query, body)
+
+    @call
+    async def status(self) -> RunStatus:
+        """The state of the run now, and how many elements are in each."""
+        return await self._ask("GET", "/wait", timeout_s=0)
+
+    @call
+    async def details(self, element: int | None = None) -> RunDetails:
+        """Everything about the run, with its job and the attempts of one element."""
+        return await self._ask("GET", element=element)
+
+    @call
+    async def explain(self) -> Explanation:
+        """Why the run waits, and what would start it."""
+        return await self._ask("GET", "/explain")
+
+    @call
+    async def elements(self, state: RunState | None = None, limit: int | None = 1000) -> Table[ElementView]:
+        """The elements of an array."""
+        return await self._link.table(self._path + "/elements", "element state node result", {"state": state}, limit)
+
+    @call
+    async def wait(self, timeout: float | None = None, *, check: bool = True, progress: bool | None = None) -> RunStatus:
+        """Waits until the run has ended. With `check`, raises `RunFailed` unless it has completed."""
+        return await self._wait(timeout, check, progress)
+
+    async def _wait(self, timeout: float | None, check: bool, progress: bool | None) -> RunStatus:
+        deadline = time.monotonic() + (float("inf") if timeout is None else timeout)
+        reported: list[str] = []
+        with self._going_on(), ProgressBar(progress) as bar:
+            while True:
+                left = max(deadline - time.monotonic(), 0)
+                held = int(min(left, 1 if bar.is_shown else LONG_POLL))
+                status: RunStatus = await self._link.ask(
+                    "GET", self._path + "/wait", {"timeout_s": held}, held=held, retry_for=left
+                )
+                for note in status.get("notes", []):
+                    if note not in reported:
+                        reported.append(note)
+                        log.warning("run %s: %s", self.name, note)
+                if status["state"] in ("Completed", "Failed", "Canceled"):
+                    break
+                if left == 0:
+                    raise WaitTimeout(f"after {timeout} s, {(await self._progress(status))[0]}; {self._advice()}")
+                if bar.is_shown:
+                    bar.show(*await self._progress(status))
+                if held == 0:
+                    await self._mode.sleep(min(left, 0.1))
+        if check and status["state"] != "Completed":
+            raise RunFailed(await self._failure(status), status)
+        return status
+
+    async def _progress(self, status: RunStatus) -> tuple[str, float | None]:
+        text, elements = f"run {self.name} is {status['state']}", status["elements"]
+        ended = elements["completed"] + elements["failed"] + elements["canceled"]
+        if status["state"] == "Queued":
+            text += ": " + (await self._ask("GET", "/explain"))["summary"]
+        if status["count"] > 1:
+            return f"{text}; {ended} of {status['count']} have ended, {elements['failed']} failed", ended / status["count"]
+        told = (await self._ask("GET")).get("progress") or {}
+        return (f"{text}: {told['message']}" if told.get("message") else text), told.get("done")
+
+    async def _failure(self, status: RunStatus) -> str:
+        text, element = f"run {self.name}: {status['state']}", None
+        text += f" ({status['result']})" if status.get("result") else ""
+        try:
+            if status["count"] > 1 and (failed := (await self._ask("GET", "/elements", state="Failed", limit=1))["items"]):
+                element = failed[0]["element"]
+                text += f"\n{status['elements']['failed']} of {status['count']} have failed, such as element {element}"
+            _, last = await self._link.send("GET", self._path + "/logs", {"stream": "stderr", "tail": 20, "element": element})
+        except (Refused, Unreachable) as error:
+            return f"{text}\nits log cannot be read: {error}"
+        return f"{text}\n{last[-4000:].decode(errors='replace')}".rstrip()
+
+    def _advice(self) -> str:
+        return f"it goes on: `client.run({self.name!r}).wait()` waits again, and `.cancel()` stops it"
+
+    @contextmanager
+    def _going_on(self) -> Iterator[None]:
+        try:
+            yield
+        except KeyboardInterrupt:
+            raise KeyboardInterrupt(f"the wait for run {self.name} has ended; {self._advice()}") from None
+
+    @call
+    async def logs(
+        self, stream: LogStream = "both", *, tail: int | None = None, element: int | None = None, attempt: int | None = None
+    ) -> str:
+        """What the run has printed so far, or its last `tail` lines. With `both`, stderr comes after stdout."""
+        query = {"stream": stream, "tail": tail, "element": element, "attempt": attempt}
+        return (await self._link.send("GET", self._path + "/logs", query))[1].decode(errors="replace")
+
+    @stream
+    async def follow(
+        self, stream: LogStream = "both", *, tail: int | None = None, element: int | None = None
+    ) -> AsyncGenerator[str, None]:
+        """Pieces of what the run prints in all its attempts, until it ends. None is lost or repeated if a controller fails."""
+        async with aclosing(self._follow(stream, tail, element)) as pieces:
+            async for _, text in pieces:
+                yield text
+
+    async def _follow(self, stream: LogStream, tail: int | None, element: int | None) -> AsyncGenerator[tuple[str, str], None]:
+        query = {"follow": True, "all_attempts": tail is None, "stream": stream, "tail": tail, "element": element}
+        with self._going_on():
+            async with aclosing(self._link.events(self._path + "/logs", query)) as events:
+                async for kind, data in events:
+                    if kind == "problem":
+                        raise Refused(data["detail"], data)
+                    if kind in ("stdout", "stderr"):
+                        yield kind, data["text"]
+
+    @call
+    async def watch(self, *, element: int | None = None, check: bool = True) -> RunStatus:
+        """Prints the output of the run as it comes, and then ends as `wait` does."""
+        with self._going_on(), ProgressBar() as bar:
+            # A run that is queued prints nothing, so say why it waits.
+            while bar.is_shown:
+                status = await self._ask("GET", "/wait", until="changed", state="Queued", timeout_s=1)
+                if status["state"] != "Queued":
+                    break
+                bar.show(*await self._progress(status))
+        async with aclosing(self._follow("both", None, element)) as pieces:
+            async for kind, text in pieces:
+                print(text, end="", file=sys.stdout if kind == "stdout" else sys.stderr, flush=True)
+        return await self._wait(None, check, None)
+
+    @call
+    async def outputs(self, *, element: int | None = None, attempt: int | None = None) -> Table[OutputView]:
+        """The outputs of the run. `default` has the files of its folder, such as `outputs/`."""
+        return await self._link.table(self._path + "/outputs", "name files bytes", {"element": element, "attempt": attempt})
+
+    @call
+    async def read(self, path: str, *, output: str = "default", element: int | None = None, attempt: int | None = None) -> bytes:
+        """The content of a file of an output, such as `outputs/model.txt`."""
+        file = "/".join(map(segment, [output, *Path(path).parts]))
+        response, content = await self._link.send("GET", f"{self._path}/outputs/{file}", {"element": element, "attempt": attempt})
+        if response.headers.get("Content-Type") == "application/json":
+            raise IsADirectoryError(f"{path} is a folder of run {self.name}; `download` gets folders")
+        return content
+
+    @call
+    async def download(
+        self,
+        folder: str | os.PathLike[str] | None = None,
+        *,
+        output: str | None = None,
+        element: int | None = None,
+        attempt: int | None = None,
+        progress: bool | None = None,
+    ) -> Path:
+        """Writes all outputs, or one, to a folder, as `tidegate run download` does. Returns the folder."""
+        target = Path(self.name if folder is None else folder).absolute()
+        given = {"path": target, "output-name": output, "element": element, "attempt": attempt}
+        options = [f"--{key}={value}" for key, value in given.items() if value is not None] + ([] if output else ["--all"])
+        await self._link.program(["run", "download", *options, "--", self.name], progress=progress)
+        return target
+
+    @call
+    async def cancel(self, element: int | None = None) -> Touched:
+        """Cancels the run, or one element. It has ended when `wait` returns."""
+        return await self._ask("POST", "/cancel", element=element)
+
+    @call
+    async def retry(self, element: int | None = None) -> Touched:
+        """Queues again what has failed or was cancelled."""
+        return await self._ask("POST", "/retry", element=element)
+
+    @call
+    async def hold(self) -> None:
+        """Keeps the run from starting."""
+        await self._ask("POST", "/hold")
+
+    @call
+    async def release(self) -> None:
+        """Lets a held run start."""
+        await self._ask("POST", "/release")
+
+    @call
+    async def set(self, **changes: Unpack[RunChange]) -> None:
+        """Changes settings of a run that has not ended. Times are in seconds."""
+        await self._ask("POST", "/set", changes)
+
+    @call
+    async def keep(self, until: str | None = None) -> KeepAnswer:
+        """Keeps the run for longer than others, as `tidegate run keep` does."""
+        return await self._ask("POST", "/keep", {"until": until})
+
+    @call
+    async def delete(self) -> None:
+        """Deletes an ended run with its logs and outputs."""
+        await self._ask("DELETE")
+
+
+AsyncRun = Run[Awaiting]

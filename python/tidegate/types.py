@@ -1,0 +1,487 @@
+"""The bodies of the REST API, which `/openapi.json` describes. `make python-types` writes this file."""
+
+from typing import Any, Literal
+
+from typing_extensions import NotRequired, TypedDict
+
+RunState = Literal[
+    "Queued",
+    "Preparing",
+    "Starting",
+    "Running",
+    "Finalizing",
+    "NotResponding",
+    "CancelRequested",
+    "Completed",
+    "Failed",
+    "Canceled",
+]
+
+
+class ElementView(TypedDict):
+    element: int
+    node: NotRequired[str | None]
+    result: NotRequired[str | None]
+    state: RunState
+
+
+class EstimateView(TypedDict):
+    depends_on: NotRequired[list[str]]
+    earliest_ms: NotRequired[int | None]
+    latest_ms: NotRequired[int | None]
+    p50_ms: NotRequired[int | None]
+    p90_ms: NotRequired[int | None]
+    text: str
+    unsure: NotRequired[dict[str, Any] | None]
+
+
+class PositionView(TypedDict):
+    ahead: int
+    pool: str
+    waiting: int
+
+
+class Reason(TypedDict):
+    action: NotRequired[dict[str, Any] | None]
+    details: Any
+    hint: NotRequired[str | None]
+    text: str
+
+
+class SuggestionView(TypedDict):
+    changes: list[dict[str, Any]]
+    commands: list[str]
+    delays: NotRequired[list[str]]
+    starts_in_ms: int
+    stops: NotRequired[list[str]]
+    text: str
+
+
+class AdviceView(TypedDict):
+    estimate: NotRequired[EstimateView | None]
+    position: NotRequired[PositionView | None]
+    reasons: list[Reason]
+    suggestions: NotRequired[list[SuggestionView]]
+
+
+class Explanation(AdviceView):
+    name: str
+    state: RunState
+    summary: str
+
+
+Timestamp = str
+
+
+class KeepAnswer(TypedDict):
+    keep_until: NotRequired[Timestamp | None]
+
+
+NodeState = Literal["requested", "booting", "idle", "running", "silent", "draining", "unusable", "leaving", "drained"]
+
+
+class NodeGpuView(TypedDict):
+    index: int
+    load_percent: NotRequired[int | None]
+    memory_mib: NotRequired[int | None]
+    total_memory_mib: NotRequired[int | None]
+
+
+class NodeUseView(TypedDict):
+    gpu_problem: NotRequired[str | None]
+    gpus: list[NodeGpuView]
+    memory_mib: int
+    total_memory_mib: int
+    total_vcpu: int
+    vcpu: float
+
+
+class NodeView(TypedDict):
+    address: NotRequired[str | None]
+    age_seconds: float
+    domain: NotRequired[str | None]
+    drain_deadline: NotRequired[Timestamp | None]
+    for_seconds: float
+    free_gpus: float
+    free_memory_mib: int
+    free_vcpu: int
+    gpus: NotRequired[float]
+    hourly_price: NotRequired[float | None]
+    labels: NotRequired[dict[str, str]]
+    machine: NotRequired[str | None]
+    memory_mib: NotRequired[int]
+    name: str
+    pool: str
+    reason: NotRequired[str | None]
+    runs: list[str]
+    state: NodeState
+    usage: NotRequired[NodeUseView | None]
+    vcpu: NotRequired[int]
+    version: NotRequired[str | None]
+    vm: NotRequired[str | None]
+    workspace: str
+
+
+class OutputView(TypedDict):
+    bytes: int
+    files: int
+    name: str
+    tree: str
+
+
+class MachineSizeView(TypedDict):
+    count: int
+    gpus: float
+    memory_mib: int
+    vcpu: int
+
+
+class NodeCounts(TypedDict):
+    coming: int
+    drained: NotRequired[int]
+    idle: int
+    leaving: int
+    running: int
+    unusable: int
+
+
+class SpendingView(TypedDict):
+    hourly_cost: float
+    max_hourly_cost: NotRequired[float | None]
+    max_monthly_cost: NotRequired[float | None]
+    monthly_cost: float
+
+
+class RentalView(TypedDict):
+    hourly_price: NotRequired[float | None]
+    image: str
+    image_failure: NotRequired[str | None]
+    spending: SpendingView
+
+
+class PoolView(TypedDict):
+    backfill: NotRequired[str]
+    boot_failures: int
+    boot_seconds: NotRequired[float | None]
+    deleting: bool
+    drained: NotRequired[str | None]
+    evictions: NotRequired[int]
+    fallbacks: NotRequired[list[str]]
+    family: str
+    gpus: float
+    headroom: NotRequired[int]
+    idle_time_before_scale_down: float
+    last_failure: NotRequired[str | None]
+    location: str
+    machine_sizes: NotRequired[list[MachineSizeView] | None]
+    max_instances: int
+    memory_mib: int
+    min_instances: int
+    min_run_time: NotRequired[float]
+    name: str
+    nodes: NodeCounts
+    open_runs: int
+    order: str
+    preemption: NotRequired[str]
+    provider: NotRequired[str]
+    queued_elements: int
+    rental: NotRequired[RentalView | None]
+    size: str
+    team: NotRequired[str | None]
+    tidegate: NotRequired[Any]
+    tier: str
+    vcpu: int
+    workspace: str
+
+
+class PriceView(TypedDict):
+    hourly: NotRequired[float | None]
+    is_dedicated_price: NotRequired[bool]
+    nodes: int
+    size: str
+    tier: str
+    total: NotRequired[float | None]
+
+
+class Preview(AdviceView):
+    known: bool
+    pool: str
+    price: PriceView
+    stops: NotRequired[list[str]]
+    warnings: NotRequired[list[str]]
+
+
+class Finding(TypedDict):
+    detail: str
+    key: NotRequired[str | None]
+
+
+class Problem(TypedDict):
+    action: NotRequired[dict[str, Any] | None]
+    detail: str
+    findings: NotRequired[list[Finding]]
+    hint: NotRequired[str | None]
+    key: NotRequired[str | None]
+    status: int
+    title: str
+    type: str
+
+
+class RunChange(TypedDict):
+    expected_time: NotRequired[int | None]
+    max_concurrent: NotRequired[int | None]
+    priority: NotRequired[int | None]
+    team: NotRequired[str | None]
+    timeout: NotRequired[int | None]
+
+
+class ElementCounts(TypedDict):
+    canceled: int
+    completed: int
+    failed: int
+    queued: int
+    running: int
+
+
+class ProgressView(TypedDict):
+    done: float
+    message: NotRequired[str]
+
+
+class RunSummary(TypedDict):
+    command: NotRequired[str | None]
+    count: int
+    display_name: NotRequired[str | None]
+    elements: ElementCounts
+    ended_at: NotRequired[Timestamp | None]
+    exit_code: NotRequired[int | None]
+    experiment: str
+    gpus: NotRequired[float | None]
+    held: NotRequired[bool]
+    name: str
+    owner: NotRequired[str]
+    pool: str
+    progress: NotRequired[ProgressView | None]
+    result: NotRequired[str | None]
+    started_at: NotRequired[Timestamp | None]
+    state: RunState
+    submitted_at: NotRequired[Timestamp | None]
+    waits_for: NotRequired[list[str]]
+    workspace: str
+
+
+class RunSettings(TypedDict):
+    code_times: NotRequired[str | None]
+    keep_files: NotRequired[int | None]
+    keep_until: NotRequired[Timestamp | None]
+    outputs_removed_after: NotRequired[Timestamp | None]
+    removed_after: NotRequired[Timestamp | None]
+    require: NotRequired[dict[str, str]]
+    timeout: NotRequired[int | None]
+
+
+DependsOnName = Literal["completed", "failed", "ended"]
+
+
+class AfterView(TypedDict):
+    ended: NotRequired[RunState | None]
+    on: DependsOnName
+    run: str
+
+
+class GaugeView(TypedDict):
+    mean: float
+    now: NotRequired[float | None]
+    peak: float
+
+
+class GpuUseView(TypedDict):
+    index: int
+    load_percent: NotRequired[GaugeView | None]
+    memory_mib: NotRequired[GaugeView | None]
+    shared: bool
+    total_memory_mib: NotRequired[int | None]
+
+
+class AttemptUseView(TypedDict):
+    gpus: list[GpuUseView]
+    measured_seconds: float
+    memory_mib: GaugeView
+    vcpu: GaugeView
+
+
+class AttemptView(TypedDict):
+    attempt: int
+    confinement: NotRequired[str | None]
+    cpu_seconds: NotRequired[float | None]
+    ended_at: NotRequired[Timestamp | None]
+    environment: NotRequired[str | None]
+    exit_code: NotRequired[int | None]
+    fence: str
+    log_may_lack_end: NotRequired[bool]
+    max_rss_mib: NotRequired[float | None]
+    node: str
+    result: NotRequired[str | None]
+    started_at: NotRequired[Timestamp | None]
+    state: RunState
+    usage: NotRequired[AttemptUseView | None]
+
+
+BandName = Literal["low", "medium", "high"]
+
+
+class CostView(TypedDict):
+    boot: float
+    idle: float
+    lost: float
+    total: float
+    vm_seconds: float
+    work: float
+
+
+class NeedView(TypedDict):
+    gpus: float
+    memory_mib: int
+    vcpu: int
+    whole_node: bool
+
+
+class RunDetails(RunSummary, RunSettings):
+    after: NotRequired[list[AfterView]]
+    attempts: list[AttemptView]
+    band: BandName
+    checkpointed_at: NotRequired[Timestamp | None]
+    cost: NotRequired[CostView | None]
+    dedicated_after: NotRequired[int | None]
+    description: NotRequired[str | None]
+    due_at: NotRequired[Timestamp | None]
+    element: int
+    evictions: NotRequired[int]
+    expected_seconds: NotRequired[float | None]
+    gang: NotRequired[str | None]
+    grace_seconds: float
+    job: Any
+    max_concurrent: NotRequired[int | None]
+    need: NeedView
+    notes: list[str]
+    outputs: list[str]
+    preemptions: NotRequired[int]
+    priority: int
+    properties: dict[str, str | None]
+    protected: NotRequired[bool]
+    retries: int
+    tags: dict[str, str | None]
+    team: NotRequired[str | None]
+
+
+class RunStatus(TypedDict):
+    count: int
+    elements: ElementCounts
+    exit_code: NotRequired[int | None]
+    name: str
+    notes: NotRequired[list[str]]
+    result: NotRequired[str | None]
+    state: RunState
+
+
+class MemberView(TypedDict):
+    connected: bool
+    machine: NotRequired[str | None]
+    name: str
+
+
+class RenewalView(TypedDict):
+    ends_in_s: int
+    former: NotRequired[str | None]
+    missing: list[MemberView]
+    missing_count: int
+
+
+class AuthorityView(TypedDict):
+    certificate: str
+    fingerprint: str
+    renewal: NotRequired[RenewalView | None]
+
+
+class MissingData(TypedDict):
+    error: NotRequired[str | None]
+    files: int
+    history: bool
+    lost_files: int
+
+
+ControllerRole = Literal["voter", "learner", "joining", "leaving"]
+
+
+class ControllerView(TypedDict):
+    address: str
+    heard: NotRequired[bool | None]
+    http: str
+    id: int
+    lag: NotRequired[int | None]
+    leader: bool
+    matched: NotRequired[int | None]
+    missing: NotRequired[MissingData | None]
+    replaces: NotRequired[int | None]
+    role: ControllerRole
+    supports: NotRequired[int]
+    waiting: NotRequired[str | None]
+
+
+class PreparationView(TypedDict):
+    addresses: NotRequired[list[str]]
+    conda: bool
+    containers: bool
+
+
+class MachineView(TypedDict):
+    booked_vcpu: NotRequired[int]
+    gpus: float
+    memory_mib: int
+    vcpu: int
+
+
+class StatusView(TypedDict):
+    applied: int
+    authority: NotRequired[AuthorityView | None]
+    commit: NotRequired[str | None]
+    controller: int
+    controllers: list[ControllerView]
+    data: str
+    draining: bool
+    ended_runs: int
+    environments: NotRequired[list[str] | None]
+    evictions: NotRequired[int]
+    idle_machines: NotRequired[int]
+    leader: bool
+    machine_version: NotRequired[int]
+    nodes: NodeCounts
+    open_runs: int
+    pools: int
+    preparation: NotRequired[PreparationView | None]
+    queued_elements: int
+    refusing: NotRequired[str | None]
+    running_elements: int
+    standby: NotRequired[bool]
+    term: int
+    this_machine: NotRequired[MachineView | None]
+    uptime_seconds: float
+    version: str
+
+
+class Touched(TypedDict):
+    canceled_behind: NotRequired[list[str]]
+    elements: int
+
+
+RoleName = Literal["reader", "contributor", "operator", "owner"]
+
+
+class UserView(TypedDict):
+    cluster: NotRequired[RoleName | None]
+    created_at: NotRequired[Timestamp | None]
+    expires_at: NotRequired[Timestamp | None]
+    name: str
+    requests_per_second: NotRequired[int | None]
+    unix_user: NotRequired[str | None]
+    workspaces: dict[str, RoleName]
