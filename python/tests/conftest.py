@@ -2,6 +2,7 @@
 
 import os
 import time
+import venv
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -42,3 +43,11 @@ def until(is_reached: Callable[[], object]) -> None:
     """Waits for a state. The time limit of the test ends a wait in vain."""
     while not is_reached():
         time.sleep(0.02)
+
+
+@pytest.fixture(scope="session")
+def bare_python(client: tidegate.LocalServer, tmp_path_factory: pytest.TempPathFactory) -> str:
+    """An interpreter without any package, as on another machine. The pool `functions` has room for it on any machine."""
+    client.put_pool("functions", size="Standard_D8s_v3", max_instances=1)
+    venv.create(folder := tmp_path_factory.mktemp("bare"), symlinks=True)
+    return str(folder / "bin/python")

@@ -7,6 +7,10 @@ client.submit("python train.py", gpus=1).watch()
 import importlib
 from typing import TYPE_CHECKING
 
+from .functions.joblib_backend import offer_to_joblib as _offer_to_joblib
+
+_offer_to_joblib()
+
 if TYPE_CHECKING:
     from . import types as types
     from ._display import Table as Table
@@ -14,12 +18,24 @@ if TYPE_CHECKING:
     from ._submit import SubmitOptions as SubmitOptions
     from .client import AsyncClient as AsyncClient
     from .client import Client as Client
+    from .errors import CallFailed as CallFailed
     from .errors import Refused as Refused
+    from .errors import RemoteError as RemoteError
     from .errors import RunFailed as RunFailed
     from .errors import TidegateError as TidegateError
     from .errors import Unreachable as Unreachable
     from .errors import UsageError as UsageError
     from .errors import WaitTimeout as WaitTimeout
+    from .functions.decorator import Function as Function
+    from .functions.decorator import function as function
+    from .functions.durable import Call as Call
+    from .functions.durable import CallMap as CallMap
+    from .functions.executor import CallFuture as CallFuture
+    from .functions.executor import Executor as Executor
+    from .functions.inside import load_checkpoint as load_checkpoint
+    from .functions.inside import save_checkpoint as save_checkpoint
+    from .functions.inside import stopping as stopping
+    from .functions.jobs import CallOptions as CallOptions
     from .local import LocalServer as LocalServer
     from .local import up as up
     from .run import AsyncRun as AsyncRun
@@ -31,7 +47,12 @@ else:
         "_program": "program",
         "_submit": "SubmitOptions",
         "client": "AsyncClient Client",
-        "errors": "Refused RunFailed TidegateError Unreachable UsageError WaitTimeout",
+        "errors": "CallFailed Refused RemoteError RunFailed TidegateError Unreachable UsageError WaitTimeout",
+        "functions.decorator": "Function function",
+        "functions.durable": "Call CallMap",
+        "functions.executor": "CallFuture Executor",
+        "functions.inside": "load_checkpoint save_checkpoint stopping",
+        "functions.jobs": "CallOptions",
         "local": "LocalServer up",
         "run": "AsyncRun Run",
     }

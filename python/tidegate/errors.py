@@ -44,3 +44,11 @@ class RunFailed(TidegateError):
 
 class WaitTimeout(TidegateError, TimeoutError):
     """The time of a wait is over. The run goes on."""
+
+
+class RemoteError(TidegateError):
+    """Stands for an exception that cannot be raised here. It has that one's type and message as its text."""
+
+
+class CallFailed(TidegateError):
+    """A call has ended without a result or an exception. The text has the cause, and the end of its standard error."""

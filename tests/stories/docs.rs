@@ -185,6 +185,7 @@ pages! {
     distributed: "docs/distributed.md",
     embedding: "docs/embedding.md",
     environments: "docs/environments.md",
+    functions: "docs/functions.md",
     into_a_run: "docs/into-a-run.md",
     job_files: "docs/job-files.md",
     operations: "docs/operations.md",

@@ -24,6 +24,7 @@ mod many_agents;
 mod memory;
 mod placements;
 mod python;
+mod python_calls;
 mod quorum;
 mod reference_policy;
 mod report;
@@ -43,7 +44,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 25] = [
+const MEASUREMENTS: [(&str, Measure); 26] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -68,6 +69,7 @@ const MEASUREMENTS: [(&str, Measure); 25] = [
     ("run_lists", run_lists::measure),
     ("small_files", small_files::measure),
     ("environments", environments::measure),
+    ("python_calls", python_calls::measure),
     ("ratios", report::ratios),
 ];
 

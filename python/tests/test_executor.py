@@ -1,0 +1,284 @@
+"""`tidegate.Executor`, on interpreters that have no packages. Functions stand inside the tests, so that they travel by value."""
+
+import concurrent.futures
+import contextlib
+import os
+import pickle
+import select
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+import numpy
+import pytest
+from conftest import until
+
+import tidegate
+from tidegate.functions import interpreter, jobs, modules, pickling, websocket, wire
+
+pytestmark = pytest.mark.usefixtures("bare_python")
+
+
+@pytest.fixture(scope="module")
+def executor(client, bare_python):
+    with tidegate.Executor(1, python=bare_python, pool="functions") as shared:
+        yield shared
+
+
+def waiter(path):
+    """A function that prints its process, and goes on until the file exists."""
+
+    def wait(*_):
+        print(os.getpid())
+        while not os.path.exists(path):
+            time.sleep(0.01)
+        return os.getpid()
+
+    return wait
+
+
+def test_calls_give_real_futures_and_each_one_runs(executor):
+    futures = [executor.submit(os.urandom, 8) for _ in range(50)]
+    assert len({future.result() for future in concurrent.futures.as_completed(futures)}) == 50
+    assert sum(executor.map(abs, range(100_000))) == sum(range(100_000))
+    assert list(executor.map(pow, [2, 3, 4], [2, 2, 2], buffersize=1)) == [4, 9, 16]
+    assert executor.submit(lambda: os.environ["OMP_NUM_THREADS"]).result() == "1"
+
+
+def test_a_future_as_an_argument_becomes_its_result(executor, folder):
+    assert executor.submit(sum, [executor.submit(abs, -1), executor.submit(abs, -2)]).result() == 3
+    last = first = concurrent.futures.Future()
+    for _ in range(2000):
+        last = executor.submit(abs, last)
+    first.set_exception(KeyError("first"))
+    assert isinstance(last.exception(), KeyError)
+
+
+def test_exceptions_come_back_with_their_tracebacks(executor):
+    class Own(Exception):
+        def __init__(self, code, text):
+            super().__init__(f"{code}: {text}")
+            self.code = code
+
+    def fail(how):
+        raise Own(7, "seven") if how else ValueError(threading.Lock())
+
+    error = executor.submit(fail, True).exception()
+    assert (type(error), str(error), error.code) == (Own, "7: seven", 7)
+    assert "raise Own(7" in str(error.__cause__)
+    with pytest.raises(tidegate.RemoteError, match="ValueError: <unlocked"):
+        executor.submit(fail, False).result()
+    with pytest.raises(tidegate.RemoteError, match="SystemExit: 3"):
+        executor.submit(sys.exit, 3).result()
+    one, error, half = executor.map(lambda x: 1 / x, [1, 0, 2], return_exceptions=True)
+    assert (one, type(error), half) == (1, ZeroDivisionError, 0.5)
+
+
+def test_what_cannot_be_pickled_is_named(executor, monkeypatch):
+    lock, table = threading.Lock(), bytes(3 << 20)
+    with pytest.raises(pickle.PicklingError, match="argument 2 of max cannot be sent.*inside the function"):
+        executor.submit(max, 1, lock)
+    with pytest.raises(pickle.PicklingError, match="the variable `lock`"):
+        executor.submit(lambda: lock)
+    with pytest.raises(pickle.PicklingError, match="the result of .* return plain values"):
+        executor.submit(lambda: threading.Lock()).result()
+    monkeypatch.setattr(pickling, "FUNCTION_LIMIT", 1 << 20)
+    with pytest.raises(pickle.PicklingError, match="the variable `table` has 3 MiB; pass it as an argument"):
+        executor.submit(lambda: len(table))
+    assert executor.submit(len, table).result() == 3 << 20
+
+
+def test_a_missing_module_is_named_with_the_remedy(executor, bare_python):
+    with pytest.raises(ModuleNotFoundError, match=f"'numpy' on the node, whose Python is {bare_python}; .*environment="):
+        executor.submit(len, numpy.zeros(3)).result()
+
+
+def test_another_python_is_refused_with_both_versions(client, folder):
+    (old := folder / "old").write_text("#!/bin/sh\necho 3.6\n")
+    old.chmod(0o755)
+    with tidegate.Executor(2, python=old, pool="functions") as executor:
+        for future in [executor.submit(abs, 1) for _ in range(5)]:
+            with pytest.raises(
+                tidegate.CallFailed, match=rf"by Python 3\.{sys.version_info[1]}, .*old is 3\.6; name one in python="
+            ):
+                future.result()
+
+
+def test_a_need_that_no_node_meets_is_refused_at_once(client):
+    with pytest.raises(tidegate.Refused, match="GPU"):
+        tidegate.Executor(pool="functions", gpus=8)
+    with pytest.raises(TypeError, match="no option 'gpu'"):
+        tidegate.Executor(gpu=1)
+
+
+def test_a_result_of_two_gigabytes_arrives_with_advice(executor, caplog, monkeypatch):
+    # The whole size takes a minute with a debug build, so `make soak` has it.
+    size = int(os.environ.get("LARGE_RESULT_BYTES", 20_000_000))
+    monkeypatch.setattr("tidegate.functions.outcomes.LARGE_RESULT", min(size // 2, 1 << 30))
+    result = executor.submit(lambda: b"0123456789" * (size // 10)).result()
+    assert len(result) == size and result.count(b"0123456789") == size // 10
+    assert "write such data to shared storage" in caplog.text
+
+
+def test_large_data_goes_once_and_as_it_was(client, monkeypatch):
+    sent, send = [], wire.Stream.send
+    monkeypatch.setattr(wire.Stream, "send", lambda self, kind, *rest: sent.append(kind) or send(self, kind, *rest))
+
+    def spoil(array, words, number):
+        array += 1
+        return int(array.sum()) + len(words) + number
+
+    array, words = numpy.zeros(100_000, dtype=int), ["word"] * 10_000
+    with tidegate.Executor(1, pool="functions") as executor:
+        futures = [executor.submit(spoil, array, words, number) for number in range(5)]
+        assert [future.result() for future in futures] == [110_000 + number for number in range(5)]
+        assert sent.count(wire.PART) == 3, "the modules, the array and the words"
+        monkeypatch.setattr(interpreter, "KEPT_PARTS", 0)
+        for value in (1, 0):
+            array[:] = value
+            assert executor.submit(spoil, array, words, 0).result() == 110_000 + 100_000 * value
+        assert sent.count(wire.DROP) == 2
+
+
+def test_modules_beside_the_program_go_along_and_follow_a_reload(client, bare_python, folder):
+    (folder / "shapes").mkdir()
+    (folder / "shapes/__init__.py").write_text("def area(): import late; return late.SIDE ** 2")
+    (folder / "late.py").write_text("SIDE = 3")
+    script = f"""
+import importlib, pathlib, shapes, tidegate
+with tidegate.Executor(1, python={bare_python!r}, pool="functions") as executor:
+    first = executor.submit(shapes.area)
+    pathlib.Path("shapes/__init__.py").write_text("def area(): return 'edited'")
+    print(first.result(), executor.submit(importlib.reload(shapes).area).result())
+"""
+    assert subprocess.check_output([sys.executable, "-c", script], env=os.environ | client.variables(), text=True) == "9 edited\n"
+
+
+def test_too_large_modules_name_their_largest_file(folder, monkeypatch):
+    for name in ("heavy/__init__.py", "heavy/weights.bin", "heavy/.git/pack", "heavy/env/pyvenv.cfg"):
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).write_bytes(b"#" * (2 << 20 if name.endswith("bin") else 10))
+    monkeypatch.syspath_prepend(folder)
+    __import__("heavy")
+    assert sorted(name for name in modules._sources() if "heavy" in name) == ["heavy/__init__.py", "heavy/weights.bin"]
+    monkeypatch.setattr(modules, "LIMIT", 1 << 20)
+    with pytest.raises(tidegate.UsageError, match=r"largest files are \S+weights.bin \(2 MiB\)"):
+        modules.snapshot()
+    del sys.modules["heavy"]
+
+
+def test_output_is_live_and_a_call_outlasts_its_connection(executor, folder, capsys, monkeypatch):
+    sockets, read = set(), websocket.Command.read
+    monkeypatch.setattr(websocket.Command, "read", lambda self: sockets.add(self.socket) or read(self))
+    future = executor.submit(waiter(folder / "go"))
+    until(lambda: future.stdout().endswith("\n"))
+    until(lambda: sockets)
+    sockets.pop().shutdown(socket.SHUT_RDWR)
+    (folder / "go").touch()
+    assert f"{future.result()}\n" == future.stdout() == capsys.readouterr().out, "it ran once"
+    child = executor.submit(os.system, "echo of a child >&2")
+    assert (child.result(), child.stderr()) == (0, "of a child\n")
+
+
+def test_a_stream_goes_on_after_a_cut_at_any_byte():
+    messages = [(wire.CALL, 1, b"short"), (wire.PART, 0, os.urandom(2 * wire.PIECE)), (wire.BYE, 0, b"")]
+    for cut in (0, 3, 13, 20, wire.PIECE + 40, 2 * wire.PIECE + 50):
+        sender, receiver = wire.Stream(), wire.Stream()
+        for message in messages:
+            sender.send(*message)
+        sender.advance(len(data := sender.unsent(cut + 9)))
+        arrived = receiver.receive(data[:cut])
+        sender.resume(receiver.received)
+        arrived += receiver.receive(sender.unsent(1 << 20))
+        assert [(kind, number, wire.whole(body)) for kind, number, body in arrived] == messages
+
+
+def test_an_interpreter_takes_no_calls_without_its_key(client, executor):
+    pid = executor.submit(os.getpid).result()
+    command = websocket.Command(client, executor.runs[0].name, ["sh", "-c", jobs.start_command("attach", wire.HELLO.size)])
+    command.write(bytes(wire.HELLO.size))
+    with command.socket, pytest.raises(ConnectionError, match="only from the executor that has started it"):
+        while True:
+            command.flush()
+            select.select([command.socket], [], [])
+            assert not command.read()
+    assert executor.submit(os.getpid).result() == pid
+
+
+def test_a_crash_fails_only_its_call_and_names_the_cause(executor):
+    def crash(number):
+        if number == 150:
+            print("last words", file=sys.stderr)
+            os.kill(os.getpid(), signal.SIGSEGV)
+        return number
+
+    results = list(executor.map(crash, range(300), return_exceptions=True))
+    error = results.pop(150)
+    assert results == [number for number in range(300) if number != 150]
+    assert isinstance(error, tidegate.CallFailed) and "SIGSEGV" in str(error) and "last words" in str(error)
+
+
+def test_calls_behind_a_long_one_go_to_another_interpreter(client, folder):
+    with tidegate.Executor(2, pool="functions", idle_timeout=60) as executor:
+        list(executor.map(abs, range(2000)))
+        futures = [executor.submit(waiter(folder / "go")) for _ in range(2)]
+        until(lambda: all(future.stdout() for future in futures))
+        (folder / "go").touch()
+        runs = executor.runs
+    assert [run.status()["state"] for run in runs] == ["Completed"] * 2
+
+
+def test_an_idle_interpreter_ends_and_a_later_call_gets_a_new_one(client):
+    with tidegate.Executor(1, pool="functions", idle_timeout=0) as executor:
+        (first := executor.submit(os.getpid)).result()
+        client.run(first.run).wait()
+        assert executor.submit(os.getpid).result() != first.result()
+
+
+def test_calls_within_calls_finish_on_one_slot(executor):
+    def outer():
+        with tidegate.Executor(gpus=1) as inner:
+            return sum(inner.map(tidegate.function(abs).remote, [-1, -2]))
+
+    future = executor.submit(outer)
+    assert future.result() == 3 and "resources of its caller, not gpus=1" in future.stderr()
+
+
+def test_ctrl_c_ends_the_wait_and_the_next_call_works(executor, folder):
+    future, behind = executor.submit(waiter(folder / "never")), executor.submit(abs, executor.submit(abs, 1))
+    until(future.stdout)
+    main = threading.get_ident()
+
+    def interrupt():
+        until(lambda: sys._current_frames()[main].f_back.f_code.co_name == "exception")
+        signal.pthread_kill(main, signal.SIGINT)
+
+    threading.Thread(target=interrupt).start()
+    with pytest.raises(KeyboardInterrupt, match=r"goes on: .*terminate_workers\(\)"):
+        future.result()
+    executor.terminate_workers()
+    assert not Path(f"/proc/{future.stdout().strip()}").exists()
+    assert "cancelled" in str(future.exception()) and behind.done()
+    assert executor.submit(abs, -1).result() == 1
+
+
+@pytest.mark.filterwarnings("ignore:.*fork")
+def test_a_forked_child_is_told_at_once_and_can_make_its_own(executor, folder):
+    future = executor.submit(waiter(folder / "go"))
+    if not (child := os.fork()):
+        with contextlib.suppress(BaseException):
+            with pytest.raises(tidegate.UsageError, match="make another one after the fork"):
+                executor.submit(abs, 1)
+            with pytest.raises(tidegate.UsageError, match="wait for it before the fork"):
+                future.result()
+            with tidegate.Executor(1, pool="functions") as own:
+                code = own.submit(abs, -42).result()
+            os._exit(code)
+        os._exit(1)
+    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 42
+    (folder / "go").touch()
+    assert future.result()

@@ -1,0 +1,176 @@
+"""`@tidegate.function`, whose calls are runs, and the backend of joblib."""
+
+import concurrent.futures
+import os
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+from conftest import until
+
+import tidegate
+from tidegate.functions import durable
+
+pytestmark = pytest.mark.usefixtures("bare_python")
+
+
+@pytest.fixture
+def remote(client, bare_python):
+    return tidegate.function(python=bare_python, pool="functions")
+
+
+def test_a_call_outlives_its_program_and_runs_the_code_of_its_submission(client, bare_python, folder):
+    module = f"import tidegate\n@tidegate.function(python={bare_python!r}, pool='functions')\ndef double(x): return 2 * x\n"
+    (folder / "own.py").write_text(module)
+    script = "import own; own.double.options(name='doubled', hold=True).spawn(21)"
+    for _ in "the name is a key", "so this adds nothing":
+        subprocess.check_call([sys.executable, "-c", script], env=os.environ | client.variables())
+    (folder / "own.py").write_text("raise SystemExit")
+    call = tidegate.Call.from_name("doubled")
+    with pytest.raises(concurrent.futures.TimeoutError, match="goes on"):
+        call.result(0)
+    call.run.release()
+    assert concurrent.futures.wait([call]).done == {call}
+    assert call.result() == 42 and tidegate.Call.from_name("doubled").done()
+
+
+def test_remote_shows_output_and_raises_the_exception(remote, capsys):
+    @remote
+    def invert(x):
+        print("inverting", x)
+        return 1 / x
+
+    assert invert(2) == 0.5 and invert.remote(invert.spawn(4)) == 4
+    assert capsys.readouterr().out == "inverting 2\ninverting 0.25\n"
+    with pytest.raises(ZeroDivisionError) as raised:
+        invert.remote(0)
+    assert "return 1 / x" in str(raised.value.__cause__)
+
+
+def test_map_keeps_good_results_and_retries_only_the_failed(remote, folder, monkeypatch):
+    monkeypatch.setattr(durable, "OWN_INPUTS", 2)
+
+    @remote
+    def measure(data):
+        if data[0] == 1 and not (folder / "mended").exists():
+            raise OSError("not yet")
+        return len(data), os.environ["TIDEGATE_ATTEMPT"]
+
+    calls = measure.options(max_concurrent=2).map([bytes([n]) * 100_000 for n in range(3)], return_exceptions=True)
+    first, error, last = calls
+    assert first == last == calls[-1] == (100_000, "1") and isinstance(error, OSError)
+    (folder / "mended").touch()
+    assert calls.retry() == 1
+    assert [attempt for _, attempt in tidegate.CallMap.from_name(calls.name)] == ["1", "2", "1"]
+    assert list(measure.map([])) == []
+
+
+def test_map_takes_100_000_calls_and_gives_results_as_they_come(remote, folder):
+    @remote
+    def first_is_slow(number):
+        while number != 1:
+            time.sleep(1)
+        return number
+
+    calls = first_is_slow.options(max_concurrent=2).map(range(100_000), order_outputs=False)
+    assert len(calls) == 100_000 and next(iter(calls)) == 1
+    calls.cancel()
+    with pytest.raises(concurrent.futures.CancelledError):
+        calls[99_999]
+
+
+def test_a_call_goes_on_from_its_checkpoint_after_an_eviction_and_a_time_limit(client, remote):
+    @remote
+    def train():
+        stops = tidegate.load_checkpoint(0)
+        print("stops:", stops)
+        while stops < 2:
+            time.sleep(0.01)
+            if tidegate.stopping():
+                tidegate.save_checkpoint(stops + 1)
+        return stops
+
+    client.put_pool("evicted", size="Standard_D2s_v3", tier="low_priority", max_instances=1)
+    call = train.options(pool="evicted").spawn()
+    until(lambda: "stops: 0" in call.stdout())
+    client.command("node", "evict", call.run.details()["attempts"][-1]["node"], "--notice=30s")
+    until(lambda: "stops: 1" in call.stdout())
+    call.run.set(timeout=1)
+    with pytest.raises(tidegate.CallFailed, match="ran longer.*`time=` allows it 1 s"):
+        call.result()
+    call.run.set(timeout=0)
+    call.run.retry()
+    assert tidegate.Call.from_name(call.name).result() == 2
+
+
+def test_cancelled_means_that_every_process_is_gone(remote):
+    @remote
+    def stubborn():
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        print(subprocess.Popen(["sleep", "600"], start_new_session=True).pid)
+        time.sleep(600)
+
+    call = stubborn.options(set={"tidegate.grace_period": 0}).spawn()
+    until(lambda: call.stdout().endswith("\n"))
+    assert call.running() and call.cancel() and call.cancelled()
+    assert not Path(f"/proc/{call.stdout().strip()}").exists()
+    with pytest.raises(concurrent.futures.CancelledError):
+        call.result()
+
+
+def test_a_call_out_of_memory_names_limit_and_peak(remote):
+    call = remote(lambda: len(b"x" * (300 << 20))).options(memory="100Mi").spawn()
+    if call.exception() is None and os.environ.get("TIDEGATE_FAULTS") != "required":
+        pytest.skip("this machine lets the server make no cgroups")
+    with pytest.raises(tidegate.CallFailed, match=r"out of memory.*allows it 100 MiB, and its peak was \d+ MiB"):
+        call.result()
+
+
+def test_a_grid_search_has_the_local_scores_while_a_node_is_taken_away(client, folder):
+    import joblib
+    from sklearn.datasets import load_iris
+    from sklearn.model_selection import GridSearchCV
+    from sklearn.svm import SVC
+
+    def score(model, x, y):
+        """The first fit on a node stays there until the node is gone."""
+        if node := os.environ.get("TIDEGATE_NODE"):
+            try:
+                os.symlink(f"n{node}", folder / "victim")
+                time.sleep(600)
+            except FileExistsError:
+                pass
+        return model.score(x, y)
+
+    def scores():
+        search = GridSearchCV(SVC(), {"C": [0.1, 1, 10], "gamma": [0.01, 1]}, scoring=score, error_score="raise")
+        return search.fit(*load_iris(return_X_y=True)).cv_results_["mean_test_score"].tolist()
+
+    def take_away():
+        until((folder / "victim").is_symlink)
+        client.command("node", "evict", os.readlink(folder / "victim"), "--notice=0s")
+
+    client.put_pool("grid", size="Standard_D2s_v3", tier="low_priority", max_instances=2)
+    with concurrent.futures.ThreadPoolExecutor() as threads, joblib.parallel_config(backend="tidegate", pool="grid", cpus=2):
+        taken = threads.submit(take_away)
+        assert joblib.effective_n_jobs(-1) == 2
+        on_the_pool = scores()
+        taken.result()
+    assert on_the_pool == scores()
+
+
+def test_nested_joblib_calls_finish_on_one_slot(client):
+    import joblib
+
+    def outer(count):
+        with joblib.parallel_config(backend="tidegate"):
+            return sum(joblib.Parallel()(joblib.delayed(joblib.cpu_count)() for _ in range(count))), os.environ["TIDEGATE_RUN"]
+
+    with joblib.parallel_config(backend="tidegate", pool="functions", max_workers=1, idle_timeout=1):
+        sums, runs = zip(*joblib.Parallel()(joblib.delayed(outer)(count) for count in (1, 2, 3)), strict=True)
+        assert sums == (1, 2, 3) and len(set(runs)) == 1
+        with pytest.raises(ZeroDivisionError):
+            joblib.Parallel()(joblib.delayed(divmod)(1, x) for x in (1, 0))

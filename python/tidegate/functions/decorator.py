@@ -1,0 +1,85 @@
+"""`@tidegate.function`, which states what a function needs next to it."""
+
+from __future__ import annotations
+
+import functools
+import sys
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overload
+
+from .inside import Here, InlineExecutor
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from .durable import Call, CallMap
+    from .jobs import CallOptions
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+class Function(Generic[P, T]):
+    """A function whose calls can be runs. Called as it is, it executes here."""
+
+    def __init__(self, function: Callable[P, T], options: CallOptions) -> None:
+        functools.update_wrapper(self, function)
+        self._function, self._options = function, options
+        if not Here.is_node:
+            from .jobs import check_options
+
+            check_options(options)
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
+        return self._function(*args, **kwargs)
+
+    def __reduce_ex__(self, protocol: Any) -> Any:
+        """One of a module is pickled by its name, as a plain function is, and so uses the state of that module."""
+        name = getattr(self, "__qualname__", "")
+        if self.__module__ != "__main__" and getattr(sys.modules.get(self.__module__), name, None) is self:
+            return name
+        return super().__reduce_ex__(protocol)
+
+    def __getstate__(self) -> dict[str, Any]:
+        # A client has a token, which nodes must not get.
+        return {**vars(self), "_options": {name: value for name, value in self._options.items() if name != "client"}}
+
+    def options(self, **options: Unpack[CallOptions]) -> Function[P, T]:
+        """The same function with other needs, or with a `name` for its run."""
+        return Function(self, {**self._options, **options})
+
+    def spawn(self, *args: P.args, **kwargs: P.kwargs) -> Call[T]:
+        """Submits a call as a run, and returns its future."""
+        if Here.is_node:
+            return cast("Call[T]", InlineExecutor(None, **self._options).submit(self, *args, **kwargs))
+        from .durable import submit
+
+        return cast("Call[T]", submit(self, self._options, [(args, kwargs)], is_map=False))
+
+    def remote(self, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Submits a call as a run, prints what it prints, and returns its result."""
+        call = self.spawn(*args, **kwargs)
+        return call.result() if Here.is_node else call.watch()
+
+    def map(self, *iterables: Iterable[Any], return_exceptions: bool = False, order_outputs: bool = True) -> CallMap[T]:
+        """Submits a call for each item, as the elements of one run. The option `max_concurrent` limits how many run at once."""
+        if Here.is_node:
+            results = InlineExecutor(None, **self._options).map(self, *iterables, return_exceptions=return_exceptions)
+            return cast("CallMap[T]", list(results))
+        from .durable import submit
+
+        if not (arguments := [(args, dict[str, Any]()) for args in zip(*iterables, strict=False)]):
+            # A run has at least one element.
+            return cast("CallMap[T]", [])
+        calls = cast("CallMap[T]", submit(self, self._options, arguments, is_map=True))
+        calls.return_exceptions, calls.order_outputs = return_exceptions, order_outputs
+        return calls
+
+
+@overload
+def function(target: Callable[P, T], /, **options: Unpack[CallOptions]) -> Function[P, T]: ...
+@overload
+def function(**options: Unpack[CallOptions]) -> Callable[[Callable[P, T]], Function[P, T]]: ...
+def function(target: Any = None, /, **options: Unpack[CallOptions]) -> Any:
+    """Gives a function `remote`, `spawn` and `map`, which make each call a run with these options."""
+    return Function(target, options) if target is not None else lambda target: Function(target, options)

@@ -1,0 +1,311 @@
+"""Calls that are runs: they outlive the program that has submitted them."""
+
+import concurrent.futures
+import os
+import tempfile
+import threading
+import time
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import CancelledError, Future
+from contextlib import closing, contextmanager, suppress
+from typing import IO, Any, Generic, TypeVar
+
+import httpx
+
+from .._modes import finish
+from .._program import log
+from ..client import Client
+from ..errors import Refused, Unreachable, UsageError, WaitTimeout
+from ..run import Run
+from . import modules
+from .jobs import CallOptions, check_options, new_name, prepare, start_command
+from .node import ERROR_FILE, INDEX_ENTRY, RESULT_FILE, input_name
+from .outcomes import failure, load_exception, load_result
+from .pickling import Part, Request, name_of, pack_function
+from .wire import whole
+
+T = TypeVar("T")
+
+ENDED = ("Completed", "Failed", "Canceled")
+#: Parts that are inputs of their own. A job has room for no more, so the smaller ones share a file.
+OWN_INPUTS = 100
+#: Threads that watch runs for `wait`, `as_completed` and callbacks.
+WATCHERS = 8
+
+
+def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequence[Any], Mapping[str, Any]]], is_map: bool) -> Any:
+    """Stores the calls, and submits their run. Returns its `Call` or `CallMap`."""
+    check_options(options, *([] if is_map else ["max_concurrent"]))
+    packed, own = pack_function(function), modules.snapshot()
+    requests = [Request(own, function, packed, args, kwargs) for args, kwargs in calls]
+    bodies, index, at = [request.seal() for request in requests], bytearray(), len(requests) * INDEX_ENTRY.size
+    for body in bodies:
+        index += INDEX_ENTRY.pack(at, len(body))
+        at += len(body)
+    parts = sorted({part for request in requests for part in request.parts}, key=lambda part: (-len(part.data), part.digest))
+    inputs = {"calls": Part.of(b"".join([index, *bodies]))} | {input_name(part.digest): part for part in parts[:OWN_INPUTS]}
+    if parts[OWN_INPUTS:]:
+        inputs["more_parts"] = modules.zipped({part.digest: part.data for part in parts[OWN_INPUTS:]})
+    client, name = options.get("client") or _default_client(), options.get("name") or new_name(name_of(function))
+    job, given = prepare(client, options, start_command("call", name_of(function)), inputs)
+    run = client.submit(job, **{**given, "name": name, "count": len(requests) if is_map else None})
+    return CallMap(run, len(requests)) if is_map else Call(run)
+
+
+_clients: dict[object, Client] = {}
+
+
+def _default_client() -> Client:
+    """Calls share a client, and so its connections."""
+    chosen = *Client._started, *(item for item in os.environ.items() if item[0].startswith("TIDEGATE_"))
+    return _clients.get(chosen) or _clients.setdefault(chosen, Client())
+
+
+def _download(run: Run, file: str, element: int | None) -> IO[bytes]:
+    for _ in range(5):
+        path = f"/runs/{run.name}/outputs/default/outputs/{file}"
+        response, _body = finish(run._link.send("GET", path, {"element": element}, read=False))
+        copy = tempfile.SpooledTemporaryFile(1 << 20)
+        with closing(response), suppress(httpx.TransportError):
+            for piece in response.iter_bytes():
+                copy.write(piece)
+            copy.seek(0)
+            return copy
+    raise Unreachable(f"the download of the result of {run.name} breaks off again and again; the cluster keeps it, so ask again")
+
+
+def _exception(run: Run, state: str, element: int | None = None) -> BaseException | None:
+    """Of a call that has ended."""
+    subject = f"the call {run.name}" if element is None else f"call {element} of {run.name}"
+    if state != "Failed":
+        return CancelledError(f"{subject} was cancelled") if state == "Canceled" else None
+    try:
+        return load_exception(whole(_download(run, ERROR_FILE, element)), run.name)
+    except Refused as error:
+        if error.status != 404:
+            raise
+    return failure(f"{subject} has failed", run, element)
+
+
+def _result(run: Run, element: int | None = None) -> Any:
+    return load_result(_download(run, RESULT_FILE, element), run.name)
+
+
+@contextmanager
+def _going_on(kind: str, run: Run) -> Iterator[None]:
+    advice = f"`tidegate.{kind}.from_name({run.name!r})` finds it in any process, and its `cancel()` stops it"
+    try:
+        yield
+    except KeyboardInterrupt:
+        raise KeyboardInterrupt(f"the wait has ended, and run {run.name} goes on: {advice}") from None
+    except WaitTimeout as error:
+        raise concurrent.futures.TimeoutError(str(error)) from None
+
+
+def _find(name: str, client: Client | None, is_map: bool) -> tuple[Run, int, str]:
+    run = (client or _default_client()).run(name)
+    details = run.details()
+    if not {"runtime", "calls"} <= set(details["job"].get("inputs", ())):
+        raise UsageError(f"run {name} is not the call of a function; `client.run({name!r})` is the handle of any run")
+    if details["count"] > 1 and not is_map:
+        raise UsageError(f"run {name} has {details['count']} calls; use `tidegate.CallMap.from_name`")
+    return run, details["count"], details["state"]
+
+
+class Call(Future[T]):
+    """The future of a call that is a run. `run` has its state, its logs, and why it waits."""
+
+    __module__ = "tidegate"
+
+    def __init__(self, run: Run, state: str = "Queued") -> None:
+        super().__init__()
+        self.run, self.name, self._pid = run, run.name, os.getpid()
+        self._end: tuple[BaseException | None] | None = None
+        self._value: tuple[T] | None = None
+        self._settling = threading.Lock()
+        if not self._note(state):
+            _watchers.add(self)
+
+    @staticmethod
+    def from_name(name: str, client: Client | None = None) -> "Call[Any]":
+        """The call that any process has submitted. Its result is a pickle, so name only calls of people whom you trust."""
+        run, _, state = _find(name, client, is_map=False)
+        return Call(run, state)
+
+    def __repr__(self) -> str:
+        return f"<tidegate.Call {self.name}>"
+
+    def _note(self, state: str) -> bool:
+        """Whether the run has ended. The result stays in the cluster until it is asked for."""
+        if state in ENDED and not self._end:
+            self._end = (_exception(self.run, state),)
+            self._announce(self._end[0], state == "Canceled")
+        return state in ENDED
+
+    def _announce(self, error: BaseException | None, is_cancelled: bool = False) -> None:
+        if os.getpid() != self._pid or not self._settling.acquire(blocking=False):
+            return
+        if is_cancelled:
+            super().cancel()
+            self.set_running_or_notify_cancel()
+        elif error is None:
+            self.set_result(None)  # type: ignore[arg-type]
+        else:
+            self.set_exception(error)
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        with _going_on("Call", self.run):
+            while not self._end:
+                self._note(self.run.wait(timeout, check=False)["state"])
+        if isinstance(self._end[0], CancelledError):
+            raise self._end[0]
+        return self._end[0]
+
+    def result(self, timeout: float | None = None) -> T:
+        if (error := self.exception(timeout)) is not None:
+            raise error
+        with _going_on("Call", self.run):
+            self._value = self._value or (_result(self.run),)
+        return self._value[0]
+
+    def done(self) -> bool:
+        return self._end is not None or super().done()
+
+    def running(self) -> bool:
+        return not self.done() and self.run.status()["elements"]["running"] > 0
+
+    def cancel(self) -> bool:
+        """Stops the run, also while it runs, and returns when its processes are gone. False if it had ended otherwise."""
+        if not self._note(self.run.status()["state"]):
+            self.run.cancel()
+            self._note(self.run.wait(check=False)["state"])
+        return self.cancelled()
+
+    def cancelled(self) -> bool:
+        return self._end is not None and isinstance(self._end[0], CancelledError)
+
+    def stdout(self) -> str:
+        """What the latest attempt has printed so far."""
+        return self.run.logs("stdout")
+
+    def stderr(self) -> str:
+        """As `stdout`, for standard error."""
+        return self.run.logs("stderr")
+
+    def watch(self) -> T:
+        """Prints what the call prints as it comes, and returns its result."""
+        with _going_on("Call", self.run):
+            told = ""
+            # A call that is queued prints nothing, so say why it waits.
+            query = {"until": "changed", "state": "Queued", "timeout_s": 5}
+            while finish(self.run._link.ask("GET", f"/runs/{self.name}/wait", query, held=5))["state"] == "Queued":
+                if (reasons := "; ".join(reason["text"] for reason in self.run.explain()["reasons"])) not in ("", told):
+                    log.warning("the call %s is queued: %s", self.name, told := reasons)
+            self.run.watch(check=False)
+        return self.result()
+
+
+class _Watchers:
+    """Look at the runs of calls in turn."""
+
+    def __init__(self) -> None:
+        self._calls: deque[Call[Any]] = deque()
+        self._lock, self._count = threading.Lock(), 0
+
+    def add(self, call: Call[Any]) -> None:
+        with self._lock:
+            self._calls.append(call)
+            if self._count < WATCHERS:
+                threading.Thread(target=self._watch, name="tidegate-watcher", daemon=True).start()
+                self._count += 1
+
+    def _watch(self) -> None:
+        while True:
+            with self._lock:
+                if not self._calls:
+                    self._count -= 1
+                    return
+                call, others = self._calls.popleft(), len(self._calls)
+            try:
+                # Among many calls, one that is slow must not hide those that have ended.
+                if call._end or call._note(call.run.wait(0 if others else 1, check=False, progress=False)["state"]):
+                    continue
+            except WaitTimeout:
+                time.sleep(0.1 if others else 0)
+                self._calls.append(call)
+            except Exception as error:
+                call._announce(error)
+
+
+_watchers = _Watchers()
+os.register_at_fork(after_in_child=lambda: _Watchers.__init__(_watchers))
+
+
+class CallMap(Generic[T]):
+    """The calls of a `map`, which are the elements of one run. Iterating gives their results."""
+
+    __module__ = "tidegate"
+
+    def __init__(self, run: Run, count: int) -> None:
+        self.run, self.name, self._count = run, run.name, count
+        self.return_exceptions, self.order_outputs = False, True
+
+    @staticmethod
+    def from_name(name: str, client: Client | None = None, *, return_exceptions: bool = False) -> "CallMap[Any]":
+        """The calls that any process has submitted."""
+        calls: CallMap[Any] = CallMap(*_find(name, client, is_map=True)[:2])
+        calls.return_exceptions = return_exceptions
+        return calls
+
+    def __repr__(self) -> str:
+        return f"<tidegate.CallMap {self.name} of {self._count} calls>"
+
+    def __len__(self) -> int:
+        return self._count
+
+    def _ended(self, wanted: range, in_order: bool) -> Iterator[tuple[int, str]]:
+        """Elements and their states, as they end."""
+        first, given, seen, pause = wanted.start, set[int](), None, 0.01
+        while first < wanted.stop:
+            counts = self.run.status()["elements"]
+            cursor, seen = (first if counts != seen else None), counts
+            pause = 0.01 if cursor is not None else min(pause * 1.5, 1)
+            while cursor is not None and first < wanted.stop:
+                page = finish(self.run._ask("GET", "/elements", cursor=cursor, limit=min(wanted.stop - int(cursor), 1000)))
+                for item in page["items"]:
+                    if item["state"] in ENDED and item["element"] not in given and (item["element"] == first or not in_order):
+                        given.add(item["element"])
+                        yield item["element"], item["state"]
+                    while first in given:
+                        first += 1
+                has_all = len(given) >= counts["completed"] + counts["failed"] + counts["canceled"]
+                cursor = None if has_all or (in_order and first <= item["element"]) else page.get("next_cursor")
+            time.sleep(pause if first < wanted.stop else 0)
+
+    def _results(self, wanted: range, in_order: bool) -> Iterator[Any]:
+        with _going_on("CallMap", self.run):
+            for element, state in self._ended(wanted, in_order):
+                error = _exception(self.run, state, element)
+                if error is not None and not self.return_exceptions:
+                    raise error
+                yield _result(self.run, element) if error is None else error
+
+    def __iter__(self) -> Iterator[T]:
+        return self._results(range(self._count), self.order_outputs)
+
+    def __getitem__(self, index: int) -> T:
+        """Waits for one call, whatever has become of the others."""
+        element = range(self._count)[index]
+        result: T = next(self._results(range(element, element + 1), True))
+        return result
+
+    def retry(self) -> int:
+        """Queues the calls again that have failed or were cancelled, and only them. Returns their number."""
+        return self.run.retry()["elements"]
+
+    def cancel(self) -> None:
+        """Stops the calls that have not ended, and returns when their processes are gone."""
+        if self.run.status()["state"] not in ENDED:
+            self.run.cancel()
+            self.run.wait(check=False)

@@ -1,0 +1,400 @@
+"""A `concurrent.futures.Executor` whose interpreters are runs."""
+
+import atexit
+import concurrent.futures
+import itertools
+import os
+import secrets
+import sys
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import Future
+from contextlib import suppress
+from hashlib import sha256
+from typing import Any, ParamSpec, TypeVar
+
+from typing_extensions import Unpack
+
+from .._program import log
+from ..client import Client
+from ..errors import UsageError
+from ..run import Run
+from ..types import NeedView, PoolView
+from .inside import InlineExecutor
+from .interpreter import Interpreter
+from .jobs import CallOptions, check_options, new_name, prepare, start_command
+from .modules import LoadedModules
+from .pickling import Packed, Part, Request, pack_function
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+#: The most interpreters of an executor that names no number.
+MOST_WORKERS = 128
+#: Characters that a future keeps of each output.
+KEPT_OUTPUT = 1 << 20
+#: Seconds after which the user is told why no interpreter runs.
+QUIET_SECONDS = 3
+
+
+class CallFuture(Future[T]):
+    """The future of an executor's call."""
+
+    #: The name of the run that has the call, once one has.
+    run: str | None = None
+    _request, _output = b"", ("", "")
+
+    def __init__(self, name: str, number: int, pid: int) -> None:
+        super().__init__()
+        self.name, self._number, self._pid = name, number, pid
+        self._parts: list[Part] = []
+
+    def result(self, timeout: float | None = None) -> T:
+        self._await(timeout)
+        return super().result(0)
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        return self._await(timeout)
+
+    def _await(self, timeout: float | None) -> BaseException | None:
+        if os.getpid() != self._pid and self._state in ("PENDING", "RUNNING"):
+            raise UsageError(f"the result of {self.name} goes to the process that has submitted it; wait for it before the fork")
+        try:
+            return super().exception(timeout)
+        except KeyboardInterrupt:
+            advice = "`result()` waits again, and `executor.terminate_workers()` stops it, as leaving `with` by Ctrl-C does"
+            raise KeyboardInterrupt(f"the wait has ended, and the call of {self.name} goes on: {advice}") from None
+
+    def stdout(self) -> str:
+        """What the call has printed so far, up to its last million characters."""
+        return self._output[0]
+
+    def stderr(self) -> str:
+        """As `stdout`, for standard error."""
+        return self._output[1]
+
+    def _note_output(self, is_error: bool, text: str) -> None:
+        out, error = self._output
+        self._output = (out, (error + text)[-KEPT_OUTPUT:]) if is_error else ((out + text)[-KEPT_OUTPUT:], error)
+
+    def _begin(self) -> bool:
+        """False if it was cancelled."""
+        return self.running() or self.set_running_or_notify_cancel()
+
+
+def _capacity(pool: PoolView, need: NeedView) -> int:
+    """How many runs with this need the pool can hold."""
+    sizes: list[Any] = pool.get("machine_sizes") or [{**pool, "count": pool["max_instances"]}]
+    amounts = {key: amount for key, amount in dict[str, Any](need).items() if key in ("vcpu", "memory_mib", "gpus") and amount}
+    return sum(size["count"] * min((int(size[key] / amount) for key, amount in amounts.items()), default=1) for size in sizes)
+
+
+class Executor(concurrent.futures.Executor):
+    """Executes calls in interpreters on the nodes of a pool. Each interpreter is a run, and takes one call at a time.
+
+    Interpreters start when calls wait, up to `max_workers`: by default as many as the pool can hold. One that has had no call for
+    `idle_timeout` seconds ends. With `echo`, what calls print is printed here. The options say what each interpreter needs.
+    """
+
+    # Pickled by this name, which on a node is that of `InlineExecutor`.
+    __module__ = "tidegate"
+
+    def __init__(
+        self, max_workers: int | None = None, *, idle_timeout: float = 300, echo: bool = True, **options: Unpack[CallOptions]
+    ) -> None:
+        check_options(options, "max_concurrent", "from_checkpoint")
+        if max_workers is not None and max_workers <= 0:
+            raise ValueError("max_workers must be greater than 0")
+        self._client, self._options = options.get("client") or Client(), options
+        self._idle_timeout, self._echo, self._pid = idle_timeout, echo, os.getpid()
+        # The job has only the digest, so that those who can read or enter the run cannot send it calls.
+        self._key = secrets.token_bytes(32)
+        self._name, self._pinned_job = new_name(options.get("name") or "executor"), dict[str, Any]()
+        self._run_numbers, self._call_numbers = itertools.count(1), itertools.count(1)
+        self._modules, self._lock, self._first_lock = LoadedModules(), threading.RLock(), threading.Lock()
+        self._queue: deque[CallFuture[Any]] = deque()
+        self._unfinished: set[Future[Any]] = set()
+        # Those that take calls; of them, those that sleep although they have room; and all whose runs may not have ended.
+        self._interpreters: list[Interpreter] = []
+        self._hungry: set[Interpreter] = set()
+        self._threads: list[Interpreter] = []
+        self._lost, self._is_closed, self._told, self._told_at = 0, False, "", time.monotonic()
+        #: The most interpreters at a time; `None` until the first call has shown the pool.
+        self.max_workers = max_workers
+        # The server refuses here what no node can ever meet.
+        job, given = self._job()
+        self._client.dry_run(job, **given)
+        # Registered last, it runs before the server of `up` is stopped.
+        atexit.unregister(_finish_all)
+        atexit.register(_finish_all)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return InlineExecutor, ()
+
+    def _job(self) -> tuple[dict[str, Any], Any]:
+        job, given = prepare(self._client, self._options, start_command("serve", sha256(self._key).hexdigest()), {})
+        return job, {**given, "name": f"{self._name}-0"}
+
+    def _start(self) -> int:
+        """Submits the first interpreter, which fixes `code` and the environment for all. Returns `max_workers`."""
+        with self._first_lock:
+            if not self._pinned_job:
+                job, given = self._job()
+                run = self._client.submit(job, **given)
+                details = run.details()
+                fitting = _capacity(self._client.request("GET", f"/pools/{details['pool']}"), details["need"])
+                self.max_workers = self.max_workers or min(max(fitting, 1), MOST_WORKERS)
+                self._pinned_job, self._told_at = dict(details["job"]), time.monotonic()
+                self._add_interpreter(run)
+        return self.max_workers or 1
+
+    def _submit_run(self) -> Run:
+        name = f"{self._name}-{next(self._run_numbers)}"
+        self._client.request("POST", "/runs", {"name": name, "job": {**self._pinned_job, "name": name}})
+        return self._client.run(name)
+
+    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> CallFuture[T]:
+        """Queues a call, with the values that function and arguments have now. A future among the arguments becomes its result."""
+        return self._submit(fn, pack_function(fn), args, kwargs)
+
+    def _submit(self, fn: object, packed: Packed, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallFuture[Any]:
+        if os.getpid() != self._pid:
+            raise UsageError("an executor belongs to the process that has made it; make another one after the fork")
+        request = Request(self._modules.current(), fn, packed, args, kwargs)
+        if not self._pinned_job and not self._is_closed:
+            self._start()
+        call: CallFuture[Any] = CallFuture(request.name, next(self._call_numbers), self._pid)
+        with self._lock:
+            if self._is_closed:
+                raise RuntimeError("cannot schedule new futures after shutdown")
+            self._unfinished.add(call)
+            _active.add(self)
+        call.add_done_callback(self._finished)
+        self._release(call, request)
+        return call
+
+    def _release(self, call: CallFuture[Any], request: Request) -> None:
+        """Queues a call once the futures among its arguments are done."""
+        for future in request.futures:
+            if not future.done():
+                return future.add_done_callback(lambda _: _one_by_one(lambda: self._release(call, request)))
+        try:
+            call._request, call._parts = request.seal(), request.parts
+        except (Exception, concurrent.futures.CancelledError) as error:
+            return call.set_exception(error) if call._begin() else None
+        with self._lock:
+            self._queue.append(call)
+            self._find_takers()
+
+    def _finished(self, call: Any) -> None:
+        with self._lock:
+            self._unfinished.discard(call)
+            if not call.cancelled():
+                call._request, call._parts = b"", []
+            if self._is_closed and not self._unfinished:
+                self._wake_all()
+
+    def _wake_all(self) -> None:
+        for interpreter in self._interpreters:
+            interpreter.wake()
+
+    def _add_interpreter(self, run: Run | None = None) -> None:
+        with self._lock:
+            interpreter = Interpreter(self, run)
+            interpreter.start()
+            self._interpreters.append(interpreter)
+            self._threads = [*filter(Interpreter.is_alive, self._threads), interpreter]
+            _active.add(self)
+
+    def _find_takers(self) -> None:
+        if self._hungry:
+            interpreter = min(self._hungry, key=lambda hungry: len(hungry.calls))
+            self._hungry.remove(interpreter)
+            interpreter.wake()
+        while len(self._interpreters) + self._lost < (self.max_workers or 1):
+            if len(self._queue) <= sum(not interpreter.calls for interpreter in self._interpreters):
+                break
+            self._add_interpreter()
+
+    def _take(self, interpreter: Interpreter, room: int) -> list[CallFuture[Any]]:
+        taken: list[CallFuture[Any]] = []
+        with self._lock:
+            self._hungry.discard(interpreter)
+            while self._queue and len(taken) < room and not interpreter.has_left:
+                if (call := self._queue.popleft())._begin():
+                    taken.append(interpreter.calls.setdefault(call._number, call))
+            if self._queue:
+                self._find_takers()
+            elif len(taken) < room and not interpreter.has_left:
+                self._hungry.add(interpreter)
+        return taken
+
+    def _give_back(self, calls: list[CallFuture[Any]]) -> None:
+        with self._lock:
+            if calls:
+                self._queue.extendleft(reversed(calls))
+                self._hungry.clear()
+                self._wake_all()
+                self._find_takers()
+
+    def _dismisses(self, interpreter: Interpreter) -> bool:
+        """Whether an interpreter is to end. From then on it gets no call."""
+        with self._lock:
+            if self._queue:
+                interpreter.used_at = time.monotonic()
+            is_idle = not interpreter.calls and time.monotonic() - interpreter.used_at > self._idle_timeout
+            if (is_idle and not self._queue) or (self._is_closed and not self._unfinished):
+                self._remove(interpreter, None)
+            return interpreter.has_left
+
+    def _remove(self, interpreter: Interpreter, problem: BaseException | None) -> None:
+        """After a problem no other interpreter takes its place. When the last one has had one, the calls that wait get it."""
+        failed: list[CallFuture[Any]] = []
+        with self._lock:
+            if interpreter.has_left:
+                return
+            interpreter.has_left = True
+            self._interpreters.remove(interpreter)
+            self._hungry.discard(interpreter)
+            self._lost += problem is not None
+            if not self._interpreters:
+                self._lost, self._told_at = 0, time.monotonic()
+                if problem:
+                    failed, self._queue = list(self._queue), deque()
+            elif problem and any(other.is_attached for other in self._interpreters):
+                log.warning("the executor goes on with one interpreter less: %s", problem)
+            if self._queue:
+                self._find_takers()
+        for call in failed:
+            if call._begin():
+                call.set_exception(problem)
+
+    def _tell_why(self, run: Run) -> None:
+        with self._lock:
+            is_waiting = bool(self._queue) and not any(other.is_attached for other in self._interpreters)
+            if not is_waiting or time.monotonic() - self._told_at < QUIET_SECONDS:
+                return
+            self._told_at = time.monotonic() + 10
+        reasons = "; ".join(reason["text"] for reason in run.explain()["reasons"])
+        if reasons and reasons != self._told:
+            self._told = reasons
+            log.warning("calls wait for the interpreter %s, which is queued: %s", run.name, reasons)
+
+    @property
+    def runs(self) -> list[Run]:
+        """The runs of the interpreters, for `explain()`, `details()` and `logs()`."""
+        return [run for interpreter in list(self._interpreters) if (run := interpreter.its_run)]
+
+    def map(
+        self,
+        fn: Callable[..., T],
+        *iterables: Iterable[Any],
+        timeout: float | None = None,
+        chunksize: int = 1,
+        buffersize: int | None = None,
+        return_exceptions: bool = False,
+    ) -> Iterator[T]:
+        """As in the standard library. With `return_exceptions`, the exception of a call stands in place of its result.
+
+        `chunksize` has no effect, since short calls travel together anyway.
+        """
+        if buffersize is not None and buffersize < 1:
+            raise ValueError("buffersize must be None or > 0")
+        deadline, packed = None if timeout is None else time.monotonic() + timeout, pack_function(fn)
+        later = (self._submit(fn, packed, args, {}) for args in zip(*iterables, strict=False))
+        calls = deque(itertools.islice(later, buffersize))
+
+        def results() -> Iterator[Any]:
+            try:
+                while calls:
+                    error = calls[0].exception(None if deadline is None else deadline - time.monotonic())
+                    calls.extend(itertools.islice(later, 1))
+                    yield error if error is not None and return_exceptions else calls[0].result()
+                    calls.popleft()
+            finally:
+                for call in calls:
+                    call.cancel()
+
+        return results()
+
+    def _cancel_waiting(self) -> None:
+        with self._lock:
+            calls = list(self._unfinished)
+        for call in calls:
+            call.cancel()
+        with self._lock:
+            # This tells `wait` and `as_completed`.
+            self._queue = deque(call for call in self._queue if not call.cancelled() or call._begin())
+
+    def _join(self, threads: list[Interpreter]) -> None:
+        # The callback of a future may have led here.
+        for thread in threads if threading.current_thread() not in threads else ():
+            thread.join()
+
+    def terminate_workers(self) -> None:
+        """Cancels all calls and interpreters, and returns when their processes are gone. Later calls get new interpreters."""
+        if os.getpid() != self._pid:
+            return
+        self._cancel_waiting()
+        with self._lock:
+            threads, begun, self._queue = self._threads, self._queue, deque()
+            for interpreter in list(self._interpreters):
+                interpreter.is_terminated = True
+                interpreter.wake()
+                self._remove(interpreter, None)
+        for call in begun:
+            if call._begin():
+                call.set_exception(concurrent.futures.CancelledError())
+        self._join(threads)
+
+    def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:
+        """Takes no more calls, and ends the interpreters after the last one. Ctrl-C cancels them."""
+        if os.getpid() != self._pid:
+            return
+        with self._lock:
+            self._is_closed = True
+            self._wake_all()
+        if cancel_futures:
+            self._cancel_waiting()
+        if wait:
+            try:
+                while self._unfinished:
+                    with suppress(StopIteration, RuntimeError, concurrent.futures.CancelledError):
+                        Future.exception(next(iter(self._unfinished)))
+                self._join(self._threads)
+            except KeyboardInterrupt:
+                self.terminate_workers()
+                raise KeyboardInterrupt("the calls and interpreters of the executor were cancelled") from None
+            _active.discard(self)
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        if isinstance(error, KeyboardInterrupt):
+            self.terminate_workers()
+            error.args = ("the calls and interpreters of the executor were cancelled",)
+        self.shutdown()
+
+
+_active: set[Executor] = set()
+_steps = threading.local()
+
+
+def _one_by_one(step: Callable[[], None]) -> None:
+    """Keeps the stack flat while a failure passes down a long chain of futures."""
+    steps = vars(_steps).setdefault("steps", deque())
+    steps.append(step)
+    if len(steps) == 1:
+        while steps:
+            try:
+                steps[0]()
+            finally:
+                steps.popleft()
+
+
+def _finish_all() -> None:
+    """As with the standard executors, a program ends after its calls; but not one that Ctrl-C has ended."""
+    for executor in list(_active):
+        if isinstance(getattr(sys, "last_value", None), KeyboardInterrupt):
+            executor.terminate_workers()
+        executor.shutdown()

@@ -1,0 +1,120 @@
+"""Packs the user's own modules, which no node has."""
+
+import functools
+import io
+import os
+import site
+import sys
+import sysconfig
+import zipfile
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from ..errors import UsageError
+from .pickling import Part
+
+#: The most bytes of modules, as of a job's `code`.
+LIMIT = 300 << 20
+
+
+def zipped(files: Mapping[str, bytes]) -> Part:
+    """Equal files give equal bytes, whatever their times."""
+    with zipfile.ZipFile(buffer := io.BytesIO(), "w") as archive:
+        for name in sorted(files):
+            archive.writestr(zipfile.ZipInfo(name), files[name])
+    return Part.of(buffer.getvalue())
+
+
+@functools.cache
+def _is_installed(root: Path) -> bool:
+    """Whether a folder of `sys.path` belongs to Python or to an installer."""
+    places = [sysconfig.get_path("stdlib"), sysconfig.get_path("platstdlib"), *site.getsitepackages()]
+    is_system = any(map(root.is_relative_to, places)) or not {"site-packages", "dist-packages"}.isdisjoint(root.parts)
+    return is_system or not root.is_dir() or (root != _own_folder() and any(root.glob("*.dist-info")))
+
+
+def _own_folder() -> Path:
+    """The folder of the script, or of the notebook."""
+    main = sys.modules["__main__"]
+    script = getattr(main, "__file__", None) if getattr(main, "__spec__", None) is None else None
+    return Path(script).resolve().parent if script else Path.cwd()
+
+
+@functools.cache
+def _origin(name: str, file: str) -> tuple[Path, Path] | None:
+    """Of a module of the user: its folder of `sys.path`, and its outermost package or else its file."""
+    path, names = Path(file).absolute(), name.split(".")
+    module = path.parent if path.stem == "__init__" else path
+    if names[0] in ("tidegate", "cloudpickle", "__main__") or module.name.partition(".")[0] != names[-1]:
+        return None
+    if len(module.parents) < len(names) or _is_installed(root := module.parents[len(names) - 1]):
+        return None
+    packages = (root.joinpath(*names[:depth]) for depth in range(1, len(names) + 1))
+    return root, next((package for package in packages if (package / "__init__.py").is_file()), path)
+
+
+def _imported() -> dict[str, tuple[Path, Path]]:
+    found = {}
+    for name, module in sys.modules.copy().items():
+        try:
+            # `getattr` would load a lazy module.
+            file = object.__getattribute__(module, "__dict__").get("__file__")
+        except AttributeError:
+            continue
+        if isinstance(file, str) and (origin := _origin(name, file)):
+            found[name] = origin
+    return found
+
+
+def _files(path: Path) -> Iterator[Path]:
+    if path.is_file():
+        yield path
+    for folder, folders, names in os.walk(path):
+        is_kept = not {"pyvenv.cfg", "CACHEDIR.TAG"} & {*names} and "conda-meta" not in folders
+        folders[:] = [name for name in folders if is_kept and name[0] != "." and name not in ("__pycache__", "node_modules")]
+        yield from (Path(folder, name) for name in names if is_kept and name[0] != "." and Path(folder, name).is_file())
+
+
+def _sources() -> dict[str, Path]:
+    """The files by their names on the node."""
+    own, files = _own_folder(), {}
+    # A function may import its neighbours only when it is called.
+    for path in [*own.glob("[!.]*.py"), *(init.parent for init in own.glob("[!.]*/__init__.py"))]:
+        if path.stem not in ("tidegate", "cloudpickle"):
+            files |= {str(file.relative_to(own)): file for file in _files(path) if file.suffix == ".py"}
+    for root, path in set(_imported().values()):
+        files |= {str(file.relative_to(root)): file for file in _files(path)}
+    return files
+
+
+@functools.lru_cache(maxsize=1)
+def _pack(files: tuple[tuple[int, str, Path, int], ...]) -> Part:
+    if (total := sum(size for size, *_ in files)) > LIMIT:
+        largest = ", ".join(f"{path} ({size >> 20} MiB)" for size, _, path, _ in sorted(files, reverse=True)[:3])
+        raise UsageError(
+            f"your own modules have {total >> 20} MiB, and may have {LIMIT >> 20}; the largest files are {largest}; "
+            "move data out of the folders of packages"
+        )
+    return zipped({name: path.read_bytes() for _, name, path, _ in files})
+
+
+def snapshot() -> Part:
+    """The modules as their files are now."""
+    found = [(name, path, path.stat()) for name, path in _sources().items()]
+    return _pack(tuple((status.st_size, name, path, status.st_mtime_ns) for name, path, status in found))
+
+
+class LoadedModules:
+    """A snapshot that is renewed only after an import or a reload, since to look at files takes longer than a call."""
+
+    def __init__(self) -> None:
+        self._state: tuple[int, dict[str, object], Part] | None = None
+
+    def current(self) -> Part:
+        if self._state and self._state[0] == len(sys.modules):
+            # A reload gives a module a new `__spec__`.
+            if all(getattr(sys.modules.get(name), "__spec__", None) is spec for name, spec in self._state[1].items()):
+                return self._state[2]
+        count, specs = len(sys.modules), {name: getattr(sys.modules.get(name), "__spec__", None) for name in _imported()}
+        self._state = count, specs, snapshot()
+        return self._state[2]

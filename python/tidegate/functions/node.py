@@ -1,0 +1,206 @@
+"""Executes calls on a node: one as a run, or many for a supervisor."""
+
+import faulthandler
+import importlib
+import importlib.util
+import io
+import mmap
+import os
+import pickle
+import signal
+import socket
+import struct
+import sys
+import tempfile
+import traceback
+import zipfile
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, Any
+
+import cloudpickle
+
+from . import wire
+from .inside import Here, InlineExecutor
+from .pickling import PartReader, name_of, unpack
+
+#: The files of a call that is a run, below `outputs/`.
+RESULT_FILE, ERROR_FILE = "result.pickle", "error.pickle"
+#: The file of calls begins with the start and the length of each.
+INDEX_ENTRY = struct.Struct("<QQ")
+
+
+def input_name(digest: str) -> str:
+    return f"part_{digest[:32]}"
+
+
+def _mapped(path: str) -> mmap.mmap:
+    """A private copy of a file, which takes memory only where it is changed."""
+    with open(path, "rb") as file:
+        return mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY)
+
+
+def _rebuild(kind: type[BaseException], args: tuple[Any, ...], state: dict[str, Any]) -> BaseException:
+    error = kind.__new__(kind)
+    error.args = args
+    vars(error).update(state)
+    return error
+
+
+class _WithoutConstructor:
+    """Pickle gives a constructor the `args` of the exception, which one with its own parameters refuses or mistakes."""
+
+    def __init__(self, error: BaseException) -> None:
+        self._error = error
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _rebuild, (type(self._error), self._error.args, vars(self._error))
+
+
+def _describe(error: BaseException) -> bytes:
+    """The exception if it survives pickling, its last lines, and its traceback."""
+    if isinstance(error, ModuleNotFoundError):
+        error.msg = (
+            f"{error} on the node, whose Python is {sys.executable}; name a package in `environment='requirements.txt'`, "
+            "or an interpreter that has it in `python=`; import a file of your own before you submit"
+        )
+        error.args = (error.msg,)
+    pickled = None
+    for form in (error, _WithoutConstructor(error)) if isinstance(error, Exception) else ():
+        with suppress(Exception):
+            copy = pickle.loads(candidate := cloudpickle.dumps(form))
+            pickled = candidate
+            if str(copy) == str(error):
+                break
+    frames = error.__traceback__
+    while frames and frames.tb_frame.f_globals.get("__name__") == __name__:
+        frames = frames.tb_next
+    summary = "".join(traceback.format_exception_only(error)).strip()
+    return pickle.dumps((pickled, summary, "".join(traceback.format_exception(type(error), error, frames))))
+
+
+class Caller:
+    """Executes calls in this process."""
+
+    def __init__(self, read_part: PartReader) -> None:
+        self._read_part, self._modules, self._folder = read_part, "", tempfile.mkdtemp(prefix="modules-")
+        self._pid = os.getpid()
+        Here.is_node = True
+        vars(sys.modules["tidegate"])["Executor"] = InlineExecutor
+        faulthandler.enable()
+        sys.path[1:1] = [self._folder, os.getcwd()]
+        if cpus := os.environ.get("PYTHON_CPU_COUNT"):
+            for name in ("OMP_NUM_THREADS", "LOKY_MAX_CPU_COUNT", "NUMBA_NUM_THREADS"):
+                os.environ.setdefault(name, cpus)
+
+    def _use_modules(self, digest: str) -> None:
+        """Unpacks the user's modules. If one has changed, all are imported anew."""
+        has_changed = False
+        with zipfile.ZipFile(io.BytesIO(self._read_part(digest))) as archive:
+            for name in archive.namelist():
+                path = Path(self._folder, name)
+                if path.exists():
+                    if path.read_bytes() == archive.read(name):
+                        continue
+                    has_changed = True
+                    path.unlink()
+                    Path(importlib.util.cache_from_source(str(path))).unlink(missing_ok=True)
+                archive.extract(name, self._folder)
+        for name, module in list(sys.modules.items()) if has_changed else ():
+            if str(getattr(module, "__dict__", {}).get("__file__")).startswith(self._folder):
+                del sys.modules[name]
+        importlib.invalidate_caches()
+        self._modules = digest
+
+    def call(self, request: bytes, write: Callable[[object], None]) -> bytes | None:
+        """Gives the result to `write`, or returns the description of an exception."""
+        try:
+            modules, function, arguments, results = pickle.loads(request)
+            if modules != self._modules:
+                self._use_modules(modules)
+            function = unpack(function, self._read_part)
+            args, kwargs = unpack(arguments, self._read_part, [unpack(result, self._read_part) for result in results])
+            try:
+                result = function(*args, **kwargs)
+            finally:
+                if os.getpid() != self._pid:
+                    # The function has forked, and only one process may answer.
+                    os._exit(sys.exc_info()[0] is not None)
+            try:
+                write(result)
+            except Exception as error:
+                advice = "return plain values, and write large data to shared storage"
+                raise pickle.PicklingError(f"the result of {name_of(function)} cannot be sent: {error!r}; {advice}") from error
+        except BaseException as error:
+            return _describe(error)
+        return None
+
+
+def run_one() -> None:
+    """Executes the call of this run or element, and leaves the result among its outputs."""
+
+    def given(name: str) -> str:
+        return os.environ.get(f"AZURE_ML_INPUT_{name}", "")
+
+    def read_part(digest: str) -> Any:
+        if path := given(input_name(digest)):
+            return _mapped(path)
+        with zipfile.ZipFile(given("more_parts")) as archive:
+            return bytearray(archive.read(digest))
+
+    def write(result: object) -> None:
+        with open(outputs / RESULT_FILE, "wb") as file:
+            cloudpickle.dump(result, file, 5)
+
+    outputs = Path("outputs").absolute()
+    calls = _mapped(given("calls"))
+    start, length = INDEX_ENTRY.unpack_from(calls, int(os.environ.get("TIDEGATE_ARRAY_INDEX", 0)) * INDEX_ENTRY.size)
+    Here.checkpoint = os.path.join(os.environ["TIDEGATE_CHECKPOINT_DIR"], "state.pickle")
+    failure = Caller(read_part).call(calls[start : start + length], write)
+    if failure or Here.is_stopping:
+        (outputs / RESULT_FILE).unlink(missing_ok=True)
+    if Here.is_stopping:
+        # The function may have left its loop early, so this is no result.
+        sys.exit(128 + signal.SIGTERM)
+    if failure:
+        (outputs / ERROR_FILE).write_bytes(failure)
+        sys.exit(pickle.loads(failure)[2].rstrip())
+
+
+class _Answer:
+    """Takes a pickle: a short one in memory, a long one in a file."""
+
+    def __init__(self, path: str) -> None:
+        self.short, self._path = b"", path
+        self.file: IO[bytes] | None = None
+
+    def write(self, data: bytes) -> None:
+        if not self.file and len(self.short) + memoryview(data).nbytes < wire.PIECE:
+            self.short += data
+            return
+        self.file = self.file or open(self._path, "wb")
+        self.file.write(self.short)
+        self.file.write(data if isinstance(data, bytes) else pickle.PickleBuffer(data).raw())
+        self.short = b""
+
+    def dump(self, result: object) -> None:
+        try:
+            cloudpickle.dump(result, self, 5)
+        finally:
+            if self.file:
+                self.file.close()
+
+
+def serve(supervisor: socket.socket, folder: str) -> None:
+    """Executes calls until the supervisor closes the socket. An answer without a body is in the file `answer`."""
+    caller, requests = Caller(lambda digest: _mapped(f"{folder}/{digest}")), supervisor.makefile("rb")
+    while header := requests.read(wire.HEADER.size):
+        _, number, length = wire.HEADER.unpack(header)
+        answer = _Answer(f"{folder}/answer")
+        failure = caller.call(requests.read(length), answer.dump)
+        body = failure or answer.short
+        for stream in (sys.stdout, sys.stderr):
+            with suppress(Exception):
+                stream.flush()
+        supervisor.sendall(wire.HEADER.pack(wire.RAISED if failure else wire.RESULT, number, len(body)) + body)

@@ -1,0 +1,71 @@
+"""Turns what a node has sent into a result or an exception, and the end of a run into its cause."""
+
+import io
+import linecache
+import pickle
+import re
+import signal
+from contextlib import suppress
+from typing import Any
+
+from .._program import log
+from ..errors import CallFailed, RemoteError, TidegateError
+from ..run import Run
+from .wire import Body
+
+#: The user is told about a result of more bytes.
+LARGE_RESULT = 1 << 30
+
+
+class RemoteTraceback(Exception):
+    """The `__cause__` of an exception from a node."""
+
+
+def load_result(body: Body, name: str) -> Any:
+    with io.BytesIO(body) if isinstance(body, bytes) else body as file:
+        if (size := file.seek(0, io.SEEK_END)) > LARGE_RESULT:
+            advice = "it is faster to write such data to shared storage, and to return its path"
+            log.warning("the result of %s has %.1f GB, and is loaded into memory; %s", name, size / 1e9, advice)
+        file.seek(0)
+        try:
+            return pickle.load(file)
+        except Exception as error:
+            advice = "return less" if isinstance(error, MemoryError) else "install here what it needs, or return plain values"
+            raise pickle.UnpicklingError(f"the result of {name} ({size:,} bytes) cannot be loaded: {error!r}; {advice}") from error
+
+
+def _with_source(frame: re.Match[str]) -> str:
+    line = linecache.getline(frame[1], int(frame[2])).strip()
+    return f"{frame[0]}    {line}\n" if line else frame[0]
+
+
+def load_exception(description: bytes, run: str) -> BaseException:
+    pickled, summary, text = pickle.loads(description)
+    error: BaseException = RemoteError(summary)
+    with suppress(Exception):
+        error = pickle.loads(pickled)
+    # The node has the source of neither a script nor a notebook.
+    text = re.sub(r'(?m)^  File "(.+)", line (\d+), in .+\n(?!    )', _with_source, text)
+    error.__cause__ = RemoteTraceback(f"in run {run}\n{text.rstrip()}")
+    return error
+
+
+def failure(subject: str, run: Run, element: int | None = None) -> CallFailed:
+    """Why a run or an element has ended."""
+    details = run.details(element)
+    attempt: Any = details["attempts"][-1] if details["attempts"] else {}
+    cause = "cancelled" if details["state"] == "Canceled" else attempt.get("result") or details.get("result") or "no cause is known"
+    if (code := attempt.get("exit_code", 0)) > 128 and details["state"] != "Canceled":
+        with suppress(ValueError):
+            cause += f" ({signal.Signals(code - 128).name})"
+    if code == 128 + signal.SIGKILL and (limit := details["need"]["memory_mib"]):
+        peak = f", and its peak was {attempt['max_rss_mib']:.0f} MiB" if attempt.get("max_rss_mib") else ""
+        cause += f"; `memory=` allows it {limit} MiB{peak}"
+    if seconds := details["job"].get("limits", {}).get("timeout"):
+        cause += f"; `time=` allows it {seconds} s"
+    lines = [f"{subject}: {cause}; `tidegate run show {run.name}` has more", *details["notes"]]
+    try:
+        lines.append(run.logs("stderr", tail=20, element=element)[-4000:] if attempt else "")
+    except TidegateError as error:
+        lines.append(f"its log cannot be read: {error}")
+    return CallFailed("\n".join(lines).rstrip())

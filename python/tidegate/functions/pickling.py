@@ -1,0 +1,179 @@
+"""Turns functions and arguments into bytes. Large values become parts that are named by their content, and so travel once."""
+
+import hashlib
+import inspect
+import io
+import pickle
+import weakref
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any
+
+import cloudpickle
+
+#: Bytes, and items of a container, from which a value is a part.
+LARGE_BYTES, LARGE_ITEMS = 64 << 10, 4096
+#: The most bytes that a function may bring along in its global variables and its closure.
+FUNCTION_LIMIT = 512 << 20
+
+_ATOMS = {str, bytes, int, float, bool, type(None)}
+_LARGE = {str: LARGE_BYTES, bytes: LARGE_BYTES, bytearray: LARGE_BYTES, list: LARGE_ITEMS, tuple: LARGE_ITEMS, dict: LARGE_ITEMS}
+
+#: A pickle or the digest of one, and the digests of its buffers.
+Pickled = tuple[bytes | str, list[str]]
+#: Gives a private copy of the part with a digest.
+PartReader = Callable[[str], Any]
+
+
+class Part:
+    """Bytes as they were at a submission. Calls that wait share equal ones."""
+
+    _known: "weakref.WeakValueDictionary[str, Part]" = weakref.WeakValueDictionary()
+
+    def __init__(self, digest: str, data: bytes) -> None:
+        self.digest, self.data = digest, data
+
+    @classmethod
+    def of(cls, data: bytes | memoryview) -> "Part":
+        digest = hashlib.sha256(data).hexdigest()
+        return cls._known.get(digest) or cls._known.setdefault(digest, cls(digest, bytes(data)))
+
+
+class Packed:
+    """A value as it was when it was packed, with the parts and the futures that are in it."""
+
+    def __init__(self, value: object) -> None:
+        self.parts: list[Part] = []
+        self.futures: list[Future[Any]] = []
+        buffers: list[str] = []
+
+        def stays_inside(buffer: pickle.PickleBuffer) -> bool:
+            if is_small := buffer.raw().nbytes < LARGE_BYTES:
+                return is_small
+            buffers.append(self.add(buffer.raw()))
+            return False
+
+        file = io.BytesIO()
+        pickler = _Pickler(file, 5, buffer_callback=stays_inside)
+        pickler.packed, pickler.seen = self, {}
+        pickler.dump(value)
+        body = file.getvalue()
+        self.pickled: Pickled = (body if len(body) < LARGE_BYTES else self.add(body), buffers)
+
+    def add(self, data: bytes | memoryview) -> str:
+        self.parts.append(Part.of(data))
+        return self.parts[-1].digest
+
+    @property
+    def size(self) -> int:
+        return sum(len(part.data) for part in self.parts)
+
+
+class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+    packed: Packed
+    seen: dict[int, tuple[object, object]]
+
+    def persistent_id(self, value: Any) -> object:
+        least = _LARGE.get(type(value))
+        if least is None:
+            if not isinstance(value, Future):
+                return None
+            self.packed.futures.append(value)
+            return len(self.packed.futures) - 1
+        if len(value) < least:
+            return None
+        if id(value) not in self.seen:
+            # Other items could be shared with the rest of the pickle, and would then arrive twice.
+            is_flat = least == LARGE_BYTES or _ATOMS.issuperset(map(type, value))
+            if not is_flat or (type(value) is dict and not _ATOMS.issuperset(map(type, value.values()))):
+                return None
+            self.seen[id(value)] = value, (self.packed.add(pickle.dumps(value, 5)), len(self.seen))
+        return self.seen[id(value)][1]
+
+
+class _Unpickler(pickle.Unpickler):
+    read_part: PartReader
+    results: Sequence[object]
+    loaded: dict[object, object]
+
+    def persistent_load(self, name: Any) -> object:
+        if isinstance(name, int):
+            return self.results[name]
+        if name not in self.loaded:
+            self.loaded[name] = pickle.loads(self.read_part(name[0]))
+        return self.loaded[name]
+
+
+def unpack(pickled: Pickled, read_part: PartReader, results: Sequence[object] = ()) -> Any:
+    """The value, with `results` in place of its futures."""
+    body, buffers = pickled
+    unpickler = _Unpickler(io.BytesIO(body if isinstance(body, bytes) else read_part(body)), buffers=map(read_part, buffers))
+    unpickler.read_part, unpickler.results, unpickler.loaded = read_part, results, {}
+    return unpickler.load()
+
+
+def name_of(function: object) -> str:
+    return str(getattr(function, "__name__", type(function).__name__))
+
+
+def _variables(function: object) -> Iterator[tuple[str, object]]:
+    """What a function brings along."""
+    with suppress(TypeError, ValueError):
+        found = inspect.getclosurevars(inspect.unwrap(function))  # type: ignore[arg-type]
+        yield from ((f"the variable `{name}`", value) for name, value in {**found.globals, **found.nonlocals}.items())
+
+
+def _refusal(error: Exception, function: object, suspects: Iterator[tuple[str, object]]) -> pickle.PicklingError:
+    culprit = "something"
+    for name, value in suspects:
+        try:
+            Packed(value)
+        except Exception:
+            culprit = name
+            break
+    return pickle.PicklingError(
+        f"{culprit} of {name_of(function)} cannot be sent to a node: {error}; "
+        "make such an object inside the function, from a path or other plain values"
+    )
+
+
+def pack_function(function: object) -> Packed:
+    if not callable(function):
+        raise TypeError(f"{type(function).__name__!r} object is not callable")
+    try:
+        packed = Packed(function)
+    except Exception as error:
+        raise _refusal(error, function, _variables(function)) from error
+    if packed.futures:
+        raise pickle.PicklingError(f"{name_of(function)} refers to a future; pass it as an argument, and it becomes its result")
+    if packed.parts and packed.size > FUNCTION_LIMIT:
+        sizes = [(Packed(value).size, name) for name, value in _variables(function)]
+        size, name = max(sizes, default=(packed.size, "its state"))
+        raise pickle.PicklingError(
+            f"{name_of(function)} brings along {packed.size >> 20} MiB, and may have {FUNCTION_LIMIT >> 20}: "
+            f"{name} has {size >> 20} MiB; pass it as an argument, or load it inside the function"
+        )
+    return packed
+
+
+class Request:
+    """One call, with everything as it was at the submission."""
+
+    def __init__(self, modules: Part, function: object, packed: Packed, args: Sequence[object], kwargs: Mapping[str, object]):
+        try:
+            arguments = Packed((args, kwargs))
+        except Exception as error:
+            named = [(f"argument {at}", value) for at, value in enumerate(args, 1)]
+            named += [(f"the argument `{name}`", value) for name, value in kwargs.items()]
+            raise _refusal(error, function, iter(named)) from error
+        self.name, self.futures = name_of(function), arguments.futures
+        self.parts = [modules, *packed.parts, *arguments.parts]
+        self._fields = modules.digest, packed.pickled, arguments.pickled
+
+    def seal(self) -> bytes:
+        """What a node gets. Waits for the futures among the arguments, and raises what they raise."""
+        results = [Packed(future.result()) for future in self.futures]
+        self.parts += [part for result in results for part in result.parts]
+        self.futures = []
+        return pickle.dumps((*self._fields, [result.pickled for result in results]), 5)
