@@ -3,7 +3,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench soak mutants upgrade-test fmt lint build portable \
-	install uninstall deb deny fuzz
+	install uninstall deb deny fuzz wheel test-wheel python-package lint-python test-python python-types clients
 
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 # Tools that cargo installs go into the build folder, so the user's own installation stays unchanged.
@@ -14,6 +14,10 @@ export TIDEGATE_SHARED ?= $(abspath ..)/shared
 
 # An environment with the Python tools of tests/requirements.txt, which some tests start.
 PYTHON_TOOLS := $(TOOLS)/python/installed
+
+PYTHON_BIN := $(TOOLS)/python/bin
+# The compiler for the test of the generated TypeScript client.
+TYPESCRIPT := $(TOOLS)/bin/tsc
 
 # Servers from Debian that some tests start: a registry of container images, and Prometheus.
 SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus
@@ -49,9 +53,9 @@ test: $(TOOLS)/nextest ## Run all checks: format, lints, docs and tests; prints 
 	.ci/needs test
 	.ci/phases lint test-build test-doc test-run
 
-test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(SERVERS) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, generated clients
-	.ci/needs test clients
-	.ci/phases test-build test-clients-run
+test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, generated clients
+	.ci/needs test clients java
+	.ci/phases test-build test-clients-run test-python
 
 test-build:
 	cargo build --locked --workspace --bins --tests
@@ -68,6 +72,33 @@ test-run:
 test-clients-run:
 	[ ! -e $(PYTHON_TOOLS) ] || $(TOOLS)/python/bin/ruff check --no-cache --config tests/clouds/ruff.toml tests/clouds examples/uml_provider.py
 	$(NEXTEST_RUN) --profile clients
+
+# Installs the package beside the Python tools, with the debug program: building a wheel would compile everything again.
+python-package: $(PYTHON_TOOLS)
+	.ci/needs
+	cargo build --locked --workspace --bins --tests
+	packages=$$($(PYTHON_BIN)/python -c 'import sysconfig; print(sysconfig.get_path("purelib"))'); \
+	rm -rf $$packages/tidegate; cp -r python/tidegate $$packages; \
+	mkdir -p $$packages/bin; ln -sf $(abspath $(TARGET))/debug/tidegate $$packages/bin
+
+lint-python: $(PYTHON_TOOLS)
+	cd python && $(PYTHON_BIN)/ruff check --no-cache --config pyproject.toml . ../packaging
+	cd python && $(PYTHON_BIN)/ruff format --no-cache --config pyproject.toml --check --quiet . ../packaging
+	cd python && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy
+
+test-python:
+	if [ -e $(PYTHON_TOOLS) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
+		$(MAKE) --no-print-directory lint-python python-package; $(PYTHON_BIN)/pytest -p no:cacheprovider python/tests; \
+	else \
+		echo "python/tests: the tools of tests/requirements.txt are missing" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
+	fi
+
+python-types: python-package ## Write the types of the Python client again, after a change of the REST API
+	cd python && $(PYTHON_BIN)/python write_types.py && $(PYTHON_BIN)/ruff format --no-cache tidegate/types.py
+
+clients: python-package ## Generate clients for TypeScript, Java and C#, in target/clients (ONLY="language..." selects some)
+	.ci/needs java
+	$(PYTHON_BIN)/python packaging/clients.py $(TARGET)/clients $(ONLY)
 
 SIMULATE = $(TARGET)/debug/tidegate sim fuzz --seeds $(SEEDS) --first $(FIRST_SEED)
 test-seeds:
@@ -97,6 +128,24 @@ portable: $(ZIG)/installed ## Build the program for Linux with glibc 2.28 or lat
 	.ci/needs
 	PATH=$(ZIG)/bin:$$PATH cargo zigbuild --release --locked -p tidegate --target $(PORTABLE).$(GLIBC)
 	@echo $(TARGET)/$(PORTABLE)/release/tidegate
+
+WHEELS := $(TARGET)/wheels
+WHEEL_MAX_BYTES := 40000000
+
+wheel: $(ZIG)/bin/maturin ## Build the Python wheel with the program inside, for glibc 2.28 or later, in target/wheels
+	.ci/needs
+	rm -f $(WHEELS)/tidegate-*.whl
+	cd python && PATH=$(ZIG)/bin:$$PATH maturin build --release --zig --target $(PORTABLE) \
+		--compatibility manylinux_$(subst .,_,$(GLIBC)) --out $(WHEELS)
+	[ $$(stat -c %s $(WHEELS)/tidegate-*.whl) -le $(WHEEL_MAX_BYTES) ] || { echo "the wheel has more than $(WHEEL_MAX_BYTES) bytes" >&2; exit 1; }
+
+test-wheel: wheel $(PYTHON_TOOLS) ## Install the wheel in each way that pip has, without Rust, and run the manual's first example
+	WHEEL=$$(echo $(WHEELS)/tidegate-*.whl) PYTHONPATH=python TIDEGATE_BIN=$(TARGET)/$(PORTABLE)/release/tidegate \
+		$(PYTHON_BIN)/pytest -p no:cacheprovider python/tests/installed_wheel.py
+
+$(ZIG)/bin/maturin: $(ZIG)/installed
+	$(ZIG)/bin/pip install --quiet --disable-pip-version-check maturin==1.17.0
+	touch $@
 
 $(ZIG)/installed:
 	.ci/needs venv
@@ -178,6 +227,12 @@ $(PYTHON_TOOLS): tests/requirements.txt
 	else \
 		echo "the tools of tests/requirements.txt cannot be installed; tests that need them are skipped" >&2; \
 	fi
+
+$(TYPESCRIPT):
+	.ci/needs node
+	mkdir -p $(TOOLS)/bin
+	npm install --silent --prefix $(TOOLS)/typescript typescript@5.9.3 @types/node@20.19.43 && \
+		ln -sf ../typescript/node_modules/.bin/tsc $@ || echo "TypeScript cannot be installed; its test is skipped" >&2
 
 # A package is only unpacked: installing it would start its server for the whole network.
 $(SERVERS):

@@ -1,9 +1,11 @@
-"""Prints `tidegate/types.py` for the OpenAPI document on standard input; `make python-types` runs it."""
+"""Writes `tidegate/types.py` from the OpenAPI document of the program; `make python-types` runs it."""
 
 import json
 import keyword
-import sys
+from pathlib import Path
 from typing import Any
+
+import tidegate
 
 #: The schemas that the client names. Those that they refer to come with them.
 ROOTS = """ElementView Explanation KeepAnswer NodeView OutputView PoolView Preview Problem RunChange RunDetails RunStatus
@@ -66,4 +68,6 @@ def definitions(document: Any) -> dict[str, str]:
 
 
 if __name__ == "__main__":
-    print(HEAD, *definitions(json.load(sys.stdin)).values(), sep="\n\n")
+    with tidegate.up() as server:
+        types = definitions(server.request("GET", "/openapi.json"))
+    Path(__file__).with_name("tidegate").joinpath("types.py").write_text("\n\n".join([HEAD, *types.values()]))

@@ -1,6 +1,7 @@
 """A real server for the tests. `TIDEGATE_BIN` names the program; without it, that of the installed package is used."""
 
 import os
+import re
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -8,6 +9,10 @@ from pathlib import Path
 import pytest
 
 import tidegate
+
+REPOSITORY = Path(__file__).parents[2]
+#: The variables of `make`, before the tests hide them.
+OUTSIDE = dict(os.environ)
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -36,6 +41,20 @@ def client(home: Path) -> Iterator[tidegate.LocalServer]:
     """The server that tests share. `tidegate.Client()` uses it too."""
     with tidegate.up() as server:
         yield server
+
+
+def skipped(why: str, *, even_in_ci: bool = False) -> None:
+    """Ends a test that this machine cannot run; `make` lists it. In CI it fails, as those in Rust do."""
+    assert even_in_ci or OUTSIDE.get("TIDEGATE_FAULTS") != "required", f"{why}; TIDEGATE_FAULTS is `required`"
+    with open(OUTSIDE.get("TIDEGATE_SKIPPED", os.devnull), "a") as listed:
+        print(f"{os.environ['PYTEST_CURRENT_TEST']}: {why}", file=listed)
+    pytest.skip(why)
+
+
+def blocks(page: str, kind: str) -> list[str]:
+    """The blocks of one kind in a page of the manual, except those that are marked as not run."""
+    found = re.findall(rf"(?ms)^(<!-- not run: [^\n]*\n)?```{kind}\n(.*?)^```", (REPOSITORY / "docs" / page).read_text())
+    return [code for mark, code in found if not mark]
 
 
 def until(is_reached: Callable[[], object]) -> None:

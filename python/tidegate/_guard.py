@@ -9,7 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from contextlib import suppress
+import time
 
 PR_SET_PDEATHSIG = 1
 
@@ -23,9 +23,9 @@ def main(owner: str, scratch: str, *command: str) -> int:
     # Only the server holds the pipe now, so its reader notices if the server ends.
     os.close(sys.stdout.fileno())
     # A pipe from the owner would stay open in its forked children, and the kernel's signal would come when one thread ends.
-    while os.getppid() == int(owner) and not asked and server.returncode is None:
-        with suppress(subprocess.TimeoutExpired):
-            server.wait(0.1)
+    while os.getppid() == int(owner) and not asked:
+        server.poll()
+        time.sleep(0.1)
     server.terminate()
     code = server.wait()
     # Inputs and environments are read-only.

@@ -16,9 +16,14 @@ from typing import Any
 
 from ._display import ProgressBar
 from ._modes import Awaiting, Blocking
-from .errors import Refused, Unreachable, UsageError
+from .errors import Refused, TidegateError, Unreachable, UsageError
 
 log = logging.getLogger("tidegate")
+
+#: A process runs this many commands at once, so that a thousand tasks do not use up its files.
+MAX_COMMANDS = 16
+#: The process that has started each; a forked child does not count those of its parent.
+_commands: list[int] = []
 
 
 def program() -> str:
@@ -39,7 +44,18 @@ def _installed() -> str | None:
     return next((str(place.resolve()) for place in places if place.is_file()), None)
 
 
-async def run_program(
+async def run_program(mode: Blocking | Awaiting, arguments: Sequence[str], environment: Mapping[str, str], **how: Any) -> Any:
+    """Returns what a command prints as JSON. Its messages go to the logger, or into the error."""
+    while _commands.count(owner := os.getpid()) >= MAX_COMMANDS:
+        await mode.sleep(0.05)
+    _commands.append(owner)
+    try:
+        return await _run(mode, arguments, environment, **how)
+    finally:
+        _commands.remove(owner)
+
+
+async def _run(
     mode: Blocking | Awaiting,
     arguments: Sequence[str],
     environment: Mapping[str, str],
@@ -48,7 +64,6 @@ async def run_program(
     folder: str | os.PathLike[str] | None = None,
     progress: bool | None = None,
 ) -> Any:
-    """Returns what a command prints as JSON. Its messages go to the logger, or into the error."""
     # The program shows the progress of a transfer only to a terminal.
     ours, theirs = os.openpty()
     os.set_blocking(ours, False)
@@ -86,7 +101,9 @@ async def run_program(
     messages = [line for line in map(_visible, said.split(b"\r\n")) if line]
     if code != 0:
         text = re.sub(r"(?m)^error: ", "", "\n".join(line for line in messages if not line.startswith("code: ")))
-        raise {3: Refused, 4: Unreachable}.get(code, UsageError)(text or f"{command[0]} has ended with code {code}")
+        raise {2: UsageError, 3: Refused, 4: Unreachable}.get(code, TidegateError)(
+            text or f"{command[0]} has ended with code {code}"
+        )
     for line in messages:
         log.log(logging.INFO if line.startswith("code: ") else logging.WARNING, "%s", line)
     with suppress(ValueError):

@@ -40,6 +40,7 @@ class Calls(HasCalls[Mode]):
         """
         if not server and not context and self._started:
             server, token = self._started[-1][0], token or self._started[-1][1]
+            workspace = workspace or "default"
         self._link = Link(self._mode, server, token, context, workspace, retry_for)
 
     def __repr__(self) -> str:

@@ -21,11 +21,17 @@ class LocalServer(Client):
         #: The server's data folder.
         self.data = scratch / "data" if data is None else Path(data).absolute()
         given = {"data": self.data, "config": config, "controllers": controllers, "http": "127.0.0.1:0", "on-sigterm": "stop"}
-        command = [executable, "up", "--output=json", *(f"--{key}={value}" for key, value in given.items() if value)]
+        command = [
+            executable,
+            "up",
+            "--output=json",
+            "--no-context",
+            *(f"--{key}={value}" for key, value in given.items() if value),
+        ]
         guard = [sys.executable, "-I", "-S", str(Path(__file__).with_name("_guard.py")), str(os.getpid()), str(scratch)]
         # `python` in a run is this interpreter with its packages, also if its environment was not activated.
         path = os.pathsep.join([os.path.dirname(sys.executable), os.environ.get("PATH", os.defpath)])
-        #: What the server prints. The file is removed when the server ends.
+        #: What the server prints. The file is removed at `stop`.
         self.log = scratch / "server.log"
         self._owner, self._address = os.getpid(), ("", "")
         with self.log.open("ab") as written, self.log.open(errors="replace") as said:
@@ -35,7 +41,7 @@ class LocalServer(Client):
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 stderr=written,
-                env={**os.environ, "PATH": path, "XDG_CONFIG_HOME": str(scratch)},
+                env={**os.environ, "PATH": path},
                 start_new_session=True,
             )
             assert self._guard.stdout
@@ -50,7 +56,7 @@ class LocalServer(Client):
             except BaseException:
                 self._stop_server()
                 raise
-        super().__init__(self._address[0], token=self._address[1])
+        super().__init__(self._address[0], token=self._address[1], workspace="default")
         self._started.append(self._address)
         atexit.register(self.stop)
 

@@ -75,9 +75,14 @@ class Run(HasCalls[Mode]):
             while True:
                 left = max(deadline - time.monotonic(), 0)
                 held = int(min(left, 1 if bar.is_shown else LONG_POLL))
-                status: RunStatus = await self._link.ask(
-                    "GET", self._path + "/wait", {"timeout_s": held}, held=held, retry_for=left
-                )
+                try:
+                    status: RunStatus = await self._link.ask(
+                        "GET", self._path + "/wait", {"timeout_s": held}, held=held, retry_for=left
+                    )
+                except Unreachable as error:
+                    if time.monotonic() < deadline or self._link.ended:
+                        raise
+                    raise WaitTimeout(f"after {timeout} s, the state of run {self.name} is not known: {error}") from error
                 for note in status.get("notes", []):
                     if note not in reported:
                         reported.append(note)
@@ -98,7 +103,7 @@ class Run(HasCalls[Mode]):
         text, elements = f"run {self.name} is {status['state']}", status["elements"]
         ended = elements["completed"] + elements["failed"] + elements["canceled"]
         if status["state"] == "Queued":
-            text += ": " + (await self._ask("GET", "/explain"))["summary"]
+            text += "".join(f": {reason['text']}" for reason in (await self._ask("GET", "/explain"))["reasons"][:1])
         if status["count"] > 1:
             return f"{text}; {ended} of {status['count']} have ended, {elements['failed']} failed", ended / status["count"]
         told = (await self._ask("GET")).get("progress") or {}

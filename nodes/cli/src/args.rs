@@ -182,7 +182,7 @@ impl Cli {
             CliCommand::Controller(controller) => controller.run(format, &global),
             CliCommand::Config(config) => config.run(format, &client()?),
             CliCommand::Login(login) => login.run(format, &global),
-            CliCommand::Context(context) => context.run(format),
+            CliCommand::Context(context) => context.run(format, &global),
             CliCommand::Doctor => doctor::run(format, &client()?),
             CliCommand::Status => status::run(format, &client()?),
             CliCommand::Backup(backup) => backup.run(format, &global),

@@ -48,6 +48,7 @@ pub(crate) struct ClusterOptions {
     pub(crate) config: ServerConfig,
     pub(crate) format: OutputFormat,
     pub(crate) stop: StopOptions,
+    pub(crate) saves_context: bool,
 }
 
 /// The number of controllers in a data folder that `run_cluster` has made; otherwise `None`.
@@ -58,7 +59,7 @@ pub(crate) fn controller_count(folder: &Path) -> anyhow::Result<Option<usize>> {
 /// Starts the controllers and returns when they have stopped.
 pub(crate) async fn run_cluster(options: ClusterOptions) -> Result<(), CliError> {
     let mut signals = Signals::new()?;
-    let ClusterOptions { data, count, http, config, format, stop } = options;
+    let ClusterOptions { data, count, http, config, format, stop, saves_context } = options;
     // An error in the configured VM sizes is reported once here, not by each controller.
     config.catalogue()?;
     // Only one supervisor may use the folder. A server with one controller takes the same lock.
@@ -76,7 +77,7 @@ pub(crate) async fn run_cluster(options: ClusterOptions) -> Result<(), CliError>
         .into_iter()
         .map(|slot| actix_rt::spawn(supervise(supervisor.clone(), slot.number)))
         .collect();
-    let outcome = serve(&supervisor, token, format, (retention, &stop), &mut signals).await;
+    let outcome = serve(&supervisor, token, format, (retention, &stop), saves_context, &mut signals).await;
     supervisor.stop();
     for task in tasks {
         task.await.map_err(|error| anyhow!("the task that supervises a controller failed: {error}"))?;
@@ -111,6 +112,7 @@ async fn serve(
     token: String,
     format: OutputFormat,
     (retention, stop): (Retention, &StopOptions),
+    saves_context: bool,
     signals: &mut Signals,
 ) -> Result<(), CliError> {
     let pool = tokio::select! {
@@ -120,13 +122,16 @@ async fn serve(
     let servers = supervisor.client().servers().to_vec();
     let data = supervisor.path();
     let fingerprint = supervisor.fingerprint();
-    other_servers::register(&Context {
+    let context = Context {
         servers: servers.clone(),
         token,
         data: Some(data.to_owned()),
         name: None,
         fingerprint: fingerprint.map(|fingerprint| fingerprint.0),
-    });
+    };
+    if saves_context {
+        other_servers::register(&context);
+    }
     server::announce_up(format, &servers, data, &pool, retention)?;
     let mut reachable = supervisor.active_slots();
     reachable.retain(|slot| !slot.http.ip().is_loopback());

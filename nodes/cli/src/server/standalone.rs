@@ -15,13 +15,14 @@ pub(crate) async fn run_standalone(
     options: StandaloneOptions,
     format: OutputFormat,
     stop: StopOptions,
+    saves_context: bool,
 ) -> Result<(), CliError> {
     let mut signals = Signals::new()?;
     let (server, pools) = tokio::select! {
         started = RunningServer::standalone(options, note) => started?,
         _ = signals.next() => return Ok(()),
     };
-    let ended = match announce(&server, &pools, format).await {
+    let ended = match announce(&server, &pools, format, saves_context).await {
         Ok(()) => serve_until_stopped(&server, &mut signals, &stop).await,
         Err(failure) => Err(failure),
     };
@@ -35,7 +36,12 @@ pub(crate) async fn run_standalone(
 }
 
 /// Makes the server known to other commands and to the user.
-async fn announce(server: &RunningServer, pools: &str, format: OutputFormat) -> Result<(), CliError> {
+async fn announce(
+    server: &RunningServer,
+    pools: &str,
+    format: OutputFormat,
+    saves_context: bool,
+) -> Result<(), CliError> {
     let controller = &server.running.controller;
     let (data, ca) = (controller.folder(), controller.authority().fingerprint());
     let context = Context {
@@ -45,7 +51,9 @@ async fn announce(server: &RunningServer, pools: &str, format: OutputFormat) -> 
         name: None,
         fingerprint: server.url.starts_with("https://").then_some(ca.0),
     };
-    other_servers::register(&context);
+    if saves_context {
+        other_servers::register(&context);
+    }
     let retention = controller.read(|core| core.limits().retention).await.map_err(anyhow::Error::from)?;
     announce::up(format, &context.servers, data, pools, (retention, controller.outputs_retention()))?;
     if let Some(url) = &server.public_url {

@@ -1,6 +1,7 @@
 //! `tidegate context` lists, selects and deletes the clusters that commands can use.
 
 use crate::error::CliError;
+use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
 use crate::table::table;
 use clap::{Args, Subcommand};
@@ -25,6 +26,8 @@ pub(crate) enum ContextCommand {
     Use(ContextNameArgs),
     /// Forget clusters and their tokens; nothing changes on the servers
     Delete(ContextNamesArgs),
+    /// Print the servers, token and CA that commands use, as JSON for other programs
+    Export,
 }
 
 #[derive(Debug, Args)]
@@ -64,17 +67,20 @@ impl ContextView {
 }
 
 impl ContextCommand {
-    pub(crate) fn run(self, format: OutputFormat) -> Result<(), CliError> {
-        let contexts = Contexts::of_user()?;
+    pub(crate) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let contexts = Contexts::of_user();
         match self {
-            ContextCommand::List => list(format, &contexts),
+            ContextCommand::List => list(format, &contexts?),
+            ContextCommand::Export => export(global, contexts.ok()),
             ContextCommand::Use(ContextNameArgs { name }) => {
+                let contexts = contexts?;
                 let context = known(&contexts, &name)?;
                 contexts.make_current(&context)?;
                 note(format_args!("commands now use {}, at {}", context.label(), context.servers.join(", ")));
                 Ok(())
             }
             ContextCommand::Delete(ContextNamesArgs { names }) => {
+                let contexts = contexts?;
                 for name in names {
                     let context = known(&contexts, &name)?;
                     contexts.delete(&context)?;
@@ -84,6 +90,41 @@ impl ContextCommand {
             }
         }
     }
+}
+
+/// What another program needs to use the cluster that commands use.
+#[derive(Serialize)]
+struct ExportedCluster<'a> {
+    servers: &'a [String],
+    token: Option<&'a str>,
+    /// The certificate of the CA that proves the servers; absent if they have plain HTTP, or this machine trusts them.
+    authority: Option<String>,
+    /// The value of `--context` that selects the same; absent if options or variables have named servers or a token.
+    context: Option<&'a String>,
+}
+
+/// Without a home folder there are no `contexts`.
+fn export(global: &GlobalOptions, contexts: Option<Contexts>) -> Result<(), CliError> {
+    let client = global.client()?;
+    let mut saved = None;
+    if let Some(contexts) = contexts {
+        let is_used =
+            |context: &Context| contexts.servers_of(context).iter().any(|url| client.servers().contains(url));
+        let named = global.context.as_deref().map(|name| contexts.named(name)).transpose()?.flatten();
+        saved = named.into_iter().chain(contexts.all()?).find(is_used);
+    }
+    // A context has only the CA's fingerprint. The answer also names the other controllers.
+    let is_pinned = saved.as_ref().is_some_and(|context| context.fingerprint.is_some());
+    let authority = if is_pinned { client.status()?.authority } else { None };
+    let is_chosen = global.server.is_none() || global.context.is_some();
+    let chosen = saved.as_ref().filter(|context| is_chosen && client.token() == Some(&context.token));
+    let cluster = ExportedCluster {
+        servers: client.servers(),
+        token: client.token(),
+        authority: authority.map(|authority| authority.certificate),
+        context: chosen.and_then(|context| context.servers.first()),
+    };
+    OutputFormat::Json.print(&cluster, |_| String::new())
 }
 
 fn known(contexts: &Contexts, name: &str) -> Result<Context, CliError> {

@@ -81,6 +81,9 @@ pub(crate) struct UpArgs {
     /// limit after Ctrl-C]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     drain_timeout: Option<Duration>,
+    /// Save no context, so that commands keep their cluster; for `tidegate.up()` in Python
+    #[arg(long, hide = true)]
+    no_context: bool,
 }
 
 impl UpArgs {
@@ -98,17 +101,19 @@ impl UpArgs {
         let wanted = self.controllers.as_deref().map(str::parse).transpose().map_err(anyhow::Error::from)?;
         let http = self.http.or(config.http.listen);
         let stop = StopOptions { on_sigterm: self.on_sigterm, drain_timeout: self.drain_timeout };
+        let saves_context = !self.no_context;
         match choose_controller_count(&data, wanted)? {
             1 => {
                 let http = http.unwrap_or(DEFAULT_HTTP);
                 let program =
                     program::program().context("cannot find the `tidegate` program to start agents")?;
                 let options = StandaloneOptions { data, http, program, config };
-                actix_rt::System::new().block_on(server::run_standalone(options, format, stop))
+                actix_rt::System::new().block_on(server::run_standalone(options, format, stop, saves_context))
             }
             count => {
                 config.add_this_machine(&Machine::find());
-                let options = cluster::ClusterOptions { data, count, http, config, format, stop };
+                let options =
+                    cluster::ClusterOptions { data, count, http, config, format, stop, saves_context };
                 actix_rt::System::new().block_on(cluster::run_cluster(options))
             }
         }

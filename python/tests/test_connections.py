@@ -1,0 +1,111 @@
+"""Controllers that fail, answers that are lost, and HTTPS."""
+
+import asyncio
+import json
+import os
+import signal
+import socket
+import ssl
+import subprocess
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import httpx
+import pytest
+
+import tidegate
+
+
+@pytest.fixture
+def serve():
+    """Starts a server whose requests a function answers, and returns its address."""
+    servers = []
+
+    def start(answer, tls=None):
+        server = HTTPServer(("127.0.0.1", 0), type("Handler", (BaseHTTPRequestHandler,), {"do_GET": answer, "do_POST": answer}))
+        server.socket = tls.wrap_socket(server.socket, server_side=True) if tls else server.socket
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        servers.append(server)
+        return f"127.0.0.1:{server.server_port}"
+
+    yield start
+    for server in servers:
+        server.shutdown()
+        server.server_close()
+
+
+def test_a_change_whose_answer_is_lost_is_made_once(client, serve):
+    lost = []
+
+    def swallow(request):
+        body = request.rfile.read(int(request.headers["Content-Length"]))
+        lost.append(httpx.post(client.servers[0] + request.path, content=body, headers=request.headers.items(), trust_env=False))
+
+    unlucky = tidegate.Client(f"http://{serve(swallow)},{client.servers[0]}", token=client.variables()["TIDEGATE_TOKEN"])
+    answer = unlucky.request("POST", "/runs", {"job": {"command": "true"}, "experiment": "once"})
+    assert [first.json()["name"] for first in lost] == [answer["name"]]
+    assert [run["name"] for run in client.runs(experiment="once")] == [answer["name"]]
+
+
+def test_a_log_and_a_wait_outlast_the_leader(tmp_path):
+    with tidegate.up(controllers=3) as cluster:
+        leader = cluster.status()["controllers"]
+        leader = next(controller["id"] for controller in leader if controller["leader"])
+        # It asks the leader first.
+        servers = cluster.servers[leader - 1 :] + cluster.servers[: leader - 1]
+        client = tidegate.Client(",".join(servers), token=cluster.variables()["TIDEGATE_TOKEN"])
+        run = client.submit(f"echo before; until [ -e {tmp_path}/go ]; do sleep 0.05; done; echo after")
+        log = run.follow()
+        assert next(log) == "before\n"
+        os.kill(int((cluster.data / f"c{leader}/lock").read_text()), signal.SIGKILL)
+        second = client.submit("true")
+        (tmp_path / "go").touch()
+        assert "".join(log) == "after\n"
+        assert [run.wait()["state"], second.wait()["state"], len(client.runs())] == ["Completed", "Completed", 2]
+
+
+def test_a_missing_server_and_another_program_are_named(serve):
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        url = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        with pytest.raises(tidegate.Unreachable, match=f"no answer from {url} .*tidegate.up"):
+            tidegate.Client(url, token="t", retry_for=0).status()
+    with pytest.raises(tidegate.Refused, match="has answered 404"):
+        tidegate.Client("http://" + serve(lambda request: request.send_error(404)), token="t").status()
+    with pytest.raises(tidegate.UsageError, match="absent"):
+        tidegate.Client(context="absent").status()
+
+
+def test_a_context_brings_its_token_and_its_ca_which_may_be_renewed(tmp_path, monkeypatch, serve):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    (tmp_path / "server.toml").write_text("http.tls = true")
+    command = ["up", "-o", "json", "--http=127.0.0.1:0", f"--data={tmp_path}/data", f"--config={tmp_path}/server.toml"]
+    with subprocess.Popen([tidegate.program(), *command], stdout=subprocess.PIPE) as server:
+        try:
+            url = json.loads(server.stdout.readline())["server"]
+            assert url.startswith("https://")
+            client = tidegate.Client(context=url)
+            assert "".join(client.submit("echo safe").follow()) == "safe\n"
+            assert asyncio.run(tidegate.AsyncClient(url).whoami())["name"] == "admin"
+
+            # The same CA has certified this one, but not for HTTPS.
+            member, asked = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
+            member.load_cert_chain(tmp_path / "data/tls/controller.pem")
+            both = f"https://{serve(asked.append, member)},{url}"
+            for other in tidegate.Client(url), tidegate.AsyncClient(url):
+                other._link.servers, other._link._token = both.split(","), client._link._token
+                other._link._authority = client._link._authority
+                answer = other.whoami()
+                assert (asyncio.run(answer) if asyncio.iscoroutine(answer) else answer)["name"] == "admin"
+            assert not asked
+
+            former = client.status()["authority"]["certificate"]
+            renewed = client.request("POST", "/authority/renew")["certificate"]
+            client.close()
+            assert client.status()["authority"]["certificate"] == renewed != former
+
+            monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "stranger"))
+            with pytest.raises(tidegate.Unreachable, match="tidegate login"):
+                tidegate.Client(url, token="t").status()
+        finally:
+            server.terminate()

@@ -1,0 +1,17 @@
+"""The Python blocks of a page run as one script, and print what the page shows."""
+
+import subprocess
+import sys
+
+import pytest
+from conftest import blocks
+
+PAGES = ["python.md"]
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_a_page_prints_what_it_shows(page, folder):
+    (folder / "page.py").write_text("\n".join(blocks(page, "python")))
+    printed = iter(subprocess.check_output([sys.executable, "page.py"], text=True).splitlines())
+    shown = "".join(blocks(page, "printed")).splitlines()
+    assert shown and [line for line in shown if line not in printed] == []
