@@ -70,3 +70,11 @@ def bare_python(client: tidegate.LocalServer, tmp_path_factory: pytest.TempPathF
     client.put_pool("functions", size="Standard_D8s_v3", max_instances=1)
     venv.create(folder := tmp_path_factory.mktemp("bare"), symlinks=True)
     return str(folder / "bin/python")
+
+
+def is_dead(pid: str) -> bool:
+    """Also true of a process that only waits for its parent to note its end."""
+    try:
+        return Path(f"/proc/{int(pid)}/stat").read_text().rpartition(") ")[2][0] in "ZX"
+    except (FileNotFoundError, ProcessLookupError):
+        return True

@@ -6,7 +6,7 @@ import sys
 import pytest
 from conftest import blocks
 
-PAGES = ["python.md"]
+PAGES = ["python.md", "functions.md"]
 
 
 @pytest.mark.parametrize("page", PAGES)

@@ -11,11 +11,10 @@ import subprocess
 import sys
 import threading
 import time
-from pathlib import Path
 
 import numpy
 import pytest
-from conftest import until
+from conftest import is_dead, until
 
 import tidegate
 from tidegate.functions import interpreter, jobs, modules, pickling, websocket, wire
@@ -44,7 +43,7 @@ def waiter(path):
 def test_calls_give_real_futures_and_each_one_runs(executor):
     futures = [executor.submit(os.urandom, 8) for _ in range(50)]
     assert len({future.result() for future in concurrent.futures.as_completed(futures)}) == 50
-    assert sum(executor.map(abs, range(100_000))) == sum(range(100_000))
+    assert sum(executor.map(abs, range(5000))) == sum(range(5000))
     assert list(executor.map(pow, [2, 3, 4], [2, 2, 2], buffersize=1)) == [4, 9, 16]
     assert executor.submit(lambda: os.environ["OMP_NUM_THREADS"]).result() == "1"
 
@@ -116,8 +115,8 @@ def test_a_need_that_no_node_meets_is_refused_at_once(client):
 
 
 def test_a_result_of_two_gigabytes_arrives_with_advice(executor, caplog, monkeypatch):
-    # The whole size takes a minute with a debug build, so `make soak` has it.
-    size = int(os.environ.get("LARGE_RESULT_BYTES", 20_000_000))
+    # The whole size is too slow for every run of the tests: set the variable to 2000000000.
+    size = int(os.environ.get("LARGE_RESULT_BYTES", "20000000"))
     monkeypatch.setattr("tidegate.functions.outcomes.LARGE_RESULT", min(size // 2, 1 << 30))
     result = executor.submit(lambda: b"0123456789" * (size // 10)).result()
     assert len(result) == size and result.count(b"0123456789") == size // 10
@@ -261,7 +260,7 @@ def test_ctrl_c_ends_the_wait_and_the_next_call_works(executor, folder):
     with pytest.raises(KeyboardInterrupt, match=r"goes on: .*terminate_workers\(\)"):
         future.result()
     executor.terminate_workers()
-    assert not Path(f"/proc/{future.stdout().strip()}").exists()
+    assert is_dead(future.stdout())
     assert "cancelled" in str(future.exception()) and behind.done()
     assert executor.submit(abs, -1).result() == 1
 

@@ -6,10 +6,9 @@ import signal
 import subprocess
 import sys
 import time
-from pathlib import Path
 
 import pytest
-from conftest import until
+from conftest import is_dead, until
 
 import tidegate
 from tidegate.functions import durable
@@ -96,7 +95,7 @@ def test_a_call_goes_on_from_its_checkpoint_after_an_eviction_and_a_time_limit(c
     client.put_pool("evicted", size="Standard_D2s_v3", tier="low_priority", max_instances=1)
     call = train.options(pool="evicted").spawn()
     until(lambda: "stops: 0" in call.stdout())
-    client.command("node", "evict", call.run.details()["attempts"][-1]["node"], "--notice=30s")
+    client.request("POST", f"/nodes/{call.run.details()['attempts'][-1]['node']}/evict", {"notice_s": 2})
     until(lambda: "stops: 1" in call.stdout())
     call.run.set(timeout=1)
     with pytest.raises(tidegate.CallFailed, match="ran longer.*`time=` allows it 1 s"):
@@ -116,7 +115,7 @@ def test_cancelled_means_that_every_process_is_gone(remote):
     call = stubborn.options(set={"tidegate.grace_period": 0}).spawn()
     until(lambda: call.stdout().endswith("\n"))
     assert call.running() and call.cancel() and call.cancelled()
-    assert not Path(f"/proc/{call.stdout().strip()}").exists()
+    assert is_dead(call.stdout())
     with pytest.raises(concurrent.futures.CancelledError):
         call.result()
 
@@ -151,7 +150,7 @@ def test_a_grid_search_has_the_local_scores_while_a_node_is_taken_away(client, f
 
     def take_away():
         until((folder / "victim").is_symlink)
-        client.command("node", "evict", os.readlink(folder / "victim"), "--notice=0s")
+        client.request("POST", f"/nodes/{os.readlink(folder / 'victim')}/evict", {"notice_s": 0})
 
     client.put_pool("grid", size="Standard_D2s_v3", tier="low_priority", max_instances=2)
     with concurrent.futures.ThreadPoolExecutor() as threads, joblib.parallel_config(backend="tidegate", pool="grid", cpus=2):

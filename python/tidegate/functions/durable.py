@@ -269,7 +269,8 @@ class CallMap(Generic[T]):
         first, given, seen, pause = wanted.start, set[int](), None, 0.01
         while first < wanted.stop:
             counts = self.run.status()["elements"]
-            cursor, seen = (first if counts != seen else None), counts
+            cursor: int | str | None = first if counts != seen else None
+            seen = counts
             pause = 0.01 if cursor is not None else min(pause * 1.5, 1)
             while cursor is not None and first < wanted.stop:
                 page = finish(self.run._ask("GET", "/elements", cursor=cursor, limit=min(wanted.stop - int(cursor), 1000)))

@@ -170,7 +170,7 @@ class Interpreter(threading.Thread):
                 if excess > 0:
                     excess -= self._parts.pop(digest)
                     self._stream.send(wire.DROP, 0, digest.encode())
-        call.run = self.its_run and self.its_run.name
+        call.run = self.its_run.name if self.its_run else None
         self._stream.send(wire.CALL, call._number, call._request)
 
     def _receive(self, data: bytearray) -> None:

@@ -6,6 +6,7 @@ import re
 import secrets
 import shlex
 import sys
+import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -43,7 +44,7 @@ def new_name(start: str) -> str:
 @functools.cache
 def _runtime() -> Part:
     """This package and cloudpickle, as a zip file that Python can execute."""
-    files = {}
+    files: dict[str, bytes] = {}
     for package in (Path(__file__).parent.parent, Path(cloudpickle.__file__).parent):
         files |= {str(path.relative_to(package.parent)): path.read_bytes() for path in package.rglob("*.py")}
     files["__main__.py"] = files.pop("tidegate/functions/start.py")
@@ -80,7 +81,11 @@ def prepare(client: Client, options: CallOptions, command: str, inputs: Mapping[
     parts = {"start": _start_script(options), "runtime": _runtime(), **inputs}
     data = {f"sha256-{part.digest}": part.data for part in parts.values()}
     for digest in client.request("POST", "/blobs:missing", {"digests": list(data)})["digests"]:
-        finish(client._link.send("PUT", f"/blobs/{digest}", content=data[digest], held=60))
+        # httpx sends a file in pieces, but copies the rest of bytes after each write.
+        with tempfile.NamedTemporaryFile() as file:
+            file.write(data[digest])
+            file.flush()
+            finish(client._link.send("PUT", f"/blobs/{digest}", content=Path(file.name), held=60))
     job: dict[str, Any] = {
         "command": command,
         "experiment_name": "functions",

@@ -77,7 +77,7 @@ def _files(path: Path) -> Iterator[Path]:
 
 def _sources() -> dict[str, Path]:
     """The files by their names on the node."""
-    own, files = _own_folder(), {}
+    own, files = _own_folder(), dict[str, Path]()
     # A function may import its neighbours only when it is called.
     for path in [*own.glob("[!.]*.py"), *(init.parent for init in own.glob("[!.]*/__init__.py"))]:
         if path.stem not in ("tidegate", "cloudpickle"):
@@ -112,9 +112,10 @@ class LoadedModules:
 
     def current(self) -> Part:
         if self._state and self._state[0] == len(sys.modules):
+            _, specs, part = self._state
             # A reload gives a module a new `__spec__`.
-            if all(getattr(sys.modules.get(name), "__spec__", None) is spec for name, spec in self._state[1].items()):
-                return self._state[2]
+            if all(getattr(sys.modules.get(name), "__spec__", None) is spec for name, spec in specs.items()):
+                return part
         count, specs = len(sys.modules), {name: getattr(sys.modules.get(name), "__spec__", None) for name in _imported()}
         self._state = count, specs, snapshot()
         return self._state[2]

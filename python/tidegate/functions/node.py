@@ -74,7 +74,7 @@ def _describe(error: BaseException) -> bytes:
             if str(copy) == str(error):
                 break
     frames = error.__traceback__
-    while frames and frames.tb_frame.f_globals.get("__name__") == __name__:
+    while frames and frames.tb_frame.f_globals.get("__package__") == __package__:
         frames = frames.tb_next
     summary = "".join(traceback.format_exception_only(error)).strip()
     return pickle.dumps((pickled, summary, "".join(traceback.format_exception(type(error), error, frames))))
@@ -155,7 +155,7 @@ def run_one() -> None:
 
     outputs = Path("outputs").absolute()
     calls = _mapped(given("calls"))
-    start, length = INDEX_ENTRY.unpack_from(calls, int(os.environ.get("TIDEGATE_ARRAY_INDEX", 0)) * INDEX_ENTRY.size)
+    start, length = INDEX_ENTRY.unpack_from(calls, int(os.environ.get("TIDEGATE_ARRAY_INDEX", "0")) * INDEX_ENTRY.size)
     Here.checkpoint = os.path.join(os.environ["TIDEGATE_CHECKPOINT_DIR"], "state.pickle")
     failure = Caller(read_part).call(calls[start : start + length], write)
     if failure or Here.is_stopping:

@@ -8,7 +8,8 @@ import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any
+from types import CodeType
+from typing import Any, ClassVar
 
 import cloudpickle
 
@@ -18,7 +19,14 @@ LARGE_BYTES, LARGE_ITEMS = 64 << 10, 4096
 FUNCTION_LIMIT = 512 << 20
 
 _ATOMS = {str, bytes, int, float, bool, type(None)}
-_LARGE = {str: LARGE_BYTES, bytes: LARGE_BYTES, bytearray: LARGE_BYTES, list: LARGE_ITEMS, tuple: LARGE_ITEMS, dict: LARGE_ITEMS}
+_LARGE: dict[type, int] = {
+    str: LARGE_BYTES,
+    bytes: LARGE_BYTES,
+    bytearray: LARGE_BYTES,
+    list: LARGE_ITEMS,
+    tuple: LARGE_ITEMS,
+    dict: LARGE_ITEMS,
+}
 
 #: A pickle or the digest of one, and the digests of its buffers.
 Pickled = tuple[bytes | str, list[str]]
@@ -29,7 +37,7 @@ PartReader = Callable[[str], Any]
 class Part:
     """Bytes as they were at a submission. Calls that wait share equal ones."""
 
-    _known: "weakref.WeakValueDictionary[str, Part]" = weakref.WeakValueDictionary()
+    _known: ClassVar["weakref.WeakValueDictionary[str, Part]"] = weakref.WeakValueDictionary()
 
     def __init__(self, digest: str, data: bytes) -> None:
         self.digest, self.data = digest, data
@@ -73,6 +81,13 @@ class Packed:
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     packed: Packed
     seen: dict[int, tuple[object, object]]
+
+    def reducer_override(self, value: object) -> Any:
+        if not isinstance(value, CodeType):
+            return super().reducer_override(value)
+        # cloudpickle drops the name of the file, which tracebacks need.
+        rebuild, fields = self.dispatch_table[CodeType](value)
+        return rebuild, tuple(value.co_filename if field == "<dynamic-code>" else field for field in fields)
 
     def persistent_id(self, value: Any) -> object:
         least = _LARGE.get(type(value))

@@ -49,6 +49,10 @@ def by_ray():
     os.environ["RAY_USAGE_STATS_ENABLED"] = "0"
     # Ray otherwise looks for the address by which this machine reaches the internet.
     os.environ["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] = "0"
+    # Without this file, Ray asks the metadata addresses of clouds where it runs, also if it reports nothing.
+    os.environ["HOME"] = os.getcwd()
+    with open("ray_bootstrap_config.yaml", "w") as config:
+        config.write("{}")
     import ray
 
     with ray.init(address="local", num_cpus=WORKERS, include_dashboard=False, _temp_dir=os.getcwd()):

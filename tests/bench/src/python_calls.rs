@@ -25,7 +25,7 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         }
     };
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../python");
-    let program = PROGRAM;
+    let program = tidegate_tests::tidegate_binary()?;
     let run = || python::run(&python, include_str!("python_calls.py"), &[&package, &program]);
     let (numbers, machine) = MachineSpeed::around(run)?;
     let [rate, time, dask_rate, dask_time, ray_rate, ray_time] = numbers[..] else {
