@@ -25,6 +25,7 @@ mod many_agents;
 mod memory;
 mod placements;
 mod python;
+mod python_calls;
 mod quorum;
 mod reference_policy;
 mod report;
@@ -70,6 +71,7 @@ const MEASUREMENTS: [(&str, Measure); 26] = [
     ("run_lists", run_lists::measure),
     ("small_files", small_files::measure),
     ("environments", environments::measure),
+    ("python_calls", python_calls::measure),
     ("ratios", report::ratios),
 ];
 
