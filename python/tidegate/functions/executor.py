@@ -19,7 +19,7 @@ from typing_extensions import Unpack
 
 from .._program import log
 from ..client import Client
-from ..errors import UsageError
+from ..errors import CallFailed, Refused, UsageError
 from ..run import Run
 from ..types import NeedView, PoolView
 from .inside import InlineExecutor
@@ -109,6 +109,8 @@ class Executor(concurrent.futures.Executor):
             raise ValueError("max_workers must be greater than 0")
         self._client, self._options = options.get("client") or Client(), options
         self._idle_timeout, self._echo, self._pid = idle_timeout, echo, os.getpid()
+        #: The server of `up`, if that is the one. When it stops, its runs are gone, and nothing is left to wait for.
+        self._local = [started for started in Client._started if started[0].split(",") == self._client._link.servers]
         # The job has only the digest, so that those who can read or enter the run cannot send it calls.
         self._key = secrets.token_bytes(32)
         self._name, self._pinned_job = new_name(options.get("name") or "executor"), dict[str, Any]()
@@ -263,7 +265,7 @@ class Executor(concurrent.futures.Executor):
                 self._lost, self._told_at = 0, time.monotonic()
                 if problem:
                     failed, self._queue = list(self._queue), deque()
-            elif problem and any(other.is_attached for other in self._interpreters):
+            elif isinstance(problem, CallFailed | Refused) and any(other.is_attached for other in self._interpreters):
                 log.warning("the executor goes on with one interpreter less: %s", problem)
             if self._queue:
                 self._find_takers()

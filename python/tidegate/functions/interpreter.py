@@ -10,7 +10,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from .._program import log
-from ..errors import CallFailed, TidegateError, WaitTimeout
+from ..client import Client
+from ..errors import CallFailed, TidegateError, Unreachable, WaitTimeout
 from ..run import Run
 from . import wire
 from .jobs import start_command
@@ -105,6 +106,9 @@ class Interpreter(threading.Thread):
                 time.sleep(min(0.02 + (time.monotonic() - refused_since) / 4, 1))
             finally:
                 self.is_attached = False
+            if any(server not in Client._started for server in self._executor._local):
+                self.its_run = None
+                raise Unreachable("the server of `tidegate.up()` was stopped; call it again, and make a new executor")
             state = run.status()["state"]
         return True
 

@@ -61,7 +61,7 @@ def failure(subject: str, run: Run, element: int | None = None) -> CallFailed:
     if code == 128 + signal.SIGKILL and (limit := details["need"]["memory_mib"]):
         peak = f", and its peak was {attempt['max_rss_mib']:.0f} MiB" if attempt.get("max_rss_mib") else ""
         cause += f"; `memory=` allows it {limit} MiB{peak}"
-    if seconds := details["job"].get("limits", {}).get("timeout"):
+    if seconds := details.get("timeout", details["job"].get("limits", {}).get("timeout")):
         cause += f"; `time=` allows it {seconds} s"
     lines = [f"{subject}: {cause}; `tidegate run show {run.name}` has more", *details["notes"]]
     try:

@@ -32,7 +32,8 @@ pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
         bail!("unexpected result of the script: {numbers:?}")
     };
     let mut figures = vec![
-        BenchFigure::new("python_calls", rate, "calls/s").target(FigureBound::AtLeast(dask_rate.max(ray_rate))),
+        BenchFigure::new("python_calls", rate, "calls/s")
+            .target(FigureBound::AtLeast(dask_rate.max(ray_rate))),
         BenchFigure::new("python_call", time, "us").target(FigureBound::Below(dask_time.min(ray_time))),
     ];
     for (peer, rate, time) in [("dask", dask_rate, dask_time), ("ray", ray_rate, ray_time)] {
