@@ -22,6 +22,8 @@ const FAILED_NODES: u32 = 3;
 /// Gets the driver once it has all that was committed before the call, or an error.
 pub(crate) type DriverRead = Box<dyn FnOnce(Result<&mut EmbeddedDriver, SchedulerError>) + Send>;
 
+type Waiter = Responder<Vec<ElementResult>>;
+
 /// A message that is repeated until it is answered or withdrawn.
 struct LeaderRequest {
     message: ReplicaMessage,
@@ -38,7 +40,7 @@ pub(super) struct OpenRequests {
     /// The leader and the term to which requests were sent last.
     route: Option<(u64, u64)>,
     reads: BTreeMap<u64, (DriverRead, Millis)>,
-    waiters: BTreeMap<RunId, (WorkId, Vec<Responder<Vec<ElementResult>>>)>,
+    waiters: BTreeMap<RunId, (WorkId, Vec<Waiter>)>,
 }
 
 impl OpenRequests {

@@ -69,7 +69,7 @@ fn the_calls_of_a_dead_replica_start_elsewhere_and_one_without_a_majority_stops_
             let sent = started.send((number, is_dropped));
             async move {
                 let _kept = (dropped, sent?);
-                Ok(std::future::pending::<()>().await)
+                std::future::pending::<Result<(), BoxError>>().await
             }
         };
         let scheduler = own.block_on(folders.replica(number).function("stays", stays).start())?;
