@@ -3,7 +3,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .PHONY: help demo test test-build test-doc test-run test-seeds test-clients test-clients-run bench soak mutants upgrade-test fmt lint build portable \
-	install uninstall deb deny fuzz wheel test-wheel python-package lint-python test-python python-types clients
+	install uninstall deb deny fuzz wheel test-wheel python-package lint-python lint-embedded test-python python-types clients
 
 TARGET := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 # Tools that cargo installs go into the build folder, so the user's own installation stays unchanged.
@@ -55,7 +55,7 @@ test: $(TOOLS)/nextest ## Run all checks: format, lints, docs and tests; prints 
 
 test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, generated clients
 	.ci/needs test clients java
-	.ci/phases test-build test-clients-run test-python
+	.ci/phases test-build test-clients-run test-python lint-embedded
 
 test-build:
 	cargo build --locked --workspace --bins --tests
@@ -109,6 +109,11 @@ lint: ## Check format, lints and documentation; a warning is an error
 	rustfmt --edition 2024 --check fuzz/fuzz_targets/*.rs
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	RUSTDOCFLAGS="-D warnings" cargo doc --locked --workspace --no-deps --quiet
+
+# The workspace turns all its features on, and most programs use fewer.
+lint-embedded:
+	cargo clippy --locked -p tidegate-embedded -- -D warnings
+	cargo clippy --locked -p tidegate-embedded --features disk -- -D warnings
 
 fmt: ## Format all sources
 	cargo fmt --all
