@@ -36,7 +36,7 @@ pub enum SchedulerError {
     /// The scheduler refuses the request, and has changed nothing.
     #[error("{}", refusal_text(.0))]
     Refused(Refusal),
-    /// The pool has no node, and its source has failed three times in a row.
+    /// The limit of the pool is too low for the work; or the pool has no node, and its source has failed three times in a row.
     #[error("work {id} is still queued, but pool {pool} gets no node: {reason}; wait again, or cancel it")]
     NoNode { id: WorkId, pool: String, reason: String },
     #[error("node {node} could not be deleted at the end: {reason}; delete its machine yourself")]
@@ -75,7 +75,9 @@ fn refusal_text(refusal: &Refusal) -> String {
     let hint = match refusal {
         Refusal::UnknownPool(_) | Refusal::NoPool => "add one with `pool` or `apply_pool`",
         Refusal::NeverFits { .. } => "ask for less, or name a pool with larger nodes",
-        Refusal::NameConflict { .. } => "a key stands for one function with one argument: choose another key",
+        Refusal::NameConflict { .. } => {
+            "a key stands for one function with one argument: choose another key, or `forget` this one"
+        }
         Refusal::UnknownRun(_) => "it was never submitted, or has ended and was removed",
         Refusal::UnknownController(_) => "replicas are numbered from 1",
         _ => return refusal.to_string(),

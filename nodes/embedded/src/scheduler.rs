@@ -2,7 +2,7 @@
 
 use crate::builder::SchedulerBuilder;
 use crate::driver::{DriverStatus, EmbeddedDriver};
-use crate::error::{SchedulerError, without_hint};
+use crate::error::{SchedulerError, WorkFailure, without_hint};
 use crate::events::WorkEvents;
 use crate::function::FunctionTable;
 use crate::ledger::ElementResult;
@@ -157,11 +157,30 @@ impl Scheduler {
         self.change_work(id, ClientCommand::Cancel(which)).await
     }
 
-    /// Lets [held](Work::held) work start, and returns whether it was still open.
+    /// Lets [held](Work::held) work start, and returns whether it was still open. Work that was cancelled is an error: it will
+    /// not start.
     pub async fn release(&self, id: &WorkId) -> Result<bool, SchedulerError> {
         let command =
             ClientCommand::Hold { workspace: DEFAULT_WORKSPACE.into(), run: id.0.clone(), held: false };
-        self.change_work(id, command).await
+        let was_open = self.change_work(id, command).await?;
+        if !was_open && self.status(id).await?.ending == Some(Ending::Canceled) {
+            return Err(SchedulerError::Failed { id: id.clone(), failure: WorkFailure::Canceled });
+        }
+        Ok(was_open)
+    }
+
+    /// Queues the calls of the work that have failed or were cancelled again.
+    pub async fn retry(&self, id: &WorkId) -> Result<(), SchedulerError> {
+        let which = RunSelector { workspace: DEFAULT_WORKSPACE.into(), run: id.0.clone(), element: None };
+        self.change_work(id, ClientCommand::Retry(which)).await.map(drop)
+    }
+
+    /// Cancels the work, waits for its end, and removes it with its result. Its key is then free for other work.
+    pub async fn forget(&self, id: &WorkId) -> Result<(), SchedulerError> {
+        self.cancel(id).await?;
+        self.results(id).await?;
+        let command = ClientCommand::DeleteRun { workspace: DEFAULT_WORKSPACE.into(), run: id.0.clone() };
+        self.change_work(id, command).await.map(drop)
     }
 
     async fn change_work(&self, id: &WorkId, command: ClientCommand) -> Result<bool, SchedulerError> {
@@ -238,7 +257,7 @@ impl Scheduler {
         }
     }
 
-    /// Any command of the core, such as `Retry`, `DeletePool` or `EvictNode`. It is carried out once.
+    /// Any command of the core, such as `DeletePool` or `EvictNode`. It is carried out once.
     pub async fn command(&self, command: ClientCommand) -> Result<Outcome, SchedulerError> {
         self.ask(|driver, responder| driver.command(command, Some(responder))).await
     }

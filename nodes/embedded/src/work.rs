@@ -68,7 +68,8 @@ impl Work {
         }
     }
 
-    /// Becomes the id. While the work is kept, the same key with the same function and argument adds nothing.
+    /// Becomes the id. While the work is kept, the same key with the same function and argument adds nothing, also after a
+    /// failure. It has up to 255 letters, digits, `-`, `_` and `.`, and begins with a letter or digit.
     pub fn key(mut self, key: impl Into<String>) -> Work {
         self.submit.name = key.into();
         self
@@ -86,7 +87,7 @@ impl Work {
         self
     }
 
-    /// Teams share a pool fairly. A team is any name, such as that of a user.
+    /// Teams share a pool fairly. A team needs no set-up, and may be a user. Its name has the form of a key.
     pub fn team(mut self, team: impl Into<String>) -> Work {
         self.submit.scheduling.team = Some(team.into());
         self

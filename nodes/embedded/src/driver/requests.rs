@@ -213,10 +213,17 @@ impl EmbeddedDriver {
     fn lack_of_nodes(&self, run: RunId, id: &WorkId) -> Option<SchedulerError> {
         let state = self.core.state();
         let run = state.run(run).filter(|run| run.startable() > 0)?;
-        let pool = state.pool(run.pool).filter(|pool| pool.boot_failures >= FAILED_NODES)?;
-        let (pool, reason) = (pool.settings.name.clone(), pool.last_failure.clone()?);
-        let has_node = state.nodes().any(|(_, node)| node.pool == run.pool && node.is_up());
-        (!has_node).then(|| SchedulerError::NoNode { id: id.clone(), pool, reason })
+        let (pool, members) = (state.pool(run.pool)?, run.demand().members);
+        let (size, most) = (pool.capacity(), pool.settings.max_instances);
+        let has_node = || state.nodes().any(|(_, node)| node.pool == run.pool && node.is_up());
+        let reason = if size.times(&run.need.on(size)).saturating_mul(most.into()) < members.into() {
+            format!("its limit of {most} nodes is too low for {members} of these calls at once")
+        } else if pool.boot_failures >= FAILED_NODES && !has_node() {
+            pool.last_failure.clone()?
+        } else {
+            return None;
+        };
+        Some(SchedulerError::NoNode { id: id.clone(), pool: pool.settings.name.clone(), reason })
     }
 
     /// Finds what no event announces: waits that were given up, pools without nodes, and ends inside a snapshot.

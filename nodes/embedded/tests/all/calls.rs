@@ -41,6 +41,7 @@ async fn mistakes_are_refused_with_what_to_do() -> Tested {
     assert_error(scheduler.wait::<u64>(&"nothing".into()).await, "there is no work nothing");
     assert_error(run::<String>(&scheduler, echo(1)).await, "String");
     assert_error(run::<u64>(&scheduler, echo(1).array(2)).await, "wait_all");
+    assert_error(run::<u64>(&scheduler, echo(1).gang(1000)).await, "too low for 1000 of these calls");
     assert_error(with_functions(with_functions(Scheduler::in_memory())).start().await, "twice");
     assert_error(Scheduler::in_memory().quota("a b", Default::default()).start().await, "not a usable team");
     scheduler.shutdown().await?;
@@ -70,6 +71,29 @@ async fn held_work_waits_for_its_release_and_a_key_adds_it_once() -> Tested {
         matches!(seen[..], [Submitted { .. }, Started { .. }, Ended { ending: Ending::Completed, .. }]),
         "{seen:?}"
     );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_key_that_has_ended_is_never_skipped_in_silence_and_can_run_again() -> Tested {
+    let second = |(): (), call: CallContext| async move {
+        if call.attempt == 1 { Err("first".into()) } else { Ok(call.attempt) }
+    };
+    let scheduler = with_functions(Scheduler::in_memory()).function("second", second).start().await?;
+    let invoice = || scheduler.submit(echo(7).key("invoice").held());
+    let id = invoice().await?;
+    scheduler.cancel(&id).await?;
+    invoice().await?;
+    assert_error(scheduler.release(&id).await, "was cancelled");
+    scheduler.forget(&id).await?;
+    invoice().await?;
+    assert!(scheduler.release(&id).await?);
+    assert_eq!(scheduler.wait::<u64>(&id).await?, 7);
+
+    let id = scheduler.submit(Work::new("second", ())).await?;
+    assert_eq!(failure(&scheduler, &id).await, WorkFailure::Error("first".into()));
+    scheduler.retry(&id).await?;
+    assert_eq!(scheduler.wait::<u32>(&id).await?, 2);
     Ok(())
 }
 
