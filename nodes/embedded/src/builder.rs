@@ -67,7 +67,7 @@ impl SchedulerBuilder {
         self.pool(WorkPool::new("default", calls))
     }
 
-    /// Adds a pool. Work that names none gets the one called `default`, or else the oldest.
+    /// Adds a pool. Work that names none gets the first of its team, the one called `default`, or else the oldest.
     pub fn pool(mut self, pool: WorkPool) -> SchedulerBuilder {
         self.pools.retain(|known| !known.settings.name.eq_ignore_ascii_case(&pool.settings.name));
         self.pools.push(pool);
@@ -126,7 +126,9 @@ impl SchedulerBuilder {
         let mut parts = self.parts(&inbox).await?;
         let closers = std::mem::take(&mut parts.closers);
         let mut driver = EmbeddedDriver::new(parts, self.limits(), functions.clone(), inbox.clone())?;
+        let mut team_pools = Vec::new();
         for WorkPool { settings, source } in self.pools {
+            team_pools.extend(settings.team.clone().map(|team| (team, settings.name.clone())));
             driver.nodes.sources.extend(source.map(|source| (settings.name.to_ascii_lowercase(), source)));
             driver.command(ClientCommand::ApplyPool(Box::new(settings)), None);
         }
@@ -139,7 +141,7 @@ impl SchedulerBuilder {
             }
             status.send_replace(DriverStatus::Ended(ended));
         });
-        Scheduler::started(inbox, functions, watched, runtime).await
+        Scheduler::started(inbox, functions, team_pools, watched, runtime).await
     }
 
     #[allow(unused_variables, reason = "only a folder and a network use the inbox")]

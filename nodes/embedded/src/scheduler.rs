@@ -30,6 +30,8 @@ pub struct Scheduler(Arc<SchedulerHandle>);
 struct SchedulerHandle {
     inbox: DriverInbox,
     functions: Arc<FunctionTable>,
+    /// The builder's pools that have a team: the team's name, and that of the pool.
+    team_pools: Vec<(String, String)>,
     status: watch::Receiver<DriverStatus>,
     runtime: Handle,
 }
@@ -112,11 +114,17 @@ impl Scheduler {
     pub(crate) async fn started(
         inbox: DriverInbox,
         functions: Arc<FunctionTable>,
+        team_pools: Vec<(String, String)>,
         mut status: watch::Receiver<DriverStatus>,
         runtime: Handle,
     ) -> Result<Scheduler, SchedulerError> {
-        let scheduler =
-            Scheduler(Arc::new(SchedulerHandle { inbox, functions, status: status.clone(), runtime }));
+        let scheduler = Scheduler(Arc::new(SchedulerHandle {
+            inbox,
+            functions,
+            team_pools,
+            status: status.clone(),
+            runtime,
+        }));
         match status.wait_for(|status| !matches!(status, DriverStatus::Starting)).await.as_deref() {
             Ok(DriverStatus::Ended(Err(error))) => Err(error.clone()),
             Ok(_) => Ok(scheduler),
@@ -126,7 +134,7 @@ impl Scheduler {
 
     /// Queues the work, and returns once that is stored. A change of leader neither fails nor doubles it.
     pub async fn submit(&self, work: Work) -> Result<WorkId, SchedulerError> {
-        let (id, command) = work.into_command(&self.0.functions)?;
+        let (id, command) = work.or_in_pool_of_team(&self.0.team_pools).into_command(&self.0.functions)?;
         self.command(command).await.map(|_| id)
     }
 
@@ -247,8 +255,13 @@ impl Scheduler {
     }
 
     /// Gives up a replica whose folder is lost. Returns the number with which its successor starts, on an empty folder.
+    /// A repeated call returns the same number.
     pub async fn replace_replica(&self, number: u64) -> Result<u64, SchedulerError> {
         let replaces = Some(ControllerId(number));
+        let state = self.state().await?;
+        if let Some((id, _)) = state.controllers().find(|(_, known)| known.replaces == replaces) {
+            return Ok(id.0);
+        }
         match self.command(ClientCommand::AddController { voter: true, replaces }).await? {
             Outcome::Controller { id } => Ok(id.0),
             other => {

@@ -159,6 +159,13 @@ impl Work {
         self
     }
 
+    /// Only in a pool of its team does the work use that team's quota.
+    pub(crate) fn or_in_pool_of_team(mut self, team_pools: &[(String, String)]) -> Work {
+        let own = team_pools.iter().find(|(team, _)| self.submit.scheduling.team.as_ref() == Some(team));
+        self.submit.pool = self.submit.pool.or_else(|| own.map(|(_, pool)| pool.clone()));
+        self
+    }
+
     /// Refuses work that this program could not run: that is a mistake far more often than a plan.
     pub(crate) fn into_command(
         self,

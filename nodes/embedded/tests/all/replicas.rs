@@ -122,6 +122,7 @@ async fn a_replica_that_has_lost_its_folder_is_refused_and_can_be_replaced() -> 
     assert_error(refused.await, "`replace_replica`");
 
     let number = one.replace_replica(3).await?;
+    assert_eq!(one.replace_replica(3).await?, number);
     let peers = folders.peers(number).listen(addresses(folders.port).remove(2));
     let successor = folders.replica(number).with_peers(peers).start().await?;
     assert_eq!(successor.wait::<u64>(&id).await?, 7);

@@ -49,7 +49,7 @@ async fn a_team_borrows_quota_until_its_owner_needs_it() -> Tested {
     hanging(&scheduler, |work| work.pool("a")).await?;
     let third = scheduler.submit(echo(3).pool("a")).await?;
     until_explained(&scheduler, &third, "quota").await;
-    assert_eq!(run::<u64>(&scheduler, echo(1).pool("b")).await?, 1);
+    assert_eq!(run::<u64>(&scheduler, echo(1).team("b")).await?, 1);
     Ok(())
 }
 
