@@ -1,5 +1,6 @@
 """`tidegate.Executor`, on interpreters that have no packages. Functions stand inside the tests, so that they travel by value."""
 
+import asyncio
 import concurrent.futures
 import contextlib
 import os
@@ -96,6 +97,38 @@ def test_a_missing_module_is_named_with_the_remedy(executor, bare_python):
         executor.submit(len, numpy.zeros(3)).result()
 
 
+def test_a_missing_file_is_named_with_the_remedy(executor):
+    with pytest.raises(FileNotFoundError, match="on the node .*code=.*'data.csv'"):
+        executor.submit(open, "data.csv").result()
+
+
+def test_a_coroutine_is_awaited(executor):
+    assert executor.submit(asyncio.sleep, 0, "awaited").result() == "awaited"
+
+
+def test_processes_of_a_call_use_the_functions_of_the_script(executor):
+    source = """
+import multiprocessing
+def prepare(): global factor; factor = 3
+def scale(x): return factor * x
+def work(method):
+    with multiprocessing.get_context(method).Pool(1, prepare) as pool:
+        return pool.map(scale, [1, 2])
+"""
+    exec(source, script := {"__name__": "__main__"})  # noqa: S102
+    for _ in range(2):
+        assert executor.submit(script["work"], "fork").result() == [3, 6]
+    assert isinstance(executor.submit(script["work"], "spawn").exception(), pickle.PicklingError)
+
+
+def test_an_idle_executor_gives_way_to_one_that_waits(client, monkeypatch):
+    monkeypatch.setattr("tidegate.functions.executor.GIVE_WAY_SECONDS", 0)
+    monkeypatch.setattr("tidegate.functions.executor.IDLE_SECONDS", 1e6)
+    client.put_pool("narrow", size="Standard_D2s_v3", max_instances=1)
+    with tidegate.Executor(pool="narrow", cpus=2) as first, tidegate.Executor(pool="narrow") as second:
+        assert [each.submit(abs, -1).result() for each in (first, second)] == [1, 1]
+
+
 def test_another_python_is_refused_with_both_versions(client, folder):
     (old := folder / "old").write_text("#!/bin/sh\necho 3.6\n")
     old.chmod(0o755)
@@ -112,6 +145,8 @@ def test_a_need_that_no_node_meets_is_refused_at_once(client):
         tidegate.Executor(pool="functions", gpus=8)
     with pytest.raises(TypeError, match="no option 'gpu'"):
         tidegate.Executor(gpu=1)
+    with pytest.raises(TypeError, match="no option 'initializer'.*functools.cache"):
+        tidegate.Executor(initializer=print)
 
 
 def test_a_result_of_two_gigabytes_arrives_with_advice(executor, caplog, monkeypatch):
@@ -215,10 +250,12 @@ def test_a_crash_fails_only_its_call_and_names_the_cause(executor):
             os.kill(os.getpid(), signal.SIGSEGV)
         return number
 
+    executor.submit(os.write, 2, b"of an earlier call\n").result()
     results = list(executor.map(crash, range(300), return_exceptions=True))
     error = results.pop(150)
     assert results == [number for number in range(300) if number != 150]
     assert isinstance(error, tidegate.CallFailed) and "SIGSEGV" in str(error) and "last words" in str(error)
+    assert "earlier" not in str(error)
 
 
 def test_calls_behind_a_long_one_go_to_another_interpreter(client, folder):
@@ -227,8 +264,7 @@ def test_calls_behind_a_long_one_go_to_another_interpreter(client, folder):
         futures = [executor.submit(waiter(folder / "go")) for _ in range(2)]
         until(lambda: all(future.stdout() for future in futures))
         (folder / "go").touch()
-        runs = executor.runs
-    assert [run.status()["state"] for run in runs] == ["Completed"] * 2
+    assert [run.status()["state"] for run in executor.runs] == ["Completed"] * 2
 
 
 def test_an_idle_interpreter_ends_and_a_later_call_gets_a_new_one(client):

@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 import time
+from pathlib import Path
 
 import pytest
 from conftest import is_dead, until
@@ -49,6 +50,28 @@ def test_remote_shows_output_and_raises_the_exception(remote, capsys):
     assert "return 1 / x" in str(raised.value.__cause__)
 
 
+def test_a_method_gets_its_object(remote):
+    class Scale:
+        factor = 2
+
+        @remote
+        def apply(self, x):
+            return self.factor * x
+
+    (scale := Scale()).factor = 3
+    assert scale.apply(2) == Scale.apply(scale, 2) == scale.apply.options(name="scaled").remote(2) == 6
+    with pytest.raises(tidegate.Refused, match="holds the arguments"):
+        scale.apply.options(name="scaled").spawn(4)
+
+
+def test_a_file_of_a_call_is_kept_and_its_name_is_not_another_users(client, remote, monkeypatch):
+    save = remote(lambda: Path("model.pt").write_text("weights")).options(name="saved", client=client)
+    assert save.remote() == 7 and client.run("saved").read("model.pt") == b"weights"
+    monkeypatch.setattr(client, "whoami", lambda: {"name": "ben"})
+    with pytest.raises(tidegate.Refused, match="run saved belongs to .*another name"):
+        save.remote()
+
+
 def test_map_keeps_good_results_and_retries_only_the_failed(remote, folder, monkeypatch):
     monkeypatch.setattr(durable, "OWN_INPUTS", 2)
 
@@ -61,6 +84,7 @@ def test_map_keeps_good_results_and_retries_only_the_failed(remote, folder, monk
     calls = measure.options(max_concurrent=2).map([bytes([n]) * 100_000 for n in range(3)], return_exceptions=True)
     first, error, last = calls
     assert first == last == calls[-1] == (100_000, "1") and isinstance(error, OSError)
+    assert calls[::2] == [first, last]
     (folder / "mended").touch()
     assert calls.retry() == 1
     assert [attempt for _, attempt in tidegate.CallMap.from_name(calls.name)] == ["1", "2", "1"]
@@ -159,6 +183,17 @@ def test_a_grid_search_has_the_local_scores_while_a_node_is_taken_away(client, f
         on_the_pool = scores()
         taken.result()
     assert on_the_pool == scores()
+
+
+def test_a_second_joblib_block_does_not_wait_for_the_first(client):
+    import joblib
+
+    client.put_pool("blocks", size="Standard_D2s_v3", max_instances=1)
+    for idle_timeout in (1e6, 1):
+        with joblib.parallel_config(backend="tidegate", pool="blocks", cpus=2, idle_timeout=idle_timeout):
+            assert joblib.Parallel()([joblib.delayed(abs)(-1)]) == [1]
+    with pytest.raises(TypeError, match="no option 'cpu'; the options are max_workers"):
+        joblib.parallel_config(backend="tidegate", cpu=3)
 
 
 def test_nested_joblib_calls_finish_on_one_slot(client):

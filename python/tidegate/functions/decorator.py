@@ -5,7 +5,8 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overload
+from types import MethodType
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
 from .inside import Here, InlineExecutor
 
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
     from .jobs import CallOptions
 
 P = ParamSpec("P")
+Q = ParamSpec("Q")
 T = TypeVar("T")
 
 
@@ -33,10 +35,20 @@ class Function(Generic[P, T]):
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
         return self._function(*args, **kwargs)
 
+    @overload
+    def __get__(self, instance: None, owner: type | None = None) -> Function[P, T]: ...
+    @overload
+    def __get__(self: Function[Concatenate[Any, Q], T], instance: object, owner: type | None = None) -> Function[Q, T]: ...
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        return self if instance is None else Function(MethodType(self, instance), self._options)
+
     def __reduce_ex__(self, protocol: Any) -> Any:
         """One of a module is pickled by its name, as a plain function is, and so uses the state of that module."""
         name = getattr(self, "__qualname__", "")
-        if self.__module__ != "__main__" and getattr(sys.modules.get(self.__module__), name, None) is self:
+        found: object = sys.modules.get(self.__module__)
+        for step in name.split("."):
+            found = getattr(found, step, None)
+        if self.__module__ != "__main__" and found is self:
             return name
         return super().__reduce_ex__(protocol)
 

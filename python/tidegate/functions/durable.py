@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import CancelledError, Future
 from contextlib import closing, contextmanager, suppress
-from typing import IO, Any, Generic, TypeVar
+from typing import IO, Any, Generic, TypeVar, overload
 
 import httpx
 
@@ -49,7 +49,15 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
         inputs["more_parts"] = modules.zipped({part.digest: part.data for part in parts[OWN_INPUTS:]})
     client, name = options.get("client") or _default_client(), options.get("name") or new_name(name_of(function))
     job, given = prepare(client, options, start_command("call", name_of(function)), inputs)
-    run = client.submit(job, **{**given, "name": name, "count": len(requests) if is_map else None})
+    try:
+        run = client.submit(job, **{**given, "name": name, "count": len(requests) if is_map else None})
+    except Refused as error:
+        if "inputs.calls" in str(error):
+            error.args = (f"{error}\n`inputs.calls` holds the arguments, the function and your modules",)
+        raise
+    # The same call under the same name is accepted once, whoever has made it.
+    if options.get("name") and (owner := run.details().get("owner")) and owner != client.whoami()["name"]:
+        raise Refused(f"run {name} belongs to {owner}; choose another name, or use `from_name` if you trust their result")
     return CallMap(run, len(requests)) if is_map else Call(run)
 
 
@@ -295,8 +303,14 @@ class CallMap(Generic[T]):
     def __iter__(self) -> Iterator[T]:
         return self._results(range(self._count), self.order_outputs)
 
-    def __getitem__(self, index: int) -> T:
-        """Waits for one call, whatever has become of the others."""
+    @overload
+    def __getitem__(self, index: int) -> T: ...
+    @overload
+    def __getitem__(self, index: slice) -> list[T]: ...
+    def __getitem__(self, index: int | slice) -> T | list[T]:
+        """Waits for these calls, whatever has become of the others."""
+        if isinstance(index, slice):
+            return [self[element] for element in range(self._count)[index]]
         element = range(self._count)[index]
         result: T = next(self._results(range(element, element + 1), True))
         return result

@@ -9,7 +9,7 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from hashlib import sha256
@@ -17,9 +17,10 @@ from typing import Any, ParamSpec, TypeVar
 
 from typing_extensions import Unpack
 
+from .._modes import finish
 from .._program import log
 from ..client import Client
-from ..errors import CallFailed, Refused, UsageError
+from ..errors import CallFailed, Refused, Unreachable, UsageError
 from ..run import Run
 from ..types import NeedView, PoolView
 from .inside import InlineExecutor
@@ -37,6 +38,8 @@ MOST_WORKERS = 128
 KEPT_OUTPUT = 1 << 20
 #: Seconds after which the user is told why no interpreter runs.
 QUIET_SECONDS = 3
+#: Without `idle_timeout`: seconds without a call after which an interpreter ends, and the same while other runs wait for its pool.
+IDLE_SECONDS, GIVE_WAY_SECONDS = 300, 3
 
 
 class CallFuture(Future[T]):
@@ -91,29 +94,40 @@ def _capacity(pool: PoolView, need: NeedView) -> int:
     return sum(size["count"] * min((int(size[key] / amount) for key, amount in amounts.items()), default=1) for size in sizes)
 
 
+def check_executor_options(options: Mapping[str, object]) -> None:
+    check_options(options, "max_concurrent", "from_checkpoint", own=("max_workers", "idle_timeout", "echo"))
+
+
 class Executor(concurrent.futures.Executor):
     """Executes calls in interpreters on the nodes of a pool. Each interpreter is a run, and takes one call at a time.
 
     Interpreters start when calls wait, up to `max_workers`: by default as many as the pool can hold. One that has had no call for
-    `idle_timeout` seconds ends. With `echo`, what calls print is printed here. The options say what each interpreter needs.
+    `idle_timeout` seconds ends: by default 300, or 3 if other runs wait for the pool. With `echo`, what calls print is printed here.
+    The options say what each interpreter needs.
     """
 
     # Pickled by this name, which on a node is that of `InlineExecutor`.
     __module__ = "tidegate"
 
     def __init__(
-        self, max_workers: int | None = None, *, idle_timeout: float = 300, echo: bool = True, **options: Unpack[CallOptions]
+        self,
+        max_workers: int | None = None,
+        *,
+        idle_timeout: float | None = None,
+        echo: bool = True,
+        **options: Unpack[CallOptions],
     ) -> None:
-        check_options(options, "max_concurrent", "from_checkpoint")
+        check_executor_options(options)
         if max_workers is not None and max_workers <= 0:
             raise ValueError("max_workers must be greater than 0")
         self._client, self._options = options.get("client") or Client(), options
-        self._idle_timeout, self._echo, self._pid = idle_timeout, echo, os.getpid()
+        self._idle_timeout, self._echo, self._pid = IDLE_SECONDS if idle_timeout is None else idle_timeout, echo, os.getpid()
         #: The server of `up`, if that is the one. When it stops, its runs are gone, and nothing is left to wait for.
         self._local = [started for started in Client._started if started[0].split(",") == self._client._link.servers]
         # The job has only the digest, so that those who can read or enter the run cannot send it calls.
         self._key = secrets.token_bytes(32)
         self._name, self._pinned_job = new_name(options.get("name") or "executor"), dict[str, Any]()
+        self._pool, self._gives_way, self._looked_at = "", idle_timeout is None, 0.0
         self._run_numbers, self._call_numbers = itertools.count(1), itertools.count(1)
         self._modules, self._lock, self._first_lock = LoadedModules(), threading.RLock(), threading.Lock()
         self._queue: deque[CallFuture[Any]] = deque()
@@ -148,6 +162,7 @@ class Executor(concurrent.futures.Executor):
                 details = run.details()
                 fitting = _capacity(self._client.request("GET", f"/pools/{details['pool']}"), details["need"])
                 self.max_workers = self.max_workers or min(max(fitting, 1), MOST_WORKERS)
+                self._pool = details["pool"]
                 self._pinned_job, self._told_at = dict(details["job"]), time.monotonic()
                 self._add_interpreter(run)
         return self.max_workers or 1
@@ -273,6 +288,25 @@ class Executor(concurrent.futures.Executor):
             if call._begin():
                 call.set_exception(problem)
 
+    def _give_way(self, idle_for: float = 0) -> None:
+        """Ends the interpreters that are idle. Later calls get new ones."""
+        with self._lock:
+            for interpreter in self._interpreters:
+                if not interpreter.calls and time.monotonic() - interpreter.used_at >= idle_for:
+                    interpreter.used_at = float("-inf")
+                    interpreter.wake()
+
+    def _look_at_pool(self, idle: Interpreter) -> None:
+        """Gives way if runs wait for the pool, other than its own. It asks once a second, for all interpreters."""
+        if not self._gives_way or time.monotonic() < max(idle.used_at + GIVE_WAY_SECONDS, self._looked_at + 1):
+            return
+        self._looked_at = time.monotonic()
+        own = sum(thread.is_alive() and not thread.is_attached for thread in self._threads)
+        # Without an answer, the next look decides.
+        with suppress(Refused, Unreachable):
+            if finish(self._client._link.ask("GET", f"/pools/{self._pool}", retry_for=0))["queued_elements"] > own:
+                self._give_way(GIVE_WAY_SECONDS)
+
     def _tell_why(self, run: Run) -> None:
         with self._lock:
             is_waiting = bool(self._queue) and not any(other.is_attached for other in self._interpreters)
@@ -286,8 +320,10 @@ class Executor(concurrent.futures.Executor):
 
     @property
     def runs(self) -> list[Run]:
-        """The runs of the interpreters, for `explain()`, `details()` and `logs()`."""
-        return [run for interpreter in list(self._interpreters) if (run := interpreter.its_run)]
+        """The runs of the interpreters, for `explain()`, `details()` and `logs()`. After `shutdown`, of the last ones."""
+        return [
+            run for interpreter in list(self._threads if self._is_closed else self._interpreters) if (run := interpreter.its_run)
+        ]
 
     def map(
         self,
@@ -398,5 +434,7 @@ def _finish_all() -> None:
     """As with the standard executors, a program ends after its calls; but not one that Ctrl-C has ended."""
     for executor in list(_active):
         if isinstance(getattr(sys, "last_value", None), KeyboardInterrupt):
+            if executor._unfinished and executor._pid == os.getpid():
+                log.warning("the program ends by Ctrl-C, so the calls of %s are cancelled", executor._name)
             executor.terminate_workers()
         executor.shutdown()

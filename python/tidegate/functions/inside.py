@@ -7,6 +7,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor, Future
+from types import CoroutineType
 from typing import Any, TypeVar
 
 import cloudpickle
@@ -60,6 +61,15 @@ def save_checkpoint(state: object) -> None:
             raise SystemExit(128 + signal.SIGTERM)
 
 
+def awaited(result: Any) -> Any:
+    """The result of a function, also of an `async def`."""
+    if not isinstance(result, CoroutineType):
+        return result
+    import asyncio
+
+    return asyncio.run(result)
+
+
 class Finished(Future[T]):
     """A call within a call. It executes at once, on the resources of its caller, so it never waits for a slot."""
 
@@ -68,7 +78,7 @@ class Finished(Future[T]):
         outer, Here.checkpoint = Here.checkpoint, None
         try:
             given = {name: _value(value) for name, value in kwargs.items()}
-            self.set_result(function(*map(_value, args), **given))
+            self.set_result(awaited(function(*map(_value, args), **given)))
         except Exception as error:
             self.set_exception(error)
         finally:

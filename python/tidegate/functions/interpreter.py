@@ -114,15 +114,17 @@ class Interpreter(threading.Thread):
 
     def _settle(self, run: Run) -> None:
         """Fails the call that has ended the run. The others go to the next run."""
-        self.its_run = None
         if self.has_left:
             return
+        self.its_run = None
         if self._session == bytes(16) or run.status()["state"] == "Canceled":
             raise failure(f"the interpreter {run.name} has ended", run)
         # A call that is cut off, as by the time limit, gets one whole life of an interpreter.
         number = self._died if self._died is not None else None if self._has_answered else next(iter(self.calls), None)
         if number in self.calls:
-            error = failure(f"the call of {self.calls[number].name} has ended with its interpreter", run)
+            call = self.calls[number]
+            stderr = None if self._died is None else call.stderr()
+            error = failure(f"the call of {call.name} has ended with its interpreter", run, stderr=stderr)
             self.calls.pop(number).set_exception(error)
         self._forget()
 
@@ -133,6 +135,8 @@ class Interpreter(threading.Thread):
             command.write(wire.HELLO.pack(self._executor._key, self._session, self._stream.received))
             while not self.is_terminated and (self.is_attached or not self._executor._dismisses(self)):
                 if self.is_attached:
+                    if not self.calls:
+                        self._executor._look_at_pool(self)
                     self._send(command)
                 poll.register(command.socket, select.POLLIN if command.flush() else select.POLLIN | select.POLLOUT)
                 for file, _ in poll.poll(1000):

@@ -1,7 +1,9 @@
 """The backend `tidegate` of joblib, and so of scikit-learn. It uses only public names of joblib."""
 
 import importlib.util
+import os
 import sys
+import weakref
 from collections.abc import Callable
 from typing import Any
 
@@ -14,19 +16,30 @@ def _register(joblib: Any) -> None:
 
     from .inside import Here
 
+    made = weakref.WeakSet[Any]()
+
     class TidegateBackend(joblib.parallel.ParallelBackendBase):  # type: ignore[misc]
         default_n_jobs = -1
         supports_retrieve_callback = True
 
         def __init__(self, nesting_level: int | None = None, **options: Any) -> None:
             super().__init__(nesting_level=nesting_level)
+            if not Here.is_node:
+                from .executor import check_executor_options
+
+                check_executor_options(options)
             self._options, self._executors = {"idle_timeout": IDLE_SECONDS, **options}, dict[int, Any]()
 
         def _executor(self, n_jobs: int) -> Any:
             from .executor import Executor
 
             if n_jobs not in self._executors:
+                # Those of an earlier `with` would keep the pool full until they have been idle for long enough.
+                for earlier in list(made):
+                    if earlier._pid == os.getpid():
+                        earlier._give_way()
                 self._executors[n_jobs] = Executor(**{"max_workers": n_jobs if n_jobs > 0 else None, **self._options})
+                made.add(self._executors[n_jobs])
             return self._executors[n_jobs]
 
         def effective_n_jobs(self, n_jobs: int | None) -> int:

@@ -30,9 +30,13 @@ class CallOptions(SubmitOptions, total=False):
     client: Client | None
 
 
-def check_options(options: Mapping[str, object], *refused: str) -> None:
-    known = [name for name in CallOptions.__annotations__ if name not in ("count", "array", "each", "nodes", *refused)]
+def check_options(options: Mapping[str, object], *refused: str, own: tuple[str, ...] = ()) -> None:
+    known = [name for name in (*own, *CallOptions.__annotations__) if name not in ("count", "array", "each", "nodes", *refused)]
     for name in options:
+        if name in ("initializer", "initargs"):
+            # What it sets would be lost without a word, since each call has its own copy of the script's variables.
+            advice = "to prepare an interpreter once, let calls use a function with `functools.cache` in a file of your own"
+            raise TypeError(f"there is no option {name!r}; {advice}")
         if name not in known:
             raise TypeError(f"there is no option {name!r}; the options are {', '.join(known)}")
 
@@ -89,6 +93,8 @@ def prepare(client: Client, options: CallOptions, command: str, inputs: Mapping[
     job: dict[str, Any] = {
         "command": command,
         "experiment_name": "functions",
+        # As for a typed command: a function that saves `model.pt` does not know of `outputs/`.
+        "tidegate": {"keep_files": "10Gi"},
         "inputs": {name: {"type": "uri_file", "path": f"blob:sha256-{part.digest}"} for name, part in parts.items()},
     }
     if code := options.get("code"):

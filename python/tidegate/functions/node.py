@@ -22,7 +22,7 @@ from typing import IO, Any
 import cloudpickle
 
 from . import wire
-from .inside import Here, InlineExecutor
+from .inside import Here, InlineExecutor, awaited
 from .pickling import PartReader, name_of, unpack
 
 #: The files of a call that is a run, below `outputs/`.
@@ -66,6 +66,9 @@ def _describe(error: BaseException) -> bytes:
             "or an interpreter that has it in `python=`; import a file of your own before you submit"
         )
         error.args = (error.msg,)
+    if isinstance(error, FileNotFoundError) and isinstance(error.filename, str) and not os.path.isabs(error.filename):
+        error.strerror = f"{error.strerror} on the node (`code='.'` gives calls a copy of your folder)"
+        error.args = (error.errno, error.strerror)
     pickled = None
     for form in (error, _WithoutConstructor(error)) if isinstance(error, Exception) else ():
         with suppress(Exception):
@@ -86,6 +89,9 @@ class Caller:
     def __init__(self, read_part: PartReader) -> None:
         self._read_part, self._modules, self._folder = read_part, "", tempfile.mkdtemp(prefix="modules-")
         self._pid = os.getpid()
+        # `multiprocessing` sends functions by name. Only a forked child can know them: a spawned one would die, and its pool hang.
+        self._script, self._main = dict[str, object](), vars(sys.modules["__main__"])
+        os.register_at_fork(before=lambda: self._main.update(self._script))
         Here.is_node = True
         vars(sys.modules["tidegate"])["Executor"] = InlineExecutor
         faulthandler.enable()
@@ -119,10 +125,11 @@ class Caller:
             modules, function, arguments, results = pickle.loads(request)
             if modules != self._modules:
                 self._use_modules(modules)
-            function = unpack(function, self._read_part)
-            args, kwargs = unpack(arguments, self._read_part, [unpack(result, self._read_part) for result in results])
+            function = unpack(function, self._read_part, self._script)
+            results = [unpack(result, self._read_part, self._script) for result in results]
+            args, kwargs = unpack(arguments, self._read_part, self._script, results)
             try:
-                result = function(*args, **kwargs)
+                result = awaited(function(*args, **kwargs))
             finally:
                 if os.getpid() != self._pid:
                     # The function has forked, and only one process may answer.
@@ -134,6 +141,9 @@ class Caller:
                 raise pickle.PicklingError(f"the result of {name_of(function)} cannot be sent: {error!r}; {advice}") from error
         except BaseException as error:
             return _describe(error)
+        finally:
+            while self._script:
+                self._main.pop(self._script.popitem()[0], None)
         return None
 
 

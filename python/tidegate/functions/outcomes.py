@@ -50,8 +50,8 @@ def load_exception(description: bytes, run: str) -> BaseException:
     return error
 
 
-def failure(subject: str, run: Run, element: int | None = None) -> CallFailed:
-    """Why a run or an element has ended."""
+def failure(subject: str, run: Run, element: int | None = None, stderr: str | None = None) -> CallFailed:
+    """Why a run or an element has ended. `stderr` stands in place of its log, which has that of other calls too."""
     details = run.details(element)
     attempt: Any = details["attempts"][-1] if details["attempts"] else {}
     cause = "cancelled" if details["state"] == "Canceled" else attempt.get("result") or details.get("result") or "no cause is known"
@@ -65,7 +65,9 @@ def failure(subject: str, run: Run, element: int | None = None) -> CallFailed:
         cause += f"; `time=` allows it {seconds} s"
     lines = [f"{subject}: {cause}; `tidegate run show {run.name}` has more", *details["notes"]]
     try:
-        lines.append(run.logs("stderr", tail=20, element=element)[-4000:] if attempt else "")
+        if stderr is None:
+            stderr = run.logs("stderr", tail=20, element=element) if attempt else ""
+        lines += stderr[-4000:].splitlines()[-20:]
     except TidegateError as error:
         lines.append(f"its log cannot be read: {error}")
     return CallFailed("\n".join(lines).rstrip())

@@ -8,7 +8,7 @@ import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from types import CodeType
+from types import CodeType, FunctionType
 from typing import Any, ClassVar
 
 import cloudpickle
@@ -120,12 +120,17 @@ class _Unpickler(pickle.Unpickler):
         return self.loaded[name]
 
 
-def unpack(pickled: Pickled, read_part: PartReader, results: Sequence[object] = ()) -> Any:
-    """The value, with `results` in place of its futures."""
+def unpack(pickled: Pickled, read_part: PartReader, script: dict[str, object], results: Sequence[object] = ()) -> Any:
+    """The value, with `results` in place of its futures. `script` gets the functions and classes of the script that are in it."""
     body, buffers = pickled
     unpickler = _Unpickler(io.BytesIO(body if isinstance(body, bytes) else read_part(body)), buffers=map(read_part, buffers))
     unpickler.read_part, unpickler.results, unpickler.loaded = read_part, results, {}
-    return unpickler.load()
+    value = unpickler.load()
+    made: dict[int, Any] = unpickler.memo.copy()
+    for item in made.values():
+        if issubclass(type(item), (type, FunctionType)) and item.__module__ == "__main__":
+            script.setdefault(item.__qualname__, item)
+    return value
 
 
 def name_of(function: object) -> str:
