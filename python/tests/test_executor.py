@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import contextlib
+import importlib
 import os
 import pickle
 import select
@@ -102,6 +103,28 @@ def test_a_missing_file_is_named_with_the_remedy(executor):
         executor.submit(open, "data.csv").result()
 
 
+def test_a_memmap_is_read_but_never_written_in_vain(client, caplog):
+    array = numpy.memmap("shared.dat", "f8", "w+", shape=20_000)
+    with tidegate.Executor(1, pool="functions") as executor:
+        assert executor.submit(len, array).result() == 20_000
+        with pytest.raises(ValueError, match="read-only"):
+            executor.submit(numpy.memmap.__setitem__, array, 0, 1).result()
+    assert caplog.text.count("copy of the memmap") == 1
+
+
+def test_calls_that_were_taken_ahead_can_be_cancelled(client, folder):
+    with tidegate.Executor(1, pool="functions") as executor:
+        executor.submit(abs, 1).result()
+        with executor._lock:
+            executor._interpreters[0]._room = 64
+            first, *behind = [executor.submit(waiter(folder / "go")) for _ in range(5)]
+        until(first.stdout)
+        executor.shutdown(wait=False, cancel_futures=True)
+        assert not concurrent.futures.wait(behind).not_done and all(future.cancelled() for future in behind)
+        (folder / "go").touch()
+    assert first.result()
+
+
 def test_a_coroutine_is_awaited(executor):
     assert executor.submit(asyncio.sleep, 0, "awaited").result() == "awaited"
 
@@ -147,6 +170,10 @@ def test_a_need_that_no_node_meets_is_refused_at_once(client):
         tidegate.Executor(gpu=1)
     with pytest.raises(TypeError, match="no option 'initializer'.*functools.cache"):
         tidegate.Executor(initializer=print)
+    with pytest.raises(TypeError, match="not an `AsyncClient`"):
+        tidegate.Executor(client=tidegate.AsyncClient())
+    with pytest.raises(TypeError, match="not a list"):
+        tidegate.Executor(environment=["six"])
 
 
 def test_a_result_of_two_gigabytes_arrives_with_advice(executor, caplog, monkeypatch):
@@ -190,6 +217,19 @@ with tidegate.Executor(1, python={bare_python!r}, pool="functions") as executor:
     print(first.result(), executor.submit(importlib.reload(shapes).area).result())
 """
     assert subprocess.check_output([sys.executable, "-c", script], env=os.environ | client.variables(), text=True) == "9 edited\n"
+
+
+def test_an_edit_without_a_reload_is_named_once(folder, monkeypatch, caplog):
+    (file := folder / "edited.py").touch()
+    monkeypatch.syspath_prepend(folder)
+    monkeypatch.setattr(sys, "dont_write_bytecode", False)
+    module = importlib.import_module("edited")
+    for second, then in ((1, id), (1, id), (2, importlib.reload), (3, id)):
+        os.utime(file, (second, second))
+        then(module)
+        modules.snapshot()
+    del sys.modules["edited"]
+    assert caplog.text.count("edited.py has changed") == 2
 
 
 def test_too_large_modules_name_their_largest_file(folder, monkeypatch):
@@ -276,11 +316,11 @@ def test_an_idle_interpreter_ends_and_a_later_call_gets_a_new_one(client):
 
 def test_calls_within_calls_finish_on_one_slot(executor):
     def outer():
-        with tidegate.Executor(gpus=1) as inner:
+        with tidegate.Executor(gpus=1, env={"A": "1"}) as inner:
             return sum(inner.map(tidegate.function(abs).remote, [-1, -2]))
 
     future = executor.submit(outer)
-    assert future.result() == 3 and "resources of its caller, not gpus=1" in future.stderr()
+    assert future.result() == 3 and "resources of its caller, not gpus=1, env=\n" in future.stderr()
 
 
 def test_ctrl_c_ends_the_wait_and_the_next_call_works(executor, folder):

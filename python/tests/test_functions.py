@@ -152,7 +152,7 @@ def test_a_call_out_of_memory_names_limit_and_peak(remote):
         call.result()
 
 
-def test_a_grid_search_has_the_local_scores_while_a_node_is_taken_away(client, folder):
+def test_a_grid_search_has_the_local_scores_while_a_node_is_taken_away(client, folder, caplog):
     import joblib
     from sklearn.datasets import load_iris
     from sklearn.model_selection import GridSearchCV
@@ -182,7 +182,7 @@ def test_a_grid_search_has_the_local_scores_while_a_node_is_taken_away(client, f
         assert joblib.effective_n_jobs(-1) == 2
         on_the_pool = scores()
         taken.result()
-    assert on_the_pool == scores()
+    assert on_the_pool == scores() and "starts again" in caplog.text
 
 
 def test_a_second_joblib_block_does_not_wait_for_the_first(client):

@@ -48,6 +48,7 @@ class CallFuture(Future[T]):
     #: The name of the run that has the call, once one has.
     run: str | None = None
     _request, _output = b"", ("", "")
+    _is_unwanted = False
 
     def __init__(self, name: str, number: int, pid: int) -> None:
         super().__init__()
@@ -81,6 +82,11 @@ class CallFuture(Future[T]):
     def _note_output(self, is_error: bool, text: str) -> None:
         out, error = self._output
         self._output = (out, (error + text)[-KEPT_OUTPUT:]) if is_error else ((out + text)[-KEPT_OUTPUT:], error)
+
+    def _abandon(self) -> None:
+        """Cancels it now, or when an interpreter gives it back."""
+        self._is_unwanted = True
+        self.cancel()
 
     def _begin(self) -> bool:
         """False if it was cancelled."""
@@ -131,7 +137,7 @@ class Executor(concurrent.futures.Executor):
         self._run_numbers, self._call_numbers = itertools.count(1), itertools.count(1)
         self._modules, self._lock, self._first_lock = LoadedModules(), threading.RLock(), threading.Lock()
         self._queue: deque[CallFuture[Any]] = deque()
-        self._unfinished: set[Future[Any]] = set()
+        self._unfinished: set[CallFuture[Any]] = set()
         # Those that take calls; of them, those that sleep although they have room; and all whose runs may not have ended.
         self._interpreters: list[Interpreter] = []
         self._hungry: set[Interpreter] = set()
@@ -256,6 +262,15 @@ class Executor(concurrent.futures.Executor):
                 self._wake_all()
                 self._find_takers()
 
+    def _take_back(self, call: CallFuture[Any]) -> None:
+        """Queues a call that an interpreter has taken ahead, but not begun. It can be cancelled again."""
+        with call._condition:
+            call._state, call.run = "PENDING", None
+        if call._is_unwanted and call.cancel():
+            call._begin()
+        else:
+            self._give_back([call])
+
     def _dismisses(self, interpreter: Interpreter) -> bool:
         """Whether an interpreter is to end. From then on it gets no call."""
         with self._lock:
@@ -353,7 +368,7 @@ class Executor(concurrent.futures.Executor):
                     calls.popleft()
             finally:
                 for call in calls:
-                    call.cancel()
+                    call._abandon()
 
         return results()
 
@@ -361,7 +376,7 @@ class Executor(concurrent.futures.Executor):
         with self._lock:
             calls = list(self._unfinished)
         for call in calls:
-            call.cancel()
+            call._abandon()
         with self._lock:
             # This tells `wait` and `as_completed`.
             self._queue = deque(call for call in self._queue if not call.cancelled() or call._begin())

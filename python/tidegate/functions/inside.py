@@ -97,7 +97,9 @@ class InlineExecutor(Executor):
 
     def __init__(self, max_workers: int | None = None, **options: object) -> None:
         names = [name for name in options if name in ("pool", "cpus", "memory", "gpus", "environment")]
-        if (ignored := ", ".join(f"{name}={options[name]!r}" for name in names)) and ignored not in _told:
+        # The values of `env` may be secrets.
+        given = [f"{name}={options[name]!r}" for name in names] + (["env="] if options.get("env") else [])
+        if (ignored := ", ".join(given)) and ignored not in _told:
             _told.add(ignored)
             print(f"tidegate: a call within a call uses the resources of its caller, not {ignored}", file=sys.stderr)
 

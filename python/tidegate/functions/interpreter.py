@@ -45,6 +45,9 @@ class Interpreter(threading.Thread):
     def _forget(self) -> None:
         """Gives back its calls, since the process that had them is gone."""
         calls, self.calls = self.calls, {}
+        if calls and self._died is None and not self.has_left:
+            first = next(iter(calls.values()))
+            log.warning("%s has lost its node or reached its `time=`, so a call of %s starts again", first.run, first.name)
         self._executor._give_back(list(calls.values()))
         self._stream, self._session, self._room = wire.Stream(), bytes(16), 1
         self._parts: dict[str, int] = {}
@@ -206,7 +209,7 @@ class Interpreter(threading.Thread):
                     if self._executor._echo:
                         print(text, end="", file=sys.stderr if kind == wire.STDERR else sys.stdout, flush=True)
             elif kind == wire.RETURNED:
-                self._executor._give_back([self.calls.pop(number)])
+                self._executor._take_back(self.calls.pop(number))
             elif kind == wire.ROOM:
                 self._room = number
             elif kind == wire.DIED:

@@ -15,7 +15,7 @@ import cloudpickle
 
 from .._modes import finish
 from .._submit import SubmitOptions
-from ..client import Client
+from ..client import AsyncClient, Client
 from .modules import zipped
 from .pickling import Part
 
@@ -32,6 +32,10 @@ class CallOptions(SubmitOptions, total=False):
 
 def check_options(options: Mapping[str, object], *refused: str, own: tuple[str, ...] = ()) -> None:
     known = [name for name in (*own, *CallOptions.__annotations__) if name not in ("count", "array", "each", "nodes", *refused)]
+    if isinstance(options.get("client"), AsyncClient):
+        raise TypeError("`client` is a `tidegate.Client`, not an `AsyncClient`; to await a call, use `asyncio.wrap_future`")
+    if isinstance(options.get("environment"), list | tuple):
+        raise TypeError("`environment` is a name or a file, not a list; name packages in a file such as `requirements.txt`")
     for name in options:
         if name in ("initializer", "initargs"):
             # What it sets would be lost without a word, since each call has its own copy of the script's variables.

@@ -8,8 +8,11 @@ import sys
 import sysconfig
 import zipfile
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
+from .._program import log
 from ..errors import UsageError
 from .pickling import Part
 
@@ -98,8 +101,29 @@ def _pack(files: tuple[tuple[int, str, Path, int], ...]) -> Part:
     return zipped({name: path.read_bytes() for _, name, path, _ in files})
 
 
+#: Of each module: its `__spec__`, which a reload replaces, and the second of its file's last change that is known here.
+_changed_at: dict[str, tuple[object, int]] = {}
+
+
+def _warn_of_edits() -> None:
+    for name in _imported():
+        with suppress(OSError, AttributeError, KeyError, TypeError):
+            spec: Any = sys.modules[name].__spec__
+            known = now = int(os.stat(spec.origin).st_mtime)
+            if name in _changed_at and _changed_at[name][0] is spec:
+                known = _changed_at[name][1]
+            elif spec.cached and not sys.dont_write_bytecode and os.path.exists(spec.cached):
+                # The import has noted the time in the compiled file, unless its flags say that it has a hash.
+                header = Path(spec.cached).read_bytes()
+                known = now if any(header[4:8]) else int.from_bytes(header[8:12], "little")
+            _changed_at[name] = spec, now
+            if known != now:
+                log.warning("%s has changed since it was imported here; calls get the file as it is now", spec.origin)
+
+
 def snapshot() -> Part:
     """The modules as their files are now."""
+    _warn_of_edits()
     found = [(name, path, path.stat()) for name, path in _sources().items()]
     return _pack(tuple((status.st_size, name, path, status.st_mtime_ns) for name, path, status in found))
 

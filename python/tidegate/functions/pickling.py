@@ -1,9 +1,11 @@
 """Turns functions and arguments into bytes. Large values become parts that are named by their content, and so travel once."""
 
+import functools
 import hashlib
 import inspect
 import io
 import pickle
+import sys
 import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
@@ -78,11 +80,29 @@ class Packed:
         return sum(len(part.data) for part in self.parts)
 
 
+def _read_only(array: Any) -> Any:
+    array.flags.writeable = False
+    return array
+
+
+@functools.cache
+def _warn_of_memmap(file: object) -> None:
+    from .._program import log
+
+    log.warning(
+        "calls get a read-only copy of the memmap %s; to write to it, pass a path on shared storage, and open it there", file
+    )
+
+
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     packed: Packed
     seen: dict[int, tuple[object, object]]
 
-    def reducer_override(self, value: object) -> Any:
+    def reducer_override(self, value: Any) -> Any:
+        # What a call wrote to its copy would be lost without a word.
+        if type(value) is getattr(sys.modules.get("numpy"), "memmap", None) and value.mode in ("r+", "w+"):
+            _warn_of_memmap(value.filename)
+            return _read_only, (sys.modules["numpy"].asarray(value),)
         if not isinstance(value, CodeType):
             return super().reducer_override(value)
         # cloudpickle drops the name of the file, which tracebacks need.
