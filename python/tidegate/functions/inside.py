@@ -7,6 +7,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor, Future
+from types import CoroutineType
 from typing import Any, TypeVar
 
 import cloudpickle
@@ -60,6 +61,15 @@ def save_checkpoint(state: object) -> None:
             raise SystemExit(128 + signal.SIGTERM)
 
 
+def awaited(result: Any) -> Any:
+    """The result of a function, also of an `async def`."""
+    if not isinstance(result, CoroutineType):
+        return result
+    import asyncio
+
+    return asyncio.run(result)
+
+
 class Finished(Future[T]):
     """A call within a call. It executes at once, on the resources of its caller, so it never waits for a slot."""
 
@@ -68,7 +78,7 @@ class Finished(Future[T]):
         outer, Here.checkpoint = Here.checkpoint, None
         try:
             given = {name: _value(value) for name, value in kwargs.items()}
-            self.set_result(function(*map(_value, args), **given))
+            self.set_result(awaited(function(*map(_value, args), **given)))
         except Exception as error:
             self.set_exception(error)
         finally:
@@ -87,7 +97,9 @@ class InlineExecutor(Executor):
 
     def __init__(self, max_workers: int | None = None, **options: object) -> None:
         names = [name for name in options if name in ("pool", "cpus", "memory", "gpus", "environment")]
-        if (ignored := ", ".join(f"{name}={options[name]!r}" for name in names)) and ignored not in _told:
+        # The values of `env` may be secrets.
+        given = [f"{name}={options[name]!r}" for name in names] + (["env="] if options.get("env") else [])
+        if (ignored := ", ".join(given)) and ignored not in _told:
             _told.add(ignored)
             print(f"tidegate: a call within a call uses the resources of its caller, not {ignored}", file=sys.stderr)
 

@@ -45,6 +45,9 @@ class Interpreter(threading.Thread):
     def _forget(self) -> None:
         """Gives back its calls, since the process that had them is gone."""
         calls, self.calls = self.calls, {}
+        if calls and self._died is None and not self.has_left:
+            first = next(iter(calls.values()))
+            log.warning("%s has lost its node or reached its `time=`, so a call of %s starts again", first.run, first.name)
         self._executor._give_back(list(calls.values()))
         self._stream, self._session, self._room = wire.Stream(), bytes(16), 1
         self._parts: dict[str, int] = {}
@@ -114,15 +117,17 @@ class Interpreter(threading.Thread):
 
     def _settle(self, run: Run) -> None:
         """Fails the call that has ended the run. The others go to the next run."""
-        self.its_run = None
         if self.has_left:
             return
+        self.its_run = None
         if self._session == bytes(16) or run.status()["state"] == "Canceled":
             raise failure(f"the interpreter {run.name} has ended", run)
         # A call that is cut off, as by the time limit, gets one whole life of an interpreter.
         number = self._died if self._died is not None else None if self._has_answered else next(iter(self.calls), None)
         if number in self.calls:
-            error = failure(f"the call of {self.calls[number].name} has ended with its interpreter", run)
+            call = self.calls[number]
+            stderr = None if self._died is None else call.stderr()
+            error = failure(f"the call of {call.name} has ended with its interpreter", run, stderr=stderr)
             self.calls.pop(number).set_exception(error)
         self._forget()
 
@@ -133,6 +138,8 @@ class Interpreter(threading.Thread):
             command.write(wire.HELLO.pack(self._executor._key, self._session, self._stream.received))
             while not self.is_terminated and (self.is_attached or not self._executor._dismisses(self)):
                 if self.is_attached:
+                    if not self.calls:
+                        self._executor._look_at_pool(self)
                     self._send(command)
                 poll.register(command.socket, select.POLLIN if command.flush() else select.POLLIN | select.POLLOUT)
                 for file, _ in poll.poll(1000):
@@ -202,7 +209,7 @@ class Interpreter(threading.Thread):
                     if self._executor._echo:
                         print(text, end="", file=sys.stderr if kind == wire.STDERR else sys.stdout, flush=True)
             elif kind == wire.RETURNED:
-                self._executor._give_back([self.calls.pop(number)])
+                self._executor._take_back(self.calls.pop(number))
             elif kind == wire.ROOM:
                 self._room = number
             elif kind == wire.DIED:

@@ -1,14 +1,16 @@
 """Turns functions and arguments into bytes. Large values become parts that are named by their content, and so travel once."""
 
+import functools
 import hashlib
 import inspect
 import io
 import pickle
+import sys
 import weakref
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from types import CodeType
+from types import CodeType, FunctionType
 from typing import Any, ClassVar
 
 import cloudpickle
@@ -78,11 +80,29 @@ class Packed:
         return sum(len(part.data) for part in self.parts)
 
 
+def _read_only(array: Any) -> Any:
+    array.flags.writeable = False
+    return array
+
+
+@functools.cache
+def _warn_of_memmap(file: object) -> None:
+    from .._program import log
+
+    log.warning(
+        "calls get a read-only copy of the memmap %s; to write to it, pass a path on shared storage, and open it there", file
+    )
+
+
 class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
     packed: Packed
     seen: dict[int, tuple[object, object]]
 
-    def reducer_override(self, value: object) -> Any:
+    def reducer_override(self, value: Any) -> Any:
+        # What a call wrote to its copy would be lost without a word.
+        if type(value) is getattr(sys.modules.get("numpy"), "memmap", None) and value.mode in ("r+", "w+"):
+            _warn_of_memmap(value.filename)
+            return _read_only, (sys.modules["numpy"].asarray(value),)
         if not isinstance(value, CodeType):
             return super().reducer_override(value)
         # cloudpickle drops the name of the file, which tracebacks need.
@@ -120,12 +140,17 @@ class _Unpickler(pickle.Unpickler):
         return self.loaded[name]
 
 
-def unpack(pickled: Pickled, read_part: PartReader, results: Sequence[object] = ()) -> Any:
-    """The value, with `results` in place of its futures."""
+def unpack(pickled: Pickled, read_part: PartReader, script: dict[str, object], results: Sequence[object] = ()) -> Any:
+    """The value, with `results` in place of its futures. `script` gets the functions and classes of the script that are in it."""
     body, buffers = pickled
     unpickler = _Unpickler(io.BytesIO(body if isinstance(body, bytes) else read_part(body)), buffers=map(read_part, buffers))
     unpickler.read_part, unpickler.results, unpickler.loaded = read_part, results, {}
-    return unpickler.load()
+    value = unpickler.load()
+    made: dict[int, Any] = unpickler.memo.copy()
+    for item in made.values():
+        if issubclass(type(item), (type, FunctionType)) and item.__module__ == "__main__":
+            script.setdefault(item.__qualname__, item)
+    return value
 
 
 def name_of(function: object) -> str:
