@@ -7,6 +7,7 @@ import pickle
 import runpy
 import subprocess
 import sys
+from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,7 @@ import tidegate
 from tidegate._display import ProgressBar
 
 
-def test_a_job_file_is_uploaded_with_its_inputs_and_gives_its_outputs(client, folder):
+def test_a_job_file_is_uploaded_with_its_inputs_and_gives_its_outputs(client, folder, caplog):
     (folder / "data.txt").write_text("ä\u2028b")
     (folder / "job.yml").write_text(
         "command: cat ${{inputs.data}} | tee ${{outputs.model}}/a.json; echo $WORD ${{inputs.n}} >&2\n"
@@ -31,6 +32,9 @@ def test_a_job_file_is_uploaded_with_its_inputs_and_gives_its_outputs(client, fo
     with pytest.raises(IsADirectoryError):
         run.read(".", output="model")
     assert [file.read_text() for file in run.download("got").rglob("a.json")] == ["ä\u2028b"]
+    assert "1 file" not in caplog.text
+    with pytest.raises(tidegate.Refused, match="paths start at the output"):
+        run.read("absent", output="model")
 
 
 def test_repositories_and_environments_stay_out_and_large_files_are_named(client, folder, caplog):
@@ -50,6 +54,8 @@ def test_a_held_run_is_changed_cancelled_retried_and_deleted(client):
     run = client.submit({"command": "sh bin/run.sh", "code": code}, hold=True, each=["a", 2], experiment="life")
     with pytest.raises(tidegate.WaitTimeout, match="is Queued: .*held.* it goes on"):
         run.wait(0.1)
+    with pytest.raises(tidegate.Refused, match="the run is Queued"):
+        run.read("outputs/a")
     run.set(priority=80)
     assert run.details()["priority"] == 80
     run.cancel()
@@ -68,10 +74,13 @@ def test_a_held_run_is_changed_cancelled_retried_and_deleted(client):
     assert refused.value.status == 404
 
 
-def test_a_failed_array_names_an_element_and_its_last_words(client):
+def test_a_failed_array_names_an_element_and_its_last_words(client, caplog):
     run = client.submit('[ $TIDEGATE_ARRAY_INDEX = 0 ] || { echo "no data" >&2; exit 3; }', count=2)
-    with pytest.raises(tidegate.RunFailed, match="such as element 1\nno data"):
+    with pytest.raises(tidegate.RunFailed, match=r"such as element 1 \(exit code 3\)\nno data"):
         run.wait()
+    assert run.logs(element=1) == "no data\n" and "elements" not in caplog.text
+    assert run.logs() == "".join(run.follow()) == ""
+    assert caplog.text.count("has 2 elements") == 2
 
 
 def test_wrong_calls_say_what_is_wrong(client):
@@ -83,8 +92,65 @@ def test_wrong_calls_say_what_is_wrong(client):
         client.submit("true", pool="absent")
     with pytest.raises(tidegate.UsageError, match="not a name"):
         client.run("..")
+    with pytest.raises(FileNotFoundError, match="give contents as bytes"):
+        client.upload({"a.py": "print(1)"})
     with pytest.raises(TypeError, match="holds a token"):
         pickle.dumps(client)
+
+
+@pytest.mark.parametrize(
+    ("job", "options", "text"),
+    [
+        ("true", {"each": []}, "`each` is empty"),
+        ("true", {"array": range(0)}, "`array` is empty"),
+        ("true", {"pool": ["a", "b"]}, "`pool` takes one value"),
+        ("true", {"max_concurrent": 0.5}, r"for `max_concurrent`: [^\n]*\Z"),
+        ("true", {"each": ["a,b"], "count": 2}, r"`each` cannot be used with `count`\Z"),
+        ("true", {"memory": 16}, "'16' for `memory`"),
+        ("true", {"folder": "absent"}, "absent is not a folder"),
+        ("", {}, "command is empty"),
+        ([], {}, "command is empty"),
+        (print, {}, "tidegate.Executor"),
+    ],
+)
+def test_wrong_values_are_refused_by_their_keyword(client, job, options, text):
+    with pytest.raises((tidegate.UsageError, TypeError), match=text):
+        client.submit(job, **options)
+
+
+def test_options_take_the_values_of_python(client):
+    def job(**options):
+        return client.submit("true", hold=True, **options).details()["job"]
+
+    first = client.submit("echo $TIDEGATE_ARRAY_VALUE ${B-unset}", each=iter(["a,b", 2]), env={"B": None})
+    client.submit("true", after=first).wait()
+    assert [first.logs(element=index) for index in range(2)] == ["a,b unset\n", "2 unset\n"]
+    given = job(array=range(1, 8, 3), time=timedelta(days=1), memory=64 << 20, after=[first])
+    assert given == job(array="1-7:3", time="1d", memory="64Mi", after=first.name)
+    assert job(array=[1, 5], time=1.5) == job(array="1,5", time="2s")
+    for since in [timedelta(days=1), datetime.now().astimezone() - timedelta(hours=1)]:
+        assert client.runs(since=since, text=first.name)
+    assert not client.runs(since=datetime.fromtimestamp(4e9))
+    with pytest.raises(TypeError, match="pass its name"):
+        pickle.dumps(first)
+
+
+def test_the_same_job_under_the_same_name_is_not_the_run_of_another_user(client):
+    ben = tidegate.Client(token=client.request("POST", "/users", {"name": "ben", "role": "contributor"})["token"])
+    assert [client.submit({"command": "true"}, name="best").name for _ in range(2)] == ["best"] * 2
+    with pytest.raises(tidegate.Refused, match="run best belongs to admin"):
+        ben.submit({"command": "true"}, name="best")
+
+
+def test_an_empty_list_of_a_misspelt_workspace_has_a_warning(client, caplog):
+    assert tidegate.Client(workspace="typo").runs() == []
+    assert "workspace typo has no pools" in caplog.text
+
+
+def test_a_cancelled_wait_says_that_the_run_goes_on(client):
+    with pytest.raises(asyncio.CancelledError) as cancelled, client.run("long")._going_on():
+        raise asyncio.CancelledError
+    assert sys.version_info < (3, 11) or "client.run('long').wait()" in cancelled.value.__notes__[0]
 
 
 def test_lists_have_all_pages_of_their_workspace(client):

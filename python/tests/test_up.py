@@ -58,6 +58,36 @@ def test_a_named_folder_keeps_the_runs_and_no_context_is_saved(tmp_path, home):
     assert not (home / ".config/tidegate").exists()
 
 
+@pytest.mark.parametrize(
+    ("work", "said"), [("", ""), (".submit('sleep 600')", "stops with 1 unfinished run; all its runs are deleted")]
+)
+def test_the_exit_warns_only_of_unfinished_runs(work, said):
+    ended = subprocess.run(
+        [sys.executable, "-c", f"import tidegate; tidegate.up(){work}"], capture_output=True, text=True, check=True
+    )
+    assert said in ended.stderr if said else ended.stderr == ""
+
+
+def test_the_data_folder_with_its_token_is_not_uploaded_as_code(folder):
+    (folder / "train.py").touch()
+    with tidegate.up("kept") as server:
+        assert "".join(server.submit("find . -type f").follow()) == "./train.py\n"
+    with pytest.raises(tidegate.UsageError, match="`data` is the current folder"):
+        tidegate.up(".")
+
+
+def test_a_second_server_has_a_warning(client, caplog):
+    with tidegate.up():
+        assert "has a server already" in caplog.text
+
+
+def test_wrong_options_are_refused_by_their_keyword():
+    with pytest.raises(TypeError, match="path of a TOML file"):
+        tidegate.up(config={"logs": {}})
+    with pytest.raises(tidegate.UsageError, match=r"(?s)'0' for `controllers`(?!.*--help)"):
+        tidegate.up(controllers=0)
+
+
 def test_a_notebook_shows_bars_and_tables_and_goes_on_after_an_interrupt():
     with run_kernel() as kernel:
 

@@ -63,7 +63,10 @@ async def _run(
     stdin: bytes = b"",
     folder: str | os.PathLike[str] | None = None,
     progress: bool | None = None,
+    has_keywords: bool = False,
 ) -> Any:
+    if folder is not None and not os.path.isdir(folder):
+        raise UsageError(f"`folder`: {os.path.abspath(folder)} is not a folder")
     # The program shows the progress of a transfer only to a terminal.
     ours, theirs = os.openpty()
     os.set_blocking(ours, False)
@@ -101,14 +104,21 @@ async def _run(
     messages = [line for line in map(_visible, said.split(b"\r\n")) if line]
     if code != 0:
         text = re.sub(r"(?m)^error: ", "", "\n".join(line for line in messages if not line.startswith("code: ")))
+        text = with_keywords(text) if has_keywords else text
         raise {2: UsageError, 3: Refused, 4: Unreachable}.get(code, TidegateError)(
             text or f"{command[0]} has ended with code {code}"
         )
     for line in messages:
-        log.log(logging.INFO if line.startswith("code: ") else logging.WARNING, "%s", line)
+        log.log(logging.INFO if re.match(r"code: |[^:]+: \d+ files?, [\d.]+ \w+$", line) else logging.WARNING, "%s", line)
     with suppress(ValueError):
         return json.loads(answer or "null")
     return answer.decode(errors="replace")
+
+
+def with_keywords(text: str) -> str:
+    """An error about options, for a caller who has given them as keywords and has seen no command line."""
+    text = re.sub(r"(?ms)^error: |\s*^(Usage: tidegate|For more information, try).*", "", text)
+    return re.sub(r"(?:^|'(?=--[a-z-]+ <))--([a-z-]+)(?: <[^']*>')?", lambda flag: f"`{flag[1].replace('-', '_')}`", text)
 
 
 def _visible(line: bytes) -> str:

@@ -1,11 +1,14 @@
 """Turns a job and its options into a command line of `tidegate submit`."""
 
 import json
+import math
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import timedelta
 from typing import Any, TypedDict
 
 from .errors import UsageError
+from .run import Run
 
 #: A job file, a line for a shell, the words of a command, or the keys of a job file.
 JobSource = os.PathLike[str] | str | Sequence[str] | Mapping[str, Any]
@@ -17,23 +20,23 @@ class SubmitOptions(TypedDict, total=False):
     name: str | None
     pool: str | None
     cpus: int | None
-    memory: str | None
+    memory: str | int | None
     gpus: float | str | None
     nodes: int | None
-    time: str | None
+    time: str | float | timedelta | None
     retries: int | None
     priority: int | str | None
     spot: bool | None
     hold: bool | None
     count: int | None
-    array: str | None
-    each: Sequence[object] | None
+    array: str | Iterable[int] | None
+    each: Iterable[object] | None
     max_concurrent: int | None
     environment: str | os.PathLike[str] | None
     experiment: str | None
     team: str | None
-    from_checkpoint: str | None
-    after: str | Sequence[str] | None
+    from_checkpoint: str | Run[Any] | None
+    after: str | Run[Any] | Iterable[str | Run[Any]] | None
     env: Mapping[str, object] | None
     require: Mapping[str, str] | None
     set: Mapping[str, object] | None
@@ -45,24 +48,55 @@ def command_line(job: JobSource, options: SubmitOptions) -> tuple[list[str], byt
     for key, value in options.items():
         if key not in SubmitOptions.__annotations__:
             raise TypeError(f"there is no option {key!r}; the options are {', '.join(SubmitOptions.__annotations__)}")
-        flag = "--" + key.replace("_", "-")
-        if value is None or isinstance(value, bool):
-            arguments += [flag] if value else []
-        elif isinstance(value, Mapping):
-            arguments += [f"{flag}={name}={_json(item) if key == 'set' else item}" for name, item in value.items()]
-        elif isinstance(value, str) or not isinstance(value, Sequence):
-            arguments.append(f"{flag}={value}")
-        elif key != "each":
-            arguments += [f"{flag}={item}" for item in value]
-        elif any("," in str(item) for item in value):
-            raise UsageError("a value of `each` has a comma; list such values in the job's key `tidegate.array`")
-        else:
-            arguments.append(f"{flag}={','.join(map(str, value))}")
+        if value is not None and value is not False:
+            arguments += _arguments(key, _plain(key, value))
     if isinstance(job, Mapping):
         return [*arguments, "-"], _json(job).encode()
     if isinstance(job, os.PathLike):
         return [*arguments, f"--file={os.fspath(job)}"], b""
-    return [*arguments, "--", *([job] if isinstance(job, str) else map(str, job))], b""
+    if isinstance(job, bytes) or not isinstance(job, Iterable):
+        advice = "; `tidegate.Executor` and `@tidegate.function` run functions" if callable(job) else ""
+        raise TypeError(f"a job is a command, the Path of a job file or a dictionary, not a {type(job).__name__}{advice}")
+    words = [job] if isinstance(job, str) else [str(word) for word in job]
+    if not words or not words[0].strip():
+        raise UsageError("the command is empty")
+    return [*arguments, "--", *words], b""
+
+
+def _plain(key: str, value: Any) -> Any:
+    """The text for a run, a time, a size or a range. Other values stay as they are."""
+    # The handle of a function's call has a `run`.
+    if isinstance(run := getattr(value, "run", value), Run):
+        return run.name
+    if key == "time" and isinstance(value, timedelta | int | float):
+        return f"{math.ceil(value.total_seconds() if isinstance(value, timedelta) else value)}s"
+    # A smaller number was not meant as bytes, so the program asks for its unit.
+    if key == "memory" and isinstance(value, int | float) and value >= 1 << 20:
+        return f"{math.ceil(value)}B"
+    if key == "array" and isinstance(value, range) and value and value.step > 0:
+        return f"{value[0]}-{value[-1]}:{value.step}"
+    return value
+
+
+def _arguments(key: str, value: Any) -> list[str]:
+    flag = "--" + key.replace("_", "-")
+    if key in ("spot", "hold") and value is True:
+        return [flag]
+    if key == "set" and isinstance(value, Mapping):
+        return [f"{flag}={name}={_json(item)}" for name, item in value.items()]
+    if key in ("env", "require") and isinstance(value, Mapping):
+        return [f"{flag}={name}={item}" for name, item in value.items() if item is not None]
+    is_single = isinstance(value, str) or not isinstance(value, Iterable)
+    items = [str(_plain(key, item)) for item in ([value] if is_single else value)]
+    if key in ("each", "array") and not (value if isinstance(value, str) else items):
+        raise UsageError(f"`{key}` is empty, so there is nothing to run")
+    if is_single or key in ("after", "env", "require", "set"):
+        return [f"{flag}={item}" for item in items]
+    if key not in ("each", "array"):
+        raise TypeError(f"`{key}` takes one value, not a {type(value).__name__}")
+    # The program splits `--each` at commas; `--set` then puts the whole values in their place.
+    whole = [f"--set=tidegate.array={_json(items)}"] if key == "each" and any("," in item for item in items) else []
+    return [f"{flag}={','.join(items)}", *whole]
 
 
 def _json(value: object) -> str:

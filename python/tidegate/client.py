@@ -5,6 +5,7 @@ import os
 import tarfile
 import tempfile
 from collections.abc import Mapping, Sequence
+from datetime import date, datetime, timedelta
 from pathlib import Path
 from typing import Any, ClassVar, NoReturn
 
@@ -13,7 +14,9 @@ from typing_extensions import Self, Unpack
 from ._display import Table
 from ._link import Link, segment
 from ._modes import Awaiting, Blocking, HasCalls, Mode, call
+from ._program import log
 from ._submit import JobSource, SubmitOptions, command_line
+from .errors import Refused
 from .run import Run
 from .types import NodeView, PoolView, Preview, RunState, RunSummary, StatusView, UserView
 
@@ -61,20 +64,27 @@ class Calls(HasCalls[Mode]):
     ) -> Run[Mode]:
         """Uploads the local files of a job, and queues it, as `tidegate submit` does in `folder`.
 
-        A command runs in a copy of that folder. The same job under the same `name` is accepted once.
+        A command runs in a copy of that folder. The same job under the same `name` is accepted once; the name of another user's run is refused.
         """
         arguments, stdin = command_line(job, options)
         try:
-            answer = await self._link.program(["submit", *arguments], stdin=stdin, folder=folder, progress=progress)
+            answer = await self._link.program(
+                ["submit", *arguments], stdin=stdin, folder=folder, progress=progress, has_keywords=True
+            )
         except KeyboardInterrupt:
             raise KeyboardInterrupt("the run may have been submitted; `client.runs()` lists it then") from None
-        return self.run(answer["name"])
+        run = self.run(answer["name"])
+        # The caller would take the other user's results for its own, and unpickle those of a function.
+        owner = (await run._ask("GET")).get("owner") if answer["known"] else None
+        if owner and owner != (await self._link.ask("GET", "/whoami"))["name"]:
+            raise Refused(f"run {run.name} belongs to {owner}; choose another `name`, or get it by `client.run({run.name!r})`")
+        return run
 
     @call
     async def dry_run(self, job: JobSource, *, folder: Folder = None, **options: Unpack[SubmitOptions]) -> Preview:
         """Where and when the run would start, and its price."""
         arguments, stdin = command_line(job, options)
-        return await self._link.program(["submit", "--dry-run", *arguments], stdin=stdin, folder=folder)
+        return await self._link.program(["submit", "--dry-run", *arguments], stdin=stdin, folder=folder, has_keywords=True)
 
     @call
     async def upload(self, files: Mapping[str, bytes | Path]) -> str:
@@ -86,8 +96,10 @@ class Calls(HasCalls[Mode]):
                         entry = tarfile.TarInfo(name)
                         entry.size = len(content)
                         archive.addfile(entry, io.BytesIO(content))
-                    else:
+                    elif os.path.exists(content):
                         archive.add(content, name)
+                    else:
+                        raise FileNotFoundError(f"{name}: there is no file {str(content)[:200]!r}; give contents as bytes")
             return (await self._link.ask("POST", "/folders", content=Path(file.name), held=60))["path"]
 
     @call
@@ -97,7 +109,7 @@ class Calls(HasCalls[Mode]):
         *,
         experiment: str | None = None,
         pool: str | None = None,
-        since: str | None = None,
+        since: str | date | timedelta | None = None,
         text: str | None = None,
         tag: str | None = None,
         owner: str | None = None,
@@ -106,8 +118,16 @@ class Calls(HasCalls[Mode]):
     ) -> Table[RunSummary]:
         """Runs, newest first, with the filters of `tidegate run list`. `limit=None` gets all."""
         states = state if state is None or isinstance(state, str) else ",".join(state)
+        if isinstance(since, datetime):
+            since = since.astimezone().isoformat()
+        elif isinstance(since, timedelta):
+            since = f"{since.total_seconds():.0f}s"
         query = dict(state=states, experiment=experiment, pool=pool, since=since, text=text, tag=tag, owner=owner, mine=mine)
-        return await self._link.table("/runs", "name state pool experiment submitted_at result", query, limit)
+        found = await self._link.table("/runs", "name state pool experiment submitted_at result", query, limit)
+        # Any name is a workspace, so the server cannot refuse a misspelt one.
+        if not found and self._link.workspace not in (None, "default") and not await self._link.table("/pools", ""):
+            log.warning("workspace %s has no pools; check its name", self._link.workspace)
+        return found
 
     @call
     async def pools(self) -> Table[PoolView]:

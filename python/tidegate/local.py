@@ -6,17 +6,26 @@ import os
 import subprocess
 import sys
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 
-from ._program import program
+from ._modes import finish
+from ._program import log, program, with_keywords
 from .client import Client
-from .errors import UsageError
+from .errors import TidegateError, UsageError
 
 
 class LocalServer(Client):
     """A client with its own server; `up` makes it."""
 
     def __init__(self, data: str | os.PathLike[str] | None, config: str | os.PathLike[str] | None, controllers: int | None) -> None:
+        if not isinstance(config, str | os.PathLike | None):
+            raise TypeError(f"`config` is the path of a TOML file, not a {type(config).__name__}")
+        if data is not None and Path(data).resolve() == Path.cwd():
+            raise UsageError(
+                "`data` is the current folder, which `submit` would upload with the server's token; name a folder in it"
+            )
+        self._is_kept = data is not None
         executable, scratch = program(), Path(tempfile.mkdtemp(prefix="tidegate-"))
         #: The server's data folder.
         self.data = scratch / "data" if data is None else Path(data).absolute()
@@ -26,7 +35,7 @@ class LocalServer(Client):
             "up",
             "--output=json",
             "--no-context",
-            *(f"--{key}={value}" for key, value in given.items() if value),
+            *(f"--{key}={value}" for key, value in given.items() if value is not None),
         ]
         guard = [sys.executable, "-I", "-S", str(Path(__file__).with_name("_guard.py")), str(os.getpid()), str(scratch)]
         # `python` in a run is this interpreter with its packages, also if its environment was not activated.
@@ -49,14 +58,21 @@ class LocalServer(Client):
                 with self._guard.stdout as announced:
                     line = announced.readline()
                 if not line:
-                    raise UsageError(f"the server has not started:\n{said.read().strip()}")
+                    raise UsageError(f"the server has not started:\n{with_keywords(said.read().strip())}")
                 #: The URLs of the controllers.
                 self.servers: list[str] = json.loads(line)["servers"]
                 self._address = ",".join(self.servers), (self.data / "token").read_text().strip()
+                # The program leaves a folder with this mark out of a run's code. This one has the token.
+                (self.data / ".tidegate-download").mkdir(exist_ok=True)
             except BaseException:
                 self._stop_server()
                 raise
         super().__init__(self._address[0], token=self._address[1], workspace="default")
+        if self._started:
+            log.warning(
+                "this program has a server already, which keeps its runs and shares this machine with the new one; "
+                "`tidegate.Client()` uses the newest, so call it in place of another `tidegate.up()`"
+            )
         self._started.append(self._address)
         atexit.register(self.stop)
 
@@ -69,9 +85,21 @@ class LocalServer(Client):
         if os.getpid() == self._owner and self._address in self._started:
             self._started.remove(self._address)
             atexit.unregister(self.stop)
-            self._link.ended = "the server of `tidegate.up()` was stopped; call `tidegate.up()` again"
-            self.close()
-            self._stop_server()
+            try:
+                self._warn_of_open_runs()
+            finally:
+                self._link.ended = "the server of `tidegate.up()` was stopped; call `tidegate.up()` again"
+                self.close()
+                self._stop_server()
+
+    def _warn_of_open_runs(self) -> None:
+        # A server that has ended already has no runs to stop.
+        with suppress(TidegateError):
+            if count := finish(self._link.ask("GET", "/status", retry_for=0))["open_runs"]:
+                fate = "the next `up` with this `data` starts such runs again"
+                if not self._is_kept:
+                    fate = "all its runs are deleted. `up(data=...)` keeps runs, and those of the command `tidegate up` outlive a program"
+                log.warning("the server of `tidegate.up()` stops with %d unfinished run%s; %s", count, "s" * (count > 1), fate)
 
     def __exit__(self, *_: object) -> None:
         self.stop()

@@ -1,5 +1,6 @@
 """The handle of a run."""
 
+import asyncio
 import html
 import os
 import sys
@@ -7,7 +8,7 @@ import time
 from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing, contextmanager
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, NoReturn
 
 from typing_extensions import Unpack
 
@@ -22,6 +23,7 @@ LogStream = Literal["stdout", "stderr", "both"]
 
 #: Seconds for which the server holds a wait. They are few, so that a server that hangs is noticed.
 LONG_POLL = 15
+ENDED = ("Completed", "Failed", "Canceled")
 
 
 class Run(HasCalls[Mode]):
@@ -36,6 +38,9 @@ class Run(HasCalls[Mode]):
 
     def __repr__(self) -> str:
         return f"<tidegate.Run {self.name}>"
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(f"a run is not pickled, since it holds a token; pass its name, and use `client.run({self.name!r})` there")
 
     def _repr_html_(self) -> str:
         return f"run <code>{html.escape(self.name)}</code>"
@@ -87,7 +92,7 @@ class Run(HasCalls[Mode]):
                     if note not in reported:
                         reported.append(note)
                         log.warning("run %s: %s", self.name, note)
-                if status["state"] in ("Completed", "Failed", "Canceled"):
+                if status["state"] in ENDED:
                     break
                 if left == 0:
                     raise WaitTimeout(f"after {timeout} s, {(await self._progress(status))[0]}; {self._advice()}")
@@ -116,6 +121,7 @@ class Run(HasCalls[Mode]):
             if status["count"] > 1 and (failed := (await self._ask("GET", "/elements", state="Failed", limit=1))["items"]):
                 element = failed[0]["element"]
                 text += f"\n{status['elements']['failed']} of {status['count']} have failed, such as element {element}"
+                text += f" ({failed[0]['result']})" if failed[0].get("result") else ""
             _, last = await self._link.send("GET", self._path + "/logs", {"stream": "stderr", "tail": 20, "element": element})
         except (Refused, Unreachable) as error:
             return f"{text}\nits log cannot be read: {error}"
@@ -130,12 +136,22 @@ class Run(HasCalls[Mode]):
             yield
         except KeyboardInterrupt:
             raise KeyboardInterrupt(f"the wait for run {self.name} has ended; {self._advice()}") from None
+        except asyncio.CancelledError as error:
+            # Ctrl-C in `asyncio.run` comes as this. A note shows only in a traceback, so other cancellations stay quiet.
+            if sys.version_info >= (3, 11):
+                error.add_note(f"the wait for run {self.name} has ended; {self._advice()}")
+            raise
+
+    async def _warn_of_other_elements(self, element: int | None) -> None:
+        if element is None and (count := (await self._ask("GET", "/wait", timeout_s=0))["count"]) > 1:
+            log.warning("run %s has %d elements, and this is the output of one; `element=` selects it", self.name, count)
 
     @call
     async def logs(
         self, stream: LogStream = "both", *, tail: int | None = None, element: int | None = None, attempt: int | None = None
     ) -> str:
         """What the run has printed so far, or its last `tail` lines. With `both`, stderr comes after stdout."""
+        await self._warn_of_other_elements(element)
         query = {"stream": stream, "tail": tail, "element": element, "attempt": attempt}
         return (await self._link.send("GET", self._path + "/logs", query))[1].decode(errors="replace")
 
@@ -151,6 +167,7 @@ class Run(HasCalls[Mode]):
     async def _follow(self, stream: LogStream, tail: int | None, element: int | None) -> AsyncGenerator[tuple[str, str], None]:
         query = {"follow": True, "all_attempts": tail is None, "stream": stream, "tail": tail, "element": element}
         with self._going_on():
+            await self._warn_of_other_elements(element)
             async with aclosing(self._link.events(self._path + "/logs", query)) as events:
                 async for kind, data in events:
                     if kind == "problem":
@@ -182,7 +199,15 @@ class Run(HasCalls[Mode]):
     async def read(self, path: str, *, output: str = "default", element: int | None = None, attempt: int | None = None) -> bytes:
         """The content of a file of an output, such as `outputs/model.txt`."""
         file = "/".join(map(segment, [output, *Path(path).parts]))
-        response, content = await self._link.send("GET", f"{self._path}/outputs/{file}", {"element": element, "attempt": attempt})
+        query = {"element": element, "attempt": attempt}
+        try:
+            response, content = await self._link.send("GET", f"{self._path}/outputs/{file}", query)
+        except Refused as error:
+            if error.status != 404:
+                raise
+            state = (await self._ask("GET", "/wait", timeout_s=0))["state"]
+            advice = "paths start at the output, as in `outputs/model.txt`" if state in ENDED else "`wait()` for its outputs"
+            raise Refused(f"{error}; the run is {state}: {advice}", error.problem) from None
         if response.headers.get("Content-Type") == "application/json":
             raise IsADirectoryError(f"{path} is a folder of run {self.name}; `download` gets folders")
         return content
