@@ -62,8 +62,6 @@ class LocalServer(Client):
                 #: The URLs of the controllers.
                 self.servers: list[str] = json.loads(line)["servers"]
                 self._address = ",".join(self.servers), (self.data / "token").read_text().strip()
-                # The program leaves a folder with this mark out of a run's code. This one has the token.
-                (self.data / ".tidegate-download").mkdir(exist_ok=True)
             except BaseException:
                 self._stop_server()
                 raise

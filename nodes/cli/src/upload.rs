@@ -10,7 +10,7 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 use tidegate_client::{Client, Upload, UploadEvent};
 use tidegate_spec::{CommandJob, LocalPathRole};
-use tidegate_store::{CodeRules, IgnoredPath, ScanOptions, preview_code};
+use tidegate_store::{CodeRules, DATA_FOLDER, IgnoredPath, ScanOptions, preview_code};
 
 /// Files ignored by default are named up to this number.
 const MAX_NAMED: usize = 5;
@@ -90,7 +90,10 @@ fn warn_about_named(ignored: &[IgnoredPath], command: &str) {
 
 /// Lists code files that were ignored by default rules, not by rules of the user.
 fn note_default_ignores(ignored: &[IgnoredPath]) {
-    let usual = ignored.iter().filter(|out| out.usual).map(|out| out.path.as_str());
+    // Nobody is advised to upload keys.
+    let (keys, others): (Vec<_>, Vec<_>) = ignored.iter().partition(|out| out.rule == DATA_FOLDER);
+    keys.iter().for_each(|out| note(format_args!("not uploaded: {}, {DATA_FOLDER}", one_line(&out.path))));
+    let usual = others.iter().filter(|out| out.usual).map(|out| out.path.as_str());
     let usual: Vec<&str> = usual.filter(|path| !Path::new(path).ends_with(".git")).collect();
     let Some(first) = usual.first() else { return };
     let named = usual.iter().take(MAX_NAMED).copied().collect::<Vec<_>>().join(", ");

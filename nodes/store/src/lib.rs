@@ -40,8 +40,8 @@ pub use log_copies::LogCopies;
 pub use materialize::{BlobSource, FileMode, MaterializeError, materialize};
 pub use scan::is_recreated;
 pub use scan::{
-    CodeRules, DOWNLOAD_MARK, IgnoreRules, IgnoredPath, LargestFiles, ScanError, ScanOptions, ScannedFolder,
-    UnsupportedFiles, preview_code, scan_folder, scan_folder_by,
+    CodeRules, DATA_FOLDER, DOWNLOAD_MARK, IgnoreRules, IgnoredPath, LargestFiles, ScanError, ScanOptions,
+    ScannedFolder, UnsupportedFiles, preview_code, scan_folder, scan_folder_by,
 };
 pub use tidegate_wire::{Digest, DigestWriter, NotADigest};
 pub use tree::{FolderTree, MAX_TREE_BYTES, TreeEntry, TreeError, TreeKind};

@@ -17,7 +17,7 @@ use std::io::Read;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-pub use default_ignores::{DOWNLOAD_MARK, is_recreated};
+pub use default_ignores::{DATA_FOLDER, DOWNLOAD_MARK, is_recreated};
 pub use error::{LargestFiles, ScanError};
 pub use ignore_file::IgnoredPath;
 

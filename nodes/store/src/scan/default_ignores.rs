@@ -1,4 +1,4 @@
-//! Files and folders that are left out of code by default, because they are large and can be recreated.
+//! Files and folders that are left out of code by default, because they are large and can be recreated, or have keys.
 
 use std::os::fd::OwnedFd;
 
@@ -14,6 +14,8 @@ const CACHES: [&str; 6] =
 /// of it.
 pub const DOWNLOAD_MARK: &str = ".tidegate-download";
 pub(super) const DOWNLOAD: &str = "the download of a run";
+/// The rule that leaves out the folder of `tidegate up --data`.
+pub const DATA_FOLDER: &str = "the data folder of a server, with its token and keys";
 
 /// Why the entry at `path` in the folder `root` is left out by default; none for other entries.
 pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Option<&'static str> {
@@ -29,6 +31,9 @@ pub(super) fn default_ignore(root: &OwnedFd, path: &str, is_folder: bool) -> Opt
         return Some("a cache");
     }
     let has = |inner: &str| statat(root, format!("{path}/{inner}"), AtFlags::SYMLINK_NOFOLLOW).is_ok();
+    if has("lock") && (has("token") || has("tls")) {
+        return Some(DATA_FOLDER);
+    }
     if has(DOWNLOAD_MARK) {
         return Some(DOWNLOAD);
     }

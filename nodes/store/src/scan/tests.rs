@@ -241,6 +241,9 @@ fn ignored_paths_are_listed_with_the_reason() {
     for path in [".git/config", "env/pyvenv.cfg", "data/1", "data/2", "data/keep", "log/1", "log/2", "x.py"] {
         write(&folder, path, path);
     }
+    for path in ["server/lock", "server/token"] {
+        write(&folder, path, path);
+    }
     write(&folder, ".amlignore", "# large\ndata/\nlog\n!data/keep\n");
     let mut describe: Vec<String> = preview_code(folder.path(), CodeRules::default())
         .unwrap()
@@ -257,6 +260,7 @@ fn ignored_paths_are_listed_with_the_reason() {
             "data/2 false .amlignore line 2: data/",
             "env/ true a virtual environment",
             "log/ false .amlignore line 3: log",
+            "server/ true the data folder of a server, with its token and keys",
         ]
     );
 }
