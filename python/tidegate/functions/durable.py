@@ -55,7 +55,7 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
         if "inputs.calls" in str(error):
             error.args = (f"{error}\n`inputs.calls` holds the arguments, the function and your modules",)
         raise
-    # The same call under the same name is accepted once, whoever has made it.
+    # The same call under the same name is accepted once, from any user.
     if options.get("name") and (owner := run.details().get("owner")) and owner != client.whoami()["name"]:
         raise Refused(f"run {name} belongs to {owner}; choose another name, or use `from_name` if you trust their result")
     return CallMap(run, len(requests)) if is_map else Call(run)
@@ -137,7 +137,7 @@ class Call(Future[T]):
 
     @staticmethod
     def from_name(name: str, client: Client | None = None) -> "Call[Any]":
-        """The call that any process has submitted. Its result is a pickle, so name only calls of people whom you trust."""
+        """The call that any process has submitted. Its result is a pickle, so name only calls of people that you trust."""
         run, _, state = _find(name, client, is_map=False)
         return Call(run, state)
 
