@@ -191,7 +191,8 @@ async fn shutdown_delivers_all_queued_messages() {
                     assert_eq!(number, next);
                     next += 1;
                 }
-                Err(LinkRecvError::Finished) => return next,
+                // Dropping the link here could close it before the last messages are acknowledged.
+                Err(LinkRecvError::Finished) => return (next, far),
                 Err(error) => panic!("{error} after {next}"),
             }
         }
@@ -201,6 +202,6 @@ async fn shutdown_delivers_all_queued_messages() {
     }
     let late = near.clone();
     assert!(soon("the shutdown", near.shutdown(CloseCode::Shutdown, "bye", Duration::from_secs(30))).await);
-    assert_eq!(soon("the reader", reader).await.unwrap(), 10_000);
+    assert_eq!(soon("the reader", reader).await.unwrap().0, 10_000);
     assert!(matches!(late.send(MessageClass::Control, &0).await, Err(LinkSendError::Closed(_))));
 }
