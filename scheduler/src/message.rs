@@ -202,6 +202,16 @@ pub struct Report {
     pub notes: Vec<String>,
 }
 
+impl Report {
+    /// As the first note of a stopped attempt: its worker does not go on with it, through no fault. That uses up no try.
+    pub const GIVEN_BACK: &str = "its worker has given it back";
+
+    /// Whether the attempt was [given back](Report::GIVEN_BACK).
+    pub fn is_given_back(&self) -> bool {
+        self.end == End::Stopped && self.notes.first().is_some_and(|note| note == Report::GIVEN_BACK)
+    }
+}
+
 /// How an attempt ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -89,7 +89,7 @@ pub const RENTALS: u32 = 3;
 pub const UNEQUAL_MACHINES: u32 = 3;
 /// From this version on the drain of a node can have a deadline.
 pub const DRAIN_DEADLINES: u32 = 3;
-/// From this version on an attempt that an unhealthy machine has not started uses up no try.
+/// From this version on an attempt that an unhealthy machine has not started, or that is given back, uses up no try.
 pub const REFUSED_STARTS: u32 = 3;
 
 /// The highest version that this build supports. It supports all earlier ones, too.

@@ -18,7 +18,7 @@ pub(super) enum AttemptVerdict {
 
 /// Each kind of failure has its own limit. A failure of the program uses up one of the run's retries. Failures of the
 /// system and evictions have fixed limits. A preempted or drained element is always queued again, and so is one
-/// that an unhealthy machine has refused.
+/// that an unhealthy machine has refused, or a worker has given back.
 fn verdict(run: &Run, attempt: &Attempt, end: &End, is_refused: bool, version: u32) -> AttemptVerdict {
     let canceled = (run.cancel_requested || attempt.stopping == Some(StopCause::Canceled))
         && !mutants::is(Mutant::RequeueCanceled);
