@@ -3,28 +3,30 @@
 use crate::driver::{DriverParts, DriverStatus, EmbeddedDriver};
 use crate::error::{BoxError, SchedulerError};
 use crate::function::{self, CallContext, FunctionTable, Prepare};
+use crate::ledger::BuilderNames;
 use crate::message::DriverInbox;
 use crate::millis;
 use crate::pool::WorkPool;
-use crate::scheduler::{Scheduler, quota_command};
+use crate::scheduler::{Scheduler, quota_key};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
 use tidegate_scheduler::allowance::Allowance;
-use tidegate_scheduler::command::ClientCommand;
+use tidegate_scheduler::command::{ClientCommand, QuotaKey};
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Limits, Member};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
-/// A scheduler that has not started yet. Pools and quota are applied at each start; stored ones that it does not name stay.
+/// A scheduler that has not started yet. Pools and quota are applied at each start; those that only an earlier builder
+/// had are removed, a pool once its work has ended.
 #[must_use]
 #[derive(Default)]
 pub struct SchedulerBuilder {
     functions: Vec<(String, Prepare)>,
     pools: Vec<WorkPool>,
-    quotas: Vec<ClientCommand>,
+    quotas: Vec<(QuotaKey, Allowance)>,
     keep: Option<(u64, Duration)>,
     #[cfg(feature = "disk")]
     pub(crate) folder: Option<std::path::PathBuf>,
@@ -67,7 +69,7 @@ impl SchedulerBuilder {
         self.pool(WorkPool::new("default", calls))
     }
 
-    /// Adds a pool. Work that names none gets the first of its team, the one called `default`, or else the oldest.
+    /// Adds a pool. Work that names none gets the oldest of its team, the one called `default`, or else the oldest.
     pub fn pool(mut self, pool: WorkPool) -> SchedulerBuilder {
         self.pools.retain(|known| !known.settings.name.eq_ignore_ascii_case(&pool.settings.name));
         self.pools.push(pool);
@@ -76,13 +78,13 @@ impl SchedulerBuilder {
 
     /// The vCPU that the nodes of all pools may have together.
     pub fn total_vcpu(mut self, vcpu: u64) -> SchedulerBuilder {
-        self.quotas.push(quota_command(None, Some(Allowance::limited(vcpu))));
+        self.quotas.push((quota_key(None), Allowance::limited(vcpu)));
         self
     }
 
     /// The vCPU that the [pools of a team](WorkPool::team) own of the total, and what they may borrow and lend.
     pub fn quota(mut self, team: &str, allowance: Allowance) -> SchedulerBuilder {
-        self.quotas.push(quota_command(Some(team), Some(allowance)));
+        self.quotas.push((quota_key(Some(team)), allowance));
         self
     }
 
@@ -126,13 +128,17 @@ impl SchedulerBuilder {
         let mut parts = self.parts(&inbox).await?;
         let closers = std::mem::take(&mut parts.closers);
         let mut driver = EmbeddedDriver::new(parts, self.limits(), functions.clone(), inbox.clone())?;
-        let mut team_pools = Vec::new();
+        let (mut commands, mut names) = (Vec::new(), BuilderNames::default());
         for WorkPool { settings, source } in self.pools {
-            team_pools.extend(settings.team.clone().map(|team| (team, settings.name.clone())));
+            names.pools.insert(settings.name.to_ascii_lowercase());
             driver.nodes.sources.extend(source.map(|source| (settings.name.to_ascii_lowercase(), source)));
-            driver.command(ClientCommand::ApplyPool(Box::new(settings)), None);
+            commands.push(ClientCommand::ApplyPool(Box::new(settings)));
         }
-        self.quotas.into_iter().for_each(|quota| driver.command(quota, None));
+        for (key, allowance) in self.quotas {
+            names.quotas.insert(key.clone());
+            commands.push(ClientCommand::SetQuota { key, allowance: Some(allowance) });
+        }
+        driver.set_up(commands, names);
         let (status, watched) = watch::channel(DriverStatus::Starting);
         runtime.spawn(async move {
             let ended = driver.run(jobs, &status).await;
@@ -141,7 +147,7 @@ impl SchedulerBuilder {
             }
             status.send_replace(DriverStatus::Ended(ended));
         });
-        Scheduler::started(inbox, functions, team_pools, watched, runtime).await
+        Scheduler::started(inbox, functions, watched, runtime).await
     }
 
     #[allow(unused_variables, reason = "only a folder and a network use the inbox")]

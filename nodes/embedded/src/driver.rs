@@ -1,6 +1,8 @@
 //! The one task that owns the core. It passes inputs to it, and carries out its effects.
 
+mod admission;
 mod calls;
+mod deadlocks;
 mod leading;
 mod nodes;
 mod requests;
@@ -15,7 +17,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tidegate_scheduler::consensus::Restored;
 use tidegate_scheduler::controllers::ControllerCard;
-use tidegate_scheduler::event::{Event, What};
+use tidegate_scheduler::event::{Event, NodeChange, What};
 use tidegate_scheduler::ids::ControllerId;
 use tidegate_scheduler::time::{Millis, Moment, WallMicros};
 use tidegate_scheduler::{Core, Effect, Input, Limits, Loaded, Member, Refusal, State, version};
@@ -46,6 +48,8 @@ pub(crate) struct DriverParts {
     pub(crate) links: Option<Box<dyn ReplicaLinks>>,
     /// How long a silent replica keeps its calls; for ever if there is only one.
     pub(crate) lost_after: Millis,
+    /// The latest life of this replica that has shut down without a majority.
+    pub(crate) former: Option<Incarnation>,
     /// They run after the driver's end, the last one first, and end when the folder or the port is free.
     pub(crate) closers: Vec<BoxFuture<()>>,
 }
@@ -60,6 +64,7 @@ impl DriverParts {
             folder: None,
             links: None,
             lost_after: Millis::NEVER,
+            former: None,
             closers: Vec::new(),
         }
     }
@@ -85,6 +90,7 @@ pub(crate) struct EmbeddedDriver {
     /// The entry and the machine version that the driver has acted on.
     followed: (u64, u32),
     process: Incarnation,
+    former: Option<Incarnation>,
     lost_after: Millis,
     lease_until: Millis,
     next_alive: Millis,
@@ -93,7 +99,7 @@ pub(crate) struct EmbeddedDriver {
     ended: Option<Result<(), SchedulerError>>,
 }
 
-fn wall() -> WallMicros {
+pub(crate) fn wall() -> WallMicros {
     WallMicros(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64)
 }
 
@@ -104,7 +110,8 @@ impl EmbeddedDriver {
         functions: Arc<FunctionTable>,
         inbox: DriverInbox,
     ) -> Result<EmbeddedDriver, SchedulerError> {
-        let DriverParts { member, loaded, ledger, restored, folder, links, lost_after, closers: _ } = parts;
+        let DriverParts { member, loaded, ledger, restored, folder, links, lost_after, former, closers: _ } =
+            parts;
         let start = Moment { elapsed: Millis(0), wall: wall() };
         let mut core =
             Core::new(&member, loaded, restored, limits, start).map_err(SchedulerError::storage)?;
@@ -131,6 +138,7 @@ impl EmbeddedDriver {
             next_tick: Millis(0),
             followed: (0, 0),
             process: Incarnation { replica: member.id, nonce: random() },
+            former,
             lost_after,
             lease_until: Millis(0),
             next_alive: Millis(0),
@@ -197,7 +205,11 @@ impl EmbeddedDriver {
         if is_due {
             self.next_tick = self.now.after(TICK);
             self.check_waiters();
-            self.drop_silent_replicas();
+            if self.core.is_leading() {
+                self.drop_silent_replicas();
+                self.end_pauses();
+                self.delete_retired_pools();
+            }
         }
         self.send_requests(is_due);
         let applied = self.core.state().applied();
@@ -209,7 +221,8 @@ impl EmbeddedDriver {
             self.leave(until, has_changed || is_due);
         } else if self.next_alive <= self.now {
             self.next_alive = self.now.after(Millis(self.lost_after.0 / 10).min(Millis(500)));
-            self.tell_leader(ReplicaMessage::Alive { process: self.process, sent: self.now });
+            let (process, former, waits) = (self.process, self.former, self.requests.waits_of_calls());
+            self.tell_leader(ReplicaMessage::Alive { process, sent: self.now, former, waits });
             self.adopt_parked_work();
         }
     }
@@ -222,8 +235,10 @@ impl EmbeddedDriver {
 
     /// Leaves the roster once its results are stored, so that its other calls start elsewhere at once.
     fn leave(&mut self, until: Millis, is_due: bool) {
-        let is_cut_off = self.links.is_some() && until <= self.now;
-        if is_cut_off || !self.ledger.roster.contains_key(&self.process) {
+        if !self.ledger.roster.contains_key(&self.process) {
+            self.ended.get_or_insert(Ok(()));
+        } else if self.links.is_some() && until <= self.now {
+            self.store(FolderJob::ShutDown(self.process));
             self.ended.get_or_insert(Ok(()));
         } else if (is_due || until == Millis::NEVER) && self.calls.is_reported() {
             self.tell_leader(ReplicaMessage::Leave(self.process));
@@ -312,7 +327,7 @@ impl EmbeddedDriver {
                 self.inbox.step(Input::Persisted { number: write.number });
             }
             (None, FolderJob::Save { point, .. }) => self.inbox.step(Input::SnapshotSaved { point }),
-            (None, FolderJob::Write(_) | FolderJob::Compact(_) | FolderJob::Version(_)) => {}
+            (None, _) => {}
         }
     }
 
@@ -321,8 +336,12 @@ impl EmbeddedDriver {
             return self.fail(SchedulerError::Unreadable { index: event.index, reason: error.to_string() });
         }
         self.readers.record(&event.what, &self.ledger);
-        if let What::RunEnded { run, .. } = event.what {
-            self.answer_waiters(run);
+        match event.what {
+            What::RunEnded { run, .. } => self.answer_waiters(run),
+            What::Node { node, change: NodeChange::Cordoned { .. }, .. } => {
+                self.inbox.run(move |driver| driver.keep_in_use(node));
+            }
+            _ => {}
         }
     }
 }

@@ -16,8 +16,19 @@ pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 #[non_exhaustive]
 pub enum SchedulerError {
     /// The work has ended without a result.
-    #[error("work {id} {failure}")]
-    Failed { id: WorkId, failure: WorkFailure },
+    #[error("{}work {id} {failure}", .index.map(|index| format!("call {index} of ")).unwrap_or_default())]
+    Failed {
+        id: WorkId,
+        /// The call, in the results of `wait_all`.
+        index: Option<u32>,
+        failure: WorkFailure,
+    },
+    /// A function waits for this work, which cannot run before that function has ended. The work stays queued.
+    #[error(
+        "work {0} can never end: functions that wait hold the places that it needs; give it a pool and quota of its own, or \
+         submit the next step with `after` instead of waiting"
+    )]
+    Deadlock(WorkId),
     #[error(
         "there is no work {0}: it was never submitted, or has ended and was removed; `keep` sets when that happens"
     )]
@@ -34,21 +45,21 @@ pub enum SchedulerError {
     #[error("work {id} has {count} results; call `wait_all`")]
     SeveralResults { id: WorkId, count: usize },
     /// The scheduler refuses the request, and has changed nothing.
-    #[error("{}", refusal_text(.0))]
+    #[error("{}", crate::wording::of_refusal(.0))]
     Refused(Refusal),
-    /// The limit of the pool is too low for the work; or the pool has no node, and its source has failed three times in a row.
+    /// Limit or quota have become too low for the work; or the pool has no node, and its source has failed three times in a row.
     #[error("work {id} is still queued, but pool {pool} gets no node: {reason}; wait again, or cancel it")]
     NoNode { id: WorkId, pool: String, reason: String },
     #[error("node {node} could not be deleted at the end: {reason}; delete its machine yourself")]
     NodeLeft { node: NodeId, reason: String },
     /// A change may or may not have been made.
     #[error(
-        "no majority of the replicas answers; check that they run, with the same secret and each other's addresses; a \
-         submission may have been stored, and can be repeated with the same key"
+        "no majority of the replicas answers; check that they run, with the same secret and each other's addresses; if \
+         this was a submission, it may have been stored, and can be repeated with the same key"
     )]
     NoMajority,
     /// The folder cannot be used.
-    #[error("{0}")]
+    #[error("{}", .0.to_string().replace("this controller", "this scheduler"))]
     Storage(Arc<dyn std::error::Error + Send + Sync>),
     /// The log has something that this release does not know. It is never skipped.
     #[error(
@@ -70,27 +81,7 @@ impl SchedulerError {
     }
 }
 
-/// The core's hints name commands and YAML keys, which a program that embeds it does not have.
-fn refusal_text(refusal: &Refusal) -> String {
-    let hint = match refusal {
-        Refusal::UnknownPool(_) | Refusal::NoPool => "add one with `pool` or `apply_pool`",
-        Refusal::NeverFits { .. } => "ask for less, or name a pool with larger nodes",
-        Refusal::NameConflict { .. } => {
-            "a key stands for one function with one argument: choose another key, or `forget` this one"
-        }
-        Refusal::UnknownRun(_) => "it was never submitted, or has ended and was removed",
-        Refusal::UnknownController(_) => "replicas are numbered from 1",
-        _ => return refusal.to_string(),
-    };
-    format!("{}; {hint}", without_hint(refusal.to_string(), refusal.hint().map(|hint| hint.text)))
-}
-
-pub(crate) fn without_hint(text: String, hint: Option<String>) -> String {
-    let bare = hint.and_then(|hint| text.strip_suffix(&format!("; {hint}")).map(str::to_owned));
-    bare.unwrap_or(text)
-}
-
-/// How work, or one element of an array, has ended without a result.
+/// How work, or one call of an array, has ended without a result.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum WorkFailure {
@@ -103,7 +94,12 @@ pub enum WorkFailure {
     TimedOut,
     #[error("was cancelled")]
     Canceled,
-    /// Ten attempts were interrupted.
+    /// The work that it comes [after](crate::Work::after) has failed or was cancelled.
+    #[error("has not started, because work {0} has not completed")]
+    Dependency(WorkId),
+    #[error("was stopped, because call {0} of its gang has failed")]
+    GangMember(u32),
+    /// Ten attempts were lost with their process or node.
     #[error("was interrupted too often: {0}")]
     Lost(String),
 }

@@ -1,6 +1,7 @@
 //! The stream of what happens to work and nodes.
 
 use crate::ledger::WorkLedger;
+use crate::wording;
 use crate::work::WorkId;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -53,8 +54,8 @@ impl WorkEvent {
                 WorkEvent::Started { id: id(slot.run)?, index: slot.element, attempt: *attempt, node: *node }
             }
             What::Requeued { slot, reason, report, .. } => {
-                let reason =
-                    report.as_ref().and_then(|report| report.notes.first()).unwrap_or(reason).clone();
+                let said = report.as_ref().and_then(|report| report.notes.last()).cloned();
+                let reason = said.unwrap_or_else(|| wording::own_words(reason));
                 WorkEvent::Requeued { id: id(slot.run)?, index: slot.element, reason }
             }
             What::RunEnded { run, ending } => WorkEvent::Ended { id: id(*run)?, ending: *ending },

@@ -2,6 +2,7 @@
 
 use crate::BoxFuture;
 use crate::error::{BoxError, SchedulerError, error_text, panic_text};
+use crate::wording::of_mismatch;
 use crate::work::{WorkBody, WorkId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,7 +20,7 @@ const RESULT_BYTES: usize = 1 << 20;
 #[non_exhaustive]
 pub struct CallContext {
     pub id: WorkId,
-    /// The element of an array or gang, from 0.
+    /// Its number in an array or gang, from 0.
     pub index: u32,
     /// The size of the array or gang; otherwise 1.
     pub count: u32,
@@ -57,6 +58,8 @@ pub(crate) enum CallReturn {
     Error(String),
     /// A retry would not help.
     Unstorable(String),
+    /// Whatever it was, it came after the time limit.
+    Late,
 }
 
 impl CallReturn {
@@ -79,7 +82,13 @@ pub(crate) enum PreparedCall {
     Blocking(Box<dyn FnOnce(CallContext) -> CallReturn + Send>),
 }
 
-pub(crate) type Prepare = Box<dyn Fn(&[u8]) -> Result<PreparedCall, rmp_serde::decode::Error> + Send + Sync>;
+pub(crate) type Prepare = Box<dyn Fn(&[u8]) -> Result<PreparedCall, BoxError> + Send + Sync>;
+
+fn argument<A: DeserializeOwned>(bytes: &[u8]) -> Result<A, BoxError> {
+    let wanted = std::any::type_name::<A>();
+    rmp_serde::from_slice(bytes)
+        .map_err(|error| format!("it is no `{wanted}`: {}", of_mismatch(&error)).into())
+}
 
 pub(crate) fn of_async<A, R, F>(function: impl Fn(A, CallContext) -> F + Send + Sync + 'static) -> Prepare
 where
@@ -89,7 +98,7 @@ where
 {
     let function = Arc::new(function);
     Box::new(move |bytes| {
-        let (function, argument) = (function.clone(), rmp_serde::from_slice::<A>(bytes)?);
+        let (function, argument) = (function.clone(), argument::<A>(bytes)?);
         Ok(PreparedCall::Async(Box::new(move |context| {
             Box::pin(async move { CallReturn::of(function(argument, context).await) })
         })))
@@ -101,7 +110,7 @@ pub(crate) fn of_blocking<A: DeserializeOwned + Send + 'static, R: Serialize>(
 ) -> Prepare {
     let function = Arc::new(function);
     Box::new(move |bytes| {
-        let (function, argument) = (function.clone(), rmp_serde::from_slice::<A>(bytes)?);
+        let (function, argument) = (function.clone(), argument::<A>(bytes)?);
         Ok(PreparedCall::Blocking(Box::new(move |context| CallReturn::of(function(argument, context)))))
     })
 }
@@ -116,7 +125,7 @@ impl FunctionTable {
         // The program's own `Deserialize` runs here, on the driver's task.
         let reason = match catch_unwind(AssertUnwindSafe(|| prepare(&body.argument))) {
             Ok(Ok(call)) => return Ok(call),
-            Ok(Err(error)) => error_text(&error.to_string().into()),
+            Ok(Err(error)) => error_text(&error),
             Err(panic) => format!("reading it panicked: {}", panic_text(&*panic)),
         };
         Err(SchedulerError::Argument { function: name(), reason })

@@ -7,7 +7,8 @@ use crate::error::WorkFailure;
 use crate::work::{WorkBody, WorkId};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::command::QuotaKey;
 use tidegate_scheduler::event::{Ending, What};
 use tidegate_scheduler::ids::{Fence, RunId, Slot};
 use tidegate_scheduler::message::{End, Report};
@@ -30,12 +31,28 @@ pub(crate) struct Incarnation {
     pub(crate) nonce: u64,
 }
 
+/// The pools, in lower case, and the quota that a builder has.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct BuilderNames {
+    pub(crate) pools: BTreeSet<String>,
+    pub(crate) quotas: BTreeSet<QuotaKey>,
+}
+
 /// A change that no event of the core stands for.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum LedgerNote {
     /// It makes calls from now on, in place of the replica's earlier life.
     Joined(Incarnation),
+    /// It was silent for too long.
     Left(Incarnation),
+    /// It has stopped its functions in order, so they lose no try.
+    ShutDown(Incarnation),
+    /// The work is held between two attempts.
+    Paused {
+        run: RunId,
+        until: WallMicros,
+    },
+    Declared(BuilderNames),
     /// It can read work that another could not.
     Adopted {
         run: RunId,
@@ -63,14 +80,17 @@ pub(crate) fn report(fence: Fence, end: End) -> Report {
     }
 }
 
-/// The report on an attempt whose function or argument this replica does not know.
-pub(crate) fn unreadable(fence: Fence, reason: String) -> Report {
-    Report { notes: vec![reason.clone()], ..report(fence, End::System { reason }) }
+/// The report on an attempt that uses up no try.
+pub(crate) fn given_back(fence: Fence, reason: String) -> Report {
+    Report { notes: vec![Report::GIVEN_BACK.into(), reason], ..report(fence, End::Stopped) }
 }
 
-/// The reason, if [`unreadable`] has made this report.
+/// Begins the reason for an attempt whose function or argument a replica does not know.
+pub(crate) const UNREADABLE: &str = "it waits for a replica that can read it";
+
+/// The reason, if the attempt was given back as unreadable.
 pub(crate) fn why_unreadable(report: &Report) -> Option<&String> {
-    report.notes.first().filter(|_| report.end.is_system())
+    report.notes.last().filter(|reason| report.is_given_back() && reason.starts_with(UNREADABLE))
 }
 
 pub(crate) type ElementResult = Result<ByteBuf, WorkFailure>;
@@ -79,11 +99,14 @@ pub(crate) type ElementResult = Result<ByteBuf, WorkFailure>;
 pub(crate) struct WorkRecord {
     pub(crate) id: WorkId,
     count: u32,
+    is_gang: bool,
     /// Empty once the work has completed.
     body: ByteBuf,
     results: BTreeMap<u32, ElementResult>,
     has_ended: bool,
     adopter: Option<Incarnation>,
+    /// The work that it came after, if that has not completed.
+    unmet: Option<WorkId>,
 }
 
 impl WorkRecord {
@@ -93,8 +116,18 @@ impl WorkRecord {
 
     /// The result of each element, once all have ended.
     pub(crate) fn results(&self) -> Option<Vec<ElementResult>> {
-        let of = |element| self.results.get(&element).cloned().unwrap_or(Err(WorkFailure::Canceled));
-        self.has_ended.then(|| (0..self.count).map(of).collect())
+        if !self.has_ended {
+            return None;
+        }
+        let has_failed = |result: &ElementResult| !matches!(result, Ok(_) | Err(WorkFailure::Canceled));
+        let failed = self.results.iter().find(|(_, result)| self.is_gang && has_failed(result));
+        let by_member = failed.map_or(WorkFailure::Canceled, |(index, _)| WorkFailure::GangMember(*index));
+        let canceled = self.unmet.clone().map_or(by_member, WorkFailure::Dependency);
+        let of = |element| match self.results.get(&element) {
+            None | Some(Err(WorkFailure::Canceled)) => Err(canceled.clone()),
+            Some(result) => result.clone(),
+        };
+        Some((0..self.count).map(of).collect())
     }
 }
 
@@ -104,6 +137,14 @@ pub(crate) struct WorkLedger {
     works: PageMap<RunId, WorkRecord>,
     /// Work that is held because a replica could not read it, with the reason.
     pub(crate) parked: BTreeMap<RunId, String>,
+    /// Work that is held after a failed attempt, and until when.
+    pub(crate) paused: BTreeMap<RunId, WallMicros>,
+    /// What the builder of the latest start has named.
+    pub(crate) declared: BuilderNames,
+    /// Pools that only earlier builders have named. They take no new work, and are deleted once they have none.
+    pub(crate) retired: BTreeSet<String>,
+    /// Open attempts whose process has shut down.
+    pub(crate) given_back: BTreeSet<Fence>,
     /// The processes that make calls, and how many each has.
     pub(crate) roster: BTreeMap<Incarnation, u32>,
     /// The open attempts. One has no caller while the roster is empty.
@@ -130,11 +171,17 @@ impl WorkLedger {
     pub(crate) fn apply(&mut self, what: &What) -> Result<(), Unreadable> {
         match what {
             What::Submitted { run, submit, .. } => {
-                let (id, count, body) =
-                    (WorkId(submit.name.clone()), submit.count, submit.body.clone().into());
-                let results = BTreeMap::new();
-                self.works
-                    .insert(*run, WorkRecord { id, count, body, results, has_ended: false, adopter: None });
+                let work = WorkRecord {
+                    id: WorkId(submit.name.clone()),
+                    count: submit.count,
+                    is_gang: submit.scheduling.gang.is_some(),
+                    body: submit.body.clone().into(),
+                    results: BTreeMap::new(),
+                    has_ended: false,
+                    adopter: None,
+                    unmet: None,
+                };
+                self.works.insert(*run, work);
             }
             What::Started { slot, fence, .. } => self.assign(*slot, *fence),
             What::Ended { slot, ending, report, .. } => self.end(*slot, result_of(*ending, report)),
@@ -151,11 +198,20 @@ impl WorkLedger {
                 open.into_iter().for_each(|slot| self.unassign(slot));
             }
             What::Retried { run, element } => self.change(*run, |work| {
-                work.has_ended = false;
+                (work.has_ended, work.unmet) = (false, None);
                 work.results.retain(|index, result| element.map_or(result.is_ok(), |only| only != *index));
             }),
+            What::PrerequisiteNotMet { run, after } => {
+                let unmet = self.work(*after).map(|work| work.id.clone());
+                self.change(*run, |work| work.unmet = unmet);
+            }
+            What::Held { run, held: false } => drop(self.paused.remove(run)),
+            What::PoolApplied { pool, .. } | What::PoolDeleted { pool, .. } => {
+                self.retired.remove(&pool.to_ascii_lowercase());
+            }
             What::RunEnded { run, ending } => {
                 self.parked.remove(run);
+                self.paused.remove(run);
                 self.change(*run, |work| {
                     work.has_ended = true;
                     if *ending == Ending::Completed {
@@ -182,6 +238,19 @@ impl WorkLedger {
                 without.into_iter().for_each(|(slot, fence)| self.assign(slot, fence));
             }
             LedgerNote::Left(old) => self.roster.retain(|known, _| *known != old),
+            LedgerNote::ShutDown(old) => {
+                self.roster.remove(&old);
+                let own = self.callers.values().filter(|(_, caller)| *caller == Some(old));
+                self.given_back.extend(own.map(|(fence, _)| *fence));
+            }
+            LedgerNote::Paused { run, until } => {
+                self.paused.extend(self.work(run).filter(|work| !work.has_ended).map(|_| (run, until)));
+            }
+            LedgerNote::Declared(names) => {
+                self.retired.append(&mut self.declared.pools);
+                self.retired.retain(|pool| !names.pools.contains(pool));
+                self.declared = names;
+            }
             LedgerNote::Adopted { run, by } => {
                 self.parked.remove(&run);
                 self.change(run, |work| work.adopter = Some(by));
@@ -205,9 +274,9 @@ impl WorkLedger {
     }
 
     fn unassign(&mut self, slot: Slot) {
-        if let Some((_, Some(caller))) = self.callers.remove(&slot)
-            && let Some(calls) = self.roster.get_mut(&caller)
-        {
+        let Some((fence, Some(caller))) = self.callers.remove(&slot) else { return };
+        self.given_back.remove(&fence);
+        if let Some(calls) = self.roster.get_mut(&caller) {
             *calls = calls.saturating_sub(1);
         }
     }
@@ -233,6 +302,7 @@ fn result_of(ending: Ending, report: &Report) -> ElementResult {
         End::Exited { .. } | End::Signaled { .. } => WorkFailure::Error(said()),
         End::CannotStart { reason } => WorkFailure::Error(reason.clone()),
         End::TimedOut => WorkFailure::TimedOut,
-        End::Stopped | End::System { .. } => WorkFailure::Lost(report.end.to_string()),
+        End::System { reason } => WorkFailure::Lost(reason.clone()),
+        End::Stopped => WorkFailure::Lost(report.end.to_string()),
     })
 }

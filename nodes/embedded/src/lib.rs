@@ -29,6 +29,7 @@ mod pool;
 mod scheduler;
 #[cfg(feature = "disk")]
 mod storage;
+mod wording;
 mod work;
 
 pub use builder::SchedulerBuilder;

@@ -2,11 +2,11 @@
 
 use crate::driver::EmbeddedDriver;
 use crate::error::SchedulerError;
-use crate::ledger::{Incarnation, WorkLedger};
+use crate::ledger::{BuilderNames, Incarnation, WorkLedger};
 use serde::{Deserialize, Serialize};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::consensus::{PeerMessage, Persist, SnapshotPoint};
-use tidegate_scheduler::ids::{NodeId, RequestKey, RunId};
+use tidegate_scheduler::ids::{Fence, NodeId, RequestKey, RunId};
 use tidegate_scheduler::message::Report;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Input, Outcome, Refusal, State};
@@ -35,13 +35,15 @@ impl DriverInbox {
     }
 }
 
-/// What replicas tell each other beside Raft. All but the last two go to the leader.
+/// What replicas tell each other beside Raft. All but the last three go to the leader.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum ReplicaMessage {
     Command {
         number: u64,
         key: Option<RequestKey>,
         command: ClientCommand,
+        /// Comes with the first command of a start, whose answer thus confirms it.
+        declares: Option<BuilderNames>,
     },
     Ended {
         node: NodeId,
@@ -51,6 +53,10 @@ pub(crate) enum ReplicaMessage {
     Alive {
         process: Incarnation,
         sent: Millis,
+        /// An earlier life that has shut down in order, but could not tell a majority.
+        former: Option<Incarnation>,
+        /// Its calls that wait for work.
+        waits: Vec<(Fence, RunId)>,
     },
     Leave(Incarnation),
     Adopt {
@@ -65,6 +71,8 @@ pub(crate) enum ReplicaMessage {
         process: Incarnation,
         sent: Millis,
     },
+    /// The waits of this call can never end.
+    Deadlock(Fence),
 }
 
 /// The links to the other replicas. What cannot be sent now is dropped, and its sender repeats it.
@@ -86,4 +94,6 @@ pub(crate) enum FolderJob {
     Compact(u64),
     /// The machine version has risen to this.
     Version(u32),
+    /// For the next start: this life has shut down in order, and no majority knows it.
+    ShutDown(Incarnation),
 }

@@ -124,6 +124,11 @@ impl ReplicaSet {
         if let Some(bad) = self.addresses.iter().find(|address| !has_port(address)) {
             return Err(format!("`{bad}` is no address; write `host:port`").into());
         }
+        if let Some((_, twice)) =
+            self.addresses.iter().enumerate().find(|(at, it)| self.addresses[..*at].contains(it))
+        {
+            return Err(format!("`{twice}` is named twice; each replica needs an address of its own").into());
+        }
         let place = self
             .number
             .checked_sub(1)

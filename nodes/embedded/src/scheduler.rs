@@ -1,24 +1,27 @@
 //! The handle through which a program uses its scheduler.
 
 use crate::builder::SchedulerBuilder;
-use crate::driver::{DriverStatus, EmbeddedDriver};
-use crate::error::{SchedulerError, WorkFailure, without_hint};
+use crate::driver::{DriverStatus, EmbeddedDriver, wall};
+use crate::error::{SchedulerError, WorkFailure};
 use crate::events::WorkEvents;
 use crate::function::FunctionTable;
 use crate::ledger::ElementResult;
 use crate::message::{DriverInbox, Responder};
 use crate::pool::WorkPool;
+use crate::wording;
 use crate::work::{Work, WorkId};
 use serde::de::DeserializeOwned;
 use std::fmt;
 use std::sync::Arc;
 use tidegate_scheduler::allowance::Allowance;
-use tidegate_scheduler::command::{ClientCommand, QuotaKey, RunSelector};
-use tidegate_scheduler::forecast::{self, Advice, Blocker, Fork};
+use tidegate_scheduler::command::{ClientCommand, QuotaKey};
+use tidegate_scheduler::forecast::{self, Advice, Blocker, Fork, IndexedFork};
 use tidegate_scheduler::ids::{ControllerId, DEFAULT_WORKSPACE};
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::resources::Tier;
 use tidegate_scheduler::state::elements::Counts;
+use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Outcome, Refusal, State};
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -30,8 +33,6 @@ pub struct Scheduler(Arc<SchedulerHandle>);
 struct SchedulerHandle {
     inbox: DriverInbox,
     functions: Arc<FunctionTable>,
-    /// The builder's pools that have a team: the team's name, and that of the pool.
-    team_pools: Vec<(String, String)>,
     status: watch::Receiver<DriverStatus>,
     runtime: Handle,
 }
@@ -52,48 +53,62 @@ impl fmt::Debug for Scheduler {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WorkStatus {
-    /// Its elements by their state. Those that are `placed` run.
+    /// Its calls by their state. Those that are `placed` run.
     pub counts: Counts,
-    /// Set once all elements have ended.
+    /// Set once all calls have ended.
     pub ending: Option<Ending>,
 }
 
-/// Why a piece of work waits. It prints as sentences.
+/// Why a piece of work waits, or else what it does. It prints as sentences.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct WorkExplanation {
-    /// Empty if it does not wait.
-    pub reasons: Vec<String>,
-    /// The reasons as values, with its place in the queue and when it should start.
-    pub advice: Advice,
+    pub sentences: Vec<String>,
+    /// The reasons as values. Empty if it does not wait.
+    pub reasons: Vec<Blocker>,
 }
 
 impl fmt::Display for WorkExplanation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let known = self.advice.estimate.and_then(|estimate| estimate.p50_ms);
-        let lines: Vec<String> = self.reasons.iter().cloned().chain(known.and(self.advice.start())).collect();
-        if lines.is_empty() { out.write_str("it does not wait") } else { out.write_str(&lines.join("\n")) }
+        out.write_str(&self.sentences.join("\n"))
     }
 }
 
-pub(crate) fn quota_command(team: Option<&str>, allowance: Option<Allowance>) -> ClientCommand {
+pub(crate) fn quota_key(team: Option<&str>) -> QuotaKey {
     let (workspace, team) = (team.map(|_| DEFAULT_WORKSPACE.into()), team.map(str::to_owned));
-    let key = QuotaKey { region: "local".into(), family: None, tier: Tier::Dedicated, workspace, team };
-    ClientCommand::SetQuota { key, allowance }
+    QuotaKey { region: "local".into(), family: None, tier: Tier::Dedicated, workspace, team }
+}
+
+/// What work does for which the core knows no reason to wait.
+fn doing(run: &Run) -> &'static str {
+    match run.elements.ending() {
+        Some(Ending::Completed) => "it has completed",
+        Some(Ending::Failed) => "it has failed; `wait` returns the error",
+        Some(Ending::Canceled) => "it was cancelled",
+        None if run.cancel_requested => "it is being stopped, and ends when its functions have returned",
+        None if run.elements.counts().placed > 0 => "it runs",
+        None => "it is about to start",
+    }
 }
 
 fn vanished() -> SchedulerError {
     SchedulerError::Runtime("its task has ended".into())
 }
 
-fn decode<R: DeserializeOwned>(id: &WorkId, result: &ElementResult) -> Result<R, SchedulerError> {
-    let bytes = result
-        .as_ref()
-        .map_err(|failure| SchedulerError::Failed { id: id.clone(), failure: failure.clone() })?;
+fn decode<R: DeserializeOwned>(
+    id: &WorkId,
+    index: Option<u32>,
+    result: &ElementResult,
+) -> Result<R, SchedulerError> {
+    let bytes = result.as_ref().map_err(|failure| SchedulerError::Failed {
+        id: id.clone(),
+        index,
+        failure: failure.clone(),
+    })?;
     rmp_serde::from_slice(bytes).map_err(|error| SchedulerError::ResultType {
         id: id.clone(),
         wanted: std::any::type_name::<R>(),
-        reason: error.to_string(),
+        reason: wording::of_mismatch(&error),
     })
 }
 
@@ -114,17 +129,11 @@ impl Scheduler {
     pub(crate) async fn started(
         inbox: DriverInbox,
         functions: Arc<FunctionTable>,
-        team_pools: Vec<(String, String)>,
         mut status: watch::Receiver<DriverStatus>,
         runtime: Handle,
     ) -> Result<Scheduler, SchedulerError> {
-        let scheduler = Scheduler(Arc::new(SchedulerHandle {
-            inbox,
-            functions,
-            team_pools,
-            status: status.clone(),
-            runtime,
-        }));
+        let scheduler =
+            Scheduler(Arc::new(SchedulerHandle { inbox, functions, status: status.clone(), runtime }));
         match status.wait_for(|status| !matches!(status, DriverStatus::Starting)).await.as_deref() {
             Ok(DriverStatus::Ended(Err(error))) => Err(error.clone()),
             Ok(_) => Ok(scheduler),
@@ -134,53 +143,61 @@ impl Scheduler {
 
     /// Queues the work, and returns once that is stored. A change of leader neither fails nor doubles it.
     pub async fn submit(&self, work: Work) -> Result<WorkId, SchedulerError> {
-        let (id, command) = work.or_in_pool_of_team(&self.0.team_pools).into_command(&self.0.functions)?;
+        let (id, command) = work.into_command(&self.0.functions)?;
         self.command(command).await.map(|_| id)
     }
 
     /// Waits for the result of the work, whichever process has submitted it. Dropping the future does not cancel the work.
     pub async fn wait<R: DeserializeOwned>(&self, id: &WorkId) -> Result<R, SchedulerError> {
         match self.results(id).await?.as_slice() {
-            [only] => decode(id, only),
+            [only] => decode(id, None, only),
             all => Err(SchedulerError::SeveralResults { id: id.clone(), count: all.len() }),
         }
     }
 
-    /// Waits for all elements of an array or gang. Each has its result or its error, in the order of their indices.
+    /// Waits for all calls of an array or gang. Each has its result or its error, in the order of their indices.
     pub async fn wait_all<R: DeserializeOwned>(
         &self,
         id: &WorkId,
     ) -> Result<Vec<Result<R, SchedulerError>>, SchedulerError> {
-        Ok(self.results(id).await?.iter().map(|result| decode(id, result)).collect())
+        Ok(self
+            .results(id)
+            .await?
+            .iter()
+            .zip(0..)
+            .map(|(result, index)| decode(id, Some(index), result))
+            .collect())
     }
 
     async fn results(&self, id: &WorkId) -> Result<Vec<ElementResult>, SchedulerError> {
-        let id = id.clone();
-        self.ask(|driver, responder| driver.wait(id, responder)).await
+        let (id, task) = (id.clone(), tokio::task::try_id());
+        self.ask(move |driver, responder| driver.wait(id, task, responder)).await
     }
 
     /// Cancels the work, and returns whether it was still open. It has ended when its functions have: `wait` tells when.
     pub async fn cancel(&self, id: &WorkId) -> Result<bool, SchedulerError> {
-        let which = RunSelector { workspace: DEFAULT_WORKSPACE.into(), run: id.0.clone(), element: None };
-        self.change_work(id, ClientCommand::Cancel(which)).await
+        self.change_work(id, ClientCommand::Cancel(id.selector())).await
     }
 
     /// Lets [held](Work::held) work start, and returns whether it was still open. Work that was cancelled is an error: it will
     /// not start.
     pub async fn release(&self, id: &WorkId) -> Result<bool, SchedulerError> {
-        let command =
-            ClientCommand::Hold { workspace: DEFAULT_WORKSPACE.into(), run: id.0.clone(), held: false };
-        let was_open = self.change_work(id, command).await?;
+        let was_open = self.change_work(id, id.hold(false)).await?;
         if !was_open && self.status(id).await?.ending == Some(Ending::Canceled) {
-            return Err(SchedulerError::Failed { id: id.clone(), failure: WorkFailure::Canceled });
+            return Err(SchedulerError::Failed {
+                id: id.clone(),
+                index: None,
+                failure: WorkFailure::Canceled,
+            });
         }
         Ok(was_open)
     }
 
-    /// Queues the calls of the work that have failed or were cancelled again.
+    /// Queues the calls of the work that have failed or were cancelled again, and releases it.
     pub async fn retry(&self, id: &WorkId) -> Result<(), SchedulerError> {
-        let which = RunSelector { workspace: DEFAULT_WORKSPACE.into(), run: id.0.clone(), element: None };
-        self.change_work(id, ClientCommand::Retry(which)).await.map(drop)
+        self.change_work(id, ClientCommand::Retry(id.selector())).await?;
+        // Work that was cancelled in a pause is still held.
+        self.change_work(id, id.hold(false)).await.map(drop)
     }
 
     /// Cancels the work, waits for its end, and removes it with its result. Its key is then free for other work.
@@ -201,7 +218,7 @@ impl Scheduler {
         }
     }
 
-    /// How many of the work's elements wait, run and have ended.
+    /// How many of the work's calls wait, run and have ended.
     pub async fn status(&self, id: &WorkId) -> Result<WorkStatus, SchedulerError> {
         let id = id.clone();
         self.read(move |driver| {
@@ -211,22 +228,43 @@ impl Scheduler {
         .await
     }
 
-    /// Why the work waits, and when it should start.
+    /// Why the work waits.
     pub async fn explain(&self, id: &WorkId) -> Result<WorkExplanation, SchedulerError> {
         let id = id.clone();
         let look = move |driver: &EmbeddedDriver| {
             let run = driver.find(&id)?;
-            Ok((run, Fork::of(&driver.core), driver.ledger.parked.get(&run).cloned()))
+            let paused = driver.ledger.paused.get(&run).map(|until| {
+                let left = Millis(until.0.saturating_sub(wall().0) / 1000);
+                format!("an attempt has failed, and the next one follows in {left}")
+            });
+            let held = driver.ledger.parked.get(&run).cloned().or(paused);
+            let never = driver.never_starts(run).map(|reason| format!("it cannot start: {reason}"));
+            let doing = doing(driver.core.state().run(run).ok_or(SchedulerError::UnknownWork(id))?);
+            Ok((run, Fork::of(&driver.core), held.or(never), doing))
         };
-        let (run, fork, parked) = self.read(look).await?;
-        let advice = self.0.runtime.spawn_blocking(move || forecast::explain(fork, run)).await;
-        let advice = advice.map_err(|error| SchedulerError::Runtime(error.to_string()))?;
-        let sentence = |reason: &Blocker| match (reason, &parked) {
-            (Blocker::Held { .. }, Some(parked)) => parked.clone(),
-            (Blocker::Held { .. }, None) => "it is held; `release` lets it start".to_owned(),
-            _ => without_hint(reason.to_string(), reason.hint().map(|hint| hint.text)),
+        let (run, fork, known, doing) = self.read(look).await?;
+        let reasons = self.aside(move || forecast::reasons(&mut IndexedFork::around(fork, run), run)).await?;
+        let sentences = match known {
+            _ if reasons.is_empty() => vec![doing.to_owned()],
+            Some(known) => vec![known],
+            None => reasons.iter().map(wording::of_blocker).collect(),
         };
-        Ok(WorkExplanation { reasons: advice.reasons.iter().map(sentence).collect(), advice })
+        Ok(WorkExplanation { sentences, reasons })
+    }
+
+    /// When the work should start. This simulates the queue several times, which can take seconds.
+    pub async fn forecast(&self, id: &WorkId) -> Result<Advice, SchedulerError> {
+        let id = id.clone();
+        let (run, fork) = self.read(move |driver| Ok((driver.find(&id)?, Fork::of(&driver.core)))).await?;
+        self.aside(move || forecast::explain(fork, run)).await
+    }
+
+    /// Computes on another thread what would delay the driver.
+    async fn aside<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, SchedulerError> {
+        self.0.runtime.spawn_blocking(job).await.map_err(|error| SchedulerError::Runtime(error.to_string()))
     }
 
     /// What happens from now on, as this replica learns it.
@@ -251,7 +289,7 @@ impl Scheduler {
         team: Option<&str>,
         allowance: Option<Allowance>,
     ) -> Result<(), SchedulerError> {
-        self.command(quota_command(team, allowance)).await.map(drop)
+        self.command(ClientCommand::SetQuota { key: quota_key(team), allowance }).await.map(drop)
     }
 
     /// Gives up a replica whose folder is lost. Returns the number with which its successor starts, on an empty folder.
@@ -272,7 +310,7 @@ impl Scheduler {
 
     /// Any command of the core, such as `DeletePool` or `EvictNode`. It is carried out once.
     pub async fn command(&self, command: ClientCommand) -> Result<Outcome, SchedulerError> {
-        self.ask(|driver, responder| driver.command(command, Some(responder))).await
+        self.ask(|driver, responder| driver.command(command, responder)).await
     }
 
     /// A cheap copy of the core's state, with all pools, nodes, quota and work.

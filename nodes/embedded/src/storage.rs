@@ -20,6 +20,8 @@ use tokio::sync::oneshot;
 
 /// How often a full disk is checked for space while nothing is written.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// The file in `store` for [`FolderJob::ShutDown`].
+const SHUT_DOWN: &str = "shut-down";
 
 /// The content of the file `store/replica`.
 #[derive(Serialize, Deserialize)]
@@ -78,8 +80,10 @@ fn load(path: &Path, member: Member) -> Result<(DataFolder, DurableLog, OpenFold
     let folder = DataFolder::open(path).map_err(SchedulerError::storage)?;
     let (log, identity) = open_log(&folder, &member)?;
     let snapshots = SnapshotStore::of(&folder);
-    let (log, parts) = resume(log, &snapshots, member)
+    let (log, mut parts) = resume(log, &snapshots, member)
         .map_err(|error| SchedulerError::storage(format!("folder {}: {error}", path.display())))?;
+    // Without it some calls lose one of their tries, and nothing else.
+    parts.former = fs::read(folder.store().join(SHUT_DOWN)).ok().and_then(|bytes| stored::read(&bytes).ok());
     Ok((folder, log, OpenFolder { parts, identity, snapshots }))
 }
 
@@ -109,7 +113,15 @@ fn open_log(folder: &DataFolder, member: &Member) -> Result<(DurableLog, Replica
         }
     }
     let options = LogOptions { reserve_bytes: 16 << 20, file_bytes: 8 << 20, ..LogOptions::default() };
-    let (log, recovered) = DurableLog::open(folder, options).map_err(SchedulerError::storage)?;
+    let (log, recovered) = DurableLog::open(folder, options).map_err(|error| {
+        // The log's own advice is for a server.
+        let text = error.to_string();
+        let Some((damage, _)) = text.split_once(", or start this controller") else {
+            return SchedulerError::storage(error);
+        };
+        let other = if member.founders.len() > 1 { "call `replace_replica`" } else { "use an empty one" };
+        SchedulerError::storage(format!("{damage}, or {other}"))
+    })?;
     if let Some(known) = known {
         return Ok((log, ReplicaIdentity { path, ..known }));
     }
@@ -158,6 +170,12 @@ fn write(
                     FolderJob::Write(write) => writes.push(write),
                     FolderJob::Compact(index) => compact_to = Some(index),
                     FolderJob::Version(version) => format.raise_to(version)?,
+                    FolderJob::ShutDown(process) => {
+                        let (path, bytes) = (folder.store().join(SHUT_DOWN), stored::write(&process));
+                        if let Err(error) = atomic_file::write(&path, bytes, PRIVATE, Durability::Synced) {
+                            tracing::warn!(%error, "the shutdown could not be noted, and counts as a crash");
+                        }
+                    }
                     FolderJob::Save { point, state, ledger } => {
                         let save = move || inbox.step(save(snapshots, point, &ledger.image(&state)));
                         thread::Builder::new().name("tidegate-snapshot".into()).spawn_scoped(scope, save)?;

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::fmt;
 use std::time::Duration;
-use tidegate_scheduler::command::{After, ClientCommand, DependsOn, Submit};
-use tidegate_scheduler::ids::ContentId;
+use tidegate_scheduler::command::{After, ClientCommand, DependsOn, RunSelector, Submit};
+use tidegate_scheduler::ids::{ContentId, DEFAULT_WORKSPACE};
 use tidegate_scheduler::job::{Job, JobSettings};
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
 use tidegate_scheduler::policy::Gang;
@@ -17,10 +17,23 @@ use tidegate_scheduler::stored;
 use tidegate_scheduler::time::Millis;
 use tidegate_wire::Digest;
 
+/// The longest pause between two attempts, unless the first one is longer.
+const LONGEST_PAUSE: Millis = Millis::seconds(60);
+
 /// Names a piece of work on every replica and after a restart. It is the key of the work, if that has one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct WorkId(pub String);
+
+impl WorkId {
+    pub(crate) fn selector(&self) -> RunSelector {
+        RunSelector { workspace: DEFAULT_WORKSPACE.into(), run: self.0.clone(), element: None }
+    }
+
+    pub(crate) fn hold(&self, held: bool) -> ClientCommand {
+        ClientCommand::Hold { workspace: DEFAULT_WORKSPACE.into(), run: self.0.clone(), held }
+    }
+}
 
 impl<T: Into<String>> From<T> for WorkId {
     fn from(text: T) -> WorkId {
@@ -40,6 +53,15 @@ pub(crate) struct WorkBody {
     pub(crate) function: String,
     pub(crate) argument: ByteBuf,
     pub(crate) time_limit: Option<Duration>,
+    retry_pause: Millis,
+}
+
+impl WorkBody {
+    /// The pause before the attempt that follows this many failed ones.
+    pub(crate) fn pause(&self, failures: u16) -> Millis {
+        let factor = failures.checked_sub(1).map_or(0, |doublings| 1 << doublings.min(32));
+        Millis(self.retry_pause.0.saturating_mul(factor)).min(LONGEST_PAUSE.max(self.retry_pause))
+    }
 }
 
 /// A call of a registered function. By default it takes 1 vCPU of the default pool, and is not retried.
@@ -49,6 +71,7 @@ pub struct Work {
     function: String,
     argument: Result<Vec<u8>, rmp_serde::encode::Error>,
     time_limit: Option<Duration>,
+    retry_pause: Millis,
     need: Resources,
     submit: Submit,
     settings: JobSettings,
@@ -62,14 +85,15 @@ impl Work {
             function: function.into(),
             argument: rmp_serde::to_vec_named(&argument),
             time_limit: None,
+            retry_pause: Millis::seconds(1),
             need: Resources { vcpu: 1, ..Resources::default() },
             submit: Submit { grace: Millis(0), ..Submit::new(name, Need::WholeNode, ContentId([0; 32])) },
             settings: JobSettings::default(),
         }
     }
 
-    /// Becomes the id. While the work is kept, the same key with the same function and argument adds nothing, also after a
-    /// failure. It has up to 255 letters, digits, `-`, `_` and `.`, and begins with a letter or digit.
+    /// Becomes the id. While the work is kept, the same key with the same function and argument adds and changes nothing, also
+    /// after a failure. It has up to 255 letters, digits, `-`, `_` and `.`, and begins with a letter or digit.
     pub fn key(mut self, key: impl Into<String>) -> Work {
         self.submit.name = key.into();
         self
@@ -119,19 +143,25 @@ impl Work {
 
     /// Calls the function `count` times, each with its [index](crate::CallContext::index).
     pub fn array(mut self, count: u32) -> Work {
-        self.submit.count = count;
+        (self.submit.count, self.submit.scheduling.gang) = (count, None);
         self
     }
 
     /// An array whose calls start at once or not at all. If one must start again, all do.
     pub fn gang(mut self, count: u32) -> Work {
-        self.submit.scheduling.gang = Some(Gang::default());
-        self.array(count)
+        (self.submit.count, self.submit.scheduling.gang) = (count, Some(Gang::default()));
+        self
     }
 
     /// How often a call starts again after an error, a panic or its time limit.
     pub fn retries(mut self, retries: u16) -> Work {
         self.submit.retries = retries;
+        self
+    }
+
+    /// The pause before the first retry; 1 s by default. It doubles with each further one, up to a minute.
+    pub fn retry_pause(mut self, pause: Duration) -> Work {
+        self.retry_pause = millis(pause);
         self
     }
 
@@ -141,7 +171,7 @@ impl Work {
         self
     }
 
-    /// An attempt that runs longer is stopped, and counts as failed.
+    /// An attempt that runs longer is stopped, and counts as failed, whatever it returns.
     pub fn time_limit(mut self, limit: Duration) -> Work {
         self.time_limit = Some(limit);
         self
@@ -159,22 +189,15 @@ impl Work {
         self
     }
 
-    /// Only in a pool of its team does the work use that team's quota.
-    pub(crate) fn or_in_pool_of_team(mut self, team_pools: &[(String, String)]) -> Work {
-        let own = team_pools.iter().find(|(team, _)| self.submit.scheduling.team.as_ref() == Some(team));
-        self.submit.pool = self.submit.pool.or_else(|| own.map(|(_, pool)| pool.clone()));
-        self
-    }
-
     /// Refuses work that this program could not run: that is a mistake far more often than a plan.
     pub(crate) fn into_command(
         self,
         functions: &FunctionTable,
     ) -> Result<(WorkId, ClientCommand), SchedulerError> {
-        let Work { function, argument, time_limit, need, submit, settings } = self;
+        let Work { function, argument, time_limit, retry_pause, need, submit, settings } = self;
         let bad = |reason| SchedulerError::Argument { function: function.clone(), reason };
         let argument = ByteBuf::from(argument.map_err(|error| bad(error.to_string()))?);
-        let call = WorkBody { function: function.clone(), argument, time_limit };
+        let call = WorkBody { function: function.clone(), argument, time_limit, retry_pause };
         let body = stored::write(&call);
         if body.len() > BODY_BYTES {
             let size = body.len();
@@ -183,7 +206,7 @@ impl Work {
             )));
         }
         functions.prepare(&call)?;
-        let digest = ContentId(*Digest::of(&body).as_bytes());
+        let digest = ContentId(*Digest::of(&stored::write(&(&call.function, &call.argument))).as_bytes());
         let submit = Submit { need: Need::Part(need), digest, body, ..submit };
         Ok((WorkId(submit.name.clone()), ClientCommand::SubmitJob(Box::new(Job::new(submit, settings)))))
     }

@@ -3,16 +3,18 @@
 use super::EmbeddedDriver;
 use crate::error::{SchedulerError, panic_text};
 use crate::function::{CallContext, CallReturn, PreparedCall};
-use crate::ledger::{self, PANICKED};
+use crate::ledger::{self, PANICKED, UNREADABLE};
 use crate::message::ReplicaMessage;
 use crate::millis;
 use crate::work::{WorkBody, WorkId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use tidegate_scheduler::ids::{Fence, RunId, Slot};
 use tidegate_scheduler::message::{End, Report};
+use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
+use tokio::time::Instant;
 
 struct RunningCall {
     slot: Slot,
@@ -28,10 +30,12 @@ struct RunningCall {
 pub(super) struct OwnCalls {
     pub(super) tasks: JoinSet<CallReturn>,
     pub(super) returned: Vec<Result<(Id, CallReturn), JoinError>>,
-    fences: HashMap<Id, Fence>,
+    pub(super) fences: HashMap<Id, Fence>,
     running: BTreeMap<Fence, RunningCall>,
     /// The number of the request with each report that the log does not have yet.
     reported: BTreeMap<Fence, u64>,
+    /// Retries in arrays, and when their pause ends.
+    pausing: BTreeMap<Fence, Millis>,
     /// Parked work that this process cannot read either.
     unreadable: BTreeSet<RunId>,
 }
@@ -46,12 +50,17 @@ impl OwnCalls {
     }
 }
 
+pub(super) fn is_array(run: &Run) -> bool {
+    run.elements.count() > 1 && run.gang().is_none()
+}
+
 impl EmbeddedDriver {
     pub(super) fn follow_attempts(&mut self) {
         let state = self.core.state();
         for (_, number) in self.calls.reported.extract_if(.., |fence, _| state.attempt(*fence).is_none()) {
             self.requests.withdraw(number);
         }
+        self.calls.pausing.retain(|fence, _| state.attempt(*fence).is_some());
         self.stop_calls();
         let (mut own, mut orphans) = (Vec::new(), Vec::new());
         for (fence, caller) in self.ledger.callers.values() {
@@ -66,8 +75,12 @@ impl EmbeddedDriver {
             }
         }
         for (fence, replica) in orphans {
-            let reason = format!("replica {replica} has stopped, or was silent for too long");
-            self.report(ledger::report(fence, End::System { reason }));
+            self.report(if self.ledger.given_back.contains(&fence) {
+                ledger::given_back(fence, format!("replica {replica} was shut down"))
+            } else {
+                let reason = format!("replica {replica} has stopped, or was silent for too long");
+                ledger::report(fence, End::System { reason })
+            });
         }
         for fence in own {
             self.start_call(fence);
@@ -108,14 +121,23 @@ impl EmbeddedDriver {
         if attempt.stopping.is_some() {
             return self.report(ledger::report(fence, End::Stopped));
         }
+        if self.calls.pausing.get(&fence).is_some_and(|until| self.now < *until) {
+            return None;
+        }
         let (body, call) = match self.prepare(given.slot.run)? {
             Ok(prepared) => prepared,
             Err(error) => {
                 tracing::warn!(work = given.run, %error, "work waits for a replica that can read it");
-                let reason = format!("it waits for a replica that can read it: {error}");
-                return self.report(ledger::unreadable(fence, reason));
+                return self.report(ledger::given_back(fence, format!("{UNREADABLE}: {error}")));
             }
         };
+        let pause = body.pause(attempt.tries.user);
+        if pause.0 > 0
+            && is_array(state.run(given.slot.run)?)
+            && self.calls.pausing.insert(fence, self.now.after(pause)).is_none()
+        {
+            return None;
+        }
         let (stop, stopped) = watch::channel(false);
         let context = CallContext {
             id: WorkId(given.run),
@@ -129,9 +151,13 @@ impl EmbeddedDriver {
             gpus: given.devices.iter().collect(),
             stop: stopped,
         };
+        let (began, limit) = (Instant::now(), body.time_limit);
+        let timed = move |returned| {
+            if limit.is_some_and(|limit| began.elapsed() > limit) { CallReturn::Late } else { returned }
+        };
         let task = match call {
-            PreparedCall::Async(call) => self.calls.tasks.spawn(call(context)),
-            PreparedCall::Blocking(call) => self.calls.tasks.spawn_blocking(|| call(context)),
+            PreparedCall::Async(call) => self.calls.tasks.spawn(async move { timed(call(context).await) }),
+            PreparedCall::Blocking(call) => self.calls.tasks.spawn_blocking(move || timed(call(context))),
         };
         let out_of_time = body.time_limit.map_or(Millis::NEVER, |limit| self.now.after(millis(limit)));
         self.calls.fences.insert(task.id(), fence);
@@ -154,6 +180,7 @@ impl EmbeddedDriver {
             let report = match (returned.map_err(JoinError::try_into_panic), call.stopping) {
                 (Ok((_, CallReturn::Value(artifacts))), _) => Report { artifacts, ..with(End::Succeeded) },
                 (_, Some((end, _))) => with(end),
+                (Ok((_, CallReturn::Late)), None) => with(End::TimedOut),
                 (Ok((_, CallReturn::Error(text))), None) => failed(1, text),
                 (Ok((_, CallReturn::Unstorable(reason))), None) => with(End::CannotStart { reason }),
                 (Err(Ok(panic)), None) => failed(PANICKED, panic_text(&*panic)),

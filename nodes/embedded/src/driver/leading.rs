@@ -1,27 +1,31 @@
 //! Handles the messages of replicas, this one included. The leader puts them into the log, and gives leases.
 
-use super::EmbeddedDriver;
+use super::calls::is_array;
+use super::{EmbeddedDriver, deadlocks, wall};
 use crate::ledger::{self, Incarnation, LedgerNote};
 use crate::message::ReplicaMessage;
 use std::collections::BTreeMap;
 use tidegate_scheduler::command::ClientCommand;
-use tidegate_scheduler::ids::{ClientToken, DEFAULT_WORKSPACE, NodeId, RunId};
-use tidegate_scheduler::message::{FromWorker, Report};
-use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::ids::{ClientToken, Fence, NodeId, RunId};
+use tidegate_scheduler::message::{End, FromWorker, Report, StopCause};
+use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::{Input, Outcome, Refusal};
 
 #[derive(Default)]
 pub(super) struct LeaderDuties {
     /// For each command in the core: the replica that waits for the answer, and its number for the request.
-    askers: BTreeMap<ClientToken, (u64, u64)>,
+    pub(super) askers: BTreeMap<ClientToken, (u64, u64)>,
     /// When each replica was heard last in this term.
     heard: BTreeMap<u64, Millis>,
+    /// What the calls of each replica waited for then.
+    waits: BTreeMap<u64, Vec<(Fence, RunId)>>,
 }
 
 impl LeaderDuties {
     /// A new leader trusts every replica for the full time.
     pub(super) fn forget_term(&mut self) {
         self.heard.clear();
+        self.waits.clear();
     }
 }
 
@@ -34,22 +38,34 @@ impl EmbeddedDriver {
                     self.extend_lease(sent);
                 }
             }
-            ReplicaMessage::Command { number, key, command } => {
+            ReplicaMessage::Deadlock(fence) => self.requests.end_waits_of(fence),
+            ReplicaMessage::Command { number, key, mut command, declares } => {
                 let token = ClientToken(self.requests.number());
                 self.leading.askers.insert(token, (from, number));
-                self.step(Input::Client { token, key, command });
+                declares.into_iter().for_each(|names| self.declare(names));
+                match self.admit(&mut command) {
+                    Ok(()) => self.step(Input::Client { token, key, command }),
+                    Err(refusal) => self.answer(token, Err(refusal)),
+                }
             }
             // Their senders repeat them.
             _ if !self.core.is_leading() => {}
-            ReplicaMessage::Ended { node, report } => {
-                let Some(attempt) = self.core.state().attempt(report.fence) else { return };
-                if ledger::why_unreadable(&report).is_some() {
-                    self.hold(attempt.slot.run, true);
+            ReplicaMessage::Ended { node, report } => self.attempt_ended(node, report),
+            ReplicaMessage::Alive { process, sent, former, waits } => {
+                if let Some(former) = former.filter(|former| self.ledger.roster.contains_key(former)) {
+                    self.note(LedgerNote::ShutDown(former));
                 }
-                self.log_report(node, report);
+                self.alive(process, sent);
+                self.leading.waits.insert(from, waits);
+                let all = self.leading.waits.values().flatten().copied();
+                // Only the waits of the sender are fresh. Another replica is told after its own heartbeat.
+                if let Some(fence) = deadlocks::youngest_stuck(self.core.state(), all)
+                    && self.leading.waits[&from].iter().any(|(own, _)| *own == fence)
+                {
+                    self.tell(from, ReplicaMessage::Deadlock(fence));
+                }
             }
-            ReplicaMessage::Alive { process, sent } => self.alive(process, sent),
-            ReplicaMessage::Leave(process) => self.note(LedgerNote::Left(process)),
+            ReplicaMessage::Leave(process) => self.note(LedgerNote::ShutDown(process)),
             ReplicaMessage::Adopt { run, by } => {
                 // In this order: if only the first is committed, the work is still parked, and is adopted again.
                 if self.ledger.parked.contains_key(&run) {
@@ -68,16 +84,55 @@ impl EmbeddedDriver {
         }
     }
 
-    /// Needs no answer: the message that has led here comes again until the log shows its effect.
+    fn attempt_ended(&mut self, node: NodeId, mut report: Box<Report>) {
+        let Some(attempt) = self.core.state().attempt(report.fence) else { return };
+        let run = attempt.slot.run;
+        if attempt.stopping == Some(StopCause::Canceled) {
+            // The core would take a result, but `cancel` has promised otherwise.
+            *report = ledger::report(report.fence, End::Stopped);
+        } else if ledger::why_unreadable(&report).is_some() {
+            self.hold(run, true);
+        } else if let Some(pause) = self.pause_after(&report) {
+            // In this order: if only the first is committed, a release follows that changes nothing.
+            let until = WallMicros(wall().0.saturating_add(pause.0.saturating_mul(1000)));
+            self.note(LedgerNote::Paused { run, until });
+            self.hold(run, true);
+        }
+        self.log_report(node, report);
+    }
+
+    /// For how long the work is held before its retry. A hold would stop a whole array, so its calls pause in their places.
+    fn pause_after(&self, report: &Report) -> Option<Millis> {
+        let state = self.core.state();
+        let attempt = state.attempt(report.fence).filter(|attempt| attempt.stopping.is_none())?;
+        let run = state.run(attempt.slot.run).filter(|run| !run.elements.is_held() && !is_array(run))?;
+        if !matches!(report.end, End::Exited { .. } | End::TimedOut) || attempt.tries.user >= run.retries {
+            return None;
+        }
+        let body = self.ledger.work(attempt.slot.run)?.body().ok()?;
+        Some(body.pause(attempt.tries.user + 1)).filter(|pause| pause.0 > 0)
+    }
+
+    pub(super) fn end_pauses(&mut self) {
+        let now = wall();
+        let over = self.ledger.paused.iter().filter(|(_, until)| **until <= now);
+        let over: Vec<RunId> = over.map(|(run, _)| *run).collect();
+        over.into_iter().for_each(|run| self.hold(run, false));
+    }
+
     fn hold(&mut self, run: RunId, held: bool) {
-        let Some(work) = self.ledger.work(run) else { return };
-        let command =
-            ClientCommand::Hold { workspace: DEFAULT_WORKSPACE.into(), run: work.id.0.clone(), held };
+        if let Some(work) = self.ledger.work(run) {
+            self.order(work.id.hold(held));
+        }
+    }
+
+    /// Needs no answer: what has led here comes again until the log shows its effect.
+    pub(super) fn order(&mut self, command: ClientCommand) {
         let token = ClientToken(self.requests.number());
         self.step(Input::Client { token, key: None, command });
     }
 
-    fn note(&mut self, note: LedgerNote) {
+    pub(super) fn note(&mut self, note: LedgerNote) {
         self.log_report(NodeId(0), Box::new(note.into_report()));
     }
 
@@ -102,9 +157,6 @@ impl EmbeddedDriver {
     }
 
     pub(super) fn drop_silent_replicas(&mut self) {
-        if !self.core.is_leading() {
-            return;
-        }
         let (now, lost_after, heard) = (self.now, self.lost_after, &mut self.leading.heard);
         let is_silent =
             |process: &Incarnation| heard.entry(process.replica).or_insert(now).after(lost_after) <= now;

@@ -6,6 +6,7 @@ use crate::pool::{AnySource, WantedNode};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::limits::agreed;
 use tidegate_scheduler::message::FromWorker;
@@ -67,6 +68,15 @@ impl EmbeddedDriver {
                 }
                 inbox.step(failed(source.lost_any(wanted).await));
             })),
+        }
+    }
+
+    /// The core sets a node aside on which calls fail. A share of the program cannot be their cause, and the limit would shrink.
+    pub(super) fn keep_in_use(&mut self, node: NodeId) {
+        if self.core.state().set_aside_until(node).is_some()
+            && matches!(self.origin(node), Some((_, NodeOrigin::Program)))
+        {
+            self.order(ClientCommand::ResumeNode { node });
         }
     }
 

@@ -1,16 +1,18 @@
 //! What this replica waits for: answers of the leader, confirmed reads, and the ends of work.
 
-use super::{EmbeddedDriver, FIRST_VERSION};
+use super::admission::no_room;
+use super::{EmbeddedDriver, FIRST_VERSION, TICK};
 use crate::error::SchedulerError;
-use crate::ledger::ElementResult;
+use crate::ledger::{BuilderNames, ElementResult};
 use crate::message::{ReplicaMessage, Responder};
 use crate::random;
 use crate::work::WorkId;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::command::ClientCommand;
-use tidegate_scheduler::ids::{ClientToken, DEFAULT_WORKSPACE, RequestKey, RunId};
+use tidegate_scheduler::ids::{ClientToken, DEFAULT_WORKSPACE, Fence, RequestKey, RunId};
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Input, Outcome, Refusal};
+use tokio::task::Id;
 
 /// How long a request waits for a majority. A scheduler without peers waits for its disk, however slow that is.
 const PATIENCE: Millis = Millis::seconds(30);
@@ -22,7 +24,8 @@ const FAILED_NODES: u32 = 3;
 /// Gets the driver once it has all that was committed before the call, or an error.
 pub(crate) type DriverRead = Box<dyn FnOnce(Result<&mut EmbeddedDriver, SchedulerError>) + Send>;
 
-type Waiter = Responder<Vec<ElementResult>>;
+/// With the call that waits, if it is one of this scheduler.
+type Waiter = (Responder<Vec<ElementResult>>, Option<Fence>);
 
 /// A message that is repeated until it is answered or withdrawn.
 struct LeaderRequest {
@@ -35,7 +38,7 @@ pub(super) struct OpenRequests {
     /// It begins anywhere, so that an answer to an earlier process fits no request.
     last_number: u64,
     to_leader: BTreeMap<u64, LeaderRequest>,
-    /// The commands for the builder's pools and quota. All others wait for them.
+    /// The commands for the builder's pools and quota. All other commands wait for them.
     setup: BTreeSet<u64>,
     /// The leader and the term to which requests were sent last.
     route: Option<(u64, u64)>,
@@ -62,6 +65,21 @@ impl OpenRequests {
 
     pub(super) fn withdraw(&mut self, number: u64) {
         self.to_leader.remove(&number);
+    }
+
+    pub(super) fn waits_of_calls(&self) -> Vec<(Fence, RunId)> {
+        let all =
+            self.waiters.iter().flat_map(|(run, (_, all))| all.iter().map(move |waiter| (*run, waiter)));
+        all.filter_map(|(run, (responder, call))| Some((call.filter(|_| !responder.is_closed())?, run)))
+            .collect()
+    }
+
+    pub(super) fn end_waits_of(&mut self, fence: Fence) {
+        for (id, waiters) in self.waiters.values_mut() {
+            for (responder, _) in waiters.extract_if(.., |(_, call)| *call == Some(fence)) {
+                drop(responder.send(Err(SchedulerError::Deadlock(id.clone()))));
+            }
+        }
     }
 }
 
@@ -93,17 +111,26 @@ impl EmbeddedDriver {
         if self.links.is_some() { self.now.after(PATIENCE) } else { Millis::NEVER }
     }
 
-    /// Without a responder the command is one of the builder, and its refusal stops the scheduler.
-    pub(crate) fn command(&mut self, command: ClientCommand, responder: Option<Responder<Outcome>>) {
-        let number = self.requests.number();
-        if responder.is_none() {
+    /// Applies the builder's pools and quota. A refusal stops the scheduler.
+    pub(crate) fn set_up(&mut self, commands: Vec<ClientCommand>, names: BuilderNames) {
+        let mut declares = Some(names);
+        for command in commands {
+            let (number, declares) = (self.requests.number(), declares.take());
             self.requests.setup.insert(number);
+            self.request(number, ReplicaMessage::Command { number, key: None, command, declares }, None);
         }
+    }
+
+    pub(crate) fn command(&mut self, command: ClientCommand, responder: Responder<Outcome>) {
+        let number = self.requests.number();
         // A submission has its name as key, for as long as the work is kept.
         let key = || RequestKey(((u128::from(random()) << 64) | u128::from(number)).to_be_bytes());
-        let message =
-            ReplicaMessage::Command { number, key: command.submission().is_none().then(key), command };
-        self.request(number, message, responder);
+        let key = command.submission().is_none().then(key);
+        self.request(
+            number,
+            ReplicaMessage::Command { number, key, command, declares: None },
+            Some(responder),
+        );
     }
 
     pub(super) fn request(
@@ -120,7 +147,8 @@ impl EmbeddedDriver {
     fn send_request(&mut self, number: u64) {
         let Some(leader) = self.leader() else { return };
         let is_next = self.requests.setup.is_empty() || self.requests.setup.contains(&number);
-        let Some(request) = self.requests.to_leader.get(&number).filter(|_| is_next) else { return };
+        let may_go = |request: &&LeaderRequest| is_next || request.responder.is_none();
+        let Some(request) = self.requests.to_leader.get(&number).filter(may_go) else { return };
         let is_sent = self.tell(leader, request.message.clone());
         if let Some(request) = self.requests.to_leader.get_mut(&number).filter(|_| is_sent) {
             let is_own = leader == self.process.replica;
@@ -151,7 +179,10 @@ impl EmbeddedDriver {
     }
 
     pub(super) fn answered(&mut self, number: u64, result: Result<Outcome, Refusal>) {
-        if matches!(result, Err(Refusal::NotLeader | Refusal::Uncertain)) {
+        // The builder names a pool again that an earlier start has dropped. It is made anew once its nodes are gone.
+        let is_early =
+            matches!(result, Err(Refusal::PoolDeleting(_))) && self.requests.setup.contains(&number);
+        if is_early || matches!(result, Err(Refusal::NotLeader | Refusal::Uncertain)) {
             if let Some(request) = self.requests.to_leader.get_mut(&number) {
                 request.repeat_at = self.now;
             }
@@ -185,14 +216,19 @@ impl EmbeddedDriver {
         found.map(|(run, _)| run).ok_or_else(|| SchedulerError::UnknownWork(id.clone()))
     }
 
-    pub(crate) fn wait(&mut self, id: WorkId, responder: Responder<Vec<ElementResult>>) {
+    pub(crate) fn wait(&mut self, id: WorkId, task: Option<Id>, responder: Responder<Vec<ElementResult>>) {
         if let Ok(run) = self.find(&id) {
-            self.requests.waiters.entry(run).or_insert((id, Vec::new())).1.push(responder);
+            let call = task.and_then(|task| self.calls.fences.get(&task)).copied();
+            if call.is_some() {
+                // The leader looks for deadlocks at a heartbeat.
+                self.next_alive = self.next_alive.min(self.now.after(TICK));
+            }
+            self.requests.waiters.entry(run).or_insert((id, Vec::new())).1.push((responder, call));
             return self.answer_waiters(run);
         }
         // This replica may only be behind.
         self.read(Box::new(move |driver| match driver.and_then(|driver| driver.find(&id).map(|_| driver)) {
-            Ok(driver) => driver.wait(id, responder),
+            Ok(driver) => driver.wait(id, task, responder),
             Err(error) => drop(responder.send(Err(error))),
         }));
     }
@@ -206,30 +242,32 @@ impl EmbeddedDriver {
         if let Some(answer) = answer
             && let Some((_, responders)) = self.requests.waiters.remove(&run)
         {
-            responders.into_iter().for_each(|responder| drop(responder.send(answer.clone())));
+            responders.into_iter().for_each(|(responder, _)| drop(responder.send(answer.clone())));
         }
+    }
+
+    /// Why the work cannot start, if limit or quota have shrunk since its submission.
+    pub(crate) fn never_starts(&self, run: RunId) -> Option<String> {
+        let state = self.core.state();
+        let run = state.run(run).filter(|run| run.startable() > 0)?;
+        no_room(state, run.pool, run.need, run.demand().members, &BTreeMap::new())
     }
 
     fn lack_of_nodes(&self, run: RunId, id: &WorkId) -> Option<SchedulerError> {
         let state = self.core.state();
-        let run = state.run(run).filter(|run| run.startable() > 0)?;
-        let (pool, members) = (state.pool(run.pool)?, run.demand().members);
-        let (size, most) = (pool.capacity(), pool.settings.max_instances);
-        let has_node = || state.nodes().any(|(_, node)| node.pool == run.pool && node.is_up());
-        let reason = if size.times(&run.need.on(size)).saturating_mul(most.into()) < members.into() {
-            format!("its limit of {most} nodes is too low for {members} of these calls at once")
-        } else if pool.boot_failures >= FAILED_NODES && !has_node() {
-            pool.last_failure.clone()?
-        } else {
-            return None;
-        };
+        let own = state.run(run).filter(|run| run.startable() > 0)?.pool;
+        let pool = state.pool(own)?;
+        let has_node = || state.nodes().any(|(_, node)| node.pool == own && node.is_up());
+        let failure =
+            pool.last_failure.as_ref().filter(|_| pool.boot_failures >= FAILED_NODES && !has_node());
+        let reason = self.never_starts(run).or_else(|| failure.cloned())?;
         Some(SchedulerError::NoNode { id: id.clone(), pool: pool.settings.name.clone(), reason })
     }
 
     /// Finds what no event announces: waits that were given up, pools without nodes, and ends inside a snapshot.
     pub(super) fn check_waiters(&mut self) {
         self.requests.waiters.retain(|_, (_, responders)| {
-            responders.retain(|responder| !responder.is_closed());
+            responders.retain(|(responder, _)| !responder.is_closed());
             !responders.is_empty()
         });
         let runs: Vec<RunId> = self.requests.waiters.keys().copied().collect();

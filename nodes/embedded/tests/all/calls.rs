@@ -19,8 +19,12 @@ async fn errors_panics_and_time_limits_are_retried_and_reach_the_caller() -> Tes
         .blocking_function("large", |size: usize, _| Ok("x".repeat(size)))
         .start()
         .await?;
-    assert_eq!(run::<u32>(&scheduler, Work::new("fails", 3).retries(2)).await?, 3);
-    let id = scheduler.submit(Work::new("fails", 3).retries(1)).await?;
+    assert_eq!(
+        run::<u32>(&scheduler, Work::new("fails", 3).retries(2).retry_pause(Duration::from_millis(1)))
+            .await?,
+        3
+    );
+    let id = scheduler.submit(Work::new("fails", 3).retries(1).retry_pause(Duration::ZERO)).await?;
     assert_eq!(failure(&scheduler, &id).await, WorkFailure::Error("attempt 2".into()));
     let id = scheduler.submit(Work::new("panics", [0; 0])).await?;
     assert_eq!(failure(&scheduler, &id).await, WorkFailure::Panicked("no first".into()));
@@ -34,14 +38,21 @@ async fn errors_panics_and_time_limits_are_retried_and_reach_the_caller() -> Tes
 async fn mistakes_are_refused_with_what_to_do() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).start().await?;
     assert_error(scheduler.submit(Work::new("ecoh", 1)).await, "no function `ecoh`");
-    assert_error(scheduler.submit(Work::new("echo", "one")).await, "cannot take the argument");
+    assert_error(
+        scheduler.submit(Work::new("echo", "one")).await,
+        "cannot take the argument: it is no `u64`",
+    );
     assert_error(scheduler.submit(Work::new("echo", "x".repeat(70_000))).await, "pass its address");
     assert_error(scheduler.submit(echo(1).gpus(1)).await, "needs 1 GPU");
     assert_error(scheduler.submit(echo(1).pool("other")).await, "add one with `pool`");
     assert_error(scheduler.wait::<u64>(&"nothing".into()).await, "there is no work nothing");
     assert_error(run::<String>(&scheduler, echo(1)).await, "String");
     assert_error(run::<u64>(&scheduler, echo(1).array(2)).await, "wait_all");
-    assert_error(run::<u64>(&scheduler, echo(1).gang(1000)).await, "too low for 1000 of these calls");
+    assert_error(scheduler.submit(echo(1).array(0)).await, "0 calls");
+    assert_error(scheduler.submit(echo(1).key("a/b")).await, "not a usable key");
+    assert_error(scheduler.submit(echo(1).after(&"nothing".into())).await, "there is no work nothing");
+    assert_error(scheduler.retry(&scheduler.submit(echo(1)).await?).await, "no call of work");
+    assert_error(scheduler.replace_replica(9).await, "no replica 9");
     assert_error(with_functions(with_functions(Scheduler::in_memory())).start().await, "twice");
     assert_error(Scheduler::in_memory().quota("a b", Default::default()).start().await, "not a usable team");
     scheduler.shutdown().await?;
@@ -76,10 +87,7 @@ async fn held_work_waits_for_its_release_and_a_key_adds_it_once() -> Tested {
 
 #[tokio::test]
 async fn a_key_that_has_ended_is_never_skipped_in_silence_and_can_run_again() -> Tested {
-    let second = |(): (), call: CallContext| async move {
-        if call.attempt == 1 { Err("first".into()) } else { Ok(call.attempt) }
-    };
-    let scheduler = with_functions(Scheduler::in_memory()).function("second", second).start().await?;
+    let scheduler = with_functions(Scheduler::in_memory()).start().await?;
     let invoice = || scheduler.submit(echo(7).key("invoice").held());
     let id = invoice().await?;
     scheduler.cancel(&id).await?;
@@ -90,7 +98,7 @@ async fn a_key_that_has_ended_is_never_skipped_in_silence_and_can_run_again() ->
     assert!(scheduler.release(&id).await?);
     assert_eq!(scheduler.wait::<u64>(&id).await?, 7);
 
-    let id = scheduler.submit(Work::new("second", ())).await?;
+    let id = scheduler.submit(Work::new("first-fails", ())).await?;
     assert_eq!(failure(&scheduler, &id).await, WorkFailure::Error("first".into()));
     scheduler.retry(&id).await?;
     assert_eq!(scheduler.wait::<u32>(&id).await?, 2);
@@ -105,7 +113,7 @@ async fn work_is_cancelled_only_when_its_function_has_ended() -> Tested {
         shared.0.notify_one();
         tokio::runtime::Handle::current().block_on(call.stopping());
         shared.1.store(call.is_stopping(), Ordering::SeqCst);
-        Err::<(), _>("stopped".into())
+        Ok(7)
     };
     let scheduler =
         with_functions(Scheduler::in_memory()).blocking_function("blocks", blocks).limit(2).start().await?;
@@ -114,10 +122,14 @@ async fn work_is_cancelled_only_when_its_function_has_ended() -> Tested {
     let dependent = scheduler.submit(echo(1).after(&running)).await?;
     started.notified().await;
     assert!(scheduler.cancel(&blocking).await? && scheduler.cancel(&running).await?);
-    for id in [blocking, running, dependent] {
-        assert_eq!(failure(&scheduler, &id).await, WorkFailure::Canceled);
+    for id in [&blocking, &running] {
+        assert_eq!(failure(&scheduler, id).await, WorkFailure::Canceled);
         assert!(has_ended.load(Ordering::SeqCst));
     }
+    assert_error(scheduler.submit(echo(1).after(&running)).await, "`retry` that first");
+    assert_eq!(failure(&scheduler, &dependent).await, WorkFailure::Dependency(running));
+    let late = scheduler.submit(Work::new("blocks", ()).time_limit(Duration::from_millis(1))).await?;
+    assert_eq!(failure(&scheduler, &late).await, WorkFailure::TimedOut);
     Ok(())
 }
 
@@ -135,6 +147,12 @@ async fn an_array_has_errors_in_place_and_a_gang_starts_again_as_a_whole() -> Te
                 if (call.index, call.attempt) == (1, 1) { Err("once".into()) } else { Ok(call.attempt) }
             }
         })
+        .function("one-fails", |(): (), call: CallContext| async move {
+            if call.index == 0 {
+                std::future::pending::<()>().await;
+            }
+            Err::<(), _>("no".into())
+        })
         .limit(3)
         .start()
         .await?;
@@ -142,8 +160,23 @@ async fn an_array_has_errors_in_place_and_a_gang_starts_again_as_a_whole() -> Te
         let id = scheduler.submit(work).await?;
         Ok(scheduler.wait_all(&id).await?.into_iter().map(Result::ok).collect())
     };
-    assert_eq!(values(Work::new("meets", ()).gang(3).retries(1)).await?, [Some(2); 3]);
+    assert_eq!(
+        values(Work::new("meets", ()).gang(3).retries(1).retry_pause(Duration::from_millis(1))).await?,
+        [Some(2); 3]
+    );
     assert_eq!(values(Work::new("even", ()).array(4)).await?, [Some(0), None, Some(2), None]);
+    assert_eq!(values(Work::new("even", ()).gang(2).array(5)).await?.len(), 5, "the later word counts");
+
+    let id = scheduler.submit(Work::new("one-fails", ()).key("pair").gang(2)).await?;
+    let errors =
+        scheduler.wait_all::<()>(&id).await?.into_iter().map(|result| result.unwrap_err().to_string());
+    assert_eq!(
+        errors.collect::<Vec<_>>(),
+        [
+            "call 0 of work pair was stopped, because call 1 of its gang has failed",
+            "call 1 of work pair failed: no"
+        ]
+    );
     Ok(())
 }
 

@@ -2,7 +2,7 @@ use crate::support::*;
 use std::time::Duration;
 use tidegate_disk::{DataFolder, DurableLog, LogOptions};
 use tidegate_embedded::tidegate_scheduler::consensus::{EntryKind, HardState, LogEntry, Persist};
-use tidegate_embedded::{Scheduler, Work};
+use tidegate_embedded::{Scheduler, Work, WorkPool};
 
 #[tokio::test]
 async fn work_results_and_keys_survive_restarts_and_snapshots_stay_bounded() -> Tested {
@@ -25,6 +25,40 @@ async fn work_results_and_keys_survive_restarts_and_snapshots_stay_bounded() -> 
     assert_eq!(scheduler.wait::<u32>(&interrupted).await?, 2);
     scheduler.release(&held).await?;
     assert_eq!(scheduler.wait::<u64>(&held).await?, 1000);
+    Ok(())
+}
+
+#[tokio::test]
+async fn shutdowns_use_up_no_tries() -> Tested {
+    let folder = tempfile::tempdir()?;
+    for start in 0..3 {
+        let scheduler = with_functions(Scheduler::at(folder.path())).limit(3).start().await?;
+        scheduler.submit(Work::new("hangs", ()).key("long")).await?;
+        scheduler.submit(Work::new("hangs", ()).key("gang").gang(2)).await?;
+        until_interrupted_for_free(&scheduler, 3, start).await;
+        scheduler.shutdown().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn pools_and_quota_that_the_builder_has_dropped_go_once_their_work_has_ended() -> Tested {
+    let folder = tempfile::tempdir()?;
+    let builder = || with_functions(Scheduler::at(folder.path()));
+    let scheduler = builder().limit(1).total_vcpu(1).start().await?;
+    scheduler.apply_pool(WorkPool::new("added", 1)).await?;
+    let earlier = scheduler.submit(echo(1).held()).await?;
+    scheduler.shutdown().await?;
+
+    let scheduler = builder().pool(WorkPool::new("new", 2).team("a")).start().await?;
+    assert_error(scheduler.submit(echo(2).pool("default")).await, "there is no pool default");
+    assert_error(scheduler.submit(echo(2).gang(2)).await, "of pool added");
+    scheduler.wait_all::<u64>(&scheduler.submit(echo(2).team("a").gang(2)).await?).await?;
+    scheduler.release(&earlier).await?;
+    assert_eq!(scheduler.wait::<u64>(&earlier).await?, 1);
+    until(async || scheduler.state().await.is_ok_and(|state| state.pools().count() == 2)).await;
+    scheduler.shutdown().await?;
+    assert_eq!(run::<u64>(&builder().limit(1).start().await?, echo(3).pool("default")).await?, 3);
     Ok(())
 }
 

@@ -4,5 +4,7 @@ mod calls;
 mod examples;
 mod folders;
 mod replicas;
+mod retries;
 mod sharing;
 mod support;
+mod waiting;

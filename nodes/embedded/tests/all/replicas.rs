@@ -1,4 +1,5 @@
 use crate::support::*;
+use crate::waiting::nesting;
 use std::time::Duration;
 use tempfile::TempDir;
 use tidegate_embedded::{BoxError, CallContext, ReplicaSet, Scheduler, SchedulerBuilder, Work, WorkEvent};
@@ -39,7 +40,11 @@ async fn all_replicas_return_on_new_ports_and_a_late_one_gets_results_by_a_snaps
         one.submit(echo(number).key(format!("n{number}"))).await?;
         assert_eq!(two.wait::<u64>(&format!("n{number}").into()).await?, number);
     }
-    tokio::try_join!(one.shutdown(), two.shutdown())?;
+    // Each replica has one of the calls, and the second finds no majority for its farewell.
+    one.submit(Work::new("hangs", ()).array(2)).await?;
+    until_interrupted_for_free(&two, 2, 0).await;
+    one.shutdown().await?;
+    two.shutdown().await?;
 
     folders.port += 3;
     let three = folders.start(3).await?;
@@ -47,6 +52,7 @@ async fn all_replicas_return_on_new_ports_and_a_late_one_gets_results_by_a_snaps
     let _others = (folders.start(1).await?, folders.start(2).await?);
     assert_eq!(three.wait::<u64>(&"n0".into()).await?, 0);
     assert_eq!(events.next().await, Some(WorkEvent::Missed));
+    until_interrupted_for_free(&three, 2, 1).await;
     three.release(&held).await?;
     assert_eq!(three.wait::<u64>(&held).await?, 1000);
     assert!(
@@ -110,6 +116,15 @@ async fn work_finds_the_one_replica_that_knows_its_function() -> Tested {
 }
 
 #[tokio::test]
+async fn a_deadlock_over_several_replicas_ends_with_an_error() -> Tested {
+    let folders = ThreeFolders::new(19_080)?;
+    let (one, _two) = (nesting(folders.replica(1)).await?, nesting(folders.replica(2)).await?);
+    assert_eq!(run::<u32>(&one, Work::new("nests", (2, "default"))).await?, 2);
+    assert_error(run::<u32>(&one, Work::new("nests", (3, "default"))).await, "can never end");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_replica_that_has_lost_its_folder_is_refused_and_can_be_replaced() -> Tested {
     let folders = ThreeFolders::new(19_030)?;
     let (one, three) = (folders.start(1).await?, folders.start(3).await?);
@@ -138,6 +153,7 @@ async fn wrong_settings_of_replicas_are_refused() -> Tested {
     let with = |peers| folders.replica(1).with_peers(peers).start();
     assert_error(with(ReplicaSet::new(1, addresses(19_040), "password")).await, "openssl rand");
     assert_error(with(ReplicaSet::new(1, ["localhost"], SECRET)).await, "host:port");
+    assert_error(with(ReplicaSet::new(1, vec![addresses(19_040).remove(0); 3], SECRET)).await, "twice");
     assert_error(with(folders.peers(4)).await, "only 3 addresses");
     assert_error(Scheduler::in_memory().with_peers(folders.peers(1)).start().await, "Scheduler::at");
     folders.start(1).await?.shutdown().await?;

@@ -6,9 +6,15 @@ use tidegate_embedded::{
 
 pub(crate) type Tested = Result<(), BoxError>;
 
-/// Registers `echo`, and `first-hangs`, which returns the number of any later attempt.
+/// Registers `echo` and `hangs`. `first-hangs` and `first-fails` return the number of any later attempt.
 pub(crate) fn with_functions(builder: SchedulerBuilder) -> SchedulerBuilder {
-    builder.function("echo", |number: u64, _| async move { Ok(number) }).function("first-hangs", first_hangs)
+    builder
+        .function("echo", |number: u64, _| async move { Ok(number) })
+        .function("hangs", |(): (), _| std::future::pending::<Result<(), BoxError>>())
+        .function("first-hangs", first_hangs)
+        .function("first-fails", |(): (), call: CallContext| async move {
+            if (call.index, call.attempt) == (0, 1) { Err("first".into()) } else { Ok(call.attempt) }
+        })
 }
 
 async fn first_hangs((): (), call: CallContext) -> Result<u32, BoxError> {
@@ -62,7 +68,21 @@ pub(crate) async fn until(mut holds: impl AsyncFnMut() -> bool) {
 }
 
 pub(crate) async fn until_explained(scheduler: &Scheduler, id: &WorkId, part: &str) {
-    until(async || scheduler.explain(id).await.is_ok_and(|why| why.to_string().contains(part))).await;
+    let has_part = |why: String| {
+        assert_own_words(&why);
+        why.contains(part)
+    };
+    until(async || scheduler.explain(id).await.is_ok_and(|why| has_part(why.to_string()))).await;
+}
+
+/// Waits until `calls` run that were interrupted at least `times` times, and asserts that none has lost a try.
+pub(crate) async fn until_interrupted_for_free(scheduler: &Scheduler, calls: usize, times: u32) {
+    until(async || {
+        let state = scheduler.state().await.expect("the scheduler runs");
+        assert!(state.attempts().all(|(_, attempt)| attempt.tries.system == 0), "a try is used up");
+        state.attempts().filter(|(_, attempt)| attempt.tries.earlier >= times).count() == calls
+    })
+    .await;
 }
 
 /// Three addresses from `port` on. Each test process has a loopback address of its own, so ports stay free over a restart.
@@ -76,5 +96,22 @@ pub(crate) const SECRET: &str = "0123456789abcdef0123456789abcdef";
 #[track_caller]
 pub(crate) fn assert_error<T: std::fmt::Debug>(result: Result<T, SchedulerError>, part: &str) {
     let text = result.expect_err(part).to_string();
-    assert!(text.contains(part) && !text.contains("tidegate "), "{text}");
+    assert!(text.contains(part), "{text}");
+    assert_own_words(&text);
+}
+
+#[track_caller]
+fn assert_own_words(text: &str) {
+    let of_server = [
+        "tidegate ",
+        "the run ",
+        "run name",
+        "job",
+        "workspace",
+        "element",
+        "instances",
+        "controller",
+        "marker",
+    ];
+    assert!(!text.starts_with("run ") && !of_server.iter().any(|word| text.contains(word)), "{text}");
 }

@@ -1,0 +1,39 @@
+//! Finds calls that wait for work which cannot run before they have ended.
+
+use super::admission::no_room;
+use std::collections::BTreeMap;
+use tidegate_scheduler::State;
+use tidegate_scheduler::ids::{Fence, NodeId, RunId};
+use tidegate_scheduler::resources::Resources;
+
+/// The call that has done least, of those whose waits can never end.
+pub(super) fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>) -> Option<Fence> {
+    let mut stuck: BTreeMap<Fence, Vec<RunId>> = BTreeMap::new();
+    for (fence, run) in
+        waits.filter(|(fence, _)| state.attempt(*fence).is_some_and(|it| it.stopping.is_none()))
+    {
+        stuck.entry(fence).or_default().push(run);
+    }
+    // Each call that is not stuck will free its place, which may help further ones.
+    loop {
+        let mut kept: BTreeMap<NodeId, Resources> = BTreeMap::new();
+        for attempt in stuck.keys().filter_map(|fence| state.attempt(*fence)) {
+            let used = kept.entry(attempt.node).or_default();
+            *used = used.plus(&attempt.resources);
+        }
+        let mut has_room = BTreeMap::new();
+        let mut goes_on = |id: &RunId| {
+            let Some(run) = state.run(*id).filter(|run| run.ended.is_none()) else { return true };
+            let asked = (run.pool, run.need, run.demand().members);
+            let fits = || no_room(state, asked.0, asked.1, asked.2, &kept).is_none();
+            run.elements.placed().any(|(_, fence)| !stuck.contains_key(&fence))
+                || (run.elements.counts().waiting > 0 && *has_room.entry(asked).or_insert_with(fits))
+        };
+        let free = stuck.iter().filter(|(_, runs)| runs.iter().any(&mut goes_on));
+        let free: Vec<Fence> = free.map(|(fence, _)| *fence).collect();
+        if free.is_empty() {
+            return stuck.into_keys().next_back();
+        }
+        free.iter().for_each(|fence| drop(stuck.remove(fence)));
+    }
+}
