@@ -181,6 +181,8 @@ pub enum What {
         node: NodeId,
         report: Box<Report>,
     },
+    /// The content of a [`ClientCommand::Track`](crate::command::ClientCommand::Track).
+    Tracked(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// What happened to a node.

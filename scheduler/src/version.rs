@@ -91,6 +91,8 @@ pub const UNEQUAL_MACHINES: u32 = 3;
 pub const DRAIN_DEADLINES: u32 = 3;
 /// From this version on an attempt that an unhealthy machine has not started uses up no try.
 pub const REFUSED_STARTS: u32 = 3;
+/// From this version on the log carries metrics, parameters and tags to history.
+pub const TRACKING: u32 = 3;
 
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;

@@ -48,6 +48,7 @@ pub(crate) struct ControllerInner {
     /// Keeps other processes out of the data folder while this controller may write to it.
     pub(crate) lock: DataFolder,
     pub(crate) questions: LeaderQuestions,
+    pub(crate) tracking: std::sync::Mutex<crate::tracking::TrackingQueue>,
 }
 
 /// Why this controller cannot answer from its run history now. Another one may.
@@ -90,6 +91,7 @@ impl Controller {
             endpoint,
             lock,
             questions: LeaderQuestions::default(),
+            tracking: Default::default(),
         };
         Controller(Arc::new(inner))
     }

@@ -35,6 +35,7 @@ mod rentals;
 mod replicate;
 mod start;
 mod stop_signals;
+mod tracking;
 mod transfer_error;
 mod trust;
 mod vitals;
@@ -69,6 +70,7 @@ pub use stop_signals::{FatalSignal, RemovalSignal};
 pub use tidegate_provider::{
     InvalidSettings, LocalSettings, MachineSettings, ProviderSettings, RentedSettings,
 };
+pub use tracking::TrackError;
 pub use transfer_error::{BlobError, TransferError};
 pub use trust::bundle::{BundleError, JoinBundle, found};
 pub use trust::bundle_file::BundleFile;

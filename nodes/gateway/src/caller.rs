@@ -5,6 +5,7 @@ use actix_web::dev::Payload;
 use actix_web::{FromRequest, HttpMessage, HttpRequest};
 use std::future::{Ready, ready};
 use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::ids::Fence;
 
 /// The user who sent the current request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +21,16 @@ impl Caller {
     /// The caller as another controller reads it. Names of users have no space.
     pub(crate) fn text(&self) -> String {
         format!("{} {}", self.0.user, self.0.from)
+    }
+
+    /// The owner of a run, for a request with the token of this attempt. An address never has this form.
+    pub(crate) fn of_attempt(owner: &str, fence: Fence) -> Caller {
+        Caller(Requester { user: owner.to_owned(), from: format!("attempt {}", fence.0) })
+    }
+
+    /// The attempt whose token was used, if one's was.
+    pub(crate) fn attempt(&self) -> Option<Fence> {
+        self.0.from.strip_prefix("attempt ")?.parse().ok().map(Fence)
     }
 
     pub(crate) fn user(&self) -> &str {
@@ -50,5 +61,7 @@ mod tests {
         let caller = Caller(Requester { user: "ann".into(), from: "2001:db8::7".into() });
         assert_eq!(Caller::read(&caller.text()), Some(caller));
         assert_eq!(Caller::read("ann"), None);
+        let attempt = Caller::read(&Caller::of_attempt("ann", Fence(7)).text()).unwrap();
+        assert_eq!((attempt.user(), attempt.attempt()), ("ann", Some(Fence(7))));
     }
 }

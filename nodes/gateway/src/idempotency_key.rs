@@ -22,7 +22,7 @@ pub(crate) const DESCRIPTION: &str = "A unique key of 1 to 255 visible ASCII cha
 /// Describes the key of requests that need none.
 pub(crate) const IGNORED: &str = "Accepted and ignored: the request does the same when it is sent again";
 /// Paths of requests that do the same when they are sent again. They ignore the key.
-pub(crate) const IGNORED_BY: [&str; 16] = [
+pub(crate) const IGNORED_BY: [&str; 18] = [
     "/api/v1/providers/{name}/delete-vms",
     "/api/v1/authority/end-renewal",
     "/api/v1/authority/renew",
@@ -35,6 +35,8 @@ pub(crate) const IGNORED_BY: [&str; 16] = [
     "/api/v1/folders",
     "/api/v1/resume",
     "/api/v1/take-over",
+    "/api/v1/tracked-runs/{name}",
+    "/api/v1/tracked-runs/{name}/move",
     "/api/v1/users/{name}/limit",
     "/api/v1/users/{name}/role",
     "/api/v1/users/{name}/unix-user",

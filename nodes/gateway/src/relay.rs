@@ -38,6 +38,10 @@ const LOCAL_PATHS: [&str; 6] =
 
 /// Answers a client's request.
 pub(crate) async fn relay(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
+    routes::mlflow::answer_to(request.path(), relay_plainly(request.clone(), body, app).await)
+}
+
+async fn relay_plainly(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
     let Some(local) = request.app_data::<LocalRoutes>().cloned() else {
         return internal("the gateway was started without its routes").error_response();
     };

@@ -6,6 +6,7 @@ mod access;
 mod assets;
 pub(crate) mod cluster;
 mod content;
+pub(crate) mod mlflow;
 pub(crate) mod parameters;
 pub(crate) mod pools;
 pub(crate) mod runs;
@@ -23,7 +24,7 @@ use content::{blobs, folders};
 use pools::{costs, nodes, providers, quotas, sizes};
 use runs::{
     batch, change, control, dry_run, elements, exec, explain, keep, list, logs, outputs, show, submit, top,
-    wait,
+    tracked, wait,
 };
 use std::sync::LazyLock;
 use table::Route;
@@ -56,11 +57,12 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     Anywhere(Owner) => [users::create, users::set_role, users::delete],
     InWorkspace(Reader) => [
         show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
-        outputs::file, pools::show, secrets::list, webhooks::status,
+        outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
         control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run,
+        tracked::move_run, tracked::delete,
     ],
     InWorkspace(Operator) => [
         pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,
@@ -75,7 +77,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         users::set_limit, users::set_unix_user, controllers::invite, controllers::remove, controllers::lead,
         ca::renew, ca::end_renewal, providers::delete_vms, backup::create, backup::take_over, configuration::put,
     ];
-    ..assets::routes()
+    ..assets::routes().chain(mlflow::routes())
 };
 
 /// The OpenAPI document for all routes.

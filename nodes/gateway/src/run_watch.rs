@@ -82,6 +82,7 @@ fn concerns(what: &What, wanted: RunId) -> bool {
         | What::WorkspaceSet { .. }
         | What::QuotaSet { .. }
         | What::ReportedLate { .. }
+        | What::Tracked(_)
         | What::Node { .. } => false,
     }
 }

@@ -210,7 +210,8 @@ async fn guard_request<B: MessageBody + 'static>(
         }
         Err(problem) => {
             abandon(request.take_payload());
-            request.into_response(problem.error_response()).map_into_right_body()
+            let response = routes::mlflow::answer_to(request.path(), problem.error_response());
+            request.into_response(response).map_into_right_body()
         }
     };
     crate::other_controllers::tell(&mut response).await;

@@ -25,6 +25,7 @@ mod schema;
 
 #[cfg(test)]
 mod tests;
+pub mod tracking;
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -108,6 +109,7 @@ struct SharedHistory {
     /// What refers to blobs besides runs.
     roots: RwLock<Vec<referenced::RootSource>>,
     holdings: Mutex<holdings::Holdings>,
+    verdicts: tracking::AwaitedVerdicts,
     /// A copy of [`HistoryWriter::is_behind`] that can be read without waiting for the writer.
     behind: AtomicBool,
 }
@@ -146,6 +148,7 @@ impl RunHistory {
             expired: OnceLock::new(),
             roots: RwLock::default(),
             holdings: Mutex::default(),
+            verdicts: Mutex::default(),
             behind,
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -170,7 +173,9 @@ impl RunHistory {
         }
         if let Some((reached, _)) = new.last() {
             self.store_bodies(&new)?;
-            write(db, &new, *reached).map_err(|e| StoreError::database(self.inner.readers.path(), e))?;
+            let judged =
+                write(db, &new, *reached).map_err(|e| StoreError::database(self.inner.readers.path(), e))?;
+            self.deliver_verdicts(judged);
             *applied = *reached;
         }
         *given = at;
@@ -226,13 +231,14 @@ fn write(
     db: &mut Connection,
     events: &[(LogPosition, &Event)],
     reached: LogPosition,
-) -> rusqlite::Result<()> {
+) -> rusqlite::Result<Vec<tracking::JudgedBatch>> {
+    let mut judged = Vec::new();
     let transaction: Transaction<'_> = db.transaction_with_behavior(TransactionBehavior::Immediate)?;
     for (place, event) in events {
-        project::write(&transaction, place.events, event)?;
+        judged.extend(project::write(&transaction, place.events, event)?);
     }
     gap::write_place(&transaction, reached)?;
-    transaction.commit()
+    transaction.commit().map(|()| judged)
 }
 
 impl Drop for SharedHistory {

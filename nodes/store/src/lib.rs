@@ -5,6 +5,7 @@
 //!   resumes an interrupted download.
 //! - [`read_archive`] reads a tar or zip file as a tree.
 //! - [`RunHistory`] records what happened to runs. It outlasts the log entries that it was written from.
+//! - [`tracking`] is the part of history that holds what runs measured.
 
 mod archive;
 mod backup;
@@ -31,6 +32,7 @@ pub use blobs::{
 pub use code_files::{CodeFiles, leave_out_code_files};
 pub use complete::{MissingEntries, ResumableSource};
 pub use file_times::FileTimes;
+pub use history::tracking;
 pub use history::{
     AttemptRow, BlobRoot, CheckpointRow, ContentOfJob, CopyError, CopyPiece, ElementRow, EventFilter,
     HeldContent, HistoryCursor, HistoryError, HistoryPage, NotACursor, PinnedHistory, ReadRoots, RunFilter,

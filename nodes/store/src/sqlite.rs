@@ -19,7 +19,7 @@ pub(crate) struct DatabaseFormat {
     pub(crate) version: i64,
     /// Upgrade scripts: the first one upgrades from version 1 to 2, and so on. Each must end by setting `user_version`.
     pub(crate) upgrades: &'static [&'static str],
-    /// Indexes that later releases have added. They are created where they are missing, and do not change `version`, because
+    /// Indexes and tables that later releases have added. They are created where they are missing, and do not change `version`, because
     /// older releases can write a database that has them.
     pub(crate) indexes: &'static str,
     /// The value of SQLite's `synchronous` pragma.

@@ -34,6 +34,9 @@ pub const MAX_SNAPSHOT_BYTES: u64 = 64 << 30;
 /// The most bytes of what only the leader knows, in one answer. More comes in the next one.
 pub const MAX_VIEW: usize = 900 << 10;
 
+/// The most bytes of a command for the leader. It must fit into one frame.
+pub const MAX_COMMAND: usize = 1000 << 10;
+
 /// The most headers of a forwarded request or response. Common HTTP servers accept about a hundred.
 pub const MAX_HTTP_HEADERS: usize = 128;
 
@@ -72,7 +75,7 @@ pub enum PeerRequest {
     Http(HttpRequest),
     /// Asks the leader to carry out a command.
     Command {
-        /// The scheduler's command with its idempotency key, as it is stored; at most [`MAX_DATA`].
+        /// The scheduler's command with its idempotency key, as it is stored; at most [`MAX_COMMAND`].
         command: BlobData,
     },
     /// Asks the leader how far the log is committed, and for what only the leader knows. Older controllers do not know this
@@ -196,7 +199,7 @@ impl PeerRequest {
                 OverLimit::check("bytes of message", message.0.len(), MAX_SNAPSHOT_MESSAGE)?;
                 check_len("bytes of snapshot", *len, MAX_SNAPSHOT_BYTES)
             }
-            Self::Command { command } => OverLimit::check("bytes of command", command.0.len(), MAX_DATA),
+            Self::Command { command } => OverLimit::check("bytes of command", command.0.len(), MAX_COMMAND),
             Self::Http(HttpRequest { method, path_and_query, headers }) => {
                 check_head(method.len() + path_and_query.len(), headers)
             }

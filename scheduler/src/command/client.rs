@@ -193,6 +193,8 @@ pub enum ClientCommand {
     Configure(Box<ConfigCommand>),
     /// Reports troubles for webhooks, or deliveries to one.
     Webhook(Box<WebhookCommand>),
+    /// Passes metrics, parameters, tags and the like on to history, which alone can read them. The state does not change.
+    Track(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// A command with the user who sent it.
@@ -248,6 +250,7 @@ impl ClientCommand {
             | ClientCommand::Rental(_)
             | ClientCommand::Configure(_)
             | ClientCommand::Webhook(_)
+            | ClientCommand::Track(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::ApplyMachinePool(_)

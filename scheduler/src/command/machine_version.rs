@@ -44,6 +44,7 @@ impl ClientCommand {
             ClientCommand::ApplyMachinePool(settings) if !settings.has_size() => version::UNEQUAL_MACHINES,
             ClientCommand::Configure(_) => version::CONFIGURATION,
             ClientCommand::Webhook(_) => version::WEBHOOKS,
+            ClientCommand::Track(_) => version::TRACKING,
             ClientCommand::ApplyMachinePool(_)
             | ClientCommand::AddJoinToken { .. }
             | ClientCommand::RemoveJoinToken { .. }

@@ -93,6 +93,11 @@ impl ApplyContext<'_> {
         self.changes.events.push(Event { index: self.index, wall: self.wall, what });
     }
 
+    fn pass_to_history(&mut self, batch: &[u8]) -> Outcome {
+        self.event(What::Tracked(batch.to_vec()));
+        Outcome::Done
+    }
+
     fn touch(&mut self, touched: IndexUpdate) {
         self.changes.touched.push(touched);
     }

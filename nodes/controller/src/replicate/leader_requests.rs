@@ -23,8 +23,16 @@ impl Controller {
     /// majority of the controllers, and in this controller's state. While the leader changes, the command is sent again: its key
     /// makes sure that it is executed once. Without a `key` it gets one of its own.
     pub async fn ask_leader(&self, key: Option<RequestKey>, command: ClientCommand) -> CommandReply {
-        let key = key.unwrap_or_else(|| RequestKey(rand::random()));
-        let keyed: (Option<RequestKey>, &ClientCommand) = (Some(key), &command);
+        self.ask_leader_with(Some(key.unwrap_or_else(|| RequestKey(rand::random()))), command).await
+    }
+
+    /// As [`Controller::ask_leader`]. A command without a key may be executed twice, and leaves nothing in the state.
+    pub(crate) async fn ask_leader_with(
+        &self,
+        key: Option<RequestKey>,
+        command: ClientCommand,
+    ) -> CommandReply {
+        let keyed: (Option<RequestKey>, &ClientCommand) = (key, &command);
         let request = || PeerRequest::Command { command: BlobData(stored::write(&keyed)) };
         let read = |reply: PeerReply| match reply {
             PeerReply::Replied(BlobData(reply)) => {
@@ -33,8 +41,7 @@ impl Controller {
             }
             _ => Err(Refusal::Uncertain),
         };
-        let outcome =
-            self.on_leader(request, async || self.ask(Some(key), command.clone()).await, read).await?;
+        let outcome = self.on_leader(request, async || self.ask(key, command.clone()).await, read).await?;
         if !self.leadership().borrow().leading {
             // The change is made in any case. If no leader confirms the latest entry in time, only a read after it is stale.
             let _in_time = timeout(LEADER_TIMEOUT, self.readable()).await;

@@ -8,6 +8,7 @@ use crate::guard::{RouteNeed, check_right};
 use crate::idempotency_key;
 use crate::problem::{self, ApiError, internal};
 use crate::request_memory;
+use crate::routes::mlflow;
 use crate::routes::table::{self, Route};
 use crate::routes::unmatched::{no_path, unmatched};
 use actix_http::Request;
@@ -97,7 +98,7 @@ impl LocalRoutes {
             {
                 ControllerReply::AskOthers(problem.clone())
             }
-            Some(_) | None => ControllerReply::Answer(response),
+            Some(_) | None => ControllerReply::Answer(mlflow::answer_to(request.path(), response)),
         }
     }
 
@@ -110,6 +111,9 @@ impl LocalRoutes {
         let caller = request.caller.as_ref().ok_or_else(|| {
             problem::unauthorized("the controller that forwarded the request named no user; upgrade it")
         })?;
+        if caller.attempt().is_some() && !route.is_of_mlflow() {
+            return Err(problem::unauthorized("the token of a run is valid only for MLflow's API"));
+        }
         let users = self.app.controller.users();
         let (workspace, is_implied) = request.workspace(route.need, &users)?;
         check_right(route.need, caller.user(), workspace.as_deref(), &users)?;
@@ -148,7 +152,7 @@ impl LocalRoutes {
         let (body, _memory) = if route.takes_json {
             request_memory::receive_json(
                 &self.app.memory,
-                self.app.config.limits.json,
+                if route.is_of_mlflow() { mlflow::MAX_BODY } else { self.app.config.limits.json },
                 route,
                 &request.headers,
                 body,

@@ -3,6 +3,7 @@
 use crate::caller::Caller;
 use crate::guard::{RouteNeed, own_workspace};
 use crate::problem::{ApiError, bad_request};
+use crate::routes::mlflow;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_http::Request;
 use actix_web::dev::{Payload, Url};
@@ -55,7 +56,12 @@ impl RequestHead {
         headers.remove(RELAY);
         headers.remove(CALLER);
         let caller = request.extensions().get::<Caller>().cloned();
-        RequestHead { method: head.method.clone(), url: Url::new(head.uri.clone()), headers, caller }
+        RequestHead {
+            method: head.method.clone(),
+            url: Url::new(mlflow::canonical(&head.uri)),
+            headers,
+            caller,
+        }
     }
 
     /// Reads a head that another controller has forwarded, and whether to answer without being the leader. `local_address`
@@ -73,7 +79,7 @@ impl RequestHead {
         headers.insert(header::HOST, host);
         let method = Method::from_bytes(head.method.as_bytes()).map_err(|_| bad("method"))?;
         let uri = Uri::from_str(&head.path_and_query).map_err(|_| bad("path"))?;
-        Ok((RequestHead { method, url: Url::new(uri), headers, caller }, as_follower))
+        Ok((RequestHead { method, url: Url::new(mlflow::canonical(&uri)), headers, caller }, as_follower))
     }
 
     /// Converts the head for forwarding to another controller.

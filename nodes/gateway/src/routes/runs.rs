@@ -14,4 +14,5 @@ pub(crate) mod outputs;
 pub(crate) mod show;
 pub(crate) mod submit;
 pub(crate) mod top;
+pub(crate) mod tracked;
 pub(crate) mod wait;

@@ -32,7 +32,8 @@ pub(crate) struct Route {
     pub(crate) template: String,
     pub(crate) need: RouteNeed,
     pub(crate) takes_json: bool,
-    query_parameters: Vec<String>,
+    /// `None` for a route of MLflow's API, which ignores unknown ones.
+    query_parameters: Option<Vec<String>>,
     register: Box<Register>,
 }
 
@@ -48,10 +49,24 @@ impl Route {
         let (method, operation) = operation(&mut item);
         let parameters = operation.parameters.iter().flatten();
         let in_query = parameters.filter(|parameter| parameter.parameter_in == ParameterIn::Query);
-        let query_parameters = in_query.map(|parameter| parameter.name.clone()).collect();
+        let query_parameters = Some(in_query.map(|parameter| parameter.name.clone()).collect());
         let takes_json =
             operation.request_body.iter().any(|body| body.content.contains_key("application/json"));
         Route { method, template, need, takes_json, query_parameters, register: Box::new(register) }
+    }
+
+    /// A route of MLflow's API. MLflow describes it, so the OpenAPI document does not.
+    pub(super) fn of_mlflow(
+        (method, template): (Method, String),
+        need: RouteNeed,
+        takes_json: bool,
+        register: impl Fn(&mut ServiceConfig<'_>) + Send + Sync + 'static,
+    ) -> Route {
+        Route { method, template, need, takes_json, query_parameters: None, register: Box::new(register) }
+    }
+
+    pub(crate) fn is_of_mlflow(&self) -> bool {
+        self.query_parameters.is_none()
     }
 
     /// Adds the handler, and no other, to a service.
@@ -73,7 +88,7 @@ impl Route {
     pub(crate) fn check_query(&self, path: &str, query: &str) -> Result<(), ApiError> {
         let given = web::Query::<Vec<(String, String)>>::from_query(query)
             .map_err(|error| bad_request(format!("invalid query: {error}")))?;
-        let known = &self.query_parameters;
+        let Some(known) = &self.query_parameters else { return Ok(()) };
         let unknown = given.iter().find(|(name, _)| name != ALWAYS_ACCEPTED && !known.contains(name));
         let Some((unknown, _)) = unknown else { return Ok(()) };
         let hint = match nearest(unknown, known.iter().map(String::as_str)) {

@@ -14,6 +14,7 @@ use tidegate_scheduler::message::Report;
 use super::query::integer;
 use super::removed::{self, RemovedRows};
 use super::rows::{self, ending_name, pack};
+use super::tracking::{self, JudgedBatch};
 use super::{labels, late_report};
 
 type SqlResult = rusqlite::Result<()>;
@@ -28,8 +29,8 @@ macro_rules! put_row {
     }};
 }
 
-/// Writes an event. `position` is its number within its log entry.
-pub(super) fn write(db: &Connection, position: u64, event: &Event) -> SqlResult {
+/// Writes an event. `position` is its number within its log entry. A batch of tracking requests has verdicts.
+pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::Result<Option<JudgedBatch>> {
     let at = EventWriter { db, index: event.index, wall: event.wall.0, position };
     match &event.what {
         What::Submitted { run, pool, submit } => at.submitted(*run, pool, submit),
@@ -78,7 +79,9 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> SqlResult 
         | What::QuotaSet { .. } => at.event(None, None, event),
         What::Node { node, .. } => at.event(None, Some(*node), event),
         What::Forgotten { runs } => runs.iter().try_for_each(|run| at.forgotten(*run)),
-    }
+        What::Tracked(batch) => return tracking::write_batch(db, at.index, event.wall, batch),
+    }?;
+    Ok(None)
 }
 
 /// The database, and the log entry and time of the event.
@@ -354,6 +357,7 @@ impl EventWriter<'_> {
     }
 
     fn forgotten(&self, run: RunId) -> SqlResult {
+        tracking::forget_job(self.db, self.index, run)?;
         removed::record(self.db, self.index, run, RemovedRows::Run)?;
         removed::drop_run(self.db, integer(run.0))
     }

@@ -52,6 +52,7 @@ impl RunHistory {
     /// Removes the blobs that no run of this history and no [root](Self::add_blob_roots) refers to. A run refers to its
     /// specification, the blobs named there, the logs and outputs of its attempts, its checkpoints, and the files of all
     /// folder trees among these. A JSON object that is named without `blob:` refers to the blobs that it names in turn.
+    /// The artifacts of tracked runs and logged models are kept too.
     ///
     /// Blobs that were stored within `untouched_for` are kept, because a client may be about to submit a run that refers to
     /// them. Use an hour or more.
@@ -103,6 +104,7 @@ impl RunHistory {
             unreadable: None,
         };
         found.roots();
+        self.add_tracked_files(&mut found.digests)?;
         let mut after = 0;
         loop {
             let runs = self.inner.readers.read(|db| {

@@ -15,6 +15,8 @@ pub(super) enum RemovedRows {
     NotCompleted,
     /// All rows of the run, which was forgotten.
     Run,
+    /// All rows of a tracked item. Its number stands in place of the run's.
+    Tracked,
 }
 
 impl RemovedRows {
@@ -24,6 +26,7 @@ impl RemovedRows {
             Self::Element(element) => element.into(),
             Self::NotCompleted => -1,
             Self::Run => -2,
+            Self::Tracked => -3,
         }
     }
 
@@ -32,6 +35,7 @@ impl RemovedRows {
         match column {
             -1 => Some(Self::NotCompleted),
             -2 => Some(Self::Run),
+            -3 => Some(Self::Tracked),
             element => u32::try_from(element).ok().map(Self::Element),
         }
     }
@@ -65,6 +69,7 @@ pub(super) fn replay(db: &Connection, index: i64, run: i64, rows: RemovedRows) -
                 .execute((run, index))?;
         }
         RemovedRows::Run => drop_run(db, run)?,
+        RemovedRows::Tracked => drop_tracked(db, run)?,
     }
     Ok(())
 }
@@ -82,6 +87,18 @@ pub(super) fn drop_run(db: &Connection, run: i64) -> rusqlite::Result<()> {
              (SELECT log_index, position FROM events WHERE run = ?1)",
     ] {
         db.prepare_cached(delete)?.execute([run])?;
+    }
+    Ok(())
+}
+
+/// Removes all rows of a tracked item.
+pub(super) fn drop_tracked(db: &Connection, item: i64) -> rusqlite::Result<()> {
+    for delete in [
+        "DELETE FROM tracked WHERE id = ?1",
+        "DELETE FROM tracked_values WHERE item = ?1",
+        "DELETE FROM tracked_points WHERE item = ?1",
+    ] {
+        db.prepare_cached(delete)?.execute([item])?;
     }
     Ok(())
 }

@@ -174,7 +174,7 @@ pub(super) fn pack<T: Serialize>(value: &T) -> rusqlite::Result<impl ToSql + use
     rmp_serde::to_vec_named(value).map_err(|e| rusqlite::Error::ToSqlConversionFailure(Box::new(e)))
 }
 
-fn unpack<T: DeserializeOwned>(row: &Row<'_>, column: usize) -> rusqlite::Result<T> {
+pub(super) fn unpack<T: DeserializeOwned>(row: &Row<'_>, column: usize) -> rusqlite::Result<T> {
     read_packed(row.get_ref(column)?.as_blob()?, column)
 }
 

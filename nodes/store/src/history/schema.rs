@@ -168,11 +168,71 @@ const FROM_2_TO_3: &str = "
 ";
 
 /// For lists of runs: sorted by run within each state, with all columns that filters compare. And for the audit log.
-const INDEXES: &str = "
+///
+/// Then the tables of [tracking](super::tracking). They stay empty until no controller runs an older release, so they need no
+/// new version either. Their times are milliseconds, as MLflow's are.
+const ADDITIONS: &str = "
     CREATE INDEX IF NOT EXISTS runs_by_state
         ON runs (ending, run, workspace, experiment, pool, name, display_name, submitted);
     CREATE INDEX IF NOT EXISTS events_of_cluster
         ON events (log_index, position) WHERE run IS NULL AND node IS NULL;
+
+-- Experiments, tracked runs and logged models.
+CREATE TABLE IF NOT EXISTS tracked (
+    id INTEGER PRIMARY KEY,
+    workspace TEXT NOT NULL,
+    kind INTEGER NOT NULL,
+    key TEXT NOT NULL,          -- the id that clients know
+    experiment TEXT NOT NULL,   -- the key of its experiment; an experiment's own
+    name TEXT NOT NULL,
+    user TEXT NOT NULL,         -- as the client states it
+    owner TEXT NOT NULL,
+    status TEXT NOT NULL,
+    started INTEGER NOT NULL,
+    ended INTEGER,              -- of experiments and models: the last change
+    deleted INTEGER NOT NULL,
+    location TEXT NOT NULL,     -- the URI of its artifacts
+    job INTEGER,
+    element INTEGER,            -- NULL unless the job is an array
+    fence INTEGER,              -- the attempt that made it; NULL for the job's own run
+    changed INTEGER NOT NULL
+);
+CREATE UNIQUE INDEX IF NOT EXISTS tracked_by_key ON tracked (workspace, kind, key);
+CREATE INDEX IF NOT EXISTS tracked_by_experiment ON tracked (workspace, kind, experiment);
+CREATE INDEX IF NOT EXISTS tracked_by_name ON tracked (workspace, name) WHERE kind = 0;
+CREATE INDEX IF NOT EXISTS tracked_by_job ON tracked (job) WHERE job IS NOT NULL;
+CREATE INDEX IF NOT EXISTS tracked_by_change ON tracked (changed);
+
+-- Parameters, tags, files and the summaries of metrics. A removed value keeps its row, with `data` NULL.
+CREATE TABLE IF NOT EXISTS tracked_values (
+    id INTEGER PRIMARY KEY,
+    item INTEGER NOT NULL,
+    kind INTEGER NOT NULL,
+    key TEXT NOT NULL,
+    attempt INTEGER NOT NULL,
+    changed INTEGER NOT NULL,
+    data BLOB
+);
+CREATE UNIQUE INDEX IF NOT EXISTS tracked_values_by_key ON tracked_values (item, kind, key);
+CREATE INDEX IF NOT EXISTS tracked_files ON tracked_values (kind) WHERE kind = 3;
+CREATE INDEX IF NOT EXISTS tracked_values_by_change ON tracked_values (changed);
+
+-- Points of one metric and attempt, packed, with the bounds of their steps and times.
+CREATE TABLE IF NOT EXISTS tracked_points (
+    id INTEGER PRIMARY KEY,
+    item INTEGER NOT NULL,
+    metric INTEGER NOT NULL,    -- its row in `tracked_values`
+    attempt INTEGER NOT NULL,
+    first_step INTEGER NOT NULL,
+    last_step INTEGER NOT NULL,
+    first_time INTEGER NOT NULL,
+    last_time INTEGER NOT NULL,
+    changed INTEGER NOT NULL,
+    data BLOB NOT NULL
+);
+CREATE INDEX IF NOT EXISTS tracked_points_by_time
+ON tracked_points (item, metric, attempt, last_time, last_step, first_time, first_step);
+CREATE INDEX IF NOT EXISTS tracked_points_by_change ON tracked_points (changed);
 ";
 
 /// Commits are not synced, because the log has all events since the last flush.
@@ -180,7 +240,7 @@ pub(super) const FORMAT: DatabaseFormat = DatabaseFormat {
     schema: SCHEMA,
     version: 3,
     upgrades: &[FROM_1_TO_2, FROM_2_TO_3],
-    indexes: INDEXES,
+    indexes: ADDITIONS,
     synchronous: "NORMAL",
     autocheckpoint: 4000,
 };

@@ -115,6 +115,7 @@ impl State {
             | ClientCommand::Rental(_)
             | ClientCommand::Configure(_)
             | ClientCommand::Webhook(_)
+            | ClientCommand::Track(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::AddController { .. }
@@ -218,6 +219,7 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::Rental(command) => describe_rental(command),
         ClientCommand::Configure(command) => describe_configuration(command),
         ClientCommand::Webhook(_) => cluster("webhook.report", String::new()),
+        ClientCommand::Track(_) => cluster("tracking.log", String::new()),
         ClientCommand::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
         ClientCommand::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
         ClientCommand::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),

@@ -71,6 +71,7 @@ impl State {
             ClientCommand::Rental(command) => self.apply_rental(command, context),
             ClientCommand::Configure(command) => self.configure_and_note(command, context),
             ClientCommand::Webhook(command) => Ok(self.apply_webhook(command)),
+            ClientCommand::Track(batch) => Ok(context.pass_to_history(batch)),
             ClientCommand::ApplyMachinePool(settings) => self.apply_machine_pool(settings, context),
             ClientCommand::AddJoinToken { id, token } => self.add_join_token(*id, token),
             ClientCommand::RemoveJoinToken { id } => self.remove_join_token(id),

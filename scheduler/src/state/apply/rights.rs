@@ -221,6 +221,7 @@ impl State {
             | ClientCommand::ChangeUser(_)
             | ClientCommand::Configure(_)
             | ClientCommand::Webhook(_)
+            | ClientCommand::Track(_)
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
             | ClientCommand::Act(Act::TransferLeadership { .. } | Act::DeleteVms { .. })

@@ -155,6 +155,7 @@ impl Checker for AllocationsFit {
                 | What::PrerequisiteNotMet { .. }
                 | What::Promoted { .. }
                 | What::ReportedLate { .. }
+                | What::Tracked(_)
                 | What::Moved { .. }
                 | What::Incomplete { .. }
                 | What::Checkpointed { .. }

@@ -45,6 +45,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         | ClientCommand::Rental(_)
         | ClientCommand::Configure(_)
         | ClientCommand::Webhook(_)
+        | ClientCommand::Track(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. } => of_asset(command, before, after),
         ClientCommand::Submit(_)

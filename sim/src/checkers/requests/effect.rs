@@ -71,6 +71,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::Rental(_)
         | ClientCommand::Configure(_)
         | ClientCommand::Webhook(_)
+        | ClientCommand::Track(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. }
         | ClientCommand::RemoveJoinToken { .. }

@@ -162,6 +162,7 @@ impl DependenciesAreKept {
             | What::Abandoned { .. }
             | What::Promoted { .. }
             | What::ReportedLate { .. }
+            | What::Tracked(_)
             | What::Moved { .. }
             | What::Incomplete { .. }
             | What::Checkpointed { .. }

@@ -72,6 +72,7 @@ impl HoldsAreKept {
             | ClientCommand::Rental(_)
             | ClientCommand::Configure(_)
             | ClientCommand::Webhook(_)
+            | ClientCommand::Track(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::ApplyMachinePool(_)

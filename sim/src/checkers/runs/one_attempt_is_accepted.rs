@@ -106,6 +106,7 @@ impl Checker for OneAttemptIsAccepted {
                 | What::PrerequisiteNotMet { .. }
                 | What::Promoted { .. }
                 | What::ReportedLate { .. }
+                | What::Tracked(_)
                 | What::Moved { .. }
                 | What::Incomplete { .. }
                 | What::Checkpointed { .. }

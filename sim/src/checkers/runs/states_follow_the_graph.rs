@@ -206,6 +206,7 @@ impl StatesFollowTheGraph {
             What::CancelRequested { .. }
             | What::Promoted { .. }
             | What::ReportedLate { .. }
+            | What::Tracked(_)
             | What::Moved { .. }
             | What::Incomplete { .. }
             | What::Checkpointed { .. }

@@ -178,6 +178,7 @@ impl TriesAreCounted {
             What::PrerequisiteNotMet { .. }
             | What::Promoted { .. }
             | What::ReportedLate { .. }
+            | What::Tracked(_)
             | What::Moved { .. }
             | What::Incomplete { .. }
             | What::Checkpointed { .. }

@@ -32,7 +32,7 @@ pub(super) const GONE: u8 = 0;
 pub(super) const RUNS: u8 = 1;
 
 /// The tables in the order in which the changes of one log entry are sent. Removed rows must come first.
-pub(super) const TABLES: [CopiedTable; 7] = [
+pub(super) const TABLES: [CopiedTable; 10] = [
     CopiedTable {
         name: "gone",
         order: &["changed", "run", "element"],
@@ -129,6 +129,58 @@ pub(super) const TABLES: [CopiedTable; 7] = [
             Column("log_index", Integer, false),
             Column("wall", Integer, false),
             Column("content", Bytes, false),
+        ],
+    },
+    CopiedTable {
+        name: "tracked",
+        order: &["changed", "id"],
+        columns: &[
+            Column("id", Integer, false),
+            Column("workspace", Text, false),
+            Column("kind", Integer, false),
+            Column("key", Text, false),
+            Column("experiment", Text, false),
+            Column("name", Text, false),
+            Column("user", Text, false),
+            Column("owner", Text, false),
+            Column("status", Text, false),
+            Column("started", Integer, false),
+            Column("ended", Integer, true),
+            Column("deleted", Integer, false),
+            Column("location", Text, false),
+            Column("job", Integer, true),
+            Column("element", Integer, true),
+            Column("fence", Integer, true),
+            Column("changed", Integer, false),
+        ],
+    },
+    CopiedTable {
+        name: "tracked_values",
+        order: &["changed", "id"],
+        columns: &[
+            Column("id", Integer, false),
+            Column("item", Integer, false),
+            Column("kind", Integer, false),
+            Column("key", Text, false),
+            Column("attempt", Integer, false),
+            Column("changed", Integer, false),
+            Column("data", Bytes, true),
+        ],
+    },
+    CopiedTable {
+        name: "tracked_points",
+        order: &["changed", "id"],
+        columns: &[
+            Column("id", Integer, false),
+            Column("item", Integer, false),
+            Column("metric", Integer, false),
+            Column("attempt", Integer, false),
+            Column("first_step", Integer, false),
+            Column("last_step", Integer, false),
+            Column("first_time", Integer, false),
+            Column("last_time", Integer, false),
+            Column("changed", Integer, false),
+            Column("data", Bytes, false),
         ],
     },
 ];

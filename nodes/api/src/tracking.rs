@@ -1,0 +1,101 @@
+//! What runs measured: parameters, tags and metrics, of jobs and of runs that were logged from elsewhere.
+
+use crate::Timestamp;
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// The value of a metric: a number, or one of the texts `NaN`, `Infinity` and `-Infinity`.
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd, ToSchema)]
+#[schema(value_type = Value)]
+pub struct Measured(pub f64);
+
+impl Serialize for Measured {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            f64::INFINITY => serializer.serialize_str("Infinity"),
+            f64::NEG_INFINITY => serializer.serialize_str("-Infinity"),
+            value if value.is_nan() => serializer.serialize_str("NaN"),
+            value => serializer.serialize_f64(value),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Measured {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Measured, D::Error> {
+        // serde_json's own reading of a number can be wrong in the last bit.
+        let text = Box::<RawValue>::deserialize(deserializer)?;
+        text.get().trim_matches('"').parse().map(Measured).map_err(D::Error::custom)
+    }
+}
+
+/// A run with what was logged to it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct TrackedRun {
+    /// Its `run_id` in MLflow's API.
+    pub id: String,
+    pub name: String,
+    /// The name of its experiment.
+    pub experiment: String,
+    /// The name of the job that it belongs to. Absent if it was logged from elsewhere.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<String>,
+    /// The element of the job, if that is an array.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub element: Option<u32>,
+    /// The id of the run in which it is nested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
+    /// The user who submitted the job, or whose token created the run.
+    pub user: String,
+    /// `SCHEDULED`, `RUNNING`, `FINISHED`, `FAILED` or `KILLED`.
+    pub status: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Timestamp>,
+    pub params: BTreeMap<String, String>,
+    pub tags: BTreeMap<String, String>,
+    pub metrics: BTreeMap<String, MetricSummary>,
+}
+
+/// A metric of a run, without its points.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct MetricSummary {
+    /// The value at the highest step.
+    pub last: Measured,
+    pub min: Measured,
+    pub max: Measured,
+    /// The highest step.
+    pub step: i64,
+    /// The number of points.
+    pub count: u64,
+}
+
+/// One value of a metric.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct MetricPoint {
+    pub step: i64,
+    /// Milliseconds since 1970, by the clock of the program that logged it.
+    pub time_ms: i64,
+    pub value: Measured,
+    /// The job's attempt that logged it, counted from 1; 0 if a user did.
+    pub attempt: u32,
+}
+
+/// The points of a run's metrics.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct MetricHistories {
+    /// For each metric its points, by step.
+    pub metrics: BTreeMap<String, Vec<MetricPoint>>,
+}
+
+/// Where a tracked run is to go.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MoveTrackedRun {
+    /// The name of an experiment. It is made if it does not exist.
+    pub experiment: String,
+}

@@ -1,0 +1,114 @@
+//! MLflow's REST API, so that its clients work unchanged. The tracking URI is the server's, with `/mlflow/WORKSPACE` for
+//! another workspace than `default`.
+//!
+//! Handlers check a request as MLflow does and translate it. History decides whether a change is made.
+
+pub(crate) mod artifacts;
+pub(crate) mod call;
+pub(crate) mod check;
+pub(crate) mod error;
+mod experiments;
+mod fields;
+pub(crate) mod history;
+mod logged_models;
+mod logging;
+pub(crate) mod runs;
+
+use super::table::Route;
+use crate::guard::RouteNeed;
+use actix_web::http::{Method, Uri};
+use actix_web::{FromRequest, Handler, HttpResponse, Responder, web};
+use tidegate_scheduler::access::AccessRole;
+
+/// The most bytes of JSON in a request: a full batch of parameters, with every character escaped.
+pub(crate) const MAX_BODY: usize = 8 << 20;
+
+/// The release of MLflow whose API this is.
+const VERSION: &str = "3.19.0";
+
+pub(super) fn routes() -> impl Iterator<Item = Route> {
+    let open = |path: &'static str, text: &'static str| {
+        Route::of_mlflow((Method::GET, path.to_owned()), RouteNeed::Open, false, move |config| {
+            config.route(path, web::to(move || async move { text }));
+        })
+    };
+    [
+        logging::routes(),
+        runs::routes(),
+        history::routes(),
+        experiments::routes(),
+        logged_models::routes(),
+        artifacts::routes(),
+        vec![open("/health", "OK"), open("/version", VERSION)],
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// A route below `/api/2.0/mlflow/`, unless the path begins with `/`. It needs this role in the request's workspace.
+pub(crate) fn route<F, Args>(method: Method, path: &str, role: AccessRole, handler: F) -> Route
+where
+    F: Handler<Args> + Send + Sync,
+    Args: FromRequest + 'static,
+    F::Output: Responder + 'static,
+{
+    let template = if path.starts_with('/') { path.to_owned() } else { format!("/api/2.0/mlflow/{path}") };
+    let (pattern, takes_json) = (template.replace("{path}", "{path:.*}"), has_json(&method, &template));
+    Route::of_mlflow((method, template), RouteNeed::InWorkspace(role), takes_json, move |config| {
+        config.route(&pattern, web::to(handler.clone()));
+    })
+}
+
+/// Whether the fields of a request are in its body. Otherwise they are in its query, and the body is a file.
+fn has_json(method: &Method, path: &str) -> bool {
+    ![Method::GET, Method::PUT].contains(method) && !path.ends_with("/upload-artifact")
+}
+
+/// Whether a path, as a client has sent it, belongs to MLflow's API.
+pub(crate) fn is_path(path: &str) -> bool {
+    let folders = ["/api/2.0/", "/api/3.0/", "/ajax-api/", "/mlflow/", "/model-versions/"];
+    folders.iter().any(|folder| path.starts_with(folder))
+        || ["/get-artifact", "/health", "/version"].contains(&path)
+}
+
+/// The response to a request for this path: on MLflow's paths, an error gets MLflow's form.
+pub(crate) fn answer_to(path: &str, response: HttpResponse) -> HttpResponse {
+    if is_path(path) { error::in_mlflow_form(response) } else { response }
+}
+
+/// The one spelling of a request by which its route and role are chosen. MLflow's clients cannot add a query parameter, so they
+/// name the workspace in the path; its web page says `ajax-api`.
+pub(crate) fn canonical(uri: &Uri) -> Uri {
+    let named = uri.path().strip_prefix("/mlflow/").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
+    let (workspace, path) =
+        named.filter(|(workspace, path)| check::is_workspace(workspace) && is_path(path)).unzip();
+    let path = path.unwrap_or(uri.path());
+    let path = match path.strip_prefix("/ajax-") {
+        Some(rest) if rest.starts_with("api/2.0/") => format!("/{rest}"),
+        _ if workspace.is_none() => return uri.clone(),
+        _ => path.to_owned(),
+    };
+    let query =
+        uri.query().map(str::to_owned).into_iter().chain(workspace.map(|name| format!("workspace={name}")));
+    // It fails only if it has become too long, and then the original has no route.
+    format!("{path}?{}", query.collect::<Vec<_>>().join("&")).parse().unwrap_or_else(|_| uri.clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_workspace_moves_into_the_query_of_mlflows_paths_only() {
+        for (given, wanted) in [
+            ("/mlflow/ml/api/2.0/mlflow/runs/get?run_id=a", "/api/2.0/mlflow/runs/get?run_id=a&workspace=ml"),
+            ("/mlflow/ml/ajax-api/2.0/mlflow/x", "/api/2.0/mlflow/x?workspace=ml"),
+            ("/api/2.0/mlflow/x?a=b", "/api/2.0/mlflow/x?a=b"),
+            ("/mlflow/ml/api/v1/runs", "/mlflow/ml/api/v1/runs"),
+            ("/ajax-api/v1/runs", "/ajax-api/v1/runs"),
+            ("/mlflow/a&b=c/api/2.0/mlflow/x", "/mlflow/a&b=c/api/2.0/mlflow/x"),
+        ] {
+            assert_eq!(canonical(&given.parse().unwrap()), wanted);
+        }
+    }
+}

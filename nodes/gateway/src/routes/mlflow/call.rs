@@ -1,0 +1,198 @@
+//! A request of MLflow's API as handlers get it, and their answers.
+
+use super::error::invalid;
+pub(crate) use super::fields::Fields;
+use super::{check, has_json};
+use crate::app::App;
+use crate::caller::Caller;
+use crate::history_view;
+use crate::problem::{ApiError, ApiResult, bad_request, internal};
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::dev::Payload;
+use actix_web::http::Method;
+use actix_web::{FromRequest, HttpMessage, HttpRequest, HttpResponse, web};
+use futures_util::TryStreamExt;
+use futures_util::future::LocalBoxFuture;
+use serde_json::{Map, Value, json};
+use std::collections::HashMap;
+use std::ops::Deref;
+use tidegate_scheduler::access::AccessRole;
+use tidegate_store::RunHistory;
+use tidegate_store::tracking::{
+    ItemKind, ItemValues, TrackedItem, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest,
+    ValueKind, job_of_run_id,
+};
+
+/// A request with its user, workspace and fields: those of its JSON body or its query, and of its path.
+pub(crate) struct Call {
+    pub(crate) app: web::Data<App>,
+    pub(crate) caller: Caller,
+    pub(crate) workspace: String,
+    pub(crate) request: HttpRequest,
+    pub(crate) fields: Fields,
+    /// The JSON as it was sent.
+    pub(super) body: Vec<u8>,
+}
+
+impl Deref for Call {
+    type Target = Fields;
+
+    fn deref(&self) -> &Fields {
+        &self.fields
+    }
+}
+
+impl FromRequest for Call {
+    type Error = ApiError;
+    type Future = LocalBoxFuture<'static, ApiResult<Call>>;
+
+    fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
+        let payload = if has_json(request.method(), request.path()) { payload.take() } else { Payload::None };
+        Box::pin(Call::read(request.clone(), payload))
+    }
+}
+
+impl Call {
+    /// The router has received the body within its limit, and has checked the role in the workspace of the query.
+    async fn read(request: HttpRequest, payload: Payload) -> ApiResult<Call> {
+        let unreadable =
+            |error: &dyn std::error::Error| bad_request(format!("the request cannot be read: {error}"));
+        let app =
+            request.app_data::<web::Data<App>>().cloned().ok_or_else(|| internal("a route has no state"))?;
+        let query = request.query_string();
+        let workspace =
+            web::Query::<WorkspaceQuery>::from_query(query).map_err(|error| unreadable(&error))?.name();
+        if !check::is_workspace(&workspace) {
+            return Err(invalid("The name of a workspace has letters, digits, `-`, `_` and `.`"));
+        }
+        let body = payload.try_collect::<Vec<_>>().await.map_err(|error| unreadable(&error))?.concat();
+        let mut fields = if body.is_empty() {
+            Fields::of_query(web::Query::from_query(query).map_err(|error| unreadable(&error))?.0)
+        } else if request.method() == Method::POST && request.content_type() != "application/json" {
+            return Err(invalid("Bad Request. Content-Type must be one of ['application/json']."));
+        } else {
+            Fields::of_json(object(&body).map_err(|error| unreadable(&error))?)
+        };
+        let in_path: HashMap<String, String> =
+            request.match_info().load().map_err(|error| unreadable(&error))?;
+        in_path.into_iter().for_each(|(name, value)| fields.insert(name, value));
+        let caller = Caller::extract(&request).await?;
+        Ok(Call { app, caller, workspace, request, fields, body })
+    }
+
+    /// Changes an item of the request's workspace, and returns its id.
+    pub(super) async fn change(
+        &self,
+        kind: ItemKind,
+        key: &str,
+        change: TrackingChange,
+    ) -> ApiResult<String> {
+        track(&self.app, &self.caller, &self.workspace, (kind, key.to_owned()), change).await
+    }
+
+    /// As [`change`](Self::change), with an empty answer.
+    pub(super) async fn confirm(&self, kind: ItemKind, key: &str, change: TrackingChange) -> ApiResult {
+        self.change(kind, key, change).await.and_then(|_| answer(json!({})))
+    }
+
+    /// Reads history, with the request's workspace, on another thread.
+    pub(super) async fn query<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&RunHistory, &str) -> ApiResult<T> + Send + 'static,
+    ) -> ApiResult<T> {
+        let workspace = self.workspace.clone();
+        history_view::query(&self.app, move |history| read(history, &workspace)).await
+    }
+
+    /// As [`query`](Self::query), for an answer that can be long: it is written on that thread too.
+    pub(super) async fn answer_from(
+        &self,
+        read: impl FnOnce(&RunHistory, &str) -> ApiResult<Value> + Send + 'static,
+    ) -> ApiResult {
+        self.query(|history, workspace| read(history, workspace).map(as_protobuf)).await.map(json_response)
+    }
+
+    /// An item of the request's workspace, with its values.
+    pub(super) async fn item(&self, kind: ItemKind, key: &str) -> ApiResult<(TrackedItem, ItemValues)> {
+        let key = key.to_owned();
+        self.query(move |history, workspace| {
+            let found =
+                history.with_values(history.tracked(workspace, kind, &key)?.into_iter().collect())?.pop();
+            found.ok_or_else(|| TrackingRefusal::Unknown(kind, key).into())
+        })
+        .await
+    }
+}
+
+/// Old clients send their JSON inside a JSON string.
+fn object(body: &[u8]) -> serde_json::Result<Map<String, Value>> {
+    match serde_json::from_slice(body)? {
+        Value::Object(fields) => Ok(fields),
+        Value::String(text) => serde_json::from_str(&text),
+        _ => Ok(Map::new()),
+    }
+}
+
+/// Changes an item for a user or an attempt, and returns its id.
+pub(crate) async fn track(
+    app: &App,
+    caller: &Caller,
+    workspace: &str,
+    (kind, key): (ItemKind, String),
+    change: TrackingChange,
+) -> ApiResult<String> {
+    let (user, attempt) = (caller.user().to_owned(), caller.attempt());
+    let is_operator = app.controller.users().role(&user, Some(workspace)) >= Some(AccessRole::Operator);
+    let job_owner = match job_of_run_id(&key) {
+        Some((job, _)) => Some(app.read(move |core| core.state().owner(job).to_owned()).await?),
+        None => None,
+    };
+    let author = TrackingAuthor { user, is_operator, attempt };
+    let request = TrackingRequest { workspace: workspace.to_owned(), author, kind, key, job_owner, change };
+    Ok(app.controller.track(&request).await?)
+}
+
+/// Answers with JSON. Nulls and empty lists are left out, as protobuf does.
+pub(crate) fn answer(value: Value) -> ApiResult {
+    Ok(json_response(as_protobuf(value)))
+}
+
+pub(super) fn json_response(json: String) -> HttpResponse {
+    HttpResponse::Ok().content_type("application/json").body(json)
+}
+
+fn as_protobuf(mut value: Value) -> String {
+    fn prune(value: &mut Value) {
+        match value {
+            Value::Array(items) => items.iter_mut().for_each(prune),
+            Value::Object(fields) => {
+                fields.retain(|_, field| {
+                    !field.is_null() && field.as_array().is_none_or(|items| !items.is_empty())
+                });
+                fields.values_mut().for_each(prune);
+            }
+            _ => {}
+        }
+    }
+    prune(&mut value);
+    value.to_string()
+}
+
+/// Makes an object of its fields. `json!` would copy each of them.
+pub(super) fn object_of<const N: usize>(fields: [(&str, Value); N]) -> Value {
+    fields.into_iter().collect()
+}
+
+/// Parameters or tags as a list of keys and values.
+pub(super) fn pairs(values: &ItemValues, kind: ValueKind) -> Value {
+    values.texts(kind).iter().map(|(key, value)| json!({"key": key, "value": value})).collect()
+}
+
+pub(super) fn lifecycle_stage(item: &TrackedItem) -> &'static str {
+    if item.is_deleted { "deleted" } else { "active" }
+}
+
+/// 32 hexadecimal digits, as MLflow's ids have.
+pub(super) fn random_id() -> String {
+    format!("{:032x}", rand::random::<u128>())
+}

@@ -1,0 +1,102 @@
+//! Errors in MLflow's form: `{"error_code": ..., "message": ...}`.
+//!
+//! Inside the gateway they are problem documents like all others, whose type is MLflow's code.
+
+use crate::problem::{self, ApiError};
+use actix_web::HttpResponse;
+use actix_web::body::{BoxBody, MessageBody};
+use actix_web::http::StatusCode;
+use actix_web::http::header::{CONTENT_TYPE, HeaderValue};
+use serde_json::json;
+use tidegate_api::Problem;
+use tidegate_controller::TrackError;
+use tidegate_store::tracking::{FilterError, TrackingRefusal};
+
+/// An error with one of MLflow's codes.
+pub(crate) fn coded(status: u16, code: &str, message: impl Into<String>) -> ApiError {
+    ApiError::new(status, code, "The request was refused", message)
+}
+
+pub(crate) fn invalid(message: impl Into<String>) -> ApiError {
+    coded(400, "INVALID_PARAMETER_VALUE", message)
+}
+
+pub(crate) fn missing(message: impl Into<String>) -> ApiError {
+    coded(404, "RESOURCE_DOES_NOT_EXIST", message)
+}
+
+pub(crate) fn exists(message: impl Into<String>) -> ApiError {
+    coded(400, "RESOURCE_ALREADY_EXISTS", message)
+}
+
+pub(crate) fn denied(message: impl Into<String>) -> ApiError {
+    coded(403, "PERMISSION_DENIED", message)
+}
+
+impl From<FilterError> for ApiError {
+    fn from(error: FilterError) -> ApiError {
+        invalid(error.to_string())
+    }
+}
+
+impl From<TrackingRefusal> for ApiError {
+    fn from(refusal: TrackingRefusal) -> ApiError {
+        use TrackingRefusal::*;
+        let message = refusal.to_string();
+        match refusal {
+            Unknown(..) | UnknownTag { .. } => missing(message),
+            Deleted(..) | ParamChanged { .. } | FileOrFolder(..) => invalid(message),
+            NameTaken(_) => exists(message),
+            NotYours(..) => denied(message),
+        }
+    }
+}
+
+impl From<TrackError> for ApiError {
+    fn from(error: TrackError) -> ApiError {
+        match error {
+            TrackError::Refused(refusal) => refusal.into(),
+            TrackError::NotLogged(refusal) => refusal.into(),
+            TrackError::TooLarge(_) => invalid(error.to_string()),
+            TrackError::Lagging => problem::crowded(error),
+        }
+    }
+}
+
+/// Rewrites a problem document. Any other response stays as it is.
+pub(crate) fn in_mlflow_form(response: HttpResponse) -> HttpResponse {
+    if response.headers().get(CONTENT_TYPE).is_none_or(|kind| kind != "application/problem+json") {
+        return response;
+    }
+    response.map_body(|head, body| {
+        let bytes = match body.try_into_bytes() {
+            Ok(bytes) => bytes,
+            Err(stream) => return stream,
+        };
+        let Ok(problem) = serde_json::from_slice::<Problem>(&bytes) else { return BoxBody::new(bytes) };
+        // After 503 some clients repeat a call and others raise. After 429 all repeat it.
+        if problem.status == 503 && !problem::may_be_done(&problem) {
+            head.status = StatusCode::TOO_MANY_REQUESTS;
+        }
+        head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        BoxBody::new(
+            json!({"error_code": code(head.status.as_u16(), problem.word()), "message": problem.detail})
+                .to_string(),
+        )
+    })
+}
+
+fn code(status: u16, word: &str) -> &str {
+    match status {
+        _ if word.starts_with(char::is_uppercase) => word,
+        401 => "UNAUTHENTICATED",
+        403 => "PERMISSION_DENIED",
+        404 if word != "not-found" => "RESOURCE_DOES_NOT_EXIST",
+        404 | 405 => "ENDPOINT_NOT_FOUND",
+        409 => "RESOURCE_CONFLICT",
+        429 | 507 => "RESOURCE_EXHAUSTED",
+        503 => "TEMPORARILY_UNAVAILABLE",
+        500.. => "INTERNAL_ERROR",
+        _ => "INVALID_PARAMETER_VALUE",
+    }
+}

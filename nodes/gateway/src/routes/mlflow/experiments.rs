@@ -1,0 +1,169 @@
+//! MLflow's routes for experiments.
+
+use super::call::{Call, answer, lifecycle_stage, pairs};
+use super::error::{invalid, missing};
+use super::{Route, check, route};
+use crate::problem::ApiResult;
+use actix_web::http::Method;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
+use tidegate_store::tracking::ItemKind::{self, Experiment};
+use tidegate_store::tracking::{
+    ItemValues, KeyKind, NewItem, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue,
+    TrackedItem, TrackingChange, ValueKind,
+};
+
+const SCHEMA: SearchSchema = SearchSchema {
+    texts: &["name"],
+    numbers: &["experiment_id", "creation_time", "last_update_time"],
+    aliases: &[],
+    kinds: &[KeyKind::Tag],
+};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(Method::POST, "experiments/create", Contributor, create),
+        route(Method::GET, "experiments/get", Reader, get),
+        route(Method::GET, "experiments/get-by-name", Reader, get_by_name),
+        route(Method::GET, "experiments/search", Reader, search),
+        route(Method::POST, "experiments/search", Reader, search),
+        route(Method::POST, "experiments/search-datasets", Reader, search_datasets),
+        route(Method::POST, "experiments/update", Contributor, rename),
+        route(Method::POST, "experiments/delete", Contributor, |call| set_deleted(call, true)),
+        route(Method::POST, "experiments/restore", Contributor, |call| set_deleted(call, false)),
+        route(Method::POST, "experiments/set-experiment-tag", Contributor, set_tag),
+        route(Method::POST, "experiments/delete-experiment-tag", Contributor, delete_tag),
+    ]
+}
+
+fn view((experiment, values): &(TrackedItem, ItemValues)) -> Value {
+    json!({
+        "experiment_id": experiment.key,
+        "name": experiment.name,
+        "artifact_location": experiment.location,
+        "lifecycle_stage": lifecycle_stage(experiment),
+        "creation_time": experiment.started,
+        "last_update_time": experiment.ended.unwrap_or_default(),
+        "tags": pairs(values, ValueKind::Tag),
+    })
+}
+
+async fn create(call: Call) -> ApiResult {
+    let (name, location) = (call.required("name")?.to_owned(), call.filled("artifact_location")?);
+    let texts = check::texts(Experiment, ValueKind::Tag, call.pairs("tags")?)?;
+    check::experiment_name(&name)?;
+    location.map_or(Ok(()), check_location)?;
+    let new = NewItem { name, location: location.map(str::to_owned), texts, ..NewItem::default() };
+    answer(json!({"experiment_id": call.change(Experiment, "", TrackingChange::Create(new)).await?}))
+}
+
+/// Clients read and write such a location themselves. The server never does.
+fn check_location(location: &str) -> ApiResult<()> {
+    if location.contains(['#', ';']) {
+        return Err(invalid("'artifact_location' URL can't include fragments or params."));
+    }
+    if location
+        .split_once('?')
+        .is_some_and(|(_, query)| query.to_lowercase().replace("%2e", ".").contains(".."))
+    {
+        return Err(invalid("Invalid query string"));
+    }
+    if location.starts_with("runs:") {
+        return Err(invalid(format!("Artifact location cannot be a runs:/ URI. Given: '{location}'")));
+    }
+    check::length("artifact_location", location, 2048)
+}
+
+async fn get(call: Call) -> ApiResult {
+    answer(json!({"experiment": view(&call.item(Experiment, call.required("experiment_id")?).await?)}))
+}
+
+async fn get_by_name(call: Call) -> ApiResult {
+    let name = call.required("experiment_name")?.to_owned();
+    call.answer_from(move |history, workspace| {
+        let found =
+            history.with_values(history.experiment_named(workspace, &name)?.into_iter().collect())?.pop();
+        let found = found.ok_or_else(|| missing(format!("Could not find experiment with name '{name}'")))?;
+        Ok(json!({"experiment": view(&found)}))
+    })
+    .await
+}
+
+fn value((experiment, values): &(TrackedItem, ItemValues), key: &SearchKey) -> Option<SearchValue> {
+    Some(match (key.kind, key.name.as_str()) {
+        (KeyKind::Tag, name) => SearchValue::Text(values.text(ValueKind::Tag, name)?.to_owned()),
+        (_, "experiment_id") => SearchValue::Number(experiment.key.parse().ok()?),
+        (_, "creation_time") => SearchValue::Number(experiment.started as f64),
+        (_, "last_update_time") => SearchValue::Number(experiment.ended? as f64),
+        _ => SearchValue::Text(experiment.name.clone()),
+    })
+}
+
+async fn search(call: Call) -> ApiResult {
+    let (is_deleted, page) = (call.view("view_type")?, call.page(1000, 50_000)?);
+    let filter = SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &SCHEMA)?;
+    let order = SearchOrder::parse(&call.texts("order_by")?, &SCHEMA)?;
+    call.answer_from(move |history, workspace| {
+        let mut all = history.with_values(history.tracked_items(workspace, Experiment, None)?)?;
+        all.retain(|one| {
+            is_deleted.is_none_or(|is| is == one.0.is_deleted) && filter.matches(&|key| value(one, key))
+        });
+        let (found, next) = page.cut(order.sort(all, value));
+        Ok(json!({"experiments": found.iter().map(view).collect::<Value>(), "next_page_token": next}))
+    })
+    .await
+}
+
+async fn search_datasets(call: Call) -> ApiResult {
+    let ids: Vec<String> = call.texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
+    let rule = match ids.len() {
+        0 => Some("must specify at least one experiment_id.".to_owned()),
+        1..=20 => None,
+        count => {
+            Some(format!("cannot specify more than 20 experiment_ids. Received {count} experiment_ids."))
+        }
+    };
+    rule.map_or(Ok(()), |rule| Err(invalid(format!("SearchDatasets request {rule}"))))?;
+    call.answer_from(move |history, workspace| {
+        let mut found = BTreeSet::new();
+        for id in &ids {
+            for (_, values) in
+                history.with_values(history.tracked_items(workspace, ItemKind::Run, Some(id))?)?
+            {
+                found.extend(values.datasets().map(|dataset| (id, dataset)));
+            }
+        }
+        let found = found.into_iter().take(1000).map(|(id, [name, digest, context])| {
+            json!({"experiment_id": id, "name": name, "digest": digest, "context": context})
+        });
+        Ok(json!({"dataset_summaries": found.collect::<Value>()}))
+    })
+    .await
+}
+
+async fn rename(call: Call) -> ApiResult {
+    let (id, name) = (call.required("experiment_id")?, call.required("new_name")?);
+    check::experiment_name(name)?;
+    call.confirm(
+        Experiment,
+        id,
+        TrackingChange::Update { name: Some(name.to_owned()), status: None, ended: None },
+    )
+    .await
+}
+
+async fn set_deleted(call: Call, is_deleted: bool) -> ApiResult {
+    call.confirm(Experiment, call.required("experiment_id")?, TrackingChange::SetDeleted(is_deleted)).await
+}
+
+async fn set_tag(call: Call) -> ApiResult {
+    let id = call.required("experiment_id")?;
+    let texts = check::texts(Experiment, ValueKind::Tag, vec![call.pair()?])?;
+    call.confirm(Experiment, id, TrackingChange::Log { metrics: Vec::new(), texts }).await
+}
+
+async fn delete_tag(call: Call) -> ApiResult {
+    let (id, key) = (call.required("experiment_id")?, call.required("key")?);
+    call.confirm(Experiment, id, TrackingChange::DeleteTag(key.to_owned())).await
+}

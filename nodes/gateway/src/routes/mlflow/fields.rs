@@ -1,0 +1,182 @@
+//! The fields of a request, read as protobuf's JSON has them: a number may be a text, and an enum a name or a number.
+
+use super::error::invalid;
+use crate::problem::{ApiError, ApiResult};
+use serde_json::{Map, Value};
+
+const SEE_DOCS: &str = "See the API docs for more information about request parameters.";
+
+/// The fields of a request, or of an object in it.
+#[derive(Debug, Default)]
+pub(crate) struct Fields {
+    values: Map<String, Value>,
+    /// The place of an inner object, such as `metrics[3].`.
+    prefix: String,
+    /// In a query, a list with one item looks like a text.
+    is_query: bool,
+}
+
+impl Fields {
+    pub(super) fn of_json(values: Map<String, Value>) -> Fields {
+        Fields { values, ..Fields::default() }
+    }
+
+    pub(super) fn of_query(pairs: Vec<(String, String)>) -> Fields {
+        let mut values = Map::new();
+        for (name, value) in pairs {
+            if let Value::Array(all) = values.entry(name).or_insert_with(|| Value::Array(Vec::new())) {
+                all.push(value.into());
+            }
+        }
+        Fields { values, is_query: true, ..Fields::default() }
+    }
+
+    pub(super) fn insert(&mut self, name: String, value: String) {
+        self.values.insert(name, value.into());
+    }
+
+    /// The field as it was sent; `None` if it is absent or null.
+    pub(crate) fn value(&self, name: &str) -> Option<&Value> {
+        let value = self.values.get(name).filter(|value| !value.is_null())?;
+        if self.is_query && value.is_array() { value.get(0) } else { Some(value) }
+    }
+
+    pub(crate) fn absent(&self, name: &str) -> ApiError {
+        invalid(format!("Missing value for required parameter '{}{name}'. {SEE_DOCS}", self.prefix))
+    }
+
+    /// The error for a field with a wrong value.
+    pub(crate) fn wrong(&self, name: &str, why: &str) -> ApiError {
+        let value: String = self.value(name).unwrap_or(&Value::Null).to_string().chars().take(300).collect();
+        invalid(format!(
+            "Invalid value {value} for parameter '{}{name}' supplied: {why} {SEE_DOCS}",
+            self.prefix
+        ))
+    }
+
+    fn read<'a, T>(
+        &'a self,
+        name: &str,
+        what: &str,
+        read: impl Fn(&'a Value) -> Option<T>,
+    ) -> ApiResult<Option<T>> {
+        let wrong = || self.wrong(name, &format!("It must be {what}."));
+        self.value(name).map(|value| read(value).ok_or_else(wrong)).transpose()
+    }
+
+    pub(crate) fn text(&self, name: &str) -> ApiResult<Option<&str>> {
+        self.read(name, "a string", Value::as_str)
+    }
+
+    /// A text that is not empty. Protobuf's clients send an empty one for none.
+    pub(crate) fn filled(&self, name: &str) -> ApiResult<Option<&str>> {
+        Ok(self.text(name)?.filter(|text| !text.is_empty()))
+    }
+
+    pub(crate) fn required(&self, name: &str) -> ApiResult<&str> {
+        self.filled(name)?.ok_or_else(|| self.absent(name))
+    }
+
+    pub(crate) fn integer(&self, name: &str) -> ApiResult<Option<i64>> {
+        self.read(name, "an integer", |value| match value {
+            Value::String(text) => text.parse().ok(),
+            number => number
+                .as_i64()
+                .or(number.as_f64().filter(|n| n.fract() == 0.0 && n.abs() < 9e18).map(|n| n as i64)),
+        })
+    }
+
+    /// A flag; false if it is absent.
+    pub(crate) fn flag(&self, name: &str) -> ApiResult<bool> {
+        let read = |value: &Value| value.as_bool().or_else(|| value.as_str()?.to_lowercase().parse().ok());
+        Ok(self.read(name, "true or false", read)?.unwrap_or(false))
+    }
+
+    /// A value of an enum, whose numbers begin at 1.
+    pub(crate) fn choice(&self, name: &str, all: &[&'static str]) -> ApiResult<Option<&'static str>> {
+        self.read(name, &format!("one of {}", all.join(", ")), |value| {
+            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            (1..)
+                .zip(all)
+                .find(|(number, word)| **word == text || text.parse() == Ok(*number))
+                .map(|(_, word)| *word)
+        })
+    }
+
+    fn list(&self, name: &str) -> ApiResult<&[Value]> {
+        match self.values.get(name) {
+            None | Some(Value::Null) => Ok(&[]),
+            Some(Value::Array(items)) => Ok(items),
+            Some(_) => Err(self.wrong(name, "It must be a list.")),
+        }
+    }
+
+    pub(crate) fn texts(&self, name: &str) -> ApiResult<Vec<&str>> {
+        let texts: Option<_> = self.list(name)?.iter().map(Value::as_str).collect();
+        texts.ok_or_else(|| self.wrong(name, "It must be a list of strings."))
+    }
+
+    fn inner(&self, name: &str, place: String, value: &Value) -> ApiResult<Fields> {
+        let values = value.as_object().ok_or_else(|| self.wrong(name, "Objects were expected."))?.clone();
+        Ok(Fields { values, prefix: format!("{}{place}.", self.prefix), is_query: false })
+    }
+
+    /// An object that must be there.
+    pub(crate) fn object(&self, name: &str) -> ApiResult<Fields> {
+        self.inner(name, name.to_owned(), self.value(name).ok_or_else(|| self.absent(name))?)
+    }
+
+    pub(crate) fn objects(&self, name: &str) -> ApiResult<Vec<Fields>> {
+        let items = self.list(name)?.iter().enumerate();
+        items.map(|(position, item)| self.inner(name, format!("{name}[{position}]"), item)).collect()
+    }
+
+    /// The fields `key` and `value`.
+    pub(crate) fn pair(&self) -> ApiResult<(String, String)> {
+        Ok((self.required("key")?.to_owned(), self.text("value")?.unwrap_or_default().to_owned()))
+    }
+
+    /// A list of objects with `key` and `value`.
+    pub(crate) fn pairs(&self, name: &str) -> ApiResult<Vec<(String, String)>> {
+        self.objects(name)?.iter().map(Fields::pair).collect()
+    }
+
+    /// Whether the view in this field shows only deleted items, or none; `None` if it shows all.
+    pub(super) fn view(&self, name: &str) -> ApiResult<Option<bool>> {
+        let view = self.choice(name, &["ACTIVE_ONLY", "DELETED_ONLY", "ALL"])?;
+        Ok((view != Some("ALL")).then_some(view == Some("DELETED_ONLY")))
+    }
+
+    /// The fields `max_results` and `page_token`.
+    pub(crate) fn page(&self, default: usize, most: usize) -> ApiResult<PageWanted> {
+        let wrong = |size, why| {
+            invalid(format!("Invalid value {size} for parameter 'max_results' supplied. It must be {why}"))
+        };
+        let size = match self.integer("max_results")? {
+            None => default,
+            Some(size @ ..=0) => return Err(wrong(size, "a positive integer".to_owned())),
+            Some(size) if size as usize > most => return Err(wrong(size, format!("at most {most}"))),
+            Some(size) => size as usize,
+        };
+        let offset = self.filled("page_token")?.map_or(Ok(0), str::parse);
+        Ok(PageWanted {
+            size,
+            offset: offset.map_err(|_| invalid("Invalid page token; use that of the previous page"))?,
+        })
+    }
+}
+
+/// The part of a list that a request asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PageWanted {
+    pub(crate) offset: usize,
+    pub(crate) size: usize,
+}
+
+impl PageWanted {
+    /// The page of a whole list, and the token of the next one.
+    pub(crate) fn cut<T>(self, all: Vec<T>) -> (Vec<T>, Option<String>) {
+        let next = Some(self.offset.saturating_add(self.size)).filter(|next| *next < all.len());
+        (all.into_iter().skip(self.offset).take(self.size).collect(), next.map(|next| next.to_string()))
+    }
+}

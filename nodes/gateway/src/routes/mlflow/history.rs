@@ -1,0 +1,177 @@
+//! MLflow's routes for the points of a metric, and the thinning of points for charts.
+
+use super::call::{Call, json_response};
+use super::error::invalid;
+use super::runs::{find, run_key};
+use super::{Route, route};
+use crate::problem::{ApiResult, internal};
+use actix_web::http::Method;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use tidegate_api::Measured;
+use tidegate_scheduler::access::AccessRole::Reader;
+use tidegate_store::tracking::{ItemKind, LoggedPoint};
+
+/// The most runs in one request.
+const MAX_RUNS: usize = 100;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(Method::GET, "metrics/get-history", Reader, of_one_run),
+        route(Method::GET, "metrics/get-history-bulk", Reader, of_several_runs),
+        route(Method::GET, "metrics/get-history-bulk-interval", Reader, sampled),
+    ]
+}
+
+#[derive(Serialize)]
+struct PointOfRun<'a> {
+    key: &'a str,
+    value: Measured,
+    timestamp: i64,
+    step: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    run_id: Option<&'a str>,
+}
+
+#[derive(Serialize)]
+struct PointList<'a> {
+    metrics: Vec<PointOfRun<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next_page_token: Option<String>,
+}
+
+impl<'a> PointList<'a> {
+    fn json(
+        key: &'a str,
+        points: impl Iterator<Item = (Option<&'a str>, LoggedPoint)>,
+        next_page_token: Option<String>,
+    ) -> ApiResult<String> {
+        let metrics = points.map(|(run_id, LoggedPoint { step, time, value })| PointOfRun {
+            key,
+            value: Measured(value),
+            timestamp: time,
+            step,
+            run_id,
+        });
+        serde_json::to_string(&PointList { metrics: metrics.collect(), next_page_token }).map_err(internal)
+    }
+}
+
+/// The points in MLflow's order: by time, then by step.
+fn by_time(points: Vec<(LoggedPoint, u32)>) -> Vec<LoggedPoint> {
+    let mut points: Vec<LoggedPoint> = points.into_iter().map(|(point, _)| point).collect();
+    points.sort_by_key(|point| point.time);
+    points
+}
+
+async fn of_one_run(call: Call) -> ApiResult {
+    let (run, key) = (call.run().await?, call.required("metric_key")?.to_owned());
+    let (page, run) = (call.page(usize::MAX, usize::MAX)?, find(&call.app, &call.workspace, &run).await?);
+    let json = call.query(move |history, _| {
+        let (points, next) = page.cut(by_time(history.points(&run, &key)?));
+        PointList::json(&key, points.into_iter().map(|point| (None, point)), next)
+    });
+    json.await.map(json_response)
+}
+
+/// The points of each of these runs. An unknown run has none.
+async fn points_of(
+    call: &Call,
+    given: Vec<&str>,
+    key: &str,
+) -> ApiResult<Vec<(String, Vec<(LoggedPoint, u32)>)>> {
+    let mut all = Vec::new();
+    for given in given {
+        let (run, key) = (run_key(&call.app, &call.workspace, given).await?, key.to_owned());
+        let points =
+            call.query(move |history, workspace| match history.tracked(workspace, ItemKind::Run, &run)? {
+                Some(run) => Ok(history.points(&run, &key)?),
+                None => Ok(Vec::new()),
+            });
+        all.push((given.to_owned(), points.await?));
+    }
+    Ok(all)
+}
+
+async fn of_several_runs(call: Call) -> ApiResult {
+    let wrong = |rule: &str| invalid(format!("GetMetricHistoryBulk request {rule}"));
+    let mut runs = call.texts("run_id")?;
+    match runs.len() {
+        0 => return Err(wrong("must specify at least one run_id.")),
+        1..=MAX_RUNS => runs.sort_unstable(),
+        count => {
+            return Err(wrong(&format!(
+                "cannot specify more than {MAX_RUNS} run_ids. Received {count} run_ids."
+            )));
+        }
+    }
+    let key = call.text("metric_key")?.ok_or_else(|| wrong("must specify a metric_key."))?;
+    let mut left = call.page(25_000, usize::MAX)?.size.min(25_000);
+    let mut found = Vec::new();
+    // One run at a time, so that no more is held than the answer has.
+    for run in runs {
+        for (_, points) in points_of(&call, vec![run], key).await? {
+            let points = by_time(points).into_iter().take(left);
+            left -= points.len();
+            found.extend(points.map(|point| (Some(run), point)));
+        }
+    }
+    PointList::json(key, found.into_iter(), None).map(json_response)
+}
+
+/// Gives all runs the same steps: evenly spaced ones, and the first and last of each run.
+async fn sampled(call: Call) -> ApiResult {
+    let runs = call.texts("run_ids")?;
+    if runs.is_empty() {
+        return Err(call.absent("run_ids"));
+    }
+    if runs.len() > MAX_RUNS {
+        let rule = format!("must specify at most {MAX_RUNS} run_ids. Received {} run_ids.", runs.len());
+        return Err(invalid(format!("GetMetricHistoryBulkInterval request {rule}")));
+    }
+    let key = call.required("metric_key")?;
+    let most @ 1..=2500 = call.integer("max_results")?.unwrap_or(2500) as usize else {
+        return Err(invalid("max_results must be between 1 and 2500."));
+    };
+    let range = match (call.integer("start_step")?, call.integer("end_step")?) {
+        (None, None) => i64::MIN..=i64::MAX,
+        (Some(start), Some(end)) if start <= end => start..=end,
+        (Some(start), Some(end)) => {
+            let found = format!("Found start_step={start} and end_step={end}.");
+            return Err(invalid(format!("end_step must be greater than start_step. {found}")));
+        }
+        _ => return Err(invalid("If either start step or end step are specified, both must be specified.")),
+    };
+    let all = points_of(&call, runs, key).await?;
+    let in_range = |(point, _): &(LoggedPoint, u32)| Some(point.step).filter(|step| range.contains(step));
+    let steps: BTreeSet<i64> = all.iter().flat_map(|(_, points)| points).filter_map(in_range).collect();
+    let steps: Vec<i64> = steps.into_iter().collect();
+    let mut kept: BTreeSet<i64> =
+        (0..most).filter_map(|part| steps.get(part * steps.len() / most)).copied().collect();
+    kept.extend(steps.last());
+    kept.extend(
+        all.iter().flat_map(|(_, points)| [points.first(), points.last()]).flatten().filter_map(in_range),
+    );
+    let found = all.iter().flat_map(|(run, points)| {
+        let points = points.iter().filter(|(point, _)| kept.contains(&point.step)).copied().collect();
+        thinned(points, most.max(2 * kept.len())).into_iter().map(|(point, _)| (Some(run.as_str()), point))
+    });
+    PointList::json(key, found, None).map(json_response)
+}
+
+/// At most `most` points, but 4 or more: the first, the last, and the lowest and highest of each stretch between them.
+pub(crate) fn thinned(points: Vec<(LoggedPoint, u32)>, most: usize) -> Vec<(LoggedPoint, u32)> {
+    let most = most.max(4);
+    if points.len() <= most {
+        return points;
+    }
+    let (last, stretches) = (points.len() - 1, (most - 2) / 2);
+    let mut kept = BTreeSet::from([0, last]);
+    for stretch in 0..stretches {
+        let places = stretch * last / stretches..(stretch + 1) * last / stretches;
+        let numbers = places.filter(|place| !points[*place].0.value.is_nan());
+        let by_value = |a: &usize, b: &usize| points[*a].0.value.total_cmp(&points[*b].0.value);
+        kept.extend(numbers.clone().min_by(by_value).into_iter().chain(numbers.max_by(by_value)));
+    }
+    kept.into_iter().map(|place| points[place]).collect()
+}

@@ -1,0 +1,210 @@
+//! MLflow's routes that log to a run: metrics, parameters, tags, inputs and outputs.
+
+use super::call::{Call, Fields, answer};
+use super::error::invalid;
+use super::{Route, check, route};
+use crate::problem::ApiResult;
+use actix_web::http::Method;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, HashSet};
+use tidegate_api::Measured;
+use tidegate_scheduler::access::AccessRole::Contributor;
+use tidegate_store::tracking::ItemKind::{self, Model, Run};
+use tidegate_store::tracking::{LoggedPoint, TextValue, TrackingChange, ValueKind};
+
+/// Texts of more bytes are logged in several changes, since each must fit into a command.
+const BYTES_AT_ONCE: usize = 650_000;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(Method::POST, "runs/log-metric", Contributor, log_metric),
+        route(Method::POST, "runs/log-batch", Contributor, log_batch),
+        route(Method::POST, "runs/log-parameter", Contributor, |call| log_text(call, ValueKind::Param)),
+        route(Method::POST, "runs/set-tag", Contributor, |call| log_text(call, ValueKind::Tag)),
+        route(Method::POST, "runs/delete-tag", Contributor, delete_tag),
+        route(Method::POST, "runs/log-inputs", Contributor, log_inputs),
+        route(Method::POST, "runs/outputs", Contributor, log_outputs),
+        route(Method::POST, "runs/log-model", Contributor, log_model),
+    ]
+}
+
+/// The digits of the values in a request. serde_json's own reading of a number can be wrong in the last bit.
+#[derive(Default, Deserialize)]
+struct ExactValues<'a> {
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+    #[serde(default)]
+    metrics: Vec<ExactValues<'a>>,
+}
+
+/// The points of a request: by metric for the run, and as JSON for each model that they are about.
+#[derive(Default)]
+struct SentPoints {
+    of_run: BTreeMap<String, Vec<LoggedPoint>>,
+    of_models: BTreeMap<String, Vec<TextValue>>,
+}
+
+impl SentPoints {
+    fn add(&mut self, run: &str, metric: &Fields, exact: Option<&ExactValues<'_>>) -> ApiResult<()> {
+        let key = metric.required("key")?;
+        let value =
+            metric.value("value").filter(|value| *value != "").ok_or_else(|| metric.absent("value"))?;
+        let value = match value.as_str().or(exact.and_then(|exact| exact.value).map(RawValue::get)) {
+            Some(digits) => digits.parse().ok(),
+            None => value.as_f64(),
+        };
+        let value: f64 = value.ok_or_else(|| metric.wrong("value", "It must be a number."))?;
+        let time = metric.integer("timestamp")?.ok_or_else(|| metric.absent("timestamp"))?;
+        let step = metric.integer("step")?.unwrap_or(0);
+        if time < 0 {
+            return Err(metric.wrong("timestamp", "Timestamp must be a nonnegative long (64-bit integer)."));
+        }
+        if !self.of_run.contains_key(key) {
+            check::key("name", key)?;
+        }
+        self.of_run.entry(key.to_owned()).or_default().push(LoggedPoint { step, time, value });
+        if let Some(model) = metric.filled("model_id")? {
+            let (name, digest) = (metric.filled("dataset_name")?, metric.filled("dataset_digest")?);
+            // The value is a text, so that it is read back exactly.
+            let point = json!({"key": key, "value": value.to_string(), "timestamp": time, "step": step, "run_id": run,
+                "model_id": model, "dataset_name": name, "dataset_digest": digest});
+            let points = self.of_models.entry(model.to_owned()).or_default();
+            points.push((ValueKind::ModelMetric, point.to_string(), String::new()));
+        }
+        Ok(())
+    }
+
+    async fn log(self, call: &Call, run: &str, texts: Vec<TextValue>) -> ApiResult {
+        log(call, (Run, run), self.of_run.into_iter().collect(), texts).await?;
+        for (model, points) in self.of_models {
+            log(call, (Model, &model), Vec::new(), points).await?;
+        }
+        answer(json!({}))
+    }
+}
+
+/// The value of a point that was stored for a model.
+pub(super) fn value_of(point: &Value) -> Measured {
+    Measured(point["value"].as_str().and_then(|digits| digits.parse().ok()).unwrap_or(f64::NAN))
+}
+
+/// Logs points and texts, in one change unless the texts are very long.
+pub(super) async fn log(
+    call: &Call,
+    (kind, key): (ItemKind, &str),
+    metrics: Vec<(String, Vec<LoggedPoint>)>,
+    all: Vec<TextValue>,
+) -> ApiResult {
+    let (mut texts, mut bytes) = (Vec::new(), 0);
+    for text in all {
+        let size = text.1.len() + text.2.len() + 20;
+        if bytes + size > BYTES_AT_ONCE && !texts.is_empty() {
+            call.change(kind, key, TrackingChange::Log { metrics: Vec::new(), texts }).await?;
+            (texts, bytes) = (Vec::new(), 0);
+        }
+        bytes += size;
+        texts.push(text);
+    }
+    call.confirm(kind, key, TrackingChange::Log { metrics, texts }).await
+}
+
+async fn log_metric(call: Call) -> ApiResult {
+    let (run, mut points) = (call.run().await?, SentPoints::default());
+    points.add(&run, &call, serde_json::from_slice(&call.body).ok().as_ref())?;
+    points.log(&call, &run, Vec::new()).await
+}
+
+async fn log_batch(call: Call) -> ApiResult {
+    let (run, mut points) = (call.run().await?, SentPoints::default());
+    let (metrics, params, tags) = (call.objects("metrics")?, call.pairs("params")?, call.pairs("tags")?);
+    let all = metrics.len() + params.len() + tags.len();
+    let counts = [("metrics", metrics.len(), 1000), ("params", params.len(), 100), ("tags", tags.len(), 100)];
+    for (what, count, most) in counts.into_iter().chain([("metrics, params, and tags", all, 1000)]) {
+        if count > most {
+            return Err(invalid(format!(
+                "A batch logging request can contain at most {most} {what}. Got {count} {what}. Please split up {what} \
+                 across multiple requests and try again."
+            )));
+        }
+    }
+    let mut seen = HashSet::new();
+    if let Some((key, _)) = params.iter().find(|(key, _)| !seen.insert(key)) {
+        return Err(invalid(format!(
+            "Duplicate parameter keys have been submitted: ['{key}']. Please ensure the request contains only one param \
+             value per param key."
+        )));
+    }
+    let exact: ExactValues<'_> = serde_json::from_slice(&call.body).unwrap_or_default();
+    for (position, metric) in metrics.iter().enumerate() {
+        points.add(&run, metric, exact.metrics.get(position))?;
+    }
+    let texts = [check::texts(Run, ValueKind::Param, params)?, check::texts(Run, ValueKind::Tag, tags)?];
+    points.log(&call, &run, texts.concat()).await
+}
+
+async fn log_text(call: Call, kind: ValueKind) -> ApiResult {
+    let run = call.run().await?;
+    log(&call, (Run, &run), Vec::new(), check::texts(Run, kind, vec![call.pair()?])?).await
+}
+
+async fn delete_tag(call: Call) -> ApiResult {
+    let run = call.run().await?;
+    call.confirm(Run, &run, TrackingChange::DeleteTag(call.required("key")?.to_owned())).await
+}
+
+async fn log_inputs(call: Call) -> ApiResult {
+    let (run, mut texts) = (call.run().await?, Vec::new());
+    for input in call.objects("datasets")? {
+        let dataset = input.object("dataset")?;
+        let (name, digest) = (dataset.required("name")?, dataset.required("digest")?);
+        check::length("name", name, 500)?;
+        check::length("digest", digest, 36)?;
+        let mut known = json!({"name": name, "digest": digest});
+        for field in ["source_type", "source", "schema", "profile"] {
+            known[field] = dataset.text(field)?.into();
+        }
+        let tags: Value =
+            input.pairs("tags")?.iter().map(|(key, value)| json!({"key": key, "value": value})).collect();
+        let key = json!([name, digest]).to_string();
+        if texts.iter().all(|(_, other, _)| *other != key) {
+            texts.push((ValueKind::Dataset, key, json!({"dataset": known, "tags": tags}).to_string()));
+        }
+    }
+    for model in call.objects("models")? {
+        let id = model.required("model_id")?;
+        texts.push((ValueKind::ModelInput, id.to_owned(), json!({"model_id": id}).to_string()));
+    }
+    log(&call, (Run, &run), Vec::new(), texts).await
+}
+
+async fn log_outputs(call: Call) -> ApiResult {
+    let (run, mut texts) = (call.run().await?, Vec::new());
+    call.value("models").ok_or_else(|| call.absent("models"))?;
+    for model in call.objects("models")? {
+        let (id, step) = (model.required("model_id")?, model.integer("step")?.unwrap_or(0));
+        texts.push((
+            ValueKind::ModelOutput,
+            format!("{step:020} {id}"),
+            json!({"model_id": id, "step": step}).to_string(),
+        ));
+    }
+    log(&call, (Run, &run), Vec::new(), texts).await
+}
+
+async fn log_model(call: Call) -> ApiResult {
+    const NEEDED: [&str; 4] = ["artifact_path", "flavors", "run_id", "utc_time_created"];
+    let (run, text) = (call.run().await?, call.required("model_json")?);
+    let mut model: serde_json::Map<String, Value> = serde_json::from_str(text)
+        .map_err(|_| invalid(format!("Malformed model info. \n {text} \n is not a valid JSON.")))?;
+    let absent: Vec<&str> = NEEDED.into_iter().filter(|field| !model.contains_key(*field)).collect();
+    if !absent.is_empty() {
+        return Err(invalid(format!("Model json is missing mandatory fields: {}", absent.join(", "))));
+    }
+    // The tag only says where the model is. Its file has the rest.
+    model.retain(|field, _| NEEDED.contains(&field.as_str()) || field == "model_uuid");
+    let flavors = model.get_mut("flavors").and_then(Value::as_object_mut).into_iter().flatten();
+    flavors.filter_map(|(_, flavor)| flavor.as_object_mut()).for_each(|flavor| drop(flavor.remove("config")));
+    call.confirm(Run, &run, TrackingChange::NoteModel(Value::from(model).to_string())).await
+}

@@ -1,0 +1,175 @@
+//! MLflow's routes that create, show, change and search runs.
+
+use super::call::{Call, answer, lifecycle_stage, object_of, pairs, random_id};
+use super::error::invalid;
+use super::{Route, check, route};
+use crate::app::App;
+use crate::history_view;
+use crate::problem::ApiResult;
+use actix_web::http::Method;
+use serde_json::{Value, json};
+use tidegate_api::Measured;
+use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
+use tidegate_store::tracking::ItemKind::Run;
+use tidegate_store::tracking::{
+    DEFAULT_EXPERIMENT, ItemValues, NewItem, RUN_NAME_TAG, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder,
+    TrackedItem, TrackingChange, TrackingRefusal, ValueKind, job_of_run_id, job_run_id,
+};
+
+const STATUSES: [&str; 5] = ["RUNNING", "SCHEDULED", "FINISHED", "FAILED", "KILLED"];
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(Method::POST, "runs/create", Contributor, create),
+        route(Method::GET, "runs/get", Reader, get),
+        route(Method::POST, "runs/search", Reader, search),
+        route(Method::POST, "runs/update", Contributor, update),
+        route(Method::POST, "runs/delete", Contributor, |call| set_deleted(call, true)),
+        route(Method::POST, "runs/restore", Contributor, |call| set_deleted(call, false)),
+    ]
+}
+
+pub(super) fn is_id(text: &str) -> bool {
+    text.len() == 32 && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+/// The id of a run that is given by its id, or as in Azure ML by the name of its job. `NAME[3]` is an element of an array.
+pub(crate) async fn run_key(app: &App, workspace: &str, given: &str) -> ApiResult<String> {
+    if is_id(given) {
+        return Ok(given.to_owned());
+    }
+    let element = given.strip_suffix(']').and_then(|rest| rest.split_once('['));
+    let (name, element) =
+        element.and_then(|(name, number)| Some((name, number.parse().ok()?))).unwrap_or((given, 0));
+    let (workspace, name) = (workspace.to_owned(), name.to_owned());
+    let job = app.read(move |core| core.state().find_run(&workspace, &name).map(|(id, _)| id)).await?;
+    Ok(job.map_or_else(|| given.chars().take(300).collect(), |job| job_run_id(job, element)))
+}
+
+/// A run of the workspace, by its id or the name of its job.
+pub(crate) async fn find(app: &App, workspace: &str, given: &str) -> ApiResult<TrackedItem> {
+    let (key, workspace) = (run_key(app, workspace, given).await?, workspace.to_owned());
+    history_view::query(app, move |history| {
+        history.tracked(&workspace, Run, &key)?.ok_or_else(|| TrackingRefusal::Unknown(Run, key).into())
+    })
+    .await
+}
+
+impl Call {
+    /// The id of the run that the request names.
+    pub(super) async fn run(&self) -> ApiResult<String> {
+        let given =
+            self.filled("run_id")?.or(self.filled("run_uuid")?).ok_or_else(|| self.absent("run_id"))?;
+        run_key(&self.app, &self.workspace, given).await
+    }
+}
+
+fn info(run: &TrackedItem) -> Value {
+    json!({
+        "run_id": run.key,
+        "run_uuid": run.key,
+        "run_name": run.name,
+        "experiment_id": run.experiment,
+        "user_id": run.user,
+        "status": run.status,
+        "start_time": run.started,
+        "end_time": run.ended,
+        "artifact_uri": run.location,
+        "lifecycle_stage": lifecycle_stage(run),
+    })
+}
+
+fn view((run, values): &(TrackedItem, ItemValues)) -> Value {
+    let objects = |kind| {
+        values.texts(kind).iter().filter_map(|(_, json)| json.parse::<Value>().ok()).collect::<Value>()
+    };
+    let metrics = values.metrics.iter().map(|(key, all)| {
+        json!({"key": key, "value": Measured(all.last.value), "timestamp": all.last.time, "step": all.last.step})
+    });
+    let (params, tags) = (pairs(values, ValueKind::Param), pairs(values, ValueKind::Tag));
+    let (datasets, models) = (objects(ValueKind::Dataset), objects(ValueKind::ModelInput));
+    object_of([
+        ("info", info(run)),
+        ("data", object_of([("metrics", metrics.collect()), ("params", params), ("tags", tags)])),
+        ("inputs", object_of([("dataset_inputs", datasets), ("model_inputs", models)])),
+        ("outputs", object_of([("model_outputs", objects(ValueKind::ModelOutput))])),
+    ])
+}
+
+async fn create(call: Call) -> ApiResult {
+    let experiment = call.filled("experiment_id")?.unwrap_or(DEFAULT_EXPERIMENT).to_owned();
+    let (started, name, mut tags) =
+        (call.integer("start_time")?, call.filled("run_name")?, call.pairs("tags")?);
+    // An agent chooses the id, so that it can answer while no controller does.
+    let key = match call.caller.attempt().and(call.filled("run_id")?) {
+        Some(id) if is_id(id) => id.to_owned(),
+        Some(_) => return Err(call.wrong("run_id", "It must have 32 hexadecimal digits.")),
+        None => random_id(),
+    };
+    let tagged = tags.extract_if(.., |(key, _)| key == RUN_NAME_TAG).last().map(|(_, name)| name);
+    let name = match (name, tagged.filter(|name| !name.is_empty())) {
+        (Some(name), Some(tagged)) if name != tagged => {
+            return Err(invalid(format!(
+                "Both 'run_name' argument and 'mlflow.runName' tag are specified, but with different values \
+                 (run_name='{name}', mlflow.runName='{tagged}')."
+            )));
+        }
+        (name, tagged) => tagged.or(name.map(str::to_owned)),
+    };
+    tags.extend(name.clone().map(|name| (RUN_NAME_TAG.to_owned(), name)));
+    let user = call.filled("user_id")?.map(str::to_owned);
+    check::length("user_id", user.as_deref().unwrap_or_default(), 256)?;
+    let (name, texts) =
+        (name.unwrap_or_else(tidegate_api::friendly_name), check::texts(Run, ValueKind::Tag, tags)?);
+    let new = NewItem { name, experiment, user, started, location: None, texts };
+    call.change(Run, &key, TrackingChange::Create(new)).await?;
+    answer(json!({"run": view(&call.item(Run, &key).await?)}))
+}
+
+async fn get(call: Call) -> ApiResult {
+    let key = call.run().await?;
+    let mut run = call.item(Run, &key).await?;
+    // A client needs the id of the job's experiment, which may not exist yet.
+    if !run.0.is_stored() && job_of_run_id(&key).is_some() {
+        call.change(Run, &key, TrackingChange::Open).await?;
+        run = call.item(Run, &key).await?;
+    }
+    answer(object_of([("run", view(&run))]))
+}
+
+async fn update(call: Call) -> ApiResult {
+    let (key, ended, status) =
+        (call.run().await?, call.integer("end_time")?, call.choice("status", &STATUSES)?);
+    let name = call.filled("run_name")?;
+    check::length("run_name", name.unwrap_or_default(), 8000)?;
+    let (name, status) = (name.map(str::to_owned), status.map(str::to_owned));
+    call.change(Run, &key, TrackingChange::Update { name, status, ended }).await?;
+    answer(json!({"run_info": info(&find(&call.app, &call.workspace, &key).await?)}))
+}
+
+async fn set_deleted(call: Call, is_deleted: bool) -> ApiResult {
+    call.confirm(Run, &call.run().await?, TrackingChange::SetDeleted(is_deleted)).await
+}
+
+async fn search(call: Call) -> ApiResult {
+    let mut experiments: Vec<String> = call.texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
+    experiments.sort_unstable();
+    experiments.dedup();
+    let filter = SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &RUN_SCHEMA)?;
+    let (page, order) =
+        (call.page(1000, 50_000)?, SearchOrder::parse(&call.texts("order_by")?, &RUN_SCHEMA)?);
+    let scope = RunScope {
+        workspace: Some(call.workspace.clone()),
+        experiments: Some(experiments),
+        is_deleted: call.view("run_view_type")?,
+        ..RunScope::default()
+    };
+    call.answer_from(move |history, _| {
+        let (runs, next) = page.cut(history.search_runs(&scope, &filter, &order)?);
+        Ok(object_of([
+            ("runs", history.with_values(runs)?.iter().map(view).collect()),
+            ("next_page_token", next.into()),
+        ]))
+    })
+    .await
+}

@@ -1,0 +1,262 @@
+//! Routes for what runs measured, in Tidegate's own terms. Programs log by [MLflow's API](crate::routes::mlflow).
+
+use crate::app::App;
+use crate::caller::Caller;
+use crate::history_view;
+use crate::named_fields::JsonBody;
+use crate::problem::{self, ApiError, ApiResult};
+use crate::routes::mlflow::{self, check, history::thinned, runs::run_key};
+use crate::routes::parameters::{self, WorkspaceQuery};
+use actix_web::{HttpResponse, delete, get, post, web};
+use serde::Deserialize;
+use tidegate_api::{
+    Measured, MetricHistories, MetricPoint, MetricSummary, MoveTrackedRun, Page, Timestamp, TrackedRun,
+};
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::time::WallMicros;
+use tidegate_store::tracking::{
+    ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem, TrackingChange,
+    ValueKind,
+};
+use utoipa::IntoParams;
+
+/// The most runs of a page.
+const MAX_RUNS: usize = 1000;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct TrackedRunsQuery {
+    /// Name of the workspace; `default` if absent.
+    workspace: Option<String>,
+    /// Only runs of the experiment with this name.
+    experiment: Option<String>,
+    /// Only the runs of this job: its own, those of its elements, and those that it has started.
+    job: Option<String>,
+    /// Only runs that match, such as `params.lr < 0.1 AND min(metrics.loss) < 0.3`.
+    filter: Option<String>,
+    /// Sorts by these keys, such as `metrics.loss DESC, params.lr`. Runs without the value come last.
+    order_by: Option<String>,
+    /// Exactly these runs, in this order: names of jobs or ids, with commas between them. It takes no other condition.
+    runs: Option<String>,
+    /// Largest number of runs per page: 1 to 1000, 100 if absent.
+    limit: Option<usize>,
+    /// `next_cursor` of the previous page.
+    cursor: Option<String>,
+}
+
+/// Lists runs with their parameters, tags and latest metrics: jobs, and runs that were logged from elsewhere.
+#[utoipa::path(operation_id = "list_tracked_runs", tag = "tracking", params(TrackedRunsQuery), responses(
+    (status = 200, description = "One page of runs, newest first unless `order_by` is given", body = Page<TrackedRun>),
+))]
+#[get("/api/v1/tracked-runs")]
+pub(crate) async fn list(app: web::Data<App>, query: web::Query<TrackedRunsQuery>) -> ApiResult {
+    let workspace = WorkspaceQuery { workspace: query.workspace.clone() }.name();
+    let (runs, next_cursor) = match &query.runs {
+        Some(names) => (named(&app, &workspace, names, &query).await?, None),
+        None => matching(&app, workspace, &query).await?,
+    };
+    let jobs: Vec<_> = runs.iter().map(|run| run.job.as_ref().map(|job| job.run)).collect();
+    let owners = app.read(|core| {
+        jobs.into_iter().map(|job| Some(core.state().owner(job?).to_owned())).collect::<Vec<_>>()
+    });
+    let owners = owners.await?;
+    let runs = history_view::query(&app, |history| Ok(history.with_values(runs)?)).await?;
+    let items =
+        runs.into_iter().zip(owners).map(|((run, values), owner)| view(run, &values, owner)).collect();
+    Ok(HttpResponse::Ok().json(Page::<TrackedRun> { items, next_cursor }))
+}
+
+async fn named(
+    app: &App,
+    workspace: &str,
+    names: &str,
+    query: &TrackedRunsQuery,
+) -> ApiResult<Vec<TrackedItem>> {
+    let others = [&query.experiment, &query.job, &query.filter, &query.order_by, &query.cursor];
+    if others.iter().any(|other| other.is_some()) || names.split(',').count() > MAX_RUNS {
+        return Err(
+            problem::bad_request(format!("name at most {MAX_RUNS} runs, and no other condition")).at("runs")
+        );
+    }
+    let mut runs = Vec::new();
+    for name in names.split(',') {
+        runs.push(find(app, workspace, name).await?);
+    }
+    Ok(runs)
+}
+
+async fn matching(
+    app: &App,
+    workspace: String,
+    query: &TrackedRunsQuery,
+) -> ApiResult<(Vec<TrackedItem>, Option<String>)> {
+    let skipped = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
+    let limit = query.limit.unwrap_or(100).clamp(1, MAX_RUNS);
+    let job = match query.job.clone() {
+        Some(name) => {
+            let workspace = workspace.clone();
+            let find = app.read(move |core| {
+                core.state().find_run(&workspace, &name).map(|(id, _)| id).ok_or(Refusal::UnknownRun(name))
+            });
+            Some(find.await??)
+        }
+        None => None,
+    };
+    let scope = RunScope {
+        workspace: Some(workspace),
+        experiment_name: query.experiment.clone(),
+        job,
+        is_deleted: Some(false),
+        with_silent_jobs: true,
+        ..RunScope::default()
+    };
+    let found = search(app, scope, query.filter.as_deref(), query.order_by.as_deref()).await?;
+    let next = Some(skipped.saturating_add(limit)).filter(|next| *next < found.len());
+    Ok((found.into_iter().skip(skipped).take(limit).collect(), next.map(|next| next.to_string())))
+}
+
+/// The runs of a scope that match the query parameters `filter` and `order_by`.
+pub(super) async fn search(
+    app: &App,
+    scope: RunScope,
+    filter: Option<&str>,
+    order: Option<&str>,
+) -> ApiResult<Vec<TrackedItem>> {
+    let wrong = |key| {
+        move |error: tidegate_store::tracking::FilterError| problem::bad_request(error.to_string()).at(key)
+    };
+    let filter = SearchFilter::parse(filter.unwrap_or_default(), &RUN_SCHEMA).map_err(wrong("filter"))?;
+    let order = SearchOrder::parse(order.as_slice(), &RUN_SCHEMA).map_err(wrong("order_by"))?;
+    history_view::query(app, move |history| Ok(history.search_runs(&scope, &filter, &order)?)).await
+}
+
+async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
+    mlflow::runs::find(app, workspace, name).await.map_err(|problem| in_own_terms(problem, name))
+}
+
+/// Gives an error of MLflow's API the type that it has on other routes.
+fn in_own_terms(problem: ApiError, name: &str) -> ApiError {
+    match problem.status {
+        400 => problem::bad_request(problem.detail.clone()),
+        403 => ApiError::new(403, "not-yours", "The run belongs to another user", problem.detail.clone()),
+        404 => Refusal::UnknownRun(name.chars().take(300).collect()).into(),
+        _ => problem,
+    }
+}
+
+fn view(run: TrackedItem, values: &ItemValues, owner_of_job: Option<String>) -> TrackedRun {
+    let time = |millis: i64| Timestamp::of(WallMicros(u64::try_from(millis).ok()?.saturating_mul(1000)));
+    let metrics = values.metrics.iter().map(|(key, all)| {
+        let [last, min, max] = [all.last.value, all.min, all.max].map(Measured);
+        (key.clone(), MetricSummary { last, min, max, step: all.last.step, count: all.count })
+    });
+    TrackedRun {
+        id: run.key,
+        name: run.name,
+        experiment: run.experiment_name,
+        element: run.job.as_ref().and_then(|job| job.element),
+        job: run.job.map(|job| job.name),
+        parent: values.text(ValueKind::Tag, "mlflow.parentRunId").map(str::to_owned),
+        user: owner_of_job.unwrap_or(run.owner),
+        status: run.status,
+        started: time(run.started),
+        ended: run.ended.and_then(time),
+        params: values.texts(ValueKind::Param).iter().cloned().collect(),
+        tags: values.texts(ValueKind::Tag).iter().cloned().collect(),
+        metrics: metrics.collect(),
+    }
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct PointsQuery {
+    /// Name of the workspace; `default` if absent.
+    workspace: Option<String>,
+    /// Only this metric.
+    key: Option<String>,
+    /// Thins each metric to so many points, at least 4. Its first and last point and its minima and maxima stay.
+    max_points: Option<usize>,
+}
+
+/// Returns the points of a run's metrics, without those that a later attempt has replaced.
+#[utoipa::path(operation_id = "get_metrics_of_run", tag = "tracking", params(
+    ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), PointsQuery,
+), responses(
+    (status = 200, description = "The points of each metric", body = MetricHistories),
+))]
+#[get("/api/v1/tracked-runs/{name}/metrics")]
+pub(crate) async fn metrics(
+    app: web::Data<App>,
+    name: web::Path<String>,
+    query: web::Query<PointsQuery>,
+) -> ApiResult {
+    let PointsQuery { workspace, key, max_points } = query.into_inner();
+    let run = find(&app, &WorkspaceQuery { workspace }.name(), &name).await?;
+    let histories = history_view::query(&app, move |history| {
+        let mut all = MetricHistories::default();
+        for (run, values) in history.with_values(vec![run])? {
+            for (name, _) in
+                values.metrics.into_iter().filter(|(name, _)| key.as_ref().is_none_or(|key| key == name))
+            {
+                let points =
+                    thinned(history.points(&run, &name)?, max_points.unwrap_or(usize::MAX)).into_iter();
+                let points = points.map(|(point, attempt)| MetricPoint {
+                    step: point.step,
+                    time_ms: point.time,
+                    value: Measured(point.value),
+                    attempt,
+                });
+                all.metrics.insert(name, points.collect());
+            }
+        }
+        serde_json::to_vec(&all).map_err(problem::internal)
+    });
+    Ok(HttpResponse::Ok().content_type("application/json").body(histories.await?))
+}
+
+/// Moves a tracked run to another experiment. A job stays in its own, in the list of jobs.
+#[utoipa::path(operation_id = "move_tracked_run", tag = "tracking", params(
+    ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), WorkspaceQuery,
+), request_body = MoveTrackedRun, responses(
+    (status = 204, description = "The run is in the experiment"),
+))]
+#[post("/api/v1/tracked-runs/{name}/move")]
+pub(crate) async fn move_run(
+    app: web::Data<App>,
+    caller: Caller,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+    wanted: JsonBody<MoveTrackedRun>,
+) -> ApiResult {
+    check::experiment_name(&wanted.experiment)
+        .map_err(|problem| in_own_terms(problem, &name).at("experiment"))?;
+    change(&app, &caller, &scope.name(), &name, TrackingChange::Move(wanted.experiment.clone())).await
+}
+
+/// Deletes a tracked run for good, with its metrics and artifacts. A job stays, with its logs and outputs.
+#[utoipa::path(operation_id = "delete_tracked_run", tag = "tracking", params(
+    ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), WorkspaceQuery,
+), responses(
+    (status = 204, description = "The run is deleted"),
+))]
+#[delete("/api/v1/tracked-runs/{name}")]
+pub(crate) async fn delete(
+    app: web::Data<App>,
+    caller: Caller,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    change(&app, &caller, &scope.name(), &name, TrackingChange::Purge).await
+}
+
+async fn change(
+    app: &App,
+    caller: &Caller,
+    workspace: &str,
+    name: &str,
+    change: TrackingChange,
+) -> ApiResult {
+    let key = run_key(app, workspace, name).await?;
+    let changed = mlflow::call::track(app, caller, workspace, (ItemKind::Run, key), change).await;
+    changed.map(|_| HttpResponse::NoContent().finish()).map_err(|problem| in_own_terms(problem, name))
+}

@@ -1,0 +1,65 @@
+//! What runs measured: experiments, tracked runs and logged models, with their metrics, parameters, tags and files.
+//!
+//! Requests travel through the log in batches that the core does not read. Each controller's history judges them in the order
+//! of the log, so all come to the same rows and the same verdicts. The controller that sent a batch waits for its own.
+
+mod filter;
+mod item;
+mod order;
+mod points;
+mod read;
+mod request;
+mod search;
+mod values;
+mod write;
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+pub use filter::{FilterError, KeyKind, SearchFilter, SearchKey, SearchSchema, SearchValue};
+pub use item::{DEFAULT_EXPERIMENT, ItemKind, TrackedItem, TrackedJob, job_of_run_id, job_run_id};
+pub use order::SearchOrder;
+pub use points::{LoggedPoint, PointSummary};
+pub use request::{
+    NewItem, TextValue, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest, TrackingVerdict,
+};
+pub use search::{RUN_SCHEMA, RunScope};
+pub use values::{ItemValues, RUN_NAME_TAG, StoredFile, ValueKind};
+pub(super) use write::{forget_job, write_batch};
+
+use super::RunHistory;
+
+/// The number of a batch, and a verdict for each of its requests.
+pub(super) type JudgedBatch = (u64, Vec<TrackingVerdict>);
+
+/// The batches that this controller has sent, with their verdicts once they are written.
+pub(super) type AwaitedVerdicts = Mutex<HashMap<u64, Option<Vec<TrackingVerdict>>>>;
+
+impl RunHistory {
+    /// Joins [encoded](TrackingRequest::encode) requests into a batch for the log. Its verdicts are kept until they are
+    /// [taken](Self::take_verdicts). `number` must be unique in the cluster.
+    pub fn begin_batch<'a>(&self, number: u64, requests: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+        self.verdicts().insert(number, None);
+        let mut batch = number.to_le_bytes().to_vec();
+        requests.for_each(|request| batch.extend_from_slice(request));
+        batch
+    }
+
+    /// The verdicts on the requests of a batch. `None` if it was not written here.
+    pub fn take_verdicts(&self, number: u64) -> Option<Vec<TrackingVerdict>> {
+        self.verdicts().remove(&number).flatten()
+    }
+
+    /// A batch is in the log twice if it was sent to two leaders. The first verdicts count.
+    pub(super) fn deliver_verdicts(&self, judged: Vec<JudgedBatch>) {
+        for (number, verdicts) in judged {
+            if let Some(awaited) = self.verdicts().get_mut(&number) {
+                awaited.get_or_insert(verdicts);
+            }
+        }
+    }
+
+    fn verdicts(&self) -> MutexGuard<'_, HashMap<u64, Option<Vec<TrackingVerdict>>>> {
+        self.inner.verdicts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,177 @@
+//! The language of searches: MLflow's, with `OR`, parentheses, parameters as numbers, and a metric's minimum and maximum.
+
+mod parse;
+#[cfg(test)]
+mod tests;
+
+pub(super) use parse::FilterParser;
+
+/// What a key of a filter names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyKind {
+    Attribute,
+    /// The latest value of a metric.
+    Metric,
+    MetricMin,
+    MetricMax,
+    Param,
+    Tag,
+    Dataset,
+}
+
+/// A value that a filter compares or an order sorts by, such as `metrics.loss`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SearchKey {
+    pub kind: KeyKind,
+    pub name: String,
+}
+
+/// What an item has under a key.
+#[derive(Clone, Debug, PartialEq)]
+pub enum SearchValue {
+    Number(f64),
+    Text(String),
+    /// A comparison holds if it does for one of them.
+    AnyOf(Vec<String>),
+}
+
+/// The keys that one kind of item has.
+#[derive(Clone, Copy, Debug)]
+pub struct SearchSchema {
+    /// Attributes that are text.
+    pub texts: &'static [&'static str],
+    /// Attributes that are numbers.
+    pub numbers: &'static [&'static str],
+    /// Other names of attributes, each with the attribute.
+    pub aliases: &'static [(&'static str, &'static str)],
+    /// What it has beside attributes.
+    pub kinds: &'static [KeyKind],
+}
+
+/// Why a filter or an order cannot be read. The texts begin as MLflow's do.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FilterError {
+    #[error("Invalid clause(s) in filter string: expected {expected}, found {found}")]
+    Syntax { expected: &'static str, found: String },
+    #[error("Invalid order_by clause '{0}'. Could not be parsed: write a key, then ASC or DESC.")]
+    Order(String),
+    #[error("Invalid entity type '{0}'. Valid values are {1}")]
+    Entity(String, String),
+    #[error("Invalid attribute key '{0}' specified. Valid keys are '{1}'")]
+    Attribute(String, String),
+    #[error("Invalid dataset key '{0}' specified. Valid keys are 'name, digest, context'")]
+    DatasetKey(String),
+    #[error("Invalid comparator '{0}' for '{1}': {2}")]
+    Comparator(String, String, &'static str),
+    #[error("Expected numeric value type for '{0}'. Found {1}")]
+    NotANumber(String, String),
+    #[error("Expected a quoted string value for '{0}' (e.g. 'my-value'). Got value {1}")]
+    NotQuoted(String, String),
+    #[error("Invalid filter: it has more than {0} {1}")]
+    TooLarge(usize, &'static str),
+}
+
+/// A condition on items.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SearchFilter(Clause);
+
+#[derive(Clone, Debug, PartialEq)]
+enum Clause {
+    All(Vec<Clause>),
+    Any(Vec<Clause>),
+    Test(SearchKey, ValueTest),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum ValueTest {
+    /// Whether the value must be absent.
+    IsNull(bool),
+    /// Whether a value may be less than the number, equal to it, and greater.
+    Number([bool; 3], f64),
+    /// Whether the value must be among the texts, or must not.
+    Among(bool, Vec<String>),
+    /// A pattern of `LIKE`; in lower case if case does not matter.
+    Like { pattern: Vec<char>, ignores_case: bool },
+}
+
+impl SearchFilter {
+    /// Reads a filter. An empty one matches everything.
+    ///
+    /// # Errors
+    /// [`FilterError`] for the first mistake.
+    pub fn parse(text: &str, schema: &SearchSchema) -> Result<SearchFilter, FilterError> {
+        FilterParser::new(text, schema).filter().map(SearchFilter)
+    }
+
+    /// Whether an item with these values matches. An absent value matches only `IS NULL`.
+    pub fn matches(&self, value: &dyn Fn(&SearchKey) -> Option<SearchValue>) -> bool {
+        self.0.matches(value)
+    }
+
+    /// The keys that it compares, each once.
+    pub fn keys(&self) -> Vec<&SearchKey> {
+        let (mut keys, mut open) = (Vec::new(), vec![&self.0]);
+        while let Some(clause) = open.pop() {
+            match clause {
+                Clause::All(parts) | Clause::Any(parts) => open.extend(parts),
+                Clause::Test(key, _) if keys.contains(&key) => {}
+                Clause::Test(key, _) => keys.push(key),
+            }
+        }
+        keys
+    }
+}
+
+impl Clause {
+    fn matches(&self, value: &dyn Fn(&SearchKey) -> Option<SearchValue>) -> bool {
+        match self {
+            Clause::All(parts) => parts.iter().all(|part| part.matches(value)),
+            Clause::Any(parts) => parts.iter().any(|part| part.matches(value)),
+            Clause::Test(key, ValueTest::IsNull(is_null)) => value(key).is_none() == *is_null,
+            Clause::Test(key, test) => match value(key) {
+                None => false,
+                Some(SearchValue::Number(number)) => test.holds_for_number(number),
+                Some(SearchValue::Text(text)) => test.holds_for_text(&text),
+                Some(SearchValue::AnyOf(texts)) => texts.iter().any(|text| test.holds_for_text(text)),
+            },
+        }
+    }
+}
+
+impl ValueTest {
+    fn holds_for_number(&self, value: f64) -> bool {
+        let ValueTest::Number(allowed, number) = self else { return self.holds_for_text(&value.to_string()) };
+        match value.partial_cmp(number) {
+            Some(order) => allowed[(order as i8 + 1) as usize],
+            // NaN differs from every number, and is neither less nor greater.
+            None => *allowed == [true, false, true],
+        }
+    }
+
+    fn holds_for_text(&self, text: &str) -> bool {
+        match self {
+            ValueTest::IsNull(is_null) => !is_null,
+            ValueTest::Number(..) => self.holds_for_number(text.trim().parse().unwrap_or(f64::NAN)),
+            ValueTest::Among(is_among, texts) => texts.iter().any(|own| own == text) == *is_among,
+            ValueTest::Like { pattern, ignores_case: true } => is_like(&text.to_lowercase(), pattern),
+            ValueTest::Like { pattern, ignores_case: false } => is_like(text, pattern),
+        }
+    }
+}
+
+/// `%` stands for any text, and `_` for one character. Only the last `%` is tried again, so no pattern takes exponential time.
+fn is_like(text: &str, pattern: &[char]) -> bool {
+    let text: Vec<char> = text.chars().collect();
+    let (mut at, mut next, mut last_wildcard) = (0, 0, None);
+    while at < text.len() {
+        match (pattern.get(next), last_wildcard) {
+            (Some('%'), _) => (next, last_wildcard) = (next + 1, Some((at, next + 1))),
+            (Some(&wanted), _) if wanted == '_' || wanted == text[at] => (at, next) = (at + 1, next + 1),
+            (_, Some((from, after))) => {
+                (at, next, last_wildcard) = (from + 1, after, Some((from + 1, after)))
+            }
+            (_, None) => return false,
+        }
+    }
+    pattern[next..].iter().all(|wanted| *wanted == '%')
+}

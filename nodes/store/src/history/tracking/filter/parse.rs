@@ -1,0 +1,266 @@
+//! Reads filters and the keys of orders.
+
+use super::{Clause, FilterError, KeyKind, SearchKey, SearchSchema, ValueTest};
+
+/// The most comparisons in a filter. Each is made for every item.
+const MAX_TESTS: usize = 200;
+
+/// The most levels of parentheses.
+const MAX_DEPTH: usize = 20;
+
+/// The spellings of the first part of a key; the usual one comes first.
+const ENTITIES: [(KeyKind, &[&str]); 5] = [
+    (KeyKind::Attribute, &["attributes", "attribute", "attr", "run"]),
+    (KeyKind::Metric, &["metrics", "metric"]),
+    (KeyKind::Param, &["params", "param", "parameters", "parameter"]),
+    (KeyKind::Tag, &["tags", "tag"]),
+    (KeyKind::Dataset, &["datasets", "dataset"]),
+];
+
+/// Comparators, the longer ones first, with whether a value may be less, equal and greater.
+const COMPARATORS: [(&str, [bool; 3]); 8] = [
+    ("<=", [true, true, false]),
+    (">=", [false, true, true]),
+    ("!=", [true, false, true]),
+    ("<>", [true, false, true]),
+    ("==", [false, true, false]),
+    ("<", [true, false, false]),
+    (">", [false, false, true]),
+    ("=", [false, true, false]),
+];
+
+type Parsed<T> = Result<T, FilterError>;
+
+/// The text that is left to read.
+pub(in crate::history::tracking) struct FilterParser<'a> {
+    rest: &'a str,
+    schema: &'a SearchSchema,
+    tests: usize,
+}
+
+impl<'a> FilterParser<'a> {
+    pub(in crate::history::tracking) fn new(text: &'a str, schema: &'a SearchSchema) -> FilterParser<'a> {
+        FilterParser { rest: text, schema, tests: 0 }
+    }
+
+    pub(super) fn filter(mut self) -> Parsed<Clause> {
+        let clause = if self.is_at_end() { Clause::All(Vec::new()) } else { self.alternatives(0)? };
+        if self.is_at_end() { Ok(clause) } else { Err(self.expected("AND or OR")) }
+    }
+
+    pub(in crate::history::tracking) fn is_at_end(&self) -> bool {
+        self.rest.trim().is_empty()
+    }
+
+    fn alternatives(&mut self, depth: usize) -> Parsed<Clause> {
+        if depth > MAX_DEPTH {
+            return Err(FilterError::TooLarge(MAX_DEPTH, "levels of parentheses"));
+        }
+        let (mut any, mut all) = (Vec::new(), Vec::new());
+        loop {
+            if self.sign("(") {
+                all.push(self.alternatives(depth + 1)?);
+                self.sign(")").then_some(()).ok_or_else(|| self.expected("AND, OR or `)`"))?;
+            } else {
+                all.push(self.comparison()?);
+            }
+            if !self.keyword("AND") {
+                any.push(Clause::All(std::mem::take(&mut all)));
+                if !self.keyword("OR") {
+                    return Ok(Clause::Any(any));
+                }
+            }
+        }
+    }
+
+    fn comparison(&mut self) -> Parsed<Clause> {
+        self.tests += 1;
+        if self.tests > MAX_TESTS {
+            return Err(FilterError::TooLarge(MAX_TESTS, "comparisons"));
+        }
+        let key = self.key()?;
+        let is_number = matches!(key.kind, KeyKind::Metric | KeyKind::MetricMin | KeyKind::MetricMax)
+            || (key.kind == KeyKind::Attribute && self.schema.numbers.contains(&key.name.as_str()));
+        let test = if let Some(&(sign, allowed)) = COMPARATORS.iter().find(|(sign, _)| self.sign(sign)) {
+            self.compared_value(&key, is_number, sign, allowed)?
+        } else if self.keyword("IS") {
+            let is_null = !self.keyword("NOT");
+            self.keyword("NULL").then_some(ValueTest::IsNull(is_null)).ok_or_else(|| self.expected("NULL"))?
+        } else if let Some(word) = ["LIKE", "ILIKE"].into_iter().find(|word| self.keyword(word)) {
+            if is_number {
+                return Err(FilterError::Comparator(
+                    word.to_owned(),
+                    key.name,
+                    "a number takes =, !=, <, <=, > or >=",
+                ));
+            }
+            let (pattern, ignores_case) = (self.text_for(&key)?, word == "ILIKE");
+            let pattern = if ignores_case { pattern.to_lowercase() } else { pattern };
+            ValueTest::Like { pattern: pattern.chars().collect(), ignores_case }
+        } else {
+            let is_among = !self.keyword("NOT");
+            if !self.keyword("IN") {
+                return Err(self.expected("a comparator such as =, <, LIKE or IN"));
+            }
+            ValueTest::Among(is_among, self.list(&key)?)
+        };
+        Ok(Clause::Test(key, test))
+    }
+
+    fn compared_value(
+        &mut self,
+        key: &SearchKey,
+        is_number: bool,
+        sign: &str,
+        allowed: [bool; 3],
+    ) -> Parsed<ValueTest> {
+        let name = || key.name.clone();
+        let (value, is_quoted) = match self.quoted("'\"")? {
+            Some(text) => (text, true),
+            None => (self.word(|c| c.is_alphanumeric() || "+-._".contains(c)).to_owned(), false),
+        };
+        let may_be_number = if is_quoted {
+            is_number && key.kind == KeyKind::Attribute
+        } else {
+            is_number || matches!(key.kind, KeyKind::Param | KeyKind::Tag)
+        };
+        match value.parse() {
+            Ok(number) if may_be_number => Ok(ValueTest::Number(allowed, number)),
+            _ if value.is_empty() && !is_quoted => Err(self.expected("a value")),
+            _ if is_number => {
+                Err(FilterError::NotANumber(name(), if is_quoted { format!("'{value}'") } else { value }))
+            }
+            _ if !is_quoted => Err(FilterError::NotQuoted(name(), value)),
+            _ if allowed[0] == allowed[2] => Ok(ValueTest::Among(allowed[1], vec![value])),
+            _ => Err(FilterError::Comparator(
+                sign.to_owned(),
+                name(),
+                "a text takes =, !=, LIKE, ILIKE or IN; write a number without quotes",
+            )),
+        }
+    }
+
+    fn list(&mut self, key: &SearchKey) -> Parsed<Vec<String>> {
+        self.sign("(").then_some(()).ok_or_else(|| self.expected("a list such as ('a', 'b')"))?;
+        let mut texts = vec![self.text_for(key)?];
+        // Python writes a comma after the only item of a tuple.
+        while self.sign(",") && !self.rest.trim_start().starts_with(')') {
+            texts.push(self.text_for(key)?);
+        }
+        self.sign(")").then_some(texts).ok_or_else(|| self.expected("`,` or `)`"))
+    }
+
+    fn text_for(&mut self, key: &SearchKey) -> Parsed<String> {
+        self.quoted("'\"")?.ok_or_else(|| FilterError::NotQuoted(key.name.clone(), self.found()))
+    }
+
+    /// Reads a key such as `status`, `metrics.loss`, ``tags.`a b` `` or `min(metrics.loss)`.
+    pub(in crate::history::tracking) fn key(&mut self) -> Parsed<SearchKey> {
+        for (word, kind) in [("min", KeyKind::MetricMin), ("max", KeyKind::MetricMax)] {
+            let before = self.rest;
+            if self.schema.kinds.contains(&kind) && self.keyword(word) && self.sign("(") {
+                let key = self.plain_key()?;
+                let is_whole = key.kind == KeyKind::Metric && self.sign(")");
+                return is_whole
+                    .then_some(SearchKey { kind, ..key })
+                    .ok_or_else(|| self.expected("one metric and `)`"));
+            }
+            self.rest = before;
+        }
+        self.plain_key()
+    }
+
+    fn plain_key(&mut self) -> Parsed<SearchKey> {
+        let first = self.name("_")?;
+        let (kind, name) = if self.sign(".") {
+            let known = ENTITIES
+                .iter()
+                .filter(|(kind, _)| *kind == KeyKind::Attribute || self.schema.kinds.contains(kind));
+            let Some((kind, _)) = known.clone().find(|(_, names)| names.contains(&first.as_str())) else {
+                return Err(FilterError::Entity(
+                    first,
+                    known.map(|(_, names)| names[0]).collect::<Vec<_>>().join(", "),
+                ));
+            };
+            (*kind, self.name("_-./:")?)
+        } else {
+            (KeyKind::Attribute, first)
+        };
+        let SearchSchema { texts, numbers, aliases, .. } = self.schema;
+        match kind {
+            KeyKind::Attribute => {
+                let name =
+                    aliases.iter().find(|(alias, _)| *alias == name).map_or(name.as_str(), |(_, name)| name);
+                let all = [*texts, *numbers].concat();
+                let key = all.contains(&name).then(|| SearchKey { kind, name: name.to_owned() });
+                key.ok_or_else(|| FilterError::Attribute(name.to_owned(), all.join(", ")))
+            }
+            KeyKind::Dataset if !["name", "digest", "context"].contains(&name.as_str()) => {
+                Err(FilterError::DatasetKey(name))
+            }
+            _ => Ok(SearchKey { kind, name }),
+        }
+    }
+
+    fn name(&mut self, signs: &str) -> Parsed<String> {
+        match self.quoted("`\"'")? {
+            Some(name) => Ok(name),
+            None => match self.word(|c| c.is_alphanumeric() || signs.contains(c)) {
+                "" => Err(self.expected("a key such as metrics.loss")),
+                word => Ok(word.to_owned()),
+            },
+        }
+    }
+
+    /// Reads a text between two of the same quote. Inside, the quote is doubled or follows a backslash.
+    fn quoted(&mut self, quotes: &str) -> Parsed<Option<String>> {
+        let mut chars = self.rest.trim_start().chars();
+        let Some(quote) = chars.next().filter(|first| quotes.contains(*first)) else { return Ok(None) };
+        let mut text = String::new();
+        while let Some(next) = chars.next() {
+            if (next == quote || next == '\\') && chars.as_str().starts_with(quote) {
+                text.extend(chars.next());
+            } else if next == quote {
+                self.rest = chars.as_str();
+                return Ok(Some(text));
+            } else {
+                text.push(next);
+            }
+        }
+        Err(self.expected("a closing quote"))
+    }
+
+    fn word(&mut self, belongs: impl Fn(char) -> bool) -> &'a str {
+        let rest = self.rest.trim_start();
+        let word;
+        (word, self.rest) = rest.split_at(rest.find(|c| !belongs(c)).unwrap_or(rest.len()));
+        word
+    }
+
+    /// Reads this word if it comes next, in any case.
+    pub(in crate::history::tracking) fn keyword(&mut self, wanted: &str) -> bool {
+        let before = self.rest;
+        let is_next = self.word(|c| c.is_alphanumeric() || c == '_').eq_ignore_ascii_case(wanted);
+        if !is_next {
+            self.rest = before;
+        }
+        is_next
+    }
+
+    /// Reads this sign if it comes next.
+    pub(in crate::history::tracking) fn sign(&mut self, wanted: &str) -> bool {
+        self.rest.trim_start().strip_prefix(wanted).map(|rest| self.rest = rest).is_some()
+    }
+
+    fn found(&self) -> String {
+        if self.is_at_end() {
+            "the end".to_owned()
+        } else {
+            format!("`{}`", self.rest.trim().chars().take(40).collect::<String>())
+        }
+    }
+
+    fn expected(&self, expected: &'static str) -> FilterError {
+        FilterError::Syntax { expected, found: self.found() }
+    }
+}

@@ -1,0 +1,286 @@
+//! Experiments, tracked runs and logged models as rows. The state and times of a job's runs come from the job.
+
+use std::fmt;
+
+use rusqlite::{Connection, OptionalExtension, Params, Row};
+use serde::{Deserialize, Serialize};
+use tidegate_scheduler::ids::{Fence, RunId};
+
+use crate::history::query::integer;
+
+/// The id of the experiment `Default`, which every workspace has.
+pub const DEFAULT_EXPERIMENT: &str = "0";
+
+/// The ids of jobs' own runs begin so.
+const JOB_PREFIX: &str = "71de6a7e";
+
+/// The id of a job's own tracked run. `element` is 0 unless the job is an array. Nodes compute it without asking.
+pub fn job_run_id(run: RunId, element: u32) -> String {
+    format!("{JOB_PREFIX}{:016x}{element:08x}", run.0)
+}
+
+/// The job and element whose own run has this id.
+pub fn job_of_run_id(id: &str) -> Option<(RunId, u32)> {
+    let (run, element) = id.strip_prefix(JOB_PREFIX)?.split_at_checked(16)?;
+    let (run, element) = (RunId(u64::from_str_radix(run, 16).ok()?), u32::from_str_radix(element, 16).ok()?);
+    (job_run_id(run, element) == id).then_some((run, element))
+}
+
+/// What a tracked item is. The numbers are stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ItemKind {
+    #[default]
+    Experiment = 0,
+    Run = 1,
+    Model = 2,
+}
+
+impl fmt::Display for ItemKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(["experiment", "run", "model"][*self as usize])
+    }
+}
+
+/// An experiment, a tracked run or a logged model, without its values. Times are milliseconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TrackedItem {
+    /// 0 while it has no row: the experiment `Default` and the run of a job exist before anything is logged to them.
+    pub(super) id: i64,
+    pub kind: ItemKind,
+    /// The id that clients know.
+    pub key: String,
+    /// The id of its experiment. Empty for a job's run that has no row.
+    pub experiment: String,
+    pub experiment_name: String,
+    pub name: String,
+    /// Who made it, as the client states it.
+    pub user: String,
+    /// The user whose token made it.
+    pub owner: String,
+    /// One of MLflow's words, such as `FINISHED`.
+    pub status: String,
+    pub started: i64,
+    /// Of experiments and models: the last change.
+    pub ended: Option<i64>,
+    pub is_deleted: bool,
+    /// The URI of its artifacts.
+    pub location: String,
+    pub job: Option<TrackedJob>,
+}
+
+/// The job that a tracked item belongs to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TrackedJob {
+    pub run: RunId,
+    pub name: String,
+    /// The element, if the job is an array.
+    pub element: Option<u32>,
+    /// The attempt that made the item. `None` for the job's own run.
+    pub fence: Option<Fence>,
+}
+
+impl TrackedItem {
+    /// Whether anything was ever logged to it.
+    pub fn is_stored(&self) -> bool {
+        self.id != 0
+    }
+
+    pub(super) fn default_experiment() -> TrackedItem {
+        TrackedItem {
+            key: DEFAULT_EXPERIMENT.to_owned(),
+            experiment: DEFAULT_EXPERIMENT.to_owned(),
+            experiment_name: "Default".to_owned(),
+            name: "Default".to_owned(),
+            location: format!("mlflow-artifacts:/{DEFAULT_EXPERIMENT}"),
+            ..TrackedItem::default()
+        }
+    }
+}
+
+/// Where the artifacts of a job's run go. It follows from the id, so that a node can tell it without asking.
+pub(super) fn job_location(key: &str) -> String {
+    format!("mlflow-artifacts:/runs/{key}/artifacts")
+}
+
+/// The start of a query for [`stored`]: `t` is the item, `x` its experiment and `r` its job.
+pub(super) const STORED: &str = "SELECT r.name, r.submitted, r.started, r.ended, r.ending, t.id, t.key, t.experiment, x.name,
+        t.name, t.user, t.owner, t.status, t.started, t.ended, t.deleted, t.location, t.job, t.element, t.fence
+    FROM tracked t
+    LEFT JOIN tracked x ON x.workspace = t.workspace AND x.kind = 0 AND x.key = t.experiment
+    LEFT JOIN runs r ON r.run = t.job";
+
+/// The start of a query for [`unopened`].
+pub(super) const JOBS: &str = "SELECT r.name, r.submitted, r.started, r.ended, r.ending, r.run, r.experiment, r.display_name FROM runs r";
+
+/// Reads an item as the clients left it.
+fn as_logged(kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
+    let (name, element, fence) =
+        (row.get::<_, Option<String>>(0)?, row.get(18)?, row.get::<_, Option<u64>>(19)?);
+    let job = row.get::<_, Option<u64>>(17)?.map(RunId).zip(name);
+    Ok(TrackedItem {
+        id: row.get(5)?,
+        kind,
+        key: row.get(6)?,
+        experiment: row.get(7)?,
+        experiment_name: row.get::<_, Option<String>>(8)?.unwrap_or_default(),
+        name: row.get(9)?,
+        user: row.get(10)?,
+        owner: row.get(11)?,
+        status: row.get(12)?,
+        started: row.get(13)?,
+        ended: row.get(14)?,
+        is_deleted: row.get(15)?,
+        location: row.get(16)?,
+        job: job.map(|(run, name)| TrackedJob { run, name, element, fence: fence.map(Fence) }),
+    })
+}
+
+/// Reads an item as it is shown.
+pub(super) fn stored(db: &Connection, kind: ItemKind, row: &Row<'_>) -> rusqlite::Result<TrackedItem> {
+    let mut item = as_logged(kind, row)?;
+    match item.job.as_ref().filter(|_| kind == ItemKind::Run).map(|job| (job.run, job.element, job.fence)) {
+        Some((run, element, None)) => follow_job(db, row, (run, element), &mut item)?,
+        Some((_, _, Some(fence))) => end_with_attempt(db, fence, &mut item)?,
+        None => {}
+    }
+    Ok(item)
+}
+
+/// The own run of a job to which nothing was logged.
+pub(super) fn unopened(
+    db: &Connection,
+    row: &Row<'_>,
+    element: Option<u32>,
+) -> rusqlite::Result<TrackedItem> {
+    let (job, run): (String, _) = (row.get(0)?, RunId(row.get(5)?));
+    let key = job_run_id(run, element.unwrap_or(0));
+    let name = row.get::<_, Option<String>>(7)?.unwrap_or_else(|| job.clone());
+    let mut item = TrackedItem {
+        kind: ItemKind::Run,
+        experiment_name: row.get(6)?,
+        name: element.map_or_else(|| name.clone(), |element| format!("{name}[{element}]")),
+        location: job_location(&key),
+        key,
+        job: Some(TrackedJob { run, name: job, element, fence: None }),
+        ..TrackedItem::default()
+    };
+    follow_job(db, row, (run, element), &mut item)?;
+    Ok(item)
+}
+
+fn status_of(ending: Option<&str>) -> &'static str {
+    match ending {
+        Some("Completed") => "FINISHED",
+        Some("Failed") => "FAILED",
+        _ => "KILLED",
+    }
+}
+
+/// A client says FINISHED at exit, also after a crash, and nothing when it is killed. So the job decides.
+fn follow_job(
+    db: &Connection,
+    job: &Row<'_>,
+    (run, element): (RunId, Option<u32>),
+    item: &mut TrackedItem,
+) -> rusqlite::Result<()> {
+    let (submitted, mut started): (i64, Option<i64>) = (job.get(1)?, job.get(2)?);
+    let mut end: Option<(i64, String)> = job.get::<_, Option<i64>>(3)?.zip(job.get(4)?);
+    let mut is_placed = false;
+    if end.is_none() || element.is_some() {
+        let slot = (run.0, element.unwrap_or(0));
+        let (placed, open): (Option<i64>, i64) = db
+            .prepare_cached(
+                "SELECT min(placed), count(*) - count(ended) FROM attempts WHERE run = ?1 AND element = ?2",
+            )?
+            .query_row(slot, |row| row.try_into())?;
+        (started, is_placed) = (started.filter(|_| element.is_none()).or(placed), open > 0);
+        if element.is_some() {
+            let mut own =
+                db.prepare_cached("SELECT ended, ending FROM elements WHERE run = ?1 AND element = ?2")?;
+            // An element without a row was cancelled in the queue.
+            let canceled = end.map(|(ended, _)| (ended, "Canceled".to_owned()));
+            end = own.query_row(slot, |row| row.try_into()).optional()?.or(canceled);
+        }
+    }
+    let open = if is_placed { "RUNNING" } else { "SCHEDULED" };
+    item.status = end.as_ref().map_or(open, |(_, ending)| status_of(Some(ending))).to_owned();
+    (item.started, item.ended) = (started.unwrap_or(submitted) / 1000, end.map(|(ended, _)| ended / 1000));
+    Ok(())
+}
+
+/// A run that an attempt has left open ends with it.
+fn end_with_attempt(db: &Connection, fence: Fence, item: &mut TrackedItem) -> rusqlite::Result<()> {
+    if !matches!(item.status.as_str(), "RUNNING" | "SCHEDULED") {
+        return Ok(());
+    }
+    let mut query = db.prepare_cached(
+        "SELECT a.ended, e.ending FROM attempts a
+         LEFT JOIN elements e ON e.run = a.run AND e.element = a.element AND e.fence = a.fence
+         WHERE a.fence = ?1 AND a.ended IS NOT NULL",
+    )?;
+    let end: Option<(i64, Option<String>)> =
+        query.query_row([integer(fence.0)], |row| row.try_into()).optional()?;
+    if let Some((ended, ending)) = end {
+        (item.status, item.ended) = (status_of(ending.as_deref()).to_owned(), Some(ended / 1000));
+    }
+    Ok(())
+}
+
+/// The element of a job that has a run of its own: `Some(None)` for the whole job, `None` if there is no such element.
+pub(super) fn own_element(
+    db: &Connection,
+    run: RunId,
+    element: u32,
+) -> rusqlite::Result<Option<Option<u32>>> {
+    let mut query = db.prepare_cached("SELECT submit FROM runs WHERE run = ?1")?;
+    let submit: Option<tidegate_scheduler::command::Submit> =
+        query.query_row([integer(run.0)], |row| crate::history::rows::unpack(row, 0)).optional()?;
+    let submit = submit.filter(|submit| element < submit.count);
+    Ok(submit.map(|submit| (submit.count > 1 && submit.scheduling.gang.is_none()).then_some(element)))
+}
+
+fn one(
+    db: &Connection,
+    kind: ItemKind,
+    condition: &str,
+    values: impl Params,
+) -> rusqlite::Result<Option<TrackedItem>> {
+    let mut query = db.prepare_cached(&format!("{STORED} WHERE t.workspace = ?1 AND {condition}"))?;
+    query.query_row(values, |row| stored(db, kind, row)).optional()
+}
+
+/// Finds an item by its id, also one that has no row yet.
+pub(super) fn find(
+    db: &Connection,
+    workspace: &str,
+    kind: ItemKind,
+    key: &str,
+) -> rusqlite::Result<Option<TrackedItem>> {
+    if let Some(item) = one(db, kind, "t.kind = ?2 AND t.key = ?3", (workspace, kind as u8, key))? {
+        return Ok(Some(item));
+    }
+    let (ItemKind::Run, Some((run, number))) = (kind, job_of_run_id(key)) else {
+        return Ok(
+            (kind == ItemKind::Experiment && key == DEFAULT_EXPERIMENT).then(TrackedItem::default_experiment)
+        );
+    };
+    let element = own_element(db, run, number)?.filter(|element| element.unwrap_or(0) == number);
+    let Some(element) = element else { return Ok(None) };
+    let mut query = db.prepare_cached(&format!("{JOBS} WHERE r.run = ?1 AND r.workspace = ?2"))?;
+    query.query_row((run.0, workspace), |row| unopened(db, row, element)).optional()
+}
+
+/// Finds an experiment by its name, also a deleted one.
+pub(super) fn experiment_named(
+    db: &Connection,
+    workspace: &str,
+    name: &str,
+) -> rusqlite::Result<Option<TrackedItem>> {
+    match one(db, ItemKind::Experiment, "t.kind = 0 AND t.name = ?2", (workspace, name))? {
+        None => {
+            Ok(find(db, workspace, ItemKind::Experiment, DEFAULT_EXPERIMENT)?
+                .filter(|item| item.name == name))
+        }
+        found => Ok(found),
+    }
+}

@@ -1,0 +1,185 @@
+//! The points of metrics: packed into rows, stored once however often they are sent, and replaced by later attempts.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, HashSet};
+
+use rusqlite::{Connection, OptionalExtension};
+use serde::{Deserialize, Serialize};
+use tidegate_scheduler::stored;
+
+use super::{ValueKind, values};
+use crate::history::rows::unpack;
+
+const POINT_BYTES: usize = 24;
+
+/// New points join the newest row until it has this many bytes. Each of them rewrites the row.
+const FULL_ROW: usize = 64 * POINT_BYTES;
+
+/// One value of a metric.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LoggedPoint {
+    pub step: i64,
+    /// Milliseconds since 1970, by the client's clock.
+    pub time: i64,
+    pub value: f64,
+}
+
+impl LoggedPoint {
+    /// By step, then by time, then by value. The last point in this order is the metric's latest value.
+    pub fn order(&self, other: &LoggedPoint) -> Ordering {
+        (self.step, self.time).cmp(&(other.step, other.time)).then(self.value.total_cmp(&other.value))
+    }
+
+    fn words(self) -> [[u8; 8]; 3] {
+        [self.step.to_le_bytes(), self.time.to_le_bytes(), self.value.to_le_bytes()]
+    }
+}
+
+fn unpacked(data: &[u8]) -> impl Iterator<Item = LoggedPoint> + '_ {
+    data.as_chunks::<8>().0.as_chunks::<3>().0.iter().map(|[step, time, value]| LoggedPoint {
+        step: i64::from_le_bytes(*step),
+        time: i64::from_le_bytes(*time),
+        value: f64::from_le_bytes(*value),
+    })
+}
+
+/// What lists show of a metric. It is kept up to date, so that they read no point.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PointSummary {
+    pub last: LoggedPoint,
+    /// NaN only if all values are.
+    pub min: f64,
+    pub max: f64,
+    pub count: u64,
+    /// The latest attempt that has points, and the step from which it replaces earlier attempts.
+    newest: (u32, i64),
+}
+
+impl PointSummary {
+    fn of(point: LoggedPoint) -> PointSummary {
+        PointSummary { last: point, min: point.value, max: point.value, count: 1, newest: (0, i64::MIN) }
+    }
+
+    fn with(summary: Option<PointSummary>, point: LoggedPoint) -> Option<PointSummary> {
+        let Some(summary) = summary else { return Some(PointSummary::of(point)) };
+        Some(PointSummary {
+            last: std::cmp::max_by(summary.last, point, LoggedPoint::order),
+            min: summary.min.min(point.value),
+            max: summary.max.max(point.value),
+            count: summary.count + 1,
+            newest: summary.newest,
+        })
+    }
+}
+
+/// The first and last step and time of some points.
+fn bounds(points: impl Iterator<Item = LoggedPoint>) -> (i64, i64, i64, i64) {
+    points.fold((i64::MAX, i64::MIN, i64::MAX, i64::MIN), |(a, b, c, d), LoggedPoint { step, time, .. }| {
+        (a.min(step), b.max(step), c.min(time), d.max(time))
+    })
+}
+
+/// The points of a metric that count, each with its attempt, in no order. A later attempt replaces earlier ones from its
+/// first step on. Attempt 0 is a user, who neither replaces nor is replaced.
+pub(super) fn counting(db: &Connection, item: i64, metric: i64) -> rusqlite::Result<Vec<(LoggedPoint, u32)>> {
+    let mut attempts: BTreeMap<u32, Vec<LoggedPoint>> = BTreeMap::new();
+    let mut query =
+        db.prepare_cached("SELECT attempt, data FROM tracked_points WHERE item = ?1 AND metric = ?2")?;
+    let mut rows = query.query((item, metric))?;
+    while let Some(row) = rows.next()? {
+        attempts.entry(row.get(0)?).or_default().extend(unpacked(row.get_ref(1)?.as_blob()?));
+    }
+    let (mut all, mut replaced_from) = (Vec::new(), None::<i64>);
+    for (attempt, points) in attempts.into_iter().rev() {
+        let counts =
+            |point: &&LoggedPoint| attempt == 0 || replaced_from.is_none_or(|from| point.step < from);
+        all.extend(points.iter().filter(counts).map(|point| (*point, attempt)));
+        replaced_from = points.iter().map(|point| point.step).chain(replaced_from).min();
+    }
+    Ok(all)
+}
+
+/// Adds points of an attempt in the log entry `index`.
+pub(super) fn add(
+    db: &Connection,
+    (item, key): (i64, &str),
+    (index, attempt): (u64, u32),
+    points: &[LoggedPoint],
+) -> rusqlite::Result<()> {
+    let place = (item, ValueKind::Metric, key);
+    let known = values::get(db, place, |row| Ok((row.get(2)?, unpack::<PointSummary>(row, 0)?)))?;
+    let mut seen = match known {
+        Some((metric, _)) => stored_near(db, (item, metric, attempt), points)?,
+        None => HashSet::new(),
+    };
+    let new: Vec<LoggedPoint> = points.iter().copied().filter(|point| seen.insert(point.words())).collect();
+    let Some(first_step) = new.iter().map(|point| point.step).min() else { return Ok(()) };
+    let metric = match known {
+        Some((metric, _)) => metric,
+        None => values::put(db, place, (index, 0), Some(&[])).map(|()| db.last_insert_rowid())?,
+    };
+    append(db, (item, metric, attempt), index, &new)?;
+
+    let before = known.map(|(_, summary)| summary);
+    let (latest, from) = before.map_or((0, i64::MIN), |summary| summary.newest);
+    let newest = match attempt.cmp(&latest) {
+        _ if attempt == 0 => (latest, from),
+        // The first attempt has nothing to replace.
+        Ordering::Greater => (attempt, if attempt == 1 { i64::MIN } else { first_step }),
+        Ordering::Equal => (attempt, from.min(first_step)),
+        Ordering::Less => (latest, from),
+    };
+    let only_adds = attempt == 0 || latest == 0 || (attempt == latest && first_step >= from);
+    let summary = if only_adds {
+        new.into_iter().fold(before, PointSummary::with)
+    } else {
+        counting(db, item, metric)?.into_iter().map(|(point, _)| point).fold(None, PointSummary::with)
+    };
+    let packed = summary.map(|summary| stored::write(&PointSummary { newest, ..summary }));
+    values::put(db, place, (index, 0), packed.as_deref())
+}
+
+/// The stored points that could equal one of `points`. Only rows whose steps and times overlap theirs are read.
+fn stored_near(
+    db: &Connection,
+    (item, metric, attempt): (i64, i64, u32),
+    points: &[LoggedPoint],
+) -> rusqlite::Result<HashSet<[[u8; 8]; 3]>> {
+    let (first_step, last_step, first_time, last_time) = bounds(points.iter().copied());
+    let mut query = db.prepare_cached(
+        "SELECT data FROM tracked_points WHERE item = ?1 AND metric = ?2 AND attempt = ?3
+         AND last_time >= ?4 AND first_time <= ?5 AND last_step >= ?6 AND first_step <= ?7",
+    )?;
+    let mut rows = query.query((item, metric, attempt, first_time, last_time, first_step, last_step))?;
+    let mut near = HashSet::new();
+    while let Some(row) = rows.next()? {
+        near.extend(unpacked(row.get_ref(0)?.as_blob()?).map(LoggedPoint::words));
+    }
+    Ok(near)
+}
+
+fn append(
+    db: &Connection,
+    (item, metric, attempt): (i64, i64, u32),
+    index: u64,
+    points: &[LoggedPoint],
+) -> rusqlite::Result<()> {
+    let newest: Option<(i64, Vec<u8>)> = db
+        .prepare_cached(
+            "SELECT id, data FROM tracked_points WHERE item = ?1 AND metric = ?2 AND attempt = ?3
+             ORDER BY last_time DESC, last_step DESC, first_time DESC, first_step DESC, id DESC LIMIT 1",
+        )?
+        .query_row((item, metric, attempt), |row| row.try_into())
+        .optional()?;
+    let (id, data) = newest.filter(|(_, data)| data.len() < FULL_ROW).unzip();
+    let mut data = data.unwrap_or_default();
+    points.iter().for_each(|point| data.extend_from_slice(point.words().as_flattened()));
+    let (first_step, last_step, first_time, last_time) = bounds(unpacked(&data));
+    db.prepare_cached(
+        "INSERT OR REPLACE INTO tracked_points
+            (id, item, metric, attempt, first_step, last_step, first_time, last_time, changed, data)
+         VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10)",
+    )?
+    .execute((id, item, metric, attempt, first_step, last_step, first_time, last_time, index, data))?;
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! Reads tracked items, their values, points and files.
+
+use std::collections::HashSet;
+
+use rusqlite::Connection;
+
+use super::item::{self, STORED};
+use super::{ItemKind, ItemValues, LoggedPoint, StoredFile, TrackedItem, ValueKind, points, values};
+use crate::Digest;
+use crate::history::rows::unpack;
+use crate::history::{HistoryError, RunHistory};
+
+/// All of these fail only when the database cannot be read.
+impl RunHistory {
+    /// Finds an item of a workspace by its id, also a deleted one.
+    pub fn tracked(
+        &self,
+        workspace: &str,
+        kind: ItemKind,
+        key: &str,
+    ) -> Result<Option<TrackedItem>, HistoryError> {
+        self.read_at_once(|db| item::find(db, workspace, kind, key))
+    }
+
+    /// Finds an experiment by its name, also a deleted one.
+    pub fn experiment_named(&self, workspace: &str, name: &str) -> Result<Option<TrackedItem>, HistoryError> {
+        self.read_at_once(|db| item::experiment_named(db, workspace, name))
+    }
+
+    /// The items of a kind, the newest first: those in one experiment, or all of the workspace.
+    pub fn tracked_items(
+        &self,
+        workspace: &str,
+        kind: ItemKind,
+        experiment: Option<&str>,
+    ) -> Result<Vec<TrackedItem>, HistoryError> {
+        let mut items = self.read_at_once(|db| {
+            let condition = if experiment.is_some() { "t.experiment = ?3" } else { "?3 IS NULL" };
+            db.prepare_cached(&format!(
+                "{STORED} WHERE t.workspace = ?1 AND t.kind = ?2 AND {condition} ORDER BY t.id DESC"
+            ))?
+            .query_map((workspace, kind as u8, experiment), |row| item::stored(db, kind, row))?
+            .collect::<Result<Vec<_>, _>>()
+        })?;
+        // `Default` gets its row before any other experiment.
+        if kind == ItemKind::Experiment && items.is_empty() {
+            items.push(TrackedItem::default_experiment());
+        }
+        Ok(items)
+    }
+
+    /// Adds their values to items.
+    pub fn with_values(
+        &self,
+        items: Vec<TrackedItem>,
+    ) -> Result<Vec<(TrackedItem, ItemValues)>, HistoryError> {
+        self.read_at_once(|db| {
+            items.into_iter().map(|item| ItemValues::read(db, item.id).map(|values| (item, values))).collect()
+        })
+    }
+
+    /// The points of a metric that no later attempt has replaced, by step, each with its attempt; 0 is a user.
+    pub fn points(&self, run: &TrackedItem, key: &str) -> Result<Vec<(LoggedPoint, u32)>, HistoryError> {
+        let mut all = self.read_at_once(|db| {
+            match values::get(db, (run.id, ValueKind::Metric, key), |row| row.get(2))? {
+                Some(metric) => points::counting(db, run.id, metric),
+                None => Ok(Vec::new()),
+            }
+        })?;
+        all.sort_by(|a, b| a.0.order(&b.0));
+        Ok(all)
+    }
+
+    /// The artifact at `path`, or all below it, sorted. The empty path is the top folder.
+    pub fn tracked_files(&self, item: &TrackedItem, path: &str) -> Result<Vec<StoredFile>, HistoryError> {
+        self.read_at_once(|db| values::files(db, item.id, path, u32::MAX))
+    }
+
+    /// Adds the content of all artifacts. It is read in pages, because a long read keeps the write-ahead log from shrinking.
+    pub(in crate::history) fn add_tracked_files(
+        &self,
+        digests: &mut HashSet<Digest>,
+    ) -> Result<(), HistoryError> {
+        let mut after = 0;
+        loop {
+            let page: Vec<(i64, StoredFile)> = self.read_at_once(|db| {
+                db.prepare_cached(
+                    "SELECT id, data FROM tracked_values WHERE kind = 3 AND id > ?1 AND data IS NOT NULL
+                     ORDER BY id LIMIT 10000",
+                )?
+                .query_map([after], |row| Ok((row.get(0)?, unpack(row, 1)?)))?
+                .collect()
+            })?;
+            let Some((last, _)) = page.last() else { return Ok(()) };
+            after = *last;
+            digests.extend(page.iter().map(|(_, file)| file.digest));
+        }
+    }
+
+    /// Runs queries in one transaction, so that all see the same state.
+    pub(super) fn read_at_once<T>(
+        &self,
+        read: impl FnOnce(&Connection) -> rusqlite::Result<T>,
+    ) -> Result<T, HistoryError> {
+        Ok(self.inner.readers.read(|db| read(&*db.unchecked_transaction()?))?)
+    }
+}

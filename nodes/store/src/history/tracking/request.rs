@@ -1,0 +1,119 @@
+//! Changes of tracked items as the log stores them, and why one is refused.
+//!
+//! These types follow the rules of [`tidegate_scheduler::stored`].
+
+use serde::{Deserialize, Serialize};
+use tidegate_scheduler::ids::Fence;
+
+use super::{ItemKind, LoggedPoint, StoredFile, ValueKind};
+
+/// One change of one item. It is made as a whole or not at all, and making it again changes nothing.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct TrackingRequest {
+    pub workspace: String,
+    pub author: TrackingAuthor,
+    pub kind: ItemKind,
+    /// The item's id. Empty for a new experiment, which gets the next number.
+    pub key: String,
+    /// The job's owner if the item is a job's own run, which the first request makes. History knows no owners of jobs.
+    pub job_owner: Option<String>,
+    pub change: TrackingChange,
+}
+
+impl TrackingRequest {
+    /// The request as a part of a batch.
+    pub fn encode(&self) -> Vec<u8> {
+        tidegate_scheduler::stored::write(self)
+    }
+}
+
+/// Who asks for a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrackingAuthor {
+    pub user: String,
+    /// An operator of the workspace may change the items of others.
+    pub is_operator: bool,
+    /// The attempt whose token was used.
+    pub attempt: Option<Fence>,
+}
+
+/// A parameter, tag, input or output, with its key and value.
+pub type TextValue = (ValueKind, String, String);
+
+/// What a request changes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum TrackingChange {
+    Create(NewItem),
+    /// Makes a job's own run, if it is not there yet.
+    Open,
+    Log {
+        metrics: Vec<(String, Vec<LoggedPoint>)>,
+        texts: Vec<TextValue>,
+    },
+    /// Absent values stay as they are.
+    Update {
+        name: Option<String>,
+        status: Option<String>,
+        ended: Option<i64>,
+    },
+    /// Hides an item or restores it; an experiment with all that is in it.
+    SetDeleted(bool),
+    DeleteTag(String),
+    /// Adds this JSON to the list of models that clients before MLflow 3 keep in a tag.
+    NoteModel(String),
+    PutFile(StoredFile),
+    /// Removes a file, or all below a folder.
+    DeleteFiles(String),
+    /// Moves a run to the experiment of this name, which is made if necessary.
+    Move(String),
+    /// Removes a run for good, with its files.
+    Purge,
+}
+
+/// What a client says about a new item.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct NewItem {
+    /// Empty if a job's own run is to keep its name.
+    pub name: String,
+    /// The id of the experiment of a run or model.
+    pub experiment: String,
+    pub user: Option<String>,
+    /// The time of the log entry if absent.
+    pub started: Option<i64>,
+    /// Where the artifacts of an experiment go, if not into the cluster's store.
+    pub location: Option<String>,
+    pub texts: Vec<TextValue>,
+}
+
+/// The id of the item that was changed.
+pub type TrackingVerdict = Result<String, TrackingRefusal>;
+
+/// Why a request changed nothing. The texts are MLflow's where it has one, because programs look for them.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TrackingRefusal {
+    #[error("{}", match .0 {
+        ItemKind::Experiment => format!("No Experiment with id={} exists", .1),
+        ItemKind::Run => format!("Run with id={} not found", .1),
+        ItemKind::Model => format!("Logged model with ID '{}' not found.", .1),
+    })]
+    Unknown(ItemKind, String),
+    #[error("The {0} {1} must be in the 'active' state. Current state is deleted.")]
+    Deleted(ItemKind, String),
+    #[error("Experiment(name={0}) already exists.")]
+    NameTaken(String),
+    #[error(
+        "Changing param values is not allowed. Param with key='{key}' was already logged with value='{old}' for run \
+         ID='{run}'. Attempted logging new value '{new}'."
+    )]
+    ParamChanged { key: String, old: String, new: String, run: String },
+    #[error("No tag with name: {tag} in {kind} with id {key}")]
+    UnknownTag { tag: String, kind: ItemKind, key: String },
+    #[error(
+        "The {0} {1} belongs to another user or job. Its owner and the operators of the workspace may change it."
+    )]
+    NotYours(ItemKind, String),
+    #[error(
+        "The artifact '{0}' cannot be stored, because '{1}' exists: one name cannot be a file and a folder."
+    )]
+    FileOrFolder(String, String),
+}

@@ -1,0 +1,146 @@
+//! The values of a tracked item: parameters, tags, files, and what lists show of its metrics.
+
+use std::collections::BTreeMap;
+
+use rusqlite::{Connection, OptionalExtension, Row};
+use serde::{Deserialize, Serialize};
+
+use super::PointSummary;
+use crate::Digest;
+use crate::history::rows::unpack;
+
+/// The tag that repeats the name of a run.
+pub const RUN_NAME_TAG: &str = "mlflow.runName";
+
+/// What a value is. The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ValueKind {
+    Param = 0,
+    Tag = 1,
+    Metric = 2,
+    File = 3,
+    /// A dataset that a run has read, in MLflow's JSON. The first one of a key stays.
+    Dataset = 4,
+    /// A model that a run has read, in MLflow's JSON.
+    ModelInput = 5,
+    /// A model that a run has made, in MLflow's JSON.
+    ModelOutput = 6,
+    /// A point that a run has measured of a model. The key is its JSON.
+    ModelMetric = 7,
+    /// A further attribute of a model.
+    Attribute = 8,
+}
+
+/// An artifact of a run or model.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredFile {
+    pub path: String,
+    pub digest: Digest,
+    pub size: u64,
+}
+
+/// All values of an item but its files.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ItemValues {
+    texts: BTreeMap<u8, Vec<(String, String)>>,
+    pub metrics: Vec<(String, PointSummary)>,
+}
+
+impl ItemValues {
+    /// The keys and values of one kind, sorted by key.
+    pub fn texts(&self, kind: ValueKind) -> &[(String, String)] {
+        self.texts.get(&(kind as u8)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The value of one key.
+    pub fn text(&self, kind: ValueKind, key: &str) -> Option<&str> {
+        self.texts(kind).iter().find(|(own, _)| own == key).map(|(_, value)| value.as_str())
+    }
+
+    /// The name, digest and context of each dataset that a run has read.
+    pub fn datasets(&self) -> impl Iterator<Item = [Option<String>; 3]> + '_ {
+        self.texts(ValueKind::Dataset).iter().filter_map(|(_, json)| {
+            let input: serde_json::Value = json.parse().ok()?;
+            let context = input["tags"].as_array()?.iter().find(|tag| tag["key"] == "mlflow.data.context");
+            let fields = [
+                Some(&input["dataset"]["name"]),
+                Some(&input["dataset"]["digest"]),
+                context.map(|tag| &tag["value"]),
+            ];
+            Some(fields.map(|field| field?.as_str().map(str::to_owned)))
+        })
+    }
+
+    pub(super) fn read(db: &Connection, item: i64) -> rusqlite::Result<ItemValues> {
+        let mut values = ItemValues::default();
+        // Two ranges of the index, so that a run with many files is read as fast as any.
+        let mut query = db.prepare_cached(
+            "SELECT kind, key, data FROM tracked_values WHERE item = ?1 AND kind BETWEEN ?2 AND ?3 AND data IS NOT NULL
+             ORDER BY kind, key",
+        )?;
+        let file = ValueKind::File as u8;
+        for (from, to) in [(0, file - 1), (file + 1, u8::MAX)] {
+            let mut rows = query.query((item, from, to))?;
+            while let Some(row) = rows.next()? {
+                let (kind, key): (u8, String) = (row.get(0)?, row.get(1)?);
+                if kind == ValueKind::Metric as u8 {
+                    values.metrics.push((key, unpack(row, 2)?));
+                } else {
+                    values.texts.entry(kind).or_default().push((key, text(row, 2)?));
+                }
+            }
+        }
+        Ok(values)
+    }
+}
+
+pub(super) fn text(row: &Row<'_>, column: usize) -> rusqlite::Result<String> {
+    Ok(String::from_utf8_lossy(row.get_ref(column)?.as_blob()?).into_owned())
+}
+
+/// Reads one value. `read` gets the columns `data`, `attempt` and `id`.
+pub(super) fn get<T>(
+    db: &Connection,
+    (item, kind, key): (i64, ValueKind, &str),
+    read: impl FnOnce(&Row<'_>) -> rusqlite::Result<T>,
+) -> rusqlite::Result<Option<T>> {
+    db.prepare_cached(
+        "SELECT data, attempt, id FROM tracked_values WHERE item = ?1 AND kind = ?2 AND key = ?3 AND data IS NOT NULL",
+    )?
+    .query_row((item, kind as u8, key), read)
+    .optional()
+}
+
+/// Writes one value in the log entry `index`; `None` removes it.
+pub(super) fn put(
+    db: &Connection,
+    (item, kind, key): (i64, ValueKind, &str),
+    (index, attempt): (u64, u32),
+    data: Option<&[u8]>,
+) -> rusqlite::Result<()> {
+    db.prepare_cached(
+        "INSERT OR FAIL INTO tracked_values (item, kind, key, attempt, changed, data) VALUES (?1, ?2, ?3, ?4, ?5, ?6)
+         ON CONFLICT (item, kind, key) DO UPDATE SET attempt = ?4, changed = ?5, data = ?6",
+    )?
+    .execute((item, kind as u8, key, attempt, index, data))?;
+    Ok(())
+}
+
+/// The file at `path`, or at most `limit` files below it, sorted. The empty path is the top folder.
+pub(super) fn files(db: &Connection, item: i64, path: &str, limit: u32) -> rusqlite::Result<Vec<StoredFile>> {
+    if let Some(file) = get(db, (item, ValueKind::File, path), |row| unpack(row, 0))? {
+        return Ok(vec![file]);
+    }
+    // `0` follows `/`.
+    let (from, to) = if path.is_empty() {
+        (String::new(), char::MAX.to_string())
+    } else {
+        (format!("{path}/"), format!("{path}0"))
+    };
+    db.prepare_cached(
+        "SELECT data FROM tracked_values INDEXED BY tracked_values_by_key
+         WHERE item = ?1 AND kind = 3 AND key >= ?2 AND key < ?3 AND data IS NOT NULL ORDER BY key LIMIT ?4",
+    )?
+    .query_map((item, from, to, limit), |row| unpack(row, 0))?
+    .collect()
+}

@@ -1,0 +1,452 @@
+//! Judges the requests of a batch, and writes those that are accepted. Every check comes before the first write of a change.
+
+use rusqlite::{Connection, OptionalExtension, params};
+use serde::Deserialize;
+use serde_json::Value;
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::stored;
+use tidegate_scheduler::time::WallMicros;
+
+use super::item::{self, job_location};
+use super::{
+    DEFAULT_EXPERIMENT, ItemKind, JudgedBatch, NewItem, RUN_NAME_TAG, StoredFile, TextValue, TrackedItem,
+    TrackedJob, TrackingChange, TrackingRefusal, TrackingRequest, ValueKind, job_run_id, points, values,
+};
+use crate::history::query::integer;
+use crate::history::removed::{self, RemovedRows};
+
+/// The tag in which clients before MLflow 3 look for the models of a run.
+const MODELS_TAG: &str = "mlflow.log-model.history";
+
+/// A client notes in this tag of a logged model that it has registered it.
+const VERSIONS_TAG: &str = "mlflow.modelVersions";
+
+/// The tag with the name of the job that a run belongs to.
+const JOB_TAG: &str = "tidegate.run";
+
+/// Why a request was not written.
+#[derive(Debug, thiserror::Error)]
+enum NotWritten {
+    #[error(transparent)]
+    Refused(#[from] TrackingRefusal),
+    #[error(transparent)]
+    Database(#[from] rusqlite::Error),
+}
+
+type Written<T = ()> = Result<T, NotWritten>;
+
+/// Writes the batch of the log entry `index`. `None` if it cannot be read: history must accept every event.
+pub(in crate::history) fn write_batch(
+    db: &Connection,
+    index: u64,
+    wall: WallMicros,
+    batch: &[u8],
+) -> rusqlite::Result<Option<JudgedBatch>> {
+    let Some((number, mut rest)) = batch.split_first_chunk() else { return Ok(None) };
+    let mut verdicts = Vec::new();
+    while !rest.is_empty() {
+        let request = match TrackingRequest::deserialize(&mut rmp_serde::Deserializer::new(&mut rest)) {
+            Ok(request) => request,
+            Err(error) => {
+                tracing::error!(%error, index, "metrics of this log entry cannot be read and are left out");
+                return Ok(None);
+            }
+        };
+        let attempt = attempt_of(db, &request)?;
+        let writer = RequestWriter { db, index, now: integer(wall.0 / 1000), request: &request, attempt };
+        verdicts.push(match writer.write() {
+            Ok(key) => Ok(key),
+            Err(NotWritten::Refused(refusal)) => Err(refusal),
+            Err(NotWritten::Database(error)) => return Err(error),
+        });
+    }
+    Ok(Some((u64::from_le_bytes(*number), verdicts)))
+}
+
+/// Removes the runs and models of a job.
+pub(in crate::history) fn forget_job(db: &Connection, index: u64, run: RunId) -> rusqlite::Result<()> {
+    let mut query = db.prepare_cached("SELECT id FROM tracked WHERE job = ?1")?;
+    let items: Vec<i64> = query.query_map([run.0], |row| row.get(0))?.collect::<Result<_, _>>()?;
+    items.into_iter().try_for_each(|item| purge(db, index, item))
+}
+
+fn purge(db: &Connection, index: u64, item: i64) -> rusqlite::Result<()> {
+    removed::record(db, index, RunId(item.unsigned_abs()), RemovedRows::Tracked)?;
+    removed::drop_tracked(db, item)
+}
+
+/// The job whose token was used, and the number of its attempt. The instances of a gang share both.
+fn attempt_of(db: &Connection, request: &TrackingRequest) -> rusqlite::Result<Option<(TrackedJob, u32)>> {
+    let Some(fence) = request.author.attempt else { return Ok(None) };
+    let found: Option<(u64, u32, u64, String)> = db
+        .prepare_cached(
+            "SELECT run, a.element, a.log_index, r.name FROM attempts a JOIN runs r USING (run)
+             WHERE a.fence = ?1 AND r.workspace = ?2",
+        )?
+        .query_row((integer(fence.0), &request.workspace), |row| row.try_into())
+        .optional()?;
+    let Some((run, element, placed, name)) = found else { return Ok(None) };
+    let element = item::own_element(db, RunId(run), element)?.flatten();
+    let number = db
+        .prepare_cached("SELECT count(*) FROM attempts WHERE run = ?1 AND element = ?2 AND log_index <= ?3")?
+        .query_row((run, element.unwrap_or(0), placed), |row| row.get(0))?;
+    Ok(Some((TrackedJob { run: RunId(run), name, element, fence: Some(fence) }, number)))
+}
+
+/// One request, with the log entry and time at which it is written.
+struct RequestWriter<'a> {
+    db: &'a Connection,
+    index: u64,
+    now: i64,
+    request: &'a TrackingRequest,
+    attempt: Option<(TrackedJob, u32)>,
+}
+
+impl RequestWriter<'_> {
+    fn write(&self) -> Written<String> {
+        let TrackingRequest { kind, key, change, author, .. } = self.request;
+        if author.attempt.is_some() && self.attempt.is_none() {
+            return Err(TrackingRefusal::NotYours(*kind, key.clone()).into());
+        }
+        if let TrackingChange::Create(new) = change {
+            return if *kind == ItemKind::Experiment {
+                self.create_experiment(new)
+            } else {
+                self.create(new)
+            };
+        }
+        let item = self.open(*kind, key)?;
+        self.check(&item)?;
+        match change {
+            TrackingChange::Create(_) | TrackingChange::Open => {}
+            TrackingChange::Log { metrics, texts } => {
+                self.put_texts(&item, texts)?;
+                for (key, points) in metrics {
+                    points::add(self.db, (item.id, key), self.stamp(&item), points)?;
+                }
+            }
+            TrackingChange::Update { name, status, ended } => self.update(&item, name, status, *ended)?,
+            TrackingChange::SetDeleted(is_deleted) => self.set_deleted(&item, *is_deleted)?,
+            TrackingChange::DeleteTag(tag) => {
+                let unknown =
+                    || TrackingRefusal::UnknownTag { tag: tag.clone(), kind: *kind, key: key.clone() };
+                self.text(&item, ValueKind::Tag, tag)?.ok_or_else(unknown)?;
+                self.put(&item, ValueKind::Tag, tag, None)?;
+            }
+            TrackingChange::NoteModel(json) => self.note_model(&item, json)?,
+            TrackingChange::PutFile(file) => self.put_file(&item, file)?,
+            TrackingChange::DeleteFiles(path) => {
+                for file in values::files(self.db, item.id, path, u32::MAX)? {
+                    self.put(&item, ValueKind::File, &file.path, None)?;
+                }
+            }
+            TrackingChange::Move(name) => self.move_to(&item, &self.experiment_named(name)?.key)?,
+            TrackingChange::Purge => purge(self.db, self.index, item.id)?,
+        }
+        Ok(item.key)
+    }
+
+    /// Refuses a change of a deleted item, or of one that is not the author's.
+    fn check(&self, item: &TrackedItem) -> Result<(), TrackingRefusal> {
+        use TrackingChange::{DeleteFiles, DeleteTag, Log, Open, Purge, PutFile, SetDeleted};
+        let (author, change) = (&self.request.author, &self.request.change);
+        let is_shared = match (item.kind, change) {
+            (_, Open) | (ItemKind::Experiment, Log { .. } | DeleteTag(_) | PutFile(_) | DeleteFiles(_)) => {
+                true
+            }
+            // Later jobs evaluate and register a model.
+            (ItemKind::Model, Log { texts, .. }) => {
+                texts.iter().all(|(kind, key, _)| *kind == ValueKind::ModelMetric || key == VERSIONS_TAG)
+            }
+            _ => false,
+        };
+        let is_own = match (&self.attempt, &item.job) {
+            (Some(_), Some(_)) => self.own_attempt(item).is_some(),
+            // An experiment has the runs of other jobs.
+            (Some(_), None) => item.owner == author.user && item.kind != ItemKind::Experiment,
+            (None, _) => item.owner == author.user || author.is_operator,
+        };
+        if !is_shared && !is_own {
+            return Err(TrackingRefusal::NotYours(item.kind, item.key.clone()));
+        }
+        if item.is_deleted && !matches!(change, Open | SetDeleted(_) | Purge | DeleteFiles(_)) {
+            return Err(TrackingRefusal::Deleted(item.kind, item.key.clone()));
+        }
+        Ok(())
+    }
+
+    /// The number of the author's attempt, if the item is of the same job.
+    fn own_attempt(&self, item: &TrackedItem) -> Option<u32> {
+        let ((own, number), job) = self.attempt.as_ref().zip(item.job.as_ref())?;
+        ((own.run, own.element) == (job.run, job.element)).then_some(*number)
+    }
+
+    /// The log entry and the attempt that a value carries; 0 for a user.
+    fn stamp(&self, item: &TrackedItem) -> (u64, u32) {
+        (self.index, self.own_attempt(item).unwrap_or(0))
+    }
+
+    /// Finds an item, and gives it a row if it has none yet.
+    fn open(&self, kind: ItemKind, key: &str) -> Written<TrackedItem> {
+        let found = item::find(self.db, &self.request.workspace, kind, key)?;
+        let mut item = found.ok_or_else(|| TrackingRefusal::Unknown(kind, key.to_owned()))?;
+        if item.is_stored() {
+            return Ok(item);
+        }
+        let Some(job) = item.job.as_ref().map(|job| job.run) else {
+            return self.insert(TrackedItem { started: self.now, ended: Some(self.now), ..item }, &[]);
+        };
+        item.experiment = self.experiment_named(&item.experiment_name)?.key;
+        item.owner = self.request.job_owner.as_ref().unwrap_or(&self.request.author.user).clone();
+        item.user = item.owner.clone();
+        let mut tags = self.db.prepare_cached("SELECT key, coalesce(value, '') FROM tags WHERE run = ?1")?;
+        let tags = tags.query_map([job.0], |row| Ok((ValueKind::Tag, row.get(0)?, row.get(1)?)))?;
+        self.insert(item, &tags.collect::<Result<Vec<_>, _>>()?)
+    }
+
+    fn insert(&self, mut item: TrackedItem, texts: &[TextValue]) -> Written<TrackedItem> {
+        let TrackedItem {
+            kind,
+            key,
+            experiment,
+            name,
+            user,
+            owner,
+            status,
+            started,
+            ended,
+            location,
+            job,
+            ..
+        } = &item;
+        let (run, element, fence) = job
+            .as_ref()
+            .map_or((None, None, None), |job| (Some(job.run.0), job.element, job.fence.map(|f| f.0)));
+        let (workspace, kind, index) = (&self.request.workspace, *kind as u8, self.index);
+        self.db
+            .prepare_cached(
+                "INSERT OR FAIL INTO tracked (workspace, kind, key, experiment, name, user, owner, status, started, ended,
+                    deleted, location, job, element, fence, changed)
+                 VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, 0, ?11, ?12, ?13, ?14, ?15)",
+            )?
+            .execute(params![
+                workspace, kind, key, experiment, name, user, owner, status, started, ended, location, run, element,
+                fence, index
+            ])?;
+        item.id = self.db.last_insert_rowid();
+        if item.kind == ItemKind::Run {
+            self.put(&item, ValueKind::Tag, RUN_NAME_TAG, Some(item.name.as_bytes()))?;
+        }
+        if let Some(job) = &item.job {
+            self.put(&item, ValueKind::Tag, JOB_TAG, Some(job.name.as_bytes()))?;
+        }
+        self.put_texts(&item, texts)?;
+        Ok(item)
+    }
+
+    /// The experiment of this name, which is made or restored if necessary.
+    fn experiment_named(&self, name: &str) -> Written<TrackedItem> {
+        let Some(found) = item::experiment_named(self.db, &self.request.workspace, name)? else {
+            return self.add_experiment(&NewItem { name: name.to_owned(), ..NewItem::default() });
+        };
+        if found.is_deleted {
+            let mut restore =
+                self.db.prepare_cached("UPDATE tracked SET deleted = 0, changed = ?2 WHERE id = ?1")?;
+            restore.execute((found.id, self.index))?;
+        }
+        self.open(ItemKind::Experiment, &found.key)
+    }
+
+    fn create_experiment(&self, new: &NewItem) -> Written<String> {
+        match item::experiment_named(self.db, &self.request.workspace, &new.name)? {
+            None => Ok(self.add_experiment(new)?.key),
+            // Jobs that start together all find the name free, and all mean the same experiment.
+            Some(found) if self.attempt.is_some() && !found.is_deleted => Ok(found.key),
+            Some(_) => Err(TrackingRefusal::NameTaken(new.name.clone()).into()),
+        }
+    }
+
+    fn add_experiment(&self, new: &NewItem) -> Written<TrackedItem> {
+        self.open(ItemKind::Experiment, DEFAULT_EXPERIMENT)?;
+        let number: i64 = self
+            .db
+            .prepare_cached("SELECT count(*) FROM tracked WHERE workspace = ?1 AND kind = 0")?
+            .query_row([&self.request.workspace], |row| row.get(0))?;
+        let experiment = TrackedItem {
+            key: number.to_string(),
+            experiment: number.to_string(),
+            name: new.name.clone(),
+            owner: self.request.job_owner.as_ref().unwrap_or(&self.request.author.user).clone(),
+            started: self.now,
+            ended: Some(self.now),
+            location: new.location.clone().unwrap_or_else(|| format!("mlflow-artifacts:/{number}")),
+            ..TrackedItem::default()
+        };
+        self.insert(experiment, &new.texts)
+    }
+
+    /// Creates a run or a model. If it exists, as a job's own run does, it gets the experiment, the name and the tags.
+    fn create(&self, new: &NewItem) -> Written<String> {
+        let TrackingRequest { workspace, kind, key, author, .. } = self.request;
+        let job = self.attempt.as_ref().map(|(job, _)| job);
+        let own = job
+            .map(|job| self.open(ItemKind::Run, &job_run_id(job.run, job.element.unwrap_or(0))))
+            .transpose()?;
+        // A client that was told of no experiment asks for `Default`.
+        let of_job = own.filter(|_| new.experiment == DEFAULT_EXPERIMENT).map(|own| own.experiment);
+        let experiment = self.open(ItemKind::Experiment, of_job.as_ref().unwrap_or(&new.experiment))?;
+        if experiment.is_deleted {
+            return Err(TrackingRefusal::Deleted(ItemKind::Experiment, experiment.key).into());
+        }
+        if item::find(self.db, workspace, *kind, key)?.is_some() {
+            let item = self.open(*kind, key)?;
+            self.check(&item)?;
+            self.put_texts(&item, &new.texts)?;
+            self.move_to(&item, &experiment.key)?;
+            return Ok(item.key);
+        }
+        let folder = experiment.location.trim_end_matches('/');
+        let (status, ended, location) = match (kind, job) {
+            (ItemKind::Model, _) => {
+                ("LOGGED_MODEL_PENDING", Some(self.now), format!("{folder}/models/{key}/artifacts"))
+            }
+            (_, Some(_)) => ("RUNNING", None, job_location(key)),
+            (_, None) => ("RUNNING", None, format!("{folder}/{key}/artifacts")),
+        };
+        let item = TrackedItem {
+            kind: *kind,
+            key: key.clone(),
+            experiment: experiment.key.clone(),
+            name: new.name.clone(),
+            user: new.user.as_ref().unwrap_or(&author.user).clone(),
+            owner: author.user.clone(),
+            status: status.to_owned(),
+            started: new.started.unwrap_or(self.now),
+            ended,
+            location,
+            job: job.cloned(),
+            ..TrackedItem::default()
+        };
+        Ok(self.insert(item, &new.texts)?.key)
+    }
+
+    fn update(
+        &self,
+        item: &TrackedItem,
+        name: &Option<String>,
+        status: &Option<String>,
+        ended: Option<i64>,
+    ) -> Written {
+        match (item.kind, name) {
+            (ItemKind::Run, Some(name)) => {
+                self.put(item, ValueKind::Tag, RUN_NAME_TAG, Some(name.as_bytes()))?
+            }
+            (ItemKind::Experiment, Some(name)) => {
+                let other = item::experiment_named(self.db, &self.request.workspace, name)?;
+                if other.is_some_and(|other| other.key != item.key) {
+                    return Err(TrackingRefusal::NameTaken(name.clone()).into());
+                }
+            }
+            _ => {}
+        }
+        let ended = if item.kind == ItemKind::Run { ended } else { Some(self.now) };
+        self.db
+            .prepare_cached(
+                "UPDATE OR FAIL tracked SET name = coalesce(?2, name), status = coalesce(?3, status),
+                    ended = coalesce(?4, ended), changed = ?5 WHERE id = ?1",
+            )?
+            .execute((item.id, name, status, ended, self.index))?;
+        Ok(())
+    }
+
+    fn set_deleted(&self, item: &TrackedItem, is_deleted: bool) -> Written {
+        if item.kind != ItemKind::Experiment {
+            let mut one =
+                self.db.prepare_cached("UPDATE tracked SET deleted = ?2, changed = ?3 WHERE id = ?1")?;
+            return Ok(one.execute((item.id, is_deleted, self.index)).map(drop)?);
+        }
+        if item.is_deleted == is_deleted {
+            return Err(TrackingRefusal::Unknown(item.kind, item.key.clone()).into());
+        }
+        self.db
+            .prepare_cached(
+                "UPDATE tracked SET deleted = ?3, changed = ?4 WHERE workspace = ?1 AND kind IN (0, 1, 2) AND experiment = ?2",
+            )?
+            .execute((&self.request.workspace, &item.key, is_deleted, self.index))?;
+        self.update(item, &None, &None, None)
+    }
+
+    fn move_to(&self, item: &TrackedItem, experiment: &str) -> Written {
+        let mut update =
+            self.db.prepare_cached("UPDATE tracked SET experiment = ?2, changed = ?3 WHERE id = ?1")?;
+        Ok(update.execute((item.id, experiment, self.index)).map(drop)?)
+    }
+
+    fn text(
+        &self,
+        item: &TrackedItem,
+        kind: ValueKind,
+        key: &str,
+    ) -> rusqlite::Result<Option<(String, u32)>> {
+        values::get(self.db, (item.id, kind, key), |row| Ok((values::text(row, 0)?, row.get(1)?)))
+    }
+
+    fn put(
+        &self,
+        item: &TrackedItem,
+        kind: ValueKind,
+        key: &str,
+        data: Option<&[u8]>,
+    ) -> rusqlite::Result<()> {
+        values::put(self.db, (item.id, kind, key), self.stamp(item), data)
+    }
+
+    /// A parameter keeps its value within an attempt. A later attempt may change it, and an earlier one changes nothing.
+    fn put_texts(&self, item: &TrackedItem, texts: &[TextValue]) -> Written {
+        let (attempt, mut new) = (self.stamp(item).1, Vec::new());
+        for text @ (kind, key, value) in texts {
+            match self.text(item, *kind, key)? {
+                Some((_, later)) if attempt != 0 && later > attempt => {}
+                Some(_) if *kind == ValueKind::Dataset => {}
+                Some((old, by)) if *kind == ValueKind::Param && attempt <= by => {
+                    if old != *value {
+                        let (key, new, run) = (key.clone(), value.clone(), item.key.clone());
+                        return Err(TrackingRefusal::ParamChanged { key, old, new, run }.into());
+                    }
+                }
+                _ => new.push(text),
+            }
+        }
+        for (kind, key, value) in new {
+            if (item.kind, *kind, key.as_str()) == (ItemKind::Run, ValueKind::Tag, RUN_NAME_TAG) {
+                self.update(item, &Some(value.clone()), &None, None)?;
+            } else {
+                self.put(item, *kind, key, Some(value.as_bytes()))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn note_model(&self, item: &TrackedItem, json: &str) -> rusqlite::Result<()> {
+        let before = self.text(item, ValueKind::Tag, MODELS_TAG)?;
+        // A user may have put anything into the tag.
+        let mut models: Vec<Value> =
+            before.and_then(|(list, _)| serde_json::from_str(&list).ok()).unwrap_or_default();
+        let model = serde_json::from_str(json).ok().filter(|model| !models.contains(model));
+        models.extend(model);
+        self.put(item, ValueKind::Tag, MODELS_TAG, Some(Value::from(models).to_string().as_bytes()))
+    }
+
+    fn put_file(&self, item: &TrackedItem, file: &StoredFile) -> Written {
+        let path = &file.path;
+        let mut other = values::files(self.db, item.id, path, 1)?.pop().map(|other| other.path);
+        for folder in path.match_indices('/').map(|(at, _)| &path[..at]) {
+            other = other
+                .or(values::get(self.db, (item.id, ValueKind::File, folder), |_| Ok(folder.to_owned()))?);
+        }
+        match other.filter(|other| other != path) {
+            Some(other) => Err(TrackingRefusal::FileOrFolder(path.clone(), other).into()),
+            None => Ok(self.put(item, ValueKind::File, path, Some(&stored::write(file)))?),
+        }
+    }
+}
