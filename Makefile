@@ -15,6 +15,9 @@ export TIDEGATE_SHARED ?= $(abspath ..)/shared
 # An environment with the Python tools of tests/requirements.txt, which some tests start.
 PYTHON_TOOLS := $(TOOLS)/python/installed
 
+# One environment for each of MLflow's clients.
+MLFLOW_CLIENTS := $(TOOLS)/mlflow2/installed $(TOOLS)/mlflow3/installed
+
 # Servers from Debian that some tests start: a registry of container images, and Prometheus.
 SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus
 
@@ -49,7 +52,7 @@ test: $(TOOLS)/nextest ## Run all checks: format, lints, docs and tests; prints 
 	.ci/needs test
 	.ci/phases lint test-build test-doc test-run
 
-test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(SERVERS) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, generated clients
+test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(SERVERS) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, generated clients
 	.ci/needs test clients
 	.ci/phases test-build test-clients-run
 
@@ -177,6 +180,14 @@ $(PYTHON_TOOLS): tests/requirements.txt
 		touch $@; \
 	else \
 		echo "the tools of tests/requirements.txt cannot be installed; tests that need them are skipped" >&2; \
+	fi
+
+$(TOOLS)/mlflow%/installed: tests/requirements-mlflow%.txt
+	mkdir -p $(TOOLS)
+	if .ci/needs venv && python3 -m venv --clear $(@D) && $(@D)/bin/pip install --quiet --disable-pip-version-check -r $<; then \
+		touch $@; \
+	else \
+		echo "the tools of $< cannot be installed; tests that need them are skipped" >&2; \
 	fi
 
 # A package is only unpacked: installing it would start its server for the whole network.

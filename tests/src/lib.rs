@@ -61,7 +61,7 @@ pub use packages::make_packages;
 pub use percentile::percentile;
 pub use podman::Podman;
 pub use processes::{NodeProcess, NodeProcessRole};
-pub use python_tools::python_tool;
+pub use python_tools::{python_tool, tool_in};
 pub use registry::TestRegistry;
 pub use replicas::{CurrentLeader, Replicas, TermStart};
 pub use seed::chance;

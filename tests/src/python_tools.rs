@@ -7,10 +7,15 @@ use anyhow::{Context, Result};
 /// A program of the environment, such as `python`. If it is missing, reports the test as skipped and returns `None`; the
 /// test must then return.
 pub fn python_tool(test: &str, program: &str) -> Result<Option<PathBuf>> {
+    tool_in("python", test, program)
+}
+
+/// As [`python_tool`], from the environment of this name.
+pub fn tool_in(environment: &str, test: &str, program: &str) -> Result<Option<PathBuf>> {
     let own = env::current_exe().context("cannot find the test's own program")?;
     // The test is at target/PROFILE/deps/story-0123456789abcdef.
     let target = own.ancestors().nth(3).context("the test is not in a build folder")?;
-    let environment = target.join("tools/python");
+    let environment = target.join("tools").join(environment);
     let path = environment.join("bin").join(program);
     // `make` writes this file after everything was installed.
     if environment.join("installed").is_file() && path.is_file() {

@@ -192,6 +192,7 @@ pages! {
     rest: "docs/rest.md",
     simulator: "docs/simulator.md",
     this_machine: "docs/this-machine.md",
+    tracking: "docs/tracking.md",
     usage: "docs/usage.md",
     users: "docs/users.md",
     webhooks: "docs/webhooks.md",

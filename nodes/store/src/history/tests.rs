@@ -9,6 +9,7 @@ mod locks;
 mod random;
 mod random_copy;
 mod retention;
+mod tracking;
 mod upgrade;
 
 use std::path::Path;

@@ -1,0 +1,123 @@
+//! Tests of metrics, parameters and files of tracked runs.
+
+use super::*;
+use crate::tracking::{
+    ItemKind, ItemValues, LoggedPoint, NewItem, StoredFile, TrackedItem, TrackingAuthor, TrackingChange,
+    TrackingRefusal, TrackingRequest, TrackingVerdict, ValueKind, job_run_id,
+};
+
+impl HistoryFixture {
+    fn track(
+        &mut self,
+        attempt: Option<Fence>,
+        kind: ItemKind,
+        key: &str,
+        change: TrackingChange,
+    ) -> TrackingVerdict {
+        let author = TrackingAuthor { user: "ann".into(), is_operator: false, attempt };
+        let request = TrackingRequest {
+            workspace: "default".into(),
+            author,
+            kind,
+            key: key.into(),
+            job_owner: None,
+            change,
+        };
+        let batch = self.history().begin_batch(7, [request.encode().as_slice()].into_iter());
+        self.apply(vec![client(ClientCommand::Track(batch))]);
+        self.history().take_verdicts(7).unwrap().remove(0)
+    }
+
+    fn log(&mut self, attempt: Fence, key: &str, lr: &str, losses: &[(i64, f64)]) -> TrackingVerdict {
+        let points = losses.iter().map(|&(step, value)| LoggedPoint { step, time: 1, value }).collect();
+        let texts = vec![(ValueKind::Param, "lr".into(), lr.into())];
+        self.track(
+            Some(attempt),
+            ItemKind::Run,
+            key,
+            TrackingChange::Log { metrics: vec![("loss".into(), points)], texts },
+        )
+    }
+
+    fn tracked(&self, key: &str) -> (TrackedItem, ItemValues) {
+        let run = self.history().tracked("default", ItemKind::Run, key).unwrap().unwrap();
+        self.history().with_values(vec![run]).unwrap().remove(0)
+    }
+
+    /// A running job, its attempt, and the id of its own run.
+    fn running(&mut self, name: &str) -> (RunId, Fence, String) {
+        let run = self.submit(Submit { retries: 0, ..submission(name, 1, "{}") });
+        (run, self.start(run, 0), job_run_id(run, 0))
+    }
+}
+
+fn create(name: &str) -> TrackingChange {
+    TrackingChange::Create(NewItem { name: name.into(), experiment: "0".into(), ..NewItem::default() })
+}
+
+#[test]
+fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_nothing() {
+    let mut fixture = HistoryFixture::new();
+    let (run, first, id) = fixture.running("train");
+    for _ in 0..2 {
+        fixture.log(first, &id, "0.1", &[(0, 9.0), (1, 8.0), (2, 0.5), (3, f64::NAN)]).unwrap();
+    }
+    assert_eq!(fixture.tracked(&id).1.metrics[0].1.count, 4);
+    assert!(matches!(fixture.log(first, &id, "0.2", &[(9, 1.0)]), Err(TrackingRefusal::ParamChanged { .. })));
+    fixture.end(first, End::Exited { code: 1 });
+    fixture.retry("train", None);
+    let second = fixture.start(run, 0);
+    fixture.log(second, &id, "0.2", &[(2, 7.0)]).unwrap();
+    // The node of the first attempt delivers late.
+    fixture.log(first, &id, "0.1", &[(4, 0.1)]).unwrap();
+
+    let (item, values) = fixture.tracked(&id);
+    let points = fixture.history().points(&item, "loss").unwrap();
+    let points: Vec<_> = points.iter().map(|(point, attempt)| (point.value, *attempt)).collect();
+    assert_eq!(points, [(9.0, 1), (8.0, 1), (7.0, 2)]);
+    let summary = values.metrics[0].1;
+    assert_eq!((summary.last.value, summary.min, summary.max, summary.count), (7.0, 7.0, 9.0, 3));
+    assert_eq!(values.text(ValueKind::Param, "lr"), Some("0.2"));
+}
+
+#[test]
+fn the_job_decides_how_its_runs_end_and_no_other_job_changes_them() {
+    let mut fixture = HistoryFixture::new();
+    let ((_, attempt, id), (_, other, _)) = (fixture.running("train"), fixture.running("other"));
+    fixture.track(Some(attempt), ItemKind::Run, "nested", create("nested")).unwrap();
+    let finished = TrackingChange::Update { name: None, status: Some("FINISHED".into()), ended: Some(1) };
+    fixture.track(Some(attempt), ItemKind::Run, &id, finished).unwrap();
+    assert_eq!(fixture.tracked(&id).0.status, "RUNNING");
+    assert!(matches!(fixture.log(other, &id, "1", &[]), Err(TrackingRefusal::NotYours(..))));
+    let made = [attempt, other]
+        .map(|job| fixture.track(Some(job), ItemKind::Experiment, "", create("new")).unwrap());
+    assert_eq!(made[0], made[1]);
+
+    fixture.end(attempt, End::Exited { code: 1 });
+    assert_eq!([id.as_str(), "nested"].map(|key| fixture.tracked(key).0.status), ["FAILED", "FAILED"]);
+}
+
+#[test]
+fn copies_and_blob_roots_cover_tracked_runs_until_their_job_is_deleted() {
+    let mut fixture = HistoryFixture::new();
+    let (_, attempt, id) = fixture.running("train");
+    fixture.log(attempt, &id, "0.1", &[(0, 1.0)]).unwrap();
+    let file = StoredFile { path: "model/weights".into(), digest: Digest::of(b"w"), size: 1 };
+    fixture.track(Some(attempt), ItemKind::Run, &id, TrackingChange::PutFile(file.clone())).unwrap();
+    fixture.end(attempt, End::Exited { code: 0 });
+
+    let folder = TempDir::new().unwrap();
+    let copy = open(folder.path());
+    for is_kept in [true, false] {
+        let piece = fixture.history().export(&copy.copy_cursor(), fixture.state.applied()).unwrap();
+        copy.import(&piece).unwrap();
+        let rows = |folder: &Path| dump(folder, &["tracked", "tracked_values", "tracked_points"]);
+        assert_eq!(rows(folder.path()), rows(fixture.folder.path()));
+        assert_eq!(copy.referenced().unwrap().contains(&file.digest), is_kept);
+        assert_eq!(copy.tracked("default", ItemKind::Run, &id).unwrap().is_some(), is_kept);
+        fixture.apply(vec![client(ClientCommand::DeleteRun {
+            workspace: "default".into(),
+            run: "train".into(),
+        })]);
+    }
+}
