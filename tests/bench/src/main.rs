@@ -33,6 +33,7 @@ mod singles;
 mod small_files;
 mod syscalls;
 mod throughput;
+mod tracking;
 
 use std::process::ExitCode;
 
@@ -43,7 +44,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 25] = [
+const MEASUREMENTS: [(&str, Measure); 26] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -66,6 +67,7 @@ const MEASUREMENTS: [(&str, Measure); 25] = [
     ("memory_queued_single", memory::singles),
     ("memory_queued_array", memory::array),
     ("run_lists", run_lists::measure),
+    ("tracking", tracking::measure),
     ("small_files", small_files::measure),
     ("environments", environments::measure),
     ("ratios", report::ratios),
