@@ -18,6 +18,8 @@ PYTHON_TOOLS := $(TOOLS)/python/installed
 PYTHON_BIN := $(TOOLS)/python/bin
 # The compiler for the test of the generated TypeScript client.
 TYPESCRIPT := $(TOOLS)/bin/tsc
+# One environment for each of MLflow's clients.
+MLFLOW_CLIENTS := $(TOOLS)/mlflow2/installed $(TOOLS)/mlflow3/installed
 
 # Servers from Debian that some tests start: a registry of container images, and Prometheus.
 SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus
@@ -53,7 +55,7 @@ test: $(TOOLS)/nextest ## Run all checks: format, lints, docs and tests; prints 
 	.ci/needs test
 	.ci/phases lint test-build test-doc test-run
 
-test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, generated clients
+test-clients: $(TOOLS)/nextest $(PYTHON_TOOLS) $(MLFLOW_CLIENTS) $(SERVERS) $(TYPESCRIPT) ## Run the tests with large outside programs: podman, Open MPI, uv, moto, Prometheus, Python, MLflow, generated clients
 	.ci/needs test clients java
 	.ci/phases test-build test-clients-run test-python lint-embedded
 
@@ -238,6 +240,14 @@ $(TYPESCRIPT):
 	mkdir -p $(TOOLS)/bin
 	npm install --silent --prefix $(TOOLS)/typescript typescript@5.9.3 @types/node@20.19.43 && \
 		ln -sf ../typescript/node_modules/.bin/tsc $@ || echo "TypeScript cannot be installed; its test is skipped" >&2
+
+$(TOOLS)/mlflow%/installed: tests/requirements-mlflow%.txt
+	mkdir -p $(TOOLS)
+	if .ci/needs venv && python3 -m venv --clear $(@D) && $(@D)/bin/pip install --quiet --disable-pip-version-check -r $<; then \
+		touch $@; \
+	else \
+		echo "the tools of $< cannot be installed; tests that need them are skipped" >&2; \
+	fi
 
 # A package is only unpacked: installing it would start its server for the whole network.
 $(SERVERS):
