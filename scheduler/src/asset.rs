@@ -10,7 +10,8 @@ use std::fmt;
 /// The version that means the one that was added last. No version can have this name.
 pub const LATEST: &str = "latest";
 
-/// Labels of an asset or of a version. Unlike a definition, they can change.
+/// Labels of an asset or of a version. Unlike a definition, they can change. A key with a dot, such as `tag.team`, only
+/// annotates: setting it leaves the time of the last change as it is.
 pub type Labels = BTreeMap<String, String>;
 
 /// A kind of asset, with its rules. All replicas decide by them, so a released rule changes only with the machine version.
@@ -27,6 +28,9 @@ pub struct AssetKind {
     /// The most versions in a workspace, of all names together.
     pub max_versions: u32,
     pub max_definition_bytes: u32,
+    /// The kind follows the rules of MLflow's registry: an asset exists without versions too, its name is nearly any text, and
+    /// its labels may be long.
+    pub is_registry: bool,
 }
 
 impl AssetKind {
@@ -38,6 +42,7 @@ impl AssetKind {
         role: AccessRole::Contributor,
         max_versions: crate::limits::agreed::ENVIRONMENTS as u32,
         max_definition_bytes: crate::limits::agreed::ENVIRONMENT_BYTES as u32,
+        is_registry: false,
     };
 
     /// An address that is told what happens in a workspace.
@@ -48,10 +53,22 @@ impl AssetKind {
         role: AccessRole::Operator,
         max_versions: 100,
         max_definition_bytes: 4096,
+        is_registry: false,
+    };
+
+    /// The files of a trained model.
+    pub const MODEL: AssetKind = AssetKind {
+        name: "model",
+        plural: "models",
+        since: version::MODELS,
+        role: AccessRole::Contributor,
+        max_versions: 20_000,
+        max_definition_bytes: 128 << 10,
+        is_registry: true,
     };
 
     /// All kinds. An asset may refer only to kinds before its own.
-    pub const ALL: &[AssetKind] = &[AssetKind::ENVIRONMENT, AssetKind::WEBHOOK];
+    pub const ALL: &[AssetKind] = &[AssetKind::ENVIRONMENT, AssetKind::WEBHOOK, AssetKind::MODEL];
 
     /// Such as `an environment`.
     pub fn with_article(self) -> String {

@@ -109,6 +109,10 @@ pub mod agreed {
     pub const ENVIRONMENT_BYTES: usize = 60 << 10;
     /// The most bytes in the keys and values of the labels of an asset, or of a version.
     pub const ASSET_LABEL_BYTES: usize = 16 << 10;
+    /// The same in a registry. MLflow allows 100,000 characters for a tag.
+    pub const REGISTRY_LABEL_BYTES: usize = 512 << 10;
+    /// The most bytes in all definitions and labels of a workspace's registry.
+    pub const REGISTRY_BYTES: usize = 64 << 20;
     /// The most blobs that a version of an asset keeps. A folder counts once.
     pub const KEPT_BLOBS: usize = 1000;
     /// The most bytes in the keys and values of the shared configuration.

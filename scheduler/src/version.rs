@@ -73,6 +73,9 @@ pub const CONFIGURATION: u32 = 3;
 /// From this version on workspaces have webhooks.
 pub const WEBHOOKS: u32 = 3;
 
+/// From this version on workspaces have models.
+pub const MODELS: u32 = 3;
+
 /// From this version on the state remembers ended attempts: their numbers go on after a retry, a retry prefers another node,
 /// and a failing node is set aside.
 pub const PAST_ATTEMPTS: u32 = 3;

@@ -30,6 +30,8 @@ yaml() {
     tidegate plan "$1" --seeds 1 >/dev/null
   elif grep -q '^type: amlcompute' "$1"; then
     local said; said=$(tidegate spec "$1" 2>&1 >/dev/null) && [ -z "$said" ] || { echo "$said"; return 1; }
+  elif grep -q '^type: .*_model' "$1"; then
+    tidegate apply "$1" --dry-run >/dev/null
   else
     tidegate submit "$1" --dry-run >/dev/null
   fi
@@ -175,6 +177,7 @@ pages! {
     clouds: "docs/clouds.md",
     ec2: "docs/ec2.md",
     machines: "docs/machines.md",
+    models: "docs/models.md",
     monitoring: "docs/monitoring.md",
     benchmarks: "docs/benchmarks.md",
     capacity_planner: "docs/capacity-planner.md",

@@ -19,6 +19,7 @@ mod first_minutes;
 mod into;
 mod kill;
 mod machines;
+mod models;
 mod monitoring;
 mod packaging;
 mod releases;

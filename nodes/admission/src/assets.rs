@@ -2,6 +2,7 @@
 
 pub(crate) mod environment;
 pub(crate) mod kind;
+pub mod model;
 mod webhook;
 
 pub use kind::AdmittedKind;
@@ -11,13 +12,16 @@ use crate::error::AdmissionError;
 use crate::passwords::check_passwords;
 use crate::reference::ContentReference;
 use crate::submissions::SubmitPurpose;
-use tidegate_api::{AssetPut, WebhookDefinition};
+use tidegate_api::{AssetPut, ModelDefinition, WebhookDefinition};
 use tidegate_scheduler::asset::KeptBlob;
 use tidegate_scheduler::command::AssetChange;
 
 /// Every kind that has routes.
-pub const KINDS: &[AdmittedKind] =
-    &[AdmittedKind::of::<environment::Environment>(), AdmittedKind::of::<WebhookDefinition>()];
+pub const KINDS: &[AdmittedKind] = &[
+    AdmittedKind::of::<environment::Environment>(),
+    AdmittedKind::of::<WebhookDefinition>(),
+    AdmittedKind::of::<ModelDefinition>(),
+];
 
 impl Admission {
     /// Checks a new version, and protects its content until the change is made. Only the core can still refuse the result. A

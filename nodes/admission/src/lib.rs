@@ -1,7 +1,7 @@
 //! Admission: turns a submitted job into a checked and pinned one. It knows nothing of HTTP.
 //!
 //! Single runs, batches and dry runs all go through [`Submissions::admit`]. It checks the user's role, replaces names by
-//! what they mean now (environments, tags of images, mirrored inputs), and checks secrets and content. Only the core can
+//! what they mean now (environments, models, tags of images, mirrored inputs), and checks secrets and content. Only the core can
 //! still refuse the result. Nothing is queued here: the caller sends the job to the core, or to a forecast.
 //!
 //! Versions of assets go through [`Admission::admit_asset`]. [`KINDS`] lists their kinds.
@@ -16,6 +16,7 @@ mod gpu_numbers;
 mod image_digest;
 mod job;
 mod local_inputs;
+mod model_inputs;
 mod passwords;
 mod provided;
 mod reference;
@@ -27,7 +28,7 @@ mod submissions;
 mod this_machine;
 
 pub use admission::{Admission, AdmissionConfig};
-pub use assets::{AdmittedKind, KINDS};
+pub use assets::{AdmittedKind, KINDS, model};
 pub use error::{
     AdmissionError, AdmissionFault, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };

@@ -11,7 +11,7 @@ use crate::passwords::password_warning;
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::this_machine::choose_this_machine;
-use crate::{local_inputs, serverless};
+use crate::{local_inputs, model_inputs, serverless};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_api::SubmitRequest;
@@ -71,6 +71,9 @@ impl<'a> Submissions<'a> {
         if !admission.config.outside.mirrors.is_empty() {
             let uploader = (self.purpose == SubmitPurpose::Run).then_some(self.user);
             Box::pin(local_inputs::fill(admission, uploader, &mut request.job)).await?;
+        }
+        if model_inputs::may_have_models(&request.job) {
+            Box::pin(model_inputs::pin(admission, &mut request, &default_name)).await?;
         }
         let password = password_warning(&request.job);
         let image =

@@ -12,6 +12,7 @@ mod job;
 mod join;
 mod join_token;
 mod keep;
+mod model;
 mod node;
 mod output;
 mod page;
@@ -48,6 +49,7 @@ pub use join::{
 };
 pub use join_token::{JoinTokenError, JoinTokenText, read_secret, write_secret};
 pub use keep::{KeepAnswer, KeepRequest};
+pub use model::{MODEL_PROPERTY, ModelChange, ModelDefinition, ModelLineage};
 pub use node::{Eviction, NodeDrain, NodeState, NodeView};
 pub use output::{OutputList, OutputView};
 pub use page::Page;

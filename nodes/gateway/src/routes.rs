@@ -15,7 +15,7 @@ pub(crate) mod unmatched;
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
 use access::{audit, secrets, usage, users, workspaces};
-use assets::webhooks;
+use assets::{models, webhooks};
 use cluster::{
     backup, ca, configuration, controllers, drain, health, join, metrics, program, status, tokens, vitals,
 };
@@ -60,7 +60,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
-        control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run,
+        control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run, models::set,
     ],
     InWorkspace(Operator) => [
         pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,

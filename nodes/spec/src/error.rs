@@ -293,7 +293,8 @@ fn alternative(kind: &str) -> &'static str {
         "environment" => {
             "register it with `tidegate environment apply FILE`, and name it under `environment` in a job"
         }
-        "data" | "data.uri_file" | "data.uri_folder" | "data.mltable" | "datastore" | "model" => {
+        "model" => "register it with `tidegate model apply FILE`, and name it under `inputs` in a job",
+        "data" | "data.uri_file" | "data.uri_folder" | "data.mltable" | "datastore" => {
             "instead, give a local `path` under the job's `inputs` (examples/inputs.yml)"
         }
         kind if kind.starts_with("compute.") => {

@@ -29,6 +29,7 @@ mod likely_cause;
 mod literal;
 mod load;
 mod local;
+mod model_reference;
 mod moment;
 mod nearest;
 mod outside;
@@ -64,6 +65,7 @@ pub use job::{
 pub use literal::Literal;
 pub use load::FILE_LIMIT;
 pub use local::{ExpectedPathKind, LocalPath, LocalPathKind, LocalPathRole};
+pub use model_reference::{ModelChoice, ModelReference};
 pub use moment::{parse_moment, parse_start};
 pub use nearest::nearest;
 pub use outside::{OutsideAccess, OutsideForbidden};

@@ -168,7 +168,9 @@ fn invalid_name(name: Option<&str>) -> Option<SpecProblem> {
 
 fn check_input(key: &str, data: &DataInput, findings: &mut UnsupportedKeys) {
     let child = |name: &str| format!("{key}.{name}");
-    if let DataPath::Uri(uri) = &data.path {
+    if let DataPath::Uri(uri) = &data.path
+        && !data.is_registered_model()
+    {
         let kind = data.kind().name();
         let what = format!("an input of type {kind} from `{uri}`");
         let advice = "give a local file or folder, or map the address to one below `mirrors` in the server's configuration";
@@ -208,7 +210,7 @@ fn check_output(key: &str, output: &JobOutput, findings: &mut UnsupportedKeys) {
         findings.add(
             &child("name"),
             "registering an output as an asset",
-            Some("remove `name` and `version`"),
+            Some("remove `name` and `version`; `tidegate model register --run` registers a model afterwards"),
         );
     }
 }

@@ -1,6 +1,6 @@
 //! The one command for assets of all kinds.
 
-use crate::asset::{AssetKey, KeptBlob};
+use crate::asset::{AssetKey, KeptBlob, Labels};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -42,10 +42,27 @@ pub enum AssetChange {
     },
     /// Gives all versions a name that is not in use.
     Rename { to: String },
-    /// The last version takes the asset with it.
+    /// The last version takes the asset with it, except in a [registry](crate::asset::AssetKind::is_registry).
     Delete {
         /// All versions when absent.
         version: Option<String>,
+    },
+    /// Adds an asset without a version to a registry, under a name that is not in use.
+    Create { labels: Labels },
+    /// Adds a version with the next number to an asset that exists, even if the latest version has this definition.
+    Append {
+        #[serde(with = "serde_bytes")]
+        definition: Vec<u8>,
+        blobs: Vec<KeptBlob>,
+        labels: Labels,
+    },
+    /// Sets a label of a version, and changes it in the other versions that have the same value.
+    Move {
+        version: String,
+        key: String,
+        value: String,
+        /// Their new value. They lose the label when absent.
+        others: Option<String>,
     },
 }
 
@@ -63,7 +80,8 @@ impl AssetChange {
             AssetChange::Put { version, .. }
             | AssetChange::Label { version, .. }
             | AssetChange::Delete { version } => version.as_deref(),
-            AssetChange::Rename { .. } => None,
+            AssetChange::Move { version, .. } => Some(version),
+            AssetChange::Rename { .. } | AssetChange::Create { .. } | AssetChange::Append { .. } => None,
         }
     }
 }

@@ -17,7 +17,7 @@ pub struct Assets {
     pub(crate) by_key: PageMap<AssetKey, Arc<Asset>>,
 }
 
-/// All versions of an asset. There is at least one.
+/// All versions of an asset. There is at least one, except in a [registry](AssetKind::is_registry).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asset {
     /// In the order in which they were added.
@@ -26,6 +26,8 @@ pub struct Asset {
     pub(crate) last_number: u64,
     pub(crate) revision: u64,
     pub(crate) labels: Labels,
+    pub(crate) created: WallMicros,
+    pub(crate) changed: WallMicros,
 }
 
 /// A version of an asset. Only its labels change.
@@ -39,6 +41,8 @@ pub struct AssetVersion {
     /// Empty for an environment that was added in machine version 2: only its definition names its content.
     pub blobs: Vec<KeptBlob>,
     pub labels: Labels,
+    /// When it was added, renamed or [labelled](Labels) last; 0 if that was in machine version 2.
+    pub changed: WallMicros,
 }
 
 impl Asset {
@@ -61,6 +65,81 @@ impl Asset {
     /// The labels of the asset itself.
     pub fn labels(&self) -> &Labels {
         &self.labels
+    }
+
+    /// When the asset was created; 0 if that was in machine version 2.
+    pub fn created(&self) -> WallMicros {
+        self.created
+    }
+
+    /// When its name, its own labels or its list of versions changed last, or a label was moved to a version.
+    pub fn changed(&self) -> WallMicros {
+        self.changed
+    }
+
+    fn bytes(&self) -> usize {
+        let of_version = |version: &AssetVersion| version.definition.len() + label_bytes(&version.labels);
+        label_bytes(&self.labels) + self.versions.iter().map(of_version).sum::<usize>()
+    }
+
+    fn add(
+        &mut self,
+        version: Option<String>,
+        (definition, blobs, labels): (&[u8], &[KeptBlob], &Labels),
+        added: WallMicros,
+        changed: WallMicros,
+    ) -> Outcome {
+        let version = version.unwrap_or_else(|| self.last_number.saturating_add(1).to_string());
+        self.last_number = self.last_number.max(version.parse().unwrap_or(0));
+        self.changed = changed;
+        let (definition, blobs, labels) = (definition.to_vec(), blobs.to_vec(), labels.clone());
+        self.versions.push(AssetVersion {
+            version: version.clone(),
+            definition,
+            added,
+            blobs,
+            labels,
+            changed,
+        });
+        Outcome::Asset { version, known: false }
+    }
+
+    /// Carries out a change that needs no look at other assets.
+    fn edit(&mut self, asset: &AssetKey, change: &AssetChange, now: WallMicros) -> Result<(), Refusal> {
+        let unknown = || Refusal::unknown_asset(asset, change.version());
+        let at = change.version().map(|version| self.position(version).ok_or_else(unknown)).transpose()?;
+        let set = |labels: &mut Labels, changed: &mut WallMicros, changes: &BTreeMap<_, _>| {
+            if set_labels(asset.kind, labels, changes)? {
+                *changed = now;
+            }
+            Ok::<_, Refusal>(())
+        };
+        match (change, at) {
+            (AssetChange::Label { labels, .. }, None) => set(&mut self.labels, &mut self.changed, labels)?,
+            (AssetChange::Label { labels, .. }, Some(at)) => {
+                let version = &mut self.versions[at];
+                set(&mut version.labels, &mut version.changed, labels)?;
+            }
+            (AssetChange::Move { key, value, others, .. }, Some(at)) => {
+                for (position, version) in self.versions.iter_mut().enumerate() {
+                    if position == at || version.labels.get(key) == Some(value) {
+                        let new = if position == at { Some(value.clone()) } else { others.clone() };
+                        set(&mut version.labels, &mut version.changed, &[(key.clone(), new)].into())?;
+                    }
+                }
+                if self.versions[at].changed == now {
+                    self.changed = now;
+                }
+            }
+            (AssetChange::Delete { .. }, None) => self.versions.clear(),
+            (AssetChange::Delete { .. }, Some(at)) => {
+                self.versions.remove(at);
+                self.changed = now;
+            }
+            // Only `Create` is left, for a kind that is no registry.
+            _ => return Err(Refusal::AssetNameTaken { kind: asset.kind, name: asset.name.clone() }),
+        }
+        Ok(())
     }
 
     /// Changes do not know [`LATEST`]: after a change by another user it would be another version.
@@ -110,9 +189,9 @@ impl Assets {
         if expected.is_some_and(|expected| expected != found) {
             return Err(Refusal::AssetChanged { kind: key.kind, name: key.name.chars().take(300).collect() });
         }
-        let unknown = || Refusal::unknown_asset(key, change.version());
         let mut asset = known.cloned().unwrap_or_default();
-        let at = change.version().map(|version| asset.position(version).ok_or_else(unknown)).transpose();
+        // Machine version 2 has no revisions, and stores none of these times.
+        let now = if revision == 0 { WallMicros::default() } else { wall };
         let (mut new_key, mut outcome) = (key.clone(), Outcome::Done);
         match change {
             AssetChange::Put { version, definition, blobs } => {
@@ -127,42 +206,66 @@ impl Assets {
                     }
                     _ => self.check_room(key)?,
                 }
-                let version =
-                    version.clone().unwrap_or_else(|| asset.last_number.saturating_add(1).to_string());
-                asset.last_number = asset.last_number.max(version.parse().unwrap_or(0));
-                outcome = Outcome::Asset { version: version.clone(), known: false };
-                let (definition, blobs, labels) = (definition.clone(), blobs.clone(), Labels::new());
-                asset.versions.push(AssetVersion { version, definition, added: wall, blobs, labels });
+                outcome = asset.add(version.clone(), (definition, blobs, &Labels::new()), wall, now);
             }
-            _ if known.is_none() => return Err(unknown()),
-            AssetChange::Label { labels, .. } => match at? {
-                Some(at) => set_labels(&mut asset.versions[at].labels, labels)?,
-                None => set_labels(&mut asset.labels, labels)?,
-            },
+            AssetChange::Create { labels } if key.kind.is_registry => {
+                check_put(key, None, &[], &[])?;
+                self.check_free(key)?;
+                self.check_room(key)?;
+                check_labels(key.kind, labels)?;
+                (asset.labels, asset.changed) = (labels.clone(), now);
+            }
+            _ if known.is_none() => return Err(Refusal::unknown_asset(key, change.version())),
+            AssetChange::Append { definition, blobs, labels } => {
+                check_put(key, None, definition, blobs)?;
+                self.check_room(key)?;
+                check_labels(key.kind, labels)?;
+                outcome = asset.add(None, (definition, blobs, labels), wall, now);
+            }
             AssetChange::Rename { to } => {
-                check_name(format!("name of {}", key.kind.with_article()), to)?;
                 new_key.name.clone_from(to);
-                if self.by_key.contains(&new_key) {
-                    return Err(Refusal::AssetNameTaken { kind: key.kind, name: new_key.name });
-                }
+                check_asset_name(&new_key)?;
+                self.check_free(&new_key)?;
+                asset.changed = now;
+                asset.versions.iter_mut().for_each(|version| version.changed = now);
             }
-            AssetChange::Delete { .. } => match at? {
-                Some(at) => drop(asset.versions.remove(at)),
-                None => asset.versions.clear(),
-            },
+            _ => asset.edit(key, change, now)?,
+        }
+        if known.is_none() {
+            asset.created = now;
+        }
+        if key.kind.is_registry {
+            self.check_bytes(key, known.map_or(0, Asset::bytes), asset.bytes())?;
         }
         self.by_key.remove(key);
-        if !asset.versions.is_empty() {
+        let is_deleted = *change == AssetChange::Delete { version: None };
+        if !is_deleted && (key.kind.is_registry || !asset.versions.is_empty()) {
             asset.revision = asset.revision.max(revision);
             self.by_key.insert(new_key, Arc::new(asset));
         }
         Ok(outcome)
     }
 
+    fn check_free(&self, key: &AssetKey) -> Result<(), Refusal> {
+        let taken = |_| Err(Refusal::AssetNameTaken { kind: key.kind, name: key.name.clone() });
+        self.find(key).map_or(Ok(()), taken)
+    }
+
+    /// Refuses an asset that grows beyond the room of its workspace. It may always shrink.
+    fn check_bytes(&self, key: &AssetKey, before: usize, after: usize) -> Result<(), Refusal> {
+        if after <= before {
+            return Ok(());
+        }
+        let all: usize = self.of_kind(&key.workspace, key.kind).map(|(_, asset)| asset.bytes()).sum();
+        let what =
+            format!("the size of the definitions and labels of a workspace's {} in bytes", key.kind.plural);
+        check_limit(what, (all + after - before) as u64, agreed::REGISTRY_BYTES as u64)
+    }
+
     /// Refuses one more version than the workspace may have.
     fn check_room(&self, key: &AssetKey) -> Result<(), Refusal> {
         let count: usize =
-            self.of_kind(&key.workspace, key.kind).map(|(_, asset)| asset.versions.len()).sum();
+            self.of_kind(&key.workspace, key.kind).map(|(_, asset)| asset.versions.len().max(1)).sum();
         let what = format!("the number of {} in a workspace, with all versions,", key.kind.plural);
         check_limit(what, count as u64 + 1, key.kind.max_versions.into())
     }
@@ -177,7 +280,7 @@ fn check_put(
 ) -> Result<(), Refusal> {
     let one = key.kind.with_article();
     check_name("workspace", &key.workspace)?;
-    check_name(format!("name of {one}"), &key.name)?;
+    check_asset_name(key)?;
     let what = format!("version of {one}");
     match version {
         Some(LATEST) => return Err(Refusal::BadName { what: what.into(), name: LATEST.into() }),
@@ -189,13 +292,38 @@ fn check_put(
     check_limit("the number of files and folders of a version", blobs.len() as u64, agreed::KEPT_BLOBS as u64)
 }
 
-fn set_labels(labels: &mut Labels, changes: &BTreeMap<String, Option<String>>) -> Result<(), Refusal> {
+fn check_asset_name(AssetKey { kind, name, .. }: &AssetKey) -> Result<(), Refusal> {
+    let is_text = name.chars().count() <= 256
+        && !name.trim_matches([' ', '.']).is_empty()
+        && !name.contains(|letter: char| letter.is_control() || "/:".contains(letter));
+    if kind.is_registry && is_text {
+        Ok(())
+    } else {
+        check_name(format!("name of {}", kind.with_article()), name)
+    }
+}
+
+/// Returns whether this is a change of more than annotations.
+fn set_labels(
+    kind: AssetKind,
+    labels: &mut Labels,
+    changes: &BTreeMap<String, Option<String>>,
+) -> Result<bool, Refusal> {
     for (key, value) in changes {
         match value {
             Some(value) => labels.insert(key.clone(), value.clone()),
             None => labels.remove(key),
         };
     }
-    let bytes: usize = labels.iter().map(|(key, value)| key.len() + value.len()).sum();
-    check_limit("the size of all labels in bytes", bytes as u64, agreed::ASSET_LABEL_BYTES as u64)
+    check_labels(kind, labels)?;
+    Ok(changes.keys().any(|key| !key.contains('.')))
+}
+
+fn check_labels(kind: AssetKind, labels: &Labels) -> Result<(), Refusal> {
+    let limit = if kind.is_registry { agreed::REGISTRY_LABEL_BYTES } else { agreed::ASSET_LABEL_BYTES };
+    check_limit("the size of all labels in bytes", label_bytes(labels) as u64, limit as u64)
+}
+
+fn label_bytes(labels: &Labels) -> usize {
+    labels.iter().map(|(key, value)| key.len() + value.len()).sum()
 }

@@ -139,7 +139,11 @@ impl ClientCommand {
             AssetChange::Delete { version } => {
                 Some(ClientCommand::DeleteEnvironment { workspace, name, version: version? })
             }
-            AssetChange::Label { .. } | AssetChange::Rename { .. } => None,
+            AssetChange::Label { .. }
+            | AssetChange::Rename { .. }
+            | AssetChange::Create { .. }
+            | AssetChange::Append { .. }
+            | AssetChange::Move { .. } => None,
         }
     }
 }

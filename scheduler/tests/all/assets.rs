@@ -215,3 +215,33 @@ fn environments_of_version_2_become_assets() {
     assert_eq!(versions.iter().map(|known| &known.version).collect::<Vec<_>>(), ["1", "2", "8"]);
     assert_eq!(read.environments().get("default", "jax").unwrap().revision(), 0);
 }
+
+#[test]
+fn a_registry_keeps_assets_without_versions_and_limits_their_bytes() {
+    let (state, key) = (&mut State::new(), AssetKey::new("lab", AssetKind::MODEL, "my model"));
+    let mut change = |change| {
+        ask_with(state, None, ClientCommand::Asset(Box::new(AssetCommand::new(key.clone(), change))))
+    };
+    let create = || AssetChange::Create { labels: [].into() };
+    let append =
+        || AssetChange::Append { definition: vec![0; 128 << 10], blobs: Vec::new(), labels: [].into() };
+    let numbered = |number: usize| Ok(Outcome::Asset { version: number.to_string(), known: false });
+    assert!(matches!(change(append()), Err(Refusal::UnknownAsset { .. })));
+    change(create()).unwrap();
+    assert_eq!(change(append()), numbered(1));
+    change(delete("1")).unwrap();
+    assert!(matches!(change(create()), Err(Refusal::AssetNameTaken { .. })));
+    assert_eq!([change(append()), change(append())], [numbered(2), numbered(3)]);
+    // Several assets, since each change copies the one that it changes.
+    let mut fill = |number: usize| {
+        let key = AssetKey::new("lab", AssetKind::MODEL, &number.to_string());
+        let labels = [("k".to_owned(), "x".repeat(agreed::REGISTRY_LABEL_BYTES - 1))].into();
+        ask_with(
+            state,
+            None,
+            ClientCommand::Asset(Box::new(AssetCommand::new(key, AssetChange::Create { labels }))),
+        )
+    };
+    let fit = agreed::REGISTRY_BYTES / agreed::REGISTRY_LABEL_BYTES - 1;
+    assert_eq!((0..=fit).position(|number| fill(number).is_err()), Some(fit));
+}

@@ -2,6 +2,7 @@
 
 mod environment;
 mod file;
+pub(super) mod model;
 mod subcommands;
 mod webhook;
 
@@ -90,6 +91,14 @@ impl AssetShowArgs {
         let mut file = json!({"name": found.name, "version": found.version});
         if let (Some(file), Some(Value::Object(definition))) = (file.as_object_mut(), found.definition) {
             file.extend(definition);
+            let labels = [
+                ("aliases", json!(found.aliases)),
+                ("stage", json!(found.stage)),
+                ("tags", json!(found.tags)),
+                ("description", json!(found.description)),
+            ];
+            let is_set = |(_, value): &(_, Value)| ![Value::Null, json!([]), json!({})].contains(value);
+            file.extend(labels.into_iter().filter(is_set).map(|(key, value)| (key.to_owned(), value)));
         }
         OutputFormat::Yaml.print(&file, |_| String::new())
     }
@@ -124,6 +133,9 @@ impl AssetDeleteArgs {
 
 fn list(kind: AssetKind, format: OutputFormat, client: &Client) -> Result<(), CliError> {
     format.print(&client.assets(kind)?, |page| {
+        if kind == AssetKind::MODEL {
+            return model::list(&page.items);
+        }
         let row = |asset: &AssetView| {
             [
                 asset.name.clone(),

@@ -3,7 +3,7 @@
 mod cancel;
 mod control;
 mod copy;
-mod download;
+pub(super) mod download;
 pub(super) mod exec;
 pub(super) mod explain;
 mod keep;

@@ -4,7 +4,7 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::segment;
 use std::time::Duration;
-use tidegate_api::{AssetPut, AssetView, Page, PutPreview, WebhookStatus, WebhookTest};
+use tidegate_api::{AssetPut, AssetView, ModelChange, Page, PutPreview, WebhookStatus, WebhookTest};
 use tidegate_scheduler::asset::AssetKind;
 
 impl Client {
@@ -31,6 +31,16 @@ impl Client {
         body: &AssetPut,
     ) -> Result<PutPreview, ClientError> {
         self.post(&format!("{}/dry-run", path(kind, name)), &[], body)
+    }
+
+    /// Changes the labels of a version, which may be named by an alias.
+    pub fn set_model(
+        &self,
+        name: &str,
+        version: &str,
+        change: &ModelChange,
+    ) -> Result<AssetView, ClientError> {
+        self.post(&format!("{}/versions/{}/set", path(AssetKind::MODEL, name), segment(version)), &[], change)
     }
 
     pub fn webhook_status(&self, name: &str) -> Result<WebhookStatus, ClientError> {

@@ -4,7 +4,7 @@ use crate::core_handle::CoreHandle;
 use crate::messages::CoreMessage;
 use std::sync::mpsc::channel;
 use tidegate_scheduler::Core;
-use tidegate_scheduler::asset::KeptBlob;
+use tidegate_scheduler::asset::{AssetKind, KeptBlob};
 use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_store::{BlobRoot, RunHistory};
 
@@ -17,16 +17,19 @@ pub(crate) fn keep_asset_blobs(history: &RunHistory, core: &CoreHandle) {
         core.send(CoreMessage::Read(Box::new(read)));
         // No reply means that the controller is stopping.
         let assets = assets.recv().ok()?;
-        Some(assets.iter().flat_map(|(_, asset)| asset.versions()).flat_map(roots).collect())
+        let all =
+            assets.iter().flat_map(|(key, asset)| asset.versions().iter().flat_map(|it| roots(key.kind, it)));
+        Some(all.collect())
     };
     history.add_blob_roots("the assets", Box::new(read_roots));
 }
 
-/// The definition counts too, because environments of machine version 2 have no list of blobs.
-fn roots(version: &AssetVersion) -> impl Iterator<Item = BlobRoot> {
+/// The definition of an environment counts too, because those of machine version 2 have no list of blobs. That of a model
+/// names the data that it was trained on, which it must not keep.
+fn roots(kind: AssetKind, version: &AssetVersion) -> impl Iterator<Item = BlobRoot> {
     let listed = version.blobs.iter().map(|blob| match *blob {
         KeptBlob::File(content) => BlobRoot::File(content.into()),
         KeptBlob::Folder(content) => BlobRoot::Folder(content.into()),
     });
-    listed.chain([BlobRoot::Text(version.definition.clone())])
+    listed.chain((kind == AssetKind::ENVIRONMENT).then(|| BlobRoot::Text(version.definition.clone())))
 }

@@ -1,6 +1,7 @@
 //! Lists, shows, adds and deletes versions of assets. The handlers are written once, and each kind has its own routes to them.
 
 mod document;
+pub(crate) mod models;
 mod route;
 pub(crate) mod webhooks;
 
@@ -13,12 +14,14 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, internal};
 use actix_web::{HttpResponse, web};
+use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGES, TAG, labels_below};
 use tidegate_admission::{AdmittedKind, SubmitPurpose};
 use tidegate_api::{AssetPut, AssetView, Page, PutEffect, PutPreview, Timestamp};
 use tidegate_scheduler::asset::{AssetKey, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand};
-use tidegate_scheduler::state::assets::{Asset, AssetVersion};
+use tidegate_scheduler::state::assets::{Asset, AssetVersion, Assets};
 use tidegate_scheduler::{Outcome, Refusal, State};
+use tidegate_spec::ModelChoice;
 
 async fn list(
     app: web::Data<App>,
@@ -54,9 +57,14 @@ async fn put(
     wanted: JsonBody<AssetPut>,
 ) -> ApiResult {
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
-    let change =
-        app.admission.admit_asset(caller.user(), &kind, wanted.into_inner().0, SubmitPurpose::Run).await?;
+    let mut wanted = wanted.into_inner().0;
+    let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
+    let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::Run).await?;
     let (version, known) = added(app.ask(&caller, key, command(asset.clone(), change)).await?)?;
+    if differ(&app, &asset, &version, &labels).await? {
+        let change = AssetChange::Label { version: Some(version.clone()), labels };
+        app.ask(&caller, key.part(1), command(asset.clone(), change)).await?;
+    }
     let found = app.read(move |core| find(core.state(), &asset, &version)).await??;
     let mut response = if known { HttpResponse::Ok() } else { HttpResponse::Created() };
     Ok(response.json(found))
@@ -71,10 +79,17 @@ async fn dry_run(
     wanted: JsonBody<AssetPut>,
 ) -> ApiResult {
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
-    let change =
-        app.admission.admit_asset(caller.user(), &kind, wanted.into_inner().0, SubmitPurpose::DryRun).await?;
-    let (version, known) = added(app.try_out(&caller, command(asset, change)).await?.outcome)?;
-    let effect = if known { PutEffect::Unchanged } else { PutEffect::Created };
+    let mut wanted = wanted.into_inner().0;
+    let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
+    let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::DryRun).await?;
+    let (version, known) = added(app.try_out(&caller, command(asset.clone(), change)).await?.outcome)?;
+    let effect = if !known {
+        PutEffect::Created
+    } else if differ(&app, &asset, &version, &labels).await? {
+        PutEffect::Changed
+    } else {
+        PutEffect::Unchanged
+    };
     Ok(HttpResponse::Ok().json(PutPreview { effect, version: Some(version) }))
 }
 
@@ -92,26 +107,46 @@ async fn delete(
     Ok(HttpResponse::NoContent().finish())
 }
 
-fn command(asset: AssetKey, change: AssetChange) -> ClientCommand {
+/// Whether setting these labels would change the version.
+async fn differ(app: &App, key: &AssetKey, version: &str, labels: &models::LabelChanges) -> ApiResult<bool> {
+    let assets = app.read(|core| core.state().assets().clone()).await?;
+    let known = &locate(&assets, key, version)?.1.labels;
+    Ok(labels.iter().any(|(key, value)| known.get(key) != value.as_ref()))
+}
+
+pub(crate) fn command(asset: AssetKey, change: AssetChange) -> ClientCommand {
     ClientCommand::Asset(Box::new(AssetCommand::new(asset, change)))
 }
 
 /// The version that has the definition, and whether it existed.
-fn added(outcome: Outcome) -> ApiResult<(String, bool)> {
+pub(crate) fn added(outcome: Outcome) -> ApiResult<(String, bool)> {
     match outcome {
         Outcome::Asset { version, known } | Outcome::Environment { version, known } => Ok((version, known)),
         _ => Err(internal("the core gave no version")),
     }
 }
 
+/// A version by its name, by an alias, or as `latest`.
+fn locate<'a>(assets: &'a Assets, key: &AssetKey, version: &str) -> ApiResult<(&'a Asset, &'a AssetVersion)> {
+    let found = assets.find(key).and_then(|asset| {
+        let by_alias = || model::choose(asset, &ModelChoice::Alias(version.to_owned()));
+        Some((asset, asset.version(version).or_else(by_alias)?))
+    });
+    found.ok_or_else(|| Refusal::unknown_asset(key, (version != LATEST).then_some(version)).into())
+}
+
 fn find(state: &State, key: &AssetKey, version: &str) -> Result<AssetView, ApiError> {
-    let asset = state.assets().find(key);
-    let Some((asset, found)) = asset.and_then(|asset| Some((asset, asset.version(version)?))) else {
-        return Err(Refusal::unknown_asset(key, (version != LATEST).then_some(version)).into());
-    };
+    let (asset, found) = locate(state.assets(), key, version)?;
     let mut definition = serde_json::from_slice(&found.definition).map_err(internal)?;
     tidegate_spec::hide_passwords_in(&mut definition);
-    Ok(AssetView { definition: Some(definition), ..view(&key.workspace, &key.name, asset, found) })
+    Ok(AssetView {
+        definition: Some(definition),
+        tags: labels_below(&found.labels, TAG)
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect(),
+        description: found.labels.get(DESCRIPTION).cloned(),
+        ..view(&key.workspace, &key.name, asset, found)
+    })
 }
 
 fn view(workspace: &str, name: &str, asset: &Asset, version: &AssetVersion) -> AssetView {
@@ -122,5 +157,9 @@ fn view(workspace: &str, name: &str, asset: &Asset, version: &AssetVersion) -> A
         latest: asset.version(LATEST).is_some_and(|latest| latest.version == version.version),
         added_at: Timestamp::of(version.added),
         definition: None,
+        aliases: labels_below(&version.labels, ALIAS).map(|(alias, _)| alias.to_owned()).collect(),
+        stage: Some(model::stage(version)).filter(|stage| *stage != STAGES[0]).map(str::to_owned),
+        tags: Default::default(),
+        description: None,
     }
 }

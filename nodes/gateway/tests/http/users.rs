@@ -49,6 +49,8 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
             json!({"definition": {"format": "slack", "url": "${{secrets.none}}"}}),
             Some("operator"),
         ),
+        ("PUT", "/models/m", json!({"definition": {}}), Some("contributor")),
+        ("POST", "/models/m/versions/1/set", nothing(), Some("contributor")),
         ("POST", "/webhooks/w/test", nothing(), Some("operator")),
         ("PUT", "/config", json!({"key": "retention.days", "value": 9}), None),
         ("POST", "/runs/theirs/hold", nothing(), Some("operator")),

@@ -322,7 +322,9 @@ fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Descriptio
     let target =
         change.version().map_or_else(|| key.name.clone(), |version| format!("{}:{version}", key.name));
     let (verb, values) = match change {
-        AssetChange::Put { .. } => ("apply", None),
+        AssetChange::Put { .. } | AssetChange::Append { .. } => ("apply", None),
+        AssetChange::Create { .. } => ("create", None),
+        AssetChange::Move { key, .. } => ("label", Some(key.clone())),
         // Without their values, which may be long.
         AssetChange::Label { labels, .. } => {
             ("label", Some(labels.keys().cloned().collect::<Vec<_>>().join(", ")))

@@ -11,16 +11,18 @@ pub(super) fn may_refuse(AssetCommand { key, expected, change }: &AssetCommand, 
     let named = change.version().and_then(|version| known?.version(version));
     let is_unknown = known.is_none() || change.version().is_some() && named.is_none();
     let found = known.map_or(ExpectedAsset::Absent, |known| ExpectedAsset::Revision(known.revision()));
+    let count: usize =
+        assets.of_kind(&key.workspace, key.kind).map(|(_, all)| all.versions().len().max(1)).sum();
+    let is_full = count >= key.kind.max_versions as usize;
     expected.is_some_and(|expected| expected != found)
         || match change {
             AssetChange::Put { definition, .. } => {
-                let count: usize =
-                    assets.of_kind(&key.workspace, key.kind).map(|(_, all)| all.versions().len()).sum();
-                count >= key.kind.max_versions as usize
-                    || named.is_some_and(|named| named.definition != *definition)
+                is_full || named.is_some_and(|named| named.definition != *definition)
             }
             AssetChange::Rename { to } => is_unknown || assets.find(&renamed(key, to)).is_some(),
-            AssetChange::Label { .. } | AssetChange::Delete { .. } => is_unknown,
+            AssetChange::Create { .. } => is_full || known.is_some() || !key.kind.is_registry,
+            AssetChange::Append { .. } => is_full || is_unknown,
+            AssetChange::Label { .. } | AssetChange::Move { .. } | AssetChange::Delete { .. } => is_unknown,
         }
 }
 
@@ -52,7 +54,20 @@ pub(super) fn is_done(
             found.is_some_and(|found| labels.iter().all(|(key, value)| found.get(key) == value.as_ref()))
         }
         AssetChange::Rename { .. } => after.assets().find(key).is_none(),
+        AssetChange::Delete { version: None } => now.is_none(),
+        AssetChange::Delete { .. } if key.kind.is_registry => now.is_some(),
         AssetChange::Delete { .. } => now.is_none_or(|asset| !asset.versions().is_empty()),
+        AssetChange::Create { labels } => now.is_some_and(|asset| asset.labels() == labels),
+        AssetChange::Append { definition, labels, .. } => {
+            let count = |state: &State| state.assets().find(key).map(|asset| asset.versions().len());
+            count(after) == count(before).map(|count| count + 1)
+                && version(LATEST)
+                    .is_some_and(|added| (&added.definition, &added.labels) == (definition, labels))
+        }
+        AssetChange::Move { version, key, value, .. } => {
+            let all = now.into_iter().flat_map(|asset| asset.versions());
+            all.filter(|it| it.labels.get(key) == Some(value)).map(|it| &it.version).eq([version])
+        }
     };
     is_so && are_kept && others(before).eq(others(after))
 }

@@ -2,7 +2,7 @@
 //! generator of their own, so they shift no other draw.
 
 use crate::workload::{ClientAction, PlannedRequest, WorkloadMix};
-use tidegate_scheduler::asset::{AssetKey, AssetKind};
+use tidegate_scheduler::asset::{AssetKey, AssetKind, Labels};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, ExpectedAsset, Submit};
 use tidegate_scheduler::ids::{NodeId, RequestKey};
 use tidegate_scheduler::job::RunSetting;
@@ -101,11 +101,17 @@ fn asset(workspace: &str, bits: &[u8], changes_again: bool) -> Vec<ClientCommand
     let put =
         AssetChange::Put { version: version(bits[2]), definition: vec![bits[3] % 2], blobs: Vec::new() };
     let put = command((bits[4] < 32).then_some(ExpectedAsset::Absent), put);
-    let second = match bits[5] % 4 {
+    let second = match bits[5] % 8 {
         0 => AssetChange::Rename { to: name(bits[6]) },
         1 => {
             let labels = [("stage".to_owned(), version(bits[7]))].into();
             AssetChange::Label { version: version(bits[6]), labels }
+        }
+        4 => AssetChange::Create { labels: Labels::new() },
+        5 => AssetChange::Append { definition: vec![bits[6] % 2], blobs: Vec::new(), labels: Labels::new() },
+        6 => {
+            let (version, key) = ((bits[6] % 2 + 1).to_string(), "stage".to_owned());
+            AssetChange::Move { version, key, value: "1".to_owned(), others: None }
         }
         _ => AssetChange::Delete { version: version(bits[6]) },
     };

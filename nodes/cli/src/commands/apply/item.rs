@@ -187,6 +187,10 @@ impl ItemReport {
                     self.kind == AssetKind::ENVIRONMENT.name
                         && job.environment.in_workspace().is_some_and(|(wanted, _)| wanted == name)
                 }
+                "unknown-asset" => {
+                    let mut models = job.inputs.values().filter_map(|input| input.data()?.model());
+                    self.kind == AssetKind::MODEL.name && models.any(|model| model.name == name)
+                }
                 "unknown-run" => self.kind == RUN && job.tidegate.after.iter().any(|after| after.run == name),
                 _ => false,
             }

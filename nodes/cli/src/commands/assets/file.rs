@@ -7,7 +7,7 @@ use std::path::Path;
 use tidegate_api::{AssetPut, AssetView};
 use tidegate_client::{Client, Upload};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{CommandJob, read_keys};
+use tidegate_spec::{CommandJob, DataPath, read_keys};
 
 /// A version of an asset, with the local content that its definition names.
 pub(crate) struct AssetFile {
@@ -29,11 +29,40 @@ impl AssetFile {
                 .map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
         };
         let [_schema, name, version] = ["$schema", "name", "version"].map(&mut take);
+        if kind == AssetKind::MODEL {
+            let model = AssetFile::of_model(Value::Object(keys), file.parent().unwrap_or(Path::new("")))?;
+            return Ok(AssetFile { name, put: AssetPut { version, ..model.put }, ..model });
+        }
         Ok(AssetFile {
             kind,
             name,
             put: AssetPut { version, definition: Value::Object(keys) },
             upload: Upload::default(),
+        })
+    }
+
+    /// A local `path`, which starts at `folder`, is uploaded as an input of a job is.
+    pub(super) fn of_model(mut definition: Value, folder: &Path) -> Result<AssetFile, CliError> {
+        let mut upload = Upload::default();
+        if let Some(path) = definition["path"].as_str().and_then(|path| DataPath::parse(path).resolve(folder))
+        {
+            if let Err(error) = path.metadata() {
+                return Err(CliError::Usage(format!(
+                    "the model `{}` cannot be read: {error}",
+                    path.display()
+                )));
+            }
+            let input = json!({"path": format!("file:{}", path.display())});
+            let mut job = CommandJob::from_json(&json!({"command": "true", "inputs": {"model": input}}))?;
+            (upload, _) = gather_files(&mut job, Path::new(""))?;
+            definition["path"] = json!(job)["inputs"]["model"]["path"].take();
+            definition["is_file"] = path.is_file().into();
+        }
+        Ok(AssetFile {
+            kind: AssetKind::MODEL,
+            name: None,
+            put: AssetPut { version: None, definition },
+            upload,
         })
     }
 

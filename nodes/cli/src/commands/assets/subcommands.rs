@@ -1,6 +1,6 @@
 //! Gives each kind in the core's table a command. Clap cannot derive commands from a table.
 
-use super::{AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, environment, list, webhook};
+use super::{AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, environment, list, model, webhook};
 use crate::commands::submit::EnvironmentBuildArgs;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -16,6 +16,7 @@ pub(crate) enum AssetSubcommand {
     Show(AssetKind, AssetShowArgs),
     Delete(AssetKind, AssetDeleteArgs),
     BuildEnvironment(EnvironmentBuildArgs),
+    Model(model::ModelSubcommand),
     TestWebhook(String),
     WebhookStatus(Option<String>),
 }
@@ -32,6 +33,7 @@ impl AssetSubcommand {
             AssetSubcommand::Show(kind, show) => show.run(kind, format, &global.client()?),
             AssetSubcommand::Delete(kind, delete) => delete.run(kind, &global.client()?),
             AssetSubcommand::BuildEnvironment(build) => build.run(format, global),
+            AssetSubcommand::Model(command) => command.run(format, &global.client()?),
             AssetSubcommand::TestWebhook(name) => webhook::send_test(&name, format, &global.client()?),
             AssetSubcommand::WebhookStatus(name) => webhook::status(name, format, &global.client()?),
         }
@@ -63,7 +65,13 @@ fn command_of(kind: AssetKind) -> Command {
         command.subcommands([apply, list, show])
     };
     let command = command.subcommand(delete);
-    if kind == AssetKind::WEBHOOK { webhook::explain(command) } else { command }
+    if kind == AssetKind::WEBHOOK {
+        webhook::explain(command)
+    } else if kind == AssetKind::MODEL {
+        model::explain(command)
+    } else {
+        command
+    }
 }
 
 fn kind_named(name: &str) -> Option<AssetKind> {
@@ -106,7 +114,10 @@ impl FromArgMatches for AssetSubcommand {
                 AssetSubcommand::TestWebhook(args.get_one("name").cloned().unwrap_or_default())
             }
             Some((_, ("status", args))) => AssetSubcommand::WebhookStatus(args.get_one("name").cloned()),
-            _ => return Err(clap::Error::new(ErrorKind::InvalidSubcommand)),
+            _ => match matches.subcommand_matches(AssetKind::MODEL.name) {
+                Some(args) => AssetSubcommand::Model(FromArgMatches::from_arg_matches(args)?),
+                None => return Err(clap::Error::new(ErrorKind::InvalidSubcommand)),
+            },
         })
     }
 

@@ -2,6 +2,7 @@
 
 mod outputs;
 
+pub(crate) use self::outputs::list_blob;
 use self::outputs::{DownloadOutput, OutputSelection, tree_of};
 use crate::array_index::element_at;
 use crate::error::CliError;
@@ -191,7 +192,7 @@ impl RunDownloadArgs {
 }
 
 /// Marks a new folder below the current one, so that it is not uploaded as code of the next run.
-fn mark_new_folder(folder: &Path) -> anyhow::Result<()> {
+pub(crate) fn mark_new_folder(folder: &Path) -> anyhow::Result<()> {
     let is_below = folder.is_relative() || std::env::current_dir().is_ok_and(|here| folder.starts_with(here));
     if is_below && !folder.exists() {
         let made = std::fs::create_dir_all(folder.join(DOWNLOAD_MARK));

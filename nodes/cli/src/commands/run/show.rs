@@ -99,6 +99,7 @@ fn page(details: &RunDetails) -> String {
         ("command", command),
         ("array value", array_value(details)),
         ("git commit", commit_of(details)),
+        ("models", Some(crate::commands::assets::model::models_of(details))),
         ("resources", Some(need(&details.need))),
         ("requires", Some(labels(&details.settings.require))),
         ("concurrency", details.max_concurrent.map(|most| format!("at most {most} elements"))),

@@ -2,7 +2,8 @@
 
 use crate::error::CliError;
 use tidegate_client::Client;
-use tidegate_spec::{CommandJob, OutsideAccess, inputs_from_addresses};
+use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_spec::{CommandJob, ModelReference, OutsideAccess, inputs_from_addresses};
 
 /// Refuses a job with an input from an address for which the server has no content, before anything is uploaded.
 pub(super) fn check(client: &Client, job: &CommandJob) -> Result<(), CliError> {
@@ -16,7 +17,13 @@ pub(super) fn check(client: &Client, job: &CommandJob) -> Result<(), CliError> {
         allowed: false,
         mirrors: addresses.into_iter().map(|address| (address, String::new())).collect(),
     };
-    let unknown = inputs.into_iter().filter(|input| known.mirror(&input.address).is_none());
+    let is_model = |address: &str| {
+        ModelReference::parse(address)
+            .is_some_and(|model| client.asset(AssetKind::MODEL, &model.name, LATEST).is_ok())
+    };
+    let unknown = inputs
+        .into_iter()
+        .filter(|input| known.mirror(&input.address).is_none() && !is_model(&input.address));
     let errors: Vec<_> = unknown.map(|input| input.error).collect();
     if errors.is_empty() { Ok(()) } else { Err(CliError::Spec(errors)) }
 }

@@ -129,7 +129,7 @@ async fn attempts(
     Ok((run.name, slot, chosen.cloned(), others))
 }
 
-async fn tree(app: &App, digest: Digest) -> Result<(FolderTree, TakenMemory), ApiError> {
+pub(crate) async fn tree(app: &App, digest: Digest) -> Result<(FolderTree, TakenMemory), ApiError> {
     app.admission.read_tree(digest).await?.ok_or_else(|| not_stored(app, digest))
 }
 

@@ -77,31 +77,25 @@ pub(super) fn tree_of(
 ) -> Result<(FolderTree, Option<FileTimes>), CliError> {
     let output = &found.output;
     let of_output = || format!("output {}", output.name);
-    let bytes = list_blob(client, output, output.tree.parse().map_err(anyhow::Error::from)?)?;
+    let bytes = list_blob(client, &of_output(), output.tree.parse().map_err(anyhow::Error::from)?)?;
     let tree = FolderTree::decode(&bytes).with_context(of_output)?;
     if !found.is_checkpoint {
         return Ok((tree, None));
     }
     let (tree, times) = FileTimes::split_checkpoint(&tree).with_context(of_output)?;
-    let times = times.map(|digest| list_blob(client, output, digest)).transpose()?;
+    let times = times.map(|digest| list_blob(client, &of_output(), digest)).transpose()?;
     let times = times.map(|bytes| FileTimes::decode(&bytes, &tree)).transpose();
     Ok((tree, times.context("the file times of the checkpoint")?))
 }
 
-fn list_blob(client: &Client, output: &OutputView, digest: Digest) -> Result<Vec<u8>, CliError> {
+/// Downloads a blob that lists the files of `what`.
+pub(crate) fn list_blob(client: &Client, what: &str, digest: Digest) -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
     BlobDownload::open(client, &digest, 0)?.take(MAX_TREE_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(
-        |error| {
-            CliError::Unreachable(format!(
-                "the download of {} was interrupted: {error}; try again",
-                output.name
-            ))
-        },
+        |error| CliError::Unreachable(format!("the download of {what} was interrupted: {error}; try again")),
     )?;
     if Digest::of(&bytes) != digest {
-        return Err(
-            anyhow!("the received file list of output {} does not match its digest", output.name).into()
-        );
+        return Err(anyhow!("the received file list of {what} does not match its digest").into());
     }
     Ok(bytes)
 }

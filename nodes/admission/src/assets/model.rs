@@ -1,0 +1,94 @@
+//! Models: their definitions, and the labels that hold their aliases, stages, tags and descriptions.
+
+use super::kind::{CheckedDefinition, Definition};
+use crate::error::{AdmissionError, AdmissionFault};
+use crate::reference::reference;
+use serde::Deserialize;
+use serde_json::Value;
+use tidegate_api::ModelDefinition;
+use tidegate_scheduler::asset::{AssetKind, LATEST, Labels};
+use tidegate_scheduler::state::assets::{Asset, AssetVersion};
+use tidegate_spec::{DataKind, DataPath, ModelChoice};
+
+/// Begins the key of an alias. It is a label of the version, so that it goes with it.
+pub const ALIAS: &str = "alias.";
+/// Begins the key of a tag.
+pub const TAG: &str = "tag.";
+pub const STAGE: &str = "stage";
+pub const DESCRIPTION: &str = "description";
+/// The stages of MLflow. A version without the label is in the first.
+pub const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
+
+impl Definition for ModelDefinition {
+    const KIND: AssetKind = AssetKind::MODEL;
+
+    fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
+        let mut model = read(definition)?;
+        let kinds = [DataKind::CustomModel, DataKind::MlflowModel, DataKind::TritonModel].map(DataKind::name);
+        let kind = model.kind.get_or_insert_with(|| kinds[0].to_owned());
+        kind.make_ascii_lowercase();
+        if !kinds.contains(&kind.as_str()) {
+            return Err(wrong(".type", format!("the type of a model is one of {}", kinds.join(", "))));
+        }
+        let mut references = Vec::new();
+        if let Some(path) = &model.path {
+            references.push(reference("definition.path".to_owned(), &DataPath::parse(path))?);
+            if !references[0].tree {
+                let why = "a model is a folder, `tree:sha256-…`; for one file upload a folder with it, and set `is_file`";
+                return Err(wrong(".path", why.to_owned()));
+            }
+        }
+        if let Some(code) = model.lineage.as_ref().and_then(|lineage| lineage.code.as_ref()) {
+            references.push(reference("definition.lineage.code".to_owned(), &DataPath::parse(code))?);
+        }
+        CheckedDefinition::new(&model, references)
+    }
+}
+
+/// Reads a definition as a client sent it.
+pub fn read(definition: &Value) -> Result<ModelDefinition, AdmissionError> {
+    if !definition.is_object() {
+        return Err(AdmissionError::new(AdmissionFault::NoDefinition("`path`"), "definition"));
+    }
+    ModelDefinition::deserialize(definition).map_err(|error| wrong("", error.to_string()))
+}
+
+/// The definition of a stored version.
+pub fn stored(version: &AssetVersion) -> Result<ModelDefinition, AdmissionError> {
+    serde_json::from_slice(&version.definition).map_err(AdmissionError::internal)
+}
+
+fn wrong(key: &str, why: String) -> AdmissionError {
+    AdmissionError::new(AdmissionFault::Definition(why), format!("definition{key}"))
+}
+
+/// The labels whose keys begin with `prefix`, without it.
+pub fn labels_below<'a>(labels: &'a Labels, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    labels.iter().filter_map(move |(key, value)| Some((key.strip_prefix(prefix)?, value.as_str())))
+}
+
+/// The stage that a version is in.
+pub fn stage(version: &AssetVersion) -> &str {
+    version.labels.get(STAGE).map_or(STAGES[0], String::as_str)
+}
+
+/// Versions of models are numbers.
+pub fn number(version: &AssetVersion) -> u64 {
+    version.version.parse().unwrap_or(0)
+}
+
+/// The version that a reference means now.
+pub fn choose<'a>(model: &'a Asset, choice: &ModelChoice) -> Option<&'a AssetVersion> {
+    let mut all = model.versions().iter();
+    match choice {
+        ModelChoice::Latest => model.version(LATEST),
+        ModelChoice::Version(version) => model.version(version),
+        ModelChoice::Alias(alias) => {
+            let key = format!("{ALIAS}{alias}");
+            all.find(|version| version.labels.contains_key(&key))
+        }
+        ModelChoice::Stage(wanted) => all
+            .filter(|version| stage(version).eq_ignore_ascii_case(wanted))
+            .max_by_key(|version| number(version)),
+    }
+}

@@ -1,0 +1,205 @@
+//! What the command `model` has beyond those of other kinds.
+
+use super::{AssetFile, NamedVersion};
+use crate::commands::run::download::{list_blob, mark_new_folder};
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::table::{count, size, table};
+use crate::upload::progress;
+use clap::{ArgGroup, Args, Command, Subcommand};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use tidegate_api::{AssetView, MODEL_PROPERTY, ModelChange, RunDetails};
+use tidegate_client::{Client, ServerBlobs};
+use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_store::{FolderTree, MissingEntries};
+
+const EXAMPLES: &str = "\
+Examples:
+  tidegate model register churn ./model                        a folder or a file
+  tidegate model register churn outputs/model --run first      what a run wrote, or logged with MLflow
+  tidegate model register churn --run first --output-name best
+  tidegate model set churn:2 --alias champion
+  tidegate model download churn@champion
+
+Jobs name a model as the `path` of an input: `azureml:churn:2` or `models:/churn@champion`.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ModelSubcommand {
+    /// Add a version from a folder, a file or the outputs of a run
+    Register(ModelRegisterArgs),
+    /// Change the aliases, stage, tags or description of a version
+    #[command(group(ArgGroup::new("change").required(true).multiple(true)
+        .args(["alias", "stage", "tag", "description", "remove_alias", "remove_tag"])))]
+    Set {
+        /// Name of the model, and its version or an alias
+        #[arg(value_name = "NAME:VERSION")]
+        model: NamedVersion,
+        #[command(flatten)]
+        labels: ModelLabelArgs,
+        /// Take this alias from the version
+        #[arg(long, value_name = "ALIAS")]
+        remove_alias: Vec<String>,
+        /// Remove the tag with this key
+        #[arg(long, value_name = "KEY")]
+        remove_tag: Vec<String>,
+    },
+    /// Download the files of a version
+    Download {
+        /// Name of the model, and its version or an alias if not the latest
+        #[arg(value_name = "NAME[:VERSION]")]
+        model: NamedVersion,
+        /// Folder to write to [default: ./NAME-VERSION]
+        #[arg(short, long, value_name = "FOLDER")]
+        path: Option<PathBuf>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ModelRegisterArgs {
+    /// Name of the model
+    name: String,
+    /// Local folder or file; with --run, its path in that run
+    #[arg(required_unless_present = "output_name")]
+    path: Option<String>,
+    /// Take the files from this run
+    #[arg(long)]
+    run: Option<String>,
+    /// Take them from this named output of the run
+    #[arg(long, value_name = "OUTPUT", requires = "run")]
+    output_name: Option<String>,
+    #[command(flatten)]
+    labels: ModelLabelArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ModelLabelArgs {
+    /// Let this alias mean the version, and no other
+    #[arg(long)]
+    alias: Vec<String>,
+    /// None, Staging, Production or Archived
+    #[arg(long)]
+    stage: Option<String>,
+    /// Set a tag of the version
+    #[arg(long, value_name = "KEY=VALUE")]
+    tag: Vec<String>,
+    /// What the version is for
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+}
+
+impl ModelLabelArgs {
+    fn change(self) -> ModelChange {
+        let tags = self.tag.iter().map(|tag| tag.split_once('=').unwrap_or((tag, "")));
+        let tags = tags.map(|(key, value)| (key.to_owned(), Some(value.to_owned()))).collect();
+        let ModelLabelArgs { alias: aliases, stage, description, .. } = self;
+        ModelChange { aliases, stage, tags, description, ..ModelChange::default() }
+    }
+}
+
+pub(super) fn explain(command: Command) -> Command {
+    let show = |show: Command| {
+        show.mut_arg("asset", |arg| {
+            arg.help("Name of the model, and its version or an alias if not the latest")
+        })
+    };
+    ModelSubcommand::augment_subcommands(command)
+        .about("Keep trained models by name and version, so that jobs and MLflow can name them")
+        .after_help(EXAMPLES)
+        .mut_subcommand("show", show)
+}
+
+impl ModelSubcommand {
+    pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let view = match self {
+            ModelSubcommand::Register(register) => register.run(client)?,
+            ModelSubcommand::Set {
+                model: NamedVersion { name, version },
+                labels,
+                remove_alias,
+                remove_tag,
+            } => {
+                let version = version.ok_or_else(|| {
+                    CliError::Usage(format!("say which version to change, such as {name}:1 or {name}@latest"))
+                })?;
+                let mut change = ModelChange { remove_aliases: remove_alias, ..labels.change() };
+                change.tags.extend(remove_tag.into_iter().map(|key| (key, None)));
+                client.set_model(&name, &version, &change)?
+            }
+            ModelSubcommand::Download { model, path } => return download(&model, path, format, client),
+        };
+        format.print(&view, |view| format!("{}:{}", view.name, view.version))
+    }
+}
+
+impl ModelRegisterArgs {
+    fn run(self, client: &Client) -> Result<AssetView, CliError> {
+        let path = self.path.unwrap_or_default();
+        let mut definition = json!({"path": path});
+        if let Some(run) = &self.run {
+            let (output, path) =
+                (self.output_name.as_deref().unwrap_or("artifacts"), path.trim_start_matches("./"));
+            definition["path"] = format!("azureml://jobs/{run}/outputs/{output}/paths/{path}").into();
+        } else if Path::new(&path).join("MLmodel").is_file() {
+            definition["type"] = "mlflow_model".into();
+        }
+        let view = AssetFile::of_model(definition, Path::new(""))?.send(&self.name, client)?;
+        note(format_args!(
+            "jobs name it as the input `{{path: \"azureml:{}:{}\"}}`",
+            view.name, view.version
+        ));
+        let change = self.labels.change();
+        Ok(if change == ModelChange::default() {
+            view
+        } else {
+            client.set_model(&view.name, &view.version, &change)?
+        })
+    }
+}
+
+fn download(
+    model: &NamedVersion,
+    path: Option<PathBuf>,
+    format: OutputFormat,
+    client: &Client,
+) -> Result<(), CliError> {
+    let view = client.asset(AssetKind::MODEL, &model.name, model.version.as_deref().unwrap_or(LATEST))?;
+    let (what, definition) =
+        (format!("model {}:{}", view.name, view.version), view.definition.unwrap_or_default());
+    let Some(digest) = definition["path"].as_str().and_then(|path| path.strip_prefix("tree:")?.parse().ok())
+    else {
+        let source = &definition["lineage"]["source"];
+        return Err(CliError::Usage(format!(
+            "{what} has no files here, since it was registered from {source}"
+        )));
+    };
+    let tree = FolderTree::decode(&list_blob(client, &what, digest)?).map_err(anyhow::Error::from)?;
+    let folder = path.unwrap_or_else(|| format!("{}-{}", model.name, view.version).into());
+    let missing = MissingEntries::of(&tree, &folder).map_err(anyhow::Error::from)?;
+    mark_new_folder(&folder)?;
+    let bar = progress("downloading", missing.bytes());
+    missing.write(&ServerBlobs { client, received: &|bytes| bar.inc(bytes) }).map_err(anyhow::Error::from)?;
+    bar.finish_and_clear();
+    note(format_args!("{what}: {}, {}", count(tree.files().count(), "file"), size(tree.total_bytes())));
+    let done = json!({"name": view.name, "version": view.version, "folder": folder});
+    format.print(&done, |_| folder.display().to_string())
+}
+
+pub(super) fn list(versions: &[AssetView]) -> String {
+    let row = |it: &AssetView| {
+        let aliases: Vec<&str> =
+            it.aliases.iter().map(String::as_str).chain(it.latest.then_some(LATEST)).collect();
+        let added = it.added_at.as_ref().map(|added| added.0.clone()).unwrap_or_default();
+        [it.name.clone(), it.version.clone(), aliases.join(", "), it.stage.clone().unwrap_or_default(), added]
+    };
+    table(["NAME", "VERSION", "ALIASES", "STAGE", "ADDED"], versions.iter().map(row))
+}
+
+/// The registered models among the inputs of a run, for people.
+pub(crate) fn models_of(run: &RunDetails) -> String {
+    let model = |(key, value): (&String, &Option<String>)| {
+        Some(format!("{} = {}", key.strip_prefix(MODEL_PROPERTY)?, value.as_ref()?))
+    };
+    crate::printable::one_line(&run.properties.iter().filter_map(model).collect::<Vec<_>>().join(", "))
+        .into_owned()
+}

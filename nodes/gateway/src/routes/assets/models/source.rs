@@ -1,0 +1,110 @@
+//! Finds the files that a model is registered from, and the run that made them.
+
+use crate::app::{App, blocking};
+use crate::caller::Caller;
+use crate::problem::{ApiResult, bad_request, internal, not_found};
+use crate::routes::runs::outputs;
+use crate::{history_view, live_view};
+use serde_json::Value;
+use tidegate_api::{ModelDefinition, ModelLineage};
+use tidegate_scheduler::ids::RunId;
+use tidegate_spec::DataKind;
+use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
+
+/// Replaces a `path` that lies in a run by the address of its content, and adds the lineage.
+pub(super) async fn fill(
+    app: &App,
+    caller: &Caller,
+    workspace: &str,
+    model: &mut ModelDefinition,
+) -> ApiResult<()> {
+    let source = model.path.clone().ok_or_else(|| bad_request("a model needs a `path`"))?;
+    let Some(rest) = source.strip_prefix("azureml://jobs/") else { return Ok(()) };
+    let (name, output, path) = match rest.trim_end_matches('/').splitn(5, '/').collect::<Vec<_>>()[..] {
+        [name, "outputs", output] | [name, "outputs", output, "paths"] => (name, output, ""),
+        [name, "outputs", output, "paths", path] => (name, output, path),
+        _ => return Err(bad_request("write `azureml://jobs/RUN/outputs/OUTPUT/paths/PATH`")),
+    };
+    let run = live_view::run(app, workspace.to_owned(), name.to_owned()).await?;
+    if run.count > 1 && run.gang.is_none() {
+        return Err(bad_request(format!(
+            "each element of array {name} has its own outputs; register the folder from `tidegate run download {name} --element N`"
+        )));
+    }
+    let attempts = history_view::attempts(app, live_view::element(&run, None)?).await?;
+    let stored =
+        live_view::accepted(&attempts).map(history_view::HistoryAttempt::outputs).unwrap_or_default();
+    // Azure ML's `artifacts` are the folders `outputs` and `logs`, and what the run has logged with MLflow.
+    let is_default = ["artifacts", "default"].contains(&output);
+    let whole = stored.iter().find(|(known, _)| known == output || is_default && known == "default");
+    let part = match whole {
+        Some((_, whole)) => part_of(&outputs::tree(app, *whole).await?.0, path)?,
+        None => None,
+    };
+    let Some((tree, is_file)) = part else {
+        let names: Vec<&str> = stored.iter().map(|(name, _)| name.as_str()).collect();
+        let has = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        let yet = if run.state.is_over() { "" } else { " until it ends" };
+        return Err(not_found(format!(
+            "run {name} has no files at `{output}/{path}`; its outputs{yet}: {has}"
+        )));
+    };
+    let (store, bytes) = (app.controller.blobs().local().clone(), tree.encode());
+    keep(app, caller, workspace, blocking(move || store.put(bytes)).await?, model).await?;
+    model.is_file = is_file;
+    model.lineage = Some(ModelLineage { source, ..lineage_of(app, run.id).await? });
+    Ok(())
+}
+
+/// Makes a stored folder of the workspace the content of a model.
+async fn keep(
+    app: &App,
+    caller: &Caller,
+    workspace: &str,
+    digest: Digest,
+    model: &mut ModelDefinition,
+) -> ApiResult<()> {
+    let (tree, _memory) = outputs::tree(app, digest).await?;
+    if model.kind.is_none() && tree.get("MLmodel").is_some() {
+        model.kind = Some(DataKind::MlflowModel.name().to_owned());
+    }
+    model.path = Some(format!("tree:{digest}"));
+    // The folder is new, so admission would not know whose it is.
+    let content = tree.contents().into_iter().chain([digest]).collect();
+    Ok(app.admission.note_upload(caller.user(), Some(workspace), content).await?)
+}
+
+/// The folder at `path`, or a folder with the file at `path` and `true`.
+fn part_of(whole: &FolderTree, path: &str) -> ApiResult<Option<(FolderTree, bool)>> {
+    let is_file = matches!(whole.get(path), Some(TreeKind::File { .. }));
+    let below = |entry: &TreeEntry| {
+        let rest = match entry.path.strip_prefix(path)? {
+            rest if path.is_empty() => rest,
+            "" if is_file => path.rsplit('/').next()?,
+            rest => rest.strip_prefix('/')?,
+        };
+        Some(TreeEntry { path: rest.to_owned(), kind: entry.kind.clone() })
+    };
+    let part = FolderTree::new(whole.entries().iter().filter_map(below).collect());
+    let part =
+        part.map_err(|error| bad_request(format!("`{path}` cannot be a model on its own: {error}")))?;
+    let has_files = part.files().next().is_some();
+    Ok(has_files.then_some((part, is_file)))
+}
+
+async fn lineage_of(app: &App, run: RunId) -> ApiResult<ModelLineage> {
+    let (row, body) = history_view::run(app, run).await?;
+    let mut job: Value = serde_json::from_slice(&body).map_err(internal)?;
+    let text = |key: &str| job[key].as_str().map(str::to_owned);
+    let (command, code) = (text("command"), text("code"));
+    let mut map = |key: &str| serde_json::from_value(job[key].take()).unwrap_or_default();
+    let (inputs, properties) = (map("inputs"), map("properties"));
+    Ok(ModelLineage {
+        run: Some(row.submit.name),
+        command,
+        code,
+        inputs,
+        properties,
+        ..ModelLineage::default()
+    })
+}

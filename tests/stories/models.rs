@@ -1,0 +1,83 @@
+//! Models: registered from runs and files, and pinned as the inputs of jobs.
+
+use anyhow::Result;
+use serde_json::{Value, json};
+use tidegate_tests::TestCluster;
+
+const TRAIN: &str = "name: train\ncode: src\ninputs: {rate: 0.1}\noutputs: {best: }\ncommand: >-\n  \
+    mkdir outputs/m outputs/m2 && echo one > outputs/m/MLmodel && echo no > outputs/m2/x && echo two > ${{outputs.best}}/w.pkl\n";
+
+#[test]
+fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_with() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let run = |line: &str| cluster.tidegate(line.split(' '));
+    let said = |line: &str| Ok::<_, anyhow::Error>(run(line)?.succeeded()?.stdout);
+    cluster.home().write("src/train.py", "")?;
+    said(&format!("submit {} --wait", cluster.home().write("train.yml", TRAIN)?.display()))?;
+    for _ in 0..2 {
+        assert_eq!(said("model register m outputs/m --run train --alias champion")?, "m:1\n");
+    }
+    assert_eq!(said("model register m w.pkl --run train --output-name best --stage staging")?, "m:2\n");
+    let absent = run("model register m outputs/none --run train")?.ended_with(3)?;
+    assert!(absent.stderr.contains("its outputs: default, best"), "{absent}");
+    said("run delete train")?;
+    let shown = cluster.json(["model", "show", "m@champion"])?["definition"].take();
+    let lineage = &shown["lineage"];
+    assert_eq!(
+        [&shown["type"], &lineage["run"], &lineage["inputs"]],
+        [&json!("mlflow_model"), &json!("train"), &json!({"rate": 0.1})]
+    );
+    assert!(lineage["code"].as_str().is_some_and(|code| code.starts_with("tree:")), "{shown}");
+
+    let held = cluster.job(
+        "name: held\ncommand: ls ${{inputs.a}} && basename ${{inputs.b}} && cat ${{inputs.c}}\ntidegate: {hold: true}\ninputs:\n  \
+         a: {path: 'models:/m@champion'}\n  b: {type: custom_model, path: 'azureml:m@latest'}\n  c: {path: 'azureml:m:2'}\n",
+    )?;
+    said(&format!("submit {held}"))?;
+    let local = cluster.home().write("local/w.onnx", "three\n")?;
+    assert_eq!(said(&format!("model register m {} --alias champion", local.display()))?, "m:3\n");
+    said("model delete m:1")?;
+    assert_eq!(cluster.json(["submit", &held])?["known"], true);
+    said("run release held")?;
+    assert_eq!(cluster.wait_for_end_of("held")?, "Completed");
+    assert_eq!(said("run logs held")?, "MLmodel\nw.pkl\ntwo\n");
+    assert!(said("run show held")?.contains("a = m:1, b = m:2, c = m:2"));
+
+    let submit = |path: &str| {
+        let job = cluster.job(&format!(
+            "command: cat ${{{{inputs.a}}}}\ninputs: {{a: {{type: custom_model, path: '{path}'}}}}\n"
+        ))?;
+        cluster.tidegate(["submit", &job, "--stream"])
+    };
+    assert_eq!(submit("models:/m/Staging")?.succeeded()?.stdout, "two\n");
+    for (path, words) in [("azureml:m:1", "no model m:1"), ("models:/m@none", "no model m@none")] {
+        let refused = submit(path)?.ended_with(3)?;
+        assert!(refused.stderr.contains(words), "{refused}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_model_file_is_applied_once_and_its_tags_can_change() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("model/weights", "1")?;
+    let apply = |more: &str| {
+        let text = format!("$schema: https://example.org/model.schema.json\nname: m\npath: model\n{more}\n");
+        cluster.tidegate(["apply", &cluster.home().write("m.yml", text)?.display().to_string(), "-o", "json"])
+    };
+    for (tags, result) in [("{a: 1}", "created"), ("{a: 1}", "unchanged"), ("{a: 2}", "changed")] {
+        let report: Value = apply(&format!("version: 7\ntags: {tags}"))?.succeeded()?.json()?;
+        assert_eq!(report["items"][0]["result"], result, "{report}");
+    }
+    assert_eq!(cluster.json(["model", "show", "m:7"])?["tags"], json!({"a": "2"}));
+    for (wrong, words) in [
+        ("version: x", "is a number"),
+        ("stage: Live", "Staging, Production"),
+        ("lineage: {run: theirs}", "only the server"),
+        ("tag: {}", "unknown field `tag`"),
+    ] {
+        let refused = apply(wrong)?;
+        assert!(refused.stderr.contains(words), "{refused}");
+    }
+    Ok(())
+}
