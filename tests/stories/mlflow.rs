@@ -1,5 +1,7 @@
 //! MLflow's own clients against a server: releases 2.17 and 3.
 
+mod registry;
+
 use std::process::Command;
 
 use anyhow::Result;

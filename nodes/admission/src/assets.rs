@@ -12,7 +12,7 @@ use crate::error::AdmissionError;
 use crate::passwords::check_passwords;
 use crate::reference::ContentReference;
 use crate::submissions::SubmitPurpose;
-use tidegate_api::{AssetPut, ModelDefinition, WebhookDefinition};
+use tidegate_api::{AssetPut, WebhookDefinition};
 use tidegate_scheduler::asset::KeptBlob;
 use tidegate_scheduler::command::AssetChange;
 
@@ -20,7 +20,7 @@ use tidegate_scheduler::command::AssetChange;
 pub const KINDS: &[AdmittedKind] = &[
     AdmittedKind::of::<environment::Environment>(),
     AdmittedKind::of::<WebhookDefinition>(),
-    AdmittedKind::of::<ModelDefinition>(),
+    AdmittedKind::MODEL,
 ];
 
 impl Admission {

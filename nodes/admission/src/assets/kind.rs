@@ -51,6 +51,9 @@ pub struct AdmittedKind {
 }
 
 impl AdmittedKind {
+    /// MLflow's routes add versions of this kind too.
+    pub const MODEL: AdmittedKind = AdmittedKind::of::<tidegate_api::ModelDefinition>();
+
     pub(crate) const fn of<D: Definition>() -> AdmittedKind {
         AdmittedKind { rules: D::KIND, schema: D::schema, schemas: D::schemas, check: D::check }
     }

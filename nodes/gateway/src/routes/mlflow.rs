@@ -12,6 +12,7 @@ mod fields;
 pub(crate) mod history;
 mod logged_models;
 mod logging;
+mod registry;
 pub(crate) mod runs;
 
 use super::table::Route;
@@ -39,6 +40,7 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
         experiments::routes(),
         logged_models::routes(),
         artifacts::routes(),
+        registry::routes(),
         vec![open("/health", "OK"), open("/version", VERSION)],
     ]
     .into_iter()

@@ -13,6 +13,7 @@ mod harness;
 mod https;
 mod keys;
 mod machines;
+mod models;
 mod random_requests;
 mod roles;
 mod runs;

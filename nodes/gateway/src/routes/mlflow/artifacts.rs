@@ -26,7 +26,7 @@ use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 const FILES: &str = "/api/2.0/mlflow-artifacts/artifacts/{path}";
 
 /// The files of registered models are below this folder. They never change.
-const VERSIONS: &str = "model-versions";
+pub(super) const VERSIONS: &str = "model-versions";
 
 pub(super) fn routes() -> Vec<Route> {
     let no_parts = || async {
@@ -67,6 +67,9 @@ fn owner(path: &str) -> (ItemKind, String, String) {
 
 /// The files below a checked path, with paths relative to it. If it is a file, that one with an empty path.
 pub(super) async fn files_below(app: &App, workspace: &str, path: &str) -> ApiResult<Vec<StoredFile>> {
+    if let Some((VERSIONS, rest)) = path.split_once('/') {
+        return super::registry::files::below(app, workspace, rest).await;
+    }
     let ((kind, key, path), workspace) = (owner(path), workspace.to_owned());
     history_view::query(app, move |history| {
         let Some(item) = history.tracked(&workspace, kind, &key)? else { return Ok(Vec::new()) };

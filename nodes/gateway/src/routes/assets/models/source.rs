@@ -3,6 +3,7 @@
 use crate::app::{App, blocking};
 use crate::caller::Caller;
 use crate::problem::{ApiResult, bad_request, internal, not_found};
+use crate::routes::mlflow::artifacts::folder_of;
 use crate::routes::runs::outputs;
 use crate::{history_view, live_view};
 use serde_json::Value;
@@ -19,6 +20,9 @@ pub(super) async fn fill(
     model: &mut ModelDefinition,
 ) -> ApiResult<()> {
     let source = model.path.clone().ok_or_else(|| bad_request("a model needs a `path`"))?;
+    if source.starts_with("runs:/") {
+        return from_artifacts(app, caller, workspace, &source, model).await;
+    }
     let Some(rest) = source.strip_prefix("azureml://jobs/") else { return Ok(()) };
     let (name, output, path) = match rest.trim_end_matches('/').splitn(5, '/').collect::<Vec<_>>()[..] {
         [name, "outputs", output] | [name, "outputs", output, "paths"] => (name, output, ""),
@@ -42,6 +46,12 @@ pub(super) async fn fill(
         None => None,
     };
     let Some((tree, is_file)) = part else {
+        if is_default {
+            match from_artifacts(app, caller, workspace, &format!("runs:/{name}/{path}"), model).await {
+                Err(problem) if problem.status == 404 => {}
+                done => return done,
+            }
+        }
         let names: Vec<&str> = stored.iter().map(|(name, _)| name.as_str()).collect();
         let has = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
         let yet = if run.state.is_over() { "" } else { " until it ends" };
@@ -53,6 +63,22 @@ pub(super) async fn fill(
     keep(app, caller, workspace, blocking(move || store.put(bytes)).await?, model).await?;
     model.is_file = is_file;
     model.lineage = Some(ModelLineage { source, ..lineage_of(app, run.id).await? });
+    Ok(())
+}
+
+/// Gives a model the files and the lineage of what was logged with MLflow. 404 if there are no such files in the workspace.
+pub(crate) async fn from_artifacts(
+    app: &App,
+    caller: &Caller,
+    workspace: &str,
+    source: &str,
+    model: &mut ModelDefinition,
+) -> ApiResult<()> {
+    let folder = folder_of(app, workspace, source).await?;
+    keep(app, caller, workspace, folder.tree, model).await?;
+    let lineage = lineage_of_job(app, workspace, folder.job).await?;
+    let (run_id, model_id) = (folder.run_id, folder.model_id);
+    model.lineage = Some(ModelLineage { source: source.to_owned(), run_id, model_id, ..lineage });
     Ok(())
 }
 
@@ -90,6 +116,19 @@ fn part_of(whole: &FolderTree, path: &str) -> ApiResult<Option<(FolderTree, bool
         part.map_err(|error| bad_request(format!("`{path}` cannot be a model on its own: {error}")))?;
     let has_files = part.files().next().is_some();
     Ok(has_files.then_some((part, is_file)))
+}
+
+/// What a run has logged outlasts it, so only its name may be left.
+pub(crate) async fn lineage_of_job(
+    app: &App,
+    workspace: &str,
+    job: Option<String>,
+) -> ApiResult<ModelLineage> {
+    let (of, name) = (workspace.to_owned(), job.clone());
+    match app.read(move |core| core.state().find_run(&of, &name?).map(|(run, _)| run)).await? {
+        Some(run) => lineage_of(app, run).await,
+        None => Ok(ModelLineage { run: job, ..ModelLineage::default() }),
+    }
 }
 
 async fn lineage_of(app: &App, run: RunId) -> ApiResult<ModelLineage> {

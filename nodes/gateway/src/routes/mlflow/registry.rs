@@ -1,0 +1,290 @@
+//! MLflow's routes for registered models and their versions. They are assets, and each call is one command of the core.
+
+pub(super) mod files;
+mod source;
+mod view;
+
+use super::call::{Call, answer};
+use super::error::{exists, invalid, missing};
+use super::{Route, check, route};
+use crate::idempotency_key::IdempotencyKey;
+use crate::problem::{self, ApiError, ApiResult, internal};
+use crate::routes::assets::models::{check_alias, known_stage, move_alias};
+use crate::routes::assets::{added, command};
+use actix_web::http::Method;
+use serde_json::json;
+use std::time::{Duration, Instant};
+use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGE, STAGES, TAG};
+use tidegate_admission::{AdmittedKind, SubmitPurpose};
+use tidegate_api::AssetPut;
+use tidegate_scheduler::Outcome;
+use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
+use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST, Labels};
+use tidegate_scheduler::command::AssetChange;
+use tidegate_scheduler::state::assets::{Asset, AssetVersion, Assets};
+use tidegate_spec::ModelChoice;
+
+/// How long a change whose fate is not known is sent again. Clients wait for two minutes.
+const PATIENCE: Duration = Duration::from_secs(100);
+/// Prompts are models with this tag.
+const PROMPT: &str = "mlflow.prompt.is_prompt";
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(Method::POST, "registered-models/create", Contributor, create),
+        route(Method::GET, "registered-models/get", Reader, get),
+        route(Method::GET, "registered-models/search", Reader, view::search_models),
+        route(Method::POST, "registered-models/rename", Contributor, rename),
+        route(Method::PATCH, "registered-models/update", Contributor, |call, key| describe(call, key, false)),
+        route(Method::DELETE, "registered-models/delete", Contributor, |call, key| delete(call, key, false)),
+        route(Method::POST, "registered-models/set-tag", Contributor, |call, key| set_tag(call, key, false)),
+        route(Method::DELETE, "registered-models/delete-tag", Contributor, |call, key| {
+            delete_tag(call, key, false)
+        }),
+        route(Method::GET, "registered-models/get-latest-versions", Reader, latest_versions),
+        route(Method::POST, "registered-models/get-latest-versions", Reader, latest_versions),
+        route(Method::GET, "registered-models/alias", Reader, by_alias),
+        route(Method::POST, "registered-models/alias", Contributor, set_alias),
+        route(Method::DELETE, "registered-models/alias", Contributor, delete_alias),
+        route(Method::POST, "model-versions/create", Contributor, create_version),
+        route(Method::GET, "model-versions/get", Reader, get_version),
+        route(Method::GET, "model-versions/search", Reader, view::search_versions),
+        route(Method::PATCH, "model-versions/update", Contributor, |call, key| describe(call, key, true)),
+        route(Method::DELETE, "model-versions/delete", Contributor, |call, key| delete(call, key, true)),
+        route(Method::POST, "model-versions/set-tag", Contributor, |call, key| set_tag(call, key, true)),
+        route(Method::DELETE, "model-versions/delete-tag", Contributor, |call, key| {
+            delete_tag(call, key, true)
+        }),
+        route(Method::POST, "model-versions/transition-stage", Contributor, transition),
+        route(Method::GET, "model-versions/get-download-uri", Reader, files::download_uri),
+        route(Method::GET, "/model-versions/get-artifact", Reader, files::download),
+    ]
+}
+
+impl Call {
+    fn model_name(&self, field: &str) -> ApiResult<&str> {
+        let name = self.required(field)?;
+        if name.trim().is_empty() {
+            return Err(self.absent(field));
+        }
+        check::length(field, name, 256)?;
+        if name.contains(['/', ':']) {
+            return Err(invalid(format!("Invalid model name '{name}'. Names cannot contain '/' or ':'.")));
+        }
+        if name.contains(char::is_control) || name.trim_matches([' ', '.']).is_empty() {
+            return Err(self.wrong(field, "A name has more than dots, and no control character."));
+        }
+        Ok(name)
+    }
+
+    fn model_version(&self) -> ApiResult<String> {
+        let text = self.required("version")?;
+        let number = text.trim().parse::<i64>().map(|number| number.to_string());
+        number.map_err(|_| invalid(format!("Parameter 'version' must be an integer, got '{text:.100}'.")))
+    }
+
+    /// The name, and for the routes of versions the version.
+    fn model_target(&self, is_version: bool) -> ApiResult<(&str, Option<String>)> {
+        Ok((self.model_name("name")?, is_version.then(|| self.model_version()).transpose()?))
+    }
+
+    /// The tags and the description of something new.
+    fn model_labels(&self) -> ApiResult<Labels> {
+        let tags = self.pairs("tags")?.into_iter().map(tag_label);
+        let description =
+            self.filled("description")?.map(|text| Ok((DESCRIPTION.to_owned(), text.to_owned())));
+        tags.chain(description).collect()
+    }
+
+    fn model_key(&self, name: &str) -> AssetKey {
+        AssetKey::new(&self.workspace, AssetKind::MODEL, name)
+    }
+
+    async fn assets(&self) -> ApiResult<Assets> {
+        self.app.read(|core| core.state().assets().clone()).await
+    }
+
+    fn model<'a>(&self, assets: &'a Assets, name: &str) -> ApiResult<&'a Asset> {
+        assets.find(&self.model_key(name)).ok_or_else(|| unknown(name, None))
+    }
+
+    async fn read_version(&self, name: &str, version: &str) -> ApiResult<AssetVersion> {
+        let assets = self.assets().await?;
+        let found = assets.find(&self.model_key(name)).and_then(|model| model.version(version));
+        found.cloned().ok_or_else(|| unknown(name, Some(version)))
+    }
+
+    async fn show_model(&self, name: &str, version: Option<&str>) -> ApiResult {
+        answer(match version {
+            Some(version) => {
+                json!({"model_version": view::version(name, &self.read_version(name, version).await?)?})
+            }
+            None => json!({"registered_model": view::model(name, self.model(&self.assets().await?, name)?)?}),
+        })
+    }
+
+    /// MLflow's clients have no idempotency key, so they could not repeat a change safely. It is repeated here until a leader
+    /// says what became of it.
+    async fn change_model(&self, key: IdempotencyKey, name: &str, change: AssetChange) -> ApiResult<Outcome> {
+        let ask = || self.app.ask(&self.caller, key, command(self.model_key(name), change.clone()));
+        let (until, mut reply) = (Instant::now() + PATIENCE, ask().await);
+        while reply.as_ref().is_err_and(|problem| problem::may_be_done(problem)) && Instant::now() < until {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            match ask().await {
+                // "Nothing was changed" holds for this try alone.
+                Err(problem) if matches!(problem.status, 429 | 503) => {}
+                known => reply = known,
+            }
+        }
+        reply.map_err(|problem| match (problem.word(), &change) {
+            ("unknown-asset", _) => unknown(name, change.version()),
+            ("name-conflict", AssetChange::Rename { to }) => taken(to),
+            ("name-conflict", _) => taken(name),
+            _ => problem,
+        })
+    }
+}
+
+fn unknown(name: &str, version: Option<&str>) -> ApiError {
+    missing(match version {
+        Some(version) => format!("Model Version (name={name}, version={version}) not found"),
+        None => format!("Registered Model with name={name} not found"),
+    })
+}
+
+fn taken(name: &str) -> ApiError {
+    exists(format!("Registered Model (name={name}) already exists."))
+}
+
+fn tag_label((key, value): (String, String)) -> ApiResult<(String, String)> {
+    check::key("key", &key)?;
+    check::length("value", &value, 100_000)?;
+    Ok((format!("{TAG}{key}"), value))
+}
+
+fn label(version: Option<String>, key: String, value: Option<String>) -> AssetChange {
+    AssetChange::Label { version, labels: [(key, value)].into() }
+}
+
+fn is_prompt(labels: &Labels) -> bool {
+    labels.get(&format!("{TAG}{PROMPT}")).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+async fn create(call: Call, key: IdempotencyKey) -> ApiResult {
+    let name = call.model_name("name")?;
+    call.change_model(key, name, AssetChange::Create { labels: call.model_labels()? }).await?;
+    call.show_model(name, None).await
+}
+
+async fn get(call: Call) -> ApiResult {
+    call.show_model(call.model_name("name")?, None).await
+}
+
+async fn get_version(call: Call) -> ApiResult {
+    call.show_model(call.model_name("name")?, Some(&call.model_version()?)).await
+}
+
+async fn rename(call: Call, key: IdempotencyKey) -> ApiResult {
+    let (name, to) = (call.model_name("name")?, call.model_name("new_name")?);
+    if name != to {
+        call.change_model(key, name, AssetChange::Rename { to: to.to_owned() }).await?;
+    }
+    call.show_model(to, None).await
+}
+
+async fn describe(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult {
+    let ((name, version), text) = (call.model_target(is_version)?, call.filled("description")?);
+    call.change_model(key, name, label(version.clone(), DESCRIPTION.to_owned(), text.map(str::to_owned)))
+        .await?;
+    call.show_model(name, version.as_deref()).await
+}
+
+async fn delete(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult {
+    let (name, version) = call.model_target(is_version)?;
+    call.change_model(key, name, AssetChange::Delete { version }).await?;
+    answer(json!({}))
+}
+
+async fn set_tag(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult {
+    let ((name, version), (tag, value)) = (call.model_target(is_version)?, tag_label(call.pair()?)?);
+    call.change_model(key, name, label(version, tag, Some(value))).await?;
+    answer(json!({}))
+}
+
+async fn delete_tag(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult {
+    let ((name, version), tag) = (call.model_target(is_version)?, call.required("key")?);
+    call.change_model(key, name, label(version, format!("{TAG}{tag}"), None)).await?;
+    answer(json!({}))
+}
+
+async fn latest_versions(call: Call) -> ApiResult {
+    let (name, assets) = (call.model_name("name")?, call.assets().await?);
+    let model = call.model(&assets, name)?;
+    let stages = call.texts("stages")?.into_iter().map(known_stage).collect::<ApiResult<Vec<_>>>()?;
+    answer(json!({"model_versions": view::latest(name, model, &stages)?}))
+}
+
+async fn by_alias(call: Call) -> ApiResult {
+    let (name, alias, assets) = (call.model_name("name")?, call.required("alias")?, call.assets().await?);
+    check_alias(alias)?;
+    let model = call.model(&assets, name)?;
+    let found = if alias.eq_ignore_ascii_case(LATEST) {
+        model.version(LATEST).ok_or_else(|| missing(format!("Latest version not found for model {name}.")))
+    } else {
+        let found = model::choose(model, &ModelChoice::Alias(alias.to_owned()));
+        found.ok_or_else(|| invalid(format!("Registered model alias {alias} not found.")))
+    };
+    answer(json!({"model_version": view::version(name, found?)?}))
+}
+
+async fn set_alias(call: Call, key: IdempotencyKey) -> ApiResult {
+    let (name, alias) = (call.model_name("name")?, call.required("alias")?);
+    call.change_model(key, name, move_alias(alias, &call.model_version()?)?).await?;
+    answer(json!({}))
+}
+
+async fn delete_alias(call: Call, key: IdempotencyKey) -> ApiResult {
+    let (name, alias, assets) = (call.model_name("name")?, call.required("alias")?, call.assets().await?);
+    check_alias(alias)?;
+    if let Some(found) = model::choose(call.model(&assets, name)?, &ModelChoice::Alias(alias.to_owned())) {
+        call.change_model(key, name, label(Some(found.version.clone()), format!("{ALIAS}{alias}"), None))
+            .await?;
+    }
+    answer(json!({}))
+}
+
+async fn transition(call: Call, key: IdempotencyKey) -> ApiResult {
+    let (name, version) = (call.model_name("name")?, call.model_version()?);
+    let (stage, archives) = (known_stage(call.required("stage")?)?, call.flag("archive_existing_versions")?);
+    let [_, staging, production, archived] = STAGES;
+    if archives && ![staging, production].contains(&stage) {
+        return Err(invalid(format!(
+            "Model version transition cannot archive existing model versions because '{stage}' is not an Active stage. Valid \
+             stages are ['{staging}', '{production}']"
+        )));
+    }
+    let others = Some(if archives { archived } else { stage }.to_owned());
+    let change = AssetChange::Move {
+        version: version.clone(),
+        key: STAGE.to_owned(),
+        value: stage.to_owned(),
+        others,
+    };
+    call.change_model(key, name, change).await?;
+    call.show_model(name, Some(&version)).await
+}
+
+async fn create_version(call: Call, key: IdempotencyKey) -> ApiResult {
+    let (name, labels) = (call.model_name("name")?, call.model_labels()?);
+    let definition =
+        serde_json::to_value(source::definition(&call, is_prompt(&labels)).await?).map_err(internal)?;
+    let (user, wanted) = (call.caller.user(), AssetPut { version: None, definition });
+    let admitted =
+        call.app.admission.admit_asset(user, &AdmittedKind::MODEL, wanted, SubmitPurpose::Run).await?;
+    let AssetChange::Put { definition, blobs, .. } = admitted else {
+        return Err(internal("admission gave no version"));
+    };
+    let (version, _) =
+        added(call.change_model(key, name, AssetChange::Append { definition, blobs, labels }).await?)?;
+    call.show_model(name, Some(&version)).await
+}

@@ -1,0 +1,166 @@
+//! Models and versions as MLflow shows and searches them.
+
+use super::{PROMPT, is_prompt};
+use crate::app::blocking;
+use crate::problem::ApiResult;
+use crate::routes::mlflow::call::{Call, answer};
+use serde_json::{Value, json};
+use std::cmp::Reverse;
+use tidegate_admission::model::{self, ALIAS, DESCRIPTION, TAG, labels_below};
+use tidegate_scheduler::asset::{AssetKind, Labels};
+use tidegate_scheduler::state::assets::{Asset, AssetVersion};
+use tidegate_scheduler::time::WallMicros;
+use tidegate_spec::{ModelChoice, hide_passwords};
+use tidegate_store::tracking::{KeyKind, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue};
+
+const MODELS: SearchSchema = SearchSchema {
+    texts: &["name"],
+    numbers: &["creation_timestamp", "last_updated_timestamp"],
+    aliases: &[("timestamp", "last_updated_timestamp")],
+    kinds: &[KeyKind::Tag],
+};
+const VERSIONS: SearchSchema = SearchSchema {
+    texts: &["name", "run_id", "source_path"],
+    numbers: &["version_number", "creation_timestamp", "last_updated_timestamp"],
+    aliases: &[],
+    kinds: &[KeyKind::Tag],
+};
+const NO_FILES: &str = "Tidegate has no files at this source, so it keeps no copy, and jobs cannot have the version as an input.";
+
+fn millis(time: WallMicros) -> u64 {
+    time.0 / 1000
+}
+
+fn tags(labels: &Labels) -> Value {
+    labels_below(labels, TAG).map(|(key, value)| json!({"key": key, "value": value})).collect()
+}
+
+pub(super) fn model(name: &str, model: &Asset) -> ApiResult<Value> {
+    let aliases = model.versions().iter().flat_map(|it| {
+        labels_below(&it.labels, ALIAS).map(|(alias, _)| json!({"alias": alias, "version": it.version}))
+    });
+    Ok(json!({
+        "name": name,
+        "creation_timestamp": millis(model.created()),
+        "last_updated_timestamp": millis(model.changed()),
+        "description": model.labels().get(DESCRIPTION).map_or("", String::as_str),
+        "latest_versions": latest(name, model, &[])?,
+        "tags": tags(model.labels()),
+        "aliases": aliases.collect::<Value>(),
+    }))
+}
+
+/// The highest version in each of these stages, or in each stage if there are none.
+pub(super) fn latest(name: &str, model: &Asset, wanted: &[&str]) -> ApiResult<Vec<Value>> {
+    let mut stages = Vec::new();
+    for stage in model.versions().iter().map(model::stage) {
+        if !stages.contains(&stage) && (wanted.is_empty() || wanted.contains(&stage)) {
+            stages.push(stage);
+        }
+    }
+    let highest = |stage: &str| model::choose(model, &ModelChoice::Stage(stage.to_owned()));
+    stages.into_iter().filter_map(highest).map(|found| version(name, found)).collect()
+}
+
+pub(super) fn version(name: &str, version: &AssetVersion) -> ApiResult<Value> {
+    let definition = model::stored(version)?;
+    let lineage = definition.lineage.clone().unwrap_or_default();
+    Ok(json!({
+        "name": name,
+        "version": version.version,
+        "creation_timestamp": millis(version.added),
+        "last_updated_timestamp": millis(version.changed),
+        "current_stage": model::stage(version),
+        "description": version.labels.get(DESCRIPTION).map_or("", String::as_str),
+        "source": hide_passwords(&super::files::source(&definition)),
+        "run_id": lineage.run_id.unwrap_or_default(),
+        "run_link": lineage.run_link.unwrap_or_default(),
+        "model_id": lineage.model_id,
+        "status": "READY",
+        "status_message": (definition.path.is_none() && !is_prompt(&version.labels)).then_some(NO_FILES),
+        "tags": tags(&version.labels),
+        "aliases": labels_below(&version.labels, ALIAS).map(|(alias, _)| alias).collect::<Value>(),
+    }))
+}
+
+/// The values that models and versions both have.
+fn value(
+    key: &SearchKey,
+    name: &str,
+    labels: &Labels,
+    [created, changed]: [WallMicros; 2],
+) -> Option<SearchValue> {
+    Some(match (key.kind, key.name.as_str()) {
+        (KeyKind::Tag, PROMPT) => SearchValue::Text(is_prompt(labels).to_string()),
+        (KeyKind::Tag, tag) => SearchValue::Text(labels.get(&format!("{TAG}{tag}"))?.clone()),
+        (_, "name") => SearchValue::Text(name.to_owned()),
+        (_, "creation_timestamp") => SearchValue::Number(millis(created) as f64),
+        _ => SearchValue::Number(millis(changed) as f64),
+    })
+}
+
+fn of_model((name, model): &(&str, &Asset), key: &SearchKey) -> Option<SearchValue> {
+    value(key, name, model.labels(), [model.created(), model.changed()])
+}
+
+fn of_version((name, version): &(&str, &AssetVersion), key: &SearchKey) -> Option<SearchValue> {
+    let definition = || model::stored(version).ok();
+    match (key.kind, key.name.as_str()) {
+        (KeyKind::Attribute, "version_number") => Some(SearchValue::Number(model::number(version) as f64)),
+        (KeyKind::Attribute, "run_id") => Some(SearchValue::Text(
+            definition()?.lineage.and_then(|lineage| lineage.run_id).unwrap_or_default(),
+        )),
+        (KeyKind::Attribute, "source_path") => {
+            Some(SearchValue::Text(hide_passwords(&super::files::source(&definition()?)).into_owned()))
+        }
+        _ => value(key, name, &version.labels, [version.added, version.changed]),
+    }
+}
+
+/// Prompts are found only by a filter that has their tag.
+fn found<T>(
+    all: impl Iterator<Item = T>,
+    (filter, order): (SearchFilter, SearchOrder),
+    value: impl Fn(&T, &SearchKey) -> Option<SearchValue>,
+) -> Vec<T> {
+    let prompt = SearchKey { kind: KeyKind::Tag, name: PROMPT.to_owned() };
+    let with_prompts = filter.keys().contains(&&prompt);
+    let is_shown = |item: &T| {
+        with_prompts || matches!(value(item, &prompt), Some(SearchValue::Text(is)) if is == "false")
+    };
+    order.sort(all.filter(|item| is_shown(item) && filter.matches(&|key| value(item, key))).collect(), &value)
+}
+
+fn search(call: &Call, schema: &SearchSchema, by_default: &[&str]) -> ApiResult<(SearchFilter, SearchOrder)> {
+    let (filter, order) = (call.text("filter")?.unwrap_or_default(), call.texts("order_by")?);
+    let order = if order.is_empty() { by_default } else { &order };
+    Ok((SearchFilter::parse(filter, schema)?, SearchOrder::parse(order, schema)?))
+}
+
+pub(super) async fn search_models(call: Call) -> ApiResult {
+    let (page, search) = (call.page(100, 1000)?, search(&call, &MODELS, &[])?);
+    let (assets, workspace) = (call.assets().await?, call.workspace.clone());
+    let list = blocking(move || {
+        let (models, next) = page.cut(found(assets.of_kind(&workspace, AssetKind::MODEL), search, of_model));
+        let models = models.into_iter().map(|(name, it)| model(name, it)).collect::<ApiResult<Vec<_>>>();
+        models.map(|models| json!({"registered_models": models, "next_page_token": next}))
+    });
+    answer(list.await?)
+}
+
+pub(super) async fn search_versions(call: Call) -> ApiResult {
+    let (page, search) =
+        (call.page(200_000, 200_000)?, search(&call, &VERSIONS, &["last_updated_timestamp DESC"])?);
+    let (assets, workspace) = (call.assets().await?, call.workspace.clone());
+    let list = blocking(move || {
+        let models = assets.of_kind(&workspace, AssetKind::MODEL);
+        let mut all: Vec<_> =
+            models.flat_map(|(name, model)| model.versions().iter().map(move |it| (name, it))).collect();
+        all.sort_by_key(|&(name, version)| (name, Reverse(model::number(version))));
+        let (versions, next) = page.cut(found(all.into_iter(), search, of_version));
+        let versions =
+            versions.into_iter().map(|(name, it)| version(name, it)).collect::<ApiResult<Vec<_>>>();
+        versions.map(|versions| json!({"model_versions": versions, "next_page_token": next}))
+    });
+    answer(list.await?)
+}
