@@ -20,6 +20,7 @@ mod into;
 mod kill;
 mod machines;
 mod mlflow;
+mod models;
 mod monitoring;
 mod packaging;
 mod releases;

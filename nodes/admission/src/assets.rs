@@ -2,6 +2,7 @@
 
 pub(crate) mod environment;
 pub(crate) mod kind;
+pub mod model;
 mod webhook;
 
 pub use kind::AdmittedKind;
@@ -16,8 +17,11 @@ use tidegate_scheduler::asset::KeptBlob;
 use tidegate_scheduler::command::AssetChange;
 
 /// Every kind that has routes.
-pub const KINDS: &[AdmittedKind] =
-    &[AdmittedKind::of::<environment::Environment>(), AdmittedKind::of::<WebhookDefinition>()];
+pub const KINDS: &[AdmittedKind] = &[
+    AdmittedKind::of::<environment::Environment>(),
+    AdmittedKind::of::<WebhookDefinition>(),
+    AdmittedKind::MODEL,
+];
 
 impl Admission {
     /// Checks a new version, and protects its content until the change is made. Only the core can still refuse the result. A

@@ -16,7 +16,7 @@ pub(crate) mod unmatched;
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
 use access::{audit, secrets, usage, users, workspaces};
-use assets::webhooks;
+use assets::{models, webhooks};
 use cluster::{
     backup, ca, configuration, controllers, drain, health, join, metrics, program, status, tokens, vitals,
 };
@@ -61,7 +61,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
-        control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run,
+        control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run, models::set,
         tracked::move_run, tracked::delete,
     ],
     InWorkspace(Operator) => [
