@@ -187,6 +187,7 @@ pages! {
     environments: "docs/environments.md",
     into_a_run: "docs/into-a-run.md",
     job_files: "docs/job-files.md",
+    logging_from_a_run: "docs/logging-from-a-run.md",
     operations: "docs/operations.md",
     pools_and_quota: "docs/pools-and-quota.md",
     rest: "docs/rest.md",

@@ -16,6 +16,7 @@ mod everyday;
 mod examples;
 mod faults;
 mod first_minutes;
+mod in_run;
 mod into;
 mod kill;
 mod machines;

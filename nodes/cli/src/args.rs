@@ -5,6 +5,8 @@ use crate::commands::capacity::{cost, node, pool, provider, quota, size};
 use crate::commands::cluster::backup::BackupCommand;
 use crate::commands::cluster::{config, controller, doctor, down, drill, server_drain, status, up, worker};
 use crate::commands::internal::{contained, inside, keeper, ranks};
+use crate::commands::metric::MetricArgs;
+use crate::commands::tensorboard::TensorBoardArgs;
 use crate::commands::top::TopArgs;
 use crate::commands::{apply, assets, completions, man, plan, progress, run, sim, spec, ssh, submit};
 use crate::error::CliError;
@@ -130,6 +132,10 @@ pub(crate) enum CliCommand {
     Sim(sim::SimCommand),
     /// Report the progress of a run, from within its command
     Progress(progress::ProgressArgs),
+    /// Log metrics, parameters and tags of a run, from within its command
+    Metric(MetricArgs),
+    /// Show runs in TensorBoard, also while they run
+    Tensorboard(TensorBoardArgs),
     /// Print a shell completion script
     Completions(completions::CompletionsArgs),
     /// Write the man pages
@@ -192,6 +198,8 @@ impl Cli {
             CliCommand::Plan(plan) => plan.run(format, &global),
             CliCommand::Sim(sim) => sim.run(format),
             CliCommand::Progress(progress) => progress.run(format),
+            CliCommand::Metric(metric) => return metric.run(format),
+            CliCommand::Tensorboard(board) => board.run(format, &global),
             CliCommand::Completions(completions) => completions.run(format, &mut Cli::command()),
             CliCommand::Man(man) => man.run(format, &mut Cli::command()),
             CliCommand::Keeper(keeper) => keeper.run(),

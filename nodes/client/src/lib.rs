@@ -19,6 +19,7 @@ mod known_servers;
 mod log_reader;
 mod request;
 mod retry;
+mod run_port;
 mod send;
 mod server_time;
 mod servers;
@@ -38,6 +39,7 @@ pub use error::{ClientError, ConnectAdvice, ConnectFailure, ContextError, Upload
 pub use fingerprint::{InvalidFingerprint, parse_fingerprint};
 pub use log_reader::{LogAttempts, RunLogReader, RunOutputStream};
 pub use request::new_key;
+pub use run_port::{RunPortError, log_from_run};
 pub use servers::Servers;
 pub use tidegate_api as api;
 pub use trust::{ServerTrust, untrusted_ca};

@@ -60,7 +60,7 @@ pub use rentals::{digest_of, on_thread};
 pub use replicate::blobs::ReplicatedBlobs;
 pub use replicate::forward::{
     BodyReceiver, BodySender, ForwardError, ForwardHandler, ForwardedRequest, OutgoingRequest,
-    PendingResponse, ResponseSender,
+    PendingResponse, RequestOrigin, ResponseSender,
 };
 pub use replicate::leader_view::NotCaughtUp;
 pub use start::error::StartError;

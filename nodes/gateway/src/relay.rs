@@ -15,6 +15,7 @@ mod forward;
 mod forwarded_requests;
 mod local_routes;
 mod request_head;
+mod run_requests;
 
 pub(crate) use forwarded_requests::ForwardedRequests;
 pub(crate) use local_routes::LocalRoutes;

@@ -45,6 +45,14 @@ names! {
     TIDEGATE_CHECKPOINT_REQUEST;
     /// Set for a run: a file for its progress, which `tidegate progress` writes.
     TIDEGATE_PROGRESS_FILE;
+    /// Set for a run: the URL at which its agent passes requests on to the API, and the attempt's token for it.
+    TIDEGATE_RUN_API, TIDEGATE_RUN_TOKEN;
+    /// Internal: the value of `MLFLOW_RUN_ID` that the agent has set, until `mlflow.start_run` has seen it.
+    TIDEGATE_MLFLOW_RUN_ID;
+    /// Set for a run, unless its job names a tracking server or a login of its own.
+    MLFLOW_TRACKING_URI, MLFLOW_TRACKING_TOKEN, MLFLOW_RUN_ID, PYTHONPATH;
+    /// Read from a job: the login for a tracking server of its own.
+    MLFLOW_TRACKING_USERNAME;
     /// Set for a run with a preparation: the seconds that it may take. The keeper enforces them.
     TIDEGATE_PREPARE_TIMEOUT;
     /// Set for a distributed run: the addresses of all instances, separated by commas.

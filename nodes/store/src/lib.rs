@@ -4,6 +4,7 @@
 //! - [`FolderTree`] describes a folder. [`scan_folder`] reads it from disk, [`materialize`] writes it to disk, and [`MissingEntries`]
 //!   resumes an interrupted download.
 //! - [`read_archive`] reads a tar or zip file as a tree.
+//! - [`event_files`] reads and writes the files of TensorBoard.
 //! - [`RunHistory`] records what happened to runs. It outlasts the log entries that it was written from.
 
 mod archive;
@@ -12,6 +13,7 @@ mod beneath;
 mod blobs;
 mod code_files;
 mod complete;
+pub mod event_files;
 mod file_times;
 mod history;
 mod log_copies;

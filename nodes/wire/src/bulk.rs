@@ -14,6 +14,7 @@
 //! | `Enter` | as [`enter`](crate::enter) says | as there |
 //! | `CopyLogs` | as [`log_copy`](crate::log_copy) says | as there |
 //! | `Samples` | | as [`usage`](crate::usage) says |
+//! | `Api` | as for [`PeerRequest::Http`](crate::peer::PeerRequest::Http) | as there |
 //!
 //! A failure after `Found` is a `Refused` in place of the next `Data`.
 
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::Digest;
 use crate::enter::EnterOrder;
 pub use crate::payload::{BlobData, OverLimit};
+use crate::peer::{HttpRequest, check_head};
 
 /// The most bytes in one piece, and in all blobs of one `PutSmall` together.
 pub const MAX_DATA: usize = 256 << 10;
@@ -35,6 +37,9 @@ pub const MAX_SECRETS: usize = 256;
 /// A name in `GetSecrets` for the key that the members of the attempt's gang share. No secret of a workspace can have it, so
 /// controllers of 0037fe1 answer that there is no such secret.
 pub const GANG_KEY: &str = "/gang";
+
+/// From this protocol version of a link on, its controller reads [`BulkRequest::Api`].
+pub const API_PROTOCOL: u32 = 6;
 
 /// One of the logs of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -97,6 +102,12 @@ pub enum BulkRequest {
     CopyLogs,
     /// Asks a node for what it and its attempts use, again and again.
     Samples,
+    /// Passes on a request that an attempt on the asking node has sent to the REST API.
+    Api {
+        /// The attempt's fencing number. Its agent has checked the token.
+        fence: u64,
+        head: HttpRequest,
+    },
 }
 
 /// A reply to a [`BulkRequest`].
@@ -189,6 +200,9 @@ impl BulkRequest {
             }
             Self::GetSecrets { names, .. } => OverLimit::check("secrets", names.len(), MAX_SECRETS),
             Self::Enter { order, .. } => order.check(),
+            Self::Api { head, .. } => {
+                check_head(head.method.len() + head.path_and_query.len(), &head.headers)
+            }
             Self::GetBlob { .. }
             | Self::PutBlob { .. }
             | Self::ReadLog { .. }

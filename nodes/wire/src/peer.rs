@@ -241,7 +241,7 @@ impl HttpPart {
     }
 }
 
-fn check_head(before: usize, headers: &[HttpHeader]) -> Result<(), OverLimit> {
+pub(crate) fn check_head(before: usize, headers: &[HttpHeader]) -> Result<(), OverLimit> {
     OverLimit::check("headers", headers.len(), MAX_HTTP_HEADERS)?;
     let bytes = headers.iter().map(|(name, BlobData(value))| name.len() + value.len()).sum::<usize>();
     OverLimit::check("bytes of head", before + bytes, MAX_HTTP_HEAD)

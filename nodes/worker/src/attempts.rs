@@ -416,9 +416,10 @@ impl Attempts {
         }
     }
 
-    /// Number of ends that no controller has acknowledged.
+    /// Number of ends that no controller has acknowledged, with those whose results wait for a controller.
     pub(crate) fn undelivered(&self) -> usize {
-        self.known.values().filter(|attempt| matches!(attempt.stage, AttemptStage::Ended(_))).count()
+        let stages = self.known.values().map(|attempt| &attempt.stage);
+        stages.filter(|stage| matches!(stage, AttemptStage::Finalizing | AttemptStage::Ended(_))).count()
     }
 
     /// Whether a command runs, or is still to run.

@@ -3,6 +3,7 @@
 //! ```text
 //! lock          held by the agent
 //! incarnation   a random number that identifies the folder
+//! api           the port at which runs reach the API, and the key of their tokens
 //! setup.*       what the setup command of the pool printed, and whether it has succeeded
 //! keeper.*      files of the keeper
 //! usage         peak and mean of the attempts that run, for a later agent
@@ -18,6 +19,8 @@
 //!   code-files    the files of its code as they were before the command
 //!   report        how it ended, until a controller has acknowledged that
 //!   own/          if it executes as another user: all of the above but the last three and the logs
+//!   spool         what it has logged while no controller answered
+//!   run-started   exists once its command has started the job's MLflow run
 //! spare/N/      the folder of an ended attempt, to be used by the next
 //! ```
 

@@ -10,6 +10,7 @@
 //!                           │ finish     stores logs and outputs, and makes the report
 //!                           │ usage      measures CPU, memory and GPUs
 //!                           │ enter      starts commands of people inside attempts
+//!                           │ run_api    passes requests of runs on, and keeps what they log
 //!                           ▼ link       transfers blobs and live logs
 //!                         folder
 //! ```
@@ -40,6 +41,7 @@ mod prepare;
 mod reach;
 mod remove;
 mod run;
+mod run_api;
 mod setup;
 mod shared_memory;
 mod threads;

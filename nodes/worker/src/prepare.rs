@@ -25,6 +25,7 @@ use crate::{
     folder::WorkerFolder,
     job::{JobCache, NodeVariables, ParsedBody, why_not_started},
     link::{Cache, LeaderClient},
+    run_api::RunApi,
 };
 
 use contents::{FetchedContents, FolderFailure};
@@ -41,6 +42,7 @@ pub(crate) struct Preparer {
     pub(crate) bodies: Mutex<JobCache>,
     pub(crate) cache: Cache,
     pub(crate) remote: LeaderClient,
+    pub(crate) api: Arc<RunApi>,
     /// The worker is root, so its runs can change even read-only files.
     pub(crate) is_root: bool,
 }

@@ -41,6 +41,7 @@ use crate::{
     keeper_client::KeeperLaunch,
     link::{Cache, CertificateFiles, LeaderClient},
     prepare::Preparer,
+    run_api::RunApi,
     threads::FileThreads,
 };
 
@@ -113,6 +114,8 @@ async fn run_agent(
     let found = node.recover().map_err(in_folder)?;
     tracing::info!(node = config.node, folder = %node.root().display(), attempts = found.len(), "the worker starts");
     let (current, link) = watch::channel(None);
+    let (all, links) = watch::channel(Vec::new());
+    let api = RunApi::start(&node, links, found.iter().map(|(fence, _)| *fence));
     let dialing = DialSettings {
         certificates: CertificateFiles::new(config.identity.clone(), config.ca.clone()),
         endpoint: endpoint(&config, false)?,
@@ -120,6 +123,7 @@ async fn run_agent(
         idle: LEASE,
         seed: incarnation,
         current,
+        all,
         node: node.clone(),
         reachable: config.address.clone(),
     };
@@ -139,7 +143,7 @@ async fn run_agent(
     node.install_program(&program).map_err(WorkerError::doing("offer its own program to commands"))?;
     let keeper = keeper_location(&config, &program, &node);
     let is_machine = config.joined || config.health_check.is_some();
-    let preparer = Arc::new(preparer(config, node, LeaderClient::new(link)));
+    let preparer = Arc::new(preparer(config, node, LeaderClient::new(link), api));
     let checks = is_machine.then(|| health_checks(&preparer));
     let (exit, exited) = oneshot::channel();
     let agent = AgentActor::create(|ctx| {
@@ -178,7 +182,7 @@ async fn until_ended(
     }
 }
 
-fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient) -> Preparer {
+fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient, api: Arc<RunApi>) -> Preparer {
     let environments = config.environments_folder.clone().unwrap_or_else(|| node.environments());
     let cache = config.cache.clone().unwrap_or_else(|| node.cache());
     let leaves = CACHE_LEAVES_BYTES + (config.keep_free_mib << 20);
@@ -195,6 +199,7 @@ fn preparer(config: WorkerConfig, node: WorkerFolder, remote: LeaderClient) -> P
         bodies: Mutex::new(JobCache::default()),
         cache: Cache::new(cache, leaves, config.store_limit_mib << 20),
         remote,
+        api,
         is_root: rustix::process::geteuid().is_root(),
         config,
         node,

@@ -27,6 +27,7 @@ fn a_run_in_an_image_is_like_any_other() -> Result<()> {
 
     let command = "cat /marker; id -un; echo $FROM_IMAGE, $MODEL; ls /usr 2>/dev/null\n\
                    echo changed > /marker; echo weights > outputs/model; cp=$(command -v tidegate); tidegate progress 0.5 half\n\
+                   tidegate metric loss 0.5 && [ -r $PYTHONPATH/sitecustomize.py ] || exit 1\n\
                    [ -w \"$HOME\" ] && exit 7";
     let more = "environment_variables: {MODEL: m}\nresources: {shm_size: 64m}\n";
     let first = run(&cluster, "first", &job("python:3", command, more))?.ended_with(1)?;

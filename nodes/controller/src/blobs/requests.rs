@@ -1,7 +1,8 @@
-//! Answers requests on bulk streams: for blobs, from nodes and other controllers, and for secrets, from nodes.
+//! Answers requests on bulk streams: for blobs, from nodes and other controllers, and for secrets and the API, from nodes.
 
 use crate::blobs::piece_reader::PieceReader;
 use crate::handles::Handles;
+use crate::replicate::forward::RequestOrigin;
 use crate::transfer_error::{TransferError, blocking};
 use crate::{blobs::log_copies, links::samples, trust::secrets};
 use std::io::{Read, Seek, SeekFrom};
@@ -64,6 +65,10 @@ async fn answer_node(
         BulkRequest::GetSecrets { fence, names } => {
             stream.send.message(&secrets::answer(node, Fence(fence), names, handles).await).await?;
             return stream.send.delivered().await;
+        }
+        BulkRequest::Api { fence, head } => {
+            let from = RequestOrigin::Attempt { node, fence: Fence(fence) };
+            return handles.forwarder.answer(from, head, stream).await;
         }
         BulkRequest::GetBlob { digest, .. } => {
             let local = blobs.local().clone();
@@ -141,7 +146,7 @@ pub(crate) async fn answer_locally(
             refused(TransferError::Protocol("a controller has no logs of attempts"))
         }
         BulkRequest::GetSecrets { .. } => refused(TransferError::Protocol("only nodes get secrets")),
-        BulkRequest::Enter { .. } | BulkRequest::Samples => {
+        BulkRequest::Enter { .. } | BulkRequest::Api { .. } | BulkRequest::Samples => {
             refused(TransferError::Protocol("a controller has no attempts"))
         }
     };

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use thiserror::Error;
-use tidegate_scheduler::ids::ControllerId;
+use tidegate_scheduler::ids::{ControllerId, Fence, NodeId};
 use tidegate_transport::bulk::{BulkRecv, BulkSend, BulkStream};
 use tidegate_transport::error::BulkError;
 use tidegate_wire::bulk::{BlobData, MAX_DATA};
@@ -131,9 +131,20 @@ impl PendingResponse {
     }
 }
 
-/// A request that another controller has forwarded to this one.
+/// Who has passed a request on.
+#[derive(Clone, Copy, Debug)]
+pub enum RequestOrigin {
+    Controller(ControllerId),
+    /// The agent of `node`, which says that the request has the token of this attempt.
+    Attempt {
+        node: NodeId,
+        fence: Fence,
+    },
+}
+
+/// A request that another controller or a node has forwarded to this one.
 pub struct ForwardedRequest {
-    pub from: ControllerId,
+    pub from: RequestOrigin,
     pub head: HttpRequest,
     pub body: BodyReceiver,
     pub reply: ResponseSender,
@@ -205,10 +216,10 @@ impl Forwarder {
         Ok(OutgoingRequest { body: BodySender(send), recv, permit })
     }
 
-    /// Answers a request that another controller has forwarded.
-    pub(super) async fn answer(
+    /// Answers a request that another controller or a node has forwarded.
+    pub(crate) async fn answer(
         &self,
-        from: ControllerId,
+        from: RequestOrigin,
         head: HttpRequest,
         stream: BulkStream,
     ) -> Result<(), BulkError> {

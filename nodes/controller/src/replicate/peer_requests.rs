@@ -1,5 +1,6 @@
 //! Answers the requests of other controllers on bulk streams.
 
+use super::forward::RequestOrigin;
 use super::{history, leader_requests, leader_view, snapshots};
 use crate::blobs::requests;
 use crate::core_handle::Stopping;
@@ -69,7 +70,9 @@ async fn answer(
             };
             reply(&mut stream, ordered).await
         }
-        Ok(PeerRequest::Http(head)) => return handles.forwarder.answer(id, head, stream).await,
+        Ok(PeerRequest::Http(head)) => {
+            return handles.forwarder.answer(RequestOrigin::Controller(id), head, stream).await;
+        }
     };
     if let Err(reason) = done {
         tracing::warn!(controller = %id, %reason, "a controller's request was refused");

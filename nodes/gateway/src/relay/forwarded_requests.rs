@@ -1,7 +1,9 @@
-//! Answers requests that other controllers have forwarded, on a separate thread. They are never forwarded again.
+//! Answers requests that other controllers and nodes have forwarded, on a separate thread. Those of controllers are never
+//! forwarded again.
 
 use super::local_routes::{ControllerReply, LocalRoutes};
 use super::request_head::{RELAY, RequestHead, end_to_end};
+use super::run_requests;
 use crate::app::App;
 use crate::idempotency_key;
 use crate::problem;
@@ -20,7 +22,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use tidegate_controller::{BodyReceiver, ForwardError, ForwardedRequest, ResponseSender};
+use tidegate_controller::{BodyReceiver, ForwardError, ForwardedRequest, RequestOrigin, ResponseSender};
 use tidegate_wire::bulk::BlobData;
 use tidegate_wire::peer as peer_wire;
 use tokio::sync::mpsc;
@@ -57,12 +59,18 @@ async fn serve(
     local_address: SocketAddr,
     mut receiver: mpsc::UnboundedReceiver<ForwardedRequest>,
 ) {
-    let routes = LocalRoutes::new(app);
+    let routes = LocalRoutes::new(app.clone());
     while let Some(forwarded) = receiver.recv().await {
-        let (routes, from) = (routes.clone(), forwarded.from);
+        let (app, routes, from) = (app.clone(), routes.clone(), forwarded.from);
         actix_rt::spawn(async move {
-            if let Err(error) = answer(&routes, forwarded, local_address).await {
-                tracing::debug!(%from, %error, "the response to a forwarded request was not delivered");
+            let answered = match from {
+                RequestOrigin::Controller(_) => answer(&routes, forwarded, local_address).await,
+                RequestOrigin::Attempt { node, fence } => {
+                    run_requests::answer(&app, &routes, (node, fence), forwarded, local_address).await
+                }
+            };
+            if let Err(error) = answered {
+                tracing::debug!(?from, %error, "the response to a forwarded request was not delivered");
             }
         });
     }
@@ -111,7 +119,7 @@ async fn send_reply(reply: ResponseSender, routes_reply: ControllerReply) -> Res
     }
 }
 
-fn payload(body: BodyReceiver) -> Payload {
+pub(super) fn payload(body: BodyReceiver) -> Payload {
     let pieces = stream::unfold(body, |mut body| async move {
         let piece = body.next().await?;
         let piece =
@@ -121,7 +129,7 @@ fn payload(body: BodyReceiver) -> Payload {
     Payload::Stream { payload: Box::pin(pieces) }
 }
 
-async fn send(reply: ResponseSender, response: HttpResponse) -> Result<(), ForwardError> {
+pub(super) async fn send(reply: ResponseSender, response: HttpResponse) -> Result<(), ForwardError> {
     let (head, body) = response.into_parts();
     let mut headers = end_to_end(head.headers());
     if let BodySize::Sized(length) = body.size()

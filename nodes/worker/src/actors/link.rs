@@ -37,6 +37,8 @@ pub(crate) struct DialSettings {
     pub(crate) seed: u64,
     /// Tells transfers which link is the leader's.
     pub(crate) current: watch::Sender<Option<LeaderLink>>,
+    /// Tells the requests of runs which links are open, the leader's first.
+    pub(crate) all: watch::Sender<Vec<Link>>,
     pub(crate) node: WorkerFolder,
     /// The address at which other nodes reach this one, if it differs from the one that the leader's link uses.
     pub(crate) reachable: Option<String>,
@@ -136,6 +138,13 @@ impl ControllerLinksActor {
         let link = id.and_then(|id| Some((id, self.open.get(&id)?.1.clone())));
         self.dialing.current.send_replace(link.clone().map(|(id, link)| LeaderLink { id, link }));
         self.sender = link.map(|(id, link)| LeaderSender::new(id, link));
+        self.publish_links();
+    }
+
+    fn publish_links(&self) {
+        let mut open: Vec<_> = self.open.iter().collect();
+        open.sort_by_key(|(id, _)| Some(**id) != self.sender.as_ref().map(LeaderSender::id));
+        self.dialing.all.send_replace(open.into_iter().map(|(_, (_, link))| link.clone()).collect());
     }
 }
 
@@ -211,6 +220,7 @@ impl Handler<LinkOpened> for ControllerLinksActor {
         self.links_opened += 1;
         let id = LinkId(self.links_opened);
         self.open.insert(id, (address, link));
+        self.publish_links();
         MessageResult(id)
     }
 }
@@ -225,6 +235,7 @@ impl Handler<LinkClosed> for ControllerLinksActor {
 
     fn handle(&mut self, LinkClosed(id): LinkClosed, ctx: &mut Context<ControllerLinksActor>) {
         self.open.remove(&id);
+        self.publish_links();
         if self.sender.as_ref().is_some_and(|sender| sender.id() == id) {
             self.send_on(None);
         }

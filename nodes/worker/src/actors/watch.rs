@@ -1,4 +1,4 @@
-//! Watches an attempt while its command runs: stores its checkpoints and reports its progress.
+//! Watches an attempt while its command runs: stores its checkpoints, reports its progress and reads its event files.
 
 use std::{
     io,
@@ -138,6 +138,7 @@ pub(super) async fn watch(
     tokio::select! {
         _dropped = over => {}
         () = watching => return,
+        never = preparer.api.follow_event_files(fence) => match never {},
     }
     // Nothing waits for this: the attempt has ended.
     drop(spawn_blocking(move || {

@@ -116,9 +116,10 @@ impl AgentActor {
             finish.notes.extend(reasons);
             finisher.preparer.explain_timeout(&mut finish);
             finisher.preparer.add_launchers_reports(&mut finish);
-            match finisher.collect(finish, Effort::Light) {
+            let has_logged = finisher.preparer.api.has_logged(finish.assignment.fence);
+            match if has_logged { Err(finish) } else { finisher.collect(finish, Effort::Light) } {
                 Ok(found) => finisher.make_report(found),
-                // Large: in a task of its own, so that short runs need not wait for it.
+                // Large, or waits for a controller: in a task of its own, so that short runs need not wait for it.
                 Err(finish) => drop(runtime.spawn(finisher.store(finish).in_current_span())),
             }
         });
@@ -140,12 +141,13 @@ impl AgentActor {
     }
 
     pub(super) fn remove(&self, fences: Vec<Fence>, agent: Addr<AgentActor>) {
-        let node = self.preparer.node.clone();
+        let (node, api) = (self.preparer.node.clone(), self.preparer.api.clone());
         self.threads.run(move || {
             for fence in &fences {
                 if let Err(error) = node.release(&node.attempt(*fence)) {
                     tracing::warn!(%fence, %error, "cannot delete the whole folder of an attempt");
                 }
+                api.forget(*fence);
             }
             agent.do_send(AgentEvent::Removed(fences));
         });
@@ -231,6 +233,8 @@ impl AttemptFinisher {
             }
             found.checkpoint = None;
         }
+        // Before the report: once the attempt has ended, controllers take nothing from it.
+        found.notes.extend(finisher.preparer.api.finish(fence).await);
         if !found.is_small() {
             // The semaphore is never closed.
             let _permit = UPLOADS.acquire().await;

@@ -34,6 +34,10 @@ impl AttemptFolder {
         options.open(self.assignment())?.write_all(&encode(record)?)
     }
 
+    pub(crate) fn read_record(&self) -> io::Result<AttemptRecord> {
+        decode(&self.assignment())
+    }
+
     pub(crate) fn write_code_files(&self, code: &CodeFiles) -> io::Result<()> {
         atomic_file::write(&self.root.join(CODE_FILES), encode(code)?, PRIVATE, Durability::Unsynced)
     }

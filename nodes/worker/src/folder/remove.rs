@@ -46,7 +46,9 @@ pub(super) fn clear(node: &WorkerFolder, keep_runs: bool) -> io::Result<()> {
     }
     node.unlink_temporary()?;
     ignore_absent(fs::remove_dir(node.runs()))?;
-    for file in ["setup.log", "setup.done", "setup.outcome", "apt.conf", "usage", "incarnation", "lock"] {
+    for file in
+        ["setup.log", "setup.done", "setup.outcome", "apt.conf", "usage", "api", "incarnation", "lock"]
+    {
         ignore_absent(fs::remove_file(root.join(file)))?;
     }
     // The folder may contain other files, which are not ours.

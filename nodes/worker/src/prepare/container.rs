@@ -45,7 +45,12 @@ impl Preparer {
             root: image.root.clone(),
             changes: files.changes(),
             files: folder.files().to_owned(),
-            read_only: environment.map(Path::to_owned).into_iter().chain(uv).collect(),
+            read_only: environment
+                .map(Path::to_owned)
+                .into_iter()
+                .chain(uv)
+                .chain(self.api.python_hook())
+                .collect(),
             writable: Vec::new(),
             environment: self.environments.overlaid(chosen, account).map(Path::to_owned),
             work: folder.work(),

@@ -69,6 +69,7 @@ impl Preparer {
         let mut start = self.start_request(assignment, job, chosen, &folder, &paths, account.as_deref())?;
         let expand = |name: &str, part: &str| job.variable(name, part, &assignment.run, &folder, &paths);
         secrets.fill(&job.spec, expand, &mut start.env)?;
+        self.api.add_variables(&mut start.env, assignment, &job.spec.command, &start.cwd);
         check(&start)?;
         let key = gang_key.as_ref().map(|SecretText(key)| key.clone());
         if let Some(plan) = ranks_plan(assignment, job, &start.argv, key, self.config.joined) {

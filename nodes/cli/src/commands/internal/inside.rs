@@ -1,5 +1,6 @@
 //! `tidegate inside` has what a node starts inside runs for the people who enter them.
 
+use crate::commands::tensorboard::send_events;
 use crate::copy::{pack, unpack};
 use crate::error::CliError;
 use anyhow::Context as _;
@@ -20,6 +21,8 @@ pub(crate) enum InsideCommand {
     Pack { path: PathBuf },
     /// Read a file or folder from standard input
     Unpack { target: PathBuf, name: PathBuf },
+    /// Write the images, histograms and graphs of TensorBoard's event files to standard output, as they appear
+    Events,
 }
 
 impl InsideCommand {
@@ -28,6 +31,7 @@ impl InsideCommand {
             InsideCommand::Enter => enter::enter().context("cannot enter the run"),
             InsideCommand::Ssh => enter::ssh::serve().context("the SSH connection broke"),
             InsideCommand::Sftp => enter::sftp::serve().context("the SFTP connection broke"),
+            InsideCommand::Events => send_events(io::stdout().lock()).context("cannot send the event files"),
             InsideCommand::Pack { path } => {
                 pack(path, io::stdout().lock()).with_context(|| format!("cannot read {}", path.display()))
             }

@@ -81,6 +81,7 @@ async fn answer(
         BulkRequest::ReadLog { .. }
         | BulkRequest::GetSecrets { .. }
         | BulkRequest::Enter { .. }
+        | BulkRequest::Api { .. }
         | BulkRequest::Samples
         | BulkRequest::CopyLogs => BulkReply::Missing,
     };

@@ -1,0 +1,76 @@
+//! `tidegate metric` logs metrics, parameters and tags of a run, from within its command.
+
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use clap::Args;
+use serde_json::{Value, json};
+use tidegate_api::Measured;
+use tidegate_client::{RunPortError, log_from_run};
+use tidegate_os::env_vars::{TIDEGATE_RUN_API, TIDEGATE_RUN_TOKEN};
+
+const EXAMPLES: &str = "\
+Examples, in the command of a job:
+  tidegate metric loss 0.25
+  tidegate metric loss=0.25 accuracy=0.91 --step 4
+  tidegate metric --param lr=0.01 --tag data=v2
+
+This needs no login. While no controller answers, the node keeps the values and delivers them later.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct MetricArgs {
+    /// Metrics, each as NAME=NUMBER or NAME NUMBER
+    #[arg(value_name = "METRIC", allow_negative_numbers = true, required_unless_present_any = ["param", "tag"])]
+    metrics: Vec<String>,
+    /// Step or epoch of the metrics
+    #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
+    step: i64,
+    /// A parameter of the run; can be repeated
+    #[arg(long, value_name = "NAME=VALUE")]
+    param: Vec<String>,
+    /// A tag of the run; can be repeated
+    #[arg(long, value_name = "NAME=VALUE")]
+    tag: Vec<String>,
+}
+
+impl MetricArgs {
+    pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
+        let batch =
+            json!({"metrics": self.points()?, "params": pairs(&self.param)?, "tags": pairs(&self.tag)?});
+        let (Ok(url), Ok(token)) = (std::env::var(TIDEGATE_RUN_API), std::env::var(TIDEGATE_RUN_TOKEN))
+        else {
+            return Err(CliError::Usage(format!(
+                "`tidegate metric` only works inside a run, once all controllers are upgraded: {TIDEGATE_RUN_API} is not set"
+            )));
+        };
+        match log_from_run(&url, &token, &batch, || note("waiting for the agent of this node")) {
+            Ok(()) => format.print(&batch, |_| String::new()),
+            Err(RunPortError::Refused(problem)) => Err(CliError::Refused(problem)),
+            Err(error) => Err(CliError::Unreachable(error.to_string())),
+        }
+    }
+
+    fn points(&self) -> Result<Vec<Value>, CliError> {
+        let now = tidegate_controller::wall().0 / 1000;
+        let (mut words, mut points) = (self.metrics.iter(), Vec::new());
+        while let Some(word) = words.next() {
+            let (key, text) =
+                word.split_once('=').unwrap_or_else(|| (word, words.next().map_or("", String::as_str)));
+            let number: f64 = text.trim().parse().map_err(|_| {
+                CliError::Usage(format!(
+                    "the metric `{key}` needs a number, not `{text}`; for a text use --param or --tag"
+                ))
+            })?;
+            points.push(json!({"key": key, "value": Measured(number), "timestamp": now, "step": self.step}));
+        }
+        Ok(points)
+    }
+}
+
+fn pairs(given: &[String]) -> Result<Vec<Value>, CliError> {
+    let pair = |text: &String| match text.split_once('=') {
+        Some((key, value)) => Ok(json!({"key": key, "value": value})),
+        None => Err(CliError::Usage(format!("`{text}` has no value; write NAME=VALUE"))),
+    };
+    given.iter().map(pair).collect()
+}

@@ -1,0 +1,154 @@
+//! `tidegate tensorboard` starts the real TensorBoard on a temporary folder, and keeps writing what runs log into it.
+
+mod other_events;
+mod scalars;
+
+pub(crate) use other_events::send_events;
+
+use self::{other_events::OtherEvents, scalars::ScalarWriter};
+use crate::commands::run::names::{NameUse, resolve_name};
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use crate::output::{OutputFormat, note};
+use anyhow::{Context as _, anyhow};
+use clap::Args;
+use std::fs::{self, DirBuilder, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Component, Path, PathBuf};
+use std::thread;
+use std::time::Duration;
+use tidegate_client::{Client, new_key};
+use tidegate_os::search_path::find_program;
+use tidegate_store::event_files::version_record;
+use tokio::signal::unix::{SignalKind, signal};
+
+const EXAMPLES: &str = "\
+Examples:
+  tidegate tensorboard last
+  tidegate tensorboard small large --port 6007
+  tidegate tensorboard train -- --bind_all
+
+It shows all metrics, however they were logged, and the images, histograms and graphs of the runs'
+event files. It needs the program `tensorboard` on this machine, and runs until Ctrl-C.";
+
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct TensorBoardArgs {
+    /// Names of runs, or ids of MLflow runs
+    #[arg(value_name = "RUN", required = true)]
+    runs: Vec<String>,
+    /// Port of TensorBoard [default: the first free one from 6006]
+    #[arg(long)]
+    port: Option<u16>,
+    /// More options for TensorBoard
+    #[arg(last = true, value_name = "OPTION")]
+    options: Vec<String>,
+}
+
+impl TensorBoardArgs {
+    pub(crate) fn run(mut self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        format.require_text("TensorBoard prints its own messages; leave this option out")?;
+        let program = find_program(&["tensorboard"]).ok_or_else(|| {
+            CliError::Usage(
+                "the program `tensorboard` is not in PATH; install it with `pip install tensorboard`"
+                    .to_owned(),
+            )
+        })?;
+        // Names of metrics go into files and queries, so they must stay as they are.
+        let client = GlobalOptions { output: OutputFormat::Json, ..global.clone() }.client()?;
+        self.runs.iter_mut().try_for_each(|name| resolve_name(&client, name, NameUse::Read))?;
+        self.runs.sort();
+        self.runs.dedup();
+        let folder = std::env::temp_dir().join(format!("tidegate-tensorboard-{}", new_key()));
+        DirBuilder::new()
+            .mode(0o700)
+            .create(&folder)
+            .with_context(|| format!("cannot make {}", folder.display()))?;
+        let shown = self.follow(&client, &folder).and_then(|()| Ok(self.show(&program, &folder)?));
+        if let Err(error) = fs::remove_dir_all(&folder) {
+            note(format_args!("cannot delete {}: {error}", folder.display()));
+        }
+        shown
+    }
+
+    /// Writes the metrics that runs have now, and starts threads that write the rest.
+    fn follow(&self, client: &Client, folder: &Path) -> Result<(), CliError> {
+        let mut writers = Vec::new();
+        for name in &self.runs {
+            note(format_args!("reading the metrics of {name}"));
+            let mut writer = ScalarWriter::new(client, name, folder)?;
+            writer.update()?;
+            writers.push(writer);
+        }
+        for mut writer in writers {
+            let name = writer.name.clone();
+            if writer.is_job {
+                let (mut events, name) = (OtherEvents::new(client, &name, folder), name.clone());
+                thread::spawn(move || {
+                    repeat(&format!("images and histograms of {name}"), || events.update())
+                });
+            }
+            thread::spawn(move || repeat(&format!("metrics of {name}"), || writer.update()));
+        }
+        Ok(())
+    }
+
+    fn show(&self, program: &Path, folder: &Path) -> anyhow::Result<()> {
+        let mut command = tokio::process::Command::new(program);
+        // By default it keeps 1,000 points of each chart, also in what it exports.
+        command.args(["--samples_per_plugin", "scalars=0", "--logdir"]).arg(folder);
+        command.args(self.port.map(|port| format!("--port={port}"))).args(&self.options);
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+            let mut hangup = signal(SignalKind::hangup())?;
+            let mut board = command.spawn().with_context(|| format!("cannot start {}", program.display()))?;
+            tokio::select! {
+                biased;
+                _ = interrupt.recv() => {}
+                _ = terminate.recv() => {}
+                _ = hangup.recv() => {}
+                status = board.wait() => {
+                    let status = status?;
+                    return if status.success() { Ok(()) } else { Err(anyhow!("TensorBoard has ended with {status}")) };
+                }
+            }
+            Ok(board.kill().await?)
+        })
+    }
+}
+
+/// Calls `update` until it returns `true`. Tells of each failure that follows a success.
+fn repeat(what: &str, mut update: impl FnMut() -> Result<bool, CliError>) {
+    let mut is_failing = false;
+    loop {
+        let updated = update();
+        match &updated {
+            Ok(true) => return,
+            Err(error) if !is_failing => note(format_args!("cannot read the {what} now: {error}")),
+            Ok(false) | Err(_) => {}
+        }
+        is_failing = updated.is_err();
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Adds records to the event file of what TensorBoard shows as the run `name`. No name leads out of `folder`.
+fn append(folder: &Path, name: &Path, records: &[u8]) -> io::Result<()> {
+    let parts = name.components().filter(|part| matches!(part, Component::Normal(_)));
+    let mut place = PathBuf::from(folder);
+    for part in parts {
+        place.push(part);
+        match fs::create_dir(&place) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+            _ => {}
+        }
+    }
+    let mut file =
+        OpenOptions::new().append(true).create(true).open(place.join("events.out.tfevents.0.tidegate"))?;
+    let version = if file.metadata()?.len() == 0 { version_record() } else { Vec::new() };
+    // In one piece, since two threads may write the file.
+    file.write_all(&[&version, records].concat())
+}

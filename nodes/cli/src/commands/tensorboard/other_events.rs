@@ -1,0 +1,141 @@
+//! Copies what a run's event files have beside scalars: from inside the run while it runs, and from its outputs afterwards.
+
+use super::{POLL_INTERVAL, append};
+use crate::error::CliError;
+use crate::exec::{CommandStreams, EnteredRun, LocalSignals, exec};
+use crate::output::note;
+use anyhow::{Context as _, anyhow};
+use std::collections::HashMap;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::path::{Path, PathBuf};
+use std::thread;
+use tidegate_api::{ExecStart, RunState};
+use tidegate_client::{BlobDownload, Client};
+use tidegate_store::event_files::{EventFile, find_event_files, is_event_file, read_record};
+use tidegate_store::{FolderTree, MAX_TREE_BYTES};
+
+/// The longest line before a record.
+const LINE_BYTES: u64 = 16 << 10;
+
+/// Executes inside a run until it is ended. Each record follows a line of JSON with its file and its offset there.
+pub(crate) fn send_events(mut out: impl Write) -> io::Result<()> {
+    let mut files = HashMap::new();
+    loop {
+        for path in find_event_files([".", "../named", "../checkpoint"].map(PathBuf::from).into()) {
+            let file = files.entry(path.clone()).or_insert(EventFile { path, offset: 0 });
+            // The run's notes tell of a damaged file.
+            while let Some(records) = file.read_on().ok().filter(|records| !records.is_empty()) {
+                for (offset, bytes) in
+                    records.into_iter().filter_map(|(offset, record)| Some((offset, record.other?)))
+                {
+                    writeln!(out, "{}", serde_json::json!([file.path.to_string_lossy(), offset]))?;
+                    out.write_all(&bytes)?;
+                }
+            }
+        }
+        out.flush()?;
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+pub(super) struct OtherEvents {
+    client: Client,
+    name: String,
+    folder: PathBuf,
+    /// For each file, the offset after the last record that was copied.
+    copied: HashMap<PathBuf, u64>,
+    may_enter: bool,
+}
+
+impl OtherEvents {
+    pub(super) fn new(client: &Client, name: &str, folder: &Path) -> Self {
+        let (client, name, folder) = (client.clone(), name.to_owned(), folder.to_owned());
+        Self { client, name, folder, copied: HashMap::new(), may_enter: true }
+    }
+
+    /// Copies new records, for as long as an attempt runs. Returns whether no more can come.
+    pub(super) fn update(&mut self) -> Result<bool, CliError> {
+        let state = self.client.run_status(&self.name)?.state;
+        if state.is_over() {
+            return self.copy_outputs().map(|()| true);
+        }
+        if state == RunState::Running && self.may_enter {
+            match self.copy_live() {
+                Err(CliError::Refused(problem)) if problem.status == 403 => {
+                    note(format_args!(
+                        "images and histograms of {} appear once it has ended: {problem}",
+                        self.name
+                    ));
+                    self.may_enter = false;
+                }
+                copied => copied?,
+            }
+        }
+        Ok(false)
+    }
+
+    fn copy_live(&mut self) -> Result<(), CliError> {
+        let (reader, writer) = io::pipe().map_err(anyhow::Error::from)?;
+        let (client, name) = (self.client.clone(), self.name.clone());
+        let sending = thread::spawn(move || {
+            let start = ExecStart {
+                command: vec!["inside".to_owned(), "events".to_owned()],
+                tidegate: true,
+                terminal: None,
+            };
+            let streams = CommandStreams {
+                input: Box::new(io::empty()),
+                stdout: Box::new(writer),
+                stderr: Box::new(io::sink()),
+            };
+            exec(&client, &EnteredRun { name: &name, element: None }, start, streams, LocalSignals::Usual)
+        });
+        let (mut reader, mut line) = (BufReader::new(reader), String::new());
+        while reader.by_ref().take(LINE_BYTES).read_line(&mut line).map_err(anyhow::Error::from)? > 0 {
+            let (path, offset): (PathBuf, u64) =
+                serde_json::from_str(&std::mem::take(&mut line)).context("the run sends no events")?;
+            self.copy_record(&path, offset, &mut reader)?;
+        }
+        // The code of a wrong command line: the node has an earlier release.
+        self.may_enter =
+            sending.join().map_err(|_| anyhow!("the thread that reads the run has panicked"))?? != 2;
+        Ok(())
+    }
+
+    fn copy_outputs(&mut self) -> Result<(), CliError> {
+        for output in self.client.outputs(&self.name, None)?.items {
+            let (client, mut bytes) = (self.client.clone(), Vec::new());
+            let list = BlobDownload::open(&client, &output.tree.parse().map_err(anyhow::Error::from)?, 0)?;
+            list.take(MAX_TREE_BYTES as u64).read_to_end(&mut bytes).map_err(anyhow::Error::from)?;
+            let tree = FolderTree::decode(&bytes).with_context(|| format!("output {}", output.name))?;
+            let base = if output.name == "default" {
+                PathBuf::from(".")
+            } else {
+                Path::new("../named").join(&output.name)
+            };
+            for (path, digest, _) in tree.files().filter(|(path, ..)| is_event_file(path.as_ref())) {
+                let path = base.join(path);
+                let mut offset = self.copied.get(&path).copied().unwrap_or(0);
+                let mut file = BufReader::new(BlobDownload::open(&client, &digest, offset)?);
+                while let Some(next) =
+                    self.copy_record(&path, offset, &mut file).with_context(|| path.display().to_string())?
+                {
+                    offset = next;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the offset of the next record, or `None` at the end.
+    fn copy_record(&mut self, path: &Path, offset: u64, from: &mut impl Read) -> anyhow::Result<Option<u64>> {
+        let Some(record) = read_record(from)? else { return Ok(None) };
+        let copied = self.copied.entry(path.to_owned()).or_default();
+        if let Some(bytes) = record.other.filter(|_| offset >= *copied) {
+            let shown = format!("{}/{}", self.name, path.parent().unwrap_or(path).display());
+            append(&self.folder, shown.as_ref(), &bytes)?;
+            *copied = offset + record.len;
+        }
+        Ok(Some(offset + record.len))
+    }
+}

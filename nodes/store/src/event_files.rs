@@ -1,0 +1,175 @@
+//! TensorBoard's event files: finds them, reads them while they grow, and writes scalars in their format.
+//!
+//! A record is the length of its content (8 bytes), a checksum of the length, the content, and a checksum of that. The content is
+//! the protobuf message `Event`.
+
+mod message;
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags};
+use thiserror::Error;
+
+/// Longer records are skipped. They hold graphs or videos.
+const MAX_RECORD_BYTES: u64 = 64 << 20;
+/// [`EventFile::read_on`] returns once it has read this much.
+const READ_BYTES: u64 = 1 << 20;
+/// The length and its checksum.
+const HEAD_BYTES: usize = 12;
+
+/// One value of a chart.
+#[derive(Clone, Debug, PartialEq)]
+pub struct EventScalar {
+    pub tag: String,
+    pub step: i64,
+    /// Milliseconds since 1970.
+    pub time_ms: i64,
+    pub value: f64,
+}
+
+/// One record of an event file.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct EventRecord {
+    /// The number of bytes that it takes in its file.
+    pub len: u64,
+    pub scalars: Vec<EventScalar>,
+    /// The whole record, if it has more than scalars: an image, a histogram, a graph.
+    pub other: Option<Vec<u8>>,
+}
+
+/// Why an event file cannot be read on.
+#[derive(Debug, Error)]
+pub enum EventFileError {
+    #[error("a record is damaged")]
+    Damaged,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// Whether TensorBoard takes a file of this name for an event file.
+pub fn is_event_file(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().contains("tfevents"))
+}
+
+/// The event files in these folders and below, except in hidden folders and behind links. They are sorted by their names, which
+/// begin with the time of their creation.
+pub fn find_event_files(mut folders: Vec<PathBuf>) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    while let Some(folder) = folders.pop() {
+        // The run makes and removes folders meanwhile.
+        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+            let name = entry.file_name();
+            match entry.file_type() {
+                Ok(kind) if kind.is_dir() && !name.as_encoded_bytes().starts_with(b".") => {
+                    folders.push(entry.path())
+                }
+                Ok(kind) if kind.is_file() && is_event_file(name.as_ref()) => found.push(entry.path()),
+                _ => {}
+            }
+        }
+    }
+    found.sort_by(|a, b| (a.file_name(), a).cmp(&(b.file_name(), b)));
+    found
+}
+
+/// An event file, and how far it was read.
+#[derive(Clone, Debug)]
+pub struct EventFile {
+    pub path: PathBuf,
+    /// Where its next record begins.
+    pub offset: u64,
+}
+
+impl EventFile {
+    /// The next records, each with its offset. Empty if no further one is complete, or if the file is gone.
+    ///
+    /// # Errors
+    /// The next record cannot be read.
+    pub fn read_on(&mut self) -> Result<Vec<(u64, EventRecord)>, EventFileError> {
+        // The run may have put a link or a pipe in its place.
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let mut file = match rustix::fs::open(&self.path, flags, Mode::empty()) {
+            Err(rustix::io::Errno::NOENT) => return Ok(Vec::new()),
+            opened => BufReader::new(File::from(opened.map_err(io::Error::from)?)),
+        };
+        let begin = file.seek(SeekFrom::Start(self.offset))?;
+        let mut records = Vec::new();
+        while self.offset - begin < READ_BYTES {
+            match read_record(&mut file) {
+                Ok(Some(record)) => {
+                    let at = self.offset;
+                    self.offset += record.len;
+                    records.push((at, record));
+                }
+                Err(error) if records.is_empty() => return Err(error),
+                Ok(None) | Err(_) => break,
+            }
+        }
+        Ok(records)
+    }
+}
+
+/// Reads one record; `None` if the bytes end before it does.
+///
+/// # Errors
+/// Reading fails, or the bytes are no record.
+pub fn read_record(from: &mut impl Read) -> Result<Option<EventRecord>, EventFileError> {
+    let mut bytes = Vec::new();
+    from.take(HEAD_BYTES as u64).read_to_end(&mut bytes)?;
+    let Some((length, check)) = bytes.split_first_chunk().filter(|_| bytes.len() == HEAD_BYTES) else {
+        return Ok(None);
+    };
+    if checksum(length) != check {
+        return Err(EventFileError::Damaged);
+    }
+    let rest = u64::from_le_bytes(*length).saturating_add(4);
+    let len = rest.saturating_add(HEAD_BYTES as u64);
+    if rest > MAX_RECORD_BYTES {
+        let skipped = io::copy(&mut from.take(rest), &mut io::sink())?;
+        return Ok((skipped == rest).then(|| EventRecord { len, ..EventRecord::default() }));
+    }
+    if (from.take(rest).read_to_end(&mut bytes)? as u64) < rest {
+        return Ok(None);
+    }
+    let (content, check) = bytes[HEAD_BYTES..].split_at(bytes.len() - HEAD_BYTES - 4);
+    let event = message::read_event(content).filter(|_| checksum(content) == check);
+    let (scalars, has_other) = event.ok_or(EventFileError::Damaged)?;
+    Ok(Some(EventRecord { len, scalars, other: has_other.then_some(bytes) }))
+}
+
+/// The record with which each event file begins.
+pub fn version_record() -> Vec<u8> {
+    record(&message::version_event())
+}
+
+impl EventScalar {
+    /// A record with this value alone.
+    pub fn to_record(&self) -> Vec<u8> {
+        record(&message::scalar_event(self))
+    }
+}
+
+/// A record with this content and the right checksums.
+pub fn record(content: &[u8]) -> Vec<u8> {
+    let length = (content.len() as u64).to_le_bytes();
+    [&length, &checksum(&length)[..], content, &checksum(content)].concat()
+}
+
+/// CRC-32C, rotated and shifted as TensorFlow does it.
+fn checksum(bytes: &[u8]) -> [u8; 4] {
+    static TABLE: [u32; 256] = {
+        let (mut table, mut at) = ([0; 256], 0);
+        while at < 256 * 8 {
+            let sum = if at % 8 == 0 { at as u32 / 8 } else { table[at / 8] };
+            table[at / 8] = (sum >> 1) ^ ((sum & 1) * 0x82f6_3b78);
+            at += 1;
+        }
+        table
+    };
+    let sum = !bytes.iter().fold(!0, |sum: u32, byte| TABLE[usize::from(sum as u8 ^ byte)] ^ (sum >> 8));
+    sum.rotate_right(15).wrapping_add(0xa282_ead8).to_le_bytes()
+}

@@ -1,0 +1,163 @@
+//! How runs reach the API: a loopback port of the agent, which passes their requests on over its links.
+//!
+//! ```text
+//! run ── HTTP, token ──▶ port ─┬─ all other requests ─────────────────┬─▶ relay ══ any live link ══▶ gateway
+//!                              └─ metrics, parameters, tags ─▶ log ───┤
+//! event files ─────────────────────────────────────────────────▲  └─▶ spool, while no controller answers
+//! ```
+//!
+//! An attempt's token is derived from its fence and a key of the node, so it costs no request, and is of no use on another
+//! machine. Port and key are in the node's folder, and the next agent uses them again.
+
+mod attempt_log;
+mod event_reader;
+mod exact_json;
+mod known_runs;
+mod port;
+mod relay;
+mod spool;
+mod variables;
+
+use std::{
+    collections::HashMap,
+    fmt, fs, io,
+    net::{Ipv4Addr, TcpListener},
+    path::PathBuf,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use subtle::ConstantTimeEq;
+use tidegate_os::atomic_file::{self, Durability, PRIVATE};
+use tidegate_scheduler::ids::Fence;
+use tidegate_store::Digest;
+use tidegate_transport::link::Link;
+use tokio::sync::watch;
+
+use self::{attempt_log::AttemptLog, event_reader::EventReader, relay::ApiRelay};
+use crate::folder::WorkerFolder;
+
+/// Above the ports that Linux gives out by itself, so that no other program gets the port while the agent restarts.
+const PORTS: std::ops::Range<u16> = 61_000..65_535;
+
+pub(crate) struct RunApi {
+    node: WorkerFolder,
+    relay: ApiRelay,
+    /// `None` if no port could be opened.
+    access: Option<PortAccess>,
+    /// The attempts that have sent a request or written an event file.
+    logs: Mutex<HashMap<Fence, Arc<AttemptLog>>>,
+    readers: Mutex<HashMap<Fence, Arc<tokio::sync::Mutex<EventReader>>>>,
+}
+
+struct PortAccess {
+    url: String,
+    key: String,
+    /// The folder with the module that Python executes when it starts.
+    hook: PathBuf,
+}
+
+impl fmt::Debug for RunApi {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("RunApi").finish_non_exhaustive()
+    }
+}
+
+impl RunApi {
+    /// Opens the port, and begins to deliver what the attempts of an earlier agent have left on disk.
+    pub(crate) fn start(
+        node: &WorkerFolder,
+        links: watch::Receiver<Vec<Link>>,
+        recovered: impl Iterator<Item = Fence>,
+    ) -> Arc<Self> {
+        let opened = open_port(node).inspect_err(|error| {
+            tracing::error!(%error, "cannot open a port on 127.0.0.1: runs on this node cannot log metrics");
+        });
+        let (listener, access) = opened.ok().unzip();
+        let (logs, readers) = (Mutex::default(), Mutex::default());
+        let api = Arc::new(Self { node: node.clone(), relay: ApiRelay(links), access, logs, readers });
+        for fence in recovered.filter(|fence| spool::path(&node.attempt(*fence)).exists()) {
+            if let Err(error) = api.log(fence) {
+                tracing::error!(%fence, %error, "cannot deliver what an attempt has logged");
+            }
+        }
+        if let Some(listener) = listener {
+            actix::spawn(port::serve(listener, api.clone()));
+        }
+        api
+    }
+
+    /// The folder that containers must see for `PYTHONPATH`.
+    pub(crate) fn python_hook(&self) -> Option<PathBuf> {
+        self.access.as_ref().map(|access| access.hook.clone())
+    }
+
+    pub(crate) fn has_logged(&self, fence: Fence) -> bool {
+        locked(&self.logs).contains_key(&fence)
+    }
+
+    /// Waits until controllers have all that an ended command has logged. Returns notes on what they have not taken.
+    pub(crate) async fn finish(&self, fence: Fence) -> Vec<String> {
+        let mut notes = self.finish_event_files(fence).await;
+        let log = locked(&self.logs).get(&fence).cloned();
+        if let Some(log) = log {
+            notes.extend(log.finish().await);
+        }
+        notes
+    }
+
+    /// Forgets an attempt whose folder is gone.
+    pub(crate) fn forget(&self, fence: Fence) {
+        locked(&self.logs).remove(&fence);
+        locked(&self.readers).remove(&fence);
+    }
+
+    fn log(&self, fence: Fence) -> io::Result<Arc<AttemptLog>> {
+        let mut logs = locked(&self.logs);
+        if let Some(log) = logs.get(&fence) {
+            return Ok(log.clone());
+        }
+        let log = AttemptLog::open(self.node.attempt(fence), self.relay.clone())?;
+        logs.insert(fence, log.clone());
+        Ok(log)
+    }
+
+    /// The attempt that has this token.
+    fn authenticate(&self, token: &str) -> Option<Fence> {
+        let fence = Fence(token.split('-').nth(1)?.parse().ok()?);
+        bool::from(self.access.as_ref()?.token(fence).as_bytes().ct_eq(token.as_bytes())).then_some(fence)
+    }
+}
+
+impl PortAccess {
+    fn token(&self, fence: Fence) -> String {
+        format!("run-{}-{}", fence.0, Digest::of(format!("{} {:020}", self.key, fence.0).as_bytes()).hex())
+    }
+}
+
+fn open_port(node: &WorkerFolder) -> io::Result<(tokio::net::TcpListener, PortAccess)> {
+    let file = node.root().join("api");
+    // A file that a loss of power has left incomplete belongs to runs that are gone.
+    let stored = fs::read_to_string(&file).unwrap_or_default();
+    let stored = stored.split_once(' ').filter(|(_, key)| key.len() == 64);
+    let key = stored.map_or_else(|| Digest::from_bytes(rand::random()).hex(), |(_, key)| key.to_owned());
+    let former: Option<u16> = stored.and_then(|(port, _)| port.parse().ok());
+    let ports = former.into_iter().chain((0..20).map(|_| rand::random_range(PORTS))).chain([0]);
+    let addresses: Vec<std::net::SocketAddr> = ports.map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
+    let listener = TcpListener::bind(&addresses[..])?;
+    let address = listener.local_addr()?;
+    if former != Some(address.port()) {
+        if let Some(former) = former {
+            tracing::error!(
+                "another program has port {former}: runs that have started already cannot log any more"
+            );
+        }
+        atomic_file::write(&file, format!("{} {key}", address.port()), PRIVATE, Durability::Unsynced)?;
+    }
+    listener.set_nonblocking(true)?;
+    let access = PortAccess { url: format!("http://{address}"), key, hook: variables::install_hook(node)? };
+    Ok((tokio::net::TcpListener::from_std(listener)?, access))
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,168 @@
+//! Delivers the logging calls of one attempt in their order: at once, or from its spool when a controller answers again.
+
+use std::{
+    io,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use tidegate_scheduler::ids::Fence;
+use tokio::{sync::watch, time};
+
+use super::{
+    known_runs::KnownRuns,
+    locked,
+    relay::{ApiRelay, JsonAnswer},
+    spool::{self, LoggingCall, Spool},
+};
+use crate::folder::AttemptFolder;
+
+/// How long a run waits for a controller before its node answers.
+pub(super) const ANSWER_WAIT: Duration = Duration::from_secs(5);
+/// Nothing waits for a call from the spool, so a busy controller gets more time.
+const DELIVERY_WAIT: Duration = Duration::from_secs(30);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// Slows a run down while its spool is delivered. Otherwise the spool of a run that does nothing but log would never end.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
+/// How often a call is repeated that fails inside a controller.
+const FAULT_TRIES: usize = 40;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SpoolState {
+    Empty,
+    Delivering,
+    /// No controller has answered the last try.
+    Stalled,
+}
+
+pub(super) struct AttemptLog {
+    pub(super) fence: Fence,
+    pub(super) relay: ApiRelay,
+    pub(super) runs: Mutex<KnownRuns>,
+    spool: Mutex<Spool>,
+    /// Becomes `Empty`, and stops being so, only while the spool is locked.
+    state: watch::Sender<SpoolState>,
+    /// How many calls were refused when the run could not be told, and why the first was.
+    refused: Mutex<Option<(u64, String)>>,
+}
+
+impl AttemptLog {
+    /// Fails with `NotFound` if the attempt is not on this node.
+    pub(super) fn open(folder: AttemptFolder, relay: ApiRelay) -> io::Result<Arc<Self>> {
+        let assignment = folder.read_record()?.assignment;
+        let spool = Spool::open(spool::path(&folder));
+        let is_empty = spool.is_empty();
+        let log = Arc::new(Self {
+            fence: assignment.fence,
+            relay,
+            runs: Mutex::new(KnownRuns::new(&assignment, &folder)),
+            spool: Mutex::new(spool),
+            state: watch::Sender::new(if is_empty { SpoolState::Empty } else { SpoolState::Stalled }),
+            refused: Mutex::default(),
+        });
+        if !is_empty {
+            tokio::spawn(log.clone().deliver());
+        }
+        Ok(log)
+    }
+
+    /// Returns a controller's answer, or `None` if the call is on disk.
+    pub(super) async fn write(self: &Arc<Self>, call: &LoggingCall) -> io::Result<Option<JsonAnswer>> {
+        if locked(&self.spool).is_empty()
+            && let Some(answer) = self.send(call, 0, ANSWER_WAIT).await
+        {
+            return Ok(Some(answer));
+        }
+        {
+            let mut spool = locked(&self.spool);
+            let was_empty = spool.is_empty();
+            spool.append(call)?;
+            if was_empty {
+                tracing::info!(fence = %self.fence, "no controller answers: keeping what a run logs on disk");
+                self.state.send_replace(SpoolState::Stalled);
+                tokio::spawn(self.clone().deliver());
+            }
+        }
+        let _slowed =
+            time::timeout(CATCH_UP_PAUSE, self.wait_for(|state| state != SpoolState::Delivering)).await;
+        Ok(None)
+    }
+
+    pub(super) async fn wait_for(&self, wanted: impl Fn(SpoolState) -> bool) -> SpoolState {
+        // The sender is a part of `self`, so waiting cannot fail.
+        self.state
+            .subscribe()
+            .wait_for(|state| wanted(*state))
+            .await
+            .map_or(SpoolState::Empty, |state| *state)
+    }
+
+    /// Waits until the spool is delivered. Returns a note on the calls that were refused.
+    pub(super) async fn finish(&self) -> Option<String> {
+        self.wait_for(|state| state == SpoolState::Empty).await;
+        let (count, first) = locked(&self.refused).take()?;
+        Some(format!(
+            "{count} of the run's calls to log metrics, parameters or tags had no effect; the first: {first}"
+        ))
+    }
+
+    pub(super) fn note_refusal(&self, reason: String) {
+        let mut refused = locked(&self.refused);
+        if refused.is_none() {
+            tracing::warn!(fence = %self.fence, reason, "something that a run has logged is lost");
+        }
+        refused.get_or_insert((0, reason)).0 += 1;
+    }
+
+    async fn send(&self, call: &LoggingCall, turn: usize, wait: Duration) -> Option<JsonAnswer> {
+        let sending = self.relay.call((self.fence, turn), &call.route, Some(&call.body));
+        let sent = time::timeout(wait, sending).await.ok()?;
+        sent.inspect_err(
+            |error| tracing::debug!(fence = %self.fence, %error, "a run's call is not delivered yet"),
+        )
+        .ok()
+    }
+
+    /// Sends the spool until it is empty.
+    async fn deliver(self: Arc<Self>) {
+        let (mut turn, mut faults, mut merges_from) = (0, 0, 0);
+        let mut is_superseded = false;
+        loop {
+            let (call, end, merges) = {
+                let mut spool = locked(&self.spool);
+                let merges = spool.delivered() >= merges_from;
+                let next = spool.next(merges).unwrap_or_else(|error| {
+                    self.note_refusal(format!("the node cannot read the calls that it has kept: {error}"));
+                    None
+                });
+                let Some((call, end)) = next.filter(|_| !is_superseded) else {
+                    spool.clear();
+                    self.state.send_replace(SpoolState::Empty);
+                    return;
+                };
+                (call, end, merges)
+            };
+            let answer = self.send(&call, turn, DELIVERY_WAIT).await;
+            faults += usize::from(answer.as_ref().is_some_and(|answer| answer.status >= 500));
+            let Some(answer) = answer.filter(|answer| answer.status < 500 || faults >= FAULT_TRIES) else {
+                self.state.send_replace(SpoolState::Stalled);
+                turn += 1;
+                time::sleep(RETRY_PAUSE).await;
+                continue;
+            };
+            self.state.send_replace(SpoolState::Delivering);
+            faults = 0;
+            is_superseded = answer.status == 401;
+            match answer.status {
+                200 => {}
+                // One bad point must not cost the others of its batch.
+                400 if merges => {
+                    merges_from = end;
+                    continue;
+                }
+                _ => self.note_refusal(answer.message()),
+            }
+            locked(&self.spool).advance(end);
+        }
+    }
+}

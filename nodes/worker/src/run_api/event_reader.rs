@@ -1,0 +1,185 @@
+//! Logs the scalars of an attempt's TensorBoard event files as metrics of its run, while the files grow.
+//!
+//! How far they were read is only in memory. The next agent reads them again, which adds no point.
+
+use std::{
+    collections::HashMap,
+    convert::Infallible,
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use serde_json::{Value, json};
+use tidegate_scheduler::ids::Fence;
+use tidegate_store::event_files::{EventFile, EventScalar, find_event_files};
+use tokio::{sync::Mutex, time};
+
+use super::{
+    RunApi, locked,
+    spool::{BATCH_POINTS, LoggingCall},
+};
+use crate::{folder::AttemptFolder, threads::spawn_blocking};
+
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+/// The search for new files takes at most one part in so many of the time, however many files a run has.
+const SEARCH_SHARE: u32 = 1000;
+const LONGEST_SEARCH_PAUSE: Duration = Duration::from_secs(60);
+/// Keras and others write the same tags into folders of these names.
+const SPLITS: [&str; 5] = ["train", "validation", "val", "eval", "test"];
+
+/// How far the event files of one attempt were logged.
+#[derive(Clone, Default)]
+pub(super) struct EventReader {
+    /// Each with the reason why it cannot be read on.
+    files: Vec<(EventFile, Option<String>)>,
+    /// The folder in which each metric was first seen.
+    folders: HashMap<String, PathBuf>,
+    next_search: Option<Instant>,
+}
+
+impl RunApi {
+    /// Reads the event files of a running attempt. Safe to cancel.
+    pub(crate) async fn follow_event_files(&self, fence: Fence) -> Infallible {
+        let reader = self.reader(fence);
+        loop {
+            time::sleep(READ_INTERVAL).await;
+            if let Err(error) = self.log_events(fence, &mut *reader.lock().await).await {
+                tracing::debug!(%error, "cannot log the event files of an attempt now");
+            }
+        }
+    }
+
+    /// Reads the rest of the event files. Returns notes on what is left out.
+    pub(super) async fn finish_event_files(&self, fence: Fence) -> Vec<String> {
+        let reader = self.reader(fence);
+        let mut reader = reader.lock().await;
+        reader.next_search = None;
+        let failed = self.log_events(fence, &mut reader).await.err();
+        let failed =
+            failed.map(|error| format!("the metrics of TensorBoard's event files are incomplete: {error}"));
+        failed
+            .into_iter()
+            .chain(reader.files.iter().filter_map(|(_, problem)| problem.clone()).take(5))
+            .collect()
+    }
+
+    fn reader(&self, fence: Fence) -> Arc<Mutex<EventReader>> {
+        locked(&self.readers).entry(fence).or_default().clone()
+    }
+
+    async fn log_events(&self, fence: Fence, reader: &mut EventReader) -> io::Result<()> {
+        while self.relay.is_understood() && (!reader.files.is_empty() || reader.is_search_due()) {
+            // The reader moves on only once the points are logged.
+            let (mut next, folder) = (reader.clone(), self.node.attempt(fence));
+            let (read, next) = spawn_blocking(move || (next.read(&folder), next)).await?;
+            let Some(scalars) = read? else {
+                *reader = next;
+                break;
+            };
+            let log = self.log(fence)?;
+            let (run, points) = {
+                let runs = locked(&log.runs);
+                let prefix =
+                    if runs.instance == 0 { String::new() } else { format!("instance{}/", runs.instance) };
+                // A script that logs a metric in both ways would have each point twice.
+                let new = scalars.iter().filter(|scalar| !runs.has_metric(&scalar.tag));
+                (runs.own.clone(), new.map(|scalar| point(&prefix, scalar)).collect::<Vec<_>>())
+            };
+            for batch in points.chunks(BATCH_POINTS) {
+                if let Some(refusal) = log
+                    .write(&LoggingCall::of_metrics(&run, batch))
+                    .await?
+                    .filter(|answer| answer.status != 200)
+                {
+                    log.note_refusal(refusal.message());
+                }
+            }
+            *reader = next;
+        }
+        Ok(())
+    }
+}
+
+impl EventReader {
+    fn is_search_due(&self) -> bool {
+        self.next_search.is_none_or(|due| due <= Instant::now())
+    }
+
+    /// The next scalars, with the keys of their metrics as tags; `None` if no file has grown. Blocks.
+    fn read(&mut self, folder: &AttemptFolder) -> io::Result<Option<Vec<EventScalar>>> {
+        // The record is written just before the command starts. An attempt without one has never run.
+        let Ok(started) = folder.assignment().metadata().and_then(|record| record.modified()) else {
+            return Ok(None);
+        };
+        let _acting = folder.act_as_owner()?;
+        if self.is_search_due() {
+            let begun = Instant::now();
+            for path in
+                find_event_files(vec![folder.work(), folder.files().join("named"), folder.checkpoint()])
+            {
+                // Older files came with the code, or with the checkpoint of an earlier attempt.
+                let is_new =
+                    || path.metadata().and_then(|file| file.modified()).is_ok_and(|time| time >= started);
+                if self.files.iter().all(|(known, _)| known.path != path) && is_new() {
+                    self.files.push((EventFile { path, offset: 0 }, None));
+                }
+            }
+            self.next_search = Some(begun + (begun.elapsed() * SEARCH_SHARE).min(LONGEST_SEARCH_PAUSE));
+        }
+        let mut scalars: Option<Vec<EventScalar>> = None;
+        for (file, problem) in &mut self.files {
+            let read = file.read_on();
+            let path = file
+                .path
+                .strip_prefix(folder.work())
+                .or(file.path.strip_prefix(folder.files()))
+                .unwrap_or(&file.path);
+            *problem = read.as_ref().err().map(|error| {
+                format!(
+                    "the metrics of {} were read only up to byte {}: {error}",
+                    path.display(),
+                    file.offset
+                )
+            });
+            for (_, record) in read.unwrap_or_default() {
+                let named = record.scalars.into_iter().map(|scalar| {
+                    let tag = metric_key(&mut self.folders, path.parent().unwrap_or(path), &scalar.tag);
+                    EventScalar { tag, ..scalar }
+                });
+                scalars.get_or_insert_default().extend(named);
+            }
+            if scalars.as_ref().is_some_and(|scalars| scalars.len() >= 50 * BATCH_POINTS) {
+                break;
+            }
+        }
+        Ok(scalars)
+    }
+}
+
+/// The tag, after its folder if that is needed to tell two charts apart, and in the letters that MLflow allows.
+fn metric_key(folders: &mut HashMap<String, PathBuf>, folder: &Path, tag: &str) -> String {
+    let split = SPLITS.into_iter().find(|split| folder.ends_with(split) && !tag.starts_with(split));
+    let mut key = split.map_or_else(|| tag.to_owned(), |split| format!("{split}/{tag}"));
+    if *folders.entry(key.clone()).or_insert_with(|| folder.to_owned()) != folder {
+        key = format!("{}/{tag}", folder.display());
+    }
+    let is_allowed = |letter: char| letter.is_alphanumeric() || "_-. :/".contains(letter);
+    let key: String =
+        key.chars().map(|letter| if is_allowed(letter) { letter } else { '_' }).take(230).collect();
+    let key = key
+        .split('/')
+        .map(|part| part.trim_start_matches('.'))
+        .filter(|part| !part.is_empty())
+        .collect::<Vec<_>>()
+        .join("/");
+    if key.is_empty() { "_".to_owned() } else { key }
+}
+
+fn point(prefix: &str, EventScalar { tag, step, time_ms, value }: &EventScalar) -> Value {
+    // JSON has no such numbers.
+    let value =
+        if value.is_finite() { json!(value) } else { json!(value.to_string().replace("inf", "Infinity")) };
+    json!({"key": format!("{prefix}{tag}"), "value": value, "timestamp": time_ms.max(&0), "step": step})
+}

@@ -1,0 +1,165 @@
+//! The MLflow runs of one attempt, as far as its node knows them.
+//!
+//! The node chooses their ids, so that `start_run` and `end_run` work while no controller answers, and a repeated call creates
+//! no second run. The first run that a command starts is the job's own.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    fs::File,
+    path::PathBuf,
+};
+
+use serde_json::{Value, json};
+use tidegate_scheduler::message::Assignment;
+use tidegate_store::{Digest, tracking::job_run_id};
+
+use super::spool::LoggingCall;
+use crate::folder::AttemptFolder;
+
+const KINDS: [&str; 3] = ["metrics", "params", "tags"];
+
+/// The id of the MLflow run of an attempt's job. The members of a gang are one run.
+pub(super) fn own_run_id(assignment: &Assignment) -> String {
+    job_run_id(assignment.slot.run, if assignment.gang.is_some() { 0 } else { assignment.slot.element })
+}
+
+pub(super) struct KnownRuns {
+    pub(super) own: String,
+    /// The number of its instance in a gang; 0 outside of one.
+    pub(super) instance: u32,
+    /// The ids of the attempt's other runs begin with this, so the next agent recognises them.
+    prefix: String,
+    /// Exists once the job's own run was started.
+    started: PathBuf,
+    runs: HashMap<String, KnownRun>,
+    logged_metrics: HashSet<String>,
+}
+
+#[derive(Default)]
+struct KnownRun {
+    /// A controller's last answer, without its data.
+    run: Value,
+    /// The latest of each key, in the order of `KINDS`.
+    data: [BTreeMap<String, Value>; 3],
+}
+
+impl KnownRuns {
+    pub(super) fn new(assignment: &Assignment, folder: &AttemptFolder) -> Self {
+        let own = own_run_id(assignment);
+        let prefix = Digest::of(format!("{own} {}", assignment.fence.0).as_bytes()).hex()[..16].to_owned();
+        let instance = if assignment.gang.is_some() { assignment.slot.element } else { 0 };
+        Self {
+            own,
+            instance,
+            prefix,
+            started: folder.root().join("run-started"),
+            runs: HashMap::new(),
+            logged_metrics: HashSet::new(),
+        }
+    }
+
+    pub(super) fn has(&self, id: &str) -> bool {
+        id == self.own || id.starts_with(&self.prefix)
+    }
+
+    /// Whether the command has logged this metric to the job's run by the API.
+    pub(super) fn has_metric(&self, key: &str) -> bool {
+        self.logged_metrics.contains(key)
+    }
+
+    /// Names the run of a call that creates one, or that names none. The body must be an object.
+    pub(super) fn complete(&self, call: &mut LoggingCall) {
+        let start_own = || File::create_new(&self.started).is_ok();
+        if call.route == "create" {
+            let is_nested = call.items("tags").iter().any(|tag| tag["key"] == "mlflow.parentRunId");
+            let is_own = !is_nested && self.instance == 0 && start_own();
+            let id = if is_own {
+                self.own.clone()
+            } else {
+                format!("{}{:016x}", self.prefix, rand::random::<u64>())
+            };
+            call.body["run_id"] = id.into();
+        } else if call.run().is_empty() {
+            call.body["run_id"] = self.own.as_str().into();
+        } else if call.route == "update" && call.run() == self.own {
+            start_own();
+        }
+    }
+
+    /// Notes a call that a controller or the spool has taken.
+    pub(super) fn note(&mut self, call: &LoggingCall) {
+        if !self.has(call.run()) {
+            return;
+        }
+        if call.run() == self.own {
+            self.logged_metrics.extend(
+                call.items("metrics").iter().filter_map(|point| Some(point["key"].as_str()?.to_owned())),
+            );
+        }
+        let KnownRun { run, data } = self.runs.entry(call.run().to_owned()).or_default();
+        for (kind, known) in KINDS.into_iter().zip(&mut *data) {
+            known.extend(call.items(kind).iter().filter_map(keyed));
+        }
+        match call.route.as_str() {
+            "create" | "update" => {
+                for field in ["experiment_id", "run_name", "user_id", "status", "start_time", "end_time"] {
+                    if let Some(value) = call.body.get(field) {
+                        run["info"][field] = value.clone();
+                    }
+                }
+            }
+            "delete-tag" => drop(data[2].remove(call.body["key"].as_str().unwrap_or_default())),
+            _ => {}
+        }
+    }
+
+    /// Notes a run as a controller has described it.
+    pub(super) fn learn(&mut self, run: &Value) {
+        let Some(id) = run["info"]["run_id"].as_str().filter(|id| self.has(id)) else { return };
+        let items = |kind| run["data"][kind].as_array().into_iter().flatten().filter_map(keyed).collect();
+        let rest =
+            ["info", "inputs", "outputs"].into_iter().filter_map(|part| Some((part, run.get(part)?.clone())));
+        self.runs.insert(id.to_owned(), KnownRun { run: rest.collect(), data: KINDS.map(items) });
+    }
+
+    /// The run as MLflow's API describes it.
+    pub(super) fn view(&self, id: &str) -> Value {
+        let known = self.runs.get(id);
+        let mut run = known.map(|known| known.run.clone()).unwrap_or_default();
+        let uri = format!("mlflow-artifacts:/runs/{id}/artifacts");
+        let usual = [
+            ("run_id", id),
+            ("run_uuid", id),
+            ("artifact_uri", &uri),
+            ("status", "RUNNING"),
+            ("lifecycle_stage", "active"),
+        ];
+        for (field, value) in usual.into_iter().chain([("experiment_id", "0")]) {
+            if run["info"][field].is_null() {
+                run["info"][field] = value.into();
+            }
+        }
+        for (kind, items) in KINDS.into_iter().zip(known.iter().flat_map(|known| &known.data)) {
+            run["data"][kind] = items.values().cloned().collect();
+        }
+        run
+    }
+
+    /// The answer to a call that is on disk.
+    pub(super) fn answer(&self, call: &LoggingCall) -> Value {
+        match call.route.as_str() {
+            "create" => json!({"run": self.view(call.run())}),
+            "update" => json!({"run_info": self.view(call.run())["info"]}),
+            _ => json!({}),
+        }
+    }
+}
+
+/// A metric, parameter or tag under its key, without the fields that belong to the call.
+fn keyed(item: &Value) -> Option<(String, Value)> {
+    let fields = ["key", "value", "timestamp", "step"].into_iter();
+    Some((
+        item["key"].as_str()?.to_owned(),
+        fields.filter_map(|name| Some((name, item.get(name)?.clone()))).collect(),
+    ))
+}

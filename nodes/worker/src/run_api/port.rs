@@ -1,0 +1,224 @@
+//! The HTTP server on the agent's loopback port.
+
+use std::{convert::Infallible, io, sync::Arc, time::Duration};
+
+use actix_http::{
+    HttpService, KeepAlive, Method, Payload, Request, Response, StatusCode,
+    body::{BodyStream, BoxBody, SizedStream},
+    header,
+};
+use actix_service::{Service, ServiceFactory, fn_service};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use serde_json::{Value, json};
+use tidegate_wire::{bulk::BlobData, peer::HttpRequest};
+use tokio::{
+    net::TcpListener,
+    time::{self, Instant},
+};
+
+use super::{
+    RunApi,
+    attempt_log::{ANSWER_WAIT, AttemptLog, RETRY_PAUSE, SpoolState},
+    exact_json, locked,
+    relay::{JsonAnswer, RUN_ROUTES, RelayedAnswer, Unanswered},
+    spool::LoggingCall,
+};
+
+/// How long a request waits for a controller: a little less than MLflow's clients do. They try at least six times.
+const HOLD: Duration = Duration::from_secs(110);
+/// A body up to this size is kept in memory, so that it can be sent again. Larger ones stream.
+const REPEATED_BYTES: usize = 1 << 20;
+const LOGGING_BYTES: usize = 8 << 20;
+
+pub(super) async fn serve(listener: TcpListener, api: Arc<RunApi>) {
+    let handler = fn_service(move |request| {
+        let api = api.clone();
+        async move { Ok::<_, Infallible>(answer(&api, request).await.unwrap_or_else(respond)) }
+    });
+    let factory = HttpService::build()
+        .keep_alive(KeepAlive::Timeout(Duration::from_secs(75)))
+        // A run can be frozen in the middle of a request.
+        .client_request_timeout(HOLD)
+        .h1_allow_half_closed(false)
+        .h1(handler)
+        .tcp();
+    let Ok(service) = factory.new_service(()).await else {
+        return tracing::error!("cannot serve the port for runs");
+    };
+    loop {
+        match listener.accept().await.and_then(|(stream, _)| stream.set_nodelay(true).map(|()| stream)) {
+            // A connection that fails concerns its client alone.
+            Ok(stream) => drop(actix::spawn(service.call(stream))),
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection of a run");
+                time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+}
+
+async fn answer(api: &RunApi, mut request: Request) -> Result<Response<BoxBody>, JsonAnswer> {
+    let refused = |why| JsonAnswer::error(401, "UNAUTHENTICATED", why);
+    let given = request.head().headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+    let fence = given.and_then(|given| api.authenticate(given.strip_prefix("Bearer ")?));
+    let fence = fence.ok_or_else(|| {
+        refused(
+            "this port needs the token of a run on this node: `Authorization: Bearer $TIDEGATE_RUN_TOKEN`",
+        )
+    })?;
+    let log = api.log(fence).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => refused("the token is that of an attempt that has ended"),
+        _ => later(format_args!("the node cannot read the attempt's record: {error}")),
+    })?;
+    let body = request.take_payload();
+    let route = request.path().strip_prefix(RUN_ROUTES).unwrap_or_default();
+    if request.method() == Method::POST && LoggingCall::ROUTES.contains(&route) {
+        return Ok(respond(write(&log, route, body).await?));
+    }
+    let mut query = request.uri().query().unwrap_or_default().split('&');
+    if let Some(id) = query.find_map(|pair| pair.strip_prefix("run_id="))
+        && route == "get"
+        && id.bytes().all(|byte| byte.is_ascii_hexdigit())
+        && locked(&log.runs).has(id)
+    {
+        return Ok(respond(get_run(&log, id).await));
+    }
+    pass_on(&log, &request, body).await.map(stream)
+}
+
+async fn write(log: &Arc<AttemptLog>, route: &str, body: Payload) -> Result<JsonAnswer, JsonAnswer> {
+    let body = exact_json::read(&read(body, LOGGING_BYTES).await?).and_then(serde_json::from_value);
+    let body = body.map_err(|error| invalid(format_args!("the body is no JSON object: {error}")))?;
+    let mut call = LoggingCall { route: route.to_owned(), body: Value::Object(body) };
+    locked(&log.runs).complete(&mut call);
+    let answer = log.write(&call).await;
+    let answer = answer.map_err(|error| {
+        later(format_args!("no controller answers, and the node cannot keep more: {error}"))
+    })?;
+    let mut runs = locked(&log.runs);
+    if answer.as_ref().is_none_or(|answer| answer.status == 200) {
+        runs.note(&call);
+    }
+    Ok(match answer {
+        Some(answer) => {
+            runs.learn(&answer.body["run"]);
+            answer
+        }
+        None => JsonAnswer { status: 200, body: runs.answer(&call) },
+    })
+}
+
+/// MLflow's clients ask for a run when they log to it or end it, so this must not wait for a controller either.
+async fn get_run(log: &AttemptLog, id: &str) -> JsonAnswer {
+    let ask = async {
+        if log.wait_for(|state| state != SpoolState::Delivering).await == SpoolState::Stalled {
+            return None;
+        }
+        log.relay.call((log.fence, 0), &format!("get?run_id={id}"), None).await.ok()
+    };
+    match time::timeout(ANSWER_WAIT, ask).await {
+        Ok(Some(answer)) => {
+            locked(&log.runs).learn(&answer.body["run"]);
+            answer
+        }
+        Ok(None) | Err(_) => JsonAnswer { status: 200, body: json!({"run": locked(&log.runs).view(id)}) },
+    }
+}
+
+async fn pass_on(log: &AttemptLog, request: &Request, body: Payload) -> Result<RelayedAnswer, JsonAnswer> {
+    let given = &request.head().headers;
+    let passed = given.iter().filter(|(name, _)| ![header::AUTHORIZATION, header::EXPECT].contains(name));
+    let mut headers: Vec<_> =
+        passed.map(|(name, value)| (name.to_string(), BlobData(value.as_bytes().to_vec()))).collect();
+    // With it, a change is made once however often it is sent.
+    if request.method() != Method::GET && !given.contains_key("idempotency-key") {
+        headers.push((
+            "idempotency-key".to_owned(),
+            BlobData(format!("{:032x}", rand::random::<u128>()).into()),
+        ));
+    }
+    let path_and_query = request.uri().path_and_query().map(ToString::to_string).unwrap_or_default();
+    let head = HttpRequest { method: request.method().to_string(), path_and_query, headers };
+    let length =
+        given.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+    if length.unwrap_or(0) <= REPEATED_BYTES && !given.contains_key(header::TRANSFER_ENCODING) {
+        let body = read(body, REPEATED_BYTES).await?;
+        return hold(log, async |turn| log.relay.send_bytes((log.fence, turn), &head, body.clone()).await)
+            .await;
+    }
+    // The body can be read only once, so it waits for a controller that has just answered.
+    let probe = format!("get?run_id={}", locked(&log.runs).own);
+    let turn =
+        hold(log, async |turn| log.relay.call((log.fence, turn), &probe, None).await.map(|_| turn)).await?;
+    let sent = log.relay.send((log.fence, turn), &head, body).await;
+    sent.map_err(|error| {
+        JsonAnswer::error(503, "TEMPORARILY_UNAVAILABLE", format_args!("{error}; send it again"))
+    })
+}
+
+/// Tries until a controller answers, after all that the attempt has logged before.
+async fn hold<T>(
+    log: &AttemptLog,
+    send: impl AsyncFn(usize) -> Result<T, Unanswered>,
+) -> Result<T, JsonAnswer> {
+    let deadline = Instant::now() + HOLD;
+    let delivered = time::timeout_at(deadline, log.wait_for(|state| state == SpoolState::Empty)).await;
+    delivered.map_err(|_| later("no controller answers"))?;
+    let mut turn = 0;
+    loop {
+        match send(turn).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) if Instant::now() >= deadline => return Err(later(error)),
+            Err(_) => time::sleep(RETRY_PAUSE).await,
+        }
+        turn += 1;
+    }
+}
+
+async fn read(mut body: Payload, limit: usize) -> Result<Bytes, JsonAnswer> {
+    let mut bytes = Vec::new();
+    while let Some(piece) = body.next().await {
+        bytes.extend(piece.map_err(|error| invalid(format_args!("the body cannot be read: {error}")))?);
+        if bytes.len() > limit {
+            return Err(invalid(format_args!("the body has more than {limit} bytes; log less in one call")));
+        }
+    }
+    Ok(bytes.into())
+}
+
+fn invalid(message: impl std::fmt::Display) -> JsonAnswer {
+    JsonAnswer::error(400, "INVALID_PARAMETER_VALUE", message)
+}
+
+/// All of MLflow's clients repeat a request after this status.
+fn later(message: impl std::fmt::Display) -> JsonAnswer {
+    JsonAnswer::error(429, "RESOURCE_EXHAUSTED", message)
+}
+
+fn status(code: u16) -> StatusCode {
+    StatusCode::from_u16(code).unwrap_or(StatusCode::BAD_GATEWAY)
+}
+
+fn respond(answer: JsonAnswer) -> Response<BoxBody> {
+    let mut response = Response::build(status(answer.status));
+    response
+        .insert_header((header::CONTENT_TYPE, "application/json"))
+        .body(answer.body.to_string())
+        .map_into_boxed_body()
+}
+
+fn stream(answer: RelayedAnswer) -> Response<BoxBody> {
+    let (mut response, mut length) = (Response::build(status(answer.head.status)), None);
+    for (name, BlobData(value)) in &answer.head.headers {
+        if name == header::CONTENT_LENGTH.as_str() {
+            length = str::from_utf8(value).ok().and_then(|length| length.parse().ok());
+        } else {
+            response.append_header((name.as_str(), value.as_slice()));
+        }
+    }
+    match length {
+        Some(length) => response.body(SizedStream::new(length, answer.body())).map_into_boxed_body(),
+        None => response.body(BodyStream::new(answer.body())).map_into_boxed_body(),
+    }
+}

@@ -1,0 +1,166 @@
+//! Sends one HTTP request of an attempt to a controller, on a bulk stream of any live link.
+
+use std::{convert::Infallible, fmt::Display, io, pin::pin};
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use serde_json::Value;
+use tidegate_scheduler::ids::Fence;
+use tidegate_transport::{
+    bulk::{BulkRecv, BulkSend, BulkStream},
+    error::BulkError,
+    link::Link,
+};
+use tidegate_wire::{
+    bulk::{API_PROTOCOL, BlobData, BulkRequest, MAX_DATA},
+    peer::{HttpPart, HttpRequest, HttpResponse, PeerReply},
+};
+use tokio::sync::watch;
+
+/// The open links, the leader's first.
+#[derive(Clone)]
+pub(super) struct ApiRelay(pub(super) watch::Receiver<Vec<Link>>);
+
+/// Why a request must be sent again later.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unanswered {
+    #[error("no controller is connected")]
+    NoLink,
+    #[error("the controller is starting")]
+    Starting,
+    #[error(transparent)]
+    Broken(#[from] BulkError),
+    #[error("the answer is incomplete: {0}")]
+    Incomplete(#[from] io::Error),
+    #[error("the controller says: {0}")]
+    Later(String),
+}
+
+/// A controller's response, whose body is still to be read.
+pub(super) struct RelayedAnswer {
+    pub(super) head: HttpResponse,
+    recv: BulkRecv,
+}
+
+/// A whole response with a body of JSON.
+pub(super) struct JsonAnswer {
+    pub(super) status: u16,
+    pub(super) body: Value,
+}
+
+impl ApiRelay {
+    /// Whether all controllers know such requests. One of an earlier release does not.
+    pub(super) fn is_understood(&self) -> bool {
+        self.0.borrow().iter().all(|link| link.protocol() >= API_PROTOCOL)
+    }
+
+    /// Sends a request once. Each `turn` takes another link, and turn 0 that of the leader.
+    pub(super) async fn send<E: Display>(
+        &self,
+        (fence, turn): (Fence, usize),
+        head: &HttpRequest,
+        body: impl Stream<Item = Result<Bytes, E>>,
+    ) -> Result<RelayedAnswer, Unanswered> {
+        let is_live = |link: &&Link| link.close_reason().is_none() && link.protocol() >= API_PROTOCOL;
+        let live: Vec<Link> = self.0.borrow().iter().filter(is_live).cloned().collect();
+        let link = live.get(turn % live.len().max(1)).ok_or(Unanswered::NoLink)?;
+        let request = BulkRequest::Api { fence: fence.0, head: head.clone() };
+        let BulkStream { send, mut recv } = link.open_bulk(&request).await?;
+        let reply = {
+            let mut reply = pin!(recv.message::<PeerReply>());
+            tokio::select! {
+                reply = &mut reply => reply,
+                // A controller that refuses a request does not read its body. The reply tells more than that failure.
+                _sent = send_body(send, body) => reply.await,
+            }
+        };
+        let PeerReply::Head(head) = reply? else { return Err(Unanswered::Starting) };
+        let answer = RelayedAnswer { head, recv };
+        if matches!(answer.head.status, 429 | 503) {
+            return Err(Unanswered::Later(answer.json().await?.message()));
+        }
+        Ok(answer)
+    }
+
+    pub(super) async fn send_bytes(
+        &self,
+        attempt: (Fence, usize),
+        head: &HttpRequest,
+        body: Bytes,
+    ) -> Result<RelayedAnswer, Unanswered> {
+        self.send(attempt, head, stream::iter([Ok::<_, Infallible>(body)])).await
+    }
+
+    /// Calls a route below `runs/` of MLflow's API: by POST if there is a body.
+    pub(super) async fn call(
+        &self,
+        attempt: (Fence, usize),
+        route: &str,
+        body: Option<&Value>,
+    ) -> Result<JsonAnswer, Unanswered> {
+        let method = if body.is_some() { "POST" } else { "GET" }.to_owned();
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let headers =
+            [("content-type", "application/json".to_owned()), ("content-length", body.len().to_string())];
+        let headers = headers.map(|(name, value)| (name.to_owned(), BlobData(value.into_bytes()))).into();
+        let head = HttpRequest { method, path_and_query: format!("{RUN_ROUTES}{route}"), headers };
+        self.send_bytes(attempt, &head, body.into()).await?.json().await
+    }
+}
+
+/// Where MLflow has the routes by which runs log.
+pub(super) const RUN_ROUTES: &str = "/api/2.0/mlflow/runs/";
+
+async fn send_body<E: Display>(
+    mut send: BulkSend,
+    body: impl Stream<Item = Result<Bytes, E>>,
+) -> Result<(), BulkError> {
+    let (mut body, mut last) = (pin!(body.map_err(|error| error.to_string())), HttpPart::End);
+    while let Some(bytes) = body.next().await {
+        match bytes {
+            Ok(bytes) => {
+                for piece in bytes.chunks(MAX_DATA) {
+                    send.message(&HttpPart::Data(BlobData(piece.to_vec()))).await?;
+                }
+            }
+            Err(reason) => {
+                last = HttpPart::Broken { reason };
+                break;
+            }
+        }
+    }
+    send.message(&last).await?;
+    send.finish()
+}
+
+impl RelayedAnswer {
+    /// The body, which ends with an error unless it is complete.
+    pub(super) fn body(self) -> impl Stream<Item = io::Result<Bytes>> {
+        stream::try_unfold(self.recv, |mut recv| async move {
+            match recv.message().await.map_err(io::Error::other)? {
+                HttpPart::Data(BlobData(bytes)) => Ok(Some((Bytes::from(bytes), recv))),
+                HttpPart::End => Ok(None),
+                HttpPart::Broken { reason } => Err(io::Error::other(reason)),
+            }
+        })
+    }
+
+    async fn json(self) -> Result<JsonAnswer, Unanswered> {
+        let status = self.head.status;
+        let bytes: Vec<u8> = self.body().map_ok(Vec::from).try_concat().await?;
+        Ok(JsonAnswer { status, body: super::exact_json::read(&bytes).map_err(io::Error::from)? })
+    }
+}
+
+impl JsonAnswer {
+    /// An error in MLflow's form.
+    pub(super) fn error(status: u16, code: &str, message: impl Display) -> Self {
+        Self { status, body: serde_json::json!({"error_code": code, "message": message.to_string()}) }
+    }
+
+    /// The text of an error, in MLflow's form or as a problem document.
+    pub(super) fn message(&self) -> String {
+        let text = self.body["message"].as_str().or(self.body["detail"].as_str());
+        text.map_or_else(|| format!("status {}", self.status), |text| text.chars().take(400).collect())
+    }
+}

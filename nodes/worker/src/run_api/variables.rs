@@ -1,0 +1,127 @@
+//! The variables by which a command finds its agent's port, and MLflow its tracking server. `sitecustomize.py` says why
+//! `MLFLOW_RUN_ID` needs a hook in Python.
+
+use std::{
+    fs::{self, Permissions},
+    io,
+    os::unix::fs::PermissionsExt,
+    path::{Component, Path, PathBuf},
+};
+
+use tidegate_os::{
+    atomic_file::{self, Durability, SHARED},
+    env_vars::{
+        HTTP_PROXY, MLFLOW_RUN_ID, MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_URI, MLFLOW_TRACKING_USERNAME,
+        NO_PROXY, PYTHONPATH, TIDEGATE_MLFLOW_RUN_ID, TIDEGATE_RUN_API, TIDEGATE_RUN_TOKEN,
+    },
+};
+use tidegate_scheduler::message::Assignment;
+
+use super::{RunApi, known_runs::own_run_id};
+use crate::folder::WorkerFolder;
+
+/// The largest script that is searched for variables.
+const SCRIPT_BYTES: u64 = 1 << 20;
+
+/// Returns the folder of the hook, which all users can read.
+pub(super) fn install_hook(node: &WorkerFolder) -> io::Result<PathBuf> {
+    let folder = node.programs().join("site");
+    fs::create_dir_all(&folder)?;
+    fs::set_permissions(&folder, Permissions::from_mode(0o755))?;
+    let hook = include_str!("sitecustomize.py");
+    atomic_file::write(&folder.join("sitecustomize.py"), hook, SHARED, Durability::Unsynced)?;
+    Ok(folder)
+}
+
+impl RunApi {
+    /// Adds to the variables of a command that starts in the folder `work`.
+    pub(crate) fn add_variables(
+        &self,
+        all: &mut Vec<(String, String)>,
+        assignment: &Assignment,
+        command: &str,
+        work: &Path,
+    ) {
+        let Some(access) = self.access.as_ref().filter(|_| self.relay.is_understood()) else { return };
+        let token = access.token(assignment.fence);
+        set(all, TIDEGATE_RUN_API, &access.url);
+        set(all, TIDEGATE_RUN_TOKEN, &token);
+        let own_server = [MLFLOW_TRACKING_URI, MLFLOW_TRACKING_TOKEN, MLFLOW_TRACKING_USERNAME];
+        if own_server.iter().any(|name| get(all, name).is_some()) || replaces(command, MLFLOW_TRACKING_URI) {
+            return;
+        }
+        set(all, MLFLOW_TRACKING_URI, &access.url);
+        set(all, MLFLOW_TRACKING_TOKEN, &token);
+        bypass_proxy(all);
+        if get(all, MLFLOW_RUN_ID).is_some() || !wants_run_id(command, work) {
+            return;
+        }
+        let (id, hook) = (own_run_id(assignment), access.hook.display());
+        set(all, MLFLOW_RUN_ID, &id);
+        set(all, TIDEGATE_MLFLOW_RUN_ID, &id);
+        let path = get(all, PYTHONPATH).filter(|path| !path.is_empty());
+        let path = path.map_or_else(|| format!("{hook}/."), |path| format!("{hook}:{path}"));
+        set(all, PYTHONPATH, &path);
+    }
+}
+
+fn get<'a>(all: &'a [(String, String)], name: &str) -> Option<&'a str> {
+    all.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+}
+
+fn set(all: &mut Vec<(String, String)>, name: &str, value: &str) {
+    all.retain(|(known, _)| known != name);
+    all.push((name.to_owned(), value.to_owned()));
+}
+
+/// MLflow's clients would send requests for 127.0.0.1 to a proxy too.
+fn bypass_proxy(all: &mut Vec<(String, String)>) {
+    if all
+        .iter()
+        .any(|(name, _)| name.eq_ignore_ascii_case(HTTP_PROXY) || name.eq_ignore_ascii_case("all_proxy"))
+    {
+        // Python prefers the name in lower case.
+        let lower = NO_PROXY.to_ascii_lowercase();
+        let name = if get(all, &lower).is_some() { &lower } else { NO_PROXY };
+        let hosts = get(all, name).unwrap_or_default();
+        if hosts != "*" && !hosts.split(',').any(|host| host == "127.0.0.1") {
+            let hosts = format!("{hosts},127.0.0.1");
+            set(all, name, hosts.trim_start_matches(','));
+        }
+    }
+}
+
+/// Without its hook the variable breaks some scripts. So a command that turns the hook off gets it only if it asks for it.
+fn wants_run_id(command: &str, work: &Path) -> bool {
+    let texts = |ending: &'static str| {
+        let words = command.split(|letter: char| letter.is_whitespace() || "'\";&|()".contains(letter));
+        let files = words.map(|word| if word == "make" { "Makefile" } else { word });
+        let files = files.filter(move |word| word.ends_with(ending));
+        files.filter_map(|file| script(work, Path::new(file)))
+    };
+    let shell = || [command.to_owned()].into_iter().chain(texts(".sh")).chain(texts("Makefile"));
+    let turns_off = |text: String| {
+        replaces(&text, PYTHONPATH)
+            || ["python -I", "python3 -I", "python -E", "python3 -E"].iter().any(|flag| text.contains(flag))
+    };
+    !shell().any(turns_off) || shell().chain(texts(".py")).any(|text| text.contains(MLFLOW_RUN_ID))
+}
+
+/// The text of a file of the run's code. The agent may be root, so it follows no link out of there.
+fn script(work: &Path, file: &Path) -> Option<String> {
+    let mut path = work.to_owned();
+    for part in file.components().filter(|part| *part != Component::CurDir) {
+        path.push(Some(part).filter(|part| matches!(part, Component::Normal(_)))?);
+        path.symlink_metadata()
+            .ok()
+            .filter(|found| found.is_dir() || found.is_file() && found.len() <= SCRIPT_BYTES)?;
+    }
+    fs::read_to_string(path).ok()
+}
+
+/// Whether shell code gives a variable a value without its former one.
+fn replaces(text: &str, name: &str) -> bool {
+    text.split(&format!("{name}="))
+        .skip(1)
+        .any(|rest| !rest.split(char::is_whitespace).next().unwrap_or_default().contains(name))
+}
