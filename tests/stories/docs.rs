@@ -191,6 +191,7 @@ pages! {
     functions: "docs/functions.md",
     into_a_run: "docs/into-a-run.md",
     job_files: "docs/job-files.md",
+    logging_from_a_run: "docs/logging-from-a-run.md",
     operations: "docs/operations.md",
     pools_and_quota: "docs/pools-and-quota.md",
     python: "docs/python.md",
