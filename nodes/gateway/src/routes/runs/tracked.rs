@@ -146,7 +146,7 @@ fn in_own_terms(problem: ApiError, name: &str) -> ApiError {
 
 fn view(run: TrackedItem, values: &ItemValues, owner_of_job: Option<String>) -> TrackedRun {
     let time = |millis: i64| Timestamp::of(WallMicros(u64::try_from(millis).ok()?.saturating_mul(1000)));
-    let metrics = values.metrics.iter().map(|(key, all)| {
+    let summaries = values.metrics.iter().map(|(key, all)| {
         let [last, min, max] = [all.last.value, all.min, all.max].map(Measured);
         (key.clone(), MetricSummary { last, min, max, step: all.last.step, count: all.count })
     });
@@ -163,7 +163,7 @@ fn view(run: TrackedItem, values: &ItemValues, owner_of_job: Option<String>) -> 
         ended: run.ended.and_then(time),
         params: values.texts(ValueKind::Param).iter().cloned().collect(),
         tags: values.texts(ValueKind::Tag).iter().cloned().collect(),
-        metrics: metrics.collect(),
+        metrics: summaries.collect(),
     }
 }
 
