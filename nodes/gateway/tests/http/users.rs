@@ -156,6 +156,9 @@ fn a_run_belongs_to_the_user_of_the_token_and_changes_are_audited() {
     let run = json!({"name": "mine", "job": job()});
     assert_eq!(send(&server, &ann, "POST", "/runs", &run).0, 201);
     assert_eq!(server.post("/runs", &json!({"name": "other", "job": job()})).status, 201);
+    assert!(!send(&server, &ann, "POST", "/runs", &run).1.contains("belongs to"));
+    let by_another = server.post("/runs", &run);
+    assert!(by_another.status == 200 && by_another.text.contains("run mine belongs to ann"));
     let names = |path: &str| {
         let (_, text) = send(&server, &ann, "GET", path, &Value::Null);
         let body: Value = serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap();

@@ -40,11 +40,19 @@ pub(super) async fn queue_run(
     app: &App,
     caller: &Caller,
     key: IdempotencyKey,
-    AdmittedJob { job, warnings }: AdmittedJob,
+    AdmittedJob { job, mut warnings }: AdmittedJob,
 ) -> ApiResult<SubmitAnswer> {
     let (name, workspace) = (job.submit.name.clone(), job.submit.workspace.clone());
     let outcome = app.ask(caller, key, ClientCommand::SubmitJob(job)).await?;
     let known = matches!(outcome, Outcome::Submitted { known: true, .. });
+    if let Outcome::Submitted { run, known: true } = outcome {
+        // No refusal: released programs repeat a submission under another user's token.
+        let owner = app.read(move |core| core.state().owner(run).to_owned()).await?;
+        if owner != caller.user() {
+            warnings
+                .push(format!("run {name} belongs to {owner}; for a run of your own, choose another name"));
+        }
+    }
     let url = format!("/api/v1/runs/{name}?workspace={workspace}");
     Ok(SubmitAnswer { name, workspace, known, url, warnings })
 }
