@@ -27,7 +27,9 @@ fn a_ray_cluster_covers_two_machines() -> Result<()> {
         "compute": format!("azureml:{POOL}"),
         "distribution": {"type": "ray"},
         "resources": {"instance_count": 2},
-        "environment_variables": {"PYTHONPATH": "/shared/ray/packages", "PATH": "/shared/ray/bin:/usr/bin:/bin"},
+        "environment_variables": {
+            "HOME": "/shared/ray", "PYTHONPATH": "/shared/ray/packages", "PATH": "/shared/ray/bin:/usr/bin:/bin",
+        },
     });
     fs::write(folder.join("job.json"), job.to_string())?;
     client.run("tidegate submit /tmp/ray/job.json --name ray")?;
@@ -48,6 +50,8 @@ fn install(to: &Path, ray: &Path) -> Result<()> {
     fs::create_dir_all(&programs)?;
     fs::write(programs.join("ray"), "#!/bin/sh\nexec /usr/bin/python3 -m ray.scripts.scripts \"$@\"\n")?;
     fs::set_permissions(programs.join("ray"), fs::Permissions::from_mode(0o755))?;
+    // Without this file in its home, Ray asks the metadata addresses of clouds where it runs.
+    fs::write(to.join("ray_bootstrap_config.yaml"), "{}")?;
     let environment = ray.ancestors().nth(2).context("the program is in no environment")?;
     let line =
         format!("cp -r {}/lib/python3*/site-packages {}/packages", environment.display(), to.display());
