@@ -184,6 +184,7 @@ pages! {
     what_to_buy: "docs/what-to-buy.md",
     checkpoints: "docs/checkpoints.md",
     cluster: "docs/cluster.md",
+    comparing: "docs/comparing.md",
     controllers: "docs/controllers.md",
     distributed: "docs/distributed.md",
     embedding: "docs/embedding.md",

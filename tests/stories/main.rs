@@ -7,6 +7,7 @@ mod bad_input;
 mod basics;
 mod capacity;
 mod clouds;
+mod comparing;
 mod configuration;
 mod content_access;
 mod distributed;

@@ -1,5 +1,6 @@
 //! MLflow's own clients against a server: releases 2.17 and 3.
 
+mod import;
 mod registry;
 
 use std::process::Command;

@@ -8,6 +8,7 @@ mod cluster;
 mod commands;
 
 mod copy;
+mod csv;
 mod duration;
 mod error;
 mod exec;

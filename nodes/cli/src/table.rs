@@ -21,8 +21,16 @@ pub(crate) fn table<const N: usize>(
     headings: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
-    let terminal = terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| usize::from(width.0));
-    table_within(headings, rows, terminal)
+    table_within(headings, rows, terminal_width())
+}
+
+/// As [`table`], with columns that depend on the data.
+pub(crate) fn wide_table(headings: Vec<String>, rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    table_within(headings, rows, terminal_width())
+}
+
+fn terminal_width() -> Option<usize> {
+    terminal_size::terminal_size_of(io::stdout()).map(|(width, _)| usize::from(width.0))
 }
 
 /// As [`table`], without those of the `optional` columns that have nothing but `-`.
@@ -40,17 +48,19 @@ pub(crate) fn table_without_empty<const N: usize>(
     table::<N>(std::array::from_fn(|at| shown.get(at).map_or("", |at| headings[*at])), rows)
 }
 
-fn table_within<const N: usize>(
-    headings: [&str; N],
-    rows: impl IntoIterator<Item = [String; N]>,
+fn table_within(
+    headings: impl IntoIterator<Item = impl AsRef<str>>,
+    rows: impl IntoIterator<Item = impl IntoIterator<Item = String>>,
     terminal: Option<usize>,
 ) -> String {
-    let rows: Vec<[String; N]> =
-        rows.into_iter().map(|row| row.map(|cell| printable::one_line(&cell).into_owned())).collect();
-    let mut widths = headings.map(UnicodeWidthStr::width);
+    let clean = |cell: &str| cut(&printable::one_line(cell), MAX_CELL);
+    let headings: Vec<String> = headings.into_iter().map(|heading| clean(heading.as_ref())).collect();
+    let rows: Vec<Vec<String>> =
+        rows.into_iter().map(|row| row.into_iter().map(|cell| clean(&cell)).collect()).collect();
+    let mut widths: Vec<usize> = headings.iter().map(|heading| heading.width()).collect();
     for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.width()).min(MAX_CELL);
+            *width = (*width).max(cell.width());
         }
     }
     if let Some(terminal) = terminal {
@@ -58,9 +68,11 @@ fn table_within<const N: usize>(
     }
     let mut table = Table::new();
     table.load_preset(comfy_table::presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(headings);
+    let fitted =
+        |row: &[String]| row.iter().zip(&widths).map(|(cell, width)| cut(cell, *width)).collect::<Vec<_>>();
+    table.set_header(fitted(&headings));
     for row in rows {
-        table.add_row(row.iter().zip(widths).map(|(cell, width)| cut(cell, width)));
+        table.add_row(fitted(&row));
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, GAP as u16));

@@ -7,7 +7,9 @@ mod capacity;
 mod cluster;
 mod providers;
 mod runs;
+mod tracking;
 
 pub use access::AuditSelection;
 pub use capacity::NodeSelection;
 pub use runs::RunSelection;
+pub use tracking::TrackedSelection;

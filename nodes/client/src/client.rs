@@ -54,6 +54,11 @@ impl Client {
         Client { escape: Some(escape), ..self }
     }
 
+    /// The same client for answers that are exported, and so must stay as they are.
+    pub(crate) fn unescaped(&self) -> Client {
+        Client { escape: None, ..self.clone() }
+    }
+
     /// The same client, but each server is asked only once.
     pub fn without_retries(self) -> Client {
         let sender = RequestSender { retry_timeout: Duration::ZERO, ..self.sender };

@@ -31,7 +31,7 @@ mod upload;
 mod websocket;
 
 pub use blob_download::{BlobDownload, ServerBlobs};
-pub use calls::{AuditSelection, NodeSelection, RunSelection};
+pub use calls::{AuditSelection, NodeSelection, RunSelection, TrackedSelection};
 pub use choice::ClusterChoice;
 pub use client::Client;
 pub use context::{Context, Contexts, user_folder};

@@ -13,7 +13,7 @@ pub use job_rows::{JOB_COLUMNS, job_rows};
 pub use page::page;
 pub use part::{GroupPart, JobsPart, PlanPart, ReasonPart, StepPart};
 pub use reading::ReadingPart;
-pub use rows::rows;
+pub use rows::{cell as csv_cell, rows};
 pub use verdict::PlanVerdict;
 pub use window::WindowPart;
 

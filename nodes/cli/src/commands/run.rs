@@ -1,6 +1,7 @@
 //! `tidegate run` manages runs.
 
 mod cancel;
+mod compare;
 mod control;
 mod copy;
 pub(super) mod download;
@@ -9,13 +10,16 @@ pub(super) mod explain;
 mod keep;
 pub(super) mod list;
 mod logs;
+mod metrics;
 pub(super) mod names;
 mod retry;
 mod show;
+mod tracked;
 mod wait;
 
 use self::cancel::RunCancelArgs;
-use self::control::{RunNamesArgs, RunSetArgs};
+use self::compare::RunCompareArgs;
+use self::control::{RunMoveArgs, RunNamesArgs, RunSetArgs};
 use self::copy::RunCopyArgs;
 use self::download::RunDownloadArgs;
 use self::exec::RunExecArgs;
@@ -23,7 +27,8 @@ use self::explain::RunExplainArgs;
 use self::keep::RunKeepArgs;
 use self::list::RunListArgs;
 use self::logs::RunLogsArgs;
-use self::names::{NameUse, resolve_name};
+use self::metrics::RunMetricsArgs;
+use self::names::{NameUse, resolve_name, resolve_tracked_name};
 use self::retry::RunRetryArgs;
 use self::show::RunShowArgs;
 use self::wait::RunWaitArgs;
@@ -43,6 +48,10 @@ pub(crate) enum RunCommand {
     List(RunListArgs),
     /// Show the details of a run
     Show(RunShowArgs),
+    /// Show runs side by side: settings that differ, results, time and cost
+    Compare(RunCompareArgs),
+    /// Show the metrics of runs as charts, or export every point
+    Metrics(RunMetricsArgs),
     /// Print the output of a run
     Logs(RunLogsArgs),
     /// Start a command or a shell inside a running run
@@ -67,7 +76,9 @@ pub(crate) enum RunCommand {
     Wait(RunWaitArgs),
     /// Keep a run with its logs and outputs longer than others
     Keep(RunKeepArgs),
-    /// Delete ended runs now, with their logs and outputs
+    /// Move what runs have logged to another experiment
+    Move(RunMoveArgs),
+    /// Delete ended runs now, with their logs, outputs and metrics
     Delete(RunNamesArgs),
 }
 
@@ -102,7 +113,10 @@ impl RunCommand {
     /// The names of runs among the arguments, and what the command does with them.
     fn names(&mut self) -> (&mut [String], NameUse) {
         match self {
-            RunCommand::List(_) | RunCommand::Cp(_) => (&mut [], NameUse::Read),
+            RunCommand::Cp(_) => (&mut [], NameUse::Read),
+            RunCommand::List(list) => (list.job(), NameUse::Read),
+            RunCommand::Compare(RunCompareArgs { names, .. })
+            | RunCommand::Metrics(RunMetricsArgs { names, .. }) => (names, NameUse::Read),
             RunCommand::Show(RunShowArgs { name, .. })
             | RunCommand::Logs(RunLogsArgs { name, .. })
             | RunCommand::Explain(RunExplainArgs { name, .. })
@@ -115,6 +129,7 @@ impl RunCommand {
             | RunCommand::Retry(RunRetryArgs { names, .. })
             | RunCommand::Hold(RunNamesArgs { names })
             | RunCommand::Release(RunNamesArgs { names })
+            | RunCommand::Move(RunMoveArgs { runs: RunNamesArgs { names }, .. })
             | RunCommand::Delete(RunNamesArgs { names }) => (names, NameUse::Change),
         }
     }
@@ -123,11 +138,19 @@ impl RunCommand {
         if matches!(self, RunCommand::Download(_)) {
             crate::follow::report_silent_server(client);
         }
+        let takes_tracked = matches!(
+            self,
+            Self::Show(_) | Self::Compare(_) | Self::Metrics(_) | Self::Move(_) | Self::Delete(_)
+        );
+        let resolve = if takes_tracked { resolve_tracked_name } else { resolve_name };
         let (names, purpose) = self.names();
-        names.iter_mut().try_for_each(|name| resolve_name(client, name, purpose))?;
+        names.iter_mut().try_for_each(|name| resolve(client, name, purpose))?;
         match self {
             RunCommand::List(list) => list.run(format, client),
             RunCommand::Show(show) => show.run(format, client),
+            RunCommand::Compare(compare) => compare.run(format, client),
+            RunCommand::Metrics(metrics) => metrics.run(format, client),
+            RunCommand::Move(runs) => runs.run(format, client),
             RunCommand::Logs(logs) => logs.run(format, client),
             RunCommand::Exec(exec) => exec.run(format, client),
             RunCommand::Cp(copy) => copy.run(format, client),

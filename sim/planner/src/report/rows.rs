@@ -38,7 +38,7 @@ fn word(value: &impl serde::Serialize) -> String {
 }
 
 /// A cell of text. Spreadsheets take one that begins with certain signs for a formula, unless an apostrophe comes first.
-pub(super) fn cell(text: &str) -> String {
+pub fn cell(text: &str) -> String {
     let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
     let text = if is_formula { format!("'{text}") } else { text.to_owned() };
     if text.contains([',', ';', '\t', '"', '\n', '\r']) {

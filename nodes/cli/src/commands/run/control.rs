@@ -1,8 +1,10 @@
-//! `tidegate run hold`, `release`, `set` and `delete`.
+//! `tidegate run hold`, `release`, `set`, `move` and `delete`.
 
+use super::tracked::{is_unknown_run, runs_of};
 use crate::duration::{clock_time, duration};
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
+use crate::table::count;
 use clap::Args;
 use serde::Serialize;
 use tidegate_api::RunChange;
@@ -49,8 +51,20 @@ impl RunNamesArgs {
 
     pub(crate) fn delete(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         self.change(format, client, |name| {
-            client.delete_run(name)?;
-            note(format_args!("run {name} is deleted, with its logs and outputs"));
+            match client.delete_run(name) {
+                Ok(()) => note(format_args!("run {name} is deleted, with its logs and outputs")),
+                Err(error)
+                    if is_unknown_run(&error)
+                        && name.bytes().all(|digit| digit.is_ascii_hexdigit())
+                        && name.len() == 32 =>
+                {
+                    client.delete_tracked_run(name)?;
+                    note(format_args!(
+                        "the metrics, parameters and artifacts of run {name} are deleted for good"
+                    ));
+                }
+                Err(error) => return Err(error.into()),
+            }
             Ok(())
         })
     }
@@ -70,6 +84,30 @@ impl RunNamesArgs {
         });
         format.print(&changed, |_| String::new())?;
         result
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RunMoveArgs {
+    #[command(flatten)]
+    pub(super) runs: RunNamesArgs,
+    /// Name of the experiment; it is made if it does not exist
+    #[arg(long, value_name = "NAME")]
+    experiment: String,
+}
+
+impl RunMoveArgs {
+    pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        self.runs.change(format, client, |name| {
+            let runs = runs_of(client, name)?;
+            runs.iter().try_for_each(|run| client.move_tracked_run(&run.id, &self.experiment))?;
+            note(format_args!(
+                "{name}: {} moved to experiment {}",
+                count(runs.len(), "tracked run"),
+                self.experiment
+            ));
+            Ok(())
+        })
     }
 }
 

@@ -1,5 +1,8 @@
 //! `tidegate run list` lists runs.
 
+mod measured;
+
+use self::measured::MeasuredArgs;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{between, elements, table_without_empty};
@@ -7,6 +10,8 @@ use clap::Args;
 use tidegate_api::RunSummary;
 use tidegate_client::{Client, RunSelection};
 
+/// Runs that are listed without `--limit`.
+const LIMIT: usize = 50;
 /// Runs per request when they are only counted.
 const PAGE: usize = 1000;
 /// More runs than this are not counted.
@@ -17,7 +22,10 @@ Examples:
   tidegate run list --state Queued --state Running
   tidegate run list --mine --since 2d
   tidegate run list --experiment mnist --tag team=vision --limit 20
-  tidegate run list -o json";
+  tidegate run list -o json
+  tidegate run list --sort metrics.loss --where 'params.lr < 0.1'
+  tidegate run list --job rates --sort 'max(metrics.accuracy) DESC' --limit 5
+  tidegate run list --experiment mnist --csv > runs.csv";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
@@ -46,19 +54,29 @@ pub(crate) struct RunListArgs {
     /// Only list runs of this user
     #[arg(long, value_name = "USER")]
     owner: Option<String>,
-    /// Maximum number of runs to list
-    #[arg(long, default_value_t = 50)]
-    limit: usize,
+    /// Maximum number of runs to list [default: 50; with --csv, all]
+    #[arg(long)]
+    limit: Option<usize>,
     /// Print only the names
     #[arg(short, long)]
     quiet: bool,
     /// Continue a list after this position, the `next_cursor` of the previous page
     #[arg(long)]
     cursor: Option<String>,
+    #[command(flatten)]
+    measured: MeasuredArgs,
 }
 
 impl RunListArgs {
+    /// The name that `--job` gives, if any.
+    pub(super) fn job(&mut self) -> &mut [String] {
+        self.measured.job.as_mut_slice()
+    }
+
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        if self.measured != MeasuredArgs::default() {
+            return self.run_measured(format, client);
+        }
         let filters = RunSelection {
             states: self.state.clone(),
             since: self.since.clone(),
@@ -70,7 +88,7 @@ impl RunListArgs {
             mine: self.mine,
             details: !self.quiet,
         };
-        let page = client.runs(&filters, self.limit, self.cursor.clone())?;
+        let page = client.runs(&filters, self.limit.unwrap_or(LIMIT), self.cursor.clone())?;
         format.print(&page, |page| {
             if self.quiet {
                 return page.items.iter().map(|run| run.name.as_str()).collect::<Vec<_>>().join("\n");

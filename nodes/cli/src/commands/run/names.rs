@@ -1,9 +1,11 @@
-//! Finds the run that a short name stands for: `last`, or the beginning of a name.
+//! Finds the run that a short name stands for: `last`, the beginning of a name, or the name of an MLflow run.
 
+use super::tracked::{SHORT_ID, is_own, is_unknown_run};
+use crate::array_index::element_at;
 use crate::error::CliError;
 use crate::output::note;
 use crate::prompt;
-use tidegate_client::{Client, ClientError, RunSelection};
+use tidegate_client::{Client, ClientError, RunSelection, TrackedSelection};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 
 /// Stands for the user's newest run, unless a run has this name.
@@ -20,13 +22,47 @@ pub(crate) enum NameUse {
 
 /// Replaces a short name by the whole one. Any other name stays, and the command reports what is wrong with it.
 pub(crate) fn resolve_name(client: &Client, name: &mut String, purpose: NameUse) -> Result<(), CliError> {
+    resolve(client, name, purpose, false)
+}
+
+/// As [`resolve_name`], for commands that also take tracked runs. `NAME[INDEX]` and the name of an MLflow run become its id.
+pub(super) fn resolve_tracked_name(
+    client: &Client,
+    name: &mut String,
+    purpose: NameUse,
+) -> Result<(), CliError> {
+    let element = name.strip_suffix(']').and_then(|rest| rest.split_once('['));
+    let Some((mut job, index)) = element.and_then(|(job, index)| Some((job.to_owned(), index.parse().ok()?)))
+    else {
+        return resolve(client, name, purpose, true);
+    };
+    resolve_name(client, &mut job, purpose)?;
+    let element = element_at(client, &job, Some(index))?.unwrap_or(index);
+    // Its error tells how many elements there are.
+    client.run(&job, Some(element))?;
+    if let Some(run) = client.tracked_runs_named(&[&format!("{job}[{element}]")])?.pop() {
+        *name = run.id;
+    }
+    Ok(())
+}
+
+fn resolve(
+    client: &Client,
+    name: &mut String,
+    purpose: NameUse,
+    takes_tracked: bool,
+) -> Result<(), CliError> {
     let exact = client.clone().without_retries().notifying(drop).run_status(name);
-    if name.is_empty()
-        || !matches!(exact, Err(ClientError::Refused(problem)) if problem.word() == "unknown-run")
-    {
+    if name.is_empty() || !exact.is_err_and(|error| is_unknown_run(&error)) {
         return Ok(());
     }
-    match (&candidates(client, name)?[..], purpose) {
+    let mut found =
+        if takes_tracked && name != LAST { tracked_candidates(client, name)? } else { Vec::new() };
+    if found.is_empty() {
+        found = candidates(client, name)?;
+    }
+    match (&found[..], purpose) {
+        ([whole], _) if whole == name => {}
         ([], _) => {}
         ([whole], NameUse::Read) => {
             note(format_args!("`{name}` is run {whole}"));
@@ -44,10 +80,31 @@ pub(crate) fn resolve_name(client: &Client, name: &mut String, purpose: NameUse)
     Ok(())
 }
 
+/// The ids of the tracked runs that have this name, or whose id begins so. The runs of jobs go by their job's name.
+fn tracked_candidates(client: &Client, short: &str) -> Result<Vec<String>, CliError> {
+    let mut filter = format!("run_name = '{}'", short.replace('\'', "''"));
+    if short.len() >= SHORT_ID && short.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        filter += &format!(" OR run_id LIKE '{short}%'");
+    }
+    let which = TrackedSelection { filter: Some(filter), ..TrackedSelection::default() };
+    match client.tracked_runs(&which, PAGE, None) {
+        Ok(page) => {
+            Ok(page.items.into_iter().filter(|run| !is_own(run)).map(|run| run.id).take(MAX_NAMED).collect())
+        }
+        // Servers of earlier releases do not have the route.
+        Err(ClientError::Refused(problem)) if problem.status < 500 => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// A list covers all workspaces unless one is named, and a name only one.
+pub(super) fn in_one_workspace(client: &Client) -> Client {
+    client.in_workspace(client.workspace().or_else(|| Some(DEFAULT_WORKSPACE.to_owned())))
+}
+
 /// The newest runs that a short name may stand for.
 fn candidates(client: &Client, short: &str) -> Result<Vec<String>, CliError> {
-    // A list covers all workspaces unless one is named, and a name only one.
-    let client = client.in_workspace(client.workspace().or_else(|| Some(DEFAULT_WORKSPACE.to_owned())));
+    let client = in_one_workspace(client);
     if short == LAST {
         let own = client.runs(&RunSelection { mine: true, ..RunSelection::default() }, 1, None)?;
         return Ok(own.items.into_iter().map(|run| run.name).collect());

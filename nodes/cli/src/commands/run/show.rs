@@ -1,5 +1,7 @@
 //! `tidegate run show` shows the details of a run.
 
+use super::metrics::paragraphs;
+use super::tracked::{is_own, is_unknown_run, seconds, state};
 use crate::array_index::element_at;
 use crate::commands::submit::commit_of;
 use crate::error::CliError;
@@ -13,15 +15,15 @@ use serde::Serialize;
 use serde_json::Value;
 use tidegate_api::{
     AfterView, AttemptView, BandName, DependsOnName, NeedView, ProgressView, RunDetails, RunSettings,
-    Timestamp,
+    Timestamp, TrackedRun,
 };
-use tidegate_client::Client;
+use tidegate_client::{Client, ClientError, TrackedSelection};
 use tidegate_scheduler::forecast::in_workspace;
 use tidegate_spec::{ArrayIndices, CommandJob, CommandReference, Literal, Template};
 
 #[derive(Debug, Args)]
 pub(crate) struct RunShowArgs {
-    /// Name of the run
+    /// Name of the run, or name or id of an MLflow run
     pub(super) name: String,
     /// Show attempts and outputs of this element of an array, or instance of this rank [default: the first]
     #[arg(long, value_name = "N", visible_aliases = ["rank", "instance"])]
@@ -30,30 +32,91 @@ pub(crate) struct RunShowArgs {
 
 impl RunShowArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let details = client.run(&self.name, element_at(client, &self.name, self.element)?)?;
-        let waits = match format {
-            OutputFormat::Table if details.summary.elements.queued > 0 => why_it_waits(client, &self.name)?,
+        let (details, is_chosen) = match client.run(&self.name, element_at(client, &self.name, self.element)?)
+        {
+            Err(error) if is_unknown_run(&error) => {
+                let run = tracked(client, &self.name)?.ok_or(error)?;
+                match &run.job {
+                    Some(job) if is_own(&run) => (client.run(job, run.element)?, true),
+                    _ => return show_tracked(format, client, &run),
+                }
+            }
+            details => (details?, self.element.is_some()),
+        };
+        let (name, is_table) = (details.summary.name.clone(), format == OutputFormat::Table);
+        let waits = if is_table && details.summary.elements.queued > 0 {
+            why_it_waits(client, &name)?
+        } else {
+            String::new()
+        };
+        let has_failures = details.summary.count > 1 && details.summary.elements.failed > 0;
+        let failures = (has_failures && !is_chosen).then(|| failures_of(client, &name)).transpose()?;
+        // Programs get element 0, as for runs without failures.
+        let details = match failures.iter().flatten().next() {
+            Some(group) if is_table => client.run(&name, group.elements.first().copied())?,
+            _ => details,
+        };
+        // The instances of a distributed run share one tracked run.
+        let element = if details.gang.is_some() { 0 } else { details.element };
+        let tracked = tracked(client, &format!("{name}[{element}]"))?;
+        let measured = match &tracked {
+            Some(run) if is_table => measured(client, &details, run)?,
             _ => String::new(),
         };
-        let page = |details: &RunDetails| page(details) + &waits;
-        let has_failures = details.summary.count > 1 && details.summary.elements.failed > 0;
-        if !has_failures || self.element.is_some() {
-            return format.print(&details, page);
-        }
-        let failures = failures_of(client, &self.name)?;
-        // Programs get element 0, as for runs without failures.
-        let first = failures.first().and_then(|group| group.elements.first().copied());
-        let details = match format {
-            OutputFormat::Table => client.run(&self.name, first)?,
-            OutputFormat::Json | OutputFormat::Yaml => details,
-        };
-        format.print(&RunWithFailures { details, failures }, |run| {
-            let part = part_name(&run.details);
-            let groups: Vec<_> = run.failures.iter().map(|group| group.by_index(&run.details)).collect();
-            let failures = failure_table(&groups, &self.name, part, &client.workspace_option());
-            format!("{}\n\n{failures}", page(&run.details))
+        let tracked = tracked.filter(|run| !run.params.is_empty() || !run.metrics.is_empty());
+        format.print(&ShownRun { details, failures, tracked }, |run| {
+            let failures = run.failures.as_ref().map(|failures| {
+                let groups: Vec<_> = failures.iter().map(|group| group.by_index(&run.details)).collect();
+                let part = part_name(&run.details);
+                format!("\n\n{}", failure_table(&groups, &name, part, &client.workspace_option()))
+            });
+            page(&run.details) + &measured + &waits + &failures.unwrap_or_default()
         })
     }
+}
+
+/// `None` if there is no such run, or the server is of an earlier release.
+fn tracked(client: &Client, name: &str) -> Result<Option<TrackedRun>, CliError> {
+    match client.tracked_runs_named(&[name]) {
+        Err(ClientError::Refused(problem)) if problem.status < 500 => Ok(None),
+        runs => Ok(runs?.pop()),
+    }
+}
+
+/// What the job or its element has logged, and how to see its other runs.
+fn measured(client: &Client, details: &RunDetails, run: &TrackedRun) -> Result<String, CliError> {
+    let name = &details.summary.name;
+    let index = run.element.map(|element| ArrayIndices::of_job(&details.job).index(element));
+    let text = paragraphs(client, run, &index.map_or(name.clone(), |index| format!("'{name}[{index}]'")))?;
+    let list = format!("`tidegate run list --job {name}{}`", client.workspace_option());
+    let of_job = TrackedSelection { job: Some(name.clone()), ..TrackedSelection::default() };
+    Ok(match index {
+        Some(_) if text.is_empty() => text,
+        Some(index) => format!("{text}\n\nelement {index} has logged this; {list} shows all elements"),
+        None if client.tracked_runs(&of_job, 1, None)?.next_cursor.is_none() => text,
+        None => format!("{text}\n\nit has started more runs; {list} shows them"),
+    })
+}
+
+/// Shows a run that is no job: a nested one, or one of a notebook.
+fn show_tracked(format: OutputFormat, client: &Client, run: &TrackedRun) -> Result<(), CliError> {
+    let measured =
+        if format == OutputFormat::Table { paragraphs(client, run, &run.id)? } else { String::new() };
+    let tags = run.tags.iter().filter(|(key, _)| !key.starts_with("mlflow."));
+    let lines = [
+        ("name", Some(run.name.clone())),
+        ("id", Some(run.id.clone())),
+        ("state", Some(state(run))),
+        ("experiment", Some(run.experiment.clone())),
+        ("job", run.job.clone()),
+        ("nested in", run.parent.clone()),
+        ("owner", Some(run.user.clone())),
+        ("tags", Some(labels(&tags.map(|(key, value)| (key.clone(), value.clone())).collect()))),
+        ("started", run.started.clone().map(|at| at.0)),
+        ("duration", seconds(run).map(span)),
+    ];
+    let lines = lines.map(|(name, value)| (name, value.map(|value| one_line(&value).into_owned())));
+    format.print(run, |_| pairs(lines) + &measured)
 }
 
 /// The reasons why a run waits, as a paragraph.
@@ -69,12 +132,15 @@ fn array_value(details: &RunDetails) -> Option<String> {
     Some(format!("{} (element {index})", one_line(&value)))
 }
 
-/// An array or distributed run, with the causes of its failures.
+/// A run with what it has logged; an array or distributed run also with the causes of its failures.
 #[derive(Serialize)]
-struct RunWithFailures {
+struct ShownRun {
     #[serde(flatten)]
     details: RunDetails,
-    failures: Vec<FailureGroup>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failures: Option<Vec<FailureGroup>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tracked: Option<TrackedRun>,
 }
 
 fn page(details: &RunDetails) -> String {

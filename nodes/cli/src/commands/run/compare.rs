@@ -1,0 +1,186 @@
+//! `tidegate run compare` shows runs side by side: the settings that differ, results, time and cost.
+
+use super::tracked::{LabelledRun, is_own, runs_of, seconds, state};
+use crate::commands::capacity::cost::of_run;
+use crate::csv::print_csv;
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::table::{count, span, wide_table};
+use clap::Args;
+use serde::Serialize;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_api::{CostView, RunDetails};
+use tidegate_client::Client;
+
+/// More runs are better read as a list.
+const MAX_RUNS: usize = 100;
+/// Keys of a job that are no setting of one run, or that have another row.
+const LEFT_OUT: [&str; 6] =
+    ["name", "display_name", "description", "experiment_name", "tidegate.array", "tidegate.code_times"];
+/// Of a beginning that all values share, a table shows only the last characters.
+const SHARED: usize = 16;
+
+const EXAMPLES: &str = "\
+Examples:
+  tidegate run compare small large
+  tidegate run compare rates                    the elements of an array
+  tidegate run compare 'rates[2]' 3f9c01ab      an element, and a run of a notebook";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct RunCompareArgs {
+    /// Names of jobs, `NAME[INDEX]` for an element, or names or ids of MLflow runs
+    #[arg(required = true, value_name = "NAME")]
+    pub(super) names: Vec<String>,
+    /// Also show the settings that are equal
+    #[arg(short, long)]
+    all: bool,
+    /// Print CSV
+    #[arg(long)]
+    csv: bool,
+}
+
+#[derive(Serialize)]
+struct RunComparison {
+    runs: Vec<ComparedRun>,
+    /// For each setting, its value in each run.
+    settings: BTreeMap<String, Vec<Option<String>>>,
+}
+
+#[derive(Serialize)]
+struct ComparedRun {
+    #[serde(flatten)]
+    tracked: LabelledRun,
+    seconds: Option<f64>,
+    /// Of its whole job. A nested run has none.
+    cost: Option<CostView>,
+}
+
+impl RunCompareArgs {
+    pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let mut found = Vec::new();
+        for name in &self.names {
+            let of_name = runs_of(client, name)?;
+            found.extend(of_name.into_iter().filter(|run| is_own(run) || run.id == *name));
+        }
+        if found.len() > MAX_RUNS {
+            return Err(CliError::Usage(format!(
+                "{} runs are more than {MAX_RUNS}; `tidegate run list --job NAME --sort KEY` lists the elements of an array",
+                found.len()
+            )));
+        }
+        let (mut runs, mut settings, size) = (Vec::new(), BTreeMap::new(), found.len());
+        for (at, tracked) in LabelledRun::all(client, found)?.into_iter().enumerate() {
+            let job = tracked.run.job.as_ref().map(|job| client.run(job, None)).transpose()?;
+            for (key, value) in settings_of(&tracked, job.as_ref()) {
+                settings.entry(key).or_insert_with(|| vec![None; size])[at] = Some(value);
+            }
+            let cost = job.and_then(|job| job.cost).filter(|_| is_own(&tracked.run));
+            runs.push(ComparedRun { seconds: seconds(&tracked.run), cost, tracked });
+        }
+        let known = settings.len();
+        settings.retain(|_, values| self.all || size == 1 || values.iter().any(|value| *value != values[0]));
+        let (equal, comparison) = (known - settings.len(), RunComparison { runs, settings });
+        if self.csv {
+            let labels = comparison.runs.iter().map(|it| it.tracked.label.clone());
+            let headings = ["run".to_owned()].into_iter().chain(labels).collect();
+            return print_csv(format, [headings].into_iter().chain(comparison.rows(true)));
+        }
+        format.print(&comparison, |all| {
+            let titles = all.runs.iter().map(|it| it.tracked.title());
+            wide_table(["RUN".to_owned()].into_iter().chain(titles).collect(), all.rows(false))
+        })?;
+        if format == OutputFormat::Table && equal > 0 {
+            note(format_args!("equal in all runs: {}, which --all shows", count(equal, "setting")));
+        }
+        Ok(())
+    }
+}
+
+fn settings_of(it: &LabelledRun, job: Option<&RunDetails>) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::from([("experiment".to_owned(), it.run.experiment.clone())]);
+    if let Some(job) = job {
+        flatten("", &job.job, &mut all);
+        all.insert("pool".to_owned(), job.summary.pool.clone());
+    }
+    all.extend(it.array_value.clone().map(|value| ("array value".to_owned(), value)));
+    all.extend(it.run.params.iter().map(|(key, value)| (format!("params.{key}"), value.clone())));
+    let tags =
+        it.run.tags.iter().filter(|(key, _)| !key.starts_with("mlflow.") && !key.starts_with("tidegate."));
+    all.extend(tags.map(|(key, value)| (format!("tags.{key}"), value.clone())));
+    all
+}
+
+/// Adds the values of a job under the keys that `submit --set` takes.
+fn flatten(key: &str, value: &Value, all: &mut BTreeMap<String, String>) {
+    match value {
+        _ if LEFT_OUT.contains(&key) => {}
+        Value::Object(fields) if !fields.is_empty() => {
+            let dot = if key.is_empty() { "" } else { "." };
+            fields.iter().for_each(|(name, value)| flatten(&format!("{key}{dot}{name}"), value, all));
+        }
+        _ => {
+            drop(all.insert(key.to_owned(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+        }
+    }
+}
+
+impl RunComparison {
+    /// For CSV, numbers have all digits and no unit.
+    fn rows(&self, is_csv: bool) -> Vec<Vec<String>> {
+        let (mut rows, absent) = (Vec::new(), if is_csv { "" } else { "-" });
+        let mut add = |name: &str, cells: Vec<Option<String>>| {
+            let cells = cells.into_iter().map(|cell| cell.unwrap_or_else(|| absent.to_owned()));
+            rows.push([name.to_owned()].into_iter().chain(cells).collect());
+        };
+        let each =
+            |cell: &dyn Fn(&ComparedRun) -> Option<String>| self.runs.iter().map(cell).collect::<Vec<_>>();
+        for (key, values) in &self.settings {
+            add(key, if is_csv { values.clone() } else { from_difference(values) });
+        }
+        let metrics = || self.runs.iter().map(|it| &it.tracked.run.metrics);
+        for key in metrics().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
+            add(&format!("metrics.{key}"), each(&|it| it.tracked.metric(key, |all| all.last, is_csv)));
+            if metrics().any(|all| all.get(key).is_some_and(|metric| metric.count > 1)) {
+                add(
+                    &format!("min(metrics.{key})"),
+                    each(&|it| it.tracked.metric(key, |all| all.min, is_csv)),
+                );
+                add(
+                    &format!("max(metrics.{key})"),
+                    each(&|it| it.tracked.metric(key, |all| all.max, is_csv)),
+                );
+            }
+        }
+        add("state", each(&|it| Some(state(&it.tracked.run))));
+        add("started", each(&|it| it.tracked.run.started.clone().map(|at| at.0)));
+        let time = |seconds: f64| if is_csv { seconds.to_string() } else { span(seconds) };
+        add(if is_csv { "seconds" } else { "duration" }, each(&|it| it.seconds.map(time)));
+        // A size without a price has no number.
+        let cost =
+            |cost: &CostView| if is_csv && cost.total > 0.0 { cost.total.to_string() } else { of_run(cost) };
+        let of = |is_element: bool| {
+            each(&|it| it.cost.as_ref().filter(|_| it.tracked.run.element.is_some() == is_element).map(cost))
+        };
+        add("cost", of(false));
+        if of(true).iter().any(Option::is_some) {
+            add("cost of the whole array", of(true));
+        }
+        rows
+    }
+}
+
+/// A terminal cuts the end of a long cell, so these begin shortly before the first character in which they differ.
+fn from_difference(values: &[Option<String>]) -> Vec<Option<String>> {
+    let texts: Vec<Vec<char>> = values.iter().flatten().map(|text| text.chars().collect()).collect();
+    let differs = |at: &usize| texts.iter().any(|text| text.get(*at) != texts[0].get(*at));
+    let longest = texts.iter().map(Vec::len).max().unwrap_or(0);
+    match (0..longest).find(differs).filter(|first| *first > SHARED + 1) {
+        Some(first) => {
+            let end = |text: &String| ['…'].into_iter().chain(text.chars().skip(first - SHARED)).collect();
+            values.iter().map(|value| value.as_ref().map(end)).collect()
+        }
+        None => values.to_vec(),
+    }
+}

@@ -1,0 +1,241 @@
+//! `tidegate run list` by what runs measured. It then lists tracked runs: also elements, nested runs and those of notebooks.
+
+use super::RunListArgs;
+use crate::commands::run::tracked::{LabelledRun, PAGE, STATES, is_own, seconds, state};
+use crate::csv::print_csv;
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::table::{between, span, wide_table};
+use clap::Args;
+use std::collections::{BTreeSet, HashSet};
+use tidegate_api::{Page, Timestamp, TrackedRun};
+use tidegate_client::{Client, RunSelection, TrackedSelection};
+use tidegate_store::tracking::{KeyKind, RUN_SCHEMA, SearchFilter, SearchKey, SearchOrder};
+
+/// A table gets this many parameters and metrics that were not asked for.
+const UNASKED: usize = 3;
+
+#[derive(Debug, Default, PartialEq, Args)]
+#[command(next_help_heading = "Metrics and parameters")]
+pub(super) struct MeasuredArgs {
+    /// List tracked runs: also elements, nested runs and runs of notebooks; the options below imply it
+    #[arg(long)]
+    tracked: bool,
+    /// Sort by keys such as `metrics.loss`, `min(metrics.loss)` or `params.lr DESC`; can be repeated
+    #[arg(long, value_name = "KEY")]
+    sort: Vec<String>,
+    /// Only list runs that match, such as `params.lr < 0.1 OR max(metrics.accuracy) > 0.9`
+    #[arg(long = "where", value_name = "CONDITION")]
+    condition: Option<String>,
+    /// Only list the elements and nested runs of this job
+    #[arg(long, value_name = "NAME")]
+    pub(super) job: Option<String>,
+    /// Also show this key; can be repeated
+    #[arg(long, value_name = "KEY")]
+    column: Vec<String>,
+    /// Print CSV, with all parameters and the last values of all metrics
+    #[arg(long, conflicts_with = "quiet")]
+    csv: bool,
+}
+
+impl MeasuredArgs {
+    /// The keys that the options name.
+    fn keys(&self) -> Result<Vec<SearchKey>, CliError> {
+        let wrong = |option| move |error| CliError::Usage(format!("{option}: {error}"));
+        let order = |keys: &[String]| SearchOrder::parse(&[&keys.join(",")], &RUN_SCHEMA);
+        let (sort, column) =
+            (order(&self.sort).map_err(wrong("--sort"))?, order(&self.column).map_err(wrong("--column"))?);
+        let filter = SearchFilter::parse(self.condition.as_deref().unwrap_or_default(), &RUN_SCHEMA);
+        let filter = filter.map_err(wrong("--where"))?;
+        let all = sort.keys().into_iter().chain(filter.keys().into_iter().rev()).chain(column.keys());
+        // Attributes have columns of their own.
+        Ok(all.filter(|key| !matches!(key.kind, KeyKind::Attribute | KeyKind::Dataset)).cloned().collect())
+    }
+}
+
+impl RunListArgs {
+    pub(super) fn run_measured(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let (mut keys, is_csv) = (self.measured.keys()?, self.measured.csv);
+        let Page { items, next_cursor } = self.find(client)?;
+        let page = Page { items: LabelledRun::all(client, items)?, next_cursor };
+        let runs = &page.items;
+        for key in keys.iter().filter(|key| runs.iter().all(|run| value(run, key, false).is_none())) {
+            note(format_args!("no listed run has {}", heading(key)));
+        }
+        keys.extend(unasked(runs, &keys, is_csv));
+        let mut seen = HashSet::new();
+        keys.retain(|key| seen.insert(heading(key)));
+        if is_csv {
+            print_csv(format, csv_rows(runs, &keys))?;
+        } else if self.quiet {
+            format.print(&page, |_| runs.iter().map(|run| format!("{}\n", run.label)).collect())?;
+        } else {
+            format.print(&page, |_| table(runs, &keys))?;
+        }
+        if format == OutputFormat::Table && page.next_cursor.is_some() {
+            note(format_args!("the first {} are shown; --limit shows more", runs.len()));
+        }
+        Ok(())
+    }
+
+    fn find(&self, client: &Client) -> Result<Page<TrackedRun>, CliError> {
+        let MeasuredArgs { sort, condition, job, csv, .. } = &self.measured;
+        let which = TrackedSelection {
+            experiment: self.experiment.clone(),
+            job: job.clone(),
+            filter: condition.clone(),
+            order_by: Some(sort.join(",")),
+        };
+        let limit = self.limit.unwrap_or(if *csv { usize::MAX } else { super::LIMIT }).max(1);
+        let (is_wanted, mut size) = (self.other_conditions(client)?, limit.min(PAGE));
+        let (mut items, mut cursor) = (Vec::new(), self.cursor.clone());
+        loop {
+            let page = client.tracked_runs(&which, size, cursor.clone())?;
+            let sent = page.items.len();
+            let wanted = page.items.into_iter().zip(1..).filter(|(run, _)| is_wanted(run));
+            let (wanted, places): (Vec<_>, Vec<usize>) = wanted.take(limit - items.len()).unzip();
+            items.extend(wanted);
+            cursor = match places.last().filter(|used| items.len() == limit && **used < sent) {
+                Some(used) => client.tracked_runs(&which, *used, cursor)?.next_cursor,
+                None => page.next_cursor,
+            };
+            if cursor.is_none() || items.len() == limit {
+                return Ok(Page { items, next_cursor: cursor });
+            }
+            size = PAGE;
+        }
+    }
+
+    /// The options that the server has only for jobs.
+    fn other_conditions(&self, client: &Client) -> Result<impl Fn(&TrackedRun) -> bool, CliError> {
+        let status = |given: &str| {
+            let found = STATES.iter().find(|(_, word)| word.eq_ignore_ascii_case(given.trim()));
+            let all = STATES.map(|(_, word)| word).join(", ");
+            found
+                .map(|(status, _)| *status)
+                .ok_or(CliError::Usage(format!("--state {given}: tracked runs are {all}")))
+        };
+        let statuses =
+            self.state.iter().flat_map(|list| list.split(',')).map(status).collect::<Result<Vec<_>, _>>()?;
+        let since = self.since.as_deref().map(|text| {
+            let ago =
+                |seconds: u64| Timestamp::ago(seconds.saturating_mul(1000)).and_then(|then| then.micros());
+            let found = tidegate_spec::parse_duration(text).map(|seconds| ago(seconds).unwrap_or(0));
+            found.or_else(|| tidegate_spec::parse_start(text)).ok_or_else(|| {
+                CliError::Usage(format!(
+                    "--since {text}: give a span such as 2d, or a date such as 2027-03-31"
+                ))
+            })
+        });
+        let (since, text) = (since.transpose()?, self.name.as_deref().unwrap_or_default().to_lowercase());
+        let owner = if self.mine { Some(client.whoami()?.name) } else { self.owner.clone() };
+        let in_pool = self.pool.as_ref().map(|pool| jobs_in(client, pool)).transpose()?;
+        Ok(move |run: &TrackedRun| {
+            let has_tag = |tag: &String| match tag.split_once('=') {
+                Some((key, value)) => run.tags.get(key).is_some_and(|own| own == value),
+                None => run.tags.contains_key(tag),
+            };
+            (statuses.is_empty() || statuses.contains(&run.status.as_str()))
+                && run.started.as_ref().and_then(Timestamp::micros) >= since
+                && run.job.iter().chain([&run.name]).any(|name| name.to_lowercase().contains(&text))
+                && self.tag.as_ref().is_none_or(has_tag)
+                && owner.as_ref().is_none_or(|owner| *owner == run.user)
+                && in_pool.as_ref().is_none_or(|jobs| run.job.as_ref().is_some_and(|job| jobs.contains(job)))
+        })
+    }
+}
+
+fn jobs_in(client: &Client, pool: &str) -> Result<HashSet<String>, CliError> {
+    let client = crate::commands::run::names::in_one_workspace(client);
+    let which = RunSelection { pool: Some(pool.to_owned()), ..RunSelection::default() };
+    let (mut names, mut cursor) = (HashSet::new(), None);
+    loop {
+        let page = client.runs(&which, PAGE, cursor)?;
+        names.extend(page.items.into_iter().map(|run| run.name));
+        cursor = page.next_cursor;
+        if cursor.is_none() {
+            return Ok(names);
+        }
+    }
+}
+
+/// For CSV all parameters and metrics. For a table a few parameters that differ, and a few metrics unless one is `asked` for.
+fn unasked(runs: &[LabelledRun], asked: &[SearchKey], is_csv: bool) -> Vec<SearchKey> {
+    let mut params: BTreeSet<_> = runs.iter().flat_map(|it| it.run.params.keys()).collect();
+    let mut metrics: BTreeSet<_> = runs.iter().flat_map(|it| it.run.metrics.keys()).collect();
+    if !is_csv {
+        let values = |key| runs.iter().filter_map(|it| it.run.params.get(key)).collect::<HashSet<_>>().len();
+        params.retain(|key| values(*key) > 1);
+        metrics.retain(|_| asked.iter().all(|key| matches!(key.kind, KeyKind::Param | KeyKind::Tag)));
+    }
+    let most = if is_csv { usize::MAX } else { UNASKED };
+    let kinds = [(KeyKind::Param, params), (KeyKind::Metric, metrics)].into_iter();
+    kinds
+        .flat_map(|(kind, names)| {
+            names.into_iter().take(most).map(move |name| SearchKey { kind, name: name.clone() })
+        })
+        .collect()
+}
+
+fn heading(SearchKey { kind, name }: &SearchKey) -> String {
+    match kind {
+        KeyKind::Metric => format!("metrics.{name}"),
+        KeyKind::MetricMin => format!("min(metrics.{name})"),
+        KeyKind::MetricMax => format!("max(metrics.{name})"),
+        KeyKind::Param => format!("params.{name}"),
+        KeyKind::Tag | KeyKind::Attribute | KeyKind::Dataset => format!("tags.{name}"),
+    }
+}
+
+fn value(it: &LabelledRun, SearchKey { kind, name }: &SearchKey, is_exact: bool) -> Option<String> {
+    match kind {
+        KeyKind::Metric => it.metric(name, |all| all.last, is_exact),
+        KeyKind::MetricMin => it.metric(name, |all| all.min, is_exact),
+        KeyKind::MetricMax => it.metric(name, |all| all.max, is_exact),
+        KeyKind::Param => it.run.params.get(name).cloned(),
+        KeyKind::Tag | KeyKind::Attribute | KeyKind::Dataset => it.run.tags.get(name).cloned(),
+    }
+}
+
+fn table(runs: &[LabelledRun], keys: &[SearchKey]) -> String {
+    let mut columns: Vec<(String, Vec<Option<String>>)> = Vec::new();
+    let mut add = |heading: &str, is_optional: bool, cell: &dyn Fn(&LabelledRun) -> Option<String>| {
+        let cells: Vec<_> = runs.iter().map(cell).collect();
+        if !is_optional || cells.iter().any(Option::is_some) {
+            columns.push((heading.to_owned(), cells));
+        }
+    };
+    add("NAME", false, &|it| Some(it.title()));
+    add("VALUE", true, &|it| it.array_value.clone());
+    keys.iter().for_each(|key| add(&heading(key), false, &|it| value(it, key, false)));
+    add("STATE", false, &|it| Some(state(&it.run)));
+    add("EXPERIMENT", false, &|it| Some(it.run.experiment.clone()));
+    add("AGE", false, &|it| Some(between(it.run.started.as_ref(), None)));
+    add("DURATION", false, &|it| seconds(&it.run).map(span));
+    add("JOB", true, &|it| it.run.job.clone().filter(|_| !is_own(&it.run)));
+    let row =
+        |at: usize| columns.iter().map(|(_, cells)| cells[at].clone().unwrap_or("-".to_owned())).collect();
+    wide_table(columns.iter().map(|(heading, _)| heading.clone()).collect(), (0..runs.len()).map(row))
+}
+
+fn csv_rows(runs: &[LabelledRun], keys: &[SearchKey]) -> Vec<Vec<String>> {
+    let first = "run id name job array_value parent experiment user state started seconds".split(' ');
+    let row = |it: &LabelledRun| {
+        let TrackedRun { id, name, job, parent, experiment, user, started, .. } = &it.run;
+        let (state, seconds) = (state(&it.run), seconds(&it.run).map(|seconds| seconds.to_string()));
+        let names = [&it.label, id, name]
+            .map(Some)
+            .into_iter()
+            .chain([job, &it.array_value, parent].map(Option::as_ref));
+        let rest = [experiment, user, &state]
+            .map(Some)
+            .into_iter()
+            .chain([started.as_ref().map(|at| &at.0), seconds.as_ref()]);
+        let values = keys.iter().map(|key| value(it, key, true));
+        names.chain(rest).map(|cell| cell.cloned()).chain(values).map(Option::unwrap_or_default).collect()
+    };
+    [first.map(str::to_owned).chain(keys.iter().map(heading)).collect()]
+        .into_iter()
+        .chain(runs.iter().map(row))
+        .collect()
+}

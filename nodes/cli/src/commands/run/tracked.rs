@@ -1,0 +1,127 @@
+//! Tracked runs as commands name and show them: jobs, elements of arrays, nested runs, and runs of notebooks.
+
+use crate::error::CliError;
+use serde::Serialize;
+use std::collections::HashMap;
+use tidegate_api::{Measured, Timestamp, TrackedRun};
+use tidegate_client::{Client, ClientError, TrackedSelection};
+use tidegate_spec::ArrayIndices;
+use tidegate_store::tracking::job_of_run_id;
+
+/// The most runs that the server sends at once.
+pub(super) const PAGE: usize = 1000;
+/// The beginning of an id that tables show.
+pub(super) const SHORT_ID: usize = 8;
+/// MLflow's statuses, with the words that commands have for them.
+pub(super) const STATES: [(&str, &str); 5] = [
+    ("SCHEDULED", "Queued"),
+    ("RUNNING", "Running"),
+    ("FINISHED", "Completed"),
+    ("FAILED", "Failed"),
+    ("KILLED", "Canceled"),
+];
+
+/// A tracked run with the name that commands take for it.
+#[derive(Serialize)]
+pub(super) struct LabelledRun {
+    /// The name of its job, `NAME[INDEX]` for an element, or else its id.
+    pub(super) label: String,
+    /// The value of its element, if the array has a list.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) array_value: Option<String>,
+    #[serde(flatten)]
+    pub(super) run: TrackedRun,
+}
+
+impl LabelledRun {
+    /// Asks for each array once, since only its job knows the indices and values.
+    pub(super) fn all(client: &Client, runs: Vec<TrackedRun>) -> Result<Vec<LabelledRun>, CliError> {
+        let (mut arrays, mut all) = (HashMap::new(), Vec::new());
+        for run in runs {
+            let (mut label, mut array_value) = (run.job.clone().unwrap_or_default(), None);
+            if let Some(element) = run.element {
+                if !arrays.contains_key(&label) {
+                    arrays.insert(label.clone(), client.run(&label, None)?.job);
+                }
+                let job = &arrays[&label];
+                array_value = job["tidegate"]["array"][element as usize].as_str().map(str::to_owned);
+                label = format!("{label}[{}]", ArrayIndices::of_job(job).index(element));
+            }
+            all.push(LabelledRun {
+                label: if is_own(&run) { label } else { run.id.clone() },
+                array_value,
+                run,
+            });
+        }
+        Ok(all)
+    }
+
+    /// Its name for people. Names that MLflow's clients give need not be unique.
+    pub(super) fn title(&self) -> String {
+        if is_own(&self.run) {
+            self.label.clone()
+        } else {
+            format!("{} ({:.SHORT_ID$})", self.run.name, self.run.id)
+        }
+    }
+
+    /// The value of a metric as a cell: with all digits if it must be `exact`.
+    pub(super) fn metric(
+        &self,
+        key: &str,
+        part: fn(&tidegate_api::MetricSummary) -> Measured,
+        is_exact: bool,
+    ) -> Option<String> {
+        self.run.metrics.get(key).map(part).map(if is_exact { exact } else { rounded })
+    }
+}
+
+/// Whether it is the run of a job or element, and not one that a script has started beside that.
+pub(super) fn is_own(run: &TrackedRun) -> bool {
+    run.job.is_some() && job_of_run_id(&run.id).is_some()
+}
+
+pub(super) fn is_unknown_run(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused(problem) if problem.word() == "unknown-run")
+}
+
+/// All tracked runs of the job with this name, by element; or the one with this id.
+pub(super) fn runs_of(client: &Client, name: &str) -> Result<Vec<TrackedRun>, ClientError> {
+    let of_job = TrackedSelection { job: Some(name.to_owned()), ..TrackedSelection::default() };
+    let (mut runs, mut cursor) = (Vec::<TrackedRun>::new(), None);
+    loop {
+        let page = match client.tracked_runs(&of_job, PAGE, cursor) {
+            Err(error) if is_unknown_run(&error) => return client.tracked_runs_named(&[name]),
+            page => page?,
+        };
+        runs.extend(page.items);
+        cursor = page.next_cursor;
+        if cursor.is_none() {
+            runs.sort_by_key(|run| (run.element, !is_own(run), run.started.clone(), run.id.clone()));
+            return Ok(runs);
+        }
+    }
+}
+
+pub(super) fn state(run: &TrackedRun) -> String {
+    STATES.iter().find(|(status, _)| *status == run.status).map_or(&*run.status, |(_, word)| word).to_owned()
+}
+
+/// How long it ran, or has run so far.
+pub(super) fn seconds(run: &TrackedRun) -> Option<f64> {
+    let from = run.started.as_ref().filter(|_| run.status != "SCHEDULED")?.micros()?;
+    let to = run.ended.clone().or_else(|| Timestamp::ago(0))?.micros()?;
+    Some(to.saturating_sub(from) as f64 / 1e6)
+}
+
+/// The shortest text that is read back as this number.
+pub(super) fn exact(Measured(value): Measured) -> String {
+    let text = format!("{value:?}");
+    text.strip_suffix(".0").unwrap_or(&text).to_owned()
+}
+
+/// Six significant digits, but all of a count.
+pub(super) fn rounded(Measured(value): Measured) -> String {
+    let is_count = value.fract() == 0.0 && value.abs() < 1e12;
+    exact(Measured(if is_count { value } else { format!("{value:.5e}").parse().unwrap_or(value) }))
+}

@@ -1,0 +1,21 @@
+//! Prints CSV, in which the text of users is never a formula.
+
+use crate::error::CliError;
+use crate::output::{self, OutputFormat};
+use crate::printable;
+use std::io::{self, IsTerminal};
+use tidegate_planner::report::csv_cell;
+
+/// Prints rows. Several calls continue one file.
+pub(crate) fn print_csv(
+    format: OutputFormat,
+    rows: impl IntoIterator<Item = Vec<String>>,
+) -> Result<(), CliError> {
+    format.require_text("--csv is another format; leave one of them out")?;
+    // A negative number begins like a formula, and must stay a number.
+    let cell = |text: String| if text.parse::<f64>().is_ok() { text } else { csv_cell(&text) };
+    let line = |row: Vec<String>| row.into_iter().map(cell).collect::<Vec<_>>().join(",") + "\n";
+    let text: String = rows.into_iter().map(line).collect();
+    let text = if io::stdout().is_terminal() { printable::lines(&text) } else { text.as_str().into() };
+    output::bytes(text.as_bytes(), &mut io::stdout().lock())
+}

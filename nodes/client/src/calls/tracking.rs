@@ -1,0 +1,69 @@
+//! Typed calls about what runs measured. A run is named by its id, or by the name of its job.
+
+use crate::client::Client;
+use crate::error::ClientError;
+use crate::request::{present, segment};
+use tidegate_api::{MetricHistories, MetricPoint, MoveTrackedRun, Page, TrackedRun};
+
+/// Which tracked runs are listed. The fields are the query parameters of `GET /tracked-runs`.
+#[derive(Debug, Clone, Default)]
+pub struct TrackedSelection {
+    pub experiment: Option<String>,
+    /// The job's own run, those of its elements, and those that it has started.
+    pub job: Option<String>,
+    /// A condition such as `params.lr < 0.1`.
+    pub filter: Option<String>,
+    /// Keys such as `metrics.loss DESC, params.lr`.
+    pub order_by: Option<String>,
+}
+
+impl Client {
+    /// Jobs, their elements, and runs that were logged from elsewhere. `cursor` is the `next_cursor` of the page before.
+    pub fn tracked_runs(
+        &self,
+        which: &TrackedSelection,
+        limit: usize,
+        cursor: Option<String>,
+    ) -> Result<Page<TrackedRun>, ClientError> {
+        let TrackedSelection { experiment, job, filter, order_by } = which.clone();
+        let query = present([
+            ("experiment", experiment),
+            ("job", job),
+            ("filter", filter),
+            ("order_by", order_by),
+            ("limit", Some(limit.to_string())),
+            ("cursor", cursor),
+        ]);
+        self.unescaped().get("/tracked-runs", &query)
+    }
+
+    /// Exactly these runs, in this order. `NAME[3]` is an element of an array.
+    pub fn tracked_runs_named(&self, names: &[&str]) -> Result<Vec<TrackedRun>, ClientError> {
+        let page: Page<TrackedRun> = self.unescaped().get("/tracked-runs", &[("runs", names.join(","))])?;
+        Ok(page.items)
+    }
+
+    /// The points of a metric by step: all, or `max_points` of them that include its minima and maxima.
+    pub fn metric_points(
+        &self,
+        run: &str,
+        key: &str,
+        max_points: Option<usize>,
+    ) -> Result<Vec<MetricPoint>, ClientError> {
+        let query =
+            present([("key", Some(key.to_owned())), ("max_points", max_points.map(|most| most.to_string()))]);
+        let found: MetricHistories = self.get(&format!("/tracked-runs/{}/metrics", segment(run)), &query)?;
+        Ok(found.metrics.into_values().flatten().collect())
+    }
+
+    /// Moves a run to an experiment, which is made if it does not exist.
+    pub fn move_tracked_run(&self, run: &str, experiment: &str) -> Result<(), ClientError> {
+        let body = MoveTrackedRun { experiment: experiment.to_owned() };
+        self.command_with(&format!("/tracked-runs/{}/move", segment(run)), &[], &body)
+    }
+
+    /// Deletes the metrics, parameters, tags and artifacts of a run for good.
+    pub fn delete_tracked_run(&self, run: &str) -> Result<(), ClientError> {
+        self.delete(&format!("/tracked-runs/{}", segment(run)), &[])
+    }
+}

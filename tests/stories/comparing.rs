@@ -1,0 +1,138 @@
+//! People sort, compare, chart and export what runs measured, and move and delete it.
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+use tidegate_tests::{TestCluster, tidegate_binary};
+
+/// Runs a command whose words are separated by `|`, and returns its lines with single spaces.
+fn lines(cluster: &TestCluster, words: &str) -> Result<Vec<String>> {
+    let said = cluster.tidegate(words.split('|'))?.succeeded()?.stdout;
+    Ok(said.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect())
+}
+
+fn has(lines: &[String], wanted: &[&str]) {
+    for line in wanted {
+        assert!(lines.iter().any(|own| own.starts_with(line)), "{line} is not in {lines:#?}");
+    }
+}
+
+/// Runs a job in which `$M` is `tidegate metric`.
+fn submit(cluster: &TestCluster, mut job: Value) -> Result<()> {
+    job["environment_variables"] = json!({"M": format!("{} metric", tidegate_binary()?.display())});
+    cluster.tidegate(["submit", &cluster.job(&job.to_string())?, "--wait"])?.succeeded().map(drop)
+}
+
+/// Logs a run as a notebook does, and returns its id.
+fn notebook(cluster: &TestCluster, name: &str, batches: impl IntoIterator<Item = Value>) -> Result<String> {
+    let caller = cluster.caller()?;
+    let post = |route: &str, body: Value| {
+        let (line, kind) =
+            (format!("POST /api/2.0/mlflow/runs/{route}"), [("Content-Type", "application/json")]);
+        let answer = caller.send_with(&line, &kind, body.to_string().as_bytes())?;
+        let said: Value = answer.json()?;
+        assert_eq!(answer.status, 200, "{said}");
+        anyhow::Ok(said)
+    };
+    let id = post("create", json!({"run_name": name}))?["run"]["info"]["run_id"].take();
+    for mut batch in batches {
+        batch["run_id"] = id.clone();
+        post("log-batch", batch)?;
+    }
+    Ok(id.as_str().context("a run has an id")?.to_owned())
+}
+
+fn point(key: &str, step: i64, value: impl Into<Value>) -> Value {
+    json!({"key": key, "step": step, "value": value.into(), "timestamp": 1})
+}
+
+#[test]
+fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let said = |words: &str| lines(&cluster, words);
+    let command = "i=$TIDEGATE_ARRAY_INDEX; $M --param lr=${i}e-2 loss=-$i && $M loss=$i --step 1";
+    let job =
+        json!({"name": "rates", "command": command, "inputs": {"size": 1}, "tidegate": {"array": "2,9,10"}});
+    submit(&cluster, job)?;
+    let job =
+        json!({"name": "one", "command": "$M loss=nan", "inputs": {"size": 2}, "resources": {"cpus": 1}});
+    submit(&cluster, job)?;
+    let batch = json!({"metrics": [point("loss", 0, 3)], "params": [{"key": "lr", "value": "0.05"}]});
+    let id = notebook(&cluster, "it's mine", [batch])?;
+
+    assert_eq!(said("list|-q|--sort|metrics.loss")?, ["rates[2]", &id, "rates[9]", "rates[10]", "one"]);
+    let either = "list|-q|--sort|min(metrics.loss)|--where|params.lr < 0.03 OR metrics.loss > 9";
+    assert_eq!(said(either)?, ["rates[10]", "rates[2]"]);
+    let listed = said("list|--job|rates|--sort|params.lr DESC|--where|max(metrics.loss) < 10")?;
+    has(&listed[..2], &["NAME params.lr max(metrics.loss) STATE", "rates[9] 9e-2 9 Completed"]);
+    assert_eq!(said("list|-q|--tracked|--state|running|--mine|--since|1d|--name|MINE")?, [&*id]);
+    // A page ends where its last match is, also if the command and not the server applies the condition.
+    let page = "list|-o|json|--sort|metrics.loss|--pool|this-machine|--limit|2";
+    let first = cluster.json(page.split('|'))?;
+    let rest = cluster
+        .json(format!("{page}|--cursor|{}", first["next_cursor"].as_str().context("more")?).split('|'))?;
+    assert_eq!([&first["items"][1]["label"], &rest["items"][0]["label"]], ["rates[9]", "rates[10]"]);
+    let misspelt = cluster.tidegate(["list", "--sort", "metrics.los"])?.succeeded()?;
+    assert!(misspelt.stderr.contains("no listed run has metrics.los"), "{misspelt}");
+    let wrong = cluster.tidegate(["list", "--where", "params.lr <"])?.ended_with(2)?;
+    assert!(wrong.stderr.contains("--where: "), "{wrong}");
+
+    let compared = said("run|compare|rates[9]|one|it's mine")?;
+    has(&compared, &["inputs.size 1 2 -", "resources.cpus - 1 -", "params.lr 9e-2 - 0.05", "command i="]);
+    has(&compared, &["metrics.loss 9 NaN 3", "min(metrics.loss) -9 NaN 3", "duration ", "cost "]);
+    let elements = cluster.json(["run", "compare", "rates"])?;
+    assert_eq!(elements["settings"], json!({"params.lr": ["2e-2", "9e-2", "10e-2"]}));
+    has(
+        &said("run|compare|rates|--csv")?,
+        &["run,rates[2],rates[9],rates[10]", "min(metrics.loss),-2,-9,-10"],
+    );
+    has(&said("show|rates[10]")?, &["lr 10e-2", "loss 10 -10 10 1 ▁█", "element 10 has logged this"]);
+    has(&said("show|one")?, &["loss NaN NaN NaN 0 ?"]);
+    has(&said(&format!("show|{}", &id[..8]))?, &["name it's mine", "loss 3 3 3 0 ▄"]);
+
+    said(&format!("run|move|rates|{id}|--experiment|best"))?;
+    assert_eq!(said("list|-q|--tracked|--experiment|best")?.len(), 4);
+    // A script must give the whole id of what it deletes.
+    cluster.tidegate(["run", "delete", "it's mine"])?.ended_with(3)?;
+    said(&format!("run|delete|{id}|rates[9]"))?;
+    assert_eq!(said("list|-q|--sort|params.lr|--experiment|best")?, ["rates[2]", "rates[10]"]);
+    Ok(())
+}
+
+#[test]
+fn exports_have_every_point_and_charts_are_small() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let said = |words: &str| lines(&cluster, words);
+    let loss = |step| point("loss", step, if step == 777 { -9.0 } else { 0.1 + 0.2 });
+    let curve = [0..1000, 1000..1500].map(|steps| json!({"metrics": steps.map(loss).collect::<Value>()}));
+    let odd = [(0, "-1e308"), (1, "NaN"), (2, "Infinity"), (3, "1e308")]
+        .map(|(step, value)| point("odd", step, value));
+    let many: Value = (0..300).map(|number| point(&format!("class{number}"), 0, number)).chain(odd).collect();
+    let params = json!([{"key": "name", "value": "=cmd(),\"a\"\nb"}, {"key": "shift", "value": "-0.5"}]);
+    let id = notebook(
+        &cluster,
+        "@x\u{1b}",
+        curve.into_iter().chain([json!({"metrics": many, "params": params})]),
+    )?;
+
+    let shown = said(&format!("show|{id}"))?;
+    has(&shown, &["name @x\\u{1b}", "odd 1e308 -1e308 inf 3 ▁?↑█", "and 282 metrics; "]);
+    let chart =
+        shown.iter().find_map(|line| line.strip_prefix("loss 0.3 -9 0.3 1499 ")).context("a chart")?;
+    assert!(shown.len() < 40 && chart.chars().count() <= 28 && chart.contains("█▁█"), "{shown:#?}");
+    let points = said(&format!("run|metrics|{id}|--key|loss|--csv"))?;
+    assert_eq!(
+        (points.len(), &points[1500]),
+        (1501, &format!("{id},'@x\u{1b},loss,1499,1,0.30000000000000004,0"))
+    );
+    assert_eq!(
+        cluster.json(["run", "metrics", &id, "--key", "odd"])?["items"][0]["metrics"]["odd"][1]["value"],
+        "NaN"
+    );
+    cluster.tidegate(["run", "metrics", &id, "--key", "los"])?.ended_with(2)?;
+    let listed = cluster.tidegate(["list", "--csv"])?.succeeded()?.stdout;
+    assert!(
+        listed.contains(",\"'=cmd(),\"\"a\"\"\nb\",-0.5,0,1,10,") && listed.contains(",metrics.class299,"),
+        "{listed}"
+    );
+    Ok(())
+}
