@@ -13,17 +13,18 @@ from typing_extensions import Self, Unpack
 
 from ._display import Table
 from ._link import Link, segment
-from ._modes import Awaiting, Blocking, HasCalls, Mode, call
+from ._modes import Awaiting, Blocking, Mode, call
 from ._program import log
 from ._submit import JobSource, SubmitOptions, command_line
 from .errors import Refused
 from .run import Run
+from .tracking import TrackingCalls
 from .types import NodeView, PoolView, Preview, RunState, RunSummary, StatusView, UserView
 
 Folder = str | os.PathLike[str] | None
 
 
-class Calls(HasCalls[Mode]):
+class Calls(TrackingCalls[Mode]):
     #: The URLs and tokens of the servers that `up` has started.
     _started: ClassVar[list[tuple[str, str]]] = []
 

@@ -485,3 +485,43 @@ class UserView(TypedDict):
     requests_per_second: NotRequired[int | None]
     unix_user: NotRequired[str | None]
     workspaces: dict[str, RoleName]
+
+
+class AssetView(TypedDict):
+    added_at: NotRequired[Timestamp | None]
+    aliases: NotRequired[list[str]]
+    definition: NotRequired[dict[str, Any] | None]
+    description: NotRequired[str | None]
+    latest: bool
+    name: str
+    stage: NotRequired[str | None]
+    tags: NotRequired[dict[str, str]]
+    version: str
+    workspace: str
+
+
+Measured = Any
+
+
+class MetricSummary(TypedDict):
+    count: int
+    last: Measured
+    max: Measured
+    min: Measured
+    step: int
+
+
+class TrackedRun(TypedDict):
+    element: NotRequired[int | None]
+    ended: NotRequired[Timestamp | None]
+    experiment: str
+    id: str
+    job: NotRequired[str | None]
+    metrics: dict[str, MetricSummary]
+    name: str
+    params: dict[str, str]
+    parent: NotRequired[str | None]
+    started: NotRequired[Timestamp | None]
+    status: str
+    tags: dict[str, str]
+    user: str
