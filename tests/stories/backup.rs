@@ -1,5 +1,6 @@
 //! Backups of three controllers under load, and clusters that are made again from one, or from a surviving folder.
 
+mod metrics;
 mod stream;
 mod workers;
 

@@ -30,6 +30,11 @@ impl Connection {
         }
     }
 
+    /// The same, with paths below MLflow's API.
+    pub(crate) fn for_mlflow(self) -> Connection {
+        Connection { base: self.base.replace("/api/v1", "/api/2.0/mlflow"), ..self }
+    }
+
     pub(crate) fn get(&self, path: &str) -> Result<Value> {
         let response =
             self.agent.get(format!("{}{path}", self.base)).header("Authorization", &self.token).call();

@@ -46,7 +46,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 28] = [
+const MEASUREMENTS: [(&str, Measure); 29] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -70,7 +70,8 @@ const MEASUREMENTS: [(&str, Measure); 28] = [
     ("memory_queued_single", memory::singles),
     ("memory_queued_array", memory::array),
     ("run_lists", run_lists::measure),
-    ("tracking", tracking::measure),
+    ("tracking_api", tracking::api),
+    ("tracking_beside_array", tracking::beside_array),
     ("small_files", small_files::measure),
     ("environments", environments::measure),
     ("python_calls", python_calls::measure),

@@ -81,13 +81,15 @@ pub(crate) fn answer_to(path: &str, response: HttpResponse) -> HttpResponse {
 /// The one spelling of a request by which its route and role are chosen. MLflow's clients cannot add a query parameter, so they
 /// name the workspace in the path; its web page says `ajax-api`.
 pub(crate) fn canonical(uri: &Uri) -> Uri {
-    let named = uri.path().strip_prefix("/mlflow/").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
+    // A URI that ends with a slash, joined with a path.
+    let whole = uri.path().strip_prefix('/').filter(|rest| is_path(rest)).unwrap_or(uri.path());
+    let named = whole.strip_prefix("/mlflow/").and_then(|rest| Some(rest.split_at(rest.find('/')?)));
     let (workspace, path) =
         named.filter(|(workspace, path)| check::is_workspace(workspace) && is_path(path)).unzip();
-    let path = path.unwrap_or(uri.path());
+    let path = path.unwrap_or(whole);
     let path = match path.strip_prefix("/ajax-") {
         Some(rest) if rest.starts_with("api/2.0/") => format!("/{rest}"),
-        _ if workspace.is_none() => return uri.clone(),
+        _ if path == uri.path() => return uri.clone(),
         _ => path.to_owned(),
     };
     let query =
@@ -106,6 +108,7 @@ mod tests {
             ("/mlflow/ml/api/2.0/mlflow/runs/get?run_id=a", "/api/2.0/mlflow/runs/get?run_id=a&workspace=ml"),
             ("/mlflow/ml/ajax-api/2.0/mlflow/x", "/api/2.0/mlflow/x?workspace=ml"),
             ("/api/2.0/mlflow/x?a=b", "/api/2.0/mlflow/x?a=b"),
+            ("//get-artifact?a=b", "/get-artifact?a=b"),
             ("/mlflow/ml/api/v1/runs", "/mlflow/ml/api/v1/runs"),
             ("/ajax-api/v1/runs", "/ajax-api/v1/runs"),
             ("/mlflow/a&b=c/api/2.0/mlflow/x", "/mlflow/a&b=c/api/2.0/mlflow/x"),

@@ -22,5 +22,6 @@ mod secrets;
 mod several;
 mod starting;
 mod static_pools;
+mod tracking;
 mod user_changes;
 mod users;

@@ -7,10 +7,15 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tidegate_store::Digest;
 
-const FILES: &str = "/~/api/2.0/mlflow-artifacts/artifacts";
+pub(crate) const FILES: &str = "/~/api/2.0/mlflow-artifacts/artifacts";
 
 /// `line` is a method and a path below MLflow's, and `base` is empty or names a workspace.
-fn send(server: &TestGateway, (token, base): (&str, &str), line: &str, body: &Value) -> (u16, Value) {
+pub(crate) fn send(
+    server: &TestGateway,
+    (token, base): (&str, &str),
+    line: &str,
+    body: &Value,
+) -> (u16, Value) {
     let (method, path) = line.split_once(' ').unwrap();
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let head = format!(
@@ -23,7 +28,7 @@ fn send(server: &TestGateway, (token, base): (&str, &str), line: &str, body: &Va
     (status, serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap())
 }
 
-fn ask(server: &TestGateway, line: &str, body: Value) -> Value {
+pub(crate) fn ask(server: &TestGateway, line: &str, body: Value) -> Value {
     let (status, answer) = send(server, (TOKEN, ""), line, &body);
     assert_eq!(status, 200, "{line} {body}: {answer}");
     answer

@@ -39,13 +39,14 @@ fn all_controllers_give_the_same_answers_right_after_a_change_on_one_of_them() {
     let paths: Vec<String> =
         shared.map(|(_, path, _)| format!("/~{path}?").replace("wait?", "wait?timeout_s=0")).collect();
     assert!(paths.len() > 20, "{paths:?}");
-    let changes: [(&str, Value); 6] = [
+    let changes: [(&str, Value); 7] = [
         ("/runs", json!({"name": "r", "job": crate::harness::job(), "count": 3})),
         ("/runs/r/cancel?element=1", json!({})),
         ("/drain", json!({})),
         ("/runs/r/hold", json!({})),
         ("/resume", json!({})),
         ("/runs/r/cancel", json!({})),
+        ("/~/api/2.0/mlflow/runs/log-metric", json!({"run_id": "r", "key": "a", "value": 1, "timestamp": 1})),
     ];
     for (at, (path, body)) in changes.iter().enumerate() {
         let changed = cluster.server(at as u64 % 3 + 1).post(path, body);
@@ -55,7 +56,7 @@ fn all_controllers_give_the_same_answers_right_after_a_change_on_one_of_them() {
             assert!(answers[0] == answers[1] && answers[1] == answers[2], "{path}: {answers:#?}");
         }
         let run = cluster.server((at as u64 + 1) % 3 + 1).get("/runs/r").json();
-        assert_eq!(run["elements"]["canceled"], [0, 1, 1, 1, 1, 3][at], "{run}");
+        assert_eq!(run["elements"]["canceled"], [0, 1, 1, 1, 1, 3, 3][at], "{run}");
         let draining = cluster.server((at as u64 + 2) % 3 + 1).get("/status").json()["draining"].clone();
         assert_eq!(draining, (2..4).contains(&at));
     }

@@ -53,6 +53,8 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
         ("POST", "/models/m/versions/1/set", nothing(), Some("contributor")),
         ("POST", "/webhooks/w/test", nothing(), Some("operator")),
         ("PUT", "/config", json!({"key": "retention.days", "value": 9}), None),
+        ("POST", "/tracked-runs/theirs/move", json!({"experiment": "e"}), Some("operator")),
+        ("DELETE", "/tracked-runs/theirs", Value::Null, Some("operator")),
         ("POST", "/runs/theirs/hold", nothing(), Some("operator")),
         ("POST", "/runs/theirs/release", nothing(), Some("operator")),
         ("POST", "/runs/theirs/set", json!({"priority": 3}), Some("operator")),

@@ -79,7 +79,7 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::
         | What::QuotaSet { .. } => at.event(None, None, event),
         What::Node { node, .. } => at.event(None, Some(*node), event),
         What::Forgotten { runs } => runs.iter().try_for_each(|run| at.forgotten(*run)),
-        What::Tracked(batch) => return tracking::write_batch(db, at.index, event.wall, batch),
+        What::Tracked(batch) => return tracking::write_batch(db, position, event, batch),
     }?;
     Ok(None)
 }

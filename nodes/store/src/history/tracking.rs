@@ -3,6 +3,7 @@
 //! Requests travel through the log in batches that the core does not read. Each controller's history judges them in the order
 //! of the log, so all come to the same rows and the same verdicts. The controller that sent a batch waits for its own.
 
+mod audit;
 mod filter;
 mod item;
 mod order;

@@ -11,8 +11,7 @@ use crate::app::App;
 use crate::body_stream::{blob_body, store_body};
 use crate::history_view;
 use crate::problem::{ApiResult, internal};
-use actix_web::http::Method;
-use actix_web::http::header::{self, ContentDisposition};
+use actix_web::http::{Method, header};
 use actix_web::{HttpResponse, web};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +29,7 @@ pub(super) const VERSIONS: &str = "model-versions";
 
 pub(super) fn routes() -> Vec<Route> {
     let no_parts = || async {
-        let text = "Multipart upload is not supported for the current artifact repository; one request may have any size";
+        let text = "Multipart upload is not supported for the current artifact repository";
         ApiResult::<HttpResponse>::Err(coded(501, "NOT_IMPLEMENTED", text))
     };
     vec![
@@ -38,7 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
         route(Method::GET, FILES, Reader, download),
         route(Method::PUT, FILES, Contributor, upload),
         route(Method::DELETE, FILES, Contributor, delete),
-        route(Method::POST, "/api/2.0/mlflow-artifacts/mpu/create/{path}", Contributor, no_parts),
+        route(Method::POST, "/api/2.0/mlflow-artifacts/mpu/{step}/{path}", Contributor, no_parts),
         route(Method::GET, "artifacts/list", Reader, |call| list_of_item(call, "path")),
         route(Method::GET, "/get-artifact", Reader, |call| download_of_item(call, "path")),
         route(Method::POST, "upload-artifact", Contributor, upload_to_run),
@@ -148,14 +147,17 @@ async fn download_of_item(call: Call, field: &str) -> ApiResult {
 /// Sends a file as an attachment: a browser must not run a user's page under this origin.
 pub(super) async fn send(call: &Call, path: &str) -> ApiResult {
     let absent = || missing(format!("No such artifact: '{path}'"));
-    let file = files_below(&call.app, &call.workspace, path).await?.pop().filter(|file| file.path.is_empty());
-    let (length, body) =
-        blob_body(&call.app, file.ok_or_else(absent)?.digest, 0).await?.ok_or_else(absent)?;
+    let file = files_below(&call.app, &call.workspace, path).await?.pop().ok_or_else(absent)?;
+    if !file.path.is_empty() {
+        return Err(invalid(format!("Artifact path refers to a directory, not a file: '{path}'")));
+    }
+    let (length, body) = blob_body(&call.app, file.digest, 0).await?.ok_or_else(absent)?;
     let name = path.rsplit('/').next().unwrap_or_default();
+    let plain = name.replace(|c: char| !c.is_ascii() || c.is_control() || c == '"', "_");
+    let quote =
+        if plain.chars().all(|c| c.is_ascii_alphanumeric() || "._-+".contains(c)) { "" } else { "\"" };
     Ok(HttpResponse::Ok()
-        .insert_header(ContentDisposition::attachment(
-            name.replace(|c: char| !c.is_ascii() || c.is_control(), "_"),
-        ))
+        .insert_header((header::CONTENT_DISPOSITION, format!("attachment; filename={quote}{plain}{quote}")))
         .insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
         .content_type(media_type(name))
         .no_chunking(length)
@@ -163,9 +165,12 @@ pub(super) async fn send(call: &Call, path: &str) -> ApiResult {
 }
 
 fn media_type(name: &str) -> &'static str {
-    match name.rsplit('.').next().unwrap_or_default() {
-        "txt" | "log" | "err" | "yaml" | "yml" | "json" | "csv" | "tsv" | "md" | "py" | "toml"
-        | "MLmodel" => "text/plain",
+    const TEXTS: &str = "txt log err cfg conf cnf cf ini properties prop hocon toml yaml yml xml json jsonl js py py3 csv tsv \
+        md rst ipynb env mlmodel mlproject";
+    match name.rsplit('.').next().unwrap_or_default().to_lowercase().as_str() {
+        ending if TEXTS.split(' ').any(|text| text == ending) => "text/plain",
+        "html" => "text/html",
+        "svg" => "image/svg+xml",
         "png" => "image/png",
         "jpg" | "jpeg" => "image/jpeg",
         "pdf" => "application/pdf",
@@ -175,6 +180,9 @@ fn media_type(name: &str) -> &'static str {
 
 /// As [`owner`], for a path that is to change.
 fn changed(path: &str) -> ApiResult<(ItemKind, String, String)> {
+    if path.is_empty() {
+        return Err(invalid("Invalid path"));
+    }
     if path.split('/').next() == Some(VERSIONS) {
         return Err(denied("The files of a model version cannot be changed."));
     }
@@ -188,7 +196,7 @@ async fn upload(call: Call, body: web::Payload) -> ApiResult {
 async fn upload_to_run(call: Call, body: web::Payload) -> ApiResult {
     call.filled("run_id")?
         .or(call.filled("run_uuid")?)
-        .ok_or_else(|| invalid("Request must specify run_id or run_uuid."))?;
+        .ok_or_else(|| invalid("Request must specify run_uuid."))?;
     let path = check::path(call.filled("path")?.ok_or_else(|| invalid("Request must specify path."))?)?;
     if crate::request_memory::declared_length(call.request.headers()) == Some(0) {
         return Err(invalid("Request must specify data."));

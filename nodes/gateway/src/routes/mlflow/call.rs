@@ -6,6 +6,7 @@ use super::{check, has_json};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
+use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::dev::Payload;
@@ -66,10 +67,15 @@ impl Call {
             return Err(invalid("The name of a workspace has letters, digits, `-`, `_` and `.`"));
         }
         let body = payload.try_collect::<Vec<_>>().await.map_err(|error| unreadable(&error))?.concat();
+        if request.method() == Method::POST && has_json(request.method(), request.path()) {
+            match request.content_type() {
+                "application/json" => {}
+                "" => return Err(invalid("Bad Request. Content-Type header is missing.")),
+                _ => return Err(invalid("Bad Request. Content-Type must be one of ['application/json'].")),
+            }
+        }
         let mut fields = if body.is_empty() {
             Fields::of_query(web::Query::from_query(query).map_err(|error| unreadable(&error))?.0)
-        } else if request.method() == Method::POST && request.content_type() != "application/json" {
-            return Err(invalid("Bad Request. Content-Type must be one of ['application/json']."));
         } else {
             Fields::of_json(object(&body).map_err(|error| unreadable(&error))?)
         };
@@ -147,7 +153,8 @@ pub(crate) async fn track(
         Some((job, _)) => Some(app.read(move |core| core.state().owner(job).to_owned()).await?),
         None => None,
     };
-    let author = TrackingAuthor { user, is_operator, attempt };
+    let from = caller.requester().map(|requester| requester.from).unwrap_or_default();
+    let author = TrackingAuthor { user, from, is_operator, attempt };
     let request = TrackingRequest { workspace: workspace.to_owned(), author, kind, key, job_owner, change };
     Ok(app.controller.track(&request).await?)
 }
@@ -192,7 +199,7 @@ pub(super) fn lifecycle_stage(item: &TrackedItem) -> &'static str {
     if item.is_deleted { "deleted" } else { "active" }
 }
 
-/// 32 hexadecimal digits, as MLflow's ids have.
-pub(super) fn random_id() -> String {
-    format!("{:032x}", rand::random::<u128>())
+/// The id of a new item: 32 hexadecimal digits, as in MLflow. A request that is sent again gets the same one.
+pub(super) fn new_id(key: IdempotencyKey) -> String {
+    format!("{:032x}", u128::from_be_bytes(key.request().0))
 }

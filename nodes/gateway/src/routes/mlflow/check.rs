@@ -1,11 +1,15 @@
 //! MLflow's rules for names, lengths and paths. No limit here is lower than MLflow's.
 
+use super::call::Fields;
 use super::error::invalid;
 use crate::problem::ApiResult;
 use serde_json::json;
-use tidegate_store::tracking::{ItemKind, TextValue, ValueKind};
+use tidegate_store::tracking::{TextValue, ValueKind};
 
-const MAX_KEY: usize = 250;
+pub(super) const MAX_KEY: usize = 250;
+
+/// MLflow cuts a parameter after 6,000 characters and a tag after 8,000. Here they stay whole.
+const MAX_VALUE: usize = 100_000;
 
 /// Whether a workspace can have this name.
 pub(super) fn is_workspace(name: &str) -> bool {
@@ -24,32 +28,64 @@ pub(crate) fn length(what: &str, text: &str, most: usize) -> ApiResult<()> {
 /// Checks the key of a metric, parameter or tag. `field` is its place in the request.
 pub(crate) fn key(field: &str, key: &str) -> ApiResult<()> {
     length(field, key, MAX_KEY)?;
+    let mut parts = Vec::new();
+    for part in key.split('/').filter(|part| !["", "."].contains(part)) {
+        if part != ".." || parts.pop_if(|last| *last != "..").is_none() {
+            parts.push(part);
+        }
+    }
+    let normal = parts.join("/");
     let rule = if !key.chars().all(|c| c.is_alphanumeric() || "_-. :/".contains(c)) {
         "Names may only contain alphanumerics, underscores (_), dashes (-), periods (.), spaces ( ), colon(:) and slashes (/)."
-    } else if key.starts_with("..") || key.split('/').any(|part| ["", ".", ".."].contains(&part)) {
-        "Names may be treated as files in certain cases, and must not resolve to other names when treated as such."
+            .to_owned()
+    } else if normal != key || key.starts_with("..") {
+        let root = if key.starts_with('/') {
+            "/"
+        } else if normal.is_empty() {
+            "."
+        } else {
+            ""
+        };
+        format!(
+            "Names may be treated as files in certain cases, and must not resolve to other names when treated as such. This \
+             name would resolve to '{root}{normal}'"
+        )
     } else {
         return Ok(());
     };
     Err(invalid(format!("Invalid value {} for parameter '{field}' supplied: {rule}", json!(key))))
 }
 
-/// Checks parameters or tags of an item.
-pub(super) fn texts(
-    of: ItemKind,
-    kind: ValueKind,
-    pairs: Vec<(String, String)>,
-) -> ApiResult<Vec<TextValue>> {
-    let (what, most) = match (of, kind) {
-        (ItemKind::Run, ValueKind::Param) => ("Param value", 6000),
-        (ItemKind::Run, _) => ("value", 8000),
-        (ItemKind::Experiment | ItemKind::Model, _) => ("value", 20_000),
-    };
-    let checked = |(name, value): (String, String)| {
-        key("key", &name)?;
-        length(what, &value, most).map(|()| (kind, name, value))
-    };
-    pairs.into_iter().map(checked).collect()
+/// Checks a parameter or tag that is logged.
+pub(super) fn text(kind: ValueKind, fields: &Fields) -> ApiResult<TextValue> {
+    let text = sized(kind, fields)?;
+    key(&fields.place("key"), &text.1).map(|()| text)
+}
+
+/// Checks only the lengths of the parameters or tags in a list. MLflow takes any key for a new run, and for a model.
+pub(super) fn any_texts(kind: ValueKind, fields: &Fields, list: &str) -> ApiResult<Vec<TextValue>> {
+    fields.objects(list)?.iter().map(|one| sized(kind, one)).collect()
+}
+
+/// Checks the parameters or tags in a list.
+pub(super) fn texts(kind: ValueKind, fields: &Fields, list: &str) -> ApiResult<Vec<TextValue>> {
+    fields.objects(list)?.iter().map(|one| text(kind, one)).collect()
+}
+
+fn sized(kind: ValueKind, fields: &Fields) -> ApiResult<TextValue> {
+    let (key, value) = fields.pair()?;
+    let name = |part| if kind == ValueKind::Param { format!("Param {part}") } else { fields.place(part) };
+    length(&name("key"), &key, MAX_KEY)?;
+    length(&name("value"), &value, MAX_VALUE).map(|()| (kind, key, value))
+}
+
+/// A text in lower case, with dots and slashes that are escaped once or several times written out.
+pub(super) fn unescaped(text: &str) -> String {
+    let parts = text.split('%').zip(0..).map(|(part, at)| match (at, part.trim_start_matches("25")) {
+        (0, _) => part.to_owned(),
+        (_, rest) => format!("%{rest}"),
+    });
+    parts.collect::<String>().to_lowercase().replace("%2e", ".").replace("%2f", "/")
 }
 
 pub(crate) fn experiment_name(name: &str) -> ApiResult<()> {
@@ -62,8 +98,16 @@ pub(crate) fn experiment_name(name: &str) -> ApiResult<()> {
 /// The relative path of an artifact, without empty parts. Empty for the top folder.
 pub(crate) fn path(path: &str) -> ApiResult<String> {
     let parts: Vec<&str> = path.split('/').filter(|part| !["", "."].contains(part)).collect();
-    let is_wrong = |part: &&str| *part == ".." || part.len() > 255 || part.contains(['\\', '\0']);
-    if path.starts_with('/') || path.len() > 4096 || parts.len() > 256 || parts.iter().any(is_wrong) {
+    let is_wrong = |part: &&str| part.len() > 255 || part.contains(['\\', '\0', '#']);
+    // A client may write the file to its disk, on any system, and may undo escapes before.
+    let leaves = || {
+        let plain = unescaped(path);
+        plain.starts_with('/')
+            || plain.starts_with("file:/")
+            || plain.get(1..3) == Some(":/")
+            || plain.split('/').any(|part| part == "..")
+    };
+    if path.len() > 4096 || parts.len() > 256 || parts.iter().any(is_wrong) || leaves() {
         return Err(invalid("Invalid path"));
     }
     Ok(parts.join("/"))

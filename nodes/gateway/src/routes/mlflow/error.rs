@@ -45,7 +45,7 @@ impl From<TrackingRefusal> for ApiError {
         let message = refusal.to_string();
         match refusal {
             Unknown(..) | UnknownTag { .. } => missing(message),
-            Deleted(..) | ParamChanged { .. } | FileOrFolder(..) => invalid(message),
+            Deleted(..) | ParamChanged { .. } | FileOrFolder(..) | ModelsFull => invalid(message),
             NameTaken(_) => exists(message),
             NotYours(..) => denied(message),
         }

@@ -3,7 +3,7 @@
 use super::call::{Call, answer, lifecycle_stage, pairs};
 use super::error::{invalid, missing};
 use super::{Route, check, route};
-use crate::problem::ApiResult;
+use crate::problem::{ApiResult, internal};
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -44,35 +44,39 @@ fn view((experiment, values): &(TrackedItem, ItemValues)) -> Value {
         "artifact_location": experiment.location,
         "lifecycle_stage": lifecycle_stage(experiment),
         "creation_time": experiment.started,
-        "last_update_time": experiment.ended.unwrap_or_default(),
+        "last_update_time": experiment.ended,
         "tags": pairs(values, ValueKind::Tag),
     })
 }
 
 async fn create(call: Call) -> ApiResult {
     let (name, location) = (call.required("name")?.to_owned(), call.filled("artifact_location")?);
-    let texts = check::texts(Experiment, ValueKind::Tag, call.pairs("tags")?)?;
+    let texts = check::texts(ValueKind::Tag, &call, "tags")?;
     check::experiment_name(&name)?;
-    location.map_or(Ok(()), check_location)?;
-    let new = NewItem { name, location: location.map(str::to_owned), texts, ..NewItem::default() };
+    let new =
+        NewItem { name, location: location.map(checked_location).transpose()?, texts, ..NewItem::default() };
     answer(json!({"experiment_id": call.change(Experiment, "", TrackingChange::Create(new)).await?}))
 }
 
 /// Clients read and write such a location themselves. The server never does.
-fn check_location(location: &str) -> ApiResult<()> {
-    if location.contains(['#', ';']) {
+fn checked_location(location: &str) -> ApiResult<String> {
+    let scheme = location.split_once(':').map(|(scheme, _)| scheme).filter(|scheme| !scheme.contains('/'));
+    let has_parameters = location.contains(';') && scheme.is_none_or(|scheme| scheme.starts_with("http"));
+    if location.contains('#') || has_parameters {
         return Err(invalid("'artifact_location' URL can't include fragments or params."));
     }
-    if location
-        .split_once('?')
-        .is_some_and(|(_, query)| query.to_lowercase().replace("%2e", ".").contains(".."))
-    {
+    if location.split_once('?').is_some_and(|(_, query)| check::unescaped(query).contains("..")) {
         return Err(invalid("Invalid query string"));
     }
     if location.starts_with("runs:") {
         return Err(invalid(format!("Artifact location cannot be a runs:/ URI. Given: '{location}'")));
     }
-    check::length("artifact_location", location, 2048)
+    check::length("artifact_location", location, 2048)?;
+    if scheme.is_some() {
+        return Ok(location.to_owned());
+    }
+    // As in MLflow, so that a relative path is the same folder for all clients.
+    Ok(std::path::absolute(location).map_err(internal)?.display().to_string())
 }
 
 async fn get(call: Call) -> ApiResult {
@@ -159,7 +163,7 @@ async fn set_deleted(call: Call, is_deleted: bool) -> ApiResult {
 
 async fn set_tag(call: Call) -> ApiResult {
     let id = call.required("experiment_id")?;
-    let texts = check::texts(Experiment, ValueKind::Tag, vec![call.pair()?])?;
+    let texts = vec![check::text(ValueKind::Tag, &call)?];
     call.confirm(Experiment, id, TrackingChange::Log { metrics: Vec::new(), texts }).await
 }
 

@@ -4,7 +4,7 @@ use super::error::invalid;
 use crate::problem::{ApiError, ApiResult};
 use serde_json::{Map, Value};
 
-const SEE_DOCS: &str = "See the API docs for more information about request parameters.";
+pub(super) const SEE_DOCS: &str = "See the API docs for more information about request parameters.";
 
 /// The fields of a request, or of an object in it.
 #[derive(Debug, Default)]
@@ -18,6 +18,15 @@ pub(crate) struct Fields {
 
 impl Fields {
     pub(super) fn of_json(values: Map<String, Value>) -> Fields {
+        let mut values = in_snake_case(values);
+        // MLflow 2 takes the ids of experiments as numbers too.
+        for (_, ids) in values.iter_mut().filter(|(name, _)| name.starts_with("experiment_id")) {
+            let ids = match ids {
+                Value::Array(ids) => ids.as_mut_slice(),
+                one => std::slice::from_mut(one),
+            };
+            ids.iter_mut().filter(|id| id.is_u64()).for_each(|id| *id = id.to_string().into());
+        }
         Fields { values, ..Fields::default() }
     }
 
@@ -54,18 +63,29 @@ impl Fields {
         ))
     }
 
-    fn read<'a, T>(
-        &'a self,
-        name: &str,
-        what: &str,
-        read: impl Fn(&'a Value) -> Option<T>,
-    ) -> ApiResult<Option<T>> {
-        let wrong = || self.wrong(name, &format!("It must be {what}."));
-        self.value(name).map(|value| read(value).ok_or_else(wrong)).transpose()
+    pub(super) fn mistyped(&self, name: &str) -> ApiError {
+        let kind = match self.value(name) {
+            Some(Value::Number(number)) if number.is_f64() => "float",
+            Some(Value::Number(_)) => "int",
+            Some(Value::Bool(_)) => "bool",
+            Some(Value::Array(_)) => "list",
+            Some(Value::Object(_)) => "dict",
+            _ => "str",
+        };
+        self.wrong(name, &format!(" Hint: Value was of type '{kind}'."))
+    }
+
+    /// The place of a field in the request, such as `metrics[3].name`.
+    pub(super) fn place(&self, name: &str) -> String {
+        format!("{}{name}", self.prefix)
+    }
+
+    fn read<'a, T>(&'a self, name: &str, read: impl Fn(&'a Value) -> Option<T>) -> ApiResult<Option<T>> {
+        self.value(name).map(|value| read(value).ok_or_else(|| self.mistyped(name))).transpose()
     }
 
     pub(crate) fn text(&self, name: &str) -> ApiResult<Option<&str>> {
-        self.read(name, "a string", Value::as_str)
+        self.read(name, Value::as_str)
     }
 
     /// A text that is not empty. Protobuf's clients send an empty one for none.
@@ -78,7 +98,7 @@ impl Fields {
     }
 
     pub(crate) fn integer(&self, name: &str) -> ApiResult<Option<i64>> {
-        self.read(name, "an integer", |value| match value {
+        self.read(name, |value| match value {
             Value::String(text) => text.parse().ok(),
             number => number
                 .as_i64()
@@ -89,36 +109,39 @@ impl Fields {
     /// A flag; false if it is absent.
     pub(crate) fn flag(&self, name: &str) -> ApiResult<bool> {
         let read = |value: &Value| value.as_bool().or_else(|| value.as_str()?.to_lowercase().parse().ok());
-        Ok(self.read(name, "true or false", read)?.unwrap_or(false))
+        Ok(self.read(name, read)?.unwrap_or(false))
     }
 
     /// A value of an enum, whose numbers begin at 1.
     pub(crate) fn choice(&self, name: &str, all: &[&'static str]) -> ApiResult<Option<&'static str>> {
-        self.read(name, &format!("one of {}", all.join(", ")), |value| {
-            let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-            (1..)
-                .zip(all)
-                .find(|(number, word)| **word == text || text.parse() == Ok(*number))
-                .map(|(_, word)| *word)
-        })
+        let Some(value) = self.value(name) else { return Ok(None) };
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        match (1..).zip(all).find(|(number, word)| **word == text || text.parse() == Ok(*number)) {
+            Some((_, word)) => Ok(Some(word)),
+            None => Err(self.wrong(name, &format!("It must be one of {}.", all.join(", ")))),
+        }
     }
 
     fn list(&self, name: &str) -> ApiResult<&[Value]> {
         match self.values.get(name) {
             None | Some(Value::Null) => Ok(&[]),
             Some(Value::Array(items)) => Ok(items),
-            Some(_) => Err(self.wrong(name, "It must be a list.")),
+            Some(_) => Err(self.mistyped(name)),
         }
     }
 
     pub(crate) fn texts(&self, name: &str) -> ApiResult<Vec<&str>> {
         let texts: Option<_> = self.list(name)?.iter().map(Value::as_str).collect();
-        texts.ok_or_else(|| self.wrong(name, "It must be a list of strings."))
+        texts.ok_or_else(|| self.mistyped(name))
     }
 
     fn inner(&self, name: &str, place: String, value: &Value) -> ApiResult<Fields> {
         let values = value.as_object().ok_or_else(|| self.wrong(name, "Objects were expected."))?.clone();
-        Ok(Fields { values, prefix: format!("{}{place}.", self.prefix), is_query: false })
+        Ok(Fields {
+            values: in_snake_case(values),
+            prefix: format!("{}{place}.", self.prefix),
+            is_query: false,
+        })
     }
 
     /// An object that must be there.
@@ -164,6 +187,19 @@ impl Fields {
             offset: offset.map_err(|_| invalid("Invalid page token; use that of the previous page"))?,
         })
     }
+}
+
+/// Protobuf also reads `maxResults` as `max_results`.
+fn in_snake_case(values: Map<String, Value>) -> Map<String, Value> {
+    if !values.keys().any(|name| name.contains(char::is_uppercase)) {
+        return values;
+    }
+    let renamed = |name: String| {
+        let letters =
+            name.chars().flat_map(|c| [c.is_uppercase().then_some('_'), Some(c.to_ascii_lowercase())]);
+        letters.flatten().collect()
+    };
+    values.into_iter().map(|(name, value)| (renamed(name), value)).collect()
 }
 
 /// The part of a list that a request asks for.

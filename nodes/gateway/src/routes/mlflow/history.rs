@@ -2,7 +2,8 @@
 
 use super::call::{Call, json_response};
 use super::error::invalid;
-use super::runs::{find, run_key};
+use super::fields::SEE_DOCS;
+use super::runs::run_key;
 use super::{Route, route};
 use crate::problem::{ApiResult, internal};
 use actix_web::http::Method;
@@ -10,6 +11,7 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use tidegate_api::Measured;
 use tidegate_scheduler::access::AccessRole::Reader;
+use tidegate_store::RunHistory;
 use tidegate_store::tracking::{ItemKind, LoggedPoint};
 
 /// The most runs in one request.
@@ -35,6 +37,7 @@ struct PointOfRun<'a> {
 
 #[derive(Serialize)]
 struct PointList<'a> {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     metrics: Vec<PointOfRun<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     next_page_token: Option<String>,
@@ -66,31 +69,26 @@ fn by_time(points: Vec<(LoggedPoint, u32)>) -> Vec<LoggedPoint> {
 
 async fn of_one_run(call: Call) -> ApiResult {
     let (run, key) = (call.run().await?, call.required("metric_key")?.to_owned());
-    let (page, run) = (call.page(usize::MAX, usize::MAX)?, find(&call.app, &call.workspace, &run).await?);
-    let json = call.query(move |history, _| {
-        let (points, next) = page.cut(by_time(history.points(&run, &key)?));
+    let page = call.page(usize::MAX, usize::MAX)?;
+    let json = call.query(move |history, workspace| {
+        let (points, next) = page.cut(by_time(stored_points(history, workspace, &run, &key)?));
         PointList::json(&key, points.into_iter().map(|point| (None, point)), next)
     });
     json.await.map(json_response)
 }
 
-/// The points of each of these runs. An unknown run has none.
-async fn points_of(
-    call: &Call,
-    given: Vec<&str>,
-    key: &str,
-) -> ApiResult<Vec<(String, Vec<(LoggedPoint, u32)>)>> {
-    let mut all = Vec::new();
-    for given in given {
-        let (run, key) = (run_key(&call.app, &call.workspace, given).await?, key.to_owned());
-        let points =
-            call.query(move |history, workspace| match history.tracked(workspace, ItemKind::Run, &run)? {
-                Some(run) => Ok(history.points(&run, &key)?),
-                None => Ok(Vec::new()),
-            });
-        all.push((given.to_owned(), points.await?));
-    }
-    Ok(all)
+/// Points with their attempts.
+type Points = Vec<(LoggedPoint, u32)>;
+
+/// As in MLflow, an unknown run has no points.
+fn stored_points(history: &RunHistory, workspace: &str, run: &str, key: &str) -> ApiResult<Points> {
+    let run = history.tracked(workspace, ItemKind::Run, run)?;
+    Ok(run.map(|run| history.points(&run, key)).transpose()?.unwrap_or_default())
+}
+
+async fn points_of(call: &Call, given: &str, key: &str) -> ApiResult<Points> {
+    let (run, key) = (run_key(&call.app, &call.workspace, given).await?, key.to_owned());
+    call.query(move |history, workspace| stored_points(history, workspace, &run, &key)).await
 }
 
 async fn of_several_runs(call: Call) -> ApiResult {
@@ -110,11 +108,13 @@ async fn of_several_runs(call: Call) -> ApiResult {
     let mut found = Vec::new();
     // One run at a time, so that no more is held than the answer has.
     for run in runs {
-        for (_, points) in points_of(&call, vec![run], key).await? {
-            let points = by_time(points).into_iter().take(left);
-            left -= points.len();
-            found.extend(points.map(|point| (Some(run), point)));
-        }
+        let points = by_time(points_of(&call, run, key).await?).into_iter().take(left);
+        left -= points.len();
+        found.extend(points.map(|point| (Some(run), point)));
+    }
+    // This route alone is not protobuf, which leaves an empty list out.
+    if found.is_empty() {
+        return Ok(json_response(r#"{"metrics":[]}"#.to_owned()));
     }
     PointList::json(key, found.into_iter(), None).map(json_response)
 }
@@ -127,11 +127,11 @@ async fn sampled(call: Call) -> ApiResult {
     }
     if runs.len() > MAX_RUNS {
         let rule = format!("must specify at most {MAX_RUNS} run_ids. Received {} run_ids.", runs.len());
-        return Err(invalid(format!("GetMetricHistoryBulkInterval request {rule}")));
+        return Err(invalid(format!("GetMetricHistoryBulkInterval request {rule} {SEE_DOCS}")));
     }
     let key = call.required("metric_key")?;
     let most @ 1..=2500 = call.integer("max_results")?.unwrap_or(2500) as usize else {
-        return Err(invalid("max_results must be between 1 and 2500."));
+        return Err(invalid(format!("max_results must be between 1 and 2500. {SEE_DOCS}")));
     };
     let range = match (call.integer("start_step")?, call.integer("end_step")?) {
         (None, None) => i64::MIN..=i64::MAX,
@@ -142,7 +142,10 @@ async fn sampled(call: Call) -> ApiResult {
         }
         _ => return Err(invalid("If either start step or end step are specified, both must be specified.")),
     };
-    let all = points_of(&call, runs, key).await?;
+    let mut all = Vec::new();
+    for run in runs {
+        all.push((run, points_of(&call, run, key).await?));
+    }
     let in_range = |(point, _): &(LoggedPoint, u32)| Some(point.step).filter(|step| range.contains(step));
     let steps: BTreeSet<i64> = all.iter().flat_map(|(_, points)| points).filter_map(in_range).collect();
     let steps: Vec<i64> = steps.into_iter().collect();
@@ -154,7 +157,7 @@ async fn sampled(call: Call) -> ApiResult {
     );
     let found = all.iter().flat_map(|(run, points)| {
         let points = points.iter().filter(|(point, _)| kept.contains(&point.step)).copied().collect();
-        thinned(points, most.max(2 * kept.len())).into_iter().map(|(point, _)| (Some(run.as_str()), point))
+        thinned(points, 25_000).into_iter().map(|(point, _)| (Some(*run), point))
     });
     PointList::json(key, found, None).map(json_response)
 }

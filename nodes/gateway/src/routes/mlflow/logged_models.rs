@@ -1,17 +1,18 @@
 //! MLflow's routes for logged models. Since MLflow 3 a model is an item beside its run, with files of its own.
 
-use super::call::{Call, Fields, answer, pairs, random_id};
+use super::call::{Call, Fields, answer, new_id, pairs};
 use super::error::invalid;
 use super::logging::{log, value_of};
 use super::{Route, check, route};
+use crate::idempotency_key::IdempotencyKey;
 use crate::problem::ApiResult;
 use actix_web::http::Method;
 use serde_json::{Value, json};
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_store::tracking::ItemKind::Model;
 use tidegate_store::tracking::{
-    ItemValues, KeyKind, NewItem, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue,
-    TrackedItem, TrackingChange, TrackingRefusal, ValueKind,
+    FilterError, ItemValues, KeyKind, NewItem, SearchFilter, SearchKey, SearchOrder, SearchSchema,
+    SearchValue, TrackedItem, TrackingChange, TrackingRefusal, ValueKind,
 };
 
 const STATUSES: [&str; 3] = ["LOGGED_MODEL_PENDING", "LOGGED_MODEL_READY", "LOGGED_MODEL_UPLOAD_FAILED"];
@@ -79,25 +80,26 @@ async fn show(call: &Call, id: &str) -> ApiResult {
     answer(json!({"model": view(&model)}))
 }
 
-async fn create(call: Call) -> ApiResult {
+async fn create(call: Call, request: IdempotencyKey) -> ApiResult {
     let experiment = call.required("experiment_id")?.to_owned();
     let name = call.filled("name")?.map_or_else(tidegate_api::friendly_name, str::to_owned);
     check::length("name", &name, 500)?;
     if name.contains(['/', ':', '.', '%', '"', '\'']) {
         return Err(invalid(format!(
             "Invalid model name ('{name}') provided. Model name must be a non-empty string and cannot contain the following \
-             characters: / : . % \" '"
+             characters: ('/', ':', '.', '%', '\"', \"'\")"
         )));
     }
-    let mut texts = check::texts(Model, ValueKind::Param, call.pairs("params")?)?;
-    texts.extend(check::texts(Model, ValueKind::Tag, call.pairs("tags")?)?);
+    let mut texts = check::any_texts(ValueKind::Param, &call, "params")?;
+    texts.extend(check::any_texts(ValueKind::Tag, &call, "tags")?);
     for field in ["model_type", "source_run_id"] {
         texts.extend(
             call.filled(field)?.map(|value| (ValueKind::Attribute, field.to_owned(), value.to_owned())),
         );
     }
     let new = NewItem { name, experiment, texts, ..NewItem::default() };
-    show(&call, &call.change(Model, &format!("m-{}", random_id()), TrackingChange::Create(new)).await?).await
+    show(&call, &call.change(Model, &format!("m-{}", new_id(request)), TrackingChange::Create(new)).await?)
+        .await
 }
 
 async fn get(call: Call) -> ApiResult {
@@ -115,7 +117,7 @@ async fn delete(call: Call) -> ApiResult {
 }
 
 async fn set(call: Call, field: &str, kind: ValueKind) -> ApiResult {
-    let texts = check::texts(Model, kind, call.pairs(field)?)?;
+    let texts = check::any_texts(kind, &call, field)?;
     log(&call, (Model, call.required("model_id")?), Vec::new(), texts).await
 }
 
@@ -156,7 +158,7 @@ fn value(
         (KeyKind::Metric, name) => {
             let points =
                 points(values).filter(|point| point["key"] == name && NamedDataset::covers(on, point));
-            let latest = points.max_by_key(|point| (point["timestamp"].as_i64(), point["step"].as_i64()))?;
+            let latest = points.max_by_key(|point| (point["step"].as_i64(), point["timestamp"].as_i64()))?;
             return Some(SearchValue::Number(value_of(&latest).0));
         }
         (KeyKind::Param, name) => values.text(ValueKind::Param, name)?,
@@ -174,13 +176,17 @@ fn value(
 async fn search(call: Call) -> ApiResult {
     let experiments: Vec<String> = call.texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
     call.value("experiment_ids").ok_or_else(|| call.absent("experiment_ids"))?;
-    let (filter, page) =
-        (SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &SCHEMA)?, call.page(100, 50_000)?);
-    let datasets = call.objects("datasets")?;
-    let datasets =
-        datasets.iter().filter_map(|one| NamedDataset::of(one).transpose()).collect::<Result<Vec<_>, _>>()?;
+    let filter = SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &SCHEMA)?;
+    let (page, mut datasets) = (call.page(100, 50_000)?, Vec::new());
+    for dataset in call.objects("datasets")? {
+        let nameless = || invalid("`dataset_name` in the `datasets` clause must be specified.");
+        datasets.push(NamedDataset::of(&dataset)?.ok_or_else(nameless)?);
+    }
     let mut orders = Vec::new();
-    for order in call.objects("order_by")?.iter().take(20) {
+    for order in &call.objects("order_by")? {
+        if orders.len() == 20 {
+            return Err(FilterError::TooLarge(20, "keys to sort by").into());
+        }
         let direction =
             if order.value("ascending").is_none() || order.flag("ascending")? { "ASC" } else { "DESC" };
         let field = order.required("field_name")?;
@@ -202,7 +208,8 @@ async fn search(call: Call) -> ApiResult {
         });
         // Each key may have another dataset. The sort is stable, so the most significant key comes last.
         for (order, on) in orders.iter().rev() {
-            models = order.sort(models, |model, key| value(model, key, on.as_slice()));
+            let on = if on.is_some() { on.as_slice() } else { &datasets };
+            models = order.sort(models, |model, key| value(model, key, on));
         }
         let (found, next) = page.cut(models);
         Ok(json!({"models": found.iter().map(view).collect::<Value>(), "next_page_token": next}))

@@ -4,7 +4,7 @@ use super::call::{Call, Fields, answer};
 use super::error::invalid;
 use super::{Route, check, route};
 use crate::problem::ApiResult;
-use actix_web::http::Method;
+use actix_web::http::{Method, header};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -55,14 +55,19 @@ impl SentPoints {
             Some(digits) => digits.parse().ok(),
             None => value.as_f64(),
         };
-        let value: f64 = value.ok_or_else(|| metric.wrong("value", "It must be a number."))?;
+        let value: f64 = value.ok_or_else(|| metric.mistyped("value"))?;
         let time = metric.integer("timestamp")?.ok_or_else(|| metric.absent("timestamp"))?;
         let step = metric.integer("step")?.unwrap_or(0);
         if time < 0 {
-            return Err(metric.wrong("timestamp", "Timestamp must be a nonnegative long (64-bit integer)."));
+            return Err(invalid(format!(
+                "Invalid value {time} for parameter '{}' supplied: metric '{key}' (value={value:?}). Timestamp must be a \
+                 nonnegative long (64-bit integer) ",
+                metric.place("timestamp")
+            )));
         }
         if !self.of_run.contains_key(key) {
-            check::key("name", key)?;
+            check::length("Metric name", key, check::MAX_KEY)?;
+            check::key(&metric.place("name"), key)?;
         }
         self.of_run.entry(key.to_owned()).or_default().push(LoggedPoint { step, time, value });
         if let Some(model) = metric.filled("model_id")? {
@@ -118,7 +123,8 @@ async fn log_metric(call: Call) -> ApiResult {
 
 async fn log_batch(call: Call) -> ApiResult {
     let (run, mut points) = (call.run().await?, SentPoints::default());
-    let (metrics, params, tags) = (call.objects("metrics")?, call.pairs("params")?, call.pairs("tags")?);
+    let (metrics, params) = (call.objects("metrics")?, check::texts(ValueKind::Param, &call, "params")?);
+    let tags = check::texts(ValueKind::Tag, &call, "tags")?;
     let all = metrics.len() + params.len() + tags.len();
     let counts = [("metrics", metrics.len(), 1000), ("params", params.len(), 100), ("tags", tags.len(), 100)];
     for (what, count, most) in counts.into_iter().chain([("metrics, params, and tags", all, 1000)]) {
@@ -130,7 +136,7 @@ async fn log_batch(call: Call) -> ApiResult {
         }
     }
     let mut seen = HashSet::new();
-    if let Some((key, _)) = params.iter().find(|(key, _)| !seen.insert(key)) {
+    if let Some((_, key, _)) = params.iter().find(|(_, key, _)| !seen.insert(key)) {
         return Err(invalid(format!(
             "Duplicate parameter keys have been submitted: ['{key}']. Please ensure the request contains only one param \
              value per param key."
@@ -140,13 +146,12 @@ async fn log_batch(call: Call) -> ApiResult {
     for (position, metric) in metrics.iter().enumerate() {
         points.add(&run, metric, exact.metrics.get(position))?;
     }
-    let texts = [check::texts(Run, ValueKind::Param, params)?, check::texts(Run, ValueKind::Tag, tags)?];
-    points.log(&call, &run, texts.concat()).await
+    points.log(&call, &run, params.into_iter().chain(tags).collect()).await
 }
 
 async fn log_text(call: Call, kind: ValueKind) -> ApiResult {
     let run = call.run().await?;
-    log(&call, (Run, &run), Vec::new(), check::texts(Run, kind, vec![call.pair()?])?).await
+    log(&call, (Run, &run), Vec::new(), vec![check::text(kind, &call)?]).await
 }
 
 async fn delete_tag(call: Call) -> ApiResult {
@@ -156,6 +161,14 @@ async fn delete_tag(call: Call) -> ApiResult {
 
 async fn log_inputs(call: Call) -> ApiResult {
     let (run, mut texts) = (call.run().await?, Vec::new());
+    // MLflow 2 refuses a request without inputs, but its client 3 sends one for an empty list.
+    let agent = call.request.headers().get(header::USER_AGENT);
+    if call.value("datasets").or(call.value("models")).is_none()
+        && agent.is_none_or(|agent| !agent.as_bytes().starts_with(b"mlflow-"))
+    {
+        return Err(call.absent("datasets"));
+    }
+    let mut seen = HashSet::new();
     for input in call.objects("datasets")? {
         let dataset = input.object("dataset")?;
         let (name, digest) = (dataset.required("name")?, dataset.required("digest")?);
@@ -168,7 +181,7 @@ async fn log_inputs(call: Call) -> ApiResult {
         let tags: Value =
             input.pairs("tags")?.iter().map(|(key, value)| json!({"key": key, "value": value})).collect();
         let key = json!([name, digest]).to_string();
-        if texts.iter().all(|(_, other, _)| *other != key) {
+        if seen.insert(key.clone()) {
             texts.push((ValueKind::Dataset, key, json!({"dataset": known, "tags": tags}).to_string()));
         }
     }
@@ -200,7 +213,10 @@ async fn log_model(call: Call) -> ApiResult {
         .map_err(|_| invalid(format!("Malformed model info. \n {text} \n is not a valid JSON.")))?;
     let absent: Vec<&str> = NEEDED.into_iter().filter(|field| !model.contains_key(*field)).collect();
     if !absent.is_empty() {
-        return Err(invalid(format!("Model json is missing mandatory fields: {}", absent.join(", "))));
+        return Err(invalid(format!(
+            "Model json is missing mandatory fields: {{'{}'}}",
+            absent.join("', '")
+        )));
     }
     // The tag only says where the model is. Its file has the rest.
     model.retain(|field, _| NEEDED.contains(&field.as_str()) || field == "model_uuid");

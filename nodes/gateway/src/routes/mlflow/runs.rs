@@ -1,10 +1,11 @@
 //! MLflow's routes that create, show, change and search runs.
 
-use super::call::{Call, answer, lifecycle_stage, object_of, pairs, random_id};
+use super::call::{Call, answer, lifecycle_stage, new_id, object_of, pairs};
 use super::error::invalid;
 use super::{Route, check, route};
 use crate::app::App;
 use crate::history_view;
+use crate::idempotency_key::IdempotencyKey;
 use crate::problem::ApiResult;
 use actix_web::http::Method;
 use serde_json::{Value, json};
@@ -96,17 +97,20 @@ fn view((run, values): &(TrackedItem, ItemValues)) -> Value {
     ])
 }
 
-async fn create(call: Call) -> ApiResult {
+async fn create(call: Call, request: IdempotencyKey) -> ApiResult {
     let experiment = call.filled("experiment_id")?.unwrap_or(DEFAULT_EXPERIMENT).to_owned();
-    let (started, name, mut tags) =
-        (call.integer("start_time")?, call.filled("run_name")?, call.pairs("tags")?);
+    let (started, name, mut texts) = (
+        call.integer("start_time")?,
+        call.filled("run_name")?,
+        check::any_texts(ValueKind::Tag, &call, "tags")?,
+    );
     // An agent chooses the id, so that it can answer while no controller does.
     let key = match call.caller.attempt().and(call.filled("run_id")?) {
         Some(id) if is_id(id) => id.to_owned(),
         Some(_) => return Err(call.wrong("run_id", "It must have 32 hexadecimal digits.")),
-        None => random_id(),
+        None => new_id(request),
     };
-    let tagged = tags.extract_if(.., |(key, _)| key == RUN_NAME_TAG).last().map(|(_, name)| name);
+    let tagged = texts.extract_if(.., |(_, key, _)| key == RUN_NAME_TAG).last().map(|(.., name)| name);
     let name = match (name, tagged.filter(|name| !name.is_empty())) {
         (Some(name), Some(tagged)) if name != tagged => {
             return Err(invalid(format!(
@@ -116,11 +120,11 @@ async fn create(call: Call) -> ApiResult {
         }
         (name, tagged) => tagged.or(name.map(str::to_owned)),
     };
-    tags.extend(name.clone().map(|name| (RUN_NAME_TAG.to_owned(), name)));
+    check::length("run_name", name.as_deref().unwrap_or_default(), 8000)?;
+    texts.extend(name.clone().map(|name| (ValueKind::Tag, RUN_NAME_TAG.to_owned(), name)));
     let user = call.filled("user_id")?.map(str::to_owned);
     check::length("user_id", user.as_deref().unwrap_or_default(), 256)?;
-    let (name, texts) =
-        (name.unwrap_or_else(tidegate_api::friendly_name), check::texts(Run, ValueKind::Tag, tags)?);
+    let name = name.unwrap_or_else(tidegate_api::friendly_name);
     let new = NewItem { name, experiment, user, started, location: None, texts };
     call.change(Run, &key, TrackingChange::Create(new)).await?;
     answer(json!({"run": view(&call.item(Run, &key).await?)}))
@@ -165,10 +169,10 @@ async fn search(call: Call) -> ApiResult {
         ..RunScope::default()
     };
     call.answer_from(move |history, _| {
-        let (runs, next) = page.cut(history.search_runs(&scope, &filter, &order)?);
+        let (runs, next) = history.search_runs(&scope, &filter, &order, (page.offset, page.size))?;
         Ok(object_of([
             ("runs", history.with_values(runs)?.iter().map(view).collect()),
-            ("next_page_token", next.into()),
+            ("next_page_token", next.map(|next| next.to_string()).into()),
         ]))
     })
     .await

@@ -110,24 +110,25 @@ async fn matching(
         with_silent_jobs: true,
         ..RunScope::default()
     };
-    let found = search(app, scope, query.filter.as_deref(), query.order_by.as_deref()).await?;
-    let next = Some(skipped.saturating_add(limit)).filter(|next| *next < found.len());
-    Ok((found.into_iter().skip(skipped).take(limit).collect(), next.map(|next| next.to_string())))
+    let (runs, next) =
+        search(app, scope, query.filter.as_deref(), query.order_by.as_deref(), (skipped, limit)).await?;
+    Ok((runs, next.map(|next| next.to_string())))
 }
 
-/// The runs of a scope that match the query parameters `filter` and `order_by`.
+/// A page of the runs of a scope that match the query parameters `filter` and `order_by`, and where the next one begins.
 pub(super) async fn search(
     app: &App,
     scope: RunScope,
     filter: Option<&str>,
     order: Option<&str>,
-) -> ApiResult<Vec<TrackedItem>> {
+    page: (usize, usize),
+) -> ApiResult<(Vec<TrackedItem>, Option<usize>)> {
     let wrong = |key| {
         move |error: tidegate_store::tracking::FilterError| problem::bad_request(error.to_string()).at(key)
     };
     let filter = SearchFilter::parse(filter.unwrap_or_default(), &RUN_SCHEMA).map_err(wrong("filter"))?;
     let order = SearchOrder::parse(order.as_slice(), &RUN_SCHEMA).map_err(wrong("order_by"))?;
-    history_view::query(app, move |history| Ok(history.search_runs(&scope, &filter, &order)?)).await
+    history_view::query(app, move |history| Ok(history.search_runs(&scope, &filter, &order, page)?)).await
 }
 
 async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
@@ -233,7 +234,7 @@ pub(crate) async fn move_run(
     change(&app, &caller, &scope.name(), &name, TrackingChange::Move(wanted.experiment.clone())).await
 }
 
-/// Deletes a tracked run for good, with its metrics and artifacts. A job stays, with its logs and outputs.
+/// Deletes a tracked run for good, with its metrics, artifacts and logged models. A job stays, with its logs and outputs.
 #[utoipa::path(operation_id = "delete_tracked_run", tag = "tracking", params(
     ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), WorkspaceQuery,
 ), responses(

@@ -14,7 +14,7 @@ impl HistoryFixture {
         key: &str,
         change: TrackingChange,
     ) -> TrackingVerdict {
-        let author = TrackingAuthor { user: "ann".into(), is_operator: false, attempt };
+        let author = TrackingAuthor { user: "ann".into(), from: String::new(), is_operator: false, attempt };
         let request = TrackingRequest {
             workspace: "default".into(),
             author,
@@ -89,6 +89,8 @@ fn the_job_decides_how_its_runs_end_and_no_other_job_changes_them() {
     fixture.track(Some(attempt), ItemKind::Run, &id, finished).unwrap();
     assert_eq!(fixture.tracked(&id).0.status, "RUNNING");
     assert!(matches!(fixture.log(other, &id, "1", &[]), Err(TrackingRefusal::NotYours(..))));
+    let of_later_job = job_run_id(RunId(99), 0);
+    assert!(fixture.track(Some(other), ItemKind::Run, &of_later_job, create("taken")).is_err());
     let made = [attempt, other]
         .map(|job| fixture.track(Some(job), ItemKind::Experiment, "", create("new")).unwrap());
     assert_eq!(made[0], made[1]);

@@ -55,6 +55,8 @@ pub enum FilterError {
     Syntax { expected: &'static str, found: String },
     #[error("Invalid order_by clause '{0}'. Could not be parsed: write a key, then ASC or DESC.")]
     Order(String),
+    #[error("Invalid ordering key in order_by clause '{0}'.")]
+    Direction(String),
     #[error("Invalid entity type '{0}'. Valid values are {1}")]
     Entity(String, String),
     #[error("Invalid attribute key '{0}' specified. Valid keys are '{1}'")]
@@ -63,10 +65,13 @@ pub enum FilterError {
     DatasetKey(String),
     #[error("Invalid comparator '{0}' for '{1}': {2}")]
     Comparator(String, String, &'static str),
-    #[error("Expected numeric value type for '{0}'. Found {1}")]
+    #[error("Expected numeric value type for {0}. Found {1}")]
     NotANumber(String, String),
-    #[error("Expected a quoted string value for '{0}' (e.g. 'my-value'). Got value {1}")]
-    NotQuoted(String, String),
+    #[error(
+        "Parameter value is either not quoted or unidentified quote types used for string value {0}. Use either single or \
+         double quotes."
+    )]
+    NotQuoted(String),
     #[error("Invalid filter: it has more than {0} {1}")]
     TooLarge(usize, &'static str),
 }

@@ -1,6 +1,7 @@
 //! Experiments, tracked runs and logged models as rows. The state and times of a job's runs come from the job.
 
 use std::fmt;
+use std::sync::LazyLock;
 
 use rusqlite::{Connection, OptionalExtension, Params, Row};
 use serde::{Deserialize, Serialize};
@@ -92,6 +93,7 @@ impl TrackedItem {
             experiment_name: "Default".to_owned(),
             name: "Default".to_owned(),
             location: format!("mlflow-artifacts:/{DEFAULT_EXPERIMENT}"),
+            ended: Some(0),
             ..TrackedItem::default()
         }
     }
@@ -247,6 +249,12 @@ fn one(
 ) -> rusqlite::Result<Option<TrackedItem>> {
     let mut query = db.prepare_cached(&format!("{STORED} WHERE t.workspace = ?1 AND {condition}"))?;
     query.query_row(values, |row| stored(db, kind, row)).optional()
+}
+
+/// The run in this row.
+pub(super) fn run_in_row(db: &Connection, id: i64) -> rusqlite::Result<TrackedItem> {
+    static QUERY: LazyLock<String> = LazyLock::new(|| format!("{STORED} WHERE t.id = ?1"));
+    db.prepare_cached(&QUERY)?.query_row([id], |row| stored(db, ItemKind::Run, row))
 }
 
 /// Finds an item by its id, also one that has no row yet.

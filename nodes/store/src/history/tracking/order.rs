@@ -28,8 +28,11 @@ impl SearchOrder {
                     key => key,
                 }?;
                 let is_descending = !parser.keyword("ASC") && parser.keyword("DESC");
-                if key.kind == KeyKind::Dataset || !(parser.sign(",") || parser.is_at_end()) {
+                if key.kind == KeyKind::Dataset {
                     return Err(unreadable());
+                }
+                if !parser.sign(",") && !parser.is_at_end() {
+                    return Err(FilterError::Direction(clause.chars().take(300).collect()));
                 }
                 if keys.len() == MAX_KEYS {
                     return Err(FilterError::TooLarge(MAX_KEYS, "keys to sort by"));

@@ -31,6 +31,8 @@ impl TrackingRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrackingAuthor {
     pub user: String,
+    /// The address that the request came from, for the audit log.
+    pub from: String,
     /// An operator of the workspace may change the items of others.
     pub is_operator: bool,
     /// The attempt whose token was used.
@@ -66,7 +68,7 @@ pub enum TrackingChange {
     DeleteFiles(String),
     /// Moves a run to the experiment of this name, which is made if necessary.
     Move(String),
-    /// Removes a run for good, with its files.
+    /// Removes a run for good, with its files and the models that it has logged.
     Purge,
 }
 
@@ -106,14 +108,19 @@ pub enum TrackingRefusal {
          ID='{run}'. Attempted logging new value '{new}'."
     )]
     ParamChanged { key: String, old: String, new: String, run: String },
-    #[error("No tag with name: {tag} in {kind} with id {key}")]
+    #[error("{}", match .kind {
+        ItemKind::Model => format!("No tag with key '{}' found for model with ID '{}'.", .tag, .key),
+        ItemKind::Experiment | ItemKind::Run => format!("No tag with name: {} in {} with id {}", .tag, .kind, .key),
+    })]
     UnknownTag { tag: String, kind: ItemKind, key: String },
     #[error(
-        "The {0} {1} belongs to another user or job. Its owner and the operators of the workspace may change it."
+        "The {0} {1} belongs to another user or job. Its owner may change it, and an `operator` of the workspace."
     )]
     NotYours(ItemKind, String),
     #[error(
         "The artifact '{0}' cannot be stored, because '{1}' exists: one name cannot be a file and a folder."
     )]
     FileOrFolder(String, String),
+    #[error("The tag 'mlflow.log-model.history' of this run is full. Delete it to note more models.")]
+    ModelsFull,
 }

@@ -1,13 +1,13 @@
 //! Finds tracked runs by a filter, and sorts them. Only the values that these name are read, and no point.
 
-use rusqlite::types::Value;
-use rusqlite::{Connection, params_from_iter};
+use rusqlite::types::{Value, ValueRef};
+use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
 use tidegate_scheduler::ids::RunId;
 
-use super::item::{self, JOBS, STORED};
+use super::item::{self, JOBS};
 use super::{
-    ItemKind, ItemValues, KeyKind, PointSummary, SearchFilter, SearchKey, SearchOrder, SearchSchema,
-    SearchValue, TrackedItem, ValueKind, values,
+    ItemValues, KeyKind, PointSummary, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue,
+    TrackedItem, ValueKind, values,
 };
 use crate::history::query::integer;
 use crate::history::rows::unpack;
@@ -65,8 +65,26 @@ impl ScopeConditions {
     }
 }
 
+/// A run that is searched. Most are on no page, so the whole item is read only if the search needs it.
+struct SearchedRun {
+    row: i64,
+    started: i64,
+    key: String,
+    item: Option<Box<TrackedItem>>,
+    /// Those of the order's keys, then those of the filter's other keys.
+    values: Vec<Option<SearchValue>>,
+}
+
+impl SearchedRun {
+    fn whole(item: TrackedItem, values: Vec<Option<SearchValue>>) -> SearchedRun {
+        let (row, started, key) = (item.id, item.started, item.key.clone());
+        SearchedRun { row, started, key, item: Some(Box::new(item)), values }
+    }
+}
+
 impl RunHistory {
-    /// All runs of the scope that match the filter, in this order, and then the newest first.
+    /// A page of the runs of the scope that match the filter, in this order, and then the newest first. Also returns the offset
+    /// of the next page, if there is one.
     ///
     /// # Errors
     /// When the database cannot be read.
@@ -75,96 +93,154 @@ impl RunHistory {
         scope: &RunScope,
         filter: &SearchFilter,
         order: &SearchOrder,
-    ) -> Result<Vec<TrackedItem>, HistoryError> {
-        let (filter_keys, order_keys) = (filter.keys(), order.keys());
-        let mut found = Vec::new();
+        (offset, size): (usize, usize),
+    ) -> Result<(Vec<TrackedItem>, Option<usize>), HistoryError> {
+        let (mut keys, end) = (order.keys(), offset.saturating_add(size));
+        keys.extend(filter.keys().into_iter().filter(|key| !order.keys().contains(key)));
+        let compare = |a: &SearchedRun, b: &SearchedRun| {
+            order
+                .compare(&a.values, &b.values)
+                .then(b.started.cmp(&a.started))
+                .then_with(|| a.key.cmp(&b.key))
+        };
+        let (mut found, mut count) = (Vec::new(), 0);
         self.read_at_once(|db| {
-            visit_scope(db, scope, |run| {
-                let read = |keys: &[&SearchKey]| {
-                    keys.iter().map(|key| value(db, &run, key)).collect::<Result<Vec<_>, _>>()
-                };
-                let values = read(&filter_keys)?;
-                if filter.matches(&|key| values[filter_keys.iter().position(|own| *own == key)?].clone()) {
-                    found.push((read(&order_keys)?, Box::new(run)));
+            let mut visit = |run: SearchedRun| {
+                if filter.matches(&|key| run.values[keys.iter().position(|own| *own == key)?].clone()) {
+                    count += 1;
+                    found.push(run);
                 }
-                Ok(())
-            })
-        })?;
-        found.sort_unstable_by(|(a, one), (b, other)| {
-            order.compare(a, b).then(other.started.cmp(&one.started)).then_with(|| one.key.cmp(&other.key))
-        });
-        Ok(found.into_iter().map(|(_, run)| *run).collect())
+                if found.len() / 2 > end {
+                    found.select_nth_unstable_by(end, compare);
+                    found.truncate(end);
+                }
+            };
+            visit_stored(db, scope, &keys, &mut visit)?;
+            let is_of_job = |key: &&SearchKey| matches!(key.kind, KeyKind::Attribute | KeyKind::Tag);
+            if scope.with_silent_jobs && (filter.keys().iter().any(is_of_job) || filter.matches(&|_| None)) {
+                visit_silent_jobs(db, scope, &keys, &mut visit)?;
+            }
+            found.sort_unstable_by(compare);
+            let page = found.drain(..).skip(offset).take(size);
+            let page =
+                page.map(|run| run.item.map_or_else(|| item::run_in_row(db, run.row), |item| Ok(*item)));
+            Ok((page.collect::<Result<_, _>>()?, (count > end).then_some(end)))
+        })
     }
 }
 
-fn visit_scope(
+/// One query reads the values of all keys, each in a column from the fifth on.
+fn visit_stored(
     db: &Connection,
     scope: &RunScope,
-    mut visit: impl FnMut(TrackedItem) -> rusqlite::Result<()>,
+    keys: &[&SearchKey],
+    visit: &mut impl FnMut(SearchedRun),
 ) -> rusqlite::Result<()> {
-    let job = scope.job.map(|job| integer(job.0));
+    let column = |key: &&SearchKey| {
+        let kind = match key.kind {
+            KeyKind::Param => ValueKind::Param,
+            KeyKind::Tag => ValueKind::Tag,
+            _ => ValueKind::Metric,
+        };
+        format!(", (SELECT data FROM tracked_values WHERE item = t.id AND kind = {} AND key = ?)", kind as u8)
+    };
+    let columns: String = keys.iter().map(column).collect();
+    let needs_item = keys.iter().any(|key| matches!(key.kind, KeyKind::Attribute | KeyKind::Dataset));
+    // The index of ids would lead through the tables in a random order.
+    let index = match (scope.job, &scope.workspace) {
+        (Some(_), _) => "INDEXED BY tracked_by_job",
+        (None, Some(_)) => "INDEXED BY tracked_by_experiment",
+        (None, None) => "NOT INDEXED",
+    };
     let experiments =
         scope.experiments.as_ref().map_or(vec![None], |ids| ids.iter().cloned().map(Some).collect());
     for experiment in experiments {
-        let ScopeConditions(conditions, values) = ScopeConditions::default()
-            .and("t.workspace", scope.workspace.clone())
-            .and("t.experiment", experiment)
-            .and("x.name", scope.experiment_name.clone())
-            .and("t.job", job)
-            .and("t.deleted", scope.is_deleted)
-            .and("(t.job IS NOT NULL AND t.fence IS NULL)", scope.only_jobs.then_some(true));
-        let mut query = db.prepare_cached(&format!("{STORED} WHERE t.kind = 1 {conditions}"))?;
-        let runs = query.query_map(params_from_iter(values), |row| item::stored(db, ItemKind::Run, row))?;
-        runs.into_iter().try_for_each(|run| visit(run?))?;
-    }
-    if scope.with_silent_jobs {
-        let ScopeConditions(conditions, values) = ScopeConditions::default()
-            .and("r.workspace", scope.workspace.clone())
-            .and("r.experiment", scope.experiment_name.clone())
-            .and("r.run", job);
-        let mut query = db.prepare_cached(&format!(
-            "{JOBS} WHERE NOT EXISTS (SELECT 1 FROM tracked t WHERE t.job = r.run AND t.fence IS NULL) {conditions}"
+        let names = keys.iter().map(|key| key.name.clone().into()).collect();
+        let ScopeConditions(conditions, values) = ScopeConditions(String::new(), names)
+            .and("workspace", scope.workspace.clone())
+            .and("experiment", experiment)
+            .and(
+                "(SELECT name FROM tracked WHERE workspace = t.workspace AND kind = 0 AND key = t.experiment)",
+                scope.experiment_name.clone(),
+            )
+            .and("job", scope.job.map(|job| integer(job.0)))
+            .and("deleted", scope.is_deleted)
+            .and("(job IS NOT NULL AND fence IS NULL)", scope.only_jobs.then_some(true));
+        let mut query = db.prepare(&format!(
+            "SELECT id, started, key, job IS NOT NULL {columns} FROM tracked t {index} WHERE kind = 1 {conditions}"
         ))?;
-        let runs = query.query_map(params_from_iter(values), |row| item::unopened(db, row, None))?;
-        runs.into_iter().try_for_each(|run| visit(run?))?;
+        let mut rows = query.query(params_from_iter(values))?;
+        while let Some(row) = rows.next()? {
+            let id = row.get(0)?;
+            // The start of a job's run is the job's.
+            let item =
+                (needs_item || row.get::<_, bool>(3)?).then(|| item::run_in_row(db, id)).transpose()?;
+            let values = keys.iter().zip(4..).map(|(key, at)| value(db, item.as_ref(), key, (row, at)));
+            let values = values.collect::<Result<_, _>>()?;
+            visit(match item {
+                Some(item) => SearchedRun::whole(item, values),
+                None => SearchedRun { row: id, started: row.get(1)?, key: row.get(2)?, item: None, values },
+            });
+        }
     }
     Ok(())
 }
 
-fn value(db: &Connection, run: &TrackedItem, key: &SearchKey) -> rusqlite::Result<Option<SearchValue>> {
-    let name = key.name.as_str();
-    let text =
-        |kind| Ok(values::get(db, (run.id, kind, name), |row| values::text(row, 0))?.map(SearchValue::Text));
-    let metric = |part: fn(PointSummary) -> f64| {
-        Ok(values::get(db, (run.id, ValueKind::Metric, name), |row| unpack(row, 0))?
-            .map(part)
-            .map(SearchValue::Number))
-    };
-    match key.kind {
-        KeyKind::Attribute => Ok(attribute(run, name)),
-        // A job to which nothing was logged has the tags of its specification.
-        KeyKind::Tag if !run.is_stored() => {
-            let mut query =
-                db.prepare_cached("SELECT coalesce(value, '') FROM tags WHERE run = ?1 AND key = ?2")?;
-            let job = run.job.as_ref().map(|job| job.run.0);
-            query.query_map((job, name), |row| row.get(0).map(SearchValue::Text))?.next().transpose()
-        }
-        _ if !run.is_stored() => Ok(None),
-        KeyKind::Metric => metric(|summary| summary.last.value),
-        KeyKind::MetricMin => metric(|summary| summary.min),
-        KeyKind::MetricMax => metric(|summary| summary.max),
-        KeyKind::Param => text(ValueKind::Param),
-        KeyKind::Tag => text(ValueKind::Tag),
-        KeyKind::Dataset => {
+/// A job to which nothing was logged has attributes, and the tags of its specification.
+fn visit_silent_jobs(
+    db: &Connection,
+    scope: &RunScope,
+    keys: &[&SearchKey],
+    visit: &mut impl FnMut(SearchedRun),
+) -> rusqlite::Result<()> {
+    let ScopeConditions(conditions, values) = ScopeConditions::default()
+        .and("r.workspace", scope.workspace.clone())
+        .and("r.experiment", scope.experiment_name.clone())
+        .and("r.run", scope.job.map(|job| integer(job.0)));
+    let mut query = db.prepare_cached(&format!(
+        "{JOBS} WHERE NOT EXISTS (SELECT 1 FROM tracked t WHERE t.job = r.run AND t.fence IS NULL) {conditions}"
+    ))?;
+    let mut tag = db.prepare_cached("SELECT coalesce(value, '') FROM tags WHERE run = ?1 AND key = ?2")?;
+    for run in query.query_map(params_from_iter(values), |row| item::unopened(db, row, None))? {
+        let run = run?;
+        let job = run.job.as_ref().map(|job| job.run.0);
+        let values = keys.iter().map(|key| match key.kind {
+            KeyKind::Attribute => Ok(attribute(&run, &key.name)),
+            KeyKind::Tag => {
+                tag.query_row((job, &key.name), |row| row.get(0).map(SearchValue::Text)).optional()
+            }
+            _ => Ok(None),
+        });
+        let values = values.collect::<Result<_, _>>()?;
+        visit(SearchedRun::whole(run, values));
+    }
+    Ok(())
+}
+
+fn value(
+    db: &Connection,
+    run: Option<&TrackedItem>,
+    key: &SearchKey,
+    (row, column): (&Row<'_>, usize),
+) -> rusqlite::Result<Option<SearchValue>> {
+    let metric = || unpack::<PointSummary>(row, column);
+    Ok(Some(match (key.kind, run) {
+        (KeyKind::Attribute, Some(run)) => return Ok(attribute(run, &key.name)),
+        (KeyKind::Dataset, Some(run)) => {
             let all = ItemValues::read(db, run.id)?;
-            let fields = all.datasets().filter_map(|[own_name, digest, context]| match name {
-                "name" => own_name,
+            let fields = all.datasets().filter_map(|[name, digest, context]| match key.name.as_str() {
+                "name" => name,
                 "digest" => digest,
                 _ => context,
             });
-            Ok(Some(SearchValue::AnyOf(fields.collect())))
+            SearchValue::AnyOf(fields.collect())
         }
-    }
+        _ if row.get_ref(column)? == ValueRef::Null => return Ok(None),
+        (KeyKind::Metric, _) => SearchValue::Number(metric()?.last.value),
+        (KeyKind::MetricMin, _) => SearchValue::Number(metric()?.min),
+        (KeyKind::MetricMax, _) => SearchValue::Number(metric()?.max),
+        _ => SearchValue::Text(values::text(row, column)?),
+    }))
 }
 
 fn attribute(run: &TrackedItem, name: &str) -> Option<SearchValue> {

@@ -3,20 +3,24 @@
 use rusqlite::{Connection, OptionalExtension, params};
 use serde::Deserialize;
 use serde_json::Value;
+use tidegate_scheduler::event::Event;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::stored;
-use tidegate_scheduler::time::WallMicros;
 
 use super::item::{self, job_location};
 use super::{
     DEFAULT_EXPERIMENT, ItemKind, JudgedBatch, NewItem, RUN_NAME_TAG, StoredFile, TextValue, TrackedItem,
-    TrackedJob, TrackingChange, TrackingRefusal, TrackingRequest, ValueKind, job_run_id, points, values,
+    TrackedJob, TrackingChange, TrackingRefusal, TrackingRequest, ValueKind, audit, job_of_run_id,
+    job_run_id, points, values,
 };
 use crate::history::query::integer;
 use crate::history::removed::{self, RemovedRows};
 
 /// The tag in which clients before MLflow 3 look for the models of a run.
 const MODELS_TAG: &str = "mlflow.log-model.history";
+
+/// The most bytes in that tag. A row must fit into a piece of a copy.
+const MAX_MODELS_TAG: usize = 500_000;
 
 /// A client notes in this tag of a logged model that it has registered it.
 const VERSIONS_TAG: &str = "mlflow.modelVersions";
@@ -35,13 +39,14 @@ enum NotWritten {
 
 type Written<T = ()> = Result<T, NotWritten>;
 
-/// Writes the batch of the log entry `index`. `None` if it cannot be read: history must accept every event.
+/// Writes the batch of an event, which has this `position` in its log entry. `None` if it cannot be read: history must accept every event.
 pub(in crate::history) fn write_batch(
     db: &Connection,
-    index: u64,
-    wall: WallMicros,
+    position: u64,
+    event: &Event,
     batch: &[u8],
 ) -> rusqlite::Result<Option<JudgedBatch>> {
+    let (index, now) = (event.index, integer(event.wall.0 / 1000));
     let Some((number, mut rest)) = batch.split_first_chunk() else { return Ok(None) };
     let mut verdicts = Vec::new();
     while !rest.is_empty() {
@@ -53,8 +58,10 @@ pub(in crate::history) fn write_batch(
             }
         };
         let attempt = attempt_of(db, &request)?;
-        let writer = RequestWriter { db, index, now: integer(wall.0 / 1000), request: &request, attempt };
-        verdicts.push(match writer.write() {
+        let writer = RequestWriter { db, index, now, request: &request, attempt };
+        // Beyond the positions of the entry's own events.
+        let in_audit_log = ((position + 1) << 32) + verdicts.len() as u64;
+        verdicts.push(match writer.write((event, in_audit_log)) {
             Ok(key) => Ok(key),
             Err(NotWritten::Refused(refusal)) => Err(refusal),
             Err(NotWritten::Database(error)) => return Err(error),
@@ -103,7 +110,7 @@ struct RequestWriter<'a> {
 }
 
 impl RequestWriter<'_> {
-    fn write(&self) -> Written<String> {
+    fn write(&self, in_audit_log: (&Event, u64)) -> Written<String> {
         let TrackingRequest { kind, key, change, author, .. } = self.request;
         if author.attempt.is_some() && self.attempt.is_none() {
             return Err(TrackingRefusal::NotYours(*kind, key.clone()).into());
@@ -141,8 +148,9 @@ impl RequestWriter<'_> {
                 }
             }
             TrackingChange::Move(name) => self.move_to(&item, &self.experiment_named(name)?.key)?,
-            TrackingChange::Purge => purge(self.db, self.index, item.id)?,
+            TrackingChange::Purge => self.purge_run(&item)?,
         }
+        audit::note(self.db, in_audit_log, self.request, &item)?;
         Ok(item.key)
     }
 
@@ -194,7 +202,7 @@ impl RequestWriter<'_> {
             return Ok(item);
         }
         let Some(job) = item.job.as_ref().map(|job| job.run) else {
-            return self.insert(TrackedItem { started: self.now, ended: Some(self.now), ..item }, &[]);
+            return self.insert(item, &[]);
         };
         item.experiment = self.experiment_named(&item.experiment_name)?.key;
         item.owner = self.request.job_owner.as_ref().unwrap_or(&self.request.author.user).clone();
@@ -305,13 +313,19 @@ impl RequestWriter<'_> {
             self.move_to(&item, &experiment.key)?;
             return Ok(item.key);
         }
-        let folder = experiment.location.trim_end_matches('/');
+        // Otherwise a run could take the id of a later job.
+        if job_of_run_id(key).is_some() {
+            return Err(TrackingRefusal::Unknown(*kind, key.clone()).into());
+        }
+        let location = &experiment.location;
+        let (folder, query) = location.split_at(location.find('?').unwrap_or(location.len()));
+        let folder = folder.trim_end_matches('/');
         let (status, ended, location) = match (kind, job) {
             (ItemKind::Model, _) => {
-                ("LOGGED_MODEL_PENDING", Some(self.now), format!("{folder}/models/{key}/artifacts"))
+                ("LOGGED_MODEL_PENDING", Some(self.now), format!("{folder}/models/{key}/artifacts{query}"))
             }
             (_, Some(_)) => ("RUNNING", None, job_location(key)),
-            (_, None) => ("RUNNING", None, format!("{folder}/{key}/artifacts")),
+            (_, None) => ("RUNNING", None, format!("{folder}/{key}/artifacts{query}")),
         };
         let item = TrackedItem {
             kind: *kind,
@@ -368,12 +382,25 @@ impl RequestWriter<'_> {
         if item.is_deleted == is_deleted {
             return Err(TrackingRefusal::Unknown(item.kind, item.key.clone()).into());
         }
+        // The second bit of a model is its experiment's. So a model that was deleted itself is not restored, as in MLflow.
         self.db
             .prepare_cached(
-                "UPDATE tracked SET deleted = ?3, changed = ?4 WHERE workspace = ?1 AND kind IN (0, 1, 2) AND experiment = ?2",
+                "UPDATE tracked SET deleted = iif(kind = 2, (deleted & 1) + 2 * ?3, ?3), changed = ?4
+                 WHERE workspace = ?1 AND kind IN (0, 1, 2) AND experiment = ?2",
             )?
             .execute((&self.request.workspace, &item.key, is_deleted, self.index))?;
         self.update(item, &None, &None, None)
+    }
+
+    fn purge_run(&self, run: &TrackedItem) -> rusqlite::Result<()> {
+        let mut query = self.db.prepare_cached(
+            "SELECT t.id FROM tracked t CROSS JOIN tracked_values v ON v.item = t.id AND v.kind = 8 AND v.key = 'source_run_id'
+             WHERE t.workspace = ?1 AND t.kind = 2 AND t.owner = ?2 AND v.data = ?3",
+        )?;
+        let models =
+            query.query_map((&self.request.workspace, &run.owner, run.key.as_bytes()), |row| row.get(0))?;
+        let models: Vec<i64> = models.collect::<Result<_, _>>()?;
+        models.into_iter().chain([run.id]).try_for_each(|item| purge(self.db, self.index, item))
     }
 
     fn move_to(&self, item: &TrackedItem, experiment: &str) -> Written {
@@ -427,14 +454,18 @@ impl RequestWriter<'_> {
         Ok(())
     }
 
-    fn note_model(&self, item: &TrackedItem, json: &str) -> rusqlite::Result<()> {
+    fn note_model(&self, item: &TrackedItem, json: &str) -> Written {
         let before = self.text(item, ValueKind::Tag, MODELS_TAG)?;
         // A user may have put anything into the tag.
         let mut models: Vec<Value> =
             before.and_then(|(list, _)| serde_json::from_str(&list).ok()).unwrap_or_default();
         let model = serde_json::from_str(json).ok().filter(|model| !models.contains(model));
         models.extend(model);
-        self.put(item, ValueKind::Tag, MODELS_TAG, Some(Value::from(models).to_string().as_bytes()))
+        let list = Value::from(models).to_string();
+        if list.len() > MAX_MODELS_TAG {
+            return Err(TrackingRefusal::ModelsFull.into());
+        }
+        Ok(self.put(item, ValueKind::Tag, MODELS_TAG, Some(list.as_bytes()))?)
     }
 
     fn put_file(&self, item: &TrackedItem, file: &StoredFile) -> Written {

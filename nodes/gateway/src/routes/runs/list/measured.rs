@@ -29,7 +29,8 @@ pub(super) async fn page(
         with_silent_jobs: true,
         ..RunScope::default()
     };
-    let found = tracked::search(app, scope, query.filter.as_deref(), query.order_by.as_deref()).await?;
+    let (filter, order) = (query.filter.as_deref(), query.order_by.as_deref());
+    let (found, _) = tracked::search(app, scope, filter, order, (0, usize::MAX)).await?;
     let mut seen = HashSet::new();
     let jobs: Vec<RunId> =
         found.into_iter().filter_map(|run| Some(run.job?.run)).filter(|job| seen.insert(*job)).collect();

@@ -94,7 +94,7 @@ impl<'a> FilterParser<'a> {
                     "a number takes =, !=, <, <=, > or >=",
                 ));
             }
-            let (pattern, ignores_case) = (self.text_for(&key)?, word == "ILIKE");
+            let (pattern, ignores_case) = (self.text()?, word == "ILIKE");
             let pattern = if ignores_case { pattern.to_lowercase() } else { pattern };
             ValueTest::Like { pattern: pattern.chars().collect(), ignores_case }
         } else {
@@ -102,7 +102,7 @@ impl<'a> FilterParser<'a> {
             if !self.keyword("IN") {
                 return Err(self.expected("a comparator such as =, <, LIKE or IN"));
             }
-            ValueTest::Among(is_among, self.list(&key)?)
+            ValueTest::Among(is_among, self.list()?)
         };
         Ok(Clause::Test(key, test))
     }
@@ -114,7 +114,6 @@ impl<'a> FilterParser<'a> {
         sign: &str,
         allowed: [bool; 3],
     ) -> Parsed<ValueTest> {
-        let name = || key.name.clone();
         let (value, is_quoted) = match self.quoted("'\"")? {
             Some(text) => (text, true),
             None => (self.word(|c| c.is_alphanumeric() || "+-._".contains(c)).to_owned(), false),
@@ -128,30 +127,34 @@ impl<'a> FilterParser<'a> {
             Ok(number) if may_be_number => Ok(ValueTest::Number(allowed, number)),
             _ if value.is_empty() && !is_quoted => Err(self.expected("a value")),
             _ if is_number => {
-                Err(FilterError::NotANumber(name(), if is_quoted { format!("'{value}'") } else { value }))
+                let what = match key.kind {
+                    KeyKind::Attribute => format!("numeric attribute: {}", key.name),
+                    _ => "metric".to_owned(),
+                };
+                Err(FilterError::NotANumber(what, if is_quoted { format!("'{value}'") } else { value }))
             }
-            _ if !is_quoted => Err(FilterError::NotQuoted(name(), value)),
+            _ if !is_quoted => Err(FilterError::NotQuoted(value)),
             _ if allowed[0] == allowed[2] => Ok(ValueTest::Among(allowed[1], vec![value])),
             _ => Err(FilterError::Comparator(
                 sign.to_owned(),
-                name(),
+                key.name.clone(),
                 "a text takes =, !=, LIKE, ILIKE or IN; write a number without quotes",
             )),
         }
     }
 
-    fn list(&mut self, key: &SearchKey) -> Parsed<Vec<String>> {
+    fn list(&mut self) -> Parsed<Vec<String>> {
         self.sign("(").then_some(()).ok_or_else(|| self.expected("a list such as ('a', 'b')"))?;
-        let mut texts = vec![self.text_for(key)?];
+        let mut texts = vec![self.text()?];
         // Python writes a comma after the only item of a tuple.
         while self.sign(",") && !self.rest.trim_start().starts_with(')') {
-            texts.push(self.text_for(key)?);
+            texts.push(self.text()?);
         }
         self.sign(")").then_some(texts).ok_or_else(|| self.expected("`,` or `)`"))
     }
 
-    fn text_for(&mut self, key: &SearchKey) -> Parsed<String> {
-        self.quoted("'\"")?.ok_or_else(|| FilterError::NotQuoted(key.name.clone(), self.found()))
+    fn text(&mut self) -> Parsed<String> {
+        self.quoted("'\"")?.ok_or_else(|| FilterError::NotQuoted(self.found()))
     }
 
     /// Reads a key such as `status`, `metrics.loss`, ``tags.`a b` `` or `min(metrics.loss)`.

@@ -46,9 +46,9 @@ fn filters_match() {
 fn mistakes_are_named() {
     for (filter, error) in [
         ("metrics.loss", "expected a comparator such as =, <, LIKE or IN, found the end"),
-        ("metrics.loss < 'x'", "Expected numeric value type for 'loss'. Found 'x'"),
+        ("metrics.loss < 'x'", "Expected numeric value type for metric. Found 'x'"),
         ("params.lr < '0.1'", "write a number without quotes"),
-        ("params.optimizer = adam", "Expected a quoted string value for 'optimizer'"),
+        ("params.optimizer = adam", "not quoted or unidentified quote types used for string value adam"),
         ("loss < 1", "Invalid attribute key 'loss' specified"),
         ("metrix.loss < 1", "Invalid entity type 'metrix'"),
         ("min(params.lr) < 1", "expected one metric"),
@@ -71,7 +71,7 @@ fn numbers_sort_as_numbers_and_nan_comes_last_in_both_directions() {
     };
     assert_eq!(sorted("params.lr"), ["1e-3", "9", "10", "auto", "nan", ""]);
     assert_eq!(sorted("params.lr desc, start_time"), ["10", "9", "1e-3", "auto", "nan", ""]);
-    assert!(matches!(SearchOrder::parse(&["params.lr down"], &RUN_SCHEMA), Err(FilterError::Order(_))));
+    assert!(matches!(SearchOrder::parse(&["params.lr down"], &RUN_SCHEMA), Err(FilterError::Direction(_))));
 }
 
 proptest! {

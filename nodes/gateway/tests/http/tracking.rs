@@ -1,0 +1,245 @@
+//! MLflow's tracking and artifact API, and the typed routes beside it.
+
+use crate::cluster::{GatewayCluster, submit, wait_for};
+use crate::harness::{TOKEN, TestGateway};
+use crate::models::{FILES, ask, send};
+use crate::users::{self, create};
+use serde_json::{Value, json};
+use std::io::Write;
+use std::time::Duration;
+use tidegate_store::Digest;
+
+fn new_run(server: &TestGateway, name: &str) -> String {
+    let run = ask(server, "POST runs/create", json!({"experiment_id": 0, "runName": name}));
+    run["run"]["info"]["run_id"].as_str().unwrap().to_owned()
+}
+
+fn point(step: usize, value: impl Into<Value>) -> Value {
+    json!({"key": "loss", "value": value.into(), "timestamp": 1, "step": step})
+}
+
+fn log(server: &TestGateway, run: &str, lr: &str, losses: &[Value]) {
+    let metrics: Value = losses.iter().enumerate().map(|(step, loss)| point(step, loss.clone())).collect();
+    let params = json!([{"key": "lr", "value": lr}]);
+    ask(server, "POST runs/log-batch", json!({"run_id": run, "metrics": metrics, "params": params}));
+}
+
+/// One field of each item of a list.
+fn each(list: &Value, field: &str) -> Value {
+    list.as_array().into_iter().flatten().map(|item| item[field].clone()).collect()
+}
+
+#[test]
+fn errors_have_the_status_and_words_of_mlflow() {
+    let server = TestGateway::start();
+    let run = new_run(&server, "a");
+    log(&server, &run, "1", &[]);
+    let table = r#"
+        POST experiments/create | {"name": 1} | 400 | Invalid value 1 for parameter 'name' supplied:  Hint: Value was of type 'int'.
+        POST experiments/create | {"name": "Default"} | 400 | Experiment(name=Default) already exists.
+        POST experiments/create | {"name": "a", "artifact_location": "s3://b?%252e%2E"} | 400 | Invalid query string
+        POST experiments/restore | {"experiment_id": "0"} | 404 | No Experiment with id=0 exists
+        POST runs/log-metric | {"key": "a", "value": 1} | 400 | Missing value for required parameter 'timestamp'.
+        POST runs/log-metric | {"key": "a/../b", "value": 1, "timestamp": 1} | 400 | This name would resolve to 'b'
+        POST runs/log-batch | {"tags": [{"key": "a?"}]} | 400 | Invalid value "a?" for parameter 'tags[0].key' supplied: Names may
+        POST runs/log-batch | {"params": [{"key": "a"}, {"key": "a"}]} | 400 | Duplicate parameter keys have been submitted: ['a']
+        POST runs/log-parameter | {"key": "lr", "value": "2"} | 400 | Changing param values is not allowed.
+        POST runs/log-inputs | {} | 400 | Missing value for required parameter 'datasets'.
+        POST runs/search | {"max_results": 50001} | 400 | Invalid value 50001 for parameter 'max_results' supplied
+        POST runs/search | {"filter": "params.a = b"} | 400 | Parameter value is either not quoted
+        GET runs/get?run_id=none | {} | 404 | Run with id=none not found
+        GET artifacts/list?run_id=none&path=a/%252e%252e | {} | 400 | Invalid path
+        GET traces | {} | 404 | there is no path"#;
+    for row in table.lines().skip(1) {
+        let [line, body, status, words] = row.trim().split(" | ").collect::<Vec<_>>()[..] else {
+            panic!("{row}")
+        };
+        let mut body: Value = body.parse().unwrap();
+        body["run_id"] = run.as_str().into();
+        let (found, error) = send(&server, (TOKEN, ""), line, &body);
+        assert_eq!(found.to_string(), status, "{row}: {error}");
+        assert!(
+            error["error_code"].is_string() && error["message"].as_str().unwrap().contains(words),
+            "{row}: {error}"
+        );
+    }
+    assert_eq!(
+        send(&server, ("wrong", ""), "GET experiments/search", &Value::Null).1["error_code"],
+        "UNAUTHENTICATED"
+    );
+}
+
+#[test]
+fn every_route_needs_its_role_in_the_workspace_and_runs_have_owners() {
+    let server = TestGateway::start();
+    let run = new_run(&server, "private");
+    let guest = create(&server, "guest", "owner", &["lab"]);
+    let [reader, contributor, operator] =
+        ["reader", "contributor", "operator"].map(|role| create(&server, role, role, &["default"]));
+    let routes =
+        include_str!("../../src/snapshots/tidegate_gateway__routes__tests__all_routes_are_listed.snap");
+    let routes = routes.lines().filter(|line| line.contains("/api/2.0/") || line.contains("/get-artifact"));
+    assert!(routes.clone().count() > 60);
+    for (route, need) in routes.map(|line| line.split_once(": ").unwrap()) {
+        let (method, path) = route.split_once(' ').unwrap();
+        let path = path.replace(['{', '}'], "");
+        let spellings =
+            [path.replace("/api/", "/ajax-api/"), format!("/mlflow/default{path}"), format!("/{path}"), path];
+        for token in [&guest].into_iter().chain(need.starts_with("contributor").then_some(&reader)) {
+            for path in &spellings {
+                let head = format!(
+                    "{method} {path} HTTP/1.1\nHost: {}\nAuthorization: Bearer {token}",
+                    server.address
+                );
+                let (status, text) = server.raw(&head);
+                assert!(status == 403 && text.contains("PERMISSION_DENIED"), "{method} {path}: {text}");
+            }
+        }
+    }
+    let tag = json!({"run_id": run, "key": "a", "experiment_ids": ["0"]});
+    let set = |by: (&str, &str)| send(&server, by, "POST runs/set-tag", &tag).0;
+    assert_eq!(
+        [set((&guest, "/mlflow/lab")), set((&contributor, "")), set((&operator, ""))],
+        [404, 403, 200]
+    );
+    assert_eq!(send(&server, (&guest, "/mlflow/lab"), "POST runs/search", &tag), (200, json!({})));
+    assert_eq!(send(&server, (&guest, "/mlflow/lab"), "POST runs/search?workspace=default", &tag).0, 400);
+    let file = format!("{FILES}/0/{run}/artifacts/a");
+    assert_eq!(server.put_bytes(&file, b"secret").status, 200);
+    assert_eq!(server.get(&file.replace("/~", "/~/mlflow/lab")).status, 404);
+}
+
+#[test]
+fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
+    let server = TestGateway::start();
+    let run = new_run(&server, "a");
+    let model = json!({"experiment_id": "0", "source_run_id": run});
+    let models = ["a", "a"].map(|key| server.post_as(key, "/~/api/2.0/mlflow/logged-models", &model).json());
+    assert_eq!(models[0], models[1], "a repeated request makes no second model");
+    let model = models[0]["model"]["info"]["model_id"].as_str().unwrap();
+    let folder = format!("{FILES}/0/{run}/artifacts");
+    let head = format!("PUT {}/cut HTTP/1.1\nHost: {}\nContent-Length: 99", &folder[2..], server.address);
+    server.begin(&format!("{head}\nAuthorization: Bearer {TOKEN}")).write_all(b"half").unwrap();
+    assert_eq!(server.put_bytes(&format!("{folder}/d/a%20b"), b"notes").status, 200);
+    assert_eq!(server.put_bytes(&format!("{FILES}/0/models/{model}/artifacts/w"), b"weights").status, 200);
+    assert_eq!(server.put_bytes(&format!("{folder}/d"), b"a folder").status, 400);
+    let files = ask(&server, &format!("GET artifacts/list?run_id={run}"), Value::Null)["files"].take();
+    assert_eq!(files, json!([{"path": "d", "is_dir": true}]));
+    let head = format!("GET {}/d/a%20b HTTP/1.1\nHost: {}", &folder[2..], server.address);
+    let (_, text) = server.raw(&format!("{head}\nAuthorization: Bearer {TOKEN}"));
+    assert!(text.contains("content-length: 5") && text.ends_with("notes"), "{text}");
+
+    let stored_after_a_sweep = || {
+        server.controller().history().sweep_blobs(Duration::ZERO).unwrap();
+        ["notes", "weights"]
+            .map(|text| server.head(&format!("/blobs/{}", Digest::of(text.as_bytes()))).status)
+    };
+    ask(&server, "POST runs/delete", json!({"run_id": run}));
+    assert_eq!(stored_after_a_sweep(), [200, 200]);
+    assert_eq!(server.delete(&format!("/tracked-runs/{run}")).status, 204);
+    assert_eq!(stored_after_a_sweep(), [404, 404]);
+    let audit = server.get("/audit?workspace=default&user=admin").json()["items"].take();
+    assert_eq!(each(&audit, "action"), json!(["tracked-run.purge", "tracked-run.delete"]));
+    assert_eq!([&audit[0]["target"], &audit[0]["from"]], [&format!("a ({run})"), "127.0.0.1"]);
+}
+
+#[test]
+fn jobs_and_other_runs_are_filtered_sorted_and_paged_by_what_they_measured() {
+    let server = TestGateway::with_pool();
+    [("silent", 1), ("job", 1), ("array", 3)]
+        .into_iter()
+        .for_each(|(name, count)| submit(&server, name, count));
+    log(&server, "job", "10", &[json!(0.1), json!("NaN")]);
+    log(&server, "array[2]", "9", &[json!(3), json!(0.9877892926438473)]);
+    log(&server, &new_run(&server, "notebook"), "1e-3", &[json!("Infinity")]);
+    let names = |path: &str| {
+        let (mut names, mut cursor) = (Vec::new(), String::new());
+        loop {
+            let page =
+                server.get(&format!("{path}&limit=1{cursor}").replace(' ', "%20").replace('<', "%3C")).json();
+            names.extend(
+                page["items"].as_array().unwrap().iter().map(|run| run["name"].as_str().unwrap().to_owned()),
+            );
+            let Some(next) = page["next_cursor"].as_str() else { return names.join(" ") };
+            cursor = format!("&cursor={next}");
+        }
+    };
+    assert_eq!(names("/tracked-runs?order_by=params.lr"), "notebook array[2] job silent");
+    assert_eq!(names("/tracked-runs?order_by=metrics.loss DESC"), "notebook array[2] job silent");
+    assert_eq!(names("/tracked-runs?order_by=metrics.loss&filter=params.lr < 99"), "array[2] notebook job");
+    assert_eq!(names("/tracked-runs?filter=status = 'SCHEDULED' AND params.lr IS NULL"), "silent");
+    assert_eq!(names("/tracked-runs?job=array"), "array[2]");
+    assert_eq!(names("/runs?order_by=min(metrics.loss)"), "job array silent");
+    assert_eq!(
+        names("/runs?filter=params.lr < 10 OR run_name = 'silent'&order_by=params.lr"),
+        "array silent"
+    );
+    assert_eq!(server.get("/runs?filter=loss").problem(), "bad-request");
+
+    assert_eq!(server.post("/tracked-runs/job/move", &json!({"experiment": "best"})).status, 204);
+    assert_eq!(names("/tracked-runs?experiment=best"), "job");
+    let shown = server.get("/tracked-runs?runs=job,array%5B2%5D");
+    let loss = json!({"last": "NaN", "min": 0.1, "max": 0.1, "step": 1, "count": 2});
+    assert!(
+        shown.json()["items"][0]["metrics"]["loss"] == loss && shown.text.contains("0.9877892926438473"),
+        "{shown:?}"
+    );
+    let stranger = create(&server, "stranger", "contributor", &["default"]);
+    assert_eq!(users::send(&server, &stranger, "DELETE", "/tracked-runs/job", &Value::Null).0, 403);
+    assert_eq!(send(&server, (TOKEN, ""), "GET runs/get?run_id=array[3]", &Value::Null).0, 404);
+}
+
+#[test]
+fn thinned_histories_keep_their_extremes_and_long_values_stay_whole() {
+    let server = TestGateway::start();
+    let (run, long) = (new_run(&server, "a"), "x".repeat(9000));
+    let mut losses = vec![json!(1); 1000];
+    (losses[333], losses[777]) = (json!(50), json!(-50));
+    ask(&server, "POST runs/log-parameter", json!({"run_id": run, "key": "long", "value": long}));
+    let metrics: Value = losses.into_iter().enumerate().map(|(step, loss)| point(step, loss)).collect();
+    ask(&server, "POST runs/log-batch", json!({"run_id": run, "metrics": metrics}));
+    let thinned = server.get(&format!("/tracked-runs/{run}/metrics?max_points=4")).json();
+    assert_eq!(each(&thinned["metrics"]["loss"], "step"), json!([0, 333, 777, 999]));
+    let steps = |route: &str| {
+        let line = format!("GET metrics/{route}&run_id={run}&run_ids={run}&metric_key=loss");
+        each(&ask(&server, &line, Value::Null)["metrics"], "step")
+    };
+    assert_eq!(steps("get-history-bulk-interval?max_results=4"), json!([0, 250, 500, 750, 999]));
+    assert_eq!(steps("get-history-bulk?max_results=2"), json!([0, 1]));
+    assert_eq!(steps("get-history?max_results=5&page_token=998"), json!([998, 999]));
+    assert_eq!(server.get("/tracked-runs").json()["items"][0]["params"]["long"], long);
+}
+
+#[test]
+fn every_answered_point_is_on_all_controllers_while_the_leader_is_lost() {
+    let mut cluster = GatewayCluster::start();
+    let lost = cluster.leader();
+    let leader = cluster.take(lost);
+    let run = new_run(&leader, "a");
+    let file = format!("{FILES}/0/{run}/artifacts/a");
+    assert_eq!(leader.put_bytes(&file, b"kept").status, 200);
+    let log = |server: &TestGateway, step: usize| {
+        let batch = json!({"run_id": run, "metrics": [point(step, 1)]});
+        wait_for("an answer", || match send(server, (TOKEN, ""), "POST runs/log-batch", &batch) {
+            (429, _) => None,
+            (status, answer) => Some(assert_eq!(status, 200, "{answer}")),
+        });
+    };
+    let followers = cluster.followers(lost);
+    std::thread::scope(|scope| {
+        for client in 0..4 {
+            let (server, log) = (followers[client % 2], &log);
+            scope.spawn(move || (0..25).for_each(|step| log(server, 25 * client + step)));
+        }
+        log(followers[0], 0);
+        drop(leader);
+        log(followers[1], 100);
+    });
+    cluster.start_again(lost);
+    for server in [1, 2, 3].map(|id| cluster.server(id)) {
+        let points =
+            ask(server, &format!("GET metrics/get-history?run_id={run}&metric_key=loss"), Value::Null);
+        assert_eq!(each(&points["metrics"], "step"), (0..=100).collect::<Value>());
+        assert_eq!(server.get(&file).text, "kept");
+    }
+}

@@ -1,0 +1,41 @@
+//! Notes in the audit log who has deleted, restored or moved a tracked item. What runs log is not noted.
+
+use rusqlite::Connection;
+use tidegate_scheduler::event::{Event, What};
+
+use super::{ItemKind, TrackedItem, TrackingChange, TrackingRequest};
+use crate::history::rows::pack;
+
+/// Notes a change of `item` that the batch in `event` has made. `position` must be unique in its log entry.
+pub(super) fn note(
+    db: &Connection,
+    (event, position): (&Event, u64),
+    request: &TrackingRequest,
+    item: &TrackedItem,
+) -> rusqlite::Result<()> {
+    let (verb, value) = match &request.change {
+        TrackingChange::SetDeleted(true) if !item.is_deleted => ("delete", None),
+        TrackingChange::SetDeleted(false) if item.is_deleted => ("restore", None),
+        TrackingChange::Purge => ("purge", None),
+        TrackingChange::Move(experiment) => ("move", Some(experiment)),
+        TrackingChange::DeleteFiles(path) => ("delete-artifacts", Some(path)),
+        TrackingChange::Update { name: Some(name), .. } if item.kind == ItemKind::Experiment => {
+            ("rename", Some(name))
+        }
+        _ => return Ok(()),
+    };
+    let noun = ["experiment", "tracked-run", "logged-model"][item.kind as usize];
+    let value = value.map(|value| format!(": {value}")).unwrap_or_default();
+    let what = What::Requested {
+        user: request.author.user.clone(),
+        from: request.author.from.clone(),
+        action: format!("{noun}.{verb}"),
+        workspace: Some(request.workspace.clone()),
+        target: format!("{:.100} ({}){value}", item.name, item.key),
+    };
+    db.prepare_cached(
+        "INSERT OR REPLACE INTO events (log_index, position, wall, what) VALUES (?1, ?2, ?3, ?4)",
+    )?
+    .execute((event.index, position, event.wall.0, pack(&what)?))
+    .map(drop)
+}

@@ -1,0 +1,48 @@
+//! What runs measured is in history alone, so a crash and a backup must keep it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tidegate_tests::{TestCaller, TestCluster, wait};
+
+fn post(caller: &TestCaller, route: &str, body: &Value) -> Result<Value> {
+    let (line, json) = (format!("POST /api/2.0/mlflow/{route}"), [("Content-Type", "application/json")]);
+    let answer = caller.send_with(&line, &json, body.to_string().as_bytes())?;
+    ensure!(answer.status == 200, "{answer:?}");
+    answer.json()
+}
+
+#[test]
+fn answered_points_and_artifacts_survive_a_kill_and_a_restore() -> Result<()> {
+    let mut cluster = TestCluster::up()?;
+    let (caller, answered) = (cluster.caller()?, AtomicU64::new(0));
+    let run = post(&caller, "runs/create", &json!({}))?;
+    let run = run["run"]["info"]["run_id"].as_str().context("no id")?;
+    let file = format!("/api/2.0/mlflow-artifacts/artifacts/0/{run}/artifacts/notes");
+    ensure!(caller.send(&format!("PUT {file}"), b"kept")?.status == 200);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let point =
+                |step| json!({"run_id": run, "key": "loss", "value": 1, "timestamp": 1, "step": step});
+            while post(&caller, "runs/log-metric", &point(answered.load(Ordering::SeqCst))).is_ok() {
+                answered.fetch_add(1, Ordering::SeqCst);
+            }
+        });
+        let waited = wait::until("points", || Ok((answered.load(Ordering::SeqCst) > 100).then_some(())));
+        cluster.kill_controller().and(waited)
+    })?;
+    cluster.restart()?;
+    cluster.tidegate(["backup", "create", "nightly"])?.succeeded()?;
+    cluster.tidegate(["backup", "restore", "nightly", "--data", "restored"])?.succeeded()?;
+    let restored = TestCluster::options().data(cluster.home().path().join("restored")).up()?;
+    for caller in [cluster.caller()?, restored.caller()?] {
+        let found: Value = caller.get(&format!("/tracked-runs/{run}/metrics"))?.json()?;
+        let steps =
+            found["metrics"]["loss"].as_array().context("no points")?.iter().map(|point| &point["step"]);
+        let answered = answered.load(Ordering::SeqCst);
+        ensure!(steps.zip(0..answered).filter(|(step, wanted)| *step == wanted).count() as u64 == answered);
+        ensure!(caller.send(&format!("GET {file}"), b"")?.body == "kept");
+    }
+    Ok(())
+}
