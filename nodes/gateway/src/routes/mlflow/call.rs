@@ -15,7 +15,6 @@ use actix_web::{FromRequest, HttpMessage, HttpRequest, HttpResponse, web};
 use futures_util::TryStreamExt;
 use futures_util::future::LocalBoxFuture;
 use serde_json::{Map, Value, json};
-use std::collections::HashMap;
 use std::ops::Deref;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_store::RunHistory;
@@ -79,9 +78,11 @@ impl Call {
         } else {
             Fields::of_json(object(&body).map_err(|error| unreadable(&error))?)
         };
-        let in_path: HashMap<String, String> =
-            request.match_info().load().map_err(|error| unreadable(&error))?;
-        in_path.into_iter().for_each(|(name, value)| fields.insert(name, value));
+        // Only `load` undoes all escapes, and it cannot read the names.
+        let in_path: Vec<String> = request.match_info().load().map_err(|error| unreadable(&error))?;
+        for ((name, _), value) in request.match_info().iter().zip(in_path) {
+            fields.insert(name.to_owned(), value);
+        }
         let caller = Caller::extract(&request).await?;
         Ok(Call { app, caller, workspace, request, fields, body })
     }
