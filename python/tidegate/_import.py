@@ -65,6 +65,8 @@ class StoreImport:
         #: Where the artifacts may be if the store was moved: MLflow has their absolute paths.
         self._roots: list[Path] = []
         self._absent: set[Path] = set()
+        #: The folders of which a file could not be copied.
+        self._incomplete: set[str] = set()
         local = unquote(urlparse(source).path) if source.startswith("file:") else source.removeprefix("sqlite:///")
         if "://" not in local and not local.startswith("databricks"):
             path = Path(local).expanduser().absolute()
@@ -256,11 +258,14 @@ class StoreImport:
         return None, {}
 
     async def _copy_files(self, repository: Any, files: Mapping[str, int], target: str) -> None:
+        self._incomplete.add(target)
         for path in files:
             with tempfile.TemporaryDirectory() as folder:
-                file = Path(await self._read(repository.download_artifacts, path, folder))
+                local = getattr(repository, "artifact_dir", None)
+                file = Path(local, path) if local else Path(await self._read(repository.download_artifacts, path, folder))
                 await self._link.send("PUT", f"{ARTIFACTS}/{target}/{quote(path)}", content=file, held=60)
             self._report["files"] += 1
+        self._incomplete.remove(target)
 
     async def _copy_registry(self, is_whole: bool) -> None:
         there = {it["name"]: it for it in await self._search("registered-models", "registered_models", "GET")}
@@ -289,6 +294,8 @@ class StoreImport:
         uri = await self._read(self._source.get_model_version_download_uri, name, version.version)
         found = re.search(rf"^(?:runs|models):/({ITEM_ID})(/.*|$)|/({ITEM_ID})/artifacts(/.*|$)", uri)
         if found and (item := self._ids.get(found[1] or found[3])):
+            if f"{item}/artifacts" in self._incomplete:
+                raise OSError("some of its files could not be copied, and a version never changes")
             source = f"{'models' if item.startswith('m-') else 'runs'}:/{item}{found[2] or found[4] or ''}"
         else:
             if found and uri.startswith("runs:"):

@@ -53,8 +53,7 @@ fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> 
     let job =
         json!({"name": "rates", "command": command, "inputs": {"size": 1}, "tidegate": {"array": "2,9,10"}});
     submit(&cluster, job)?;
-    let job =
-        json!({"name": "one", "command": "$M loss=nan", "inputs": {"size": 2}, "resources": {"cpus": 1}});
+    let job = json!({"name": "one", "command": "$M loss=nan", "inputs": {"size": 2}, "resources": {"cpus": 1}, "tags": {"by": "o'k"}});
     submit(&cluster, job)?;
     let batch = json!({"metrics": [point("loss", 0, 3)], "params": [{"key": "lr", "value": "0.05"}]});
     let id = notebook(&cluster, "it's mine", [batch])?;
@@ -65,8 +64,9 @@ fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> 
     let listed = said("list|--job|rates|--sort|params.lr DESC|--where|max(metrics.loss) < 10")?;
     has(&listed[..2], &["NAME params.lr max(metrics.loss) STATE", "rates[9] 9e-2 9 Completed"]);
     assert_eq!(said("list|-q|--tracked|--state|running|--mine|--since|1d|--name|MINE")?, [&*id]);
+    assert_eq!(said("list|-q|--tag|by=o'k|--where|params.lr < 0.03 OR params.lr IS NULL")?, ["one"]);
     // A page ends where its last match is, also if the command and not the server applies the condition.
-    let page = "list|-o|json|--sort|metrics.loss|--pool|this-machine|--limit|2";
+    let page = "list|--sort|metrics.loss|--pool|this-machine|--limit|2";
     let first = cluster.json(page.split('|'))?;
     let rest = cluster
         .json(format!("{page}|--cursor|{}", first["next_cursor"].as_str().context("more")?).split('|'))?;

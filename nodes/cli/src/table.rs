@@ -12,7 +12,7 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 /// The widest cell. Names of runs, pools and nodes have at most 255 characters, so programs get them whole.
 const MAX_CELL: usize = 255;
 /// A narrow terminal cuts no cell below this width: times and generated names of runs fit in.
-const MIN_CELL: usize = 28;
+pub(crate) const MIN_CELL: usize = 28;
 /// Spaces between columns.
 const GAP: usize = 2;
 

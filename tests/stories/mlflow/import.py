@@ -17,7 +17,7 @@ mlflow.set_tracking_uri(Path("old").absolute().as_uri())
 old = mlflow.MlflowClient()
 mlflow.set_experiment("rates")
 with mlflow.start_run(run_name="parent", tags={"data": "v2"}) as parent:
-    mlflow.log_text("weights", "model/a b#.txt")
+    mlflow.log_text("weights", "model/a é+.txt")
     for rate in (0.1, 1e-5):
         with mlflow.start_run(run_name=f"at {rate}", nested=True) as child:
             mlflow.log_params({"lr": rate, "kind": "sgd"})
@@ -52,7 +52,7 @@ def check(client):
     assert list(points["value"]) == [rate + step for rate in (1e-5, 0.1) for step in range(1200)]
     versions = [(it["version"], it.get("aliases"), it.get("stage")) for it in client.models()]
     assert sorted(versions) == [("2", ["champion"], None), ("3", None, "Staging")], versions
-    assert (client.download_model("churn@champion") / "a b#.txt").read_text() == "weights"
+    assert (client.download_model("churn@champion") / "a é+.txt").read_text() == "weights"
     assert (client.download_model("churn:3") / "w.txt").read_text() == "other"
 
 

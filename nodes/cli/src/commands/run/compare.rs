@@ -5,7 +5,7 @@ use crate::commands::capacity::cost::of_run;
 use crate::csv::print_csv;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
-use crate::table::{count, span, wide_table};
+use crate::table::{MIN_CELL, count, span, wide_table};
 use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
@@ -36,7 +36,7 @@ pub(crate) struct RunCompareArgs {
     /// Also show the settings that are equal
     #[arg(short, long)]
     all: bool,
-    /// Print CSV
+    /// Print CSV, with all digits
     #[arg(long)]
     csv: bool,
 }
@@ -154,7 +154,7 @@ impl RunComparison {
             }
         }
         add("state", each(&|it| Some(state(&it.tracked.run))));
-        add("started", each(&|it| it.tracked.run.started.clone().map(|at| at.0)));
+        add("started", each(&|it| it.seconds.and(it.tracked.run.started.clone()).map(|at| at.0)));
         let time = |seconds: f64| if is_csv { seconds.to_string() } else { span(seconds) };
         add(if is_csv { "seconds" } else { "duration" }, each(&|it| it.seconds.map(time)));
         // A size without a price has no number.
@@ -173,14 +173,22 @@ impl RunComparison {
 
 /// A terminal cuts the end of a long cell, so these begin shortly before the first character in which they differ.
 fn from_difference(values: &[Option<String>]) -> Vec<Option<String>> {
+    // Digests differ from their first digits on.
+    let short = |text: &String| match text.split_once(":sha256-") {
+        Some((kind @ ("tree" | "blob"), digits)) if digits.len() == 64 => {
+            format!("{kind}:sha256-{digits:.12}…")
+        }
+        _ => text.clone(),
+    };
+    let values: Vec<_> = values.iter().map(|value| value.as_ref().map(short)).collect();
     let texts: Vec<Vec<char>> = values.iter().flatten().map(|text| text.chars().collect()).collect();
     let differs = |at: &usize| texts.iter().any(|text| text.get(*at) != texts[0].get(*at));
     let longest = texts.iter().map(Vec::len).max().unwrap_or(0);
-    match (0..longest).find(differs).filter(|first| *first > SHARED + 1) {
+    match (0..longest).find(differs).filter(|first| *first > SHARED + 1 && longest > MIN_CELL) {
         Some(first) => {
             let end = |text: &String| ['…'].into_iter().chain(text.chars().skip(first - SHARED)).collect();
             values.iter().map(|value| value.as_ref().map(end)).collect()
         }
-        None => values.to_vec(),
+        None => values,
     }
 }

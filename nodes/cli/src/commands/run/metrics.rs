@@ -5,14 +5,12 @@ use crate::csv::print_csv;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat, note};
 use crate::printable::one_line;
-use crate::table::{count, table};
+use crate::table::{MIN_CELL, count, table};
 use clap::Args;
 use serde::Serialize;
 use tidegate_api::{MetricHistories, MetricPoint, MetricSummary, Page, TrackedRun};
 use tidegate_client::Client;
 
-/// The characters of a chart. A narrow terminal cuts no cell of this width.
-const CHART: usize = 28;
 const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 /// `run show` has this many metrics, and this many parameters.
 const SHOWN: usize = 20;
@@ -137,7 +135,12 @@ fn charts(client: &Client, run: &TrackedRun, most: usize) -> Result<String, CliE
     for (key, &MetricSummary { last, min, max, step, count }) in metrics.into_iter().take(most) {
         let values: Vec<f64> = match count {
             1 => vec![last.0],
-            _ => client.metric_points(&run.id, key, Some(CHART))?.iter().map(|point| point.value.0).collect(),
+            // No terminal cuts a chart of this width.
+            _ => client
+                .metric_points(&run.id, key, Some(MIN_CELL))?
+                .iter()
+                .map(|point| point.value.0)
+                .collect(),
         };
         rows.push([key.clone(), rounded(last), rounded(min), rounded(max), step.to_string(), chart(&values)]);
     }

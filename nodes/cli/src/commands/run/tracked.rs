@@ -3,7 +3,7 @@
 use crate::error::CliError;
 use serde::Serialize;
 use std::collections::HashMap;
-use tidegate_api::{Measured, Timestamp, TrackedRun};
+use tidegate_api::{Measured, MetricSummary, Timestamp, TrackedRun};
 use tidegate_client::{Client, ClientError, TrackedSelection};
 use tidegate_spec::ArrayIndices;
 use tidegate_store::tracking::job_of_run_id;
@@ -69,7 +69,7 @@ impl LabelledRun {
     pub(super) fn metric(
         &self,
         key: &str,
-        part: fn(&tidegate_api::MetricSummary) -> Measured,
+        part: fn(&MetricSummary) -> Measured,
         is_exact: bool,
     ) -> Option<String> {
         self.run.metrics.get(key).map(part).map(if is_exact { exact } else { rounded })
@@ -122,6 +122,6 @@ pub(super) fn exact(Measured(value): Measured) -> String {
 
 /// Six significant digits, but all of a count.
 pub(super) fn rounded(Measured(value): Measured) -> String {
-    let is_count = value.fract() == 0.0 && value.abs() < 1e12;
-    exact(Measured(if is_count { value } else { format!("{value:.5e}").parse().unwrap_or(value) }))
+    let is_large = (1e5..1e12).contains(&value.abs());
+    exact(Measured(if is_large { value.round() } else { format!("{value:.5e}").parse().unwrap_or(value) }))
 }

@@ -10,7 +10,7 @@ use clap::Args;
 use std::collections::{BTreeSet, HashSet};
 use tidegate_api::{Page, Timestamp, TrackedRun};
 use tidegate_client::{Client, RunSelection, TrackedSelection};
-use tidegate_store::tracking::{KeyKind, RUN_SCHEMA, SearchFilter, SearchKey, SearchOrder};
+use tidegate_store::tracking::{FilterError, KeyKind, RUN_SCHEMA, SearchFilter, SearchKey, SearchOrder};
 
 /// A table gets this many parameters and metrics that were not asked for.
 const UNASKED: usize = 3;
@@ -41,7 +41,14 @@ pub(super) struct MeasuredArgs {
 impl MeasuredArgs {
     /// The keys that the options name.
     fn keys(&self) -> Result<Vec<SearchKey>, CliError> {
-        let wrong = |option| move |error| CliError::Usage(format!("{option}: {error}"));
+        let wrong = |option| {
+            move |error| match error {
+                FilterError::Attribute(name, all) => CliError::Usage(format!(
+                    "{option}: `{name}` is no key; write metrics.{name}, params.{name} or tags.{name}, or one of {all}"
+                )),
+                error => CliError::Usage(format!("{option}: {error}")),
+            }
+        };
         let order = |keys: &[String]| SearchOrder::parse(&[&keys.join(",")], &RUN_SCHEMA);
         let (sort, column) =
             (order(&self.sort).map_err(wrong("--sort"))?, order(&self.column).map_err(wrong("--column"))?);
@@ -80,10 +87,16 @@ impl RunListArgs {
 
     fn find(&self, client: &Client) -> Result<Page<TrackedRun>, CliError> {
         let MeasuredArgs { sort, condition, job, csv, .. } = &self.measured;
+        let condition =
+            condition.as_ref().filter(|text| !text.trim().is_empty()).map(|text| format!("({text})"));
+        let tag = self.tag.as_ref().map(|tag| match tag.replace('\'', "''").split_once('=') {
+            Some((key, value)) => format!("tags.'{key}' = '{value}'"),
+            None => format!("tags.'{}' IS NOT NULL", tag.replace('\'', "''")),
+        });
         let which = TrackedSelection {
             experiment: self.experiment.clone(),
             job: job.clone(),
-            filter: condition.clone(),
+            filter: Some(condition.into_iter().chain(tag).collect::<Vec<_>>().join(" AND ")),
             order_by: Some(sort.join(",")),
         };
         let limit = self.limit.unwrap_or(if *csv { usize::MAX } else { super::LIMIT }).max(1);
@@ -131,14 +144,9 @@ impl RunListArgs {
         let owner = if self.mine { Some(client.whoami()?.name) } else { self.owner.clone() };
         let in_pool = self.pool.as_ref().map(|pool| jobs_in(client, pool)).transpose()?;
         Ok(move |run: &TrackedRun| {
-            let has_tag = |tag: &String| match tag.split_once('=') {
-                Some((key, value)) => run.tags.get(key).is_some_and(|own| own == value),
-                None => run.tags.contains_key(tag),
-            };
             (statuses.is_empty() || statuses.contains(&run.status.as_str()))
                 && run.started.as_ref().and_then(Timestamp::micros) >= since
                 && run.job.iter().chain([&run.name]).any(|name| name.to_lowercase().contains(&text))
-                && self.tag.as_ref().is_none_or(has_tag)
                 && owner.as_ref().is_none_or(|owner| *owner == run.user)
                 && in_pool.as_ref().is_none_or(|jobs| run.job.as_ref().is_some_and(|job| jobs.contains(job)))
         })
