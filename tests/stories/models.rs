@@ -27,6 +27,7 @@ fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_wi
         [&shown["type"], &lineage["run"], &lineage["inputs"]],
         [&json!("mlflow_model"), &json!("train"), &json!({"rate": 0.1})]
     );
+    assert!(lineage["run_id"].is_string(), "{shown}");
     assert!(lineage["code"].as_str().is_some_and(|code| code.starts_with("tree:")), "{shown}");
 
     let held = cluster.job(
@@ -53,6 +54,34 @@ fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_wi
     for (path, words) in [("azureml:m:1", "no model m:1"), ("models:/m@none", "no model m@none")] {
         let refused = submit(path)?.ended_with(3)?;
         assert!(refused.stderr.contains(words), "{refused}");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_model_files_of_azure_are_applied() -> Result<()> {
+    let Some(examples) =
+        tidegate_skip::shared_folder("the_model_files_of_azure_are_applied", "azureml/examples/cli")
+    else {
+        return Ok(());
+    };
+    let cluster = TestCluster::up()?;
+    for (file, content, name) in [
+        ("assets/model/local-file.yml", "mlflow-model/model.pkl", "local-file-example:1"),
+        ("endpoints/online/managed/inference-schema/model.yml", "models/a", "azureml-infschema:1"),
+        ("generative-ai/promptflow/deploy-flow/model.yaml", "../basic-chat/a", "basic-chat-model:1"),
+        (
+            "jobs/pipelines-with-components/nyc_taxi_data_regression/artifacts/model/nyc-taxi-model.yaml",
+            "MLmodel",
+            "nyc-taxi-model:5",
+        ),
+    ] {
+        let text = std::fs::read_to_string(examples.join(file))?.replace("<VERSION>", "5");
+        let copy = cluster.home().write(file, text)?;
+        cluster.home().write(&format!("{}/{content}", file.rsplit_once('/').unwrap_or_default().0), "1")?;
+        cluster.tidegate(["apply", &copy.display().to_string()])?.succeeded()?;
+        let shown = cluster.json(["model", "show", name])?;
+        assert_eq!(shown["definition"]["is_file"] == true, content.ends_with(".pkl"), "{shown}");
     }
     Ok(())
 }

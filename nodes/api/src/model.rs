@@ -53,6 +53,9 @@ pub struct ModelDefinition {
 pub struct ModelLineage {
     /// The path that was registered.
     pub source: String,
+    /// Where the files are, if Tidegate has none and the source is another version or a logged model.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
     /// The name of the run that made the files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run: Option<String>,

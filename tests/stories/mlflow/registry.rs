@@ -11,7 +11,12 @@ mlflow.sklearn.autolog(log_datasets=False)
 with mlflow.start_run() as run:
     LinearRegression().fit([[0], [1]], [0, 2])
 made = mlflow.register_model(f'runs:/{run.info.run_id}/model', sys.argv[1])
-mlflow.MlflowClient().set_registered_model_alias(made.name, 'champion', made.version)
+client = mlflow.MlflowClient()
+client.set_registered_model_alias(made.name, 'champion', made.version)
+copy = client.copy_model_version(f'models:/{made.name}@champion', f'{made.name} copy')
+client.transition_model_version_stage(copy.name, copy.version, 'Staging')
+found = client.search_model_versions(f'run_id = {run.info.run_id!r}', order_by=['name'])
+assert [(it.name, it.current_stage) for it in found] == [(made.name, 'None'), (copy.name, 'Staging')], found
 ";
 
 const SCORE: &str = "
@@ -45,10 +50,10 @@ fn a_model_loads_by_its_alias_in_the_next_run() -> Result<()> {
         let scored = run(
             "score",
             SCORE,
-            &format!("{alias} ${{{{inputs.model}}}}"),
+            &format!("{alias} 'models:/{client} copy/Staging' ${{{{inputs.model}}}}"),
             json!({"model": {"path": alias}}),
         )?;
-        assert!(scored.stdout.contains("[6, 6]"), "{scored}");
+        assert!(scored.stdout.contains("[6, 6, 6]"), "{scored}");
     }
     Ok(())
 }

@@ -74,6 +74,112 @@ fn a_version_keeps_its_bytes_until_it_is_deleted() {
 }
 
 #[test]
+fn a_second_user_copies_a_version_whose_run_is_gone() {
+    let server = TestGateway::start();
+    let (version, _) = logged(&server);
+    let run = version["run_id"].clone();
+    ask(&server, "POST model-versions/create", version);
+    ask(
+        &server,
+        "POST model-versions/create",
+        json!({"name": "m", "source": "s3://b/m", "run_id": "made-up"}),
+    );
+    assert_eq!(server.delete(&format!("/tracked-runs/{}", run.as_str().unwrap())).status, 204);
+    let own = ask(&server, "GET model-versions/get-download-uri?name=m&version=1", Value::Null);
+    let second = create(&server, "second", "contributor", &["default"]);
+    for (source, run, files) in
+        [("models:/m/1", run, own), ("models:/m/2", json!("made-up"), json!({"artifact_uri": "s3://b/m"}))]
+    {
+        let (_, made) = send(
+            &server,
+            (&second, ""),
+            "POST model-versions/create",
+            &json!({"name": "m", "source": source}),
+        );
+        let copy = &made["model_version"];
+        assert_eq!([&copy["source"], &copy["run_id"]], [&json!(source), &run], "{made}");
+        let line = format!(
+            "GET model-versions/get-download-uri?name=m&version={}",
+            copy["version"].as_str().unwrap()
+        );
+        assert_eq!(ask(&server, &line, Value::Null), files);
+    }
+}
+
+#[test]
+fn a_source_is_absolute_and_agrees_with_the_ids_beside_it() {
+    let server = TestGateway::start();
+    let (version, _) = logged(&server);
+    ask(&server, "POST model-versions/create", version.clone());
+    let local = json!({"name": "local", "artifact_location": "file:///store"});
+    let local =
+        ask(&server, "POST runs/create", ask(&server, "POST experiments/create", local))["run"]["info"]
+            .take();
+    let (run, folder) = (local["run_id"].as_str().unwrap(), local["artifact_uri"].as_str().unwrap());
+    let model =
+        ask(&server, "POST logged-models", json!({"experiment_id": "0", "source_run_id": version["run_id"]}));
+    let model = model["model"]["info"]["model_id"].as_str().unwrap();
+    let (relative, outside) = ("without relative path references", "To use a local path");
+    for (source, run_id, model_id, words) in [
+        ("runs:/made/up", "", "", ""),
+        ("mlflow-artifacts://host:9000/a/..../", run, "", ""),
+        (&folder.replace("file://", "file://localhost"), run, "", ""),
+        (&format!("{}/./model", &folder[7..]), run, "", ""),
+        (folder, "", "", outside),
+        (&format!("{folder}/../other"), run, "", outside),
+        (&format!("{folder}2"), run, "", outside),
+        ("no_scheme:/model", "", "", outside),
+        ("file://host/model", run, "", "is not a valid remote uri"),
+        ("s3://bucket/", "", "", relative),
+        ("s3://bucket/%252e%2E/m", "", "", relative),
+        ("s3://bucket/m%00", "", "", relative),
+        (version["source"].as_str().unwrap(), run, "", "run_id request parameter must identify"),
+        (&format!("models:/{model}"), run, model, "run_id request parameter must identify"),
+        ("models:/m", "", "", "model_id request parameter must identify"),
+        ("s3://bucket/m", "", "m-none", "Logged model with ID 'm-none' not found"),
+        ("models:/m/1", run, "", "must match the referenced model version"),
+        ("models:/m/9", "", "", "Model Version (name=m, version=9) not found"),
+    ] {
+        let wanted = json!({"name": "m", "source": source, "run_id": run_id, "model_id": model_id});
+        let (status, answer) = send(&server, (TOKEN, ""), "POST model-versions/create", &wanted);
+        assert!(
+            (status == 200) == words.is_empty() && answer.to_string().contains(words),
+            "{wanted}: {answer}"
+        );
+    }
+}
+
+#[test]
+fn a_prompt_is_no_model_and_keeps_its_text() {
+    let server = TestGateway::start();
+    let prompt = json!({"name": "p", "source": "dummy-source", "tags": [{"key": "mlflow.prompt.is_prompt", "value": "true"}]});
+    ask(&server, "POST registered-models/create", prompt.clone());
+    ask(&server, "POST model-versions/create", prompt.clone());
+    assert_eq!(ask(&server, "GET registered-models/search", Value::Null), json!({}));
+    for (line, body, words) in [
+        ("POST registered-models/create", json!({"name": "p"}), "already taken by a prompt"),
+        (
+            "POST model-versions/create",
+            json!({"name": "p", "source": "/m", "tags": prompt["tags"]}),
+            "Invalid prompt source",
+        ),
+        (
+            "POST model-versions/create",
+            json!({"name": "p", "source": "models:/p/1"}),
+            "Prompt versions cannot",
+        ),
+        (
+            "POST model-versions/set-tag",
+            json!({"name": "p", "version": "1", "key": "mlflow.prompt.text"}),
+            "cannot be modified",
+        ),
+    ] {
+        let (status, error) = send(&server, (TOKEN, ""), line, &body);
+        assert!(status == 400 && error.to_string().contains(words), "{line}: {error}");
+    }
+}
+
+#[test]
 fn another_workspace_gets_neither_the_source_nor_the_files_of_a_version() {
     let server = TestGateway::start();
     let (version, _) = logged(&server);
@@ -150,7 +256,6 @@ fn errors_have_the_codes_and_words_of_mlflow() {
     let server = TestGateway::start();
     ask(&server, "POST registered-models/create", json!({"name": "m"}));
     let (invalid, missing) = ("INVALID_PARAMETER_VALUE", "RESOURCE_DOES_NOT_EXIST");
-    let from = |source: &str| json!({"name": "m", "source": source});
     let alias = |alias: &str| json!({"name": "m", "alias": alias, "version": "1"});
     for (line, body, code, words) in [
         (
@@ -171,13 +276,21 @@ fn errors_have_the_codes_and_words_of_mlflow() {
         ("GET registered-models/alias?name=m&alias=a", Value::Null, invalid, "alias a not found"),
         ("POST registered-models/alias", alias("a"), missing, "Model Version (name=m, version=1) not found"),
         ("POST registered-models/alias", alias("V2"), invalid, "is reserved"),
-        ("POST model-versions/create", from("/models/m"), invalid, "To use a local path"),
+        ("POST registered-models/create", json!({"name": "..m"}), invalid, "would resolve to '..m'"),
         (
-            "POST model-versions/create",
-            from("s3://b/%252e%2E/m"),
+            "DELETE registered-models/delete-tag",
+            json!({"name": "m", "key": "?"}),
             invalid,
-            "without relative path references",
+            "may only contain",
         ),
+        (
+            "GET registered-models/get-latest-versions?name=m&stages=Development",
+            Value::Null,
+            invalid,
+            "stage",
+        ),
+        ("GET registered-models/search?order_by=x", Value::Null, invalid, "Invalid order by key 'x'"),
+        ("GET registered-models/none", Value::Null, "ENDPOINT_NOT_FOUND", "no path"),
         ("GET registered-models/search?max_results=1001", Value::Null, invalid, "max_results"),
     ] {
         let (_, error) = send(&server, (TOKEN, ""), line, &body);

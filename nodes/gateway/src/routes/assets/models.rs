@@ -91,7 +91,10 @@ fn labels(change: ModelChange) -> ApiResult<LabelChanges> {
     if change.tags.contains_key("") {
         return Err(bad_request("a tag needs a name").at("tags"));
     }
-    let stage = change.stage.as_deref().map(known_stage).transpose()?;
+    // Azure ML has this name for the first stage.
+    let known =
+        |text: &str| known_stage(if text.eq_ignore_ascii_case("development") { STAGES[0] } else { text });
+    let stage = change.stage.as_deref().map(known).transpose()?;
     let tags = change.tags.into_iter().map(|(key, value)| (format!("{TAG}{key}"), value));
     Ok(tags
         .chain(change.remove_aliases.iter().map(|alias| (format!("{ALIAS}{alias}"), None)))
@@ -102,8 +105,6 @@ fn labels(change: ModelChange) -> ApiResult<LabelChanges> {
 
 /// A stage as it is stored. Here and for aliases, errors have MLflow's words, since its clients get them too.
 pub(crate) fn known_stage(text: &str) -> ApiResult<&'static str> {
-    // Azure ML has this name for the first stage.
-    let text = if text.eq_ignore_ascii_case("development") { STAGES[0] } else { text };
     STAGES.into_iter().find(|stage| stage.eq_ignore_ascii_case(text)).ok_or_else(|| {
         bad_request(format!(
             "Invalid Model Version stage: {text:.100}. Value must be one of {}.",

@@ -224,6 +224,8 @@ async fn delete(call: Call) -> ApiResult {
 /// Artifacts as a folder of the store, with where they come from.
 pub(crate) struct ArtifactFolder {
     pub(crate) tree: Digest,
+    /// The URI is that of the folder's only file.
+    pub(crate) is_file: bool,
     pub(crate) run_id: Option<String>,
     pub(crate) model_id: Option<String>,
     /// The name of the job that made them.
@@ -234,9 +236,10 @@ pub(crate) struct ArtifactFolder {
 pub(crate) async fn folder_of(app: &App, workspace: &str, uri: &str) -> ApiResult<ArtifactFolder> {
     let path = resolve(app, workspace, uri).await?;
     let (mut folders, mut entries) = (BTreeSet::new(), Vec::new());
-    for StoredFile { path: inner, digest, size } in files_below(app, workspace, &path).await? {
-        let path =
-            if inner.is_empty() { path.rsplit('/').next().unwrap_or_default().to_owned() } else { inner };
+    let files = files_below(app, workspace, &path).await?;
+    let is_file = files.first().is_some_and(|file| file.path.is_empty());
+    for StoredFile { path: inner, digest, size } in files {
+        let path = if is_file { path.rsplit('/').next().unwrap_or_default().to_owned() } else { inner };
         folders.extend(path.match_indices('/').map(|(at, _)| path[..at].to_owned()));
         entries.push(TreeEntry { path, kind: TreeKind::File { digest, size, executable: false } });
     }
@@ -258,6 +261,7 @@ pub(crate) async fn folder_of(app: &App, workspace: &str, uri: &str) -> ApiResul
             values.and_then(|values| values.text(ValueKind::Attribute, "source_run_id").map(str::to_owned));
         Ok(ArtifactFolder {
             tree: digest,
+            is_file,
             run_id: if kind == ItemKind::Run { Some(key.clone()) } else { of_model },
             model_id: (kind == ItemKind::Model).then_some(key),
             job: item.and_then(|item| Some(item.job?.name)),

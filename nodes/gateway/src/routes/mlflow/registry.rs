@@ -12,6 +12,7 @@ use crate::problem::{self, ApiError, ApiResult, internal};
 use crate::routes::assets::models::{check_alias, known_stage, move_alias};
 use crate::routes::assets::{added, command};
 use actix_web::http::Method;
+use actix_web::http::header::USER_AGENT;
 use serde_json::json;
 use std::time::{Duration, Instant};
 use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGE, STAGES, TAG};
@@ -28,6 +29,9 @@ use tidegate_spec::ModelChoice;
 const PATIENCE: Duration = Duration::from_secs(100);
 /// Prompts are models with this tag.
 const PROMPT: &str = "mlflow.prompt.is_prompt";
+/// The tags that are the content of a prompt's version.
+const PROMPT_CONTENT: [&str; 4] =
+    [PROMPT, "mlflow.prompt.text", "_mlflow_prompt_type", "_mlflow_prompt_response_format"];
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -37,10 +41,8 @@ pub(super) fn routes() -> Vec<Route> {
         route(Method::POST, "registered-models/rename", Contributor, rename),
         route(Method::PATCH, "registered-models/update", Contributor, |call, key| describe(call, key, false)),
         route(Method::DELETE, "registered-models/delete", Contributor, |call, key| delete(call, key, false)),
-        route(Method::POST, "registered-models/set-tag", Contributor, |call, key| set_tag(call, key, false)),
-        route(Method::DELETE, "registered-models/delete-tag", Contributor, |call, key| {
-            delete_tag(call, key, false)
-        }),
+        route(Method::POST, "registered-models/set-tag", Contributor, |call, key| tag(call, key, false)),
+        route(Method::DELETE, "registered-models/delete-tag", Contributor, |call, key| tag(call, key, false)),
         route(Method::GET, "registered-models/get-latest-versions", Reader, latest_versions),
         route(Method::POST, "registered-models/get-latest-versions", Reader, latest_versions),
         route(Method::GET, "registered-models/alias", Reader, by_alias),
@@ -51,10 +53,8 @@ pub(super) fn routes() -> Vec<Route> {
         route(Method::GET, "model-versions/search", Reader, view::search_versions),
         route(Method::PATCH, "model-versions/update", Contributor, |call, key| describe(call, key, true)),
         route(Method::DELETE, "model-versions/delete", Contributor, |call, key| delete(call, key, true)),
-        route(Method::POST, "model-versions/set-tag", Contributor, |call, key| set_tag(call, key, true)),
-        route(Method::DELETE, "model-versions/delete-tag", Contributor, |call, key| {
-            delete_tag(call, key, true)
-        }),
+        route(Method::POST, "model-versions/set-tag", Contributor, |call, key| tag(call, key, true)),
+        route(Method::DELETE, "model-versions/delete-tag", Contributor, |call, key| tag(call, key, true)),
         route(Method::POST, "model-versions/transition-stage", Contributor, transition),
         route(Method::GET, "model-versions/get-download-uri", Reader, files::download_uri),
         route(Method::GET, "/model-versions/get-artifact", Reader, files::download),
@@ -65,11 +65,14 @@ impl Call {
     fn model_name(&self, field: &str) -> ApiResult<&str> {
         let name = self.required(field)?;
         if name.trim().is_empty() {
-            return Err(self.absent(field));
+            return Err(invalid(format!("Missing value for required parameter '{field}'.")));
         }
         check::length(field, name, 256)?;
         if name.contains(['/', ':']) {
             return Err(invalid(format!("Invalid model name '{name}'. Names cannot contain '/' or ':'.")));
+        }
+        if name == "." || name.starts_with("..") {
+            check::key("name", name)?;
         }
         if name.contains(char::is_control) || name.trim_matches([' ', '.']).is_empty() {
             return Err(self.wrong(field, "A name has more than dots, and no control character."));
@@ -80,7 +83,15 @@ impl Call {
     fn model_version(&self) -> ApiResult<String> {
         let text = self.required("version")?;
         let number = text.trim().parse::<i64>().map(|number| number.to_string());
-        number.map_err(|_| invalid(format!("Parameter 'version' must be an integer, got '{text:.100}'.")))
+        number.map_err(|_| {
+            // Programs look for the words that the server of their client's release has.
+            let client = self.request.headers().get(USER_AGENT);
+            invalid(if client.is_some_and(|it| it.as_bytes().starts_with(b"mlflow-python-client/2.")) {
+                format!("Model version must be an integer, got '{text:.100}'")
+            } else {
+                format!("Parameter 'version' must be an integer, got '{text:.100}'.")
+            })
+        })
     }
 
     /// The name, and for the routes of versions the version.
@@ -106,6 +117,10 @@ impl Call {
 
     fn model<'a>(&self, assets: &'a Assets, name: &str) -> ApiResult<&'a Asset> {
         assets.find(&self.model_key(name)).ok_or_else(|| unknown(name, None))
+    }
+
+    async fn names_prompt(&self, name: &str) -> ApiResult<bool> {
+        Ok(self.assets().await?.find(&self.model_key(name)).is_some_and(|model| is_prompt(model.labels())))
     }
 
     async fn read_version(&self, name: &str, version: &str) -> ApiResult<AssetVersion> {
@@ -138,8 +153,7 @@ impl Call {
         }
         reply.map_err(|problem| match (problem.word(), &change) {
             ("unknown-asset", _) => unknown(name, change.version()),
-            ("name-conflict", AssetChange::Rename { to }) => taken(to),
-            ("name-conflict", _) => taken(name),
+            ("name-conflict", AssetChange::Rename { to }) => taken(to, [false, false]),
             _ => problem,
         })
     }
@@ -152,8 +166,28 @@ fn unknown(name: &str, version: Option<&str>) -> ApiError {
     })
 }
 
-fn taken(name: &str) -> ApiError {
-    exists(format!("Registered Model (name={name}) already exists."))
+/// `are_prompts` says what the new and the known one are.
+fn taken(name: &str, are_prompts: [bool; 2]) -> ApiError {
+    let [new, known] = are_prompts.map(|is_prompt| if is_prompt { "prompt" } else { "registered model" });
+    exists(match are_prompts {
+        [false, false] => format!("Registered Model (name={name}) already exists."),
+        [true, true] => format!("Prompt (name={name}) already exists."),
+        _ => format!(
+            "Tried to create a {new} with name '{name}', but the name is already taken by a {known}. MLflow does not allow \
+             creating a model and a prompt with the same name."
+        ),
+    })
+}
+
+fn chosen<'a>(name: &str, model: &'a Asset, choice: &ModelChoice) -> ApiResult<&'a AssetVersion> {
+    model::choose(model, choice).ok_or_else(|| match choice {
+        ModelChoice::Latest => missing(format!("Latest version not found for model {name}.")),
+        ModelChoice::Version(version) => unknown(name, Some(version)),
+        ModelChoice::Alias(alias) => invalid(format!("Registered model alias {alias} not found.")),
+        ModelChoice::Stage(stage) => {
+            missing(format!("No versions of model with name '{name}' and stage '{stage}' found"))
+        }
+    })
 }
 
 fn tag_label((key, value): (String, String)) -> ApiResult<(String, String)> {
@@ -171,9 +205,15 @@ fn is_prompt(labels: &Labels) -> bool {
 }
 
 async fn create(call: Call, key: IdempotencyKey) -> ApiResult {
-    let name = call.model_name("name")?;
-    call.change_model(key, name, AssetChange::Create { labels: call.model_labels()? }).await?;
-    call.show_model(name, None).await
+    let (name, labels) = (call.model_name("name")?, call.model_labels()?);
+    let is_new_prompt = is_prompt(&labels);
+    match call.change_model(key, name, AssetChange::Create { labels }).await {
+        Ok(_) => call.show_model(name, None).await,
+        Err(problem) if problem.word() == "name-conflict" => {
+            Err(taken(name, [is_new_prompt, call.names_prompt(name).await?]))
+        }
+        Err(problem) => Err(problem),
+    }
 }
 
 async fn get(call: Call) -> ApiResult {
@@ -205,15 +245,18 @@ async fn delete(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult 
     answer(json!({}))
 }
 
-async fn set_tag(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult {
-    let ((name, version), (tag, value)) = (call.model_target(is_version)?, tag_label(call.pair()?)?);
-    call.change_model(key, name, label(version, tag, Some(value))).await?;
-    answer(json!({}))
-}
-
-async fn delete_tag(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult {
+/// Sets or deletes a tag.
+async fn tag(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult {
     let ((name, version), tag) = (call.model_target(is_version)?, call.required("key")?);
-    call.change_model(key, name, label(version, format!("{TAG}{tag}"), None)).await?;
+    if is_version && PROMPT_CONTENT.contains(&tag) && call.names_prompt(name).await? {
+        return Err(invalid(format!(
+            "Tag '{tag}' is set when the prompt version is registered and cannot be modified or deleted. Register a new prompt \
+             version to change it."
+        )));
+    }
+    let (tag, value) = tag_label(call.pair()?)?;
+    let value = (call.request.method() == Method::POST).then_some(value);
+    call.change_model(key, name, label(version, tag, value)).await?;
     answer(json!({}))
 }
 
@@ -227,14 +270,12 @@ async fn latest_versions(call: Call) -> ApiResult {
 async fn by_alias(call: Call) -> ApiResult {
     let (name, alias, assets) = (call.model_name("name")?, call.required("alias")?, call.assets().await?);
     check_alias(alias)?;
-    let model = call.model(&assets, name)?;
-    let found = if alias.eq_ignore_ascii_case(LATEST) {
-        model.version(LATEST).ok_or_else(|| missing(format!("Latest version not found for model {name}.")))
+    let choice = if alias.eq_ignore_ascii_case(LATEST) {
+        ModelChoice::Latest
     } else {
-        let found = model::choose(model, &ModelChoice::Alias(alias.to_owned()));
-        found.ok_or_else(|| invalid(format!("Registered model alias {alias} not found.")))
+        ModelChoice::Alias(alias.to_owned())
     };
-    answer(json!({"model_version": view::version(name, found?)?}))
+    answer(json!({"model_version": view::version(name, chosen(name, call.model(&assets, name)?, &choice)?)?}))
 }
 
 async fn set_alias(call: Call, key: IdempotencyKey) -> ApiResult {
@@ -284,7 +325,12 @@ async fn create_version(call: Call, key: IdempotencyKey) -> ApiResult {
     let AssetChange::Put { definition, blobs, .. } = admitted else {
         return Err(internal("admission gave no version"));
     };
-    let (version, _) =
-        added(call.change_model(key, name, AssetChange::Append { definition, blobs, labels }).await?)?;
-    call.show_model(name, Some(&version)).await
+    let change = AssetChange::Append { definition: definition.clone(), blobs, labels: labels.clone() };
+    let (version, _) = added(call.change_model(key, name, change).await?)?;
+    // The version exists, even if this controller lags or stops now. After an error the client would add another.
+    let made = call.read_version(name, &version).await.unwrap_or_else(|_| {
+        let now = tidegate_controller::clock::wall();
+        AssetVersion { version, definition, labels, added: now, changed: now, blobs: Vec::new() }
+    });
+    answer(json!({"model_version": view::version(name, &made)?}))
 }

@@ -10,6 +10,7 @@ use serde_json::Value;
 use tidegate_api::{ModelDefinition, ModelLineage};
 use tidegate_scheduler::ids::RunId;
 use tidegate_spec::DataKind;
+use tidegate_store::tracking::job_run_id;
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
 /// Replaces a `path` that lies in a run by the address of its content, and adds the lineage.
@@ -62,7 +63,8 @@ pub(super) async fn fill(
     let (store, bytes) = (app.controller.blobs().local().clone(), tree.encode());
     keep(app, caller, workspace, blocking(move || store.put(bytes)).await?, model).await?;
     model.is_file = is_file;
-    model.lineage = Some(ModelLineage { source, ..lineage_of(app, run.id).await? });
+    let run_id = Some(job_run_id(run.id, 0));
+    model.lineage = Some(ModelLineage { source, run_id, ..lineage_of(app, run.id).await? });
     Ok(())
 }
 
@@ -76,6 +78,7 @@ pub(crate) async fn from_artifacts(
 ) -> ApiResult<()> {
     let folder = folder_of(app, workspace, source).await?;
     keep(app, caller, workspace, folder.tree, model).await?;
+    model.is_file = folder.is_file;
     let lineage = lineage_of_job(app, workspace, folder.job).await?;
     let (run_id, model_id) = (folder.run_id, folder.model_id);
     model.lineage = Some(ModelLineage { source: source.to_owned(), run_id, model_id, ..lineage });

@@ -29,13 +29,18 @@ pub(super) fn source(definition: &ModelDefinition) -> String {
     given.filter(is_known).or_else(|| own_uri(definition)).unwrap_or_default()
 }
 
+/// Where MLflow's clients load a version from.
+pub(super) fn location(definition: &ModelDefinition) -> String {
+    let elsewhere = || definition.lineage.as_ref()?.location.clone();
+    own_uri(definition).or_else(elsewhere).unwrap_or_else(|| source(definition))
+}
+
 async fn definition(call: &Call) -> ApiResult<ModelDefinition> {
     Ok(model::stored(&call.read_version(call.model_name("name")?, &call.model_version()?).await?)?)
 }
 
 pub(super) async fn download_uri(call: Call) -> ApiResult {
-    let definition = definition(&call).await?;
-    answer(json!({"artifact_uri": own_uri(&definition).unwrap_or_else(|| source(&definition))}))
+    answer(json!({"artifact_uri": location(&definition(&call).await?)}))
 }
 
 pub(super) async fn download(call: Call) -> ApiResult {

@@ -1,82 +1,152 @@
 //! Checks the source of a new version, and copies its files if this server has them.
 //!
-//! As in MLflow, the source need not exist. The server never opens a source as a path or a URL.
+//! As in MLflow 2, the source need not exist, and needs no id of a run. As in MLflow 3, an id must not contradict it. The server
+//! never opens a source as a path or a URL.
 
-use crate::problem::ApiResult;
+use super::{files, is_prompt};
+use crate::problem::{ApiError, ApiResult};
 use crate::routes::assets::models::source::{from_artifacts, lineage_of_job};
 use crate::routes::mlflow::call::Call;
 use crate::routes::mlflow::check;
-use crate::routes::mlflow::error::{denied, invalid, missing};
+use crate::routes::mlflow::error::{coded, denied, invalid};
 use crate::routes::mlflow::runs::{is_id, run_key};
+use std::path::Path;
 use tidegate_admission::model;
 use tidegate_api::{ModelDefinition, ModelLineage};
 use tidegate_spec::ModelReference;
-use tidegate_store::tracking::{ItemKind, TrackedItem};
+use tidegate_store::tracking::{ItemKind, TrackedItem, TrackingRefusal, ValueKind};
+
+/// A run or logged model that a request names.
+struct NamedItem {
+    item: TrackedItem,
+    /// Its own id, or that of the run that logged it.
+    run: Option<String>,
+}
 
 pub(super) async fn definition(call: &Call, is_prompt: bool) -> ApiResult<ModelDefinition> {
-    let mut source = call.required("source")?.to_owned();
+    let source = call.required("source")?.to_owned();
     check::length("source", &source, 4096)?;
-    let given = |field| call.filled(field).map(|text| text.map(str::to_owned));
-    let (run_id, model_id, run_link) = (given("run_id")?, given("model_id")?, given("run_link")?);
-    let mut named = Vec::new();
-    for id in run_id.iter().chain(&model_id) {
-        named.extend(item(call, id).await?);
+    let text = |field| call.filled(field).map(|text| text.map(str::to_owned));
+    let (run_id, model_id, run_link) = (text("run_id")?, text("model_id")?, text("run_link")?);
+    let given = ModelLineage { source, run_id, model_id, run_link, ..ModelLineage::default() };
+    let source = &given.source;
+    if is_prompt {
+        if !["dummy-source", "prompt-template"].contains(&source.as_str()) {
+            let text =
+                format!("Invalid prompt source: '{source}'. Prompt sources must use an MLflow placeholder.");
+            return Err(invalid(text));
+        }
+        return Ok(ModelDefinition { lineage: Some(given), ..ModelDefinition::default() });
     }
-    let mut definition = ModelDefinition::default();
-    if !is_prompt {
-        check_form(&source, &named)?;
+    let is_version = |it: &ModelReference| {
+        source.starts_with("models:/") && !it.name.strip_prefix("m-").is_some_and(is_id)
+    };
+    match ModelReference::parse(source).filter(is_version) {
+        Some(wanted) => copy(call, given, &wanted).await,
+        None => logged(call, given).await,
     }
-    if let Some(wanted) = ModelReference::parse(&source).filter(|_| source.starts_with("models:/"))
-        && !is_item_id(&wanted.name)
+}
+
+/// The source is another version.
+async fn copy(call: &Call, given: ModelLineage, wanted: &ModelReference) -> ApiResult<ModelDefinition> {
+    let assets = call.assets().await?;
+    let model = call.model(&assets, &wanted.name)?;
+    if is_prompt(model.labels()) {
+        return Err(wrong(&given.source, "Prompt versions cannot be used as model version sources."));
+    }
+    let found = super::chosen(&wanted.name, model, &wanted.choice)?;
+    let definition = model::stored(found)?;
+    let known = definition.lineage.clone().unwrap_or_default();
+    let differs = |given: &Option<String>, known| given.is_some() && given != known;
+    if differs(&given.run_id, &known.run_id) || differs(&given.model_id, &known.model_id) {
+        let why = "The run_id and model_id request parameters must match the referenced model version.";
+        return Err(wrong(&given.source, why));
+    }
+    let source = format!("models:/{}/{}", wanted.name, found.version);
+    let location = definition.path.is_none().then(|| files::location(&definition));
+    let lineage = ModelLineage { source, location, run_link: given.run_link, ..known };
+    Ok(ModelDefinition { lineage: Some(lineage), ..definition })
+}
+
+/// The source is what a run has logged, or is stored elsewhere.
+async fn logged(call: &Call, given: ModelLineage) -> ApiResult<ModelDefinition> {
+    let source = given.source.as_str();
+    let run = named(call, ItemKind::Run, given.run_id.as_deref()).await?;
+    let model = named(call, ItemKind::Model, given.model_id.as_deref()).await?;
+    match given.model_id {
+        Some(_) => check_form(source, "model_id", model.as_ref())?,
+        None => check_form(source, "run_id", run.as_ref())?,
+    }
+    let (scheme, path) = source.split_once(":/").unwrap_or_default();
+    let id = match scheme {
+        "runs" | "models" => path.split('/').next(),
+        _ => path.split('/').find(|part| scheme == "mlflow-artifacts" && is_item_id(part)),
+    };
+    let is_model = scheme != "runs" && id.is_some_and(|id| id.starts_with("m-"));
+    let holder = named(call, if is_model { ItemKind::Model } else { ItemKind::Run }, id).await?;
+    if scheme == "models" && (!is_model || holder.is_none())
+        || is_model && given.model_id.is_some() && given.model_id.as_deref() != id
     {
-        let assets = call.assets().await?;
-        let found = model::choose(call.model(&assets, &wanted.name)?, &wanted.choice);
-        let found = found.ok_or_else(|| missing(format!("Model Version ({source}) not found")))?;
-        definition = model::stored(found)?;
-        // Without files, only the first source can be loaded.
-        source = match definition.path {
-            Some(_) => format!("models:/{}/{}", wanted.name, found.version),
-            None => super::files::source(&definition),
-        };
-    } else if ["runs:/", "models:/", "mlflow-artifacts:/"].iter().any(|scheme| source.starts_with(scheme)) {
-        if let Some(id) = source.split('/').find(|part| is_item_id(part)) {
-            named.extend(item(call, id).await?);
-        }
-        // The run may keep its artifacts elsewhere.
-        let is_served = named.last().is_none_or(|item| item.location.starts_with("mlflow-artifacts:"));
-        if is_served || source.starts_with("mlflow-artifacts:") {
-            match from_artifacts(&call.app, &call.caller, &call.workspace, &source, &mut definition).await {
-                Err(problem) if problem.status == 404 => {}
-                done => done?,
-            }
+        return Err(not_contained(source, "model_id"));
+    }
+    if let (Some(id), None) = (&given.model_id, &model) {
+        return Err(TrackingRefusal::Unknown(ItemKind::Model, id.clone()).into());
+    }
+    let all = || [&holder, &model, &run].into_iter().flatten();
+    let run_id = all().find_map(|it| it.run.clone());
+    if all().any(|it| it.run.is_some() && it.run != run_id) {
+        return Err(not_contained(source, "run_id"));
+    }
+    // A run may keep its artifacts elsewhere.
+    let place = holder.as_ref().map(|it| it.item.location.as_str()).filter(|_| scheme != "mlflow-artifacts");
+    let mut definition = ModelDefinition::default();
+    if place.unwrap_or(source).starts_with("mlflow-artifacts:") {
+        match from_artifacts(&call.app, &call.caller, &call.workspace, source, &mut definition).await {
+            Err(problem) if problem.status == 404 => {}
+            done => done?,
         }
     }
-    let job = named.into_iter().find_map(|item| Some(item.job?.name));
+    let job = all().find_map(|it| Some(it.item.job.as_ref()?.name.clone()));
     let known = match definition.lineage.take() {
         Some(known) => known,
         None => lineage_of_job(&call.app, &call.workspace, job).await?,
     };
-    let (run_id, model_id) = (run_id.or(known.run_id.clone()), model_id.or(known.model_id.clone()));
-    Ok(ModelDefinition {
-        lineage: Some(ModelLineage { source, run_id, model_id, run_link, ..known }),
-        ..definition
-    })
+    let lineage = ModelLineage {
+        location: place.filter(|_| is_model && definition.path.is_none()).map(str::to_owned),
+        run_id: run_id.or(given.run_id),
+        model_id: given.model_id.or(known.model_id),
+        source: given.source,
+        run_link: given.run_link,
+        ..known
+    };
+    Ok(ModelDefinition { lineage: Some(lineage), ..definition })
 }
 
 fn is_item_id(text: &str) -> bool {
     is_id(text.strip_prefix("m-").unwrap_or(text))
 }
 
-/// The run or logged model with this id. One of another workspace is refused.
-async fn item(call: &Call, id: &str) -> ApiResult<Option<TrackedItem>> {
-    let kind = if id.starts_with("m-") && is_item_id(id) { ItemKind::Model } else { ItemKind::Run };
+fn wrong(source: &str, why: &str) -> ApiError {
+    invalid(format!("Invalid model version source: '{source}'. {why}"))
+}
+
+fn not_contained(source: &str, field: &str) -> ApiError {
+    wrong(
+        source,
+        &format!("The {field} request parameter must identify the resource that contains the source."),
+    )
+}
+
+/// The run or logged model with this id, if there is one. One of another workspace is refused.
+async fn named(call: &Call, kind: ItemKind, id: Option<&str>) -> ApiResult<Option<NamedItem>> {
+    let Some(id) = id else { return Ok(None) };
     let key = run_key(&call.app, &call.workspace, id).await?;
     let all = call
         .app
         .read(|core| core.state().workspaces().map(|it| it.name.to_string()).collect::<Vec<_>>())
         .await?;
     call.query(move |history, own| {
-        let found = history.tracked(own, kind, &key)?;
+        let found = history.with_values(history.tracked(own, kind, &key)?.into_iter().collect())?.pop();
         for other in all.iter().filter(|_| found.is_none() && is_item_id(&key)) {
             if history.tracked(other, kind, &key)?.is_some() {
                 return Err(denied(format!(
@@ -84,47 +154,57 @@ async fn item(call: &Call, id: &str) -> ApiResult<Option<TrackedItem>> {
                 )));
             }
         }
-        Ok(found)
+        Ok(found.map(|(item, values)| {
+            let of_model = values.text(ValueKind::Attribute, "source_run_id").map(str::to_owned);
+            NamedItem { item, run: if kind == ItemKind::Run { Some(key) } else { of_model } }
+        }))
     })
     .await
 }
 
-/// Refuses what would make a client that loads the version read other files than those of a model.
-fn check_form(source: &str, named: &[TrackedItem]) -> ApiResult<()> {
-    let wrong = |why: &str| Err(invalid(format!("Invalid model version source: '{source}'. {why}")));
-    let mut plain = source.to_lowercase();
-    while plain.contains("%25") {
-        plain = plain.replace("%25", "%");
+/// The path of a URI without its host, query and fragment, if it has a scheme.
+fn remote_path(uri: &str) -> Option<&str> {
+    let (scheme, rest) = uri.split_once(':')?;
+    let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+        && scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c));
+    let rest = rest.split(['?', '#']).next().filter(|_| is_scheme)?;
+    Some(rest.strip_prefix("//").map_or(rest, |rest| rest.trim_start_matches(|c| c != '/')))
+}
+
+/// Refuses what would make a client that loads the version read other files than those of a model. `holder` is what the
+/// request's `field` names.
+fn check_form(source: &str, field: &str, holder: Option<&NamedItem>) -> ApiResult<()> {
+    let plain = check::unescaped(source).replace("%00", "\0");
+    let leaves = plain.contains('\0') || plain.split('/').any(|part| part == "..");
+    if let Some(path) = remote_path(&plain).filter(|_| !plain.starts_with("file:")) {
+        let is_absolute = path.starts_with('/') && !path.trim_matches('/').is_empty();
+        if leaves || !is_absolute || path.split('/').any(|part| [".", ".."].contains(&part)) {
+            let why = "If supplying a source as an http, https, local file path, ftp, objectstore, or mlflow-artifacts uri, an \
+                       absolute path must be provided without relative path references present. Please provide an absolute path.";
+            return Err(wrong(source, why));
+        }
+        return Ok(());
     }
-    let plain = plain.replace("%2e", ".").replace("%2f", "/").replace("%00", "\0");
-    let is_relative = plain.contains('\0') || plain.split('/').any(|part| [".", ".."].contains(&part));
-    let scheme = plain.split_once(':').filter(|(scheme, _)| !scheme.contains('/'));
-    match scheme {
-        Some((scheme, rest)) if scheme != "file" => {
-            if is_relative || !rest.starts_with('/') {
-                return wrong(
-                    "If supplying a source as an http, https, local file path, ftp, objectstore, or mlflow-artifacts uri, an \
-                     absolute path must be provided without relative path references present. Please provide an absolute path.",
-                );
-            }
-        }
-        Some((_, rest))
-            if rest.starts_with("//") && !rest.starts_with("///") && !rest.starts_with("//localhost/") =>
-        {
-            return wrong("It is not a valid remote uri.");
-        }
-        _ => {
-            let path = |uri: &str| std::path::PathBuf::from(uri.trim_start_matches("file:"));
-            let contains = |item: &TrackedItem| {
-                path(&item.location).is_absolute() && path(source).starts_with(path(&item.location))
-            };
-            if is_relative || !named.iter().any(contains) {
-                return wrong(
-                    "To use a local path as a model version source, the run_id request parameter has to be specified and the \
-                     local path has to be contained within the artifact directory of the run specified by the run_id.",
-                );
-            }
-        }
+    let host = plain.strip_prefix("file://").and_then(|rest| rest.split(['/', ':']).next());
+    if !["", ".", "localhost", "127.0.0.1"].contains(&host.unwrap_or_default()) {
+        let text = format!(
+            "{source} is not a valid remote uri. For remote access on windows, please consider using a different scheme such as \
+             SMB (e.g. smb://<hostname>/<path>)."
+        );
+        // MLflow answers with this status, although the fault is the client's.
+        return Err(coded(500, "INTERNAL_ERROR", text));
+    }
+    let contains = |folder: &Path| folder.is_absolute() && local_path(source).starts_with(folder);
+    if leaves || !holder.is_some_and(|it| contains(local_path(&it.item.location))) {
+        let why = format!(
+            "To use a local path as a model version source, the {field} request parameter has to be specified and the local \
+             path has to be contained within the artifact directory of the run specified by the {field}."
+        );
+        return Err(wrong(source, &why));
     }
     Ok(())
+}
+
+fn local_path(uri: &str) -> &Path {
+    Path::new(remote_path(uri).filter(|_| uri.starts_with("file:")).unwrap_or(uri))
 }

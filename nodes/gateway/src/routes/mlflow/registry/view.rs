@@ -4,14 +4,19 @@ use super::{PROMPT, is_prompt};
 use crate::app::blocking;
 use crate::problem::ApiResult;
 use crate::routes::mlflow::call::{Call, answer};
+use crate::routes::mlflow::error::invalid;
+use crate::routes::mlflow::fields::PageWanted;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use tidegate_admission::model::{self, ALIAS, DESCRIPTION, TAG, labels_below};
 use tidegate_scheduler::asset::{AssetKind, Labels};
 use tidegate_scheduler::state::assets::{Asset, AssetVersion};
 use tidegate_scheduler::time::WallMicros;
 use tidegate_spec::{ModelChoice, hide_passwords};
-use tidegate_store::tracking::{KeyKind, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue};
+use tidegate_store::tracking::{
+    FilterError, KeyKind, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue,
+};
 
 const MODELS: SearchSchema = SearchSchema {
     texts: &["name"],
@@ -36,17 +41,18 @@ fn tags(labels: &Labels) -> Value {
 }
 
 pub(super) fn model(name: &str, model: &Asset) -> ApiResult<Value> {
-    let aliases = model.versions().iter().flat_map(|it| {
-        labels_below(&it.labels, ALIAS).map(|(alias, _)| json!({"alias": alias, "version": it.version}))
-    });
+    let aliases = model.versions().iter();
+    let aliases =
+        aliases.flat_map(|it| labels_below(&it.labels, ALIAS).map(|(alias, _)| (alias, &it.version)));
+    let aliases = aliases.collect::<BTreeMap<_, _>>().into_iter();
     Ok(json!({
         "name": name,
         "creation_timestamp": millis(model.created()),
         "last_updated_timestamp": millis(model.changed()),
-        "description": model.labels().get(DESCRIPTION).map_or("", String::as_str),
+        "description": model.labels().get(DESCRIPTION),
         "latest_versions": latest(name, model, &[])?,
         "tags": tags(model.labels()),
-        "aliases": aliases.collect::<Value>(),
+        "aliases": aliases.map(|(alias, version)| json!({"alias": alias, "version": version})).collect::<Value>(),
     }))
 }
 
@@ -134,11 +140,30 @@ fn found<T>(
 fn search(call: &Call, schema: &SearchSchema, by_default: &[&str]) -> ApiResult<(SearchFilter, SearchOrder)> {
     let (filter, order) = (call.text("filter")?.unwrap_or_default(), call.texts("order_by")?);
     let order = if order.is_empty() { by_default } else { &order };
-    Ok((SearchFilter::parse(filter, schema)?, SearchOrder::parse(order, schema)?))
+    let filter = SearchFilter::parse(filter, schema)?;
+    match SearchOrder::parse(order, schema) {
+        Err(FilterError::Attribute(key, all)) if by_default.is_empty() => {
+            Err(invalid(format!("Invalid order by key '{key}' specified. Valid keys are '{all}'")))
+        }
+        order => Ok((filter, order?)),
+    }
+}
+
+/// The registry has other words for a wrong size than the rest of MLflow.
+fn page(call: &Call, default: usize, most: usize) -> ApiResult<PageWanted> {
+    match call.integer("max_results")? {
+        Some(size @ ..=0) => Err(invalid(format!(
+            "Invalid value for max_results. It must be a positive integer, but got {size}"
+        ))),
+        Some(size) if size as usize > most => {
+            Err(call.wrong("max_results", &format!("It must be at most {most}.")))
+        }
+        _ => call.page(default, most),
+    }
 }
 
 pub(super) async fn search_models(call: Call) -> ApiResult {
-    let (page, search) = (call.page(100, 1000)?, search(&call, &MODELS, &[])?);
+    let (page, search) = (page(&call, 100, 1000)?, search(&call, &MODELS, &[])?);
     let (assets, workspace) = (call.assets().await?, call.workspace.clone());
     let list = blocking(move || {
         let (models, next) = page.cut(found(assets.of_kind(&workspace, AssetKind::MODEL), search, of_model));
@@ -150,7 +175,7 @@ pub(super) async fn search_models(call: Call) -> ApiResult {
 
 pub(super) async fn search_versions(call: Call) -> ApiResult {
     let (page, search) =
-        (call.page(200_000, 200_000)?, search(&call, &VERSIONS, &["last_updated_timestamp DESC"])?);
+        (page(&call, 200_000, 200_000)?, search(&call, &VERSIONS, &["last_updated_timestamp DESC"])?);
     let (assets, workspace) = (call.assets().await?, call.workspace.clone());
     let list = blocking(move || {
         let models = assets.of_kind(&workspace, AssetKind::MODEL);
