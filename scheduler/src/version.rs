@@ -73,6 +73,9 @@ pub const CONFIGURATION: u32 = 3;
 /// From this version on workspaces have webhooks.
 pub const WEBHOOKS: u32 = 3;
 
+/// From this version on workspaces have models.
+pub const MODELS: u32 = 3;
+
 /// From this version on the state remembers ended attempts: their numbers go on after a retry, a retry prefers another node,
 /// and a failing node is set aside.
 pub const PAST_ATTEMPTS: u32 = 3;
@@ -91,6 +94,8 @@ pub const UNEQUAL_MACHINES: u32 = 3;
 pub const DRAIN_DEADLINES: u32 = 3;
 /// From this version on an attempt that an unhealthy machine has not started, or that is given back, uses up no try.
 pub const REFUSED_STARTS: u32 = 3;
+/// From this version on the log carries metrics, parameters and tags to history.
+pub const TRACKING: u32 = 3;
 
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;

@@ -30,6 +30,8 @@ yaml() {
     tidegate plan "$1" --seeds 1 >/dev/null
   elif grep -q '^type: amlcompute' "$1"; then
     local said; said=$(tidegate spec "$1" 2>&1 >/dev/null) && [ -z "$said" ] || { echo "$said"; return 1; }
+  elif grep -q '^type: .*_model' "$1"; then
+    tidegate apply "$1" --dry-run >/dev/null
   else
     tidegate submit "$1" --dry-run >/dev/null
   fi
@@ -175,12 +177,14 @@ pages! {
     clouds: "docs/clouds.md",
     ec2: "docs/ec2.md",
     machines: "docs/machines.md",
+    models: "docs/models.md",
     monitoring: "docs/monitoring.md",
     benchmarks: "docs/benchmarks.md",
     capacity_planner: "docs/capacity-planner.md",
     what_to_buy: "docs/what-to-buy.md",
     checkpoints: "docs/checkpoints.md",
     cluster: "docs/cluster.md",
+    comparing: "docs/comparing.md",
     controllers: "docs/controllers.md",
     distributed: "docs/distributed.md",
     embedding: "docs/embedding.md",
@@ -188,6 +192,7 @@ pages! {
     functions: "docs/functions.md",
     into_a_run: "docs/into-a-run.md",
     job_files: "docs/job-files.md",
+    logging_from_a_run: "docs/logging-from-a-run.md",
     operations: "docs/operations.md",
     pools_and_quota: "docs/pools-and-quota.md",
     python: "docs/python.md",
@@ -195,6 +200,7 @@ pages! {
     clients: "docs/clients.md",
     simulator: "docs/simulator.md",
     this_machine: "docs/this-machine.md",
+    tracking: "docs/tracking.md",
     usage: "docs/usage.md",
     users: "docs/users.md",
     webhooks: "docs/webhooks.md",

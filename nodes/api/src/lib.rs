@@ -12,6 +12,7 @@ mod job;
 mod join;
 mod join_token;
 mod keep;
+mod model;
 mod node;
 mod output;
 mod page;
@@ -28,6 +29,7 @@ mod spelling;
 mod status;
 mod submit;
 mod times;
+mod tracking;
 mod user;
 mod vitals;
 mod webhook;
@@ -48,6 +50,7 @@ pub use join::{
 };
 pub use join_token::{JoinTokenError, JoinTokenText, read_secret, write_secret};
 pub use keep::{KeepAnswer, KeepRequest};
+pub use model::{MODEL_PROPERTY, ModelChange, ModelDefinition, ModelLineage};
 pub use node::{Eviction, NodeDrain, NodeState, NodeView};
 pub use output::{OutputList, OutputView};
 pub use page::Page;
@@ -70,6 +73,7 @@ pub use spelling::{UnknownWord, read_region, read_tier};
 pub use status::{AuthorityView, MachineView, MemberView, PreparationView, RenewalView, StatusView};
 pub use submit::{BatchAnswer, BatchItem, BatchSubmit, MissingBlobs, SubmitAnswer, SubmitRequest};
 pub use times::{Timestamp, format_wall};
+pub use tracking::{Measured, MetricHistories, MetricPoint, MetricSummary, MoveTrackedRun, TrackedRun};
 pub use user::{
     AuditEntry, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,
     UserTokenCreate, UserView,

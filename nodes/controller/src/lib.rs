@@ -34,6 +34,7 @@ mod rentals;
 mod replicate;
 mod start;
 mod stop_signals;
+mod tracking;
 mod transfer_error;
 mod trust;
 mod vitals;
@@ -59,7 +60,7 @@ pub use rentals::{digest_of, on_thread};
 pub use replicate::blobs::ReplicatedBlobs;
 pub use replicate::forward::{
     BodyReceiver, BodySender, ForwardError, ForwardHandler, ForwardedRequest, OutgoingRequest,
-    PendingResponse, ResponseSender,
+    PendingResponse, RequestOrigin, ResponseSender,
 };
 pub use replicate::leader_view::NotCaughtUp;
 pub use start::error::StartError;
@@ -69,6 +70,7 @@ pub use tidegate_disk as disk;
 pub use tidegate_provider::{
     InvalidSettings, LocalSettings, MachineSettings, ProviderSettings, RentedSettings,
 };
+pub use tracking::TrackError;
 pub use transfer_error::{BlobError, TransferError};
 pub use trust::bundle::{BundleError, JoinBundle, found};
 pub use trust::bundle_file::BundleFile;

@@ -15,6 +15,7 @@ mod forward;
 mod forwarded_requests;
 mod local_routes;
 mod request_head;
+mod run_requests;
 
 pub(crate) use forwarded_requests::ForwardedRequests;
 pub(crate) use local_routes::LocalRoutes;
@@ -38,6 +39,10 @@ const LOCAL_PATHS: [&str; 6] =
 
 /// Answers a client's request.
 pub(crate) async fn relay(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
+    routes::mlflow::answer_to(request.path(), relay_plainly(request.clone(), body, app).await)
+}
+
+async fn relay_plainly(request: HttpRequest, body: web::Payload, app: web::Data<App>) -> HttpResponse {
     let Some(local) = request.app_data::<LocalRoutes>().cloned() else {
         return internal("the gateway was started without its routes").error_response();
     };

@@ -4,7 +4,9 @@
 //! - [`FolderTree`] describes a folder. [`scan_folder`] reads it from disk, [`materialize`] writes it to disk, and [`MissingEntries`]
 //!   resumes an interrupted download.
 //! - [`read_archive`] reads a tar or zip file as a tree.
+//! - [`event_files`] reads and writes the files of TensorBoard.
 //! - [`RunHistory`] records what happened to runs. It outlasts the log entries that it was written from.
+//! - [`tracking`] is the part of history that holds what runs measured.
 
 mod archive;
 mod backup;
@@ -12,6 +14,7 @@ mod beneath;
 mod blobs;
 mod code_files;
 mod complete;
+pub mod event_files;
 mod file_times;
 mod history;
 mod log_copies;
@@ -31,6 +34,7 @@ pub use blobs::{
 pub use code_files::{CodeFiles, leave_out_code_files};
 pub use complete::{MissingEntries, ResumableSource};
 pub use file_times::FileTimes;
+pub use history::tracking;
 pub use history::{
     AttemptRow, BlobRoot, CheckpointRow, ContentOfJob, CopyError, CopyPiece, ElementRow, EventFilter,
     HeldContent, HistoryCursor, HistoryError, HistoryPage, NotACursor, PinnedHistory, ReadRoots, RunFilter,

@@ -35,6 +35,7 @@ mod singles;
 mod small_files;
 mod syscalls;
 mod throughput;
+mod tracking;
 
 use std::process::ExitCode;
 
@@ -45,7 +46,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 27] = [
+const MEASUREMENTS: [(&str, Measure); 29] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -69,6 +70,8 @@ const MEASUREMENTS: [(&str, Measure); 27] = [
     ("memory_queued_single", memory::singles),
     ("memory_queued_array", memory::array),
     ("run_lists", run_lists::measure),
+    ("tracking_api", tracking::api),
+    ("tracking_beside_array", tracking::beside_array),
     ("small_files", small_files::measure),
     ("environments", environments::measure),
     ("python_calls", python_calls::measure),

@@ -115,6 +115,7 @@ impl State {
             | ClientCommand::Rental(_)
             | ClientCommand::Configure(_)
             | ClientCommand::Webhook(_)
+            | ClientCommand::Track(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::AddController { .. }
@@ -218,6 +219,7 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::Rental(command) => describe_rental(command),
         ClientCommand::Configure(command) => describe_configuration(command),
         ClientCommand::Webhook(_) => cluster("webhook.report", String::new()),
+        ClientCommand::Track(_) => cluster("tracking.log", String::new()),
         ClientCommand::DeletePool { workspace, pool, .. } => of("pool.delete", workspace, pool),
         ClientCommand::DrainPool { workspace, pool, .. } => of("pool.drain", workspace, pool),
         ClientCommand::ResumePool { workspace, pool } => of("pool.resume", workspace, pool),
@@ -322,7 +324,9 @@ fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Descriptio
     let target =
         change.version().map_or_else(|| key.name.clone(), |version| format!("{}:{version}", key.name));
     let (verb, values) = match change {
-        AssetChange::Put { .. } => ("apply", None),
+        AssetChange::Put { .. } | AssetChange::Append { .. } => ("apply", None),
+        AssetChange::Create { .. } => ("create", None),
+        AssetChange::Move { key, .. } => ("label", Some(key.clone())),
         // Without their values, which may be long.
         AssetChange::Label { labels, .. } => {
             ("label", Some(labels.keys().cloned().collect::<Vec<_>>().join(", ")))

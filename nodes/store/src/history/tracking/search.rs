@@ -1,0 +1,259 @@
+//! Finds tracked runs by a filter, and sorts them. Only the values that these name are read, and no point.
+
+use rusqlite::types::{Value, ValueRef};
+use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
+use tidegate_scheduler::ids::RunId;
+
+use super::item::{self, JOBS};
+use super::{
+    ItemValues, KeyKind, PointSummary, SearchFilter, SearchKey, SearchOrder, SearchSchema, SearchValue,
+    TrackedItem, ValueKind, values,
+};
+use crate::history::query::integer;
+use crate::history::rows::unpack;
+use crate::history::{HistoryError, RunHistory};
+
+/// What filters and orders of runs may name.
+pub const RUN_SCHEMA: SearchSchema = SearchSchema {
+    texts: &["run_id", "run_name", "status", "user_id", "artifact_uri", "experiment"],
+    numbers: &["start_time", "end_time"],
+    aliases: &[
+        ("created", "start_time"),
+        ("Created", "start_time"),
+        ("name", "run_name"),
+        ("run name", "run_name"),
+        ("Run name", "run_name"),
+        ("Run Name", "run_name"),
+    ],
+    kinds: &[
+        KeyKind::Metric,
+        KeyKind::MetricMin,
+        KeyKind::MetricMax,
+        KeyKind::Param,
+        KeyKind::Tag,
+        KeyKind::Dataset,
+    ],
+};
+
+/// Which runs are searched. Absent conditions match every run.
+#[derive(Clone, Debug, Default)]
+pub struct RunScope {
+    pub workspace: Option<String>,
+    /// The ids of experiments.
+    pub experiments: Option<Vec<String>>,
+    pub experiment_name: Option<String>,
+    /// Only the runs that belong to this job.
+    pub job: Option<RunId>,
+    pub is_deleted: Option<bool>,
+    /// Only the own runs of jobs.
+    pub only_jobs: bool,
+    /// Also the jobs to which nothing was logged.
+    pub with_silent_jobs: bool,
+}
+
+/// A query's conditions with their values.
+#[derive(Default)]
+struct ScopeConditions(String, Vec<Value>);
+
+impl ScopeConditions {
+    fn and(mut self, column: &str, value: Option<impl Into<Value>>) -> ScopeConditions {
+        if let Some(value) = value {
+            self.0 += &format!(" AND {column} = ?");
+            self.1.push(value.into());
+        }
+        self
+    }
+}
+
+/// A run that is searched. Most are on no page, so the whole item is read only if the search needs it.
+struct SearchedRun {
+    row: i64,
+    started: i64,
+    key: String,
+    item: Option<Box<TrackedItem>>,
+    /// Those of the order's keys, then those of the filter's other keys.
+    values: Vec<Option<SearchValue>>,
+}
+
+impl SearchedRun {
+    fn whole(item: TrackedItem, values: Vec<Option<SearchValue>>) -> SearchedRun {
+        let (row, started, key) = (item.id, item.started, item.key.clone());
+        SearchedRun { row, started, key, item: Some(Box::new(item)), values }
+    }
+}
+
+impl RunHistory {
+    /// A page of the runs of the scope that match the filter, in this order, and then the newest first. Also returns the offset
+    /// of the next page, if there is one.
+    ///
+    /// # Errors
+    /// When the database cannot be read.
+    pub fn search_runs(
+        &self,
+        scope: &RunScope,
+        filter: &SearchFilter,
+        order: &SearchOrder,
+        (offset, size): (usize, usize),
+    ) -> Result<(Vec<TrackedItem>, Option<usize>), HistoryError> {
+        let (mut keys, end) = (order.keys(), offset.saturating_add(size));
+        keys.extend(filter.keys().into_iter().filter(|key| !order.keys().contains(key)));
+        let compare = |a: &SearchedRun, b: &SearchedRun| {
+            order
+                .compare(&a.values, &b.values)
+                .then(b.started.cmp(&a.started))
+                .then_with(|| a.key.cmp(&b.key))
+        };
+        let (mut found, mut count) = (Vec::new(), 0);
+        self.read_at_once(|db| {
+            let mut visit = |run: SearchedRun| {
+                if filter.matches(&|key| run.values[keys.iter().position(|own| *own == key)?].clone()) {
+                    count += 1;
+                    found.push(run);
+                }
+                if found.len() / 2 > end {
+                    found.select_nth_unstable_by(end, compare);
+                    found.truncate(end);
+                }
+            };
+            visit_stored(db, scope, &keys, &mut visit)?;
+            let is_of_job = |key: &&SearchKey| matches!(key.kind, KeyKind::Attribute | KeyKind::Tag);
+            if scope.with_silent_jobs && (filter.keys().iter().any(is_of_job) || filter.matches(&|_| None)) {
+                visit_silent_jobs(db, scope, &keys, &mut visit)?;
+            }
+            found.sort_unstable_by(compare);
+            let page = found.drain(..).skip(offset).take(size);
+            let page =
+                page.map(|run| run.item.map_or_else(|| item::run_in_row(db, run.row), |item| Ok(*item)));
+            Ok((page.collect::<Result<_, _>>()?, (count > end).then_some(end)))
+        })
+    }
+}
+
+/// One query reads the values of all keys, each in a column from the fifth on.
+fn visit_stored(
+    db: &Connection,
+    scope: &RunScope,
+    keys: &[&SearchKey],
+    visit: &mut impl FnMut(SearchedRun),
+) -> rusqlite::Result<()> {
+    let column = |key: &&SearchKey| {
+        let kind = match key.kind {
+            KeyKind::Param => ValueKind::Param,
+            KeyKind::Tag => ValueKind::Tag,
+            _ => ValueKind::Metric,
+        };
+        format!(", (SELECT data FROM tracked_values WHERE item = t.id AND kind = {} AND key = ?)", kind as u8)
+    };
+    let columns: String = keys.iter().map(column).collect();
+    let needs_item = keys.iter().any(|key| matches!(key.kind, KeyKind::Attribute | KeyKind::Dataset));
+    // The index of ids would lead through the tables in a random order.
+    let index = match (scope.job, &scope.workspace) {
+        (Some(_), _) => "INDEXED BY tracked_by_job",
+        (None, Some(_)) => "INDEXED BY tracked_by_experiment",
+        (None, None) => "NOT INDEXED",
+    };
+    let experiments =
+        scope.experiments.as_ref().map_or(vec![None], |ids| ids.iter().cloned().map(Some).collect());
+    for experiment in experiments {
+        let names = keys.iter().map(|key| key.name.clone().into()).collect();
+        let ScopeConditions(conditions, values) = ScopeConditions(String::new(), names)
+            .and("workspace", scope.workspace.clone())
+            .and("experiment", experiment)
+            .and(
+                "(SELECT name FROM tracked WHERE workspace = t.workspace AND kind = 0 AND key = t.experiment)",
+                scope.experiment_name.clone(),
+            )
+            .and("job", scope.job.map(|job| integer(job.0)))
+            .and("deleted", scope.is_deleted)
+            .and("(job IS NOT NULL AND fence IS NULL)", scope.only_jobs.then_some(true));
+        let mut query = db.prepare(&format!(
+            "SELECT id, started, key, job IS NOT NULL {columns} FROM tracked t {index} WHERE kind = 1 {conditions}"
+        ))?;
+        let mut rows = query.query(params_from_iter(values))?;
+        while let Some(row) = rows.next()? {
+            let id = row.get(0)?;
+            // The start of a job's run is the job's.
+            let item =
+                (needs_item || row.get::<_, bool>(3)?).then(|| item::run_in_row(db, id)).transpose()?;
+            let values = keys.iter().zip(4..).map(|(key, at)| value(db, item.as_ref(), key, (row, at)));
+            let values = values.collect::<Result<_, _>>()?;
+            visit(match item {
+                Some(item) => SearchedRun::whole(item, values),
+                None => SearchedRun { row: id, started: row.get(1)?, key: row.get(2)?, item: None, values },
+            });
+        }
+    }
+    Ok(())
+}
+
+/// A job to which nothing was logged has attributes, and the tags of its specification.
+fn visit_silent_jobs(
+    db: &Connection,
+    scope: &RunScope,
+    keys: &[&SearchKey],
+    visit: &mut impl FnMut(SearchedRun),
+) -> rusqlite::Result<()> {
+    let ScopeConditions(conditions, values) = ScopeConditions::default()
+        .and("r.workspace", scope.workspace.clone())
+        .and("r.experiment", scope.experiment_name.clone())
+        .and("r.run", scope.job.map(|job| integer(job.0)));
+    let mut query = db.prepare_cached(&format!(
+        "{JOBS} WHERE NOT EXISTS (SELECT 1 FROM tracked t WHERE t.job = r.run AND t.fence IS NULL) {conditions}"
+    ))?;
+    let mut tag = db.prepare_cached("SELECT coalesce(value, '') FROM tags WHERE run = ?1 AND key = ?2")?;
+    for run in query.query_map(params_from_iter(values), |row| item::unopened(db, row, None))? {
+        let run = run?;
+        let job = run.job.as_ref().map(|job| job.run.0);
+        let values = keys.iter().map(|key| match key.kind {
+            KeyKind::Attribute => Ok(attribute(&run, &key.name)),
+            KeyKind::Tag => {
+                tag.query_row((job, &key.name), |row| row.get(0).map(SearchValue::Text)).optional()
+            }
+            _ => Ok(None),
+        });
+        let values = values.collect::<Result<_, _>>()?;
+        visit(SearchedRun::whole(run, values));
+    }
+    Ok(())
+}
+
+fn value(
+    db: &Connection,
+    run: Option<&TrackedItem>,
+    key: &SearchKey,
+    (row, column): (&Row<'_>, usize),
+) -> rusqlite::Result<Option<SearchValue>> {
+    let metric = || unpack::<PointSummary>(row, column);
+    Ok(Some(match (key.kind, run) {
+        (KeyKind::Attribute, Some(run)) => return Ok(attribute(run, &key.name)),
+        (KeyKind::Dataset, Some(run)) => {
+            let all = ItemValues::read(db, run.id)?;
+            let fields = all.datasets().filter_map(|[name, digest, context]| match key.name.as_str() {
+                "name" => name,
+                "digest" => digest,
+                _ => context,
+            });
+            SearchValue::AnyOf(fields.collect())
+        }
+        _ if row.get_ref(column)? == ValueRef::Null => return Ok(None),
+        (KeyKind::Metric, _) => SearchValue::Number(metric()?.last.value),
+        (KeyKind::MetricMin, _) => SearchValue::Number(metric()?.min),
+        (KeyKind::MetricMax, _) => SearchValue::Number(metric()?.max),
+        _ => SearchValue::Text(values::text(row, column)?),
+    }))
+}
+
+fn attribute(run: &TrackedItem, name: &str) -> Option<SearchValue> {
+    let text = match name {
+        "start_time" => return Some(SearchValue::Number(run.started as f64)),
+        "end_time" => return run.ended.map(|ended| SearchValue::Number(ended as f64)),
+        "run_id" => &run.key,
+        "run_name" => &run.name,
+        "status" => &run.status,
+        "user_id" => &run.user,
+        "artifact_uri" => &run.location,
+        "experiment" => &run.experiment_name,
+        _ => return None,
+    };
+    Some(SearchValue::Text(text.clone()))
+}
