@@ -1,5 +1,6 @@
 //! Runs log at the port of their agent: by HTTP, by `tidegate metric` and by event files.
 
+mod attempts;
 mod clients;
 
 use std::{
@@ -201,6 +202,10 @@ fn variables_of_mlflow_leave_a_job_what_it_has() -> Result<()> {
         "MLFLOW_TRACKING_URI=file:mine\n"
     );
     assert_eq!(printed("export PYTHONPATH=.; env | grep -c '^MLFLOW_'", json!({}))?, "2\n");
+    assert_eq!(printed("echo ${PYTHONPATH:-src}", json!({}))?, "src\n");
+    let made = "PYTHONPATH=src:${PYTHONPATH:-}; echo ${#MLFLOW_RUN_ID}";
+    assert_eq!(printed(made, json!({}))?, "32\n");
+    assert_eq!(printed("env | grep -c '^MLFLOW_' # export PYTHONPATH := src", json!({}))?, "2\n");
     assert_eq!(
         printed("echo $NO_PROXY", json!({"http_proxy": "http://localhost:1", "NO_PROXY": "a"}))?,
         "a,127.0.0.1\n"
@@ -215,7 +220,6 @@ fn variables_of_mlflow_leave_a_job_what_it_has() -> Result<()> {
 fn all_event_files_are_read_while_they_grow() -> Result<()> {
     let cluster = TestCluster::up()?;
     let old = cluster.home().write("code/events.out.tfevents.0", scalar("of_code", 0, 1.0))?;
-    fs::File::open(&old)?.set_modified(std::time::UNIX_EPOCH + std::time::Duration::from_secs(1 << 30))?;
     let run = WaitingRun::start(&cluster, "train", json!({"code": old.parent()}))?;
     let (first, second, half) =
         ("logs/events.out.tfevents.1", "logs/events.out.tfevents.2", scalar("loss", 1, 2.0));

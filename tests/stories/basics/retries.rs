@@ -83,7 +83,7 @@ fn commands_get_the_jobs_variables_but_not_the_servers() -> Result<()> {
         assert!(has(line), "{line}: {ended}");
     }
     assert!(ended.stdout.lines().any(|line| line.eq_ignore_ascii_case("FLAG=true")), "{ended}");
-    for secret in ["s3cret", "TOKEN", "CARGO", "XDG"] {
+    for secret in ["s3cret", "TIDEGATE_TOKEN", &cluster.token()?, "CARGO", "XDG"] {
         assert!(!ended.stdout.contains(secret), "{secret}: {ended}");
     }
     Ok(())

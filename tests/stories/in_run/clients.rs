@@ -3,90 +3,102 @@
 use std::{
     fs,
     net::{Ipv4Addr, TcpListener},
-    path::{Path, PathBuf},
+    path::Path,
     process::Stdio,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use tidegate_tests::{Replicas, TestCaller, TestCluster, python_tool, wait};
+use tidegate_tests::{CommandResult, Replicas, TestCaller, TestCluster, tool_in, wait};
 
 use super::{WaitingRun, scalar, values};
+use crate::mlflow::CLIENTS;
 
-const OWN_EXPERIMENT: &str = "mlflow.set_experiment('mine')
-with mlflow.start_run(): mlflow.log_metric('a', 1)";
-const NESTED: &str = "with mlflow.start_run():
-    mlflow.log_metric('a', 1)
-    with mlflow.start_run(nested=True): mlflow.log_metric('a', 2)
-with mlflow.start_run(): mlflow.log_metric('a', 3)";
-const OWN_STORE: &str = "mlflow.set_tracking_uri('file:outputs/mlruns')
-with mlflow.start_run(): mlflow.log_metric('a', 1)";
-const READS_ID: &str = "given = os.environ['MLFLOW_RUN_ID']
-mlflow.MlflowClient().log_metric(given, 'a', 1)
-with mlflow.start_run() as run: assert run.info.run_id == given";
-/// Its first attempt stops in the middle until the file `go` exists.
-const AUTOLOG: &str = "from sklearn import datasets, linear_model
-mlflow.autolog()
-with mlflow.start_run():
-    open(os.environ['GATE'] + '/begun', 'w').close()
-    while os.environ['TIDEGATE_ATTEMPT'] == '1' and not os.path.exists(os.environ['GATE'] + '/go'): time.sleep(0.05)
-    linear_model.LogisticRegression(max_iter=500).fit(*datasets.load_iris(return_X_y=True))";
-
-/// A program of the environment with this major version of MLflow, which lies beside that of the other tools.
-fn tool(test: &str, version: u8, program: &str) -> Result<Option<PathBuf>> {
-    python_tool(test, &format!("../../mlflow{version}/bin/{program}"))
+/// Writes a job with a script of this folder into `home`, and returns its path. The script waits for files there.
+fn job(home: &Path, python: &Path, script: &str, more: Value) -> Result<String> {
+    let mut job = more;
+    job["command"] = format!("{} {script}", python.display()).into();
+    job["code"] = concat!(env!("CARGO_MANIFEST_DIR"), "/stories/in_run/scripts").into();
+    job["resources"] = json!({"cpus": 1});
+    job["environment_variables"] = json!({
+        "GATE": home, "MLFLOW_DISABLE_TELEMETRY": "true", "DO_NOT_TRACK": "true", "MLFLOW_ALLOW_FILE_STORE": "true",
+        // Otherwise MLflow spends most of the test on finding the packages that a model needs.
+        "MLFLOW_REQUIREMENTS_INFERENCE_TIMEOUT": "1",
+    });
+    fs::write(home.join("job.json"), job.to_string())?;
+    Ok(home.join("job.json").display().to_string())
 }
 
-/// Writes a job file into `folder`, and returns its path.
-fn job(folder: &Path, python: &Path, script: &str) -> Result<String> {
-    let variables = json!({
-        "SCRIPT": format!("import mlflow, os, time\n{script}"), "GATE": folder,
-        "MLFLOW_DISABLE_TELEMETRY": "true", "MLFLOW_ALLOW_FILE_STORE": "true",
-    });
-    let job = json!({"command": format!("{} -c \"$SCRIPT\"", python.display()), "environment_variables": variables});
-    fs::write(folder.join("job.json"), job.to_string())?;
-    Ok(folder.join("job.json").display().to_string())
+/// Waits until the script of a run says that it has come so far. Fails at once if the run has ended.
+fn reach(home: &Path, run: &str, point: &str, caller: &TestCaller) -> Result<()> {
+    let state = || Some(caller.get(&format!("/runs/{run}")).ok()?.json::<Value>().ok()?["state"].clone());
+    let look = || Ok((home.join(format!("{run}.{point}")).exists(), state() == Some(json!("Failed"))));
+    let (is_there, _) = wait::until_value(point, look, |(is_there, has_failed)| *is_there || *has_failed)?;
+    ensure!(is_there, "{}", caller.get(&format!("/runs/{run}/logs?stream=stderr"))?.body);
+    Ok(())
 }
 
 #[test]
-fn scripts_with_an_experiment_nested_runs_a_store_or_the_id_work() -> Result<()> {
-    for version in [2, 3] {
-        let Some(python) = tool("scripts_with_an_experiment", version, "python")? else { return Ok(()) };
-        let cluster = TestCluster::up()?;
-        let caller = cluster.caller()?;
-        let scripts =
-            [("experiment", OWN_EXPERIMENT), ("nested", NESTED), ("store", OWN_STORE), ("id", READS_ID)];
-        for (name, script) in scripts {
-            let file = job(cluster.home().path(), &python, script)?;
-            cluster.tidegate(["submit", &file, "--name", name, "--stream"])?.succeeded()?;
-            let logged = if name == "store" { json!({}) } else { json!({"a": [1.0]}) };
-            assert_eq!(values(&caller, name)?, logged, "{name} with client {version}");
-        }
-        assert_eq!(caller.list("/tracked-runs?job=experiment")?[0]["experiment"], "mine");
-        assert_eq!(caller.list("/tracked-runs?job=nested")?.len(), 3);
+fn scripts_with_a_store_the_id_an_experiment_and_nested_runs_work_and_outlast_the_controller() -> Result<()> {
+    let mut cluster = TestCluster::up()?;
+    let (home, caller) = (cluster.home().path().to_owned(), cluster.caller()?);
+    for client in CLIENTS {
+        let Some(python) = tool_in(client, "scripts_with_a_store", "python")? else { return Ok(()) };
+        cluster
+            .tidegate(["submit", &job(&home, &python, "kinds.py", json!({}))?, "--name", client])?
+            .succeeded()?;
+    }
+    CLIENTS.iter().try_for_each(|client| reach(&home, client, "begun", &caller))?;
+    cluster.kill_controller()?;
+    fs::write(home.join("go"), "")?;
+    CLIENTS.iter().try_for_each(|client| reach(&home, client, "logged", &caller))?;
+    cluster.restart()?;
+
+    let caller = cluster.caller()?;
+    for client in CLIENTS {
+        assert_eq!(cluster.wait_for_end_of(client)?, "Failed");
+        let runs = caller.list(&format!("/tracked-runs?job={client}"))?;
+        let row = |run: &Value| {
+            json!([run["experiment"], run["status"], run["metrics"]["a"]["last"], run["parent"].is_string()])
+        };
+        let seen: Value =
+            runs.iter().map(|run| (run["name"].as_str().unwrap_or_default(), row(run))).collect();
+        let wanted = json!({
+            "rank": ["mine", "FINISHED", 9.0, false], "own": ["mine", "FAILED", 2.0, false], "nested": ["mine", "FINISHED", 3.0, true],
+            "next": ["mine", "FAILED", 4.0, false], "open": ["mine", "FAILED", 5.0, true],
+        });
+        assert_eq!((seen, values(&caller, client)?), (wanted, json!({"a": [1.0, 2.0]})), "{client}");
+        assert_eq!(caller.get(&format!("/runs/{client}/logs?stream=stdout"))?.body, "", "{client}");
     }
     Ok(())
 }
 
-fn check_autolog(caller: &TestCaller) -> Result<()> {
-    let state = || Ok(caller.get("/runs/fit")?.json::<Value>()?["state"].clone());
-    wait::until_value("the end of the run", state, |state| state == "Completed")?;
+/// Checks what `autolog.py` has logged, and lets the next run load its model.
+fn check_autolog(
+    caller: &TestCaller,
+    home: &Path,
+    python: &Path,
+    submit: impl Fn(&str) -> Result<CommandResult>,
+) -> Result<()> {
+    reach(home, "fit", "registered", caller)?;
     let runs = caller.list("/tracked-runs?job=fit")?;
     assert_eq!((runs.len(), &runs[0]["params"]["max_iter"]), (1, &json!("500")), "{runs:?}");
     assert!(runs[0]["metrics"]["training_score"]["last"].as_f64() > Some(0.9), "{runs:?}");
-    let id = runs[0]["id"].as_str().context("a run has an id")?;
-    let get = |path: String| anyhow::Ok(caller.send(&format!("GET /api/2.0/mlflow/{path}"), b"")?.body);
-    let (files, run) = (get(format!("artifacts/list?run_id={id}"))?, get(format!("runs/get?run_id={id}"))?);
+    let files = caller.send("GET /api/2.0/mlflow/artifacts/list?run_id=fit", b"")?.body;
     assert!(files.contains("training_confusion_matrix.png"), "{files}");
-    // Client 3 keeps a model beside its run.
-    assert!(files.contains("\"model\"") || run.contains("model_outputs"), "{files} {run}");
+    let input = json!({"inputs": {"model": {"type": "mlflow_model", "path": "models:/iris@champion"}}});
+    assert_eq!(
+        submit(&job(home, python, "predict.py ${{inputs.model}}", input)?)?.succeeded()?.stdout,
+        "[0] [0]\n"
+    );
     Ok(())
 }
 
 #[test]
 fn autolog_is_complete_although_the_leader_is_killed() -> Result<()> {
-    let Some(python) = tool("autolog_is_complete_although_the_leader_is_killed", 3, "python")? else {
+    let Some(python) = tool_in(CLIENTS[1], "autolog_is_complete_although_the_leader_is_killed", "python")?
+    else {
         return Ok(());
     };
     let mut replicas = Replicas::found(3)?;
@@ -94,33 +106,41 @@ fn autolog_is_complete_although_the_leader_is_killed() -> Result<()> {
     let pool = json!({"type": "amlcompute", "size": "Standard_D2s_v3", "max_instances": 1});
     replicas.caller(0).apply_pool("one", &pool)?;
     let home = replicas.home().path().to_owned();
-    replicas
-        .tidegate(0, &["submit", &job(&home, &python, AUTOLOG)?, "--name", "fit", "--pool", "one"])?
-        .succeeded()?;
-    wait::until("the script to begin", || Ok(home.join("begun").exists().then_some(())))?;
+    let file = job(&home, &python, "autolog.py", json!({}))?;
+    replicas.tidegate(0, &["submit", &file, "--name", "fit", "--pool", "one"])?.succeeded()?;
+    reach(&home, "fit", "begun", &replicas.caller(0))?;
     let leader = replicas.leader()?.at;
     replicas.kill(leader)?;
     fs::write(home.join("go"), "")?;
-    check_autolog(&replicas.caller((leader + 1) % 3))
+    let other = (leader + 1) % 3;
+    let submit = |file: &str| replicas.tidegate(other, &["submit", file, "--pool", "one", "--stream"]);
+    check_autolog(&replicas.caller(other), &home, &python, submit)
 }
 
 #[test]
 fn autolog_is_complete_although_the_node_is_evicted() -> Result<()> {
-    let Some(python) = tool("autolog_is_complete_although_the_node_is_evicted", 2, "python")? else {
+    let Some(python) = tool_in(CLIENTS[0], "autolog_is_complete_although_the_node_is_evicted", "python")?
+    else {
         return Ok(());
     };
     let cluster = TestCluster::up()?;
-    let home = cluster.home().path();
-    cluster.tidegate(["submit", &job(home, &python, AUTOLOG)?, "--name", "fit"])?.succeeded()?;
-    wait::until("the script to begin", || Ok(home.join("begun").exists().then_some(())))?;
+    let (home, caller) = (cluster.home().path(), cluster.caller()?);
+    cluster
+        .tidegate(["submit", &job(home, &python, "autolog.py", json!({}))?, "--name", "fit"])?
+        .succeeded()?;
+    reach(home, "fit", "begun", &caller)?;
     let drill = ["drill", "evict", "--pool", "default", "--rate", "100%/s", "--for", "20s", "--at-most", "1"];
     cluster.tidegate(drill)?.succeeded()?;
-    check_autolog(&cluster.caller()?)
+    check_autolog(&caller, home, &python, |file| cluster.tidegate(["submit", file, "--stream"]))?;
+    assert_eq!(values(&caller, "fit")?["attempt"], json!([2.0]));
+    Ok(())
 }
 
 #[test]
 fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()> {
-    let Some(program) = tool("tensorboard_shows_every_point", 3, "tensorboard")? else { return Ok(()) };
+    let Some(program) = tool_in(CLIENTS[1], "tensorboard_shows_every_point", "tensorboard")? else {
+        return Ok(());
+    };
     let cluster = TestCluster::up()?;
     let run = WaitingRun::start(&cluster, "train", json!({}))?;
     let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;

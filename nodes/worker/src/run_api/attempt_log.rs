@@ -1,12 +1,14 @@
 //! Delivers the logging calls of one attempt in their order: at once, or from its spool when a controller answers again.
 
 use std::{
+    collections::HashMap,
     io,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use tidegate_scheduler::ids::Fence;
+use tidegate_store::Digest;
 use tokio::{sync::watch, time};
 
 use super::{
@@ -39,6 +41,8 @@ pub(super) struct AttemptLog {
     pub(super) fence: Fence,
     pub(super) relay: ApiRelay,
     pub(super) runs: Mutex<KnownRuns>,
+    /// The idempotency keys of requests that their client was told to send again.
+    pub(super) unanswered: Mutex<HashMap<Digest, u128>>,
     spool: Mutex<Spool>,
     /// Becomes `Empty`, and stops being so, only while the spool is locked.
     state: watch::Sender<SpoolState>,
@@ -56,6 +60,7 @@ impl AttemptLog {
             fence: assignment.fence,
             relay,
             runs: Mutex::new(KnownRuns::new(&assignment, &folder)),
+            unanswered: Mutex::default(),
             spool: Mutex::new(spool),
             state: watch::Sender::new(if is_empty { SpoolState::Empty } else { SpoolState::Stalled }),
             refused: Mutex::default(),

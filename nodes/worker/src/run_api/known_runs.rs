@@ -71,8 +71,9 @@ impl KnownRuns {
     pub(super) fn complete(&self, call: &mut LoggingCall) {
         let start_own = || File::create_new(&self.started).is_ok();
         if call.route == "create" {
-            let is_nested = call.items("tags").iter().any(|tag| tag["key"] == "mlflow.parentRunId");
-            let is_own = !is_nested && self.instance == 0 && start_own();
+            // `sitecustomize.py` tags the runs of all ranks but the first.
+            let is_other = |tag: &Value| tag["key"] == "mlflow.parentRunId" || tag["key"] == "tidegate.rank";
+            let is_own = !call.items("tags").iter().any(is_other) && self.instance == 0 && start_own();
             let id = if is_own {
                 self.own.clone()
             } else {

@@ -11,11 +11,9 @@ use actix_service::{Service, ServiceFactory, fn_service};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use serde_json::{Value, json};
+use tidegate_store::Digest;
 use tidegate_wire::{bulk::BlobData, peer::HttpRequest};
-use tokio::{
-    net::TcpListener,
-    time::{self, Instant},
-};
+use tokio::{net::TcpListener, time};
 
 use super::{
     RunApi,
@@ -37,7 +35,8 @@ pub(super) async fn serve(listener: TcpListener, api: Arc<RunApi>) {
         async move { Ok::<_, Infallible>(answer(&api, request).await.unwrap_or_else(respond)) }
     });
     let factory = HttpService::build()
-        .keep_alive(KeepAlive::Timeout(Duration::from_secs(75)))
+        // Closing an idle connection could cut a request that a client does not repeat.
+        .keep_alive(KeepAlive::Os)
         // A run can be frozen in the middle of a request.
         .client_request_timeout(HOLD)
         .h1_allow_half_closed(false)
@@ -129,23 +128,26 @@ async fn get_run(log: &AttemptLog, id: &str) -> JsonAnswer {
 async fn pass_on(log: &AttemptLog, request: &Request, body: Payload) -> Result<RelayedAnswer, JsonAnswer> {
     let given = &request.head().headers;
     let passed = given.iter().filter(|(name, _)| ![header::AUTHORIZATION, header::EXPECT].contains(name));
-    let mut headers: Vec<_> =
+    let headers =
         passed.map(|(name, value)| (name.to_string(), BlobData(value.as_bytes().to_vec()))).collect();
-    // With it, a change is made once however often it is sent.
-    if request.method() != Method::GET && !given.contains_key("idempotency-key") {
-        headers.push((
-            "idempotency-key".to_owned(),
-            BlobData(format!("{:032x}", rand::random::<u128>()).into()),
-        ));
-    }
     let path_and_query = request.uri().path_and_query().map(ToString::to_string).unwrap_or_default();
-    let head = HttpRequest { method: request.method().to_string(), path_and_query, headers };
+    let mut head = HttpRequest { method: request.method().to_string(), path_and_query, headers };
     let length =
         given.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
     if length.unwrap_or(0) <= REPEATED_BYTES && !given.contains_key(header::TRANSFER_ENCODING) {
         let body = read(body, REPEATED_BYTES).await?;
-        return hold(log, async |turn| log.relay.send_bytes((log.fence, turn), &head, body.clone()).await)
-            .await;
+        // With one key a change is made once, however often the agent and then the client send it.
+        let same = Digest::of(&[head.method.as_bytes(), head.path_and_query.as_bytes(), &body[..]].concat());
+        let key = locked(&log.unanswered).remove(&same).unwrap_or_else(rand::random);
+        if !given.contains_key("idempotency-key") {
+            head.headers.push(("idempotency-key".to_owned(), BlobData(format!("{key:032x}").into())));
+        }
+        let answer =
+            hold(log, async |turn| log.relay.send_bytes((log.fence, turn), &head, body.clone()).await).await;
+        if answer.is_err() {
+            locked(&log.unanswered).insert(same, key);
+        }
+        return answer;
     }
     // The body can be read only once, so it waits for a controller that has just answered.
     let probe = format!("get?run_id={}", locked(&log.runs).own);
@@ -157,23 +159,26 @@ async fn pass_on(log: &AttemptLog, request: &Request, body: Payload) -> Result<R
     })
 }
 
-/// Tries until a controller answers, after all that the attempt has logged before.
+/// Tries until a controller answers, after all that the attempt has logged before. It ends in time even in the middle of a try:
+/// client 3 does not repeat a creating call for which it has waited in vain.
 async fn hold<T>(
     log: &AttemptLog,
     send: impl AsyncFn(usize) -> Result<T, Unanswered>,
 ) -> Result<T, JsonAnswer> {
-    let deadline = Instant::now() + HOLD;
-    let delivered = time::timeout_at(deadline, log.wait_for(|state| state == SpoolState::Empty)).await;
-    delivered.map_err(|_| later("no controller answers"))?;
-    let mut turn = 0;
-    loop {
-        match send(turn).await {
-            Ok(answer) => return Ok(answer),
-            Err(error) if Instant::now() >= deadline => return Err(later(error)),
-            Err(_) => time::sleep(RETRY_PAUSE).await,
+    let (mut turn, mut last) = (0, Unanswered::NoLink);
+    let trying = async {
+        log.wait_for(|state| state == SpoolState::Empty).await;
+        loop {
+            match send(turn).await {
+                Ok(answer) => return answer,
+                Err(error) => last = error,
+            }
+            turn += 1;
+            time::sleep(RETRY_PAUSE).await;
         }
-        turn += 1;
-    }
+    };
+    let answer = time::timeout(HOLD, trying).await;
+    answer.map_err(|_| later(last))
 }
 
 async fn read(mut body: Payload, limit: usize) -> Result<Bytes, JsonAnswer> {

@@ -24,7 +24,7 @@ pub(super) struct ApiRelay(pub(super) watch::Receiver<Vec<Link>>);
 /// Why a request must be sent again later.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Unanswered {
-    #[error("no controller is connected")]
+    #[error("no controller answers")]
     NoLink,
     #[error("the controller is starting")]
     Starting,

@@ -16,6 +16,8 @@ class MlflowWatcher:
     def find_spec(self, name, path=None, target=None):
         if name != "mlflow.tracking.fluent":
             return
+        # The link would lead to the agent's port, which has no pages.
+        os.environ.setdefault("MLFLOW_SUPPRESS_PRINTING_URL_TO_STDOUT", "true")
         variable = getattr(sys.modules.get("mlflow.environment_variables"), "MLFLOW_RUN_ID", None)
         if variable is None:
             # Releases before 2.5 read the environment themselves.
@@ -26,6 +28,9 @@ class MlflowWatcher:
         def get():
             if sys._getframe(1).f_globals.get("__name__") == name:
                 forget_run_id()
+                if logs_to_tidegate():
+                    name_rank()
+                    watch_exit()
             return usual()
 
         variable.get = get
@@ -35,6 +40,35 @@ def forget_run_id():
     # `start_run` removes the variable too. A value that the script sets afterwards is its own, and counts.
     if os.environ.pop("TIDEGATE_MLFLOW_RUN_ID", "") == os.environ.get("MLFLOW_RUN_ID"):
         del os.environ["MLFLOW_RUN_ID"]
+
+
+def logs_to_tidegate():
+    return os.environ.get("MLFLOW_TRACKING_URI") == os.environ.get("TIDEGATE_RUN_API")
+
+
+def name_rank():
+    """Tags the runs of other ranks than 0. The job's run is that of rank 0, which most programs let log, even if it starts last."""
+    rank = os.environ.get("RANK") or os.environ.get("OMPI_COMM_WORLD_RANK") or os.environ.get("LOCAL_RANK") or "0"
+    if rank.isdigit() and int(rank) > 0:
+        import json
+
+        tags = json.loads(os.environ.get("MLFLOW_RUN_CONTEXT", "{}"))
+        os.environ["MLFLOW_RUN_CONTEXT"] = json.dumps(dict(tags, **{"tidegate.rank": rank}))
+
+
+def watch_exit():
+    import atexit
+
+    # The last handler is called first: before that of MLflow, which says FINISHED even after a crash.
+    atexit.unregister(fail_open_runs)
+    atexit.register(fail_open_runs)
+
+
+def fail_open_runs():
+    mlflow = sys.modules["mlflow"]
+    # A prompt has this value too, of an exception that ended nothing.
+    while hasattr(sys, "last_value") and not hasattr(sys, "ps1") and logs_to_tidegate() and mlflow.active_run():
+        mlflow.end_run("FAILED")
 
 
 def step_aside():

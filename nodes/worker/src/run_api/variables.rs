@@ -53,15 +53,30 @@ impl RunApi {
         set(all, MLFLOW_TRACKING_URI, &access.url);
         set(all, MLFLOW_TRACKING_TOKEN, &token);
         bypass_proxy(all);
-        if get(all, MLFLOW_RUN_ID).is_some() || !wants_run_id(command, work) {
+        let texts = shell_texts(command, work);
+        // The hook's folder must not take the place of a default.
+        let is_hooked = !texts.iter().any(|text| has_default(text, PYTHONPATH));
+        let asks = || {
+            texts
+                .iter()
+                .cloned()
+                .chain(scripts(command, work, ".py"))
+                .any(|text| text.contains(MLFLOW_RUN_ID))
+        };
+        // Without its hook the variable breaks some scripts. So a command that turns the hook off gets it only if it asks for it.
+        if get(all, MLFLOW_RUN_ID).is_some()
+            || (!is_hooked || texts.iter().any(|text| turns_off_hook(text))) && !asks()
+        {
             return;
         }
         let (id, hook) = (own_run_id(assignment), access.hook.display());
         set(all, MLFLOW_RUN_ID, &id);
         set(all, TIDEGATE_MLFLOW_RUN_ID, &id);
-        let path = get(all, PYTHONPATH).filter(|path| !path.is_empty());
-        let path = path.map_or_else(|| format!("{hook}/."), |path| format!("{hook}:{path}"));
-        set(all, PYTHONPATH, &path);
+        if is_hooked {
+            let path = get(all, PYTHONPATH).filter(|path| !path.is_empty());
+            let path = path.map_or_else(|| format!("{hook}/."), |path| format!("{hook}:{path}"));
+            set(all, PYTHONPATH, &path);
+        }
     }
 }
 
@@ -91,20 +106,21 @@ fn bypass_proxy(all: &mut Vec<(String, String)>) {
     }
 }
 
-/// Without its hook the variable breaks some scripts. So a command that turns the hook off gets it only if it asks for it.
-fn wants_run_id(command: &str, work: &Path) -> bool {
-    let texts = |ending: &'static str| {
-        let words = command.split(|letter: char| letter.is_whitespace() || "'\";&|()".contains(letter));
-        let files = words.map(|word| if word == "make" { "Makefile" } else { word });
-        let files = files.filter(move |word| word.ends_with(ending));
-        files.filter_map(|file| script(work, Path::new(file)))
-    };
-    let shell = || [command.to_owned()].into_iter().chain(texts(".sh")).chain(texts("Makefile"));
-    let turns_off = |text: String| {
-        replaces(&text, PYTHONPATH)
-            || ["python -I", "python3 -I", "python -E", "python3 -E"].iter().any(|flag| text.contains(flag))
-    };
-    !shell().any(turns_off) || shell().chain(texts(".py")).any(|text| text.contains(MLFLOW_RUN_ID))
+/// The command, and the shell scripts and the makefile that it names.
+fn shell_texts(command: &str, work: &Path) -> Vec<String> {
+    let named = scripts(command, work, ".sh").chain(scripts(command, work, "Makefile"));
+    [command.to_owned()].into_iter().chain(named).collect()
+}
+
+fn scripts(command: &str, work: &Path, ending: &str) -> impl Iterator<Item = String> {
+    let words = command.split(|letter: char| letter.is_whitespace() || "'\";&|()".contains(letter));
+    let files = words.map(|word| if word == "make" { "Makefile" } else { word });
+    files.filter(move |word| word.ends_with(ending)).filter_map(move |file| script(work, Path::new(file)))
+}
+
+fn turns_off_hook(text: &str) -> bool {
+    let flags = ["python -I", "python3 -I", "python -E", "python3 -E"];
+    replaces(text, PYTHONPATH) || flags.iter().any(|flag| text.contains(flag))
 }
 
 /// The text of a file of the run's code. The agent may be root, so it follows no link out of there.
@@ -119,9 +135,21 @@ fn script(work: &Path, file: &Path) -> Option<String> {
     fs::read_to_string(path).ok()
 }
 
-/// Whether shell code gives a variable a value without its former one.
+/// Whether a shell script or a makefile gives a variable a value without its former one.
 fn replaces(text: &str, name: &str) -> bool {
-    text.split(&format!("{name}="))
-        .skip(1)
-        .any(|rest| !rest.split(char::is_whitespace).next().unwrap_or_default().contains(name))
+    text.match_indices(name).any(|(at, _)| {
+        let rest = &text[at + name.len()..];
+        let value = rest.strip_prefix('=').map(|value| value.split(char::is_whitespace).next());
+        let value =
+            value.or_else(|| Some(rest.trim_start_matches([' ', ':']).strip_prefix('=')?.lines().next()));
+        value.is_some_and(|value| !value.unwrap_or_default().contains(name))
+    })
+}
+
+/// Whether it gives the variable a value only if that has none, as `${NAME:-src}` does.
+fn has_default(text: &str, name: &str) -> bool {
+    text.split(name).skip(1).any(|rest| {
+        rest.trim_start().starts_with("?=")
+            || rest.strip_prefix(":-").is_some_and(|value| !value.starts_with('}'))
+    })
 }

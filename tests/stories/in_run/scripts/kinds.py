@@ -1,0 +1,46 @@
+"""Logs as scripts of several kinds do. They share one import of MLflow, which takes seconds."""
+
+import multiprocessing
+import os
+
+import gate
+import mlflow
+
+
+def own_store():
+    mlflow.set_tracking_uri("file:outputs/mlruns")
+    with mlflow.start_run():
+        mlflow.log_metric("a", 8)
+
+
+def faster_rank():
+    os.environ["RANK"] = "1"
+    mlflow.set_experiment("mine")
+    with mlflow.start_run(run_name="rank"):
+        mlflow.log_metric("a", 9)
+
+
+for script in own_store, faster_rank:
+    process = multiprocessing.get_context("fork").Process(target=script)
+    process.start()
+    process.join()
+    assert process.exitcode == 0
+
+given = os.environ["MLFLOW_RUN_ID"]
+mlflow.MlflowClient().log_metric(given, "a", 1)
+# So it goes for a job that has found the name free just before another one took it.
+assert mlflow.set_experiment("mine").experiment_id == mlflow.create_experiment("mine")
+
+gate.begin()
+with mlflow.start_run(run_name="own") as run:
+    assert run.info.run_id == given
+    mlflow.log_param("rate", 0.1)
+    mlflow.log_metric("a", 2, step=1)
+    with mlflow.start_run(run_name="nested", nested=True):
+        mlflow.log_metric("a", 3)
+mlflow.start_run(run_name="next")
+mlflow.log_metric("a", 4)
+mlflow.start_run(run_name="open", nested=True)
+mlflow.log_metric("a", 5)
+gate.tell("logged")
+raise RuntimeError("a crash with two open runs")
