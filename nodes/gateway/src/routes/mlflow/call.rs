@@ -6,6 +6,7 @@ use super::{check, has_json};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
+use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{ApiError, ApiResult, bad_request, internal};
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::dev::Payload;
@@ -14,7 +15,6 @@ use actix_web::{FromRequest, HttpMessage, HttpRequest, HttpResponse, web};
 use futures_util::TryStreamExt;
 use futures_util::future::LocalBoxFuture;
 use serde_json::{Map, Value, json};
-use std::collections::HashMap;
 use std::ops::Deref;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_store::RunHistory;
@@ -66,16 +66,23 @@ impl Call {
             return Err(invalid("The name of a workspace has letters, digits, `-`, `_` and `.`"));
         }
         let body = payload.try_collect::<Vec<_>>().await.map_err(|error| unreadable(&error))?.concat();
+        if request.method() == Method::POST && has_json(request.method(), request.path()) {
+            match request.content_type() {
+                "application/json" => {}
+                "" => return Err(invalid("Bad Request. Content-Type header is missing.")),
+                _ => return Err(invalid("Bad Request. Content-Type must be one of ['application/json'].")),
+            }
+        }
         let mut fields = if body.is_empty() {
             Fields::of_query(web::Query::from_query(query).map_err(|error| unreadable(&error))?.0)
-        } else if request.method() == Method::POST && request.content_type() != "application/json" {
-            return Err(invalid("Bad Request. Content-Type must be one of ['application/json']."));
         } else {
             Fields::of_json(object(&body).map_err(|error| unreadable(&error))?)
         };
-        let in_path: HashMap<String, String> =
-            request.match_info().load().map_err(|error| unreadable(&error))?;
-        in_path.into_iter().for_each(|(name, value)| fields.insert(name, value));
+        // Only `load` undoes all escapes, and it cannot read the names.
+        let in_path: Vec<String> = request.match_info().load().map_err(|error| unreadable(&error))?;
+        for ((name, _), value) in request.match_info().iter().zip(in_path) {
+            fields.insert(name.to_owned(), value);
+        }
         let caller = Caller::extract(&request).await?;
         Ok(Call { app, caller, workspace, request, fields, body })
     }
@@ -147,7 +154,8 @@ pub(crate) async fn track(
         Some((job, _)) => Some(app.read(move |core| core.state().owner(job).to_owned()).await?),
         None => None,
     };
-    let author = TrackingAuthor { user, is_operator, attempt };
+    let from = caller.requester().map(|requester| requester.from).unwrap_or_default();
+    let author = TrackingAuthor { user, from, is_operator, attempt };
     let request = TrackingRequest { workspace: workspace.to_owned(), author, kind, key, job_owner, change };
     Ok(app.controller.track(&request).await?)
 }
@@ -192,7 +200,7 @@ pub(super) fn lifecycle_stage(item: &TrackedItem) -> &'static str {
     if item.is_deleted { "deleted" } else { "active" }
 }
 
-/// 32 hexadecimal digits, as MLflow's ids have.
-pub(super) fn random_id() -> String {
-    format!("{:032x}", rand::random::<u128>())
+/// The id of a new item: 32 hexadecimal digits, as in MLflow. A request that is sent again gets the same one.
+pub(super) fn new_id(key: IdempotencyKey) -> String {
+    format!("{:032x}", u128::from_be_bytes(key.request().0))
 }
