@@ -156,8 +156,8 @@ fn a_token_is_for_the_results_of_its_own_attempt() -> Result<()> {
     let get = format!("GET {RUNS}/get?run_id={}", other.id);
     assert_eq!(run.port.send(&get, b"")?.status, 200);
     assert_eq!(run.port.send(&format!("{get}&workspace=lab"), b"")?.status, 400);
-    for line in ["GET /api/v1/runs", "POST /api/v1/runs/own:cancel", "GET /metrics"] {
-        assert!(matches!(run.port.send(line, b"")?.status, 401 | 404), "{line}");
+    for line in ["GET /api/v1/runs", "POST /api/v1/runs/own/cancel", "GET /metrics"] {
+        assert_eq!(run.port.send(line, b"")?.status, 401, "{line}");
     }
     let mixed = format!("{}{}", &run.token[..run.token.len() - 64], &other.token[other.token.len() - 64..]);
     for wrong in [&mixed, &cluster.token()?, ""] {

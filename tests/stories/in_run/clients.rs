@@ -20,7 +20,6 @@ fn job(home: &Path, python: &Path, script: &str, more: Value) -> Result<String> 
     let mut job = more;
     job["command"] = format!("{} {script}", python.display()).into();
     job["code"] = concat!(env!("CARGO_MANIFEST_DIR"), "/stories/in_run/scripts").into();
-    job["resources"] = json!({"cpus": 1});
     job["environment_variables"] = json!({
         "GATE": home, "MLFLOW_DISABLE_TELEMETRY": "true", "DO_NOT_TRACK": "true", "MLFLOW_ALLOW_FILE_STORE": "true",
         // Otherwise MLflow spends most of the test on finding the packages that a model needs.
@@ -153,6 +152,7 @@ fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()
         "--",
         "--host",
         "127.0.0.1",
+        "--reload_interval=1",
     ]);
     let programs = program.parent().context("a program is in a folder")?;
     let mut board = command.env("PATH", programs).stdout(Stdio::null()).spawn()?;
@@ -160,10 +160,20 @@ fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()
     let real = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/seeds/event_file/file");
     let points: Vec<u8> = (0..1400).flat_map(|step| scalar("loss", step, 0.5)).collect();
     let get = |path: &str| TestCaller::new(address, "").send(&format!("GET /data/plugin/{path}"), b"");
-    let count = || Ok(get("scalars/scalars?run=train&tag=loss")?.json::<Vec<Value>>()?.len());
+    let count =
+        |tag: &str| Ok(get(&format!("scalars/scalars?run=train&tag={tag}"))?.json::<Vec<Value>>()?.len());
     let seen = (|| {
         run.append("logs/events.out.tfevents.1", &[fs::read(real)?, points].concat())?;
-        wait::until_value("all points", count, |count| *count == 1400)?;
+        for (key, value, step) in [("stepless", 1.0, 0), ("stepless", 2.0, 0), ("late", 1.0, 5)] {
+            run.log(&run.id, key, value, step)?;
+        }
+        wait::until_value(
+            "all points",
+            || Ok([count("loss")?, count("stepless")?]),
+            |counts| *counts == [1400, 2],
+        )?;
+        run.log(&run.id, "late", 1.0, 4)?;
+        wait::until_value("a late point", || count("late"), |count| *count == 2)?;
         wait::until_value(
             "the histogram",
             || Ok(get("histograms/tags")?.body),

@@ -98,8 +98,9 @@ impl TensorBoardArgs {
 
     fn show(&self, program: &Path, folder: &Path) -> anyhow::Result<()> {
         let mut command = tokio::process::Command::new(program);
-        // By default it keeps 1,000 points of each chart, also in what it exports.
-        command.args(["--samples_per_plugin", "scalars=0", "--logdir"]).arg(folder);
+        // By default it keeps 1,000 points of each chart, also in what it exports. Its help says that 0 keeps all, but that
+        // shows none.
+        command.args(["--samples_per_plugin", "scalars=100000000", "--logdir"]).arg(folder);
         command.args(self.port.map(|port| format!("--port={port}"))).args(&self.options);
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);

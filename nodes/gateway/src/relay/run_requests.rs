@@ -30,7 +30,12 @@ pub(super) async fn answer(
     local_address: SocketAddr,
 ) -> Result<(), ForwardError> {
     let is_mlflow = mlflow::is_path(head.path_and_query.split('?').next().unwrap_or_default());
-    let response = match admit(app, attempt, head, local_address).await {
+    let admitted = if is_mlflow {
+        admit(app, attempt, head, local_address).await
+    } else {
+        Err(unauthorized("the token of a run is valid only for MLflow's API"))
+    };
+    let response = match admitted {
         Ok(request) => {
             let span = request_span::open(&request.method, request.path());
             request_span::name_user(&span, request.caller.as_ref());

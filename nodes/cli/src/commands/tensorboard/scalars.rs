@@ -3,9 +3,9 @@
 use super::append;
 use crate::error::CliError;
 use anyhow::Context as _;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use tidegate_api::{MetricHistories, Page, TrackedRun};
+use tidegate_api::{MetricHistories, MetricPoint, Page, TrackedRun};
 use tidegate_client::{Client, ClientError};
 use tidegate_store::event_files::EventScalar;
 use tidegate_store::tracking::job_of_run_id;
@@ -24,8 +24,26 @@ pub(super) struct ScalarWriter {
 struct WrittenPoints {
     /// The metric's number of points and its last step, when they were read.
     summary: Option<(u64, i64)>,
-    /// Attempt, step, time and value of each.
-    points: HashSet<(u32, i64, i64, u64)>,
+    /// Step, time and value of each.
+    points: Vec<(i64, i64, u64)>,
+}
+
+impl WrittenPoints {
+    /// The records that bring a chart up to date. TensorBoard drops its points from a step on when that step comes again. So all
+    /// are written from the first one that differs, be it late or of a later attempt.
+    fn records(&mut self, key: &str, all: Vec<MetricPoint>) -> Vec<u8> {
+        // A script that names no steps would get a chart of one point.
+        let is_counted = all.iter().all(|point| point.step == 0);
+        let numbered = all.iter().zip(0..).map(|(point, number)| {
+            (if is_counted { number } else { point.step }, point.time_ms, point.value.0.to_bits())
+        });
+        let before = std::mem::replace(&mut self.points, numbered.collect());
+        let same = before.iter().zip(&self.points).take_while(|(before, now)| before == now).count();
+        let record = |&(step, time_ms, bits): &(i64, i64, u64)| {
+            EventScalar { tag: key.to_owned(), step, time_ms, value: f64::from_bits(bits) }.to_record()
+        };
+        self.points[same..].iter().flat_map(record).collect()
+    }
 }
 
 impl ScalarWriter {
@@ -57,14 +75,7 @@ impl ScalarWriter {
                 }
                 let found: MetricHistories =
                     self.client.get(&format!("/tracked-runs/{}/metrics", run.id), &[("key", key.clone())])?;
-                let mut records = Vec::new();
-                // TensorBoard drops the points from a step on when that step comes again, as a later attempt wants it.
-                for point in found.metrics.into_values().flatten() {
-                    let (step, time_ms, value) = (point.step, point.time_ms, point.value.0);
-                    if written.points.insert((point.attempt, step, time_ms, value.to_bits())) {
-                        records.extend(EventScalar { tag: key.clone(), step, time_ms, value }.to_record());
-                    }
-                }
+                let records = written.records(key, found.metrics.into_values().flatten().collect());
                 written.summary = summary;
                 append(&self.folder, &self.shown_name(&run), &records)
                     .context("cannot write an event file")?;
