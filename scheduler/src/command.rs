@@ -8,6 +8,7 @@ mod observation;
 mod plan;
 mod rental;
 mod settings;
+mod tree;
 mod webhook;
 
 pub use crate::job::{After, DependsOn, OnDisconnect, Scheduling, Submit};
@@ -18,6 +19,7 @@ pub use observation::Observation;
 pub use plan::{Place, PlanCommand, ReleaseReason};
 pub use rental::{AccountTerms, CloudLimit, RentalCommand, RentalTerms, SpendingLimits};
 pub use settings::{PoolSettings, QueueOrder, QuotaKey, RunLimits};
+pub use tree::{RunResult, StepRecord, TreeCommand};
 pub use webhook::{TroubleKey, WebhookCommand, WebhookEvent};
 
 use crate::ids::RequestKey;

@@ -183,6 +183,16 @@ pub enum What {
     },
     /// The content of a [`ClientCommand::Track`](crate::command::ClientCommand::Track).
     Tracked(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// A run that is never placed got its result: a parent of steps, or a step that was reused or refused.
+    Concluded {
+        run: RunId,
+        ending: Ending,
+        /// How it came to this end, for people.
+        why: String,
+        /// The run whose metrics it gets, and the user to whom the copy belongs.
+        reused: Option<(RunId, String)>,
+        report: Box<Report>,
+    },
 }
 
 /// What happened to a node.

@@ -55,6 +55,16 @@ id!(
     /// The number of a controller; never reused.
     ControllerId(u64), "c");
 
+impl PoolId {
+    /// The pool of runs that are never placed. No pool has this number.
+    pub const NONE: PoolId = PoolId(0);
+}
+
+impl NodeId {
+    /// In history, the node of a result that no attempt has produced. No node has this number.
+    pub const NONE: NodeId = NodeId(0);
+}
+
 /// The fencing number of an attempt: the index of the log entry that created it, and its position in that entry.
 /// Later attempts always have higher numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]

@@ -57,6 +57,31 @@ pub struct JobSettings {
     /// What the agents of its attempts get beside the specification.
     #[serde(default)]
     pub attempts: AttemptSettings,
+    /// Its parent, and whether it has steps.
+    #[serde(default)]
+    pub tree: TreeSettings,
+}
+
+/// The place of a run in a tree of runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TreeSettings {
+    /// The name of a run of the same workspace and owner, which then ends after this one.
+    #[serde(default)]
+    pub parent: Option<String>,
+    /// The run is never placed. A driver submits its steps and ends it; see [`tree`](crate::tree).
+    #[serde(default)]
+    pub has_steps: bool,
+    /// The run does not take the priority of its parent.
+    #[serde(default)]
+    pub has_own_priority: bool,
+}
+
+impl TreeSettings {
+    /// Whether nothing is set. Only then can earlier releases read a value that has these settings.
+    pub fn is_empty(&self) -> bool {
+        *self == TreeSettings::default()
+    }
 }
 
 /// Settings of attempts that are no part of the specification, and so do not decide whether two submissions are the same run.

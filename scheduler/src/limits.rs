@@ -141,6 +141,8 @@ pub mod agreed {
     pub const LABEL_BYTES: usize = 255;
     /// The most runs that one run can depend on.
     pub const PREREQUISITES: usize = 1000;
+    /// The most parents above a run.
+    pub const TREE_DEPTH: u64 = 16;
     /// How long a run waits until it rises to the next band.
     pub const PROMOTION: Millis = Millis::seconds(24 * 3600);
     /// The most vCPU or vCPU-hours in an allowance.

@@ -192,11 +192,31 @@ pub enum Mutant {
     GoneWhenAsked,
     /// A VM that is missing from a listing counts as gone.
     TrustListing,
+    /// A position that has a step gets another one.
+    StepTwice,
+    /// A step is submitted although one that it needs has failed.
+    StepAfterFailure,
+    /// A parent completes although a step has failed.
+    HideFailedStep,
+    /// The end of a step asks for no new decision.
+    MissEndOfStep,
+    /// A parent ends as was decided before a retry.
+    StaleDecision,
+    /// A run that was cancelled still gets children.
+    ChildAfterCancel,
+    /// A cancel does not pass down.
+    ShallowCancel,
+    /// A hold does not pass down.
+    ShallowHold,
+    /// A parent ends while its children go on.
+    EndBeforeChildren,
+    /// A child is dropped while its parent is remembered.
+    ForgetChild,
 }
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 94] = [
+    pub const ALL: [Mutant; 104] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -291,6 +311,16 @@ impl Mutant {
         Mutant::DeleteOnce,
         Mutant::GoneWhenAsked,
         Mutant::TrustListing,
+        Mutant::StepTwice,
+        Mutant::StepAfterFailure,
+        Mutant::HideFailedStep,
+        Mutant::MissEndOfStep,
+        Mutant::StaleDecision,
+        Mutant::ChildAfterCancel,
+        Mutant::ShallowCancel,
+        Mutant::ShallowHold,
+        Mutant::EndBeforeChildren,
+        Mutant::ForgetChild,
     ];
 }
 

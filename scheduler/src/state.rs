@@ -24,6 +24,7 @@ pub mod secrets;
 mod settings;
 pub mod snapshot;
 pub mod spans;
+pub mod trees;
 pub mod typical;
 pub mod usage;
 pub mod users;
@@ -100,6 +101,8 @@ pub struct State {
     pub(crate) webhooks: webhooks::Webhooks,
     #[serde(default)]
     pub(crate) skipped: (u64, u64),
+    #[serde(default)]
+    pub(crate) trees: trees::Trees,
 }
 
 impl State {
@@ -289,10 +292,10 @@ impl State {
         self.settings.iter().filter_map(|(run, settings)| Some((run, settings.attempts.code_times?)))
     }
 
-    /// Whether a client asked to keep the run beyond this moment.
+    /// Whether a client asked to keep the run, or one below it, beyond this moment.
     pub(crate) fn is_kept(&self, run: RunId, wall: WallMicros) -> bool {
         let until = self.settings(run).and_then(|settings| settings.keep_until);
-        until.is_some_and(|until| until > wall)
+        until.is_some_and(|until| until > wall) || self.trees.children(run).any(|run| self.is_kept(run, wall))
     }
 
     /// Why a client drained this pool; may be empty. `None` if the pool is not drained.

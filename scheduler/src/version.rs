@@ -97,6 +97,9 @@ pub const REFUSED_STARTS: u32 = 3;
 /// From this version on the log carries metrics, parameters and tags to history.
 pub const TRACKING: u32 = 3;
 
+/// From this version on runs have children.
+pub const TREES: u32 = 3;
+
 /// The highest version that this build supports. It supports all earlier ones, too.
 pub const NEWEST: u32 = 3;
 

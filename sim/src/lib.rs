@@ -34,6 +34,7 @@ mod reference;
 mod shrink;
 mod simulation;
 mod simulation_log;
+mod trees;
 mod vm;
 mod world;
 
@@ -44,6 +45,7 @@ pub use record::{Parity, RecordError, replay_record};
 pub use shrink::shrink;
 pub use simulation::{SimulationResult, simulate};
 pub use sweep::{Sweep, SweepTally};
+pub use trees::simulate_trees;
 pub use verdict::SimulationVerdict;
 
 /// Simulates a seed and keeps the log of its events.

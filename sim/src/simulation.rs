@@ -61,7 +61,11 @@ fn with_mutant<T>(_: &SimulationOptions, simulate: impl FnOnce() -> T) -> T {
 
 fn simulate_plainly(seed: u64, options: &SimulationOptions) -> SimulationResult {
     let mut world = SimulatedWorld::new(seed, options);
-    let verdict = match catch_unwind(AssertUnwindSafe(|| judge(&mut world, options))) {
+    let both = || match judge(&mut world, options) {
+        SimulationVerdict::Kept => crate::simulate_trees(seed),
+        failed => failed,
+    };
+    let verdict = match catch_unwind(AssertUnwindSafe(both)) {
         Ok(verdict) => verdict,
         Err(payload) => SimulationVerdict::Crashed { message: message(&*payload) },
     };

@@ -94,6 +94,24 @@ pub(crate) async fn complete_environment(
     if containers { Box::pin(images.pin(admission, workspace, environment)).await } else { Ok(None) }
 }
 
+impl Admission {
+    /// The image of an admitted job, if nodes will use it and its digest is not known.
+    pub async fn unpinned_image(
+        &self,
+        workspace: &str,
+        job: &CommandJob,
+    ) -> Result<Option<String>, AdmissionError> {
+        let EnvironmentRef::Inline(inline) = &job.environment else { return Ok(None) };
+        let Some(image) = inline.image.clone().filter(|image| !image.contains('@')) else { return Ok(None) };
+        let (workspace, pool) = (workspace.to_owned(), job.pool().map(str::to_owned));
+        let pool =
+            self.controller.read(move |core| PoolPreparation::of(core.state(), &workspace, pool.as_deref()));
+        let of_pool =
+            pool.await?.map_err(AdmissionError::internal)?.containers.filter(|_| job.serverless().is_none());
+        Ok(of_pool.unwrap_or(self.controller.settings().containers()).then_some(image))
+    }
+}
+
 /// The definition with name and version; `None` if the workspace has no environment of this name.
 fn find(state: &State, workspace: &str, name: &str, version: &str) -> Option<Result<Value, Refusal>> {
     let key = AssetKey::new(workspace, AssetKind::ENVIRONMENT, name);

@@ -55,6 +55,11 @@ pub(crate) fn read(
     let name = request.name.or_else(|| job.name.take()).unwrap_or_else(default_name);
     job.name = None;
     let mut settings = job.tidegate.for_core();
+    // The core keeps the parent, and agents of earlier releases would refuse it.
+    settings.tree.parent = job.parent_job_name.take();
+    let states_priority =
+        job.tidegate.priority.is_some() || job.queue_settings.is_some_and(|it| it.priority.is_some());
+    settings.tree.has_own_priority = settings.tree.parent.is_some() && states_priority;
     // These two do not make it another run, and agents of earlier releases would refuse them.
     let code_times =
         job.tidegate.code_times.take().and_then(|address| address.strip_prefix("blob:")?.parse().ok());

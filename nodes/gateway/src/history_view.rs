@@ -242,6 +242,9 @@ impl HistoryAttempt {
 
     /// How the attempt ended. `in_words` knows the limits of its run.
     pub(crate) fn result_by(&self, in_words: impl Fn(&End) -> String) -> Option<String> {
+        if self.node == NodeId::NONE {
+            return self.notes.first().cloned();
+        }
         let result = self.reason.clone().or_else(|| self.end.as_ref().map(in_words))?;
         let has_failed = matches!(self.end, Some(End::Exited { .. } | End::Signaled { .. }));
         let was_full = self.artifacts.as_ref().is_some_and(|artifacts| artifacts.disk_was_full);

@@ -41,6 +41,7 @@ mod run_watch;
 mod server;
 mod sse;
 mod startup_responder;
+mod trees;
 mod unused;
 mod use_view;
 mod vocabulary;

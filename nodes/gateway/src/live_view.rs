@@ -73,9 +73,11 @@ impl LiveRun {
             id,
             name: run.name.to_string(),
             workspace: state.workspace_name(run.workspace).to_owned(),
-            pool: state
-                .pool(run.pool)
-                .map_or_else(|| "(deleted)".to_owned(), |pool| pool.settings.name.clone()),
+            pool: match state.pool(run.pool) {
+                Some(pool) => pool.settings.name.clone(),
+                None if run.has_pool() => "(deleted)".to_owned(),
+                None => String::new(),
+            },
             owner: state.owner(id).to_owned(),
             state: vocabulary::run_state(core, run),
             held: run.elements.is_held() && run.ended.is_none(),

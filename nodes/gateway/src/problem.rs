@@ -424,7 +424,7 @@ mod tests {
     #[test]
     fn all_errors_of_a_specification_are_reported() {
         let job = serde_json::json!({"command": "x", "environment": "azureml:e", "identity": {"type": "aml_token"},
-            "parent_job_name": "p"});
+            "compute": "local"});
         let job = tidegate_spec::CommandJob::from_json(&job).unwrap();
         let problem = bad_spec("job.", &tidegate_spec::unsupported(&job));
         assert_eq!(problem.word(), "unsupported");

@@ -3,7 +3,7 @@
 #![allow(unused_qualifications, reason = "the macros of utoipa generate qualified paths")]
 
 mod access;
-mod assets;
+pub(crate) mod assets;
 pub(crate) mod cluster;
 mod content;
 pub(crate) mod mlflow;

@@ -60,6 +60,7 @@ fn concerns(what: &What, wanted: RunId) -> bool {
         What::Submitted { run, .. }
         | What::Canceled { run, .. }
         | What::RunEnded { run, .. }
+        | What::Concluded { run, .. }
         | What::Retried { run, .. }
         | What::PrerequisiteNotMet { run, .. }
         | What::Promoted { run, .. }

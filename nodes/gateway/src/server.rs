@@ -155,6 +155,7 @@ impl Gateway {
         let forwarded_requests = ForwardedRequests::start(app.clone(), address);
         // Clients that connect now wait in the port's queue, because the port stays open.
         drop(startup_responder);
+        let of_trees = app.clone();
         let routes = move || {
             actix_web::App::new()
                 .app_data(app.clone())
@@ -179,6 +180,9 @@ impl Gateway {
         let handle = server.handle();
         let renewal = certificates.map(|certificates| certificates.keep_valid(ca));
         let server = async move {
+            let server = async {
+                tokio::select! { ended = server => ended, () = crate::trees::drive(&of_trees) => Ok(()) }
+            };
             let ended = match renewal {
                 Some(renewal) => tokio::select! { ended = server => ended, () = renewal => Ok(()) },
                 None => server.await,

@@ -53,7 +53,7 @@ pub(crate) fn counts(counts: Counts) -> ElementCounts {
 
 /// State of a run. For an array run, the most advanced state among elements that have not ended.
 pub(crate) fn run_state(core: &Core, run: &Run) -> RunState {
-    if let Some(ending) = run.elements.ending() {
+    if let Some(ending) = run.ending() {
         return ending_state(ending);
     }
     // The failure of one member stops the others as a cancel does.
@@ -62,6 +62,15 @@ pub(crate) fn run_state(core: &Core, run: &Run) -> RunState {
     }
     if run.cancel_requested {
         return RunState::CancelRequested;
+    }
+    // Only its children are left.
+    if run.elements.is_over() {
+        return if run.takes_children() { RunState::Running } else { RunState::Finalizing };
+    }
+    if !run.has_pool() {
+        let id = core.state().runs().find(run.workspace, &run.name).map(|(id, _)| id);
+        let has_begun = id.is_some_and(|id| core.state().trees().children(id).next().is_some());
+        return if has_begun { RunState::Running } else { RunState::Queued };
     }
     let placed = run.elements.placed().take(MAX_ELEMENTS).map(|(_, fence)| attempt_state(core, fence));
     placed.max_by_key(|state| rank(*state)).unwrap_or(RunState::Queued)

@@ -85,5 +85,7 @@ pub use supported::{
     InputFromAddress, inputs_from_addresses, supported, supported_pool, unsupported, unsupported_pool,
 };
 
+mod pipeline;
 #[cfg(test)]
 mod schema_tests;
+pub use pipeline::*;

@@ -44,9 +44,6 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
     if job.identity.is_some() {
         findings.add("identity", "an identity for a single run", Some("remove `identity`"));
     }
-    if job.parent_job_name.is_some() {
-        findings.add("parent_job_name", "a run inside another run", Some("remove `parent_job_name`"));
-    }
     let mut errors: Vec<SpecError> =
         findings.0.into_iter().map(|(key, problem)| job.source_map.error(&key, problem)).collect();
     errors.extend(invalid_name(job.name.as_deref()).map(|problem| job.source_map.error("name", problem)));

@@ -66,7 +66,6 @@ const REFUSED: [(&str, &str); 29] = [
     ("resources: {properties: {singularity: {a: 1}}}", "resources.properties"),
     ("services: {a: {type: vs_code}}", "services"),
     ("identity: {type: user_identity}", "identity"),
-    ("parent_job_name: p", "parent_job_name"),
     ("compute: local", "compute"),
     ("compute: p\nqueue_settings: {job_tier: Spot}", "queue_settings.job_tier"),
     (

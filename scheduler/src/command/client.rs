@@ -4,6 +4,7 @@ use super::asset::AssetCommand;
 use super::configuration::ConfigCommand;
 use super::rental::RentalCommand;
 use super::settings::{PoolSettings, QuotaKey, RunLimits};
+use super::tree::TreeCommand;
 use super::webhook::WebhookCommand;
 use crate::access::{Act, Requester, UserChange};
 use crate::allowance::Allowance;
@@ -195,6 +196,8 @@ pub enum ClientCommand {
     Webhook(Box<WebhookCommand>),
     /// Passes metrics, parameters, tags and the like on to history, which alone can read them. The state does not change.
     Track(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// Submits or cancels steps, or ends their parent. The leader sends this itself.
+    Tree(Box<TreeCommand>),
 }
 
 /// A command with the user who sent it.
@@ -225,6 +228,10 @@ impl ClientCommand {
             ClientCommand::Submit(submit) => Some(submit),
             ClientCommand::SubmitJob(job) => Some(&job.submit),
             ClientCommand::Requested(request) => request.command.submission(),
+            ClientCommand::Tree(command) => match &**command {
+                TreeCommand::Step { job, .. } => Some(&job.submit),
+                TreeCommand::Cancel { .. } | TreeCommand::End { .. } => None,
+            },
             ClientCommand::Cancel(_)
             | ClientCommand::Retry(_)
             | ClientCommand::ApplyPool(_)

@@ -19,6 +19,8 @@ impl ClientCommand {
             | ClientCommand::SetWorkspace { .. }
             | ClientCommand::EvictNode { .. }
             | ClientCommand::SetQuota { .. } => version::FIRST,
+            ClientCommand::SubmitJob(job) if !job.settings.tree.is_empty() => version::TREES,
+            ClientCommand::Tree(_) => version::TREES,
             ClientCommand::SubmitJob(job) if job.settings.starts_held => version::SUBMIT_HELD,
             ClientCommand::SubmitJob(job) if !job.settings.attempts.is_empty() => version::ATTEMPT_SETTINGS,
             ClientCommand::SetRun { settings, .. }

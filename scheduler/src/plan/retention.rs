@@ -11,11 +11,14 @@ pub(super) fn retain(situation: &Situation<'_>, plan: &mut Plan) {
     let limits = situation.limits;
     let runs = situation.state.runs();
     let surplus = (runs.count_ended() as u64).saturating_sub(limits.retained_runs);
-    let ended = (0..).zip(runs.ended()).take(MOST);
+    let ended = (0..).zip(runs.ended());
     let forgotten =
         ended.take_while(|(at, (ended, _))| *at < surplus || ended.after(limits.retention) <= situation.now);
     let is_kept = |run: &RunId| situation.state.is_kept(*run, situation.wall);
-    let forget: Vec<RunId> = forgotten.map(|(_, (_, run))| run).filter(|run| !is_kept(run)).collect();
+    // Children go with their tree.
+    let roots =
+        forgotten.map(|(_, (_, run))| run).filter(|run| situation.state.trees().parent(*run).is_none());
+    let forget: Vec<RunId> = roots.take(MOST).filter(|run| !is_kept(run)).collect();
     if !forget.is_empty() {
         plan.commands.push(PlanCommand::Forget { runs: forget });
     }

@@ -16,12 +16,14 @@ mod machines;
 mod moves;
 mod observed;
 mod outcome;
+mod passing_down;
 mod plan;
 mod rentals;
 mod rights;
 mod run_changes;
 mod serverless;
 mod submit;
+mod trees;
 mod unequal_machines;
 
 use super::{State, idempotency_keys};

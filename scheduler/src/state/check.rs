@@ -17,6 +17,7 @@ impl State {
         self.check_workspaces(&mut broken);
         self.check_teams(&mut broken);
         self.check_dependents(&mut broken);
+        self.check_trees(&mut broken);
         broken
     }
 
@@ -74,10 +75,10 @@ impl State {
     fn check_runs(&self, broken: &mut Vec<String>) {
         let mut open: BTreeMap<_, u64> = BTreeMap::new();
         for (id, run) in self.runs.iter() {
-            if run.ended.is_none() {
+            if run.ended.is_none() && run.has_pool() {
                 *open.entry(run.pool).or_default() += 1;
             }
-            if run.ended.is_some() != run.elements.is_over() {
+            if run.ended.is_some() != (run.elements.is_over() && self.trees.open_children(id) == 0) {
                 broken.push(format!(
                     "{id} ended at {:?}, but has elements {:?}",
                     run.ended,

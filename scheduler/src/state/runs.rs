@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Run {
     pub name: Box<str>,
     pub workspace: WorkspaceId,
-    /// The pool that it is queued for.
+    /// The pool that it is queued for; [`PoolId::NONE`] if it is never placed.
     pub pool: PoolId,
     /// Needed by each element.
     pub need: Need,
@@ -51,7 +51,7 @@ pub struct Run {
     /// Digest of its specification.
     pub digest: ContentId,
     pub submitted: WallMicros,
-    /// When its last element ended.
+    /// When its last element, or its last child, ended.
     pub ended: Option<Millis>,
     /// Set when the whole run is cancelled.
     pub cancel_requested: bool,
@@ -139,10 +139,20 @@ impl Run {
         self.elements.is_not_needed()
     }
 
+    /// Whether its elements are placed on nodes. Those of a parent of steps, and of a reused step, are not.
+    pub fn has_pool(&self) -> bool {
+        self.pool != PoolId::NONE
+    }
+
+    /// How it ended; `None` while an element or a child has not.
+    pub fn ending(&self) -> Option<Ending> {
+        self.ended.and(self.elements.ending())
+    }
+
     /// Whether it ended as `on` requires; `None` while it has not ended. A run that was not needed has not failed.
     pub fn meets(&self, on: DependsOn) -> Option<bool> {
         let in_vain = on == DependsOn::Failed && self.is_not_needed();
-        self.elements.ending().map(|ending| on.is_met_by(ending) && !in_vain)
+        self.ending().map(|ending| on.is_met_by(ending) && !in_vain)
     }
 
     /// Whether it must not be stopped for another run.
@@ -211,7 +221,7 @@ impl Run {
 
     /// How many elements may start now.
     pub fn startable(&self) -> u32 {
-        if self.elements.is_held() && !mutants::is(Mutant::StartHeld) {
+        if !self.has_pool() || self.elements.is_held() && !mutants::is(Mutant::StartHeld) {
             return 0;
         }
         let counts = self.elements.counts();

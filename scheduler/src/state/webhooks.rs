@@ -127,12 +127,15 @@ impl State {
 
     /// `events` are those of the entry so far. The last ones say why the run has failed.
     pub(super) fn tell_end(&mut self, id: RunId, ending: Ending, events: &[Event]) {
-        let Some(run) = self.runs.get(id).filter(|_| !self.webhooks.is_empty()) else { return };
+        // The end of its parent speaks for a step.
+        let is_told = !self.webhooks.is_empty() && self.trees.step(id).is_none();
+        let Some(run) = self.runs.get(id).filter(|_| is_told) else { return };
         let workspace = self.workspace_name(run.workspace).to_owned();
         let reason = events.iter().rev().take(8).find_map(|event| match &event.what {
             What::Ended { slot, ending: Ending::Failed, report, .. } if slot.run == id => {
                 Some(report.end.to_string())
             }
+            What::Concluded { run, ending: Ending::Failed, why, .. } if *run == id => Some(why.clone()),
             What::Abandoned { slot, reason } if slot.run == id => Some(reason.clone()),
             _ => None,
         });

@@ -52,6 +52,7 @@ layout!(State always {
     configuration if configuration.is_shared(),
     webhooks if *webhooks != Default::default(),
     skipped if skipped.1 > 0,
+    trees if !trees.is_empty(),
 });
 
 layout!(Pool always {
@@ -83,6 +84,7 @@ layout!(Elements always { count, next, cut, returned, placed, ended, completed, 
 layout!(JobSettings always { owner, keep_until, require, survives_silence } then {
     starts_held if *starts_held,
     attempts if !attempts.is_empty(),
+    tree if !tree.is_empty(),
 });
 
 layout!(Assignment always {

@@ -8,7 +8,7 @@ use tidegate_scheduler::access::{AccessRole, Act, UserChange};
 use tidegate_scheduler::asset::{AssetKind, KeptBlob};
 use tidegate_scheduler::command::{
     AssetChange, ClientCommand, Command, ConfigCommand, DependsOn, Entry, ExpectedAsset, Observation,
-    OnDisconnect, PlanCommand, QueueOrder, ReleaseReason, RentalCommand, WebhookCommand,
+    OnDisconnect, PlanCommand, QueueOrder, ReleaseReason, RentalCommand, TreeCommand, WebhookCommand,
 };
 use tidegate_scheduler::consensus::{EntryKind, HardState, LogEntry, MembershipChange, Role, SnapshotPoint};
 use tidegate_scheduler::controllers::DesiredRole;
@@ -46,7 +46,7 @@ fn stored_types() -> Registry {
     trace!(Draining, NodePhase, DesiredRole, Role, EntryKind, StopCause, End, Ending);
     trace!(AccessRole, UserChange, Act, KeptBlob, ExpectedAsset, AssetChange);
     trace!(NodeChange, Outcome, Refusal, RunSetting, Admits, RentalCommand);
-    trace!(ConfigCommand, WebhookCommand);
+    trace!(ConfigCommand, WebhookCommand, TreeCommand);
     trace!(ClientCommand, PlanCommand, Observation, Command, What);
     trace!(Entry, State, Event, LogEntry, HardState, SnapshotPoint, MembershipChange);
     for name in UNSEEN {

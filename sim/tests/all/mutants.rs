@@ -44,3 +44,14 @@ fn a_shrunk_simulation_fails_in_the_same_way() {
     assert_eq!((again.trace_hash, again.verdict), (small.trace_hash, small.verdict.clone()));
     assert!(small.to_string().contains("tidegate sim replay --seed"), "{small}");
 }
+
+#[test]
+fn the_bugs_of_trees_are_found() {
+    for mutant in Mutant::ALL.into_iter().skip_while(|mutant| *mutant != Mutant::StepTwice).take(10) {
+        let play =
+            |seed| tidegate_scheduler::mutants::with(Some(mutant), || tidegate_sim::simulate_trees(seed));
+        let found = (1..300).map(|seed| (seed, play(seed))).find(|(_, verdict)| !verdict.is_kept());
+        let (seed, verdict) = found.unwrap_or_else(|| panic!("no seed finds {mutant}"));
+        println!("{mutant}: seed {seed}, {}", verdict.signature());
+    }
+}

@@ -9,3 +9,11 @@ fn a_simulation_lasts_ten_minutes_and_has_200_commands() {
     assert!(simulated.virtual_time.0 >= 600_000_000, "{:?}", simulated.virtual_time);
     assert!(simulated.commands >= 200, "{}", simulated.commands);
 }
+
+#[test]
+fn trees_of_runs_keep_their_promises() {
+    for seed in 0..60 {
+        let verdict = tidegate_sim::simulate_trees(seed);
+        assert!(verdict.is_kept(), "seed {seed}: {verdict}");
+    }
+}

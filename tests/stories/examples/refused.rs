@@ -4,10 +4,9 @@
 use tidegate_spec::{Document, read_str, unsupported, unsupported_pool};
 
 /// Place, key, and a part of a job that is refused only because of this key.
-pub(crate) const JOB: [(&str, &str, &str); 11] = [
+pub(crate) const JOB: [(&str, &str, &str); 10] = [
     ("", "services", "services: {a: {type: vs_code}}"),
     ("", "identity", "identity: {type: user_identity}"),
-    ("", "parent_job_name", "parent_job_name: p"),
     ("resources", "locations", "resources: {locations: [westus]}"),
     ("resources", "properties", "resources: {properties: {a: {b: 1}}}"),
     ("inputs", "path_on_compute", "inputs: {a: {path: x, path_on_compute: /mnt}}"),

@@ -25,9 +25,9 @@ fn wrong_files_are_refused_with_their_line_without_a_server() {
     refused(&home, "submit type.yml", &["type.yml:3", "limits.timeout"]);
     home.write(
         "two.yml",
-        "command: echo\nenvironment: azureml:e\nidentity: {type: managed}\nparent_job_name: p\n",
+        "command: echo\nenvironment: azureml:e\nidentity: {type: managed}\nservices: {a: {type: vs_code}}\n",
     );
-    refused(&home, "submit two.yml", &["identity", "parent_job_name", "not supported yet"]);
+    refused(&home, "submit two.yml", &["identity", "services", "not supported yet"]);
     File::create(home.path().join("big.yml")).unwrap().set_len(50_000_000).unwrap();
     refused(&home, "submit big.yml", &["too large", "50000000"]);
     refused(&home, "submit none.yml", &["none.yml", "cannot be read"]);

@@ -28,7 +28,9 @@ pub(crate) fn expire_outputs(history: &RunHistory, core: &CoreHandle, settings: 
 fn select_expired(core: &Core, runs: &[RunId], retention: Millis) -> HashSet<RunId> {
     let (state, now) = (core.state(), core.cluster_now());
     let is_expired = |run: &RunId| {
-        let ended = state.run(*run).and_then(|run| run.ended);
+        // Later steps read the outputs of earlier ones, so they expire with their tree.
+        let root = state.trees().ancestors(*run).last().unwrap_or(*run);
+        let ended = state.run(root).and_then(|run| run.ended);
         let keep_until = state.settings(*run).and_then(|settings| settings.keep_until);
         ended.is_some_and(|ended| ended.after(retention) <= now)
             && keep_until.is_none_or(|until| until <= state.wall())

@@ -44,6 +44,12 @@ pub(super) fn write(db: &Connection, position: u64, event: &Event) -> rusqlite::
             at.canceled(*run, *from, *to)?;
             at.event(Some(*run), None, event)
         }
+        What::Concluded { run, ending, why, reused, report } => {
+            at.concluded(Slot { run: *run, element: 0 }, *ending, why, report)?;
+            reused
+                .iter()
+                .try_for_each(|(original, owner)| tracking::copy_job(db, event, *original, *run, owner))
+        }
         What::Abandoned { slot, reason } => at.abandoned(*slot, reason),
         What::RunEnded { run, ending } => at.run_ended(*run, *ending),
         What::Retried { run, element } => {
@@ -151,6 +157,17 @@ impl EventWriter<'_> {
     fn ended(&self, slot: Slot, ending: Ending, report: &Report) -> SqlResult {
         self.end_attempt(slot, report.fence, None, Some(report))?;
         self.end_element(slot, ending, Some(report.fence), None)
+    }
+
+    /// The result of a run that is never placed is stored as an attempt on no node, so all that reads outputs finds it.
+    fn concluded(&self, slot: Slot, ending: Ending, why: &str, report: &Report) -> SqlResult {
+        let mut earlier =
+            self.db.prepare_cached("SELECT count(*) FROM attempts WHERE run = ?1 AND fence < ?2")?;
+        let earlier: u32 = earlier.query_row((slot.run.0, report.fence.0), |row| row.get(0))?;
+        self.started(slot, report.fence, NodeId::NONE, earlier + 1)?;
+        let report = Report { notes: vec![why.to_owned()], ..report.clone() };
+        self.end_attempt(slot, report.fence, None, Some(&report))?;
+        self.end_element(slot, ending, Some(report.fence), Some(why))
     }
 
     /// Ends an attempt. Without a `reason` the attempt is its element's result.

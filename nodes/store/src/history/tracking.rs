@@ -25,7 +25,7 @@ pub use request::{
 };
 pub use search::{RUN_SCHEMA, RunScope};
 pub use values::{ItemValues, RUN_NAME_TAG, StoredFile, ValueKind};
-pub(super) use write::{forget_job, write_batch};
+pub(super) use write::{copy_job, forget_job, write_batch};
 
 use super::RunHistory;
 

@@ -16,6 +16,7 @@ use crate::state::elements::{ElementState, Tries};
 use crate::state::names::check_name;
 use crate::state::pools::{self, Pool};
 use crate::state::quota::{self, Account, Allowance};
+use crate::state::runs::Run;
 use crate::time::WallMicros;
 use crate::version;
 
@@ -29,9 +30,10 @@ impl State {
     ) -> CommandReply {
         match command {
             ClientCommand::Submit(submit) => self.submit_without_settings(submit, context),
-            ClientCommand::SubmitJob(job) => self.submit(&job.submit, &job.settings, context),
+            ClientCommand::SubmitJob(job) => self.submit_job(job, context),
+            ClientCommand::Tree(command) => self.steer(command, context),
             ClientCommand::Cancel(which) => self.cancel(which, context),
-            ClientCommand::Retry(which) => self.retry(which, context),
+            ClientCommand::Retry(which) => self.retry_tree(self.select(which)?, which, context),
             ClientCommand::ApplyPool(settings) => self.apply_pool(settings, context),
             ClientCommand::DeletePool { workspace, pool, force } => {
                 self.delete_pool(workspace, pool, *force, context)
@@ -135,7 +137,9 @@ impl State {
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         let id = self.known_run(workspace, run)?;
-        self.settings.change(id, |settings| settings.keep_until = until);
+        for run in [id].into_iter().chain(self.descendants(id)) {
+            self.settings.change(run, |settings| settings.keep_until = until);
+        }
         // A run that is no longer kept may be due to be dropped.
         context.touch(IndexUpdate::Run(id));
         Ok(Outcome::Done)
@@ -195,7 +199,7 @@ impl State {
         let id = self.select(which)?;
         let elements = self.cancel_elements(id, which.element, context);
         match elements {
-            0 if self.runs.get(id).is_some_and(|run| run.cancel_requested && !run.elements.is_over()) => {
+            0 if self.runs.get(id).is_some_and(|run| run.cancel_requested && run.ended.is_none()) => {
                 Ok(Outcome::Touched { elements: 0 })
             }
             0 => Err(Refusal::AlreadyEnded(which.run.clone())),
@@ -215,7 +219,7 @@ impl State {
         };
         // A gang can only be cancelled as a whole.
         let only = only.filter(|_| run.gang().is_none());
-        let over = run.elements.is_over();
+        let over = run.ended.is_some();
         if self.version >= version::PAST_ATTEMPTS {
             attempt_numbers::note_cancel(run, only);
         }
@@ -235,6 +239,9 @@ impl State {
         for (_, fence) in placed {
             touched += u64::from(self.ask_to_stop(fence, StopCause::Canceled, context));
         }
+        if only.is_none() {
+            touched += self.cancel_children(id, context);
+        }
         context.touch(IndexUpdate::Run(id));
         if !mutants::is(Mutant::CancelForgetsToEnd) {
             self.close_if_over(id, context);
@@ -242,33 +249,43 @@ impl State {
         touched
     }
 
-    fn retry(&mut self, which: &RunSelector, context: &mut ApplyContext<'_>) -> CommandReply {
-        let id = self.select(which)?;
-        let nothing = || Refusal::NothingToRetry(which.run.clone());
-        let run = self.runs.get(id).ok_or_else(nothing)?;
-        // The run would wait for ever if its pool is gone or being deleted.
+    /// A run that is retried would wait for ever if its pool is gone or being deleted.
+    pub(super) fn check_pool_remains(&self, run: &Run) -> Result<(), Refusal> {
         match self.pools.get(&run.pool) {
-            Some(pool) if !pool.deleting => {}
-            Some(pool) => return Err(Refusal::PoolDeleting(pool.settings.name.clone())),
-            None => return Err(Refusal::PoolDeleting(format!("of run {}", which.run))),
+            Some(pool) if pool.deleting => Err(Refusal::PoolDeleting(pool.settings.name.clone())),
+            None if run.has_pool() => Err(Refusal::PoolDeleting(format!("of run {}", run.name))),
+            Some(_) | None => Ok(()),
         }
+    }
+
+    /// Queues failed and cancelled elements of one run again. Returns how many.
+    pub(super) fn retry_elements(
+        &mut self,
+        id: RunId,
+        element: Option<u32>,
+        context: &mut ApplyContext<'_>,
+    ) -> Result<u64, Refusal> {
+        let run = self.runs.get(id).ok_or_else(|| Refusal::UnknownRun(id.to_string()))?;
+        let name = run.name.to_string();
+        let nothing = || Refusal::NothingToRetry(name.clone());
+        self.check_pool_remains(run)?;
         let after = run.terms.as_ref().map(|terms| terms.after.clone()).unwrap_or_default();
         if let Some(unmet) = self.first_unmet(&after).and_then(|run| self.runs.get(run)) {
-            let (run, after) = (which.run.clone(), unmet.name.to_string());
+            let (run, after) = (name.clone(), unmet.name.to_string());
             return Err(Refusal::PrerequisiteNotMet { run, after });
         }
-        if run.ended.is_some() {
+        if run.ended.is_some() && self.trees.parent(id).is_none() {
             self.check_open_runs(run.workspace)?;
         }
         let run = self.runs.get_mut(id).ok_or_else(nothing)?;
-        let was_over = run.elements.is_over();
+        let was_over = run.ended.is_some();
         let (is_gang, numbers_go_on) = (run.gang().is_some(), self.version >= version::PAST_ATTEMPTS);
         let mut tries = |element, ending| {
             let tries = attempt_numbers::after_retry(&mut run.terms, run.retries, element, ending);
             if numbers_go_on { tries } else { Tries::default() }
         };
         let elements = match run.elements.ending() {
-            _ if !is_gang => run.elements.retry_with(which.element, &mut tries),
+            _ if !is_gang => run.elements.retry_with(element, &mut tries),
             None | Some(Ending::Completed) => 0,
             // A gang starts again as a whole, including completed members.
             Some(ending) => run.elements.reopen(tries(0, ending)).len() as u64,
@@ -279,18 +296,14 @@ impl State {
         run.cancel_requested = false;
         run.elements.set_not_needed(false);
         run.waits_since = self.now;
-        let pool = run.pool;
         if was_over {
-            let workspace = run.workspace;
-            self.runs.set_ended(id, None);
-            self.count_open_run(workspace, pool);
-            self.wait_for_prerequisites(id);
+            self.reopen(id);
         }
         if !mutants::is(Mutant::IndexForgetsRetry) {
             context.touch(IndexUpdate::Run(id));
         }
-        context.event(What::Retried { run: id, element: which.element });
-        Ok(Outcome::Touched { elements })
+        context.event(What::Retried { run: id, element });
+        Ok(elements)
     }
 
     pub(super) fn apply_pool(

@@ -105,6 +105,6 @@ impl State {
 
     /// A prerequisite's name, and how it ended if it has.
     pub fn prerequisite(&self, run: RunId) -> Option<(&str, Option<Ending>)> {
-        self.runs.get(run).map(|run| (&*run.name, run.elements.ending()))
+        self.runs.get(run).map(|run| (&*run.name, run.ending()))
     }
 }

@@ -252,10 +252,12 @@ impl State {
     }
 
     pub(super) fn close_if_over(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
-        let Some(run) = self.runs.get(id).filter(|run| run.ended.is_none()) else {
+        let is_over = self.runs.get(id).is_some_and(|run| run.ended.is_none() && run.elements.is_over());
+        if !is_over || self.waits_for_children(id, context) {
             return;
-        };
-        let Some(ending) = run.elements.ending() else {
+        }
+        let Some((run, ending)) = self.runs.get(id).and_then(|run| Some((run, run.elements.ending()?)))
+        else {
             return;
         };
         let (pool, workspace) = (run.pool, run.workspace);
@@ -274,6 +276,7 @@ impl State {
         self.tell_end(id, ending, &context.changes.events);
         context.event(What::RunEnded { run: id, ending });
         self.drop_pool_if_empty(pool, context);
+        self.child_ended(id, context);
     }
 }
 

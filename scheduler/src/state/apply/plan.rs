@@ -248,19 +248,23 @@ impl State {
 
     fn forget(&mut self, runs: &[RunId], context: &mut ApplyContext<'_>) -> bool {
         // A client may have asked to keep a run since this was planned.
-        let due: Vec<RunId> = runs.iter().copied().filter(|run| !self.is_kept(*run, self.wall)).collect();
+        let is_root = |run: &RunId| self.trees.parent(*run).is_none() || mutants::is(Mutant::ForgetChild);
+        let due = runs.iter().copied().filter(|run| is_root(run) && !self.is_kept(*run, self.wall)).collect();
         self.forget_runs(due, context)
     }
 
-    /// Drops ended runs; returns whether there was any.
+    /// Drops ended runs with all below them; returns whether there was any.
     pub(super) fn forget_runs(&mut self, due: Vec<RunId>, context: &mut ApplyContext<'_>) -> bool {
-        let runs: Vec<RunId> = due.into_iter().filter(|run| self.runs.forget(*run).is_some()).collect();
+        let mut runs: Vec<RunId> = due.into_iter().filter(|run| self.runs.forget(*run).is_some()).collect();
+        let below: Vec<RunId> = runs.iter().flat_map(|run| self.descendants(*run)).collect();
+        runs.extend(below.into_iter().filter(|run| self.runs.forget(*run).is_some()));
         let any = !runs.is_empty();
         if any {
             let first = self.runs.iter().next().map_or(RunId(u64::MAX), |(run, _)| run);
             self.settings.forget_before(first);
             for run in &runs {
                 self.rentals.ledger.runs.remove(run);
+                self.trees.unlink(*run);
                 context.touch(IndexUpdate::Run(*run));
             }
             context.event(What::Forgotten { runs });

@@ -222,6 +222,7 @@ impl State {
             | ClientCommand::Configure(_)
             | ClientCommand::Webhook(_)
             | ClientCommand::Track(_)
+            | ClientCommand::Tree(_)
             | ClientCommand::RenewAuthority(_)
             | ClientCommand::EndAuthorityRenewal { .. }
             | ClientCommand::Act(Act::TransferLeadership { .. } | Act::DeleteVms { .. })

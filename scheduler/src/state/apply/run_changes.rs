@@ -25,6 +25,7 @@ impl State {
         }
         context.touch(IndexUpdate::Run(id));
         context.event(What::Held { run: id, held });
+        self.hold_descendants(id, held, context);
         Ok(Outcome::Done)
     }
 
@@ -44,6 +45,13 @@ impl State {
         let Some(run) = self.runs.get_mut(id).filter(may_change) else {
             return Err(Refusal::AlreadyEnded(name.to_owned()));
         };
+        let passes_down =
+            |setting: &RunSetting| matches!(setting, RunSetting::Priority(_) | RunSetting::Team(_));
+        if !run.has_pool() && !settings.iter().all(passes_down) {
+            let reason = "it runs no command itself, so only its priority and team can change; change one of its steps";
+            return Err(Refusal::BadRun { run: name.to_owned(), reason: reason.into() });
+        }
+        let former = (run.priority, run.team().to_owned());
         let (mut priority, mut time_limit) = (run.priority, None);
         let mut terms = run.terms.as_deref().cloned().unwrap_or_default();
         for setting in settings {
@@ -73,6 +81,7 @@ impl State {
             }
         }
         context.event(What::RunSet { run: id, settings: settings.to_vec() });
+        self.set_descendants(id, (former.0, &former.1), context);
         Ok(Outcome::Done)
     }
 
@@ -87,10 +96,16 @@ impl State {
         if self.runs.get(id).is_some_and(|run| run.ended.is_none()) {
             return Err(Refusal::NotEnded(name.to_owned()));
         }
+        if let Some(root) = self.trees.ancestors(id).last().and_then(|root| self.runs.get(root)) {
+            let reason = format!("it is part of run {}; delete that run, with all its children", root.name);
+            return Err(Refusal::BadRun { run: name.to_owned(), reason });
+        }
         // A run that starts after this one may read its outputs.
         let needs = |run: &Run| {
             let after = run.terms.as_ref().map(|terms| terms.after.as_slice()).unwrap_or_default();
-            after.iter().any(|(first, _)| *first == id)
+            after
+                .iter()
+                .any(|(first, _)| *first == id || self.trees.ancestors(*first).any(|above| above == id))
         };
         // Most open runs are among the newest: the search ends once it has seen all of them.
         let open = self.runs.len().saturating_sub(self.runs.count_ended());

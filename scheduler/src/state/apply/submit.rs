@@ -17,6 +17,15 @@ use crate::state::names::check_name;
 
 use crate::state::runs::{Band, Run, RunExtras};
 
+/// In which role a run is submitted. Steps were accepted with their parent, so the limit on open runs does not refuse them.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SubmittedAs {
+    Run,
+    Step,
+    /// It gets its result at once, and is never placed.
+    EndedStep,
+}
+
 impl State {
     pub(super) fn submit(
         &mut self,
@@ -28,15 +37,15 @@ impl State {
         check_name("workspace", &submit.workspace)?;
         submit.scheduling.team.as_ref().map_or(Ok(()), |team| check_name("team", team))?;
         if let Some(workspace) = self.workspace(&submit.workspace) {
-            return self.submit_to(workspace, submit, settings, context);
+            return self.submit_to(workspace, submit, settings, SubmittedAs::Run, context);
         }
-        if submit.pool.is_some() || submit.scheduling.serverless.is_none() {
+        if !settings.tree.has_steps && (submit.pool.is_some() || submit.scheduling.serverless.is_none()) {
             return Err(Refusal::NoPool);
         }
         // A workspace is created with its first pool, also if that pool is created for a run.
         let before = self.next_workspace;
         let workspace = self.workspace_or_new(&submit.workspace);
-        let answer = self.submit_to(workspace, submit, settings, context);
+        let answer = self.submit_to(workspace, submit, settings, SubmittedAs::Run, context);
         if answer.is_err() {
             self.workspaces.remove(&workspace);
             self.next_workspace = before;
@@ -44,11 +53,12 @@ impl State {
         answer
     }
 
-    fn submit_to(
+    pub(super) fn submit_to(
         &mut self,
         workspace: WorkspaceId,
         submit: &Submit,
         settings: &JobSettings,
+        kind: SubmittedAs,
         context: &mut ApplyContext<'_>,
     ) -> CommandReply {
         if let Some((run, known)) = self.runs.find(workspace, &submit.name)
@@ -61,25 +71,35 @@ impl State {
             };
         }
         check_amounts(submit)?;
+        let has_pool = !settings.tree.has_steps && kind != SubmittedAs::EndedStep;
+        if !has_pool {
+            check_limit("the number of elements of a run that is never placed", submit.count.into(), 1)?;
+        }
         check_labels(&settings.require)?;
         let require = requirement_hash(&settings.require);
         terms(submit, Vec::new(), require)
             .map_or(Ok(()), |terms| check_terms(&submit.name, submit.count, &terms))?;
-        self.check_open_runs(workspace)?;
+        if kind == SubmittedAs::Run {
+            self.check_open_runs(workspace)?;
+        }
         let after = self.prerequisites(workspace, &submit.scheduling.after)?;
         if let Some(unmet) = self.first_unmet(&after).and_then(|run| self.runs.get(run)) {
             let (run, after) = (submit.name.clone(), unmet.name.to_string());
             return Err(Refusal::PrerequisiteNotMet { run, after });
         }
-        if require != 0 {
+        if require != 0 && has_pool {
             self.check_pool_has_labels(workspace, submit)?;
         }
         let pool_id = match (&submit.pool, &submit.scheduling.serverless) {
+            _ if !has_pool => PoolId::NONE,
             (None, Some(serverless)) => self.serverless_pool(workspace, submit, serverless, context)?,
             _ => self.pool_for(workspace, submit)?,
         };
         let run = self.runs.add(new_run(submit, (workspace, pool_id), (after, require), self.now, context));
         self.settings.add(run, settings);
+        if settings.tree.has_steps {
+            self.trees.revisions.insert(run, self.applied);
+        }
         self.wait_for_prerequisites(run);
         self.count_open_run(workspace, pool_id);
         self.count_need(pool_id, submit, context);

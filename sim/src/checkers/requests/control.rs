@@ -46,6 +46,7 @@ pub(super) fn judge(command: &ClientCommand, differs: &Difference, before: &Stat
         | ClientCommand::Configure(_)
         | ClientCommand::Webhook(_)
         | ClientCommand::Track(_)
+        | ClientCommand::Tree(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. } => of_asset(command, before, after),
         ClientCommand::Submit(_)

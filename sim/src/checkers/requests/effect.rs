@@ -72,6 +72,7 @@ pub(super) fn judge(command: &ClientCommand, before: &State, after: &State) -> J
         | ClientCommand::Configure(_)
         | ClientCommand::Webhook(_)
         | ClientCommand::Track(_)
+        | ClientCommand::Tree(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. }
         | ClientCommand::RemoveJoinToken { .. }

@@ -64,6 +64,7 @@ pub(super) fn may_refuse(command: &ClientCommand, state: &State) -> bool {
         | ClientCommand::Configure(_)
         | ClientCommand::Webhook(_)
         | ClientCommand::Track(_)
+        | ClientCommand::Tree(_)
         | ClientCommand::AddEnvironment { .. }
         | ClientCommand::DeleteEnvironment { .. } => {
             command.asset().is_some_and(|change| super::assets::may_refuse(&change, state))

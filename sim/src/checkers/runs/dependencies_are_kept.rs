@@ -163,6 +163,7 @@ impl DependenciesAreKept {
             | What::Promoted { .. }
             | What::ReportedLate { .. }
             | What::Tracked(_)
+            | What::Concluded { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }
             | What::Checkpointed { .. }

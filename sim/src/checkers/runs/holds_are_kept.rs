@@ -73,6 +73,7 @@ impl HoldsAreKept {
             | ClientCommand::Configure(_)
             | ClientCommand::Webhook(_)
             | ClientCommand::Track(_)
+            | ClientCommand::Tree(_)
             | ClientCommand::AddEnvironment { .. }
             | ClientCommand::DeleteEnvironment { .. }
             | ClientCommand::ApplyMachinePool(_)

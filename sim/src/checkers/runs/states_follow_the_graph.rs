@@ -207,6 +207,7 @@ impl StatesFollowTheGraph {
             | What::Promoted { .. }
             | What::ReportedLate { .. }
             | What::Tracked(_)
+            | What::Concluded { .. }
             | What::Moved { .. }
             | What::Incomplete { .. }
             | What::Checkpointed { .. }

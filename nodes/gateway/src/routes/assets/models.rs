@@ -18,10 +18,10 @@ use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::AssetChange;
 
 /// Labels to set, and those without a value to remove.
-pub(super) type LabelChanges = BTreeMap<String, Option<String>>;
+pub(crate) type LabelChanges = BTreeMap<String, Option<String>>;
 
 /// Prepares a new version for admission: replaces a path in a run by its content, and takes out what becomes labels.
-pub(super) async fn complete(
+pub(crate) async fn complete(
     app: &App,
     caller: &Caller,
     asset: &AssetKey,

@@ -5,12 +5,13 @@ use crate::history_view::{self, HistoryAttempt};
 use crate::live_view::{self, ElementPosition, LiveRun};
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
-use crate::{unused, use_view, vocabulary};
+use crate::{trees, unused, use_view, vocabulary};
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use tidegate_api::{AttemptView, ProgressView, RunDetails, RunSettings, RunSummary, Timestamp};
+use tidegate_scheduler::ids::NodeId;
 use tidegate_scheduler::job::FOR_EVER;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_store::{Digest, RunRow};
@@ -57,6 +58,8 @@ pub(crate) async fn show(
         others.retain(|line| !details.notes.contains(line) && !line.starts_with(&of_first));
         details.notes.extend(others);
     }
+    let reuse = app.read(move |core| core.state().trees().step(slot.run).and_then(trees::reuse::note));
+    details.notes.extend(reuse.await?);
     details.notes.extend(live_view::storage_note(&app, run.state));
     details.notes.extend(unused::notes(&app, &run).await?);
     if let ElementPosition::Placed { fence, node, .. } = position
@@ -78,6 +81,7 @@ fn details(
     position: ElementPosition,
 ) -> RunDetails {
     let accepted = live_view::accepted(attempts);
+    let on_nodes = || attempts.iter().filter(|attempt| attempt.node != NodeId::NONE);
     RunDetails {
         summary: summary(run, row),
         description: job.get("description").and_then(Value::as_str).map(str::to_owned),
@@ -108,9 +112,9 @@ fn details(
         preemptions: 0,
         checkpointed_at: None,
         cost: None,
-        attempts: attempts.iter().map(|attempt| view(run, attempt, position)).collect(),
+        attempts: on_nodes().map(|attempt| view(run, attempt, position)).collect(),
         outputs: accepted.map(HistoryAttempt::outputs).into_iter().flatten().map(|(name, _)| name).collect(),
-        notes: attempts.last().map(|attempt| attempt.notes.clone()).unwrap_or_default(),
+        notes: on_nodes().next_back().map(|attempt| attempt.notes.clone()).unwrap_or_default(),
         job,
     }
 }

@@ -3,6 +3,7 @@
 use rusqlite::{Connection, OptionalExtension, params};
 use serde::Deserialize;
 use serde_json::Value;
+use tidegate_scheduler::event::Event;
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::stored;
 use tidegate_scheduler::time::WallMicros;
@@ -10,7 +11,8 @@ use tidegate_scheduler::time::WallMicros;
 use super::item::{self, job_location};
 use super::{
     DEFAULT_EXPERIMENT, ItemKind, JudgedBatch, NewItem, RUN_NAME_TAG, StoredFile, TextValue, TrackedItem,
-    TrackedJob, TrackingChange, TrackingRefusal, TrackingRequest, ValueKind, job_run_id, points, values,
+    TrackedJob, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest, ValueKind, job_run_id,
+    points, values,
 };
 use crate::history::query::integer;
 use crate::history::removed::{self, RemovedRows};
@@ -68,6 +70,45 @@ pub(in crate::history) fn forget_job(db: &Connection, index: u64, run: RunId) ->
     let mut query = db.prepare_cached("SELECT id FROM tracked WHERE job = ?1")?;
     let items: Vec<i64> = query.query_map([run.0], |row| row.get(0))?.collect::<Result<_, _>>()?;
     items.into_iter().try_for_each(|item| purge(db, index, item))
+}
+
+/// Gives the own run of a job all that was logged to that of `original`. As a copy it is found by searches, and outlasts the original.
+pub(in crate::history) fn copy_job(
+    db: &Connection,
+    event: &Event,
+    original: RunId,
+    job: RunId,
+    owner: &str,
+) -> rusqlite::Result<()> {
+    let mut query =
+        db.prepare_cached("SELECT id, workspace FROM tracked WHERE job = ?1 AND kind = 1 AND key = ?2")?;
+    let found = query.query_row((original.0, job_run_id(original, 0)), |row| <(i64, String)>::try_from(row));
+    let Some((from, workspace)) = found.optional()? else { return Ok(()) };
+    let author = TrackingAuthor { user: owner.to_owned(), is_operator: false, attempt: None };
+    let (kind, key, change) = (ItemKind::Run, job_run_id(job, 0), TrackingChange::Open);
+    let request = TrackingRequest { workspace, author, kind, key, job_owner: None, change };
+    let (index, now) = (event.index, integer(event.wall.0 / 1000));
+    let to =
+        match (RequestWriter { db, index, now, request: &request, attempt: None }).open(kind, &request.key) {
+            Ok(item) => item.id,
+            Err(NotWritten::Database(error)) => return Err(error),
+            // History has lost the job.
+            Err(NotWritten::Refused(_)) => return Ok(()),
+        };
+    db.prepare_cached(
+        "INSERT OR IGNORE INTO tracked_values (item, kind, key, attempt, changed, data)
+         SELECT ?2, kind, key, attempt, ?3, data FROM tracked_values WHERE item = ?1 AND data IS NOT NULL ORDER BY id",
+    )?
+    .execute((from, to, index))?;
+    db.prepare_cached(
+        "INSERT INTO tracked_points (item, metric, attempt, first_step, last_step, first_time, last_time, changed, data)
+         SELECT ?2, new.id, p.attempt, first_step, last_step, first_time, last_time, ?3, p.data FROM tracked_points p
+         JOIN tracked_values old ON old.id = p.metric
+         JOIN tracked_values new ON new.item = ?2 AND new.kind = old.kind AND new.key = old.key
+         WHERE p.item = ?1 ORDER BY p.id",
+    )?
+    .execute((from, to, index))?;
+    Ok(())
 }
 
 fn purge(db: &Connection, index: u64, item: i64) -> rusqlite::Result<()> {

@@ -1,0 +1,95 @@
+//! Runs the steps of pipelines while this controller leads.
+//!
+//! Events only say when to look. What is done follows from the state and from history, so nothing is stored here.
+
+mod models;
+pub(crate) mod pipeline;
+pub(crate) mod reuse;
+mod step;
+
+use crate::app::App;
+use crate::problem::ApiError;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::event::{Event, What};
+use tidegate_scheduler::ids::RunId;
+use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::sync::watch;
+
+/// Runs until it is dropped.
+pub(crate) async fn drive(app: &App) {
+    let mut leadership = app.controller.leadership();
+    while leadership.wait_for(|now| now.leading).await.is_ok() {
+        // Any change ends all work, since this controller may have lost the lead and won it again.
+        tokio::select! {
+            _ = leadership.changed() => {}
+            () = lead(app) => break,
+        }
+    }
+    // The controller has stopped, and the server answers its last requests.
+    std::future::pending::<()>().await;
+}
+
+/// Keeps one task for each open parent, so a slow one delays no other. Returns when the controller stops.
+async fn lead(app: &App) {
+    let mut events = app.controller.watch_events();
+    let mut revisions: BTreeMap<RunId, watch::Sender<u64>> = BTreeMap::new();
+    let mut tasks = FuturesUnordered::new();
+    loop {
+        let look = |core: &Core| {
+            let state = core.state();
+            let parents: BTreeMap<_, _> = state.steered_parents().filter(|_| !state.is_standby()).collect();
+            (parents, state.trees().has_open_parents())
+        };
+        let Ok((parents, has_parents)) = app.controller.read(look).await else { return };
+        revisions.retain(|parent, _| parents.contains_key(parent));
+        for (parent, revision) in parents {
+            let known = revisions.entry(parent).or_insert_with(|| {
+                let (sender, changes) = watch::channel(revision);
+                tasks.push(pipeline::follow(app, parent, changes));
+                sender
+            });
+            known.send_if_modified(|known| std::mem::replace(known, revision) != revision);
+        }
+        let mut changed = std::pin::pin!(next_change(&mut events, has_parents));
+        loop {
+            tokio::select! {
+                is_alive = &mut changed => if is_alive { break } else { return },
+                Some(()) = tasks.next() => {}
+            }
+        }
+    }
+}
+
+/// Waits for an event that may concern a parent. Returns `false` when the controller stops.
+async fn next_change(events: &mut broadcast::Receiver<Arc<Event>>, has_parents: bool) -> bool {
+    let concerns = |what: &What| match what {
+        What::Submitted { pool, .. } => pool.is_empty(),
+        What::Retried { .. } => true,
+        // A restored cluster takes over at a user's request.
+        What::RunEnded { .. }
+        | What::CancelRequested { .. }
+        | What::Held { .. }
+        | What::Forgotten { .. }
+        | What::Requested { .. } => has_parents,
+        _ => false,
+    };
+    loop {
+        match events.recv().await {
+            Ok(event) if !concerns(&event.what) => {}
+            Ok(_) | Err(RecvError::Lagged(_)) => break,
+            Err(RecvError::Closed) => return false,
+        }
+    }
+    // The next look at the state covers all events so far.
+    *events = events.resubscribe();
+    true
+}
+
+/// Whether the same request may succeed in a moment. Any other error is a refusal.
+pub(crate) fn is_passing(problem: &ApiError) -> bool {
+    matches!(problem.status, 429 | 503 | 507)
+}

@@ -1,0 +1,52 @@
+//! Registers the output of a step as a version of a model, once.
+
+use super::pipeline::OpenPipeline;
+use crate::caller::Caller;
+use crate::problem::{ApiResult, internal};
+use crate::routes::assets::{command, models};
+use serde_json::json;
+use tidegate_admission::{AdmittedKind, SubmitPurpose, model};
+use tidegate_api::AssetPut;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::access::Requester;
+use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
+use tidegate_scheduler::state::assets::AssetVersion;
+use tidegate_spec::ModelToRegister;
+
+pub(super) async fn register(
+    pipeline: &OpenPipeline<'_>,
+    position: u32,
+    wanted: &ModelToRegister,
+) -> ApiResult<()> {
+    let (app, parent) = (pipeline.app, pipeline.id);
+    let look = move |core: &Core| {
+        let step = core.state().run(core.state().trees().step_at(parent, position)?)?;
+        Some((step.name.to_string(), core.state().assets().clone()))
+    };
+    let (run, assets) = app.read(look).await?.ok_or_else(|| internal("the step is gone"))?;
+    let key = AssetKey::new(&pipeline.submit.workspace, AssetKind::MODEL, &wanted.name);
+    let caller = Caller(Requester { user: pipeline.owner.clone(), from: format!("run {run}") });
+    let path = format!("azureml://jobs/{run}/outputs/{}", wanted.output.as_deref().unwrap_or("artifacts"));
+    let definition = json!({"type": wanted.kind, "path": path});
+    let mut put = AssetPut { version: wanted.version.clone(), definition };
+    models::complete(app, &caller, &key, &mut put).await?;
+    put.definition["is_file"] = wanted.is_file.into();
+
+    // An earlier leader may have registered it, and a reused step brings no new files.
+    let known = assets.find(&key);
+    let meant = known.and_then(|known| known.version(wanted.version.as_deref().unwrap_or(LATEST)));
+    let stands_for_it = |version: &AssetVersion| {
+        let Ok(stored) = model::stored(version) else { return false };
+        let is_meant = meant.is_some_and(|meant| meant.version == version.version);
+        let is_own = stored.lineage.is_some_and(|lineage| lineage.run.as_ref() == Some(&run));
+        stored.path.as_deref() == put.definition["path"].as_str()
+            && (is_meant || is_own && wanted.version.is_none())
+    };
+    if known.is_some_and(|known| known.versions().iter().any(stands_for_it)) {
+        return Ok(());
+    }
+    let change =
+        app.admission.admit_asset(caller.user(), &AdmittedKind::MODEL, put, SubmitPurpose::Run).await?;
+    app.controller.ask(None, command(key, change).requested_by(caller.requester())).await?;
+    Ok(())
+}

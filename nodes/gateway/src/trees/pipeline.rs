@@ -1,0 +1,209 @@
+//! Carries out what the core's graph decides for one pipeline.
+
+use super::{is_passing, models, step};
+use crate::app::App;
+use crate::history_view::{self, HistoryAttempt};
+use crate::live_view;
+use crate::problem::{ApiResult, internal};
+use futures_util::{StreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tidegate_scheduler::command::{ClientCommand, RunResult, Submit, TreeCommand};
+use tidegate_scheduler::ids::{RunId, Slot};
+use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::tree::{ChildState, StepGraph, TreeAction};
+use tidegate_scheduler::{Core, Refusal};
+use tidegate_spec::PipelinePlan;
+use tidegate_store::Digest;
+use tidegate_wire::artifacts::Artifacts;
+use tokio::sync::watch;
+
+/// The pause after an error that will pass, such as a full disk.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// So many steps are submitted at once, and share entries of the log.
+const AT_ONCE: usize = 32;
+/// The result of a pipeline names at most so many steps.
+const NAMED_STEPS: usize = 5;
+
+/// A pipeline that has not ended.
+pub(super) struct OpenPipeline<'a> {
+    pub(super) app: &'a App,
+    pub(super) id: RunId,
+    pub(super) submit: Submit,
+    pub(super) owner: String,
+    pub(super) plan: PipelinePlan,
+    graph: StepGraph,
+    /// The steps whose models are known to be registered.
+    registered: BTreeSet<usize>,
+}
+
+/// Acts after each change of the pipeline, until no more changes are sent.
+pub(super) async fn follow(app: &App, id: RunId, mut changes: watch::Receiver<u64>) {
+    let (mut pipeline, mut last_problem) = (None, None);
+    while changes.has_changed().is_ok() {
+        let revision = *changes.borrow_and_update();
+        let done = match advance(app, id, &mut pipeline).await {
+            // An accepted pipeline always ends.
+            Err(problem) if !is_passing(&problem) => {
+                let result = RunResult::new(Ending::Failed, problem.detail.clone());
+                send(app, TreeCommand::End { parent: id, revision, result }).await
+            }
+            done => done,
+        };
+        if let Err(problem) = done {
+            if last_problem.as_ref() != Some(&problem) {
+                tracing::warn!(run = %id, reason = problem.detail, "a pipeline cannot go on now");
+            }
+            last_problem = Some(problem);
+            tokio::time::sleep(RETRY_AFTER).await;
+        } else if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn advance<'a>(app: &'a App, id: RunId, known: &mut Option<OpenPipeline<'a>>) -> ApiResult<()> {
+    let pipeline = match known {
+        Some(pipeline) => pipeline,
+        None => known.insert(OpenPipeline::load(app, id).await?),
+    };
+    let steps = pipeline.plan.steps.len();
+    let look =
+        move |core: &Core| Some((core.state().steered_revision(id)?, core.state().child_states(id, steps)));
+    let Some((revision, children)) = app.read(look).await? else { return Ok(()) };
+    let unregistered = pipeline.register_models(&children).await?;
+    match pipeline.graph.next(&children) {
+        None => Ok(()),
+        Some(TreeAction::Submit(positions)) => {
+            let submitted = stream::iter(positions).map(|position| step::submit(pipeline, position));
+            submitted.buffered(AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
+        }
+        Some(TreeAction::Cancel(positions)) => {
+            send(app, TreeCommand::Cancel { parent: id, revision, positions }).await
+        }
+        Some(TreeAction::End(ending)) => {
+            let result = pipeline.result(ending, &children, unregistered).await?;
+            send(app, TreeCommand::End { parent: id, revision, result }).await
+        }
+    }
+}
+
+/// A parent that was cancelled meanwhile needs nothing more.
+pub(super) async fn send(app: &App, command: TreeCommand) -> ApiResult<()> {
+    match app.controller.ask(None, ClientCommand::Tree(Box::new(command))).await {
+        Ok(_) | Err(Refusal::AlreadyEnded(_)) => Ok(()),
+        // The next try chooses another name.
+        Err(taken @ Refusal::NameConflict { .. }) => Err(Refusal::Unavailable(taken.to_string()).into()),
+        Err(refusal) => Err(refusal.into()),
+    }
+}
+
+/// The plan that the body of a run names.
+pub(crate) async fn plan_of(app: &App, body: &[u8]) -> ApiResult<PipelinePlan> {
+    let address = PipelinePlan::address_in(body).ok_or_else(|| internal("the run names no plan"))?;
+    let stored = app.controller.blobs().get(address.parse().map_err(internal)?).await?;
+    let stored = stored.ok_or_else(|| internal(format!("the plan {address} is not stored")))?;
+    serde_json::from_slice(&stored).map_err(internal)
+}
+
+/// The logs and outputs of the accepted attempts of these runs.
+pub(super) async fn results_of(app: &App, runs: Vec<RunId>) -> ApiResult<Vec<Artifacts>> {
+    if runs.is_empty() {
+        return Ok(Vec::new());
+    }
+    history_view::query(app, move |history| {
+        let result = |run| {
+            let attempts = history.attempts(Slot { run, element: 0 })?.into_iter().map(HistoryAttempt::read);
+            let attempts = attempts.collect::<ApiResult<Vec<_>>>()?;
+            Ok(live_view::accepted(&attempts).and_then(|it| it.artifacts.clone()).unwrap_or_default())
+        };
+        runs.into_iter().map(result).collect()
+    })
+    .await
+}
+
+/// An output by its name; `None` is the default one.
+pub(super) fn output_of(artifacts: &Artifacts, name: Option<&str>) -> Option<Digest> {
+    let Some(name) = name else { return artifacts.default };
+    artifacts.named.iter().find(|(known, _)| known == name).map(|(_, tree)| *tree)
+}
+
+impl<'a> OpenPipeline<'a> {
+    async fn load(app: &'a App, id: RunId) -> ApiResult<OpenPipeline<'a>> {
+        let (row, body) = history_view::run(app, id).await?;
+        let plan = plan_of(app, &body).await?;
+        let needs = plan.steps.iter().map(|step| step.needs().into_iter().map(|it| it as u32).collect());
+        let graph = StepGraph { needs: needs.collect(), continues: plan.continue_on_step_failure };
+        let owner = app.read(move |core| core.state().owner(id).to_owned()).await?;
+        Ok(OpenPipeline { app, id, submit: row.submit, owner, plan, graph, registered: BTreeSet::new() })
+    }
+
+    /// The results of these steps, by position.
+    pub(super) async fn results(&self, steps: BTreeSet<usize>) -> ApiResult<BTreeMap<usize, Artifacts>> {
+        let id = self.id;
+        let find = move |core: &Core| {
+            let run = |step: usize| Some((step, core.state().trees().step_at(id, step as u32)?));
+            steps.into_iter().filter_map(run).unzip()
+        };
+        let (steps, runs): (Vec<usize>, Vec<RunId>) = self.app.read(find).await?;
+        Ok(steps.into_iter().zip(results_of(self.app, runs).await?).collect())
+    }
+
+    /// Registers the models of completed steps. Returns why some could not be.
+    async fn register_models(&mut self, children: &[ChildState]) -> ApiResult<Vec<String>> {
+        let mut refused = Vec::new();
+        for (position, step) in self.plan.steps.iter().enumerate() {
+            if children[position] != ChildState::Ended(Ending::Completed)
+                || self.registered.contains(&position)
+            {
+                continue;
+            }
+            let before = refused.len();
+            for model in &step.models {
+                match models::register(self, position as u32, model).await {
+                    Err(problem) if !is_passing(&problem) => {
+                        refused.push(format!("model {} was not registered: {}", model.name, problem.detail));
+                    }
+                    done => done?,
+                }
+            }
+            if refused.len() == before {
+                self.registered.insert(position);
+            }
+        }
+        Ok(refused)
+    }
+
+    /// A pipeline that has not completed still has the outputs of the steps that have.
+    async fn result(
+        &self,
+        ending: Ending,
+        children: &[ChildState],
+        faults: Vec<String>,
+    ) -> ApiResult<RunResult> {
+        let is_completed = |step: &usize| children[*step] == ChildState::Ended(Ending::Completed);
+        let sources = self.plan.outputs.values().map(|from| from.step).filter(is_completed);
+        let results = self.results(sources.collect()).await?;
+        let named = self.plan.outputs.iter().filter_map(|(name, from)| {
+            Some((name.clone(), output_of(results.get(&from.step)?, from.output.as_deref())?))
+        });
+        let artifacts = Artifacts { named: named.collect(), ..Artifacts::default() }.encode();
+        let those = |state, what: &str| {
+            let steps = self.plan.steps.iter().zip(children).filter(|(_, is)| **is == state);
+            let names: Vec<&str> = steps.map(|(step, _)| step.name.as_str()).collect();
+            match names.len() {
+                0 => None,
+                1 => Some(format!("step {} {what}", names[0])),
+                2..=NAMED_STEPS => Some(format!("steps {} {what}", names.join(", "))),
+                all => Some(format!("{all} steps {what}, first {}", names[..NAMED_STEPS].join(", "))),
+            }
+        };
+        let ending = if faults.is_empty() { ending } else { Ending::Failed };
+        let mut why: Vec<String> = those(ChildState::Ended(Ending::Failed), "failed").into_iter().collect();
+        why.extend(faults);
+        why.extend(those(ChildState::Ended(Ending::Canceled), "got cancelled"));
+        why.extend(those(ChildState::Absent, "did not start"));
+        let why = if why.is_empty() { "all steps completed".to_owned() } else { why.join("; ") };
+        Ok(RunResult { artifacts, ..RunResult::new(ending, why) })
+    }
+}

@@ -1,0 +1,180 @@
+//! Finds an earlier result that can stand for a step, or says why there is none.
+
+use super::pipeline::{output_of, results_of};
+use crate::app::App;
+use crate::history_view;
+use crate::problem::{ApiResult, internal};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use tidegate_scheduler::command::{RunResult, StepRecord, Submit};
+use tidegate_scheduler::ids::{ContentId, RunId};
+use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::{Core, State};
+use tidegate_spec::{CommandJob, PipelinePlan};
+use tidegate_store::Digest;
+use tidegate_wire::artifacts::Artifacts;
+
+/// Keys that name a job or say when it runs. Any other key counts, also one of a later release.
+const NO_CONTENT: &str = "display_name description experiment_name tags properties limits queue_settings \
+    environment.name environment.version environment.description environment.tags tidegate.retries tidegate.on_disconnect \
+    tidegate.grace_period tidegate.priority tidegate.team tidegate.after tidegate.expected_time tidegate.topology \
+    tidegate.dedicated_after tidegate.deadline tidegate.preemptible tidegate.keep_until tidegate.prepare_timeout";
+/// So many earlier runs with the same content are looked at.
+const SEARCHED: usize = 1000;
+/// Of those that have completed, so many are tried until one still has all its outputs.
+const TRIED: usize = 4;
+/// A reason names at most so many keys.
+const NAMED_KEYS: usize = 8;
+
+/// A run that an earlier pipeline has as a step.
+struct EarlierStep {
+    id: RunId,
+    name: String,
+    /// The run that computed its result.
+    original: String,
+    ending: Option<Ending>,
+    is_same: bool,
+}
+
+/// The record of a step with this admitted job, and the result that stands for it if there is one.
+pub(crate) async fn look_up(
+    app: &App,
+    plan: &PipelinePlan,
+    position: u32,
+    submit: &Submit,
+) -> ApiResult<(StepRecord, Option<RunResult>)> {
+    let (step, workspace) = (&plan.steps[position as usize], submit.workspace.clone());
+    let job = CommandJob::from_json_bytes(&submit.body).map_err(internal)?;
+    let (parts, secrets) = (content(&submit.body)?, job.secrets());
+    let mut table = app.controller.settings().environments();
+    let provided = job.environment.lookup_keys().iter().find_map(|key| table.remove(key));
+    let of_step = [json!([workspace, step.name, submit.experiment]), json!([workspace, step.name])].map(mark);
+    let described = json!([workspace, parts, provided]);
+    let search = move |core: &Core| {
+        let state = core.state();
+        let set: Vec<_> =
+            secrets.iter().map(|name| state.secrets().get(&workspace, name).map(|it| it.set)).collect();
+        let same = mark(json!([described, set]));
+        let earlier = |run| EarlierStep::of(state, run, same);
+        let completed = state.trees().marked(same).take(SEARCHED);
+        let completed =
+            completed.filter(|run| state.run(*run).and_then(Run::ending) == Some(Ending::Completed));
+        let last = [same].iter().chain(&of_step).find_map(|mark| state.trees().marked(*mark).next());
+        (same, completed.take(TRIED).filter_map(earlier).collect::<Vec<_>>(), last.and_then(earlier))
+    };
+    let (same, completed, last) = app.read(search).await?;
+    let record = StepRecord { position, marks: [&[same][..], &of_step].concat(), ..StepRecord::default() };
+    let why = if plan.force_rerun {
+        "the pipeline has `force_rerun`".to_owned()
+    } else if !step.is_deterministic {
+        "it has `is_deterministic: false`".to_owned()
+    } else if submit.count > 1 && submit.scheduling.gang.is_none() {
+        "it is an array".to_owned()
+    } else if let Some(image) = app.admission.unpinned_image(&submit.workspace, &job).await? {
+        format!("the digest of the image {image} is not known, so it may have changed")
+    } else if let Some((earlier, artifacts)) = first_with_outputs(app, &job, &completed).await? {
+        let result = RunResult {
+            artifacts: Artifacts { usage: None, ..artifacts }.encode(),
+            reused: Some(earlier.id),
+            ..RunResult::new(Ending::Completed, format!("reused from run {}", earlier.original))
+        };
+        return Ok((StepRecord { reused_from: Some(earlier.original.clone()), ..record }, Some(result)));
+    } else if let Some(earlier) = completed.first() {
+        format!("the outputs of run {} are no longer stored", earlier.name)
+    } else {
+        difference(app, &parts, last).await?
+    };
+    Ok((StepRecord { why_run: Some(why), ..record }, None))
+}
+
+impl EarlierStep {
+    fn of(state: &State, id: RunId, content: ContentId) -> Option<EarlierStep> {
+        let (run, step) = (state.run(id)?, state.trees().step(id)?);
+        let name = run.name.to_string();
+        let original = step.reused_from.clone().unwrap_or_else(|| name.clone());
+        Some(EarlierStep { id, name, original, ending: run.ending(), is_same: step.marks.contains(&content) })
+    }
+}
+
+fn mark(described: Value) -> ContentId {
+    Digest::of(described.to_string().as_bytes()).into()
+}
+
+/// What decides a job's result, by dotted key. Code, inputs and images are digests by now.
+fn content(body: &[u8]) -> ApiResult<BTreeMap<String, Value>> {
+    let counts = |key: &String| !NO_CONTENT.split(' ').any(|other| other == key);
+    let job: BTreeMap<String, Value> = serde_json::from_slice(body).map_err(internal)?;
+    let mut parts = BTreeMap::new();
+    for (key, value) in job.into_iter().filter(|(key, _)| counts(key)) {
+        match value {
+            Value::Object(map) => {
+                parts.extend(map.into_iter().map(|(name, part)| (format!("{key}.{name}"), part)))
+            }
+            value => parts.extend([(key, value)]),
+        }
+    }
+    parts.retain(|key, _| counts(key));
+    Ok(parts)
+}
+
+/// The first of these runs whose logs and outputs are all stored. They are protected until the step refers to them.
+async fn first_with_outputs<'a>(
+    app: &App,
+    job: &CommandJob,
+    runs: &'a [EarlierStep],
+) -> ApiResult<Option<(&'a EarlierStep, Artifacts)>> {
+    let results = results_of(app, runs.iter().map(|run| run.id).collect()).await?;
+    for (run, artifacts) in runs.iter().zip(results) {
+        let mut digests: Vec<Digest> = artifacts.digests().collect();
+        let mut is_whole = job.outputs.keys().all(|name| output_of(&artifacts, Some(name)).is_some());
+        for tree in artifacts.default.into_iter().chain(artifacts.named.iter().map(|(_, tree)| *tree)) {
+            let found = app.admission.read_tree(tree).await?;
+            is_whole &= found.is_some();
+            digests.extend(found.iter().flat_map(|(tree, _)| tree.contents()));
+        }
+        if is_whole && app.controller.blobs().hold(digests).await?.is_empty() {
+            return Ok(Some((run, artifacts)));
+        }
+    }
+    Ok(None)
+}
+
+/// Why the step's last run does not stand for it.
+async fn difference(
+    app: &App,
+    parts: &BTreeMap<String, Value>,
+    last: Option<EarlierStep>,
+) -> ApiResult<String> {
+    let Some(EarlierStep { id, name, ending, is_same, .. }) = last else {
+        return Ok("no earlier run of this step is known".to_owned());
+    };
+    if is_same {
+        return Ok(format!(
+            "run {name} has {}",
+            if ending.is_some() { "not completed" } else { "not ended yet" }
+        ));
+    }
+    let Some(body) = history_view::query(app, move |history| Ok(history.body(id)?)).await? else {
+        return Ok(format!("it differs from run {name}, which is deleted"));
+    };
+    let former = content(&body)?;
+    let keys: BTreeSet<&String> = parts.keys().chain(former.keys()).collect();
+    let differing = keys.into_iter().filter(|key| parts.get(*key) != former.get(*key));
+    let mut keys: Vec<String> = differing.map(|key| format!("`{key}`")).collect();
+    if keys.len() > NAMED_KEYS {
+        let more = keys.split_off(NAMED_KEYS).len();
+        keys.push(format!("and {more} more"));
+    }
+    Ok(if keys.is_empty() {
+        format!("a secret, or the server's definition of its environment, has changed since run {name}")
+    } else {
+        format!("it differs from run {name} in {}", keys.join(", "))
+    })
+}
+
+/// Says whether a step was reused: from which run, or why not.
+pub(crate) fn note(step: &StepRecord) -> Option<String> {
+    let reused = step.reused_from.as_ref().map(|run| format!("reused from run {run}"));
+    reused.or_else(|| step.why_run.as_ref().map(|why| format!("not reused: {why}")))
+}

@@ -1,0 +1,93 @@
+//! Submits one step: fills its inputs, admits it as the pipeline's owner, and looks for an earlier result.
+
+use super::pipeline::{OpenPipeline, output_of, send};
+use super::{is_passing, reuse};
+use crate::problem::{ApiResult, internal, not_found};
+use serde_json::Value;
+use tidegate_admission::{Submissions, SubmitPurpose};
+use tidegate_api::SubmitRequest;
+use tidegate_scheduler::Core;
+use tidegate_scheduler::command::{RunResult, Scheduling, StepRecord, Submit, TreeCommand};
+use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::resources::Need;
+use tidegate_spec::{PlannedStep, StepOutput};
+use tidegate_store::{Digest, FolderTree};
+
+/// A step that is refused becomes a failed run, which says why.
+pub(super) async fn submit(pipeline: &OpenPipeline<'_>, position: u32) -> ApiResult<()> {
+    let step = &pipeline.plan.steps[position as usize];
+    let name = free_name(pipeline, step).await?;
+    let problem = match admit_and_send(pipeline, position, &name).await {
+        Err(problem) if !is_passing(&problem) => problem,
+        done => return done,
+    };
+    let body = serde_json::to_vec(&step.job).map_err(internal)?;
+    let Submit { workspace, experiment, .. } = pipeline.submit.clone();
+    let digest = Digest::of(&body).into();
+    let job =
+        Box::new(Submit { workspace, experiment, body, ..Submit::new(name, Need::WholeNode, digest) }.into());
+    let result = Some(RunResult::new(Ending::Failed, format!("could not be submitted: {}", problem.detail)));
+    let record = StepRecord { position, ..StepRecord::default() };
+    send(pipeline.app, TreeCommand::Step { parent: pipeline.id, job, record, result }).await
+}
+
+/// `PARENT-STEP`, with a number if another run has that name.
+async fn free_name(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ApiResult<String> {
+    let (workspace, usual) =
+        (pipeline.submit.workspace.clone(), format!("{}-{}", pipeline.submit.name, step.name));
+    let find = move |core: &Core| {
+        let (mut name, mut number) = (usual.clone(), 1);
+        while core.state().find_run(&workspace, &name).is_some() {
+            number += 1;
+            name = format!("{usual}-{number}");
+        }
+        name
+    };
+    pipeline.app.read(find).await
+}
+
+async fn admit_and_send(pipeline: &OpenPipeline<'_>, position: u32, name: &str) -> ApiResult<()> {
+    let (app, step) = (pipeline.app, &pipeline.plan.steps[position as usize]);
+    let mut job = filled(pipeline, step).await?;
+    job["parent_job_name"] = pipeline.submit.name.as_str().into();
+    let Submit { workspace, experiment, .. } = pipeline.submit.clone();
+    let (workspace, experiment) = (Some(workspace), Some(experiment));
+    let request = SubmitRequest { name: Some(name.to_owned()), job, count: None, experiment, workspace };
+    let submissions = Submissions::new(&app.admission, &pipeline.owner, SubmitPurpose::Run);
+    let mut job = submissions.admit(request, || name.to_owned()).await?.job;
+    let (record, result) = reuse::look_up(app, &pipeline.plan, position, &job.submit).await?;
+    if result.is_some() {
+        let submit = &mut job.submit;
+        submit.scheduling = Scheduling { team: submit.scheduling.team.take(), ..Scheduling::default() };
+        (submit.count, submit.pool) = (1, None);
+    }
+    send(app, TreeCommand::Step { parent: pipeline.id, job, record, result }).await
+}
+
+/// The step's job with the addresses of the outputs that it reads. No file is copied.
+async fn filled(pipeline: &OpenPipeline<'_>, step: &PlannedStep) -> ApiResult<Value> {
+    let results = pipeline.results(step.needs()).await?;
+    let (empty, mut needs_empty) = (FolderTree::default(), false);
+    let job = step.fill(|StepOutput { step, output }| {
+        match (results.get(step).and_then(|result| output_of(result, output.as_deref())), output) {
+            (Some(tree), _) => Ok(format!("tree:{tree}")),
+            // Nodes store nothing for a command that leaves `outputs/` and `logs/` empty.
+            (None, None) => {
+                needs_empty = true;
+                Ok(format!("tree:{}", empty.digest()))
+            }
+            (None, Some(output)) => {
+                let step = &pipeline.plan.steps[*step].name;
+                Err(not_found(format!(
+                    "the output `{output}` of step {step} was not kept; its notes say why"
+                )))
+            }
+        }
+    })?;
+    if needs_empty {
+        let (app, workspace) = (pipeline.app, &pipeline.submit.workspace);
+        let stored = app.controller.blobs().put_many(vec![empty.encode()]).await?;
+        app.admission.note_upload(&pipeline.owner, Some(workspace), stored).await?;
+    }
+    Ok(job)
+}

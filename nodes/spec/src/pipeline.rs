@@ -1,0 +1,5 @@
+//! Pipelines and their plans.
+
+mod plan;
+
+pub use plan::*;

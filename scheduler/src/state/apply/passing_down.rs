@@ -1,0 +1,153 @@
+//! Passes what clients do to a run down to its children.
+
+use super::client::CommandReply;
+use super::{ApplyContext, IndexUpdate, State};
+use crate::command::{Outcome, RunSelector};
+use crate::event::{Ending, What};
+use crate::ids::RunId;
+use crate::job::RunSetting;
+use crate::mutants::{self, Mutant};
+use crate::refusal::Refusal;
+use crate::state::runs::{Band, Run};
+use std::collections::BTreeSet;
+
+impl State {
+    /// Returns how many elements were cancelled, at any depth.
+    pub(super) fn cancel_children(&mut self, id: RunId, context: &mut ApplyContext<'_>) -> u64 {
+        let goes_on = |run: &Run| run.ended.is_none() && !run.cancel_requested;
+        let children = self.trees.children(id).filter(|child| self.runs.get(*child).is_some_and(goes_on));
+        let children: Vec<RunId> = children.filter(|_| !mutants::is(Mutant::ShallowCancel)).collect();
+        children.into_iter().map(|child| self.cancel_elements(child, None, context)).sum()
+    }
+
+    /// Runs that have ended get the hold too, since they may be retried.
+    pub(super) fn hold_descendants(&mut self, id: RunId, held: bool, context: &mut ApplyContext<'_>) {
+        self.trees.revise(Some(id), self.applied);
+        for child in self.descendants(id).into_iter().filter(|_| !mutants::is(Mutant::ShallowHold)) {
+            let Some(run) = self.runs.get_mut(child).filter(|run| run.elements.is_held() != held) else {
+                continue;
+            };
+            run.elements.set_held(held);
+            if run.ended.is_none() {
+                self.trees.revise(Some(child), self.applied);
+                context.touch(IndexUpdate::Run(child));
+                context.event(What::Held { run: child, held });
+            }
+        }
+    }
+
+    /// Gives the run's priority and team to the descendants that had its former ones. Running elements count for their team, so
+    /// their runs keep it.
+    pub(super) fn set_descendants(&mut self, id: RunId, former: (u8, &str), context: &mut ApplyContext<'_>) {
+        let Some(run) = self.runs.get(id) else { return };
+        let (priority, team) = (run.priority, Some(run.team().to_owned()).filter(|team| !team.is_empty()));
+        let changes_team = run.team() != former.1;
+        let mut pools = BTreeSet::new();
+        for child in self.descendants(id) {
+            let Some(run) = self.runs.get_mut(child).filter(|run| run.ending() != Some(Ending::Completed))
+            else {
+                continue;
+            };
+            let mut settings = Vec::new();
+            if priority != former.0 && run.priority == former.0 {
+                (run.priority, run.band) = (priority, Band::of(priority));
+                settings.push(RunSetting::Priority(priority));
+            }
+            if changes_team && run.team() == former.1 && run.elements.counts().placed == 0 {
+                run.terms.get_or_insert_default().team = team.as_deref().map(Box::from);
+                settings.push(RunSetting::Team(team.clone()));
+            }
+            if !settings.is_empty() {
+                pools.insert(run.pool);
+                context.event(What::RunSet { run: child, settings });
+            }
+        }
+        pools.into_iter().for_each(|pool| context.touch(IndexUpdate::Order(pool)));
+    }
+
+    /// Retries a run, and all below it that failed or was cancelled. What has completed stays as it is.
+    pub(super) fn retry_tree(
+        &mut self,
+        id: RunId,
+        which: &RunSelector,
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
+        let bad = |reason: String| Err(Refusal::BadRun { run: which.run.clone(), reason });
+        if let Some(above) = self.stopped_ancestors(id).last() {
+            let name = &above.name;
+            return bad(format!("it is part of run {name}, which has ended or is stopping; retry that run"));
+        }
+        let is_stopping = |run: &Run| run.ended.is_none() && !run.takes_children();
+        if self.trees.open_children(id) > 0 && self.runs.get(id).is_some_and(is_stopping) {
+            return bad("its children are still stopping; retry it when it has ended".to_owned());
+        }
+        let is_whole = which.element.is_none() || self.has_steps(id);
+        let below = if is_whole { self.not_completed_below(id) } else { Vec::new() };
+        let failed = below.iter().filter_map(|run| self.runs.get(*run)).filter(|run| {
+            let counts = run.elements.counts();
+            counts.failed + counts.canceled > 0
+        });
+        failed.clone().try_for_each(|run| self.check_pool_remains(run))?;
+        let has_failed = failed.count() > 0;
+        let mut elements = match self.retry_member(id, which.element, context) {
+            Err(Refusal::NothingToRetry(_)) if has_failed => 0,
+            Ok(elements) => elements,
+            Err(refusal) => return Err(refusal),
+        };
+        // Its own command has completed.
+        if self.runs.get(id).is_some_and(|run| run.ended.is_some()) {
+            self.reopen(id);
+            context.event(What::Retried { run: id, element: None });
+        }
+        for child in below {
+            // A child whose prerequisite is still not met stays cancelled.
+            if self.stopped_ancestors(child).next().is_none() {
+                elements += self.retry_member(child, None, context).unwrap_or(0);
+            }
+        }
+        self.close_if_over(id, context);
+        Ok(Outcome::Touched { elements })
+    }
+
+    fn stopped_ancestors(&self, id: RunId) -> impl Iterator<Item = &Run> {
+        self.trees.ancestors(id).filter_map(|run| self.runs.get(run)).filter(|run| !run.takes_children())
+    }
+
+    /// Parents come before their children. What is still stopping is left out.
+    fn not_completed_below(&self, id: RunId) -> Vec<RunId> {
+        let is_due = |run: &Run| run.ending().map_or(run.takes_children(), |end| end != Ending::Completed);
+        let due = self.trees.children(id).filter(|child| self.runs.get(*child).is_some_and(is_due));
+        due.flat_map(|child| [child].into_iter().chain(self.not_completed_below(child))).collect()
+    }
+
+    fn retry_member(
+        &mut self,
+        id: RunId,
+        element: Option<u32>,
+        context: &mut ApplyContext<'_>,
+    ) -> Result<u64, Refusal> {
+        let is_refused = |run: &Run| !run.has_pool() && run.ending() == Some(Ending::Failed);
+        if self.has_steps(id) || !self.runs.get(id).is_some_and(is_refused) {
+            return self.retry_elements(id, element, context);
+        }
+        // The step could not be submitted. Without its run it is submitted anew.
+        self.trees.revise(self.trees.parent(id), self.applied);
+        self.forget_runs(vec![id], context);
+        Ok(1)
+    }
+
+    /// Makes a run that has ended an open one.
+    pub(super) fn reopen(&mut self, id: RunId) {
+        let Some(run) = self.runs.get_mut(id) else { return };
+        run.cancel_requested = false;
+        let (workspace, pool) = (run.workspace, run.pool);
+        self.runs.set_ended(id, None);
+        self.count_open_run(workspace, pool);
+        self.wait_for_prerequisites(id);
+        self.trees.set_open(id, true);
+        self.trees.revise(self.trees.parent(id), self.applied);
+        if self.has_steps(id) {
+            self.trees.revisions.insert(id, self.applied);
+        }
+    }
+}

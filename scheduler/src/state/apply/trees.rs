@@ -1,0 +1,217 @@
+//! Adds children to runs, and ends parents.
+
+use super::client::CommandReply;
+use super::submit::SubmittedAs;
+use super::{ApplyContext, IndexUpdate, State};
+use crate::access::{AccessRole, SERVER_USER};
+use crate::command::{Outcome, RunResult, StepRecord, TreeCommand};
+use crate::event::{Ending, What};
+use crate::ids::{Fence, RunId};
+use crate::job::Job;
+use crate::limits::agreed;
+use crate::message::{End, Report};
+use crate::mutants::{self, Mutant};
+use crate::refusal::{Refusal, check_limit};
+use crate::state::elements::Tries;
+use crate::state::names::check_name;
+use std::collections::BTreeSet;
+
+impl State {
+    /// Submits a run, as a child if it names a parent.
+    pub(super) fn submit_job(&mut self, job: &Job, context: &mut ApplyContext<'_>) -> CommandReply {
+        let Job { submit, settings } = job;
+        let Some(name) = &settings.tree.parent else { return self.submit(submit, settings, context) };
+        let parent = self.known_run(&submit.workspace, name)?;
+        match self.find_run(&submit.workspace, &submit.name) {
+            // A command that is repeated submits its children again.
+            Some((run, _)) if self.trees.parent(run) == Some(parent) => {
+                return self.submit(submit, settings, context);
+            }
+            Some((run, _)) => return Err(Refusal::NameConflict { name: submit.name.clone(), run }),
+            None => {}
+        }
+        let bad = |reason: String| Err(Refusal::BadRun { run: submit.name.clone(), reason });
+        let (owner, user) = (self.owner(parent), settings.owner.as_deref().unwrap_or(SERVER_USER));
+        // The child executes with the rights of that owner, whose token only an owner of the cluster can get.
+        if user != owner && self.users.role(user, None) != Some(AccessRole::Owner) {
+            return bad(format!("its parent {name} belongs to {owner}; submit it as {owner}"));
+        }
+        if self.has_steps(parent) {
+            return bad(format!("its parent {name} has only its steps as children; name one of those"));
+        }
+        if !self.runs.get(parent).is_some_and(|run| run.takes_children()) {
+            return bad(format!("its parent {name} has ended or is stopping; remove `parent_job_name`"));
+        }
+        if self.would_wait_for(job, parent) {
+            return bad(format!("it would wait for its parent {name}, which waits for it; change `after`"));
+        }
+        self.add_child(parent, job, None, SubmittedAs::Run, context)
+    }
+
+    /// Whether a prerequisite of the job cannot end before `parent` does.
+    fn would_wait_for(&self, job: &Job, parent: RunId) -> bool {
+        let named = job.submit.scheduling.after.iter();
+        let mut next: Vec<RunId> =
+            named.filter_map(|after| Some(self.find_run(&job.submit.workspace, &after.run)?.0)).collect();
+        let mut seen = BTreeSet::new();
+        while let Some(id) = next.pop() {
+            if let Some(run) = self.runs.get(id).filter(|run| run.ended.is_none() && seen.insert(id)) {
+                next.extend(run.terms.iter().flat_map(|terms| &terms.after).map(|(run, _)| *run));
+                next.extend(self.trees.children(id));
+            }
+        }
+        seen.contains(&parent)
+    }
+
+    fn add_child(
+        &mut self,
+        parent: RunId,
+        job: &Job,
+        step: Option<StepRecord>,
+        kind: SubmittedAs,
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
+        let depth = self.trees.ancestors(parent).count() as u64 + 1;
+        check_limit("the number of parents above the run", depth, agreed::TREE_DEPTH)?;
+        let above = self.runs.get(parent).ok_or_else(|| Refusal::UnknownRun(parent.to_string()))?;
+        let Job { mut submit, mut settings } = job.clone();
+        check_name("run name", &submit.name)?;
+        if let Some((run, _)) = self.runs.find(above.workspace, &submit.name) {
+            return Err(Refusal::NameConflict { name: submit.name, run });
+        }
+        if !settings.tree.has_own_priority {
+            submit.priority = above.priority;
+        }
+        let team = &mut submit.scheduling.team;
+        team.as_ref().map_or(Ok(()), |team| check_name("team", team))?;
+        *team = team.take().or_else(|| Some(above.team().to_owned()).filter(|team| !team.is_empty()));
+        settings.starts_held |= above.elements.is_held();
+        let inherited = self.settings(parent);
+        settings.owner = inherited.and_then(|settings| settings.owner.clone());
+        settings.keep_until = settings.keep_until.max(inherited.and_then(|settings| settings.keep_until));
+        let outcome = self.submit_to(above.workspace, &submit, &settings, kind, context)?;
+        if let Outcome::Submitted { run, .. } = outcome {
+            self.trees.link(run, parent, step);
+        }
+        Ok(outcome)
+    }
+
+    pub(super) fn steer(&mut self, command: &TreeCommand, context: &mut ApplyContext<'_>) -> CommandReply {
+        let (TreeCommand::Step { parent, .. }
+        | TreeCommand::Cancel { parent, .. }
+        | TreeCommand::End { parent, .. }) = *command;
+        let run = self.runs.get(parent).ok_or_else(|| Refusal::UnknownRun(parent.to_string()))?;
+        let now = self.trees.revisions.get(&parent).copied().filter(|_| run.takes_children());
+        let now = now.ok_or_else(|| Refusal::AlreadyEnded(run.name.to_string()))?;
+        match command {
+            TreeCommand::Step { job, record, result, .. } => {
+                return self.add_step(parent, job, record, result.as_ref(), context);
+            }
+            TreeCommand::Cancel { revision, .. } | TreeCommand::End { revision, .. }
+                if *revision != now && !mutants::is(Mutant::StaleDecision) => {}
+            TreeCommand::Cancel { positions, .. } => {
+                for position in positions {
+                    if let Some(step) = self.trees.step_at(parent, *position) {
+                        self.cancel_elements(step, None, context);
+                    }
+                }
+                self.trees.revise(Some(parent), self.applied);
+            }
+            TreeCommand::End { result, .. } => {
+                let fence = result_fence(context)?;
+                self.conclude(parent, fence, result, context);
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn add_step(
+        &mut self,
+        parent: RunId,
+        job: &Job,
+        record: &StepRecord,
+        result: Option<&RunResult>,
+        context: &mut ApplyContext<'_>,
+    ) -> CommandReply {
+        if let Some(run) = self.trees.step_at(parent, record.position)
+            && !mutants::is(Mutant::StepTwice)
+        {
+            return Ok(Outcome::Submitted { run, known: true });
+        }
+        let Some(result) = result else {
+            return self.add_child(parent, job, Some(record.clone()), SubmittedAs::Step, context);
+        };
+        let fence = result_fence(context)?;
+        let outcome = self.add_child(parent, job, Some(record.clone()), SubmittedAs::EndedStep, context)?;
+        if let Outcome::Submitted { run, .. } = outcome {
+            self.conclude(run, fence, result, context);
+        }
+        Ok(outcome)
+    }
+
+    /// Gives a run that is never placed its result.
+    fn conclude(&mut self, id: RunId, fence: Fence, result: &RunResult, context: &mut ApplyContext<'_>) {
+        let Some(run) = self.runs.get_mut(id) else { return };
+        run.elements.place(0, fence);
+        run.elements.end(0, result.ending);
+        let why: String = result.why.chars().take(agreed::REASON).collect();
+        let end = match result.ending {
+            Ending::Completed => End::Succeeded,
+            Ending::Failed => End::CannotStart { reason: why.clone() },
+            Ending::Canceled => End::Stopped,
+        };
+        let report = Box::new(Report {
+            fence,
+            end,
+            started: run.submitted,
+            ended: context.wall,
+            cpu_micros: 0,
+            max_rss_kib: 0,
+            artifacts: result.artifacts.clone(),
+            notes: Vec::new(),
+        });
+        let reused = result.reused.map(|original| (original, self.owner(id).to_owned()));
+        context.event(What::Concluded { run: id, ending: result.ending, why, reused, report });
+        context.touch(IndexUpdate::Run(id));
+        self.close_if_over(id, context);
+    }
+
+    /// Whether a run whose own elements have ended must still wait for children. Unless it has completed, they are cancelled,
+    /// and the last one ends it.
+    pub(super) fn waits_for_children(&mut self, id: RunId, context: &mut ApplyContext<'_>) -> bool {
+        if self.trees.children(id).next().is_none() {
+            return false;
+        }
+        let Some(run) = self.runs.get_mut(id) else { return false };
+        // A run whose children were cancelled must not look as if all had gone well.
+        if run.cancel_requested && run.elements.count() == 1 && run.elements.counts().completed == 1 {
+            run.elements.reopen(Tries::default());
+            run.elements.cancel_waiting(None);
+            context.event(What::Retried { run: id, element: Some(0) });
+            context.event(What::Canceled { run: id, from: 0, to: 1 });
+        }
+        if self.trees.open_children(id) == 0 || mutants::is(Mutant::EndBeforeChildren) {
+            return false;
+        }
+        if run.elements.ending() != Some(Ending::Completed) {
+            self.cancel_children(id, context);
+        }
+        true
+    }
+
+    /// Tells the tree that a run has ended, which may end its parent.
+    pub(super) fn child_ended(&mut self, id: RunId, context: &mut ApplyContext<'_>) {
+        self.trees.revisions.remove(&id);
+        if !mutants::is(Mutant::MissEndOfStep) {
+            self.trees.revise(self.trees.parent(id), self.applied);
+        }
+        if let Some(parent) = self.trees.set_open(id, false) {
+            self.close_if_over(parent, context);
+        }
+    }
+}
+
+/// History knows every result by a fencing number.
+fn result_fence(context: &mut ApplyContext<'_>) -> Result<Fence, Refusal> {
+    context.fence().ok_or_else(|| Refusal::Unavailable("the log entry is full".to_owned()))
+}

@@ -1,0 +1,199 @@
+//! Which runs are children of which. The parent of a run that has not ended has not ended either.
+
+use super::State;
+use super::runs::Run;
+use crate::command::StepRecord;
+use crate::ids::{ContentId, RunId};
+use crate::job::Ending;
+use crate::mutants::{self, Mutant};
+use crate::page_map::PageMap;
+use crate::tree::ChildState;
+use serde::{Deserialize, Serialize};
+
+/// All trees of runs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Trees {
+    links: PageMap<RunId, ParentLink>,
+    /// By parent and position. A child that is no step has its own number as its position.
+    children: PageMap<(RunId, u64), RunId>,
+    /// How many children have not ended, for the parents that have such.
+    open: PageMap<RunId, u32>,
+    /// The parents of steps that have not ended, each with the last entry that changed what it should do.
+    pub(super) revisions: PageMap<RunId, u64>,
+    marked: PageMap<(ContentId, RunId), ()>,
+}
+
+/// What a child knows of its place.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct ParentLink {
+    parent: RunId,
+    step: Option<StepRecord>,
+}
+
+impl ParentLink {
+    fn key(&self, child: RunId) -> (RunId, u64) {
+        (self.parent, self.step.as_ref().map_or(child.0, |step| step.position.into()))
+    }
+}
+
+impl Trees {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.links.is_empty() && self.revisions.is_empty()
+    }
+
+    /// The run that this one is a child of.
+    pub fn parent(&self, run: RunId) -> Option<RunId> {
+        self.links.get(&run).map(|link| link.parent)
+    }
+
+    /// The parent, its parent and so on.
+    pub fn ancestors(&self, run: RunId) -> impl Iterator<Item = RunId> + '_ {
+        std::iter::successors(self.parent(run), |run| self.parent(*run))
+    }
+
+    /// Steps by their positions, and other children in the order of submission.
+    pub fn children(&self, parent: RunId) -> impl Iterator<Item = RunId> + '_ {
+        self.children.range((parent, 0)..=(parent, u64::MAX)).map(|(_, child)| *child)
+    }
+
+    /// The step at this position, if it was submitted.
+    pub fn step_at(&self, parent: RunId, position: u32) -> Option<RunId> {
+        self.children.get(&(parent, position.into())).copied()
+    }
+
+    /// The record of a run that is a step.
+    pub fn step(&self, run: RunId) -> Option<&StepRecord> {
+        self.links.get(&run)?.step.as_ref()
+    }
+
+    /// How many of its children have not ended.
+    pub fn open_children(&self, parent: RunId) -> u32 {
+        self.open.get(&parent).copied().unwrap_or(0)
+    }
+
+    /// Whether any parent of steps has not ended.
+    pub fn has_open_parents(&self) -> bool {
+        !self.revisions.is_empty()
+    }
+
+    /// The steps that have this mark, the newest first.
+    pub fn marked(&self, mark: ContentId) -> impl Iterator<Item = RunId> + '_ {
+        let before = move |run: u64| {
+            let ((found, run), ()) = self.marked.at_or_before((mark, RunId(run.checked_sub(1)?)))?;
+            (found == mark).then_some(run)
+        };
+        std::iter::successors(before(u64::MAX), move |run| before(run.0))
+    }
+
+    pub(super) fn link(&mut self, child: RunId, parent: RunId, step: Option<StepRecord>) {
+        for mark in step.iter().flat_map(|step| &step.marks) {
+            self.marked.insert((*mark, child), ());
+        }
+        let link = ParentLink { parent, step };
+        self.children.insert(link.key(child), child);
+        self.links.insert(child, link);
+        self.open.insert(parent, self.open_children(parent) + 1);
+    }
+
+    /// Removes a run that has ended.
+    pub(super) fn unlink(&mut self, child: RunId) {
+        let Some(link) = self.links.remove(&child) else { return };
+        self.children.remove(&link.key(child));
+        for mark in link.step.iter().flat_map(|step| &step.marks) {
+            self.marked.remove(&(*mark, child));
+        }
+    }
+
+    /// Notes that a run has ended, or is open again. Returns its parent if that has no open child left.
+    pub(super) fn set_open(&mut self, run: RunId, is_open: bool) -> Option<RunId> {
+        let parent = self.parent(run)?;
+        let open = self.open_children(parent).saturating_add_signed(if is_open { 1 } else { -1 });
+        if open == 0 {
+            self.open.remove(&parent)
+        } else {
+            self.open.insert(parent, open)
+        };
+        (open == 0).then_some(parent)
+    }
+
+    /// Outdates what was decided for this parent, and asks for a new decision.
+    pub(super) fn revise(&mut self, parent: Option<RunId>, entry: u64) {
+        if let Some(revision) = parent.and_then(|parent| self.revisions.get_mut(&parent)) {
+            *revision = entry;
+        }
+    }
+}
+
+impl State {
+    /// The parents and children of all runs.
+    pub fn trees(&self) -> &Trees {
+        &self.trees
+    }
+
+    /// Whether the run is never placed, and ends by its steps.
+    pub fn has_steps(&self, run: RunId) -> bool {
+        self.settings(run).is_some_and(|settings| settings.tree.has_steps)
+    }
+
+    /// All runs below this one, parents before their children.
+    pub fn descendants(&self, run: RunId) -> Vec<RunId> {
+        let (mut all, mut next): (Vec<RunId>, _) = (self.trees.children(run).collect(), 0);
+        while let Some(child) = all.get(next).copied() {
+            all.extend(self.trees.children(child));
+            next += 1;
+        }
+        all
+    }
+
+    /// The parents whose steps may go on now, each with its revision. A decision holds until the revision changes.
+    pub fn steered_parents(&self) -> impl Iterator<Item = (RunId, u64)> + '_ {
+        self.trees.revisions.iter().filter_map(|(run, _)| Some((run, self.steered_revision(run)?)))
+    }
+
+    /// The revision of one such parent.
+    pub fn steered_revision(&self, parent: RunId) -> Option<u64> {
+        let may_go_on = |run: &&Run| run.pending == 0 && !run.elements.is_held() && run.takes_children();
+        self.runs.get(parent).filter(may_go_on)?;
+        self.trees.revisions.get(&parent).copied()
+    }
+
+    /// The states of the first `steps` positions of a parent.
+    pub fn child_states(&self, parent: RunId, steps: usize) -> Vec<ChildState> {
+        let state = |position| match self.trees.step_at(parent, position).and_then(|run| self.runs.get(run)) {
+            None => ChildState::Absent,
+            Some(run) => match run.ending() {
+                Some(ending) => ChildState::Ended(ending),
+                None if run.cancel_requested => ChildState::Stopping,
+                None => ChildState::Open,
+            },
+        };
+        (0..).take(steps).map(state).collect()
+    }
+
+    pub(super) fn check_trees(&self, broken: &mut Vec<String>) {
+        let is_open = |run: &RunId| self.runs.get(*run).is_some_and(|run| run.ended.is_none());
+        for (id, _) in self.runs.iter() {
+            let open = self.trees.children(id).filter(is_open).count();
+            if open != self.trees.open_children(id) as usize || (open > 0 && !is_open(&id)) {
+                broken.push(format!("{id} has ended before its {open} open children, or miscounts them"));
+            }
+            if self.trees.revisions.contains(&id) != (is_open(&id) && self.has_steps(id)) {
+                broken.push(format!("{id} is wrongly listed among the open parents, or is missing there"));
+            }
+        }
+        for (child, link) in self.trees.links.iter() {
+            if self.runs.get(child).and(self.runs.get(link.parent)).is_none() {
+                broken.push(format!("{child} is a child of {}, but one of them is gone", link.parent));
+            }
+        }
+    }
+}
+
+impl Run {
+    /// Whether it may get children: it has not ended, and has neither failed nor been cancelled.
+    pub fn takes_children(&self) -> bool {
+        let is_stopped =
+            self.cancel_requested || self.elements.ending().is_some_and(|ending| ending != Ending::Completed);
+        self.ended.is_none() && (!is_stopped || mutants::is(Mutant::ChildAfterCancel))
+    }
+}

@@ -1,0 +1,66 @@
+//! Decides what comes next in a parent whose children are steps. A driver carries it out with a
+//! [`TreeCommand`](crate::command::TreeCommand).
+//!
+//! The decision follows from the graph and the present states alone, so a new leader goes on without any memory.
+
+use crate::job::Ending;
+use crate::mutants::{self, Mutant};
+
+/// The state of the child at one position of a parent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChildState {
+    /// It was not submitted.
+    Absent,
+    Open,
+    /// It was cancelled, and has not ended yet.
+    Stopping,
+    Ended(Ending),
+}
+
+/// What a parent does next. Children are named by their positions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TreeAction {
+    Submit(Vec<u32>),
+    Cancel(Vec<u32>),
+    End(Ending),
+}
+
+/// The steps of a pipeline.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StepGraph {
+    /// For each step, those that must have completed before it.
+    pub needs: Vec<Vec<u32>>,
+    /// Whether steps go on that do not need one that has failed.
+    pub continues: bool,
+}
+
+impl StepGraph {
+    /// The next action, or `None` until a child changes. `children` has a state for each step.
+    pub fn next(&self, children: &[ChildState]) -> Option<TreeAction> {
+        use ChildState::{Absent, Ended, Open, Stopping};
+        let has = |state| children.contains(&state);
+        let those = |state| (0..).zip(children).filter(move |(_, is)| **is == state).map(|(step, _)| step);
+        let is_completed = |step: &u32| match children.get(*step as usize) {
+            Some(Ended(Ending::Failed)) => mutants::is(Mutant::StepAfterFailure),
+            state => state == Some(&Ended(Ending::Completed)),
+        };
+        let is_ready =
+            |step: &u32| self.needs.get(*step as usize).is_some_and(|needs| needs.iter().all(is_completed));
+        let ending = if has(Ended(Ending::Failed)) && !mutants::is(Mutant::HideFailedStep) {
+            Ending::Failed
+        } else if has(Ended(Ending::Canceled)) {
+            Ending::Canceled
+        } else {
+            Ending::Completed
+        };
+        if ending == Ending::Completed || self.continues {
+            let ready: Vec<u32> = those(Absent).filter(is_ready).collect();
+            if !ready.is_empty() {
+                return Some(TreeAction::Submit(ready));
+            }
+        } else if has(Open) {
+            return Some(TreeAction::Cancel(those(Open).collect()));
+        }
+        (!has(Open) && !has(Stopping)).then_some(TreeAction::End(ending))
+    }
+}
