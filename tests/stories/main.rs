@@ -30,6 +30,7 @@ mod rest_client;
 mod rig;
 mod secrets;
 mod support;
+mod trees;
 mod unequal;
 mod unix_users;
 mod usage;

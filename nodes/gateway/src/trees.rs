@@ -67,7 +67,7 @@ async fn lead(app: &App) {
 /// Waits for an event that may concern a parent. Returns `false` when the controller stops.
 async fn next_change(events: &mut broadcast::Receiver<Arc<Event>>, has_parents: bool) -> bool {
     let concerns = |what: &What| match what {
-        What::Submitted { pool, .. } => pool.is_empty(),
+        What::Submitted { pool, .. } => has_parents || pool.is_empty(),
         What::Retried { .. } => true,
         // A restored cluster takes over at a user's request.
         What::RunEnded { .. }

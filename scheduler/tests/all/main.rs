@@ -31,6 +31,7 @@ mod retention;
 mod serverless;
 mod sharing;
 mod stored_types;
+mod trees;
 mod unequal_machines;
 mod users;
 mod version;

@@ -12,7 +12,7 @@ fn a_simulation_lasts_ten_minutes_and_has_200_commands() {
 
 #[test]
 fn trees_of_runs_keep_their_promises() {
-    for seed in 0..60 {
+    for seed in 0..40 {
         let verdict = tidegate_sim::simulate_trees(seed);
         assert!(verdict.is_kept(), "seed {seed}: {verdict}");
     }

@@ -92,6 +92,7 @@ impl State {
         let outcome = self.submit_to(above.workspace, &submit, &settings, kind, context)?;
         if let Outcome::Submitted { run, .. } = outcome {
             self.trees.link(run, parent, step);
+            self.trees.revise(Some(parent), self.applied);
         }
         Ok(outcome)
     }

@@ -1,0 +1,129 @@
+//! Runs made of runs: the steps of pipelines, and children that a command submits.
+
+mod leaders;
+mod reuse;
+
+use anyhow::Result;
+use serde_json::{Value, json};
+use tidegate_tests::{TestCluster, tidegate_binary};
+
+/// Runs `tidegate` with the words of a line, and returns what it has printed.
+fn said(cluster: &TestCluster, line: &str) -> Result<String> {
+    Ok(cluster.tidegate(line.split(' '))?.succeeded()?.stdout)
+}
+
+/// A step that writes its own output `o` after `command`, and reads those of `needs` as inputs of their names.
+fn step(command: &str, needs: &[&str]) -> Value {
+    let input =
+        |need: &&str| ((*need).to_owned(), Value::from(format!("${{{{parent.jobs.{need}.outputs.o}}}}")));
+    json!({
+        "command": format!("{command} && echo $TIDEGATE_RUN > ${{{{outputs.o}}}}/by"),
+        "environment": "azureml:any",
+        "resources": {"cpus": 1},
+        "inputs": needs.iter().map(input).collect::<serde_json::Map<_, _>>(),
+        "outputs": {"o": {"type": "uri_folder"}},
+    })
+}
+
+fn submit(cluster: &TestCluster, name: &str, mut pipeline: Value) -> Result<()> {
+    pipeline["type"] = "pipeline".into();
+    said(cluster, &format!("submit {} --name {name}", cluster.job(&pipeline.to_string())?)).map(drop)
+}
+
+/// A server with one node that has room for four steps.
+fn server() -> Result<TestCluster> {
+    let cluster = TestCluster::up()?;
+    cluster.apply("{name: default, type: amlcompute, size: Standard_D4s_v3, max_instances: 1}")?;
+    Ok(cluster)
+}
+
+fn exists(cluster: &TestCluster, run: &str) -> Result<bool> {
+    Ok(cluster.caller()?.get(&format!("/runs/{run}"))?.status == 200)
+}
+
+#[test]
+fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_model() -> Result<()> {
+    let cluster = server()?;
+    let mended = cluster.home().path().join("mended");
+    said(&cluster, "submit --name p-side --wait -- true")?;
+    let mut last = step("cp ${{inputs.train}}/by ${{outputs.o}}/trained", &["train"]);
+    last["outputs"]["o"] = "${{parent.outputs.best}}".into();
+    let train = step(&format!("test -e {}", mended.display()), &["prep"]);
+    let jobs =
+        json!({"prep": step("true", &[]), "train": train, "side": step("true", &["prep"]), "last": last});
+    submit(&cluster, "p", json!({"jobs": jobs, "outputs": {"best": {"type": "custom_model", "name": "m"}}}))?;
+    assert_eq!(cluster.wait_for_end_of("p")?, "Failed");
+    assert_eq!(cluster.run("p")?["result"], "step train failed; step last did not start");
+    assert_eq!(cluster.state("p-side-2")?, "Completed", "another run has the usual name");
+
+    std::fs::write(mended, "")?;
+    said(&cluster, "run retry p")?;
+    assert_eq!(cluster.wait_for_end_of("p")?, "Completed");
+    let attempts = |run| Ok::<_, anyhow::Error>(cluster.caller()?.attempts(run, 0)?.len());
+    assert_eq!(
+        [attempts("p-prep")?, attempts("p-train")?, attempts("p-last")?, attempts("p")?],
+        [1, 2, 1, 0]
+    );
+    let folder = cluster.home().path().join("got");
+    said(&cluster, &format!("run download p --all --download-path {}", folder.display()))?;
+    assert_eq!(std::fs::read_to_string(folder.join("named/best/trained"))?, "p-train\n");
+    assert_eq!(cluster.json(["model", "show", "m:1"])?["definition"]["lineage"]["run"], "p-last");
+    assert_eq!(said(&cluster, "model register n --run p --output-name best")?, "n:1\n");
+    said(&cluster, "run delete p")?;
+    assert!(!exists(&cluster, "p-prep")? && exists(&cluster, "p-side")?);
+    Ok(())
+}
+
+#[test]
+fn a_step_that_is_refused_later_fails_its_pipeline_which_cancels_the_others() -> Result<()> {
+    let cluster = server()?;
+    let pool = "{name: other, type: amlcompute, size: Standard_D2s_v3, max_instances: 1}";
+    cluster.apply(pool)?;
+    let mut late = step("true", &["first"]);
+    late["compute"] = "other".into();
+    let jobs = json!({"first": step("true", &[]), "long": step("test $TIDEGATE_ATTEMPT -gt 1 || sleep 600", &[]), "late": late});
+    submit(
+        &cluster,
+        "p",
+        json!({"jobs": jobs, "settings": {"continue_on_step_failure": false}, "tidegate": {"hold": true}}),
+    )?;
+    said(&cluster, "pool delete other")?;
+    assert_eq!((cluster.state("p")?.as_str(), exists(&cluster, "p-first")?), ("Queued", false));
+    said(&cluster, "run release p")?;
+    assert_eq!([cluster.wait_for_end_of("p")?, cluster.state("p-long")?], ["Failed", "Canceled"]);
+    let why = cluster.run("p-late")?["result"].to_string();
+    assert!(why.contains("could not be submitted: no pool named other"), "{why}");
+    cluster.apply(pool)?;
+    said(&cluster, "run retry p")?;
+    assert_eq!(cluster.wait_for_end_of("p")?, "Completed");
+    Ok(())
+}
+
+#[test]
+fn a_cancel_reaches_the_child_that_the_command_of_a_step_has_submitted() -> Result<()> {
+    let cluster = server()?;
+    let child = cluster.job("command: sleep 600\nresources: {cpus: 1}\n")?;
+    let command = format!(
+        "{} submit {child} --name inner --set parent_job_name=$TIDEGATE_RUN",
+        tidegate_binary()?.display()
+    );
+    let mut driver = step(&command, &[]);
+    driver["environment_variables"] =
+        json!({"TIDEGATE_SERVER": cluster.url(), "TIDEGATE_TOKEN": cluster.token()?});
+    let jobs = json!({"driver": driver, "next": step("true", &["driver"])});
+    submit(&cluster, "p", json!({"jobs": jobs, "tidegate": {"priority": 80, "team": "nlp"}}))?;
+    tidegate_tests::wait::until("the end of the step's command", || {
+        Ok((exists(&cluster, "inner")? && cluster.run("p-driver")?["elements"]["completed"] == 1)
+            .then_some(()))
+    })?;
+    let inner = cluster.run("inner")?;
+    assert_eq!([&inner["priority"], &inner["team"]], [&json!(80), &json!("nlp")]);
+    assert_eq!([cluster.state("p")?, cluster.state("p-driver")?], ["Running", "Running"]);
+    said(&cluster, "run cancel p")?;
+    assert_eq!(
+        [cluster.wait_for_end_of("p")?, cluster.state("p-driver")?, cluster.state("inner")?],
+        ["Canceled"; 3]
+    );
+    assert!(!exists(&cluster, "p-next")?);
+    Ok(())
+}

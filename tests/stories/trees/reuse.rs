@@ -1,0 +1,100 @@
+//! Only the steps that have changed run again.
+
+use super::{said, server, step, submit};
+use anyhow::Result;
+use serde_json::{Value, json};
+use tidegate_tests::{CommandResult, TestCluster, tidegate_binary};
+
+/// What `run show` says about the reuse of a step.
+fn reuse(cluster: &TestCluster, run: &str) -> Result<String> {
+    let shown = cluster.run(run)?;
+    let notes = shown["notes"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    Ok(notes.filter(|note| note.contains("reused")).collect())
+}
+
+/// Writes a project of five steps anew into a folder, and runs it. `b` and `c` need `a`, `d` needs `b`, and `e` needs `c`.
+fn run_project(cluster: &TestCluster, name: &str, script_of_b: &str) -> Result<Vec<String>> {
+    let steps = [("a", &[][..]), ("b", &["a"]), ("c", &["a"]), ("d", &["b"]), ("e", &["c"])];
+    let mut pipeline = json!({"type": "pipeline", "name": name, "display_name": name});
+    for (key, needs) in steps {
+        let usual = format!("echo I am {key}; {} metric loss=0.5", tidegate_binary()?.display());
+        cluster
+            .home()
+            .write(&format!("{name}/{key}/run.sh"), if key == "b" { script_of_b } else { &usual })?;
+        pipeline["jobs"][key] = step("sh run.sh", needs);
+        pipeline["jobs"][key]["code"] = key.into();
+    }
+    let file = cluster.home().write(&format!("{name}/pipeline.yml"), pipeline.to_string())?;
+    said(cluster, &format!("submit {}", file.display()))?;
+    cluster.wait_for_end_of(name)?;
+    let begun = steps.iter().filter(|(key, _)| *key != "d" || script_of_b != "false");
+    begun.map(|(key, _)| reuse(cluster, &format!("{name}-{key}"))).collect()
+}
+
+#[test]
+fn a_changed_step_and_those_behind_it_run_and_a_copy_of_the_project_runs_nothing() -> Result<()> {
+    let cluster = server()?;
+    let from = |run: &str| format!("reused from run {run}");
+    assert_eq!(
+        run_project(&cluster, "one", "false")?,
+        ["not reused: no earlier run of this step is known"; 4]
+    );
+    assert_eq!(run_project(&cluster, "same", "false")?[1], "not reused: run one-b has not completed");
+    assert_eq!(
+        run_project(&cluster, "mended", "true")?[1],
+        "not reused: it differs from run same-b in `code`"
+    );
+    let [b, d] = ["b in `code`", "d in `inputs.b`"]
+        .map(|what| format!("not reused: it differs from run mended-{what}"));
+    assert_eq!(
+        run_project(&cluster, "changed", "echo")?,
+        [from("one-a"), b, from("one-c"), d, from("one-e")]
+    );
+    let originals = ["one-a", "changed-b", "one-c", "changed-d", "one-e"];
+    assert_eq!(run_project(&cluster, "copy", "echo")?, originals.map(from));
+
+    said(&cluster, "run delete one")?;
+    assert_eq!(said(&cluster, "run logs copy-e")?, "I am e\n");
+    let caller = cluster.caller()?;
+    assert_eq!(
+        caller.get("/tracked-runs/copy-e/metrics")?.json::<Value>()?["metrics"]["loss"][0]["value"],
+        0.5
+    );
+    assert!(caller.list("/runs?filter=metrics.loss%3D0.5")?.iter().any(|run| run["name"] == "copy-e"));
+    Ok(())
+}
+
+#[test]
+fn a_step_runs_again_if_a_secret_has_changed_its_outputs_are_gone_or_it_is_asked_to() -> Result<()> {
+    let cluster = server()?;
+    let set_secret = |value: &str| {
+        let input = std::fs::File::open(cluster.home().write("secret", value)?)?;
+        CommandResult::run(cluster.command().args(["secret", "set", "key"]).stdin(input))?.succeeded()
+    };
+    let mut only = step("head -c 300000 /dev/urandom > ${{outputs.o}}/large", &[]);
+    only["environment_variables"] = json!({"KEY": "${{secrets.key}}"});
+    let run = |name: &str, only: &Value, force: bool| {
+        submit(&cluster, name, json!({"jobs": {"s": only}, "settings": {"force_rerun": force}}))?;
+        assert_eq!(cluster.wait_for_end_of(name)?, "Completed");
+        reuse(&cluster, &format!("{name}-s"))
+    };
+    set_secret("first value")?;
+    run("a", &only, false)?;
+    set_secret("second value")?;
+    assert!(run("b", &only, false)?.starts_with("not reused: a secret"));
+
+    let entries: Value = cluster.caller()?.get("/runs/b-s/outputs/o")?.json()?;
+    let digest = entries[1]["digest"].as_str().unwrap_or_default().trim_start_matches("sha256-");
+    let find =
+        ["-type", "f", "-name", &format!("*{}*", &digest[8..]), "-delete", "-print"].map(str::to_owned);
+    assert_ne!(
+        CommandResult::run(std::process::Command::new("find").arg(cluster.data()).args(find))?.stdout,
+        ""
+    );
+    assert_eq!(run("c", &only, false)?, "not reused: the outputs of run b-s are no longer stored");
+    assert_eq!(run("d", &only, true)?, "not reused: the pipeline has `force_rerun`");
+    assert_eq!(run("e", &only, false)?, "reused from run d-s");
+    only["is_deterministic"] = false.into();
+    assert_eq!(run("f", &only, false)?, "not reused: it has `is_deterministic: false`");
+    Ok(())
+}
