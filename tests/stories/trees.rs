@@ -65,7 +65,7 @@ fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_mo
         [1, 2, 1, 0]
     );
     let folder = cluster.home().path().join("got");
-    said(&cluster, &format!("run download p --all --download-path {}", folder.display()))?;
+    said(&cluster, &format!("run download p --all --path {}", folder.display()))?;
     assert_eq!(std::fs::read_to_string(folder.join("named/best/trained"))?, "p-train\n");
     assert_eq!(cluster.json(["model", "show", "m:1"])?["definition"]["lineage"]["run"], "p-last");
     assert_eq!(said(&cluster, "model register n --run p --output-name best")?, "n:1\n");
