@@ -13,6 +13,8 @@ import tidegate
 JAVA_NAMES = (
     "groupId=tidegate,artifactId=tidegate-client,invokerPackage=tidegate,apiPackage=tidegate.api,modelPackage=tidegate.model"
 )
+#: Options with which Java takes less time for a short program.
+SHORT_RUN = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmn200m"]
 #: The generator of OpenAPI Generator for each language, and its settings.
 LANGUAGES = {
     "typescript": (
@@ -52,7 +54,7 @@ def generate(document: Any, language: str, folder: Path) -> None:
     folder.mkdir(parents=True)
     (folder / "openapi.json").write_text(json.dumps(simplified(document, language)))
     name, settings = LANGUAGES[language]
-    command = ["java", "-XX:TieredStopAtLevel=1", "-jar", str(generator()), "generate", "-g", name, "-p", settings]
+    command = ["java", *SHORT_RUN, "-jar", str(generator()), "generate", "-g", name, "-p", settings]
     command += ["-i", "openapi.json", "--global-property", "apiTests=false,modelTests=false,apiDocs=false,modelDocs=false"]
     done = subprocess.run(command, cwd=folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False)
     if done.returncode != 0:

@@ -76,36 +76,65 @@ def test_a_missing_server_and_another_program_are_named(serve):
         tidegate.Client(context="absent").status()
 
 
-def test_a_context_brings_its_token_and_its_ca_which_may_be_renewed(tmp_path, monkeypatch, serve):
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
-    (tmp_path / "server.toml").write_text("http.tls = true")
-    command = ["up", "-o", "json", "--http=127.0.0.1:0", f"--data={tmp_path}/data", f"--config={tmp_path}/server.toml"]
-    with subprocess.Popen([tidegate.program(), *command], stdout=subprocess.PIPE) as server:
+@pytest.fixture(scope="module")
+def secure(tmp_path_factory):
+    """The URL of a server with HTTPS, and the folder with its data and its context."""
+    home = tmp_path_factory.mktemp("secure")
+    (home / "server.toml").write_text("http.tls = true")
+    command = [tidegate.program(), "up", "-o", "json", "--http=127.0.0.1:0", "--data=data", "--config=server.toml"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, cwd=home, env=os.environ | {"XDG_CONFIG_HOME": str(home)}) as server:
         try:
-            url = json.loads(server.stdout.readline())["server"]
-            assert url.startswith("https://")
-            client = tidegate.Client(context=url)
-            assert "".join(client.submit("echo safe").follow()) == "safe\n"
-            assert asyncio.run(tidegate.AsyncClient(url).whoami())["name"] == "admin"
-
-            # The same CA has certified this one, but not for HTTPS.
-            member, asked = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
-            member.load_cert_chain(tmp_path / "data/tls/controller.pem")
-            both = f"https://{serve(asked.append, member)},{url}"
-            for other in tidegate.Client(url), tidegate.AsyncClient(url):
-                other._link.servers, other._link._token = both.split(","), client._link._token
-                other._link._authority = client._link._authority
-                answer = other.whoami()
-                assert (asyncio.run(answer) if asyncio.iscoroutine(answer) else answer)["name"] == "admin"
-            assert not asked
-
-            former = client.status()["authority"]["certificate"]
-            renewed = client.request("POST", "/authority/renew")["certificate"]
-            client.close()
-            assert client.status()["authority"]["certificate"] == renewed != former
-
-            monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "stranger"))
-            with pytest.raises(tidegate.Unreachable, match="tidegate login"):
-                tidegate.Client(url, token="t").status()
+            yield json.loads(server.stdout.readline())["server"], home
         finally:
             server.terminate()
+
+
+def test_a_user_calls_functions_by_https_on_a_machine_that_has_joined(secure, tmp_path, monkeypatch):
+    url, home = secure
+    worker, machine = [tidegate.program(), "worker"], {"env": os.environ | {"HOME": str(tmp_path), "TIDEGATE_WORKER_DATA": "w"}}
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(home))
+    admin = tidegate.Client(context=url)
+    ann = tidegate.Client(url, token=admin.request("POST", "/users", {"name": "ann", "role": "contributor"})["token"])
+    token = admin.command("token", "create", "--for=worker", "--pool=far")["token"]
+    subprocess.run([*worker, "join", "-", "--cpus=2"], input=token.encode(), check=True, **machine)
+    with subprocess.Popen([*worker, "run"], **machine) as agent:
+        try:
+            call = tidegate.function(os.getenv, client=ann, pool="far").spawn("HOME")
+            with tidegate.Executor(1, client=ann, pool="far") as executor:
+                data = os.urandom(1 << 20)
+                assert executor.submit(lambda *both: both, data, call).result() == (data, str(tmp_path))
+            assert {run["owner"] for run in admin.runs(pool="far")} == {"ann"}
+        finally:
+            agent.terminate()
+            agent.wait()
+            # This also ends the keeper, which outlives its agent.
+            subprocess.run([*worker, "leave"], check=True, **machine)
+
+
+def test_a_context_brings_its_token_and_its_ca_which_may_be_renewed(secure, tmp_path, monkeypatch, serve):
+    url, home = secure
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(home))
+    assert url.startswith("https://")
+    client = tidegate.Client(context=url)
+    assert "".join(client.submit("echo safe").follow()) == "safe\n"
+    assert asyncio.run(tidegate.AsyncClient(url).whoami())["name"] == "admin"
+
+    # The same CA has certified this one, but not for HTTPS.
+    member, asked = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), []
+    member.load_cert_chain(home / "data/tls/controller.pem")
+    both = f"https://{serve(asked.append, member)},{url}"
+    for other in tidegate.Client(url), tidegate.AsyncClient(url):
+        other._link.servers, other._link._token = both.split(","), client._link._token
+        other._link._authority = client._link._authority
+        answer = other.whoami()
+        assert (asyncio.run(answer) if asyncio.iscoroutine(answer) else answer)["name"] == "admin"
+    assert not asked
+
+    former = client.status()["authority"]["certificate"]
+    renewed = client.request("POST", "/authority/renew")["certificate"]
+    client.close()
+    assert client.status()["authority"]["certificate"] == renewed != former
+
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "stranger"))
+    with pytest.raises(tidegate.Unreachable, match="tidegate login"):
+        tidegate.Client(url, token="t").status()

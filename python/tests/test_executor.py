@@ -131,17 +131,47 @@ def test_a_coroutine_is_awaited(executor):
 
 def test_processes_of_a_call_use_the_functions_of_the_script(executor):
     source = """
-import multiprocessing
+import concurrent.futures, multiprocessing, threading
 def prepare(): global factor; factor = 3
 def scale(x): return factor * x
 def work(method):
-    with multiprocessing.get_context(method).Pool(1, prepare) as pool:
-        return pool.map(scale, [1, 2])
+    with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context(method), prepare) as pool:
+        return list(pool.map(scale, [1, 2]))
+def locked():
+    global factor; factor = threading.Lock()
+    with multiprocessing.get_context("spawn").Pool(1) as pool:
+        return pool.map(scale, [1])
 """
     exec(source, script := {"__name__": "__main__"})  # noqa: S102
-    for _ in range(2):
-        assert executor.submit(script["work"], "fork").result() == [3, 6]
-    assert isinstance(executor.submit(script["work"], "spawn").exception(), pickle.PicklingError)
+    for method in ("fork", "spawn", "forkserver"):
+        assert executor.submit(script["work"], method).result() == [3, 6]
+    future = executor.submit(script["locked"])
+    assert isinstance(future.exception(), pickle.PicklingError) and "start them by `fork`" in future.stderr()
+
+
+def test_an_initializer_executes_once_and_its_variables_stay(client, bare_python, folder):
+    source = """
+import os, threading
+model, seen, count, other = None, [], 0, 0
+class State: lock = None
+def prepare(name, needed):
+    global model, count
+    os.stat(needed)
+    model, count, State.lock = name, 10, threading.Lock()
+    seen.append("prepared")
+def use():
+    global count, other
+    count, other = count + 1, other + 1
+    return model, seen, count, other, State.lock.locked()
+"""
+    exec(source, script := {"__name__": "__main__"})  # noqa: S102
+    options = {"initializer": script["prepare"], "initargs": ["large", folder / "there"]}
+    with tidegate.Executor(1, python=bare_python, pool="functions", **options) as executor:
+        assert "in prepare" in str(executor.submit(script["use"]).exception().__cause__)
+        (folder / "there").touch()
+        assert [executor.submit(script["use"]).result() for _ in range(2)] == [
+            ("large", ["prepared"], n, 1, False) for n in (11, 12)
+        ]
 
 
 def test_an_idle_executor_gives_way_to_one_that_waits(client, monkeypatch):
@@ -168,8 +198,6 @@ def test_a_need_that_no_node_meets_is_refused_at_once(client):
         tidegate.Executor(pool="functions", gpus=8)
     with pytest.raises(TypeError, match="no option 'gpu'"):
         tidegate.Executor(gpu=1)
-    with pytest.raises(TypeError, match="no option 'initializer'.*functools.cache"):
-        tidegate.Executor(initializer=print)
     with pytest.raises(TypeError, match="not an `AsyncClient`"):
         tidegate.Executor(client=tidegate.AsyncClient())
     with pytest.raises(TypeError, match="not a list"):
@@ -281,6 +309,8 @@ def test_an_interpreter_takes_no_calls_without_its_key(client, executor):
             select.select([command.socket], [], [])
             assert not command.read()
     assert executor.submit(os.getpid).result() == pid
+    with pytest.raises(ConnectionError, match="has answered 404 to a WebSocket: .*absent"):
+        websocket.Command(client, "absent", ["true"])
 
 
 def test_a_crash_fails_only_its_call_and_names_the_cause(executor):
@@ -305,6 +335,18 @@ def test_calls_behind_a_long_one_go_to_another_interpreter(client, folder):
         until(lambda: all(future.stdout() for future in futures))
         (folder / "go").touch()
     assert [run.status()["state"] for run in executor.runs] == ["Completed"] * 2
+
+
+def test_calls_end_although_no_thread_can_start(client, monkeypatch):
+    def refuse(_):
+        raise RuntimeError("can't create new thread at interpreter shutdown")
+
+    with tidegate.Executor(2, pool="functions") as executor:
+        executor.submit(abs, 1).result()
+        monkeypatch.setattr(interpreter.Interpreter, "start", refuse)
+        assert sum(executor.map(abs, range(10))) == 45
+        executor.terminate_workers()
+        assert "new thread" in str(executor.submit(abs, 1).exception())
 
 
 def test_an_idle_interpreter_ends_and_a_later_call_gets_a_new_one(client):

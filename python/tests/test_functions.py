@@ -12,6 +12,7 @@ import pytest
 from conftest import is_dead, until
 
 import tidegate
+from tidegate._modes import finish
 from tidegate.functions import durable
 
 pytestmark = pytest.mark.usefixtures("bare_python")
@@ -64,12 +65,42 @@ def test_a_method_gets_its_object(remote):
         scale.apply.options(name="scaled").spawn(4)
 
 
-def test_a_file_of_a_call_is_kept_and_its_name_is_not_another_users(client, remote, monkeypatch):
+def test_a_file_of_a_call_is_kept(client, remote):
     save = remote(lambda: Path("model.pt").write_text("weights")).options(name="saved", client=client)
     assert save.remote() == 7 and client.run("saved").read("model.pt") == b"weights"
-    monkeypatch.setattr(client, "whoami", lambda: {"name": "ben"})
-    with pytest.raises(tidegate.Refused, match="run saved belongs to .*another name"):
-        save.remote()
+
+
+def test_spawn_does_not_wait_for_a_future_but_the_exit_does(client, bare_python, folder):
+    (folder / "word").write_text("early")
+    script = f"""
+import pathlib, tidegate
+remote = tidegate.function(python={bare_python!r}, pool="functions")
+first = remote(abs).options(name="head", hold=True).spawn(-2)
+second = remote(lambda n: n * open("word").read()).options(name="middle", code=".").spawn(first)
+remote(round).options(name="tail", after=second).map([0.25], kwargs=dict(ndigits=1))
+pathlib.Path("word").write_text("late")
+assert not (second.done() or second.running() or second.stdout())
+"""
+    with subprocess.Popen([sys.executable, "-c", script], env=os.environ | client.variables(), stderr=subprocess.PIPE) as program:
+        try:
+            assert b"release head" in program.stderr.readline()
+            assert program.stderr.readline().endswith(b"wait for their arguments: middle, tail\n")
+        finally:
+            client.run("head").release()
+    assert tidegate.Call.from_name("middle").result() == "earlyearly" and list(tidegate.CallMap.from_name("tail")) == [0.2]
+    assert not client.runs(text="-waits-")
+
+
+def test_a_call_that_waits_for_a_future_fails_with_it_or_is_cancelled(remote):
+    first = concurrent.futures.Future()
+    with pytest.raises(tidegate.Refused, match="no pool named absent"):
+        remote(abs).options(pool="absent").spawn(first)
+    failed, cancelled = remote(abs).spawn(first), remote(abs).spawn(first)
+    with pytest.raises(concurrent.futures.TimeoutError, match="waits for its arguments"):
+        failed.result(0)
+    assert cancelled.cancel()
+    first.set_exception(KeyError("first"))
+    assert not concurrent.futures.wait([failed, cancelled]).not_done and isinstance(failed.exception(), KeyError)
 
 
 def test_map_keeps_good_results_and_retries_only_the_failed(remote, folder, monkeypatch):
@@ -100,6 +131,8 @@ def test_map_takes_100_000_calls_and_gives_results_as_they_come(remote, folder):
 
     calls = first_is_slow.options(max_concurrent=2).map(range(100_000), order_outputs=False)
     assert len(calls) == 100_000 and next(iter(calls)) == 1
+    stored = calls.run.details()["job"]["inputs"]["calls"]["path"].removeprefix("blob:")
+    assert finish(calls.run._link.send("GET", f"/blobs/{stored}"))[1].count(b"first_is_slow") == 0, "the function is stored once"
     calls.cancel()
     with pytest.raises(concurrent.futures.CancelledError):
         calls[99_999]

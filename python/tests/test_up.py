@@ -1,13 +1,13 @@
 """The server of `tidegate.up()` lasts as long as its program, in a script or a notebook."""
 
+import concurrent.futures
 import os
 import subprocess
 import sys
 import threading
-from pathlib import Path
 
 import pytest
-from conftest import until
+from conftest import is_dead, until
 from jupyter_client.manager import run_kernel
 
 import tidegate
@@ -24,64 +24,50 @@ os.kill(os.getpid(), 9) if sys.argv[1] == "kill" else 1 / 0
 """
 
 
-def has_ended(process):
-    try:
-        return Path(f"/proc/{process}/stat").read_text().rpartition(") ")[2].startswith("Z")
-    except (FileNotFoundError, ProcessLookupError):
-        return True
-
-
 @pytest.mark.parametrize("end", ["kill", "exception"])
 def test_the_server_its_runs_and_its_folder_end_with_the_program(end):
-    with subprocess.Popen(
-        [sys.executable, "-c", PROGRAM, end], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-    ) as program:
+    pipes = dict.fromkeys(["stdin", "stdout", "stderr"], subprocess.PIPE)
+    with subprocess.Popen([sys.executable, "-c", PROGRAM, end], text=True, **pipes) as program:
         data, server, run = program.stdout.readline().split()
         assert program.wait() != 0
-        until(lambda: has_ended(server) and has_ended(run) and not os.path.exists(data))
+        until(lambda: is_dead(server) and is_dead(run) and not os.path.exists(data))
+        assert end == "kill" or "stops with 1 unfinished run; all its runs are deleted" in program.communicate()[1]
 
 
-def test_a_named_folder_keeps_the_runs_and_no_context_is_saved(tmp_path, home):
+def test_a_named_folder_keeps_the_runs_is_not_uploaded_and_no_context_is_saved(folder, home, caplog):
+    (folder / "train.py").touch()
     started = []
     # The server must outlive the thread that has started it.
-    thread = threading.Thread(target=lambda: started.append(tidegate.up(tmp_path / "data")))
+    thread = threading.Thread(target=lambda: started.append(tidegate.up("data")))
     thread.start()
     thread.join()
     with started[0] as first:
-        first.submit("python -c 'import sys; print(sys.prefix)'", name="kept").wait()
+        first.submit("find . -type f; python -c 'import sys; print(sys.prefix)'", name="kept").wait()
         with pytest.raises(tidegate.UsageError, match="(?s)has not started.*in use"):
-            tidegate.up(tmp_path / "data")
+            tidegate.up("data")
     with pytest.raises(tidegate.Unreachable, match="was stopped"):
         first.status()
-    with tidegate.up(tmp_path / "data"):
-        assert tidegate.Client().run("kept").logs() == sys.prefix + "\n"
-    assert not (home / ".config/tidegate").exists()
+    with tidegate.up("data"):
+        assert tidegate.Client().run("kept").logs() == f"./train.py\n{sys.prefix}\n"
+    assert not (home / ".config/tidegate").exists() and "unfinished" not in caplog.text
 
 
-@pytest.mark.parametrize(
-    ("work", "said"), [("", ""), (".submit('sleep 600')", "stops with 1 unfinished run; all its runs are deleted")]
-)
-def test_the_exit_warns_only_of_unfinished_runs(work, said):
-    ended = subprocess.run(
-        [sys.executable, "-c", f"import tidegate; tidegate.up(){work}"], capture_output=True, text=True, check=True
-    )
-    assert said in ended.stderr if said else ended.stderr == ""
-
-
-def test_the_data_folder_with_its_token_is_not_uploaded_as_code(folder):
-    (folder / "train.py").touch()
-    with tidegate.up("kept") as server:
-        assert "".join(server.submit("find . -type f").follow()) == "./train.py\n"
-    with pytest.raises(tidegate.UsageError, match="`data` is the current folder"):
-        tidegate.up(".")
-
-
-def test_a_second_server_has_a_warning(client, caplog):
+def test_a_second_server_has_a_warning_and_all_its_clients_learn_of_its_end(client, caplog):
     with tidegate.up():
         assert "has a server already" in caplog.text
+        other, executor = tidegate.Client(), tidegate.Executor(hold=True)
+        futures = [executor.submit(abs, 1), tidegate.function(abs, hold=True).spawn(1)]
+    executor.shutdown()
+    assert not concurrent.futures.wait(futures).not_done
+    for ask in [other.status, *(future.result for future in futures)]:
+        with pytest.raises(tidegate.Unreachable, match="was stopped"):
+            ask()
+    assert "may still run" not in caplog.text
 
 
 def test_wrong_options_are_refused_by_their_keyword():
+    with pytest.raises(tidegate.UsageError, match="`data` is the current folder"):
+        tidegate.up(".")
     with pytest.raises(TypeError, match="path of a TOML file"):
         tidegate.up(config={"logs": {}})
     with pytest.raises(tidegate.UsageError, match=r"(?s)'0' for `controllers`(?!.*--help)"):

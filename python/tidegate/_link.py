@@ -9,7 +9,7 @@ import uuid
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 from urllib.parse import quote
 
 import httpx
@@ -38,6 +38,9 @@ def segment(name: str) -> str:
 class Link:
     """The way to one cluster. Threads and tasks may share it."""
 
+    #: The URLs and tokens of the servers of `up` that were stopped.
+    stopped: ClassVar[set[tuple[str, str | None]]] = set()
+
     def __init__(
         self,
         mode: Blocking | Awaiting,
@@ -50,8 +53,6 @@ class Link:
         self.mode, self.retry_for = mode, retry_for
         self.workspace = workspace or os.environ.get("TIDEGATE_WORKSPACE")
         self.servers: list[str] = []
-        #: Why no request can succeed any more.
-        self.ended: str | None = None
         self._token, self._at, self._had_contact = token, 0, False
         self._options = [f"--{key}={value}" for key, value in [("server", server), ("context", context)] if value]
         self._environment = dict(os.environ) | ({"TIDEGATE_TOKEN": token} if token else {})
@@ -62,6 +63,12 @@ class Link:
         self._pool: tuple[object, Any] = (None, None)
         if server and token and not context and all(url.startswith("http://") for url in server.split(",")):
             self.servers = [url.strip().rstrip("/") for url in server.split(",")]
+
+    @property
+    def ended(self) -> str | None:
+        """Why no request can succeed any more."""
+        is_stopped = any((server, self._token) in self.stopped for server in self.servers)
+        return "the server of `tidegate.up()` was stopped; call it again, and make a new client or executor" if is_stopped else None
 
     async def _look_up(self) -> None:
         """Lets the program choose the cluster, so that commands and this client always agree."""

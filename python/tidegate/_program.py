@@ -117,7 +117,7 @@ async def _run(
 
 def with_keywords(text: str) -> str:
     """An error about options, for a caller who has given them as keywords and has seen no command line."""
-    text = re.sub(r"(?ms)^error: |\s*^(Usage: tidegate|For more information, try).*", "", text)
+    text = re.sub(r"(?ms)^error: |\s*^(Usage: |For more information, try).*", "", text)
     return re.sub(r"(?:^|'(?=--[a-z-]+ <))--([a-z-]+)(?: <[^']*>')?", lambda flag: f"`{flag[1].replace('-', '_')}`", text)
 
 

@@ -66,6 +66,9 @@ class LocalServer(Client):
                 self._stop_server()
                 raise
         super().__init__(self._address[0], token=self._address[1], workspace="default")
+        self._places = {(server, self._address[1]) for server in self.servers}
+        # A later server with the same data may get the same port.
+        self._link.stopped.difference_update(self._places)
         if self._started:
             log.warning(
                 "this program has a server already, which keeps its runs and shares this machine with the new one; "
@@ -86,7 +89,7 @@ class LocalServer(Client):
             try:
                 self._warn_of_open_runs()
             finally:
-                self._link.ended = "the server of `tidegate.up()` was stopped; call `tidegate.up()` again"
+                self._link.stopped.update(self._places)
                 self.close()
                 self._stop_server()
 

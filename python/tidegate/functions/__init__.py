@@ -1,5 +1,5 @@
 """Python functions as runs. docs/design/functions.md is the map.
 
 Nodes get these files with each run, and need nothing but Python. So the modules that they import (`decorator`, `inside`,
-`joblib_backend`, `node`, `pickling`, `start`, `supervisor`, `wire`) use only the standard library and cloudpickle.
+`joblib_backend`, `node`, `pickling`, `script`, `start`, `supervisor`, `wire`) use only the standard library and cloudpickle.
 """

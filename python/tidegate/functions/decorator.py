@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
-from .inside import Here, InlineExecutor
+from .inside import NEEDS, Here, InlineExecutor
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -53,8 +53,8 @@ class Function(Generic[P, T]):
         return super().__reduce_ex__(protocol)
 
     def __getstate__(self) -> dict[str, Any]:
-        # A client has a token, which nodes must not get.
-        return {**vars(self), "_options": {name: value for name, value in self._options.items() if name != "client"}}
+        # A node only says that it ignores these. Clients and runs have a token, which it must not get.
+        return {**vars(self), "_options": {name: value for name, value in self._options.items() if name in (*NEEDS, "env")}}
 
     def options(self, **options: Unpack[CallOptions]) -> Function[P, T]:
         """The same function with other needs, or with a `name` for its run."""
@@ -63,7 +63,7 @@ class Function(Generic[P, T]):
     def spawn(self, *args: P.args, **kwargs: P.kwargs) -> Call[T]:
         """Submits a call as a run, and returns its future."""
         if Here.is_node:
-            return cast("Call[T]", InlineExecutor(None, **self._options).submit(self, *args, **kwargs))
+            return cast("Call[T]", InlineExecutor(**self._options).submit(self, *args, **kwargs))
         from .durable import submit
 
         return cast("Call[T]", submit(self, self._options, [(args, kwargs)], is_map=False))
@@ -73,14 +73,20 @@ class Function(Generic[P, T]):
         call = self.spawn(*args, **kwargs)
         return call.result() if Here.is_node else call.watch()
 
-    def map(self, *iterables: Iterable[Any], return_exceptions: bool = False, order_outputs: bool = True) -> CallMap[T]:
-        """Submits a call for each item, as the elements of one run. The option `max_concurrent` limits how many run at once."""
+    def map(
+        self,
+        *iterables: Iterable[Any],
+        kwargs: Mapping[str, Any] | None = None,
+        return_exceptions: bool = False,
+        order_outputs: bool = True,
+    ) -> CallMap[T]:
+        """Submits a call for each item, each with `kwargs`, as the elements of one run. The option `max_concurrent` limits them."""
         if Here.is_node:
-            results = InlineExecutor(None, **self._options).map(self, *iterables, return_exceptions=return_exceptions)
-            return cast("CallMap[T]", list(results))
+            inline = InlineExecutor(**self._options)
+            return cast("CallMap[T]", list(inline.map(self, *iterables, kwargs=kwargs, return_exceptions=return_exceptions)))
         from .durable import submit
 
-        if not (arguments := [(args, dict[str, Any]()) for args in zip(*iterables, strict=False)]):
+        if not (arguments := [(args, dict(kwargs or {})) for args in zip(*iterables, strict=False)]):
             # A run has at least one element.
             return cast("CallMap[T]", [])
         calls = cast("CallMap[T]", submit(self, self._options, arguments, is_map=True))

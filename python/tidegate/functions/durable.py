@@ -17,28 +17,24 @@ from .._modes import finish
 from .._program import log
 from ..client import Client
 from ..errors import Refused, Unreachable, UsageError, WaitTimeout
-from ..run import Run
+from ..run import ENDED, Run
 from . import modules
 from .jobs import CallOptions, check_options, new_name, prepare, start_command
 from .node import ERROR_FILE, INDEX_ENTRY, RESULT_FILE, input_name
 from .outcomes import failure, load_exception, load_result
 from .pickling import Part, Request, name_of, pack_function
+from .waiting import Submission
 from .wire import whole
 
 T = TypeVar("T")
 
-ENDED = ("Completed", "Failed", "Canceled")
 #: Parts that are inputs of their own. A job has room for no more, so the smaller ones share a file.
 OWN_INPUTS = 100
 #: Threads that watch runs for `wait`, `as_completed` and callbacks.
 WATCHERS = 8
 
 
-def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequence[Any], Mapping[str, Any]]], is_map: bool) -> Any:
-    """Stores the calls, and submits their run. Returns its `Call` or `CallMap`."""
-    check_options(options, *([] if is_map else ["max_concurrent"]))
-    packed, own = pack_function(function), modules.snapshot()
-    requests = [Request(own, function, packed, args, kwargs) for args, kwargs in calls]
+def _inputs(requests: Sequence[Request]) -> dict[str, Part]:
     bodies, index, at = [request.seal() for request in requests], bytearray(), len(requests) * INDEX_ENTRY.size
     for body in bodies:
         index += INDEX_ENTRY.pack(at, len(body))
@@ -47,18 +43,51 @@ def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequenc
     inputs = {"calls": Part.of(b"".join([index, *bodies]))} | {input_name(part.digest): part for part in parts[:OWN_INPUTS]}
     if parts[OWN_INPUTS:]:
         inputs["more_parts"] = modules.zipped({part.digest: part.data for part in parts[OWN_INPUTS:]})
+    return inputs
+
+
+def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequence[Any], Mapping[str, Any]]], is_map: bool) -> Any:
+    """Stores the calls, and submits their run: now, or when the futures that they need are done. Returns a `Call` or `CallMap`."""
+    check_options(options, *([] if is_map else ["max_concurrent"]))
+    packed, own = pack_function(function), modules.snapshot()
+    if is_map and isinstance(body := packed.pickled[0], bytes):
+        # Each call would have its own copy.
+        packed.pickled = packed.add(body), packed.pickled[1]
+    requests = [Request(own, function, packed, args, kwargs) for args, kwargs in calls]
     client, name = options.get("client") or _default_client(), options.get("name") or new_name(name_of(function))
-    job, given = prepare(client, options, start_command("call", name_of(function)), inputs)
-    try:
-        run = client.submit(job, **{**given, "name": name, "count": len(requests) if is_map else None})
-    except Refused as error:
-        if "inputs.calls" in str(error):
-            error.args = (f"{error}\n`inputs.calls` holds the arguments, the function and your modules",)
-        raise
-    # The same call under the same name is accepted once, from any user.
-    if options.get("name") and (owner := run.details().get("owner")) and owner != client.whoami()["name"]:
-        raise Refused(f"run {name} belongs to {owner}; choose another name, or use `from_name` if you trust their result")
-    return CallMap(run, len(requests)) if is_map else Call(run)
+    count, held = len(requests) if is_map else None, None
+
+    def start() -> Run:
+        job, given = prepare(client, options, start_command("call", name_of(function)), _inputs(requests))
+        if held:
+            if (details := held.details())["state"] != "Queued":
+                raise CancelledError(f"the call {name} was cancelled with the run {held.name}")
+            job |= {key: value for key, value in details["job"].items() if key in ("code", "environment")}
+            given.pop("environment", None)
+        try:
+            return client.submit(job, **{**given, "name": name, "count": count})
+        except Refused as error:
+            if "inputs.calls" in str(error):
+                error.args = (f"{error}\n`inputs.calls` holds the arguments, the function and your modules",)
+            raise
+
+    after: Any = options.get("after")
+    futures = {future for request in requests for future in request.futures}
+    futures |= {call._submission for call in (after if isinstance(after, list | tuple) else [after]) if isinstance(call, _Handle)}
+    if all(future.done() and not future.cancelled() and not future.exception() for future in futures):
+        submission = Submission(name, start())
+    else:
+        # This refuses wrong options at once, and stores `code` and the environment as they are now.
+        job, given = prepare(client, options, "echo 'this run only keeps the files of a call that waits' >&2; exit 1", {})
+        held_name = new_name(f"{name}-waits")
+        # The program's advice to release it would mislead.
+        log.addFilter(quiet := lambda record: f"release {held_name}" not in record.getMessage())
+        try:
+            held = client.submit(job, **{**given, "name": held_name, "count": count, "hold": True, "after": None})
+        finally:
+            log.removeFilter(quiet)
+        (submission := Submission(name)).later(futures, held, start)
+    return CallMap(submission, len(requests)) if is_map else Call(submission)
 
 
 _clients: dict[object, Client] = {}
@@ -111,38 +140,59 @@ def _going_on(kind: str, run: Run) -> Iterator[None]:
         raise concurrent.futures.TimeoutError(str(error)) from None
 
 
-def _find(name: str, client: Client | None, is_map: bool) -> tuple[Run, int, str]:
+def _find(name: str, client: Client | None, is_map: bool) -> tuple[Submission, int, str]:
     run = (client or _default_client()).run(name)
     details = run.details()
     if not {"runtime", "calls"} <= set(details["job"].get("inputs", ())):
         raise UsageError(f"run {name} is not the call of a function; `client.run({name!r})` is the handle of any run")
     if details["count"] > 1 and not is_map:
         raise UsageError(f"run {name} has {details['count']} calls; use `tidegate.CallMap.from_name`")
-    return run, details["count"], details["state"]
+    return Submission(name, run), details["count"], details["state"]
 
 
-class Call(Future[T]):
-    """The future of a call that is a run. `run` has its state, its logs, and why it waits."""
+class _Handle:
+    def __init__(self, submission: Submission) -> None:
+        super().__init__()
+        self._submission, self.name, self._pid = submission, submission.name, os.getpid()
+
+    @property
+    def run(self) -> Run:
+        """It has the state and the logs, and says why it waits. There is none before the futures among the arguments are done."""
+        return self._submission.result()
+
+    @property
+    def _has_run(self) -> bool:
+        return self._submission.done() and not self._submission.cancelled() and not self._submission.exception()
+
+
+class Call(_Handle, Future[T]):
+    """The future of a call that is a run."""
 
     __module__ = "tidegate"
 
-    def __init__(self, run: Run, state: str = "Queued") -> None:
-        super().__init__()
-        self.run, self.name, self._pid = run, run.name, os.getpid()
+    def __init__(self, submission: Submission, state: str = "Queued") -> None:
+        super().__init__(submission)
         self._end: tuple[BaseException | None] | None = None
         self._value: tuple[T] | None = None
         self._settling = threading.Lock()
+        submission.add_done_callback(lambda _: self._note_no_run())
         if not self._note(state):
             _watchers.add(self)
 
     @staticmethod
     def from_name(name: str, client: Client | None = None) -> "Call[Any]":
         """The call that any process has submitted. Its result is a pickle, so name only calls of people that you trust."""
-        run, _, state = _find(name, client, is_map=False)
-        return Call(run, state)
+        submission, _, state = _find(name, client, is_map=False)
+        return Call(submission, state)
 
     def __repr__(self) -> str:
         return f"<tidegate.Call {self.name}>"
+
+    def _note_no_run(self) -> None:
+        if self._submission.done() and not self._has_run:
+            error = CancelledError(f"the call {self.name} was cancelled") if self._submission.cancelled() else None
+            self._end = (error or self._submission.exception(),)
+            self._announce(self._end[0], self.cancelled())
 
     def _note(self, state: str) -> bool:
         """Whether the run has ended. The result stays in the cluster until it is asked for."""
@@ -163,9 +213,17 @@ class Call(Future[T]):
             self.set_exception(error)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
-        with _going_on("Call", self.run):
-            while not self._end:
-                self._note(self.run.wait(timeout, check=False)["state"])
+        began = time.monotonic()
+        try:
+            self._submission.result(timeout)
+        except BaseException:
+            self._note_no_run()
+            if not self._end:
+                raise
+        while not self._end:
+            with _going_on("Call", self.run):
+                left = timeout and max(round(timeout - time.monotonic() + began, 1), 0)
+                self._note(self.run.wait(left, check=False)["state"])
         if isinstance(self._end[0], CancelledError):
             raise self._end[0]
         return self._end[0]
@@ -181,11 +239,14 @@ class Call(Future[T]):
         return self._end is not None or super().done()
 
     def running(self) -> bool:
-        return not self.done() and self.run.status()["elements"]["running"] > 0
+        return not self.done() and self._has_run and self.run.status()["elements"]["running"] > 0
 
     def cancel(self) -> bool:
         """Stops the run, also while it runs, and returns when its processes are gone. False if it had ended otherwise."""
-        if not self._note(self.run.status()["state"]):
+        if not self._submission.cancel():
+            self._submission.exception()
+        self._note_no_run()
+        if not self._end and not self._note(self.run.status()["state"]):
             self.run.cancel()
             self._note(self.run.wait(check=False)["state"])
         return self.cancelled()
@@ -195,11 +256,11 @@ class Call(Future[T]):
 
     def stdout(self) -> str:
         """What the latest attempt has printed so far."""
-        return self.run.logs("stdout")
+        return self.run.logs("stdout") if self._has_run else ""
 
     def stderr(self) -> str:
         """As `stdout`, for standard error."""
-        return self.run.logs("stderr")
+        return self.run.logs("stderr") if self._has_run else ""
 
     def watch(self) -> T:
         """Prints what the call prints as it comes, and returns its result."""
@@ -236,27 +297,33 @@ class _Watchers:
                     return
                 call, others = self._calls.popleft(), len(self._calls)
             try:
-                # Among many calls, one that is slow must not hide those that have ended.
-                if call._end or call._note(call.run.wait(0 if others else 1, check=False, progress=False)["state"]):
-                    continue
-            except WaitTimeout:
-                time.sleep(0.1 if others else 0)
-                self._calls.append(call)
+                if call._has_run and not call._end:
+                    # Among many calls, one that is slow must not hide those that have ended.
+                    query, link = {"timeout_s": 0 if others else 1}, call.run._link
+                    call._note(finish(link.ask("GET", f"/runs/{call.name}/wait", query, held=1, retry_for=0))["state"])
+            except Unreachable as error:
+                # Otherwise a later look decides, however long the cluster is away.
+                if call.run._link.ended:
+                    call._announce(error)
             except Exception as error:
                 call._announce(error)
+            if not call.done():
+                time.sleep(0.1 if call._has_run else 0.1 / (others + 1))
+                self._calls.append(call)
 
 
 _watchers = _Watchers()
 os.register_at_fork(after_in_child=lambda: _Watchers.__init__(_watchers))
 
 
-class CallMap(Generic[T]):
+class CallMap(_Handle, Generic[T]):
     """The calls of a `map`, which are the elements of one run. Iterating gives their results."""
 
     __module__ = "tidegate"
 
-    def __init__(self, run: Run, count: int) -> None:
-        self.run, self.name, self._count = run, run.name, count
+    def __init__(self, submission: Submission, count: int) -> None:
+        super().__init__(submission)
+        self._count = count
         self.return_exceptions, self.order_outputs = False, True
 
     @staticmethod
@@ -321,6 +388,8 @@ class CallMap(Generic[T]):
 
     def cancel(self) -> None:
         """Stops the calls that have not ended, and returns when their processes are gone."""
+        if self._submission.cancel() or self._submission.exception():
+            return
         if self.run.status()["state"] not in ENDED:
             self.run.cancel()
             self.run.wait(check=False)

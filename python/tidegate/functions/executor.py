@@ -27,7 +27,7 @@ from .inside import InlineExecutor
 from .interpreter import Interpreter
 from .jobs import CallOptions, check_options, new_name, prepare, start_command
 from .modules import LoadedModules
-from .pickling import Packed, Part, Request, pack_function
+from .pickling import Packed, Part, Request, pack_function, pack_initializer
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -93,6 +93,12 @@ class CallFuture(Future[T]):
         return self.running() or self.set_running_or_notify_cancel()
 
 
+def _fail(calls: Iterable[CallFuture[Any]], error: BaseException | None) -> None:
+    for call in calls:
+        if call._begin():
+            call.set_exception(error)
+
+
 def _capacity(pool: PoolView, need: NeedView) -> int:
     """How many runs with this need the pool can hold."""
     sizes: list[Any] = pool.get("machine_sizes") or [{**pool, "count": pool["max_instances"]}]
@@ -101,7 +107,9 @@ def _capacity(pool: PoolView, need: NeedView) -> int:
 
 
 def check_executor_options(options: Mapping[str, object]) -> None:
-    check_options(options, "max_concurrent", "from_checkpoint", own=("max_workers", "idle_timeout", "echo"))
+    check_options(
+        options, "max_concurrent", "from_checkpoint", own=("max_workers", "initializer", "initargs", "idle_timeout", "echo")
+    )
 
 
 class Executor(concurrent.futures.Executor):
@@ -109,7 +117,7 @@ class Executor(concurrent.futures.Executor):
 
     Interpreters start when calls wait, up to `max_workers`: by default as many as the pool can hold. One that has had no call for
     `idle_timeout` seconds ends: by default 300, or 3 if other runs wait for the pool. With `echo`, what calls print is printed here.
-    The options say what each interpreter needs.
+    Each executes `initializer(*initargs)` before its first call. The options say what each interpreter needs.
     """
 
     # Pickled by this name, which on a node is that of `InlineExecutor`.
@@ -119,6 +127,8 @@ class Executor(concurrent.futures.Executor):
         self,
         max_workers: int | None = None,
         *,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[Any] = (),
         idle_timeout: float | None = None,
         echo: bool = True,
         **options: Unpack[CallOptions],
@@ -128,8 +138,8 @@ class Executor(concurrent.futures.Executor):
             raise ValueError("max_workers must be greater than 0")
         self._client, self._options = options.get("client") or Client(), options
         self._idle_timeout, self._echo, self._pid = IDLE_SECONDS if idle_timeout is None else idle_timeout, echo, os.getpid()
-        #: The server of `up`, if that is the one. When it stops, its runs are gone, and nothing is left to wait for.
-        self._local = [started for started in Client._started if started[0].split(",") == self._client._link.servers]
+        self._initializer = initializer, tuple(initargs)
+        self._initial_parts = pack_initializer(initializer, self._initializer[1]) if initializer else []
         # The job has only the digest, so that those who can read or enter the run cannot send it calls.
         self._key = secrets.token_bytes(32)
         self._name, self._pinned_job = new_name(options.get("name") or "executor"), dict[str, Any]()
@@ -153,7 +163,7 @@ class Executor(concurrent.futures.Executor):
         atexit.register(_finish_all)
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return InlineExecutor, ()
+        return InlineExecutor, (None, *self._initializer)
 
     def _job(self) -> tuple[dict[str, Any], Any]:
         job, given = prepare(self._client, self._options, start_command("serve", sha256(self._key).hexdigest()), {})
@@ -204,9 +214,10 @@ class Executor(concurrent.futures.Executor):
             if not future.done():
                 return future.add_done_callback(lambda _: _one_by_one(lambda: self._release(call, request)))
         try:
-            call._request, call._parts = request.seal(), request.parts
+            call._request = request.seal(self._initial_parts[0].digest if self._initial_parts else "")
+            call._parts = request.parts + self._initial_parts
         except (Exception, concurrent.futures.CancelledError) as error:
-            return call.set_exception(error) if call._begin() else None
+            return _fail([call], error)
         with self._lock:
             self._queue.append(call)
             self._find_takers()
@@ -239,7 +250,15 @@ class Executor(concurrent.futures.Executor):
         while len(self._interpreters) + self._lost < (self.max_workers or 1):
             if len(self._queue) <= sum(not interpreter.calls for interpreter in self._interpreters):
                 break
-            self._add_interpreter()
+            try:
+                self._add_interpreter()
+            except RuntimeError as error:
+                # Python 3.12 starts no thread while the program ends. The interpreters that are there take the calls.
+                if not self._interpreters:
+                    log.warning("calls of %s fail: %s; use `with`, or call `shutdown()`", self._name, error)
+                    failed, self._queue = self._queue, deque()
+                    _fail(failed, error)
+                break
 
     def _take(self, interpreter: Interpreter, room: int) -> list[CallFuture[Any]]:
         taken: list[CallFuture[Any]] = []
@@ -299,9 +318,7 @@ class Executor(concurrent.futures.Executor):
                 log.warning("the executor goes on with one interpreter less: %s", problem)
             if self._queue:
                 self._find_takers()
-        for call in failed:
-            if call._begin():
-                call.set_exception(problem)
+        _fail(failed, problem)
 
     def _give_way(self, idle_for: float = 0) -> None:
         """Ends the interpreters that are idle. Later calls get new ones."""
@@ -397,9 +414,7 @@ class Executor(concurrent.futures.Executor):
                 interpreter.is_terminated = True
                 interpreter.wake()
                 self._remove(interpreter, None)
-        for call in begun:
-            if call._begin():
-                call.set_exception(concurrent.futures.CancelledError())
+        _fail(begun, concurrent.futures.CancelledError())
         self._join(threads)
 
     def shutdown(self, wait: bool = True, *, cancel_futures: bool = False) -> None:

@@ -89,14 +89,17 @@ def _value(argument: object) -> object:
     return argument.result() if isinstance(argument, Future) else argument
 
 
+NEEDS = ("pool", "cpus", "memory", "gpus", "environment")
 _told: set[str] = set()
 
 
 class InlineExecutor(Executor):
     """What `tidegate.Executor` is on a node."""
 
-    def __init__(self, max_workers: int | None = None, **options: object) -> None:
-        names = [name for name in options if name in ("pool", "cpus", "memory", "gpus", "environment")]
+    def __init__(self, max_workers: int | None = None, initializer: Any = None, initargs: Any = (), **options: object) -> None:
+        if initializer:
+            Finished(initializer, initargs, {}).result()
+        names = [name for name in options if name in NEEDS]
         # The values of `env` may be secrets.
         given = [f"{name}={options[name]!r}" for name in names] + (["env="] if options.get("env") else [])
         if (ignored := ", ".join(given)) and ignored not in _told:
@@ -106,6 +109,6 @@ class InlineExecutor(Executor):
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         return Finished(fn, args, kwargs)
 
-    def map(self, fn: Callable[..., T], *iterables: Iterable[Any], return_exceptions: bool = False, **_: Any) -> Iterator[Any]:
-        calls = [Finished(fn, args, {}) for args in zip(*iterables, strict=False)]
+    def map(self, fn: Callable[..., T], *iterables: Iterable[Any], return_exceptions: bool = False, **how: Any) -> Iterator[Any]:
+        calls = [Finished(fn, args, how.get("kwargs") or {}) for args in zip(*iterables, strict=False)]
         return ((return_exceptions and call.exception()) or call.result() for call in calls)

@@ -10,9 +10,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from .._program import log
-from ..client import Client
-from ..errors import CallFailed, TidegateError, Unreachable, WaitTimeout
-from ..run import Run
+from ..errors import CallFailed, TidegateError, WaitTimeout
+from ..run import ENDED, Run
 from . import wire
 from .jobs import start_command
 from .outcomes import failure, load_exception, load_result
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
 KEPT_PARTS = 4 << 30
 #: Seconds for which a run that is running may refuse to be entered.
 ENTER_SECONDS = 90
-ENDED = ("Completed", "Failed", "Canceled")
 
 
 class Interpreter(threading.Thread):
@@ -69,7 +67,9 @@ class Interpreter(threading.Thread):
             if self.its_run:
                 self._end(self.its_run)
         except TidegateError as error:
-            log.warning("the interpreter %s may still run: %s", self.its_run and self.its_run.name, error)
+            # The server of `up` takes its runs along.
+            if not self._executor._client._link.ended:
+                log.warning("the interpreter %s may still run: %s", self.its_run and self.its_run.name, error)
         finally:
             for call in self.calls.values():
                 call.set_exception(problem or CallFailed(f"the call of {call.name} was cancelled with its interpreter"))
@@ -109,9 +109,6 @@ class Interpreter(threading.Thread):
                 time.sleep(min(0.02 + (time.monotonic() - refused_since) / 4, 1))
             finally:
                 self.is_attached = False
-            if any(server not in Client._started for server in self._executor._local):
-                self.its_run = None
-                raise Unreachable("the server of `tidegate.up()` was stopped; call it again, and make a new executor")
             state = run.status()["state"]
         return True
 

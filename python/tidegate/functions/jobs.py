@@ -37,10 +37,6 @@ def check_options(options: Mapping[str, object], *refused: str, own: tuple[str, 
     if isinstance(options.get("environment"), list | tuple):
         raise TypeError("`environment` is a name or a file, not a list; name packages in a file such as `requirements.txt`")
     for name in options:
-        if name in ("initializer", "initargs"):
-            # What it sets would be lost without a word, since each call has its own copy of the script's variables.
-            advice = "to prepare an interpreter once, let calls use a function with `functools.cache` in a file of your own"
-            raise TypeError(f"there is no option {name!r}; {advice}")
         if name not in known:
             raise TypeError(f"there is no option {name!r}; the options are {', '.join(known)}")
 

@@ -22,8 +22,9 @@ from typing import IO, Any
 import cloudpickle
 
 from . import wire
-from .inside import Here, InlineExecutor, awaited
+from .inside import Here, awaited
 from .pickling import PartReader, name_of, unpack
+from .script import Script
 
 #: The files of a call that is a run, below `outputs/`.
 RESULT_FILE, ERROR_FILE = "result.pickle", "error.pickle"
@@ -88,12 +89,7 @@ class Caller:
 
     def __init__(self, read_part: PartReader) -> None:
         self._read_part, self._modules, self._folder = read_part, "", tempfile.mkdtemp(prefix="modules-")
-        self._pid = os.getpid()
-        # `multiprocessing` sends functions by name. Only a forked child can know them: a spawned one would die, and its pool hang.
-        self._script, self._main = dict[str, object](), vars(sys.modules["__main__"])
-        os.register_at_fork(before=lambda: self._main.update(self._script))
-        Here.is_node = True
-        vars(sys.modules["tidegate"])["Executor"] = InlineExecutor
+        self._pid, self._script, self._initializer = os.getpid(), Script(), ""
         faulthandler.enable()
         sys.path[1:1] = [self._folder, os.getcwd()]
         if cpus := os.environ.get("PYTHON_CPU_COUNT"):
@@ -101,7 +97,7 @@ class Caller:
                 os.environ.setdefault(name, cpus)
 
     def _use_modules(self, digest: str) -> None:
-        """Unpacks the user's modules. If one has changed, all are imported anew."""
+        """Unpacks the user's modules. If one has changed, all are imported anew, and the initializer executes again."""
         has_changed = False
         with zipfile.ZipFile(io.BytesIO(self._read_part(digest))) as archive:
             for name in archive.namelist():
@@ -109,7 +105,7 @@ class Caller:
                 if path.exists():
                     if path.read_bytes() == archive.read(name):
                         continue
-                    has_changed = True
+                    has_changed, self._initializer = True, ""
                     path.unlink()
                     Path(importlib.util.cache_from_source(str(path))).unlink(missing_ok=True)
                 archive.extract(name, self._folder)
@@ -119,17 +115,27 @@ class Caller:
         importlib.invalidate_caches()
         self._modules = digest
 
+    def _initialize(self, digest: str) -> None:
+        items: list[Any] = []
+        initializer = unpack(pickle.loads(self._read_part(digest)), self._read_part, items)
+        self._script.initialize(items, lambda: awaited(initializer()))
+        self._initializer = digest
+
     def call(self, request: bytes, write: Callable[[object], None]) -> bytes | None:
         """Gives the result to `write`, or returns the description of an exception."""
         try:
-            modules, function, arguments, results = pickle.loads(request)
+            modules, function, arguments, results, initializer = pickle.loads(request)
             if modules != self._modules:
                 self._use_modules(modules)
-            function = unpack(function, self._read_part, self._script)
-            results = [unpack(result, self._read_part, self._script) for result in results]
-            args, kwargs = unpack(arguments, self._read_part, self._script, results)
+            if initializer != self._initializer:
+                self._initialize(initializer)
+            items: list[Any] = []
+            function = unpack(function, self._read_part, items)
+            results = [unpack(result, self._read_part, items) for result in results]
+            args, kwargs = unpack(arguments, self._read_part, items, results)
             try:
-                result = awaited(function(*args, **kwargs))
+                with self._script.calling(items):
+                    result = awaited(function(*args, **kwargs))
             finally:
                 if os.getpid() != self._pid:
                     # The function has forked, and only one process may answer.
@@ -141,9 +147,6 @@ class Caller:
                 raise pickle.PicklingError(f"the result of {name_of(function)} cannot be sent: {error!r}; {advice}") from error
         except BaseException as error:
             return _describe(error)
-        finally:
-            while self._script:
-                self._main.pop(self._script.popitem()[0], None)
         return None
 
 

@@ -7,7 +7,7 @@ import io
 import pickle
 import sys
 import weakref
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from types import CodeType, FunctionType
@@ -140,16 +140,14 @@ class _Unpickler(pickle.Unpickler):
         return self.loaded[name]
 
 
-def unpack(pickled: Pickled, read_part: PartReader, script: dict[str, object], results: Sequence[object] = ()) -> Any:
+def unpack(pickled: Pickled, read_part: PartReader, script: list[Any], results: Sequence[object] = ()) -> Any:
     """The value, with `results` in place of its futures. `script` gets the functions and classes of the script that are in it."""
     body, buffers = pickled
     unpickler = _Unpickler(io.BytesIO(body if isinstance(body, bytes) else read_part(body)), buffers=map(read_part, buffers))
     unpickler.read_part, unpickler.results, unpickler.loaded = read_part, results, {}
     value = unpickler.load()
     made: dict[int, Any] = unpickler.memo.copy()
-    for item in made.values():
-        if issubclass(type(item), (type, FunctionType)) and item.__module__ == "__main__":
-            script.setdefault(item.__qualname__, item)
+    script += [item for item in made.values() if issubclass(type(item), (type, FunctionType)) and item.__module__ == "__main__"]
     return value
 
 
@@ -197,6 +195,12 @@ def pack_function(function: object) -> Packed:
     return packed
 
 
+def pack_initializer(initializer: Callable[..., object], arguments: Iterable[object]) -> list[Part]:
+    """The part that a request names, and then those that it needs."""
+    packed = pack_function(functools.update_wrapper(functools.partial(initializer, *arguments), initializer, updated=()))
+    return [Part.of(pickle.dumps(packed.pickled)), *packed.parts]
+
+
 class Request:
     """One call, with everything as it was at the submission."""
 
@@ -211,9 +215,9 @@ class Request:
         self.parts = [modules, *packed.parts, *arguments.parts]
         self._fields = modules.digest, packed.pickled, arguments.pickled
 
-    def seal(self) -> bytes:
-        """What a node gets. Waits for the futures among the arguments, and raises what they raise."""
+    def seal(self, initializer: str = "") -> bytes:
+        """What a node gets, with the digest of an initializer. Raises what the futures among the arguments raise."""
         results = [Packed(future.result()) for future in self.futures]
         self.parts += [part for result in results for part in result.parts]
         self.futures = []
-        return pickle.dumps((*self._fields, [result.pickled for result in results]), 5)
+        return pickle.dumps((*self._fields, [result.pickled for result in results], initializer), 5)

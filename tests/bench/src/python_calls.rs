@@ -11,8 +11,8 @@ use crate::{
 };
 
 /// The peers, and what the package needs. The package itself is taken from the repository.
-const PACKAGES: [&str; 5] =
-    ["ray==2.61.0", "distributed==2026.11.0", "cloudpickle", "httpx", "typing-extensions"];
+const PACKAGES: [&str; 6] =
+    ["ray==2.61.0", "distributed==2026.11.0", "cloudpickle", "httpx", "typing-extensions", "websockets"];
 
 /// Skipped if the peers cannot be installed.
 pub(crate) fn measure(report: &mut BenchReport) -> Result<()> {
