@@ -89,7 +89,8 @@ pub(in crate::history) fn copy_job(
         db.prepare_cached("SELECT id, workspace FROM tracked WHERE job = ?1 AND kind = 1 AND key = ?2")?;
     let found = query.query_row((original.0, job_run_id(original, 0)), |row| <(i64, String)>::try_from(row));
     let Some((from, workspace)) = found.optional()? else { return Ok(()) };
-    let author = TrackingAuthor { user: owner.to_owned(), is_operator: false, attempt: None };
+    let author =
+        TrackingAuthor { user: owner.to_owned(), from: String::new(), is_operator: false, attempt: None };
     let (kind, key, change) = (ItemKind::Run, job_run_id(job, 0), TrackingChange::Open);
     let request = TrackingRequest { workspace, author, kind, key, job_owner: None, change };
     let (index, now) = (event.index, integer(event.wall.0 / 1000));
