@@ -1,0 +1,159 @@
+//! `tidegate schedule`. A schedule has one version, so its commands differ from those of other kinds.
+
+use super::AssetFile;
+use crate::error::CliError;
+use crate::output::{OutputFormat, note};
+use crate::table::{count, table};
+use clap::{Command, Subcommand};
+use serde_json::json;
+use std::path::PathBuf;
+use tidegate_api::{ScheduleStatus, ScheduledTime};
+use tidegate_client::Client;
+use tidegate_scheduler::asset::{AssetKind, LATEST};
+
+const EXAMPLE: &str = "\
+A file:
+  name: nightly
+  trigger: {type: cron, expression: 30 2 * * mon-fri, time_zone: Europe/Berlin}
+  create_job: train.yml        # or the job itself, or azureml:RUN
+
+The job's code is stored now. Its runs are yours. A time is skipped while the last run has not ended.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ScheduleSubcommand {
+    /// Create or change a schedule from a file
+    #[command(aliases = ["create", "update"], after_help = EXAMPLE)]
+    Apply {
+        /// YAML file with the schedule
+        file: PathBuf,
+        /// Name of the schedule; overrides the name in the file
+        #[arg(short, long)]
+        name: Option<String>,
+    },
+    /// List schedules with their next times, and what they did last
+    List,
+    /// Show the coming and the last times of a schedule, and its job
+    Show {
+        /// Name of the schedule
+        name: String,
+    },
+    /// Submit no runs until `resume`; those that exist go on
+    #[command(alias = "disable")]
+    Pause {
+        /// Name of the schedule
+        name: String,
+    },
+    /// End a pause; the times in it get no runs
+    #[command(alias = "enable")]
+    Resume {
+        /// Name of the schedule
+        name: String,
+    },
+    /// Delete schedules; their runs stay
+    Delete {
+        /// Names of the schedules
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+}
+
+pub(super) fn command() -> Command {
+    let command = ScheduleSubcommand::augment_subcommands(Command::new(AssetKind::SCHEDULE.name));
+    command.about("Submit a job at given times").subcommand_required(true).arg_required_else_help(true)
+}
+
+impl ScheduleSubcommand {
+    pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        let brief = |status: ScheduleStatus| format.print(&status, |it| format!("{}: {}", it.name, outlook(it)));
+        match self {
+            ScheduleSubcommand::Apply { file: path, name } => {
+                let file = AssetFile::read(AssetKind::SCHEDULE, &path)?;
+                let nameless = || CliError::Usage(format!("{} has no `name`; give one with `--name NAME`", path.display()));
+                let name = name.or(file.name.clone()).ok_or_else(nameless)?;
+                file.send(&name, client)?;
+                brief(client.schedule_status(&name)?)
+            }
+            ScheduleSubcommand::List => format.print(&client.schedule_statuses()?, |page| list(&page.items)),
+            ScheduleSubcommand::Show { name } => {
+                let status = client.schedule_status(&name)?;
+                let definition = client.asset(AssetKind::SCHEDULE, &name, LATEST)?.definition.unwrap_or_default();
+                let mut all = json!(status);
+                all["definition"] = definition.clone();
+                format.print(&all, |_| show(&status))?;
+                if format != OutputFormat::Table {
+                    return Ok(());
+                }
+                let mut keys = definition.as_object().cloned().unwrap_or_default();
+                keys.retain(|key, _| !key.starts_with("owner"));
+                OutputFormat::Yaml.print(&keys, |_| String::new())
+            }
+            ScheduleSubcommand::Pause { name } => brief(client.pause_schedule(&name, true)?),
+            ScheduleSubcommand::Resume { name } => brief(client.pause_schedule(&name, false)?),
+            ScheduleSubcommand::Delete { names } => names.iter().try_for_each(|name| {
+                client.delete_schedule(name)?;
+                note(format_args!("schedule {name} is deleted; its runs stay"));
+                Ok(())
+            }),
+        }
+    }
+}
+
+fn outlook(status: &ScheduleStatus) -> String {
+    match (&status.unusable, status.next_times.first()) {
+        (Some(why), _) => format!("submits nothing: {why}"),
+        _ if status.paused => "paused".to_owned(),
+        (None, Some(next)) => format!("next at {next}"),
+        (None, None) => "ended: no time of its trigger is to come".to_owned(),
+    }
+}
+
+fn outcome(time: &ScheduledTime) -> String {
+    let state = time.state.map_or_else(|| "deleted".to_owned(), |state| state.to_string());
+    let done = time.run.as_ref().map_or_else(|| time.reason.clone().unwrap_or_default(), |run| format!("{run} ({state})"));
+    match time.missed {
+        0 => done,
+        missed => format!("{done}; {} missed while no server ran", count(missed as usize, "earlier time")),
+    }
+}
+
+/// Reasons stand below the table, which would cut them.
+fn list(all: &[ScheduleStatus]) -> String {
+    let mut reasons = String::new();
+    let mut row = |it: &ScheduleStatus| {
+        let last = it.last_times.first();
+        let odd = last.filter(|last| last.reason.is_some() || last.missed > 0);
+        reasons.extend(odd.map(|last| format!("\n{} at {}: {}", it.name, last.due, outcome(last))));
+        reasons.extend(it.unusable.as_ref().map(|_| format!("\n{} {}", it.name, outlook(it))));
+        let state = match last.and_then(|last| last.reason.as_deref()) {
+            _ if it.paused => "paused",
+            _ if it.next_times.is_empty() => "ended",
+            reason if it.unusable.is_some() || reason.is_some_and(|it| it.starts_with("refused")) => "failing",
+            _ => "active",
+        };
+        let run = it.last_times.iter().find(|time| time.run.is_some()).map(|time| outcome(&ScheduledTime { missed: 0, ..time.clone() }));
+        let next = |at: usize| it.next_times.get(at).cloned().unwrap_or_default();
+        [it.name.clone(), state.to_owned(), it.owner.clone(), next(0), next(1), run.unwrap_or_default()]
+    };
+    let rows: Vec<_> = all.iter().map(&mut row).collect();
+    table(["NAME", "STATE", "OWNER", "NEXT", "THEN", "LAST RUN"], rows) + &reasons
+}
+
+fn show(status: &ScheduleStatus) -> String {
+    let mut lines = vec![format!("{} of {}: {}", status.name, status.owner, outlook(status))];
+    lines.extend(status.next_times.iter().rev().map(|time| format!("  {time}  to come")));
+    lines.extend(status.last_times.iter().map(|time| format!("  {}  {}", time.due, outcome(time))));
+    lines.join("\n")
+}
+
+/// Names the schedules that a deleted user leaves, in the workspaces that the caller may read.
+pub(crate) fn name_those_of(user: &str, client: &Client) -> Result<(), CliError> {
+    for workspace in client.workspaces()?.items {
+        let all = client.in_workspace(Some(workspace.name)).schedule_statuses()?.items;
+        for ScheduleStatus { name, workspace, .. } in all.iter().filter(|it| it.owner == user) {
+            note(format_args!(
+                "warning: schedule {name} in workspace {workspace} belongs to {user}, and submits nothing until an operator applies it again"
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! What schedules have beyond other assets: an owner, one version, a pause, and their times.
+
+use super::command;
+use crate::app::App;
+use crate::caller::Caller;
+use crate::history_view;
+use crate::idempotency_key::IdempotencyKey;
+use crate::problem::{ApiError, ApiResult, bad_request, internal};
+use crate::routes::parameters::WorkspaceQuery;
+use crate::schedules::stored::{StoredSchedule, now, request, user_created};
+use actix_web::{HttpResponse, delete, get, post, web};
+use serde_json::{Value, json};
+use tidegate_admission::{Submissions, SubmitPurpose};
+use tidegate_api::{AssetPut, Page, ScheduleStatus};
+use tidegate_scheduler::Refusal;
+use tidegate_scheduler::access::AccessRole;
+use tidegate_scheduler::asset::{AssetKey, AssetKind, PAUSED};
+use tidegate_scheduler::command::{AssetChange, ClientCommand};
+
+/// Leaves room in the names of runs for the time.
+const NAME_LENGTH: usize = 200;
+
+/// Lists the schedules of a workspace with their coming and their last times.
+#[utoipa::path(operation_id = "list_schedule_statuses", tag = "schedules", params(WorkspaceQuery), responses(
+    (status = 200, description = "All schedules of the workspace", body = Page<ScheduleStatus>),
+))]
+#[get("/api/v1/schedules:status")]
+pub(crate) async fn statuses(app: web::Data<App>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+    let (workspace, assets) = (scope.name(), app.read(|core| core.state().assets().clone()).await?);
+    let mut all = Vec::new();
+    for (name, _) in assets.of_kind(&workspace, AssetKind::SCHEDULE) {
+        let schedule = StoredSchedule::load(&app.controller, &key_of(&scope, name)).await?;
+        all.extend(schedule.map(|it| it.status(&app.controller)));
+    }
+    Ok(HttpResponse::Ok().json(Page::whole(all)))
+}
+
+/// Shows the coming and the last times of a schedule.
+#[utoipa::path(operation_id = "get_schedule_status", tag = "schedules",
+    params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
+    (status = 200, description = "Its times", body = ScheduleStatus),
+))]
+#[get("/api/v1/schedules/{name}/status")]
+pub(crate) async fn status(app: web::Data<App>, name: web::Path<String>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+    answer(&app, &key_of(&scope, &name)).await
+}
+
+/// Pauses a schedule. Its runs go on.
+#[utoipa::path(operation_id = "pause_schedule", tag = "schedules",
+    params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
+    (status = 200, description = "It is paused", body = ScheduleStatus),
+))]
+#[post("/api/v1/schedules/{name}/pause")]
+pub(crate) async fn pause(app: web::Data<App>, caller: Caller, key: IdempotencyKey, name: web::Path<String>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+    set_paused(&app, &caller, key, key_of(&scope, &name), true).await
+}
+
+/// Resumes a schedule. The times of its pause get no runs.
+#[utoipa::path(operation_id = "resume_schedule", tag = "schedules",
+    params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
+    (status = 200, description = "It is not paused", body = ScheduleStatus),
+))]
+#[post("/api/v1/schedules/{name}/resume")]
+pub(crate) async fn resume(app: web::Data<App>, caller: Caller, key: IdempotencyKey, name: web::Path<String>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+    set_paused(&app, &caller, key, key_of(&scope, &name), false).await
+}
+
+/// Deletes a schedule, whatever its version. Its runs stay.
+#[utoipa::path(operation_id = "delete_whole_schedule", tag = "schedules",
+    params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
+    (status = 204, description = "It is deleted"),
+))]
+#[delete("/api/v1/schedules/{name}")]
+pub(crate) async fn remove(app: web::Data<App>, caller: Caller, key: IdempotencyKey, name: web::Path<String>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+    let asset = key_of(&scope, &name);
+    check_owner(&app, &caller, &asset).await?;
+    app.ask(&caller, key, command(asset, AssetChange::Delete { version: None })).await?;
+    Ok(HttpResponse::NoContent().finish())
+}
+
+fn key_of(scope: &WorkspaceQuery, name: &str) -> AssetKey {
+    AssetKey::new(&scope.name(), AssetKind::SCHEDULE, name)
+}
+
+async fn answer(app: &App, asset: &AssetKey) -> ApiResult {
+    let schedule = StoredSchedule::load(&app.controller, asset).await?;
+    let schedule = schedule.ok_or_else(|| Refusal::unknown_asset(asset, None))?;
+    Ok(HttpResponse::Ok().json(schedule.status(&app.controller)))
+}
+
+async fn set_paused(app: &App, caller: &Caller, key: IdempotencyKey, asset: AssetKey, paused: bool) -> ApiResult {
+    // Resuming a schedule that is not paused would drop a time that is due.
+    if check_owner(app, caller, &asset).await?.is_some_and(|it| it.is_paused() != paused) {
+        let labels = [(PAUSED.to_owned(), paused.then(String::new))].into();
+        app.ask(caller, key, command(asset.clone(), AssetChange::Label { version: None, labels })).await?;
+    }
+    answer(app, &asset).await
+}
+
+/// As with runs, only an operator changes the schedule of another user. Assets of other kinds pass.
+pub(super) async fn check_owner(app: &App, caller: &Caller, asset: &AssetKey) -> ApiResult<Option<StoredSchedule>> {
+    if asset.kind != AssetKind::SCHEDULE {
+        return Ok(None);
+    }
+    let schedule = StoredSchedule::load(&app.controller, asset).await?;
+    if let Some(owner) = schedule.as_ref().map(|it| &it.definition.owner).filter(|it| *it != caller.user()) {
+        app.require(caller, AccessRole::Operator, &asset.workspace).map_err(|mut problem| {
+            problem.detail = format!("schedule {} belongs to {owner}; {}", asset.name, problem.detail);
+            problem
+        })?;
+    }
+    Ok(schedule)
+}
+
+/// Gives a new schedule its owner and its whole job, and refuses it if its run would be refused now.
+pub(super) async fn complete(app: &App, caller: &Caller, asset: &AssetKey, wanted: &mut AssetPut) -> ApiResult<()> {
+    let Some(keys) = wanted.definition.as_object_mut().filter(|_| asset.kind == AssetKind::SCHEDULE) else { return Ok(()) };
+    check_owner(app, caller, asset).await?;
+    if wanted.version.is_some() {
+        return Err(bad_request("a schedule has one version, which the server numbers; leave it out").at("version"));
+    }
+    if asset.name.len() > NAME_LENGTH {
+        return Err(bad_request(format!("the name of a schedule has at most {NAME_LENGTH} characters")));
+    }
+    keys.insert("owner".to_owned(), caller.user().into());
+    keys.insert("owner_created".to_owned(), json!(user_created(&app.controller, caller.user())));
+    let Some(job) = keys.get_mut("create_job") else { return Ok(()) };
+    let named = job.as_object_mut().and_then(|overrides| overrides.shift_remove("job"));
+    if let Some(named) = named.or_else(|| job.is_string().then(|| std::mem::replace(job, json!({})))) {
+        let overrides = std::mem::replace(job, job_of_run(app, &asset.workspace, &named).await?);
+        overlay(job, overrides);
+    }
+    let try_out = async {
+        let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
+        // No run has the name of a time so far away.
+        let job = submissions.admit(request(asset, job, now() + (1 << 31)), String::new).await?.job;
+        app.try_out(caller, ClientCommand::SubmitJob(job)).await.map(drop)
+    };
+    try_out.await.map_err(|mut problem: ApiError| {
+        problem.key = problem.key.take().map(|key| key.replacen("job", "definition.create_job", 1));
+        problem
+    })
+}
+
+/// The job of `azureml:RUN`, without the runs that it waited for.
+async fn job_of_run(app: &App, workspace: &str, named: &Value) -> ApiResult<Value> {
+    let wrong = || bad_request("write the job itself, or name a run as `azureml:RUN`").at("definition.create_job");
+    let name = named.as_str().and_then(|it| it.strip_prefix("azureml:")).ok_or_else(wrong)?;
+    let (workspace, name) = (workspace.to_owned(), name.chars().take(300).collect::<String>());
+    let found = app.read(move |core| core.state().find_run(&workspace, &name).map(|(id, _)| id).ok_or(Refusal::UnknownRun(name)));
+    let (row, body) = history_view::run(app, found.await??).await?;
+    let mut job: Value = serde_json::from_slice(&body).map_err(internal)?;
+    if let Some(address) = job["submitted"].as_str() {
+        let stored = app.controller.blobs().get(address.parse().map_err(internal)?).await?;
+        let stored = stored.ok_or_else(|| internal(format!("the pipeline {address} is not stored")))?;
+        job = serde_json::from_slice(&stored).map_err(internal)?;
+    } else if row.submit.count > 1 && row.submit.scheduling.gang.is_none() && job["tidegate"]["array"].is_null() {
+        job["tidegate"]["array"] = format!("0-{}", row.submit.count - 1).into();
+    }
+    if let Some(settings) = job.get_mut("tidegate").and_then(Value::as_object_mut) {
+        settings.retain(|key, _| key != "after" && key != "hold");
+    }
+    Ok(job)
+}
+
+/// Merges maps key by key. Any other value is replaced.
+fn overlay(value: &mut Value, over: Value) {
+    match (value, over) {
+        (Value::Object(keys), Value::Object(overrides)) => {
+            overrides.into_iter().for_each(|(key, over)| overlay(keys.entry(key).or_insert(Value::Null), over));
+        }
+        (value, over) => *value = over,
+    }
+}
+
+/// Frees the content of the versions that a schedule had before.
+pub(super) async fn drop_earlier(app: &App, asset: &AssetKey) -> ApiResult<()> {
+    let assets = app.read(|core| core.state().assets().clone()).await?;
+    let schedule = assets.find(asset).filter(|_| asset.kind == AssetKind::SCHEDULE);
+    for earlier in schedule.iter().flat_map(|it| it.versions().iter().rev().skip(1)) {
+        let change = AssetChange::Delete { version: Some(earlier.version.clone()) };
+        match app.controller.ask_leader(None, command(asset.clone(), change)).await {
+            Ok(_) | Err(Refusal::UnknownAsset { .. }) => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,173 @@
+//! Schedule files: when a job is submitted, and which.
+
+mod cron;
+mod times;
+mod trigger;
+mod zone;
+
+pub use times::{ScheduleAction, ScheduleFacts};
+pub use trigger::Trigger;
+
+use std::path::{Path, PathBuf};
+
+use serde_json::{Map, json};
+
+use crate::document::{Document, read_root};
+use crate::error::{SpecError, SpecProblem};
+use crate::fields::{Field, Fields, MapSchema};
+use crate::load::read_source;
+use crate::rest::rest_body;
+use crate::source_map::SourceMap;
+use crate::tree::{TextPosition, Value, YamlNode, parse_yaml};
+
+const SCHEMA: MapSchema = MapSchema {
+    known: &["$schema", "name", "display_name", "description", "tags", "properties", "trigger", "create_job", "tidegate"],
+    read_only: &["id", "creation_context", "is_enabled", "provisioning_state"],
+};
+const SETTINGS: MapSchema = MapSchema { known: &["overlap"], read_only: &[] };
+
+/// A schedule as its file has it.
+#[derive(Debug)]
+pub struct ScheduleFile {
+    pub name: Option<String>,
+    /// Its other keys, as the REST API takes them. `create_job` is among them only if it names a run.
+    pub definition: serde_json::Value,
+    /// Else the job with its overrides, and the folder at which its paths start.
+    pub job: Option<(Document, PathBuf)>,
+}
+
+impl ScheduleFile {
+    /// Reads a schedule, and the job file that it names.
+    ///
+    /// # Errors
+    /// When a file cannot be read or is wrong, and for schedules of anything but jobs.
+    pub fn read(path: &Path) -> Result<ScheduleFile, SpecError> {
+        let source = read_source(path)?;
+        let tree = parse_yaml(&source)?;
+        let root = Field::root(&tree, &source);
+        for (key, what) in [("create_monitor", "schedules that monitor models"), ("import_data", "schedules that import data")] {
+            if let Some(field) = Fields::of(&root)?.get(key) {
+                let advice = Some("write that work as a job, and name it under `create_job`");
+                return Err(field.error(SpecProblem::Unsupported { what: what.to_owned(), advice }));
+            }
+        }
+        let fields = root.read_map(&SCHEMA)?;
+        let (trigger, create_job) = (fields.required("trigger")?, fields.required("create_job")?);
+        Trigger::read(&trigger)?;
+        let mut definition = json!({"trigger": trigger.node.to_json()});
+        for key in ["display_name", "description"] {
+            if let Some(text) = fields.text(key)? {
+                definition[key] = text.into();
+            }
+        }
+        for (key, map) in ["tags", "properties"].into_iter().filter_map(|key| Some((key, fields.get(key)?))) {
+            definition[key] = map.object()?.into();
+        }
+        if let Some(settings) = fields.read("tidegate", |field| field.read_map(&SETTINGS))? {
+            definition["tidegate"] = json!({"overlap": settings.read("overlap", Field::boolean)?.unwrap_or(false)});
+        }
+        let folder = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let job = read_job(&root, &create_job, folder)?;
+        if job.is_none() {
+            definition["create_job"] = create_job.node.to_json();
+        }
+        Ok(ScheduleFile { name: fields.text("name")?, definition, job })
+    }
+
+    /// The body that Azure ML's client sends for it.
+    pub fn rest_body(&self) -> serde_json::Value {
+        let keys = &self.definition;
+        let job = match &self.job {
+            Some((job, _)) => json!(rest_body(job))["properties"].take(),
+            None => json!({"sourceJobId": keys["create_job"].get("job").unwrap_or(&keys["create_job"])}),
+        };
+        let mut all = json!({
+            "description": keys["description"], "displayName": keys["display_name"],
+            "tags": keys.get("tags").unwrap_or(&json!({})), "properties": keys.get("properties").unwrap_or(&json!({})),
+            "action": {"actionType": "CreateJob", "jobDefinition": job}, "trigger": rest_trigger(&keys["trigger"]),
+        });
+        all.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));
+        json!({"properties": all})
+    }
+}
+
+fn rest_trigger(keys: &serde_json::Value) -> serde_json::Value {
+    let mut body = Map::new();
+    for (key, value) in keys.as_object().into_iter().flatten() {
+        let text = value.as_str().unwrap_or_default();
+        let list = || if value.is_array() { value.clone() } else { json!([value]) };
+        let (key, value) = match key.as_str() {
+            "type" => ("triggerType", json!(if text.eq_ignore_ascii_case("cron") { "Cron" } else { "Recurrence" })),
+            "start_time" => ("startTime", json!(text.replacen('T', " ", 1))),
+            "end_time" => ("endTime", json!(text.replacen('T', " ", 1))),
+            "time_zone" => ("timeZone", value.clone()),
+            "schedule" => ("schedule", rest_trigger(value)),
+            "week_days" => ("weekDays", list()),
+            "month_days" => ("monthDays", list()),
+            key @ ("hours" | "minutes") => (key, list()),
+            key => (key, value.clone()),
+        };
+        body.insert(key.to_owned(), value);
+    }
+    if keys.get("type").is_some() {
+        body.entry("timeZone").or_insert(json!("UTC"));
+    }
+    body.into()
+}
+
+/// `None` for `azureml:RUN`, whose job the server has.
+fn read_job(root: &Field<'_>, field: &Field<'_>, folder: &Path) -> Result<Option<(Document, PathBuf)>, SpecError> {
+    let is_map = matches!(field.node.value, Value::Map(_));
+    let Some(named) = (if is_map { Fields::of(field)?.get("job") } else { Some(field.clone()) }) else {
+        return Ok(Some((read_root(&Field::root(field.node, field.source()), folder)?, folder.to_owned())));
+    };
+    let written = named.name("the path of a job file, or `azureml:RUN`")?;
+    if written.starts_with("azureml:") {
+        return Ok(None);
+    }
+    let path: PathBuf = folder.join(written.strip_prefix("file:").unwrap_or(&written)).components().collect();
+    let source = read_source(&path).map_err(|error| {
+        let what = format!("the job file `{}` {}; correct the path, or name a run as `azureml:RUN`", path.display(), error.problem());
+        named.error(SpecProblem::LocalPath { what })
+    })?;
+    let mut tree = parse_yaml(&source)?;
+    if let Value::Map(overrides) = &field.node.value {
+        let overrides = overrides.iter().filter(|entry| entry.key != "job").cloned().collect();
+        overlay(&mut tree, without_positions(YamlNode { value: Value::Map(overrides), ..*field.node }));
+    }
+    let folder = path.parent().unwrap_or(folder);
+    let job = read_root(&Field::root(&tree, &source), folder).map_err(|error| match (error.place().line, &error.place().key) {
+        (None | Some(0), Some(key)) if is_map => SourceMap::of(root).error(&format!("create_job.{key}"), error.problem().clone()),
+        _ => error,
+    })?;
+    Ok(Some((job, folder.to_owned())))
+}
+
+/// Merges maps key by key, as Azure ML's client does. Any other value is replaced.
+fn overlay(node: &mut YamlNode, over: YamlNode) {
+    match (&mut node.value, over.value) {
+        (Value::Map(entries), Value::Map(overrides)) => {
+            for entry in overrides {
+                match entries.iter_mut().find(|known| known.key == entry.key) {
+                    Some(known) if matches!(entry.node.value, Value::Map(_)) => overlay(&mut known.node, entry.node),
+                    Some(known) => *known = entry,
+                    None => entries.push(entry),
+                }
+            }
+        }
+        (_, value) => *node = YamlNode { value, ..over },
+    }
+}
+
+/// Positions in the schedule's file would be wrong in the job's.
+fn without_positions(node: YamlNode) -> YamlNode {
+    let position = TextPosition::default();
+    let value = match node.value {
+        Value::List(items) => Value::List(items.into_iter().map(without_positions).collect()),
+        Value::Map(entries) => Value::Map(
+            entries.into_iter().map(|it| crate::tree::YamlEntry { position, node: without_positions(it.node), ..it }).collect(),
+        ),
+        scalar => scalar,
+    };
+    YamlNode { value, position }
+}

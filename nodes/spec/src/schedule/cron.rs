@@ -1,0 +1,61 @@
+//! Cron expressions with five fields.
+
+use super::trigger::{CalendarPattern, WEEK_DAYS};
+use crate::error::SpecError;
+use crate::fields::Field;
+use crate::tree::shorten;
+
+const MONTHS: [&str; 12] = [
+    "january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november", "december",
+];
+
+pub(super) fn read(field: &Field<'_>) -> Result<CalendarPattern, SpecError> {
+    let text = field.text()?.to_lowercase();
+    let [minutes, hours, days, months, week_days] = text.split_whitespace().collect::<Vec<_>>()[..] else {
+        return Err(field.invalid("five fields, MINUTES HOURS DAYS MONTHS DAYS-OF-WEEK, such as \"30 2 * * mon-fri\""));
+    };
+    let part = |text: &str, what: &str, least, most, names: &[&str]| {
+        values(text, least, most, names).ok_or_else(|| {
+            field.contradiction(format!(
+                "`{}` is wrong for the {what}; write `*`, numbers from {least} to {most}, lists as `1,3`, ranges as `1-5`, or steps as `*/2`",
+                shorten(text)
+            ))
+        })
+    };
+    let pattern = CalendarPattern {
+        minutes: part(minutes, "minutes", 0, 59, &[])?,
+        hours: part(hours, "hours", 0, 23, &[])?,
+        month_days: part(days, "days", 1, 31, &[])?,
+        months: part(months, "months", 1, 12, &MONTHS)?,
+        week_days: part(week_days, "days of the week", 0, 7, &WEEK_DAYS)?.iter().map(|day| day % 7).collect(),
+    };
+    if pattern.month_days.len() < 31 && (0..7).any(|day| !pattern.week_days.contains(&day)) {
+        return Err(field.contradiction(
+            "programs disagree on what days of the month mean together with days of the week; for either, write two \
+             schedules; for both at once, write a `recurrence` with `month_days` and `week_days`",
+        ));
+    }
+    Ok(pattern)
+}
+
+/// The values of one field, in order. `names` begin at `least`, and may be cut to three letters.
+fn values(text: &str, least: i64, most: i64, names: &[&str]) -> Option<Vec<i64>> {
+    let value = |word: &str| {
+        let named = names.iter().position(|name| word.len() >= 3 && name.starts_with(word));
+        named.map(|at| at as i64 + least).or(word.parse().ok()).filter(|it| (least..=most).contains(it))
+    };
+    let mut all = std::collections::BTreeSet::new();
+    for item in text.split(',') {
+        let (range, step) = item.split_once('/').map_or((item, None), |(range, step)| (range, Some(step)));
+        let (from, to) = match range.split_once('-') {
+            // Sunday ends a range too.
+            Some((from, to)) if most == 7 && value(to)? == 0 && value(from)? > 0 => (value(from)?, 7),
+            Some((from, to)) => (value(from)?, value(to)?),
+            None if range == "*" => (least, most),
+            None => (value(range)?, if step.is_some() { most } else { value(range)? }),
+        };
+        let step = step.unwrap_or("1").parse().ok().filter(|step| (1..=most as usize + 1).contains(step) && from <= to)?;
+        all.extend((from..=to).step_by(step));
+    }
+    Some(all.into_iter().collect())
+}

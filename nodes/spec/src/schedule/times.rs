@@ -1,0 +1,128 @@
+//! The times of a trigger, and what a schedule does now. Nothing here reads a clock. Times are seconds since 1970.
+
+use std::collections::BTreeSet;
+
+use time::format_description::well_known::Rfc3339;
+use time::{Date, OffsetDateTime, UtcOffset};
+
+use super::trigger::{CalendarPattern, Frequency, Trigger};
+use super::zone::DAY;
+
+/// The longest wait for a 29th of February, with a year to spare.
+const SEARCHED_DAYS: i64 = 9 * 366;
+
+/// What decides the next action of a schedule that is not paused.
+#[derive(Debug, Clone, Copy)]
+pub struct ScheduleFacts {
+    /// When it was created. A recurrence without a `start_time` counts from that minute.
+    pub created: i64,
+    /// When it was changed or resumed, or the last time that was dealt with, whichever is later.
+    pub since: i64,
+    pub now: i64,
+    /// Its last run is open, and runs may not overlap.
+    pub is_blocked: bool,
+}
+
+/// What a schedule does now. `missed` counts the earlier times that have passed without a leader, and get no run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ScheduleAction {
+    /// Nothing until this time, or for ever.
+    Wait(Option<i64>),
+    Submit { due: i64, missed: u64 },
+    Skip { due: i64, missed: u64 },
+}
+
+impl Trigger {
+    /// Of all times that have come, only the last one counts.
+    pub fn decide(&self, ScheduleFacts { created, since, now, is_blocked }: ScheduleFacts) -> ScheduleAction {
+        let mut times = self.times_after(since, created).peekable();
+        match std::iter::from_fn(|| times.next_if(|time| *time <= now)).zip(0..).last() {
+            None => ScheduleAction::Wait(times.next()),
+            Some((due, missed)) if is_blocked => ScheduleAction::Skip { due, missed },
+            Some((due, missed)) => ScheduleAction::Submit { due, missed },
+        }
+    }
+
+    /// The times that are later than `after`, in order.
+    pub fn times_after(&self, after: i64, created: i64) -> impl Iterator<Item = i64> + '_ {
+        let first = self.start.unwrap_or(created - created % 60);
+        let after = after.max(first - 1);
+        let times: Box<dyn Iterator<Item = i64>> = if self.frequency < Frequency::Day && self.pattern == CalendarPattern::default() {
+            let step = self.interval * if self.frequency == Frequency::Hour { 3600 } else { 60 };
+            Box::new(((after - first).div_euclid(step) + 1..).map(move |count| first + count * step))
+        } else {
+            Box::new(self.by_calendar(after, first + self.zone.offset(first)))
+        };
+        times.take_while(|time| self.end.is_none_or(|end| *time <= end))
+    }
+
+    /// A time in RFC 3339, with the offset that the zone has then.
+    pub fn local_text(&self, time: i64) -> String {
+        let offset = UtcOffset::from_whole_seconds(self.zone.offset(time) as i32).ok();
+        let local = || OffsetDateTime::from_unix_timestamp(time).ok()?.checked_to_offset(offset?)?.format(&Rfc3339).ok();
+        local().unwrap_or_else(|| time.to_string())
+    }
+
+    /// `first` is the local time from which intervals count.
+    fn by_calendar(&self, after: i64, first: i64) -> impl Iterator<Item = i64> + '_ {
+        let searched = SEARCHED_DAYS + if self.frequency < Frequency::Day { 0 } else { 31 * self.interval };
+        let (mut day, mut found, mut empty_days) = (after.div_euclid(DAY) - 2, BTreeSet::new(), 0);
+        std::iter::from_fn(move || {
+            // When clocks change, the times of neighbouring days can mix.
+            while found.first().is_none_or(|time| *time >= (day - 1) * DAY) && empty_days < searched {
+                if self.has_day(day, first.div_euclid(DAY)) == Some(true) {
+                    found.extend(self.times_of(day, first).filter(|time| *time > after));
+                }
+                (day, empty_days) = (day + 1, if found.is_empty() { empty_days + 1 } else { 0 });
+            }
+            found.pop_first()
+        })
+    }
+
+    /// `None` for a day beyond the calendar.
+    fn has_day(&self, day: i64, first_day: i64) -> Option<bool> {
+        let date_of = |day: i64| OffsetDateTime::from_unix_timestamp(day * DAY).ok().map(OffsetDateTime::date);
+        let (date, first) = (date_of(day)?, date_of(first_day)?);
+        let CalendarPattern { week_days, month_days, months, .. } = &self.pattern;
+        let month = |date: Date| i64::from(date.year()) * 12 + date.month() as i64;
+        // Weeks begin on Monday, and day 0 was a Thursday.
+        let week = |day: i64| (day + 3).div_euclid(7);
+        let length = date.month().length(date.year());
+        let (periods, is_usual_day) = match self.frequency {
+            Frequency::Minute | Frequency::Hour => (0, true),
+            Frequency::Day => (day - first_day, true),
+            Frequency::Week => (week(day) - week(first_day), date.weekday() == first.weekday()),
+            Frequency::Month => (month(date) - month(first), date.day() == first.day().min(length)),
+        };
+        let has = |list: &[i64], value: i64| list.is_empty() || list.contains(&value);
+        let of_month = i64::from(date.day());
+        Some(
+            periods % self.interval == 0
+                && (is_usual_day || !week_days.is_empty() || !month_days.is_empty())
+                && has(months, date.month() as i64)
+                && has(week_days, date.weekday().number_days_from_sunday().into())
+                && (has(month_days, of_month) || has(month_days, of_month - i64::from(length) - 1)),
+        )
+    }
+
+    fn times_of(&self, day: i64, first: i64) -> impl Iterator<Item = i64> + '_ {
+        let CalendarPattern { hours, minutes, .. } = &self.pattern;
+        let of_day = first.rem_euclid(DAY);
+        let or_usual = |given: &[i64], unit: Frequency, count: i64, of_first: i64| match given {
+            [] if self.frequency <= unit => (0..count).collect(),
+            [] => vec![of_first],
+            given => given.to_vec(),
+        };
+        let second = if minutes.is_empty() { of_day % 60 } else { 0 };
+        let hours = or_usual(hours, Frequency::Hour, 24, of_day / 3600);
+        let minutes = or_usual(minutes, Frequency::Minute, 60, of_day / 60 % 60);
+        // An hour that comes twice counts twice only for a schedule that has every hour.
+        let repeats = if hours.len() == 24 && (self.frequency != Frequency::Hour || self.interval == 1) { 2 } else { 1 };
+        let is_in_turn = move |local: &i64| {
+            let unit = if self.frequency == Frequency::Hour { 3600 } else { 60 };
+            self.frequency >= Frequency::Day || (local / unit - first / unit) % self.interval == 0
+        };
+        let of_hour = move |hour: i64| minutes.clone().into_iter().map(move |it| day * DAY + hour * 3600 + it * 60 + second);
+        hours.into_iter().flat_map(of_hour).filter(is_in_turn).flat_map(move |local| self.zone.resolve(local).into_iter().take(repeats))
+    }
+}
