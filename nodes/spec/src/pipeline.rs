@@ -1,0 +1,123 @@
+//! Pipelines and components.
+//!
+//! A file becomes one JSON document, in which the files of components stand inline. A client replaces its local paths, and the
+//! server compiles it to a plan. Errors name a key of that document; only who has read the files can turn it into a line.
+
+mod compile;
+mod expression;
+mod load;
+mod order;
+mod outputs;
+mod parts;
+mod plan;
+mod ports;
+mod step;
+
+pub use compile::{CompiledPipeline, FindComponent};
+pub(crate) use expression::is_expression;
+pub use parts::PipelinePart;
+pub use plan::{ModelToRegister, PipelinePlan, PlannedStep, STEP_LIMIT, StepInput, StepOutput};
+
+use serde_json::Value;
+
+use crate::error::{ErrorLocation, SpecError, SpecProblem};
+use crate::fields::{Field, Fields};
+use crate::nearest::nearest;
+use crate::source_map::SourceMap;
+use crate::tree;
+
+/// How deep pipelines may stand in pipelines.
+const NESTING_LIMIT: usize = 8;
+
+/// A pipeline job or a component, with all components that it names by file.
+#[derive(Debug, Clone, PartialEq)]
+pub struct PipelineDocument {
+    /// The keys of the file, which is also the form of the REST API. Local paths start at the folder of the first file.
+    pub json: Value,
+    /// The positions in each file, after the key at which its content stands.
+    files: Vec<(String, SourceMap)>,
+}
+
+impl PipelineDocument {
+    /// A document that was not read from a file. Nothing is checked yet.
+    pub fn from_json(json: Value) -> PipelineDocument {
+        PipelineDocument { json, files: Vec::new() }
+    }
+
+    /// Whether a job in JSON is a pipeline.
+    pub fn is_pipeline(job: &Value) -> bool {
+        match job.get("type").and_then(Value::as_str) {
+            Some(kind) => kind.eq_ignore_ascii_case("pipeline"),
+            None => job.get("jobs").is_some(),
+        }
+    }
+
+    /// An error with the file and line of a key of the document.
+    pub fn error_at(&self, key: &str, problem: SpecProblem) -> SpecError {
+        let inside = self.files.iter().filter_map(|(at, file)| match at.as_str() {
+            "" => Some((key, file)),
+            at => Some((key.strip_prefix(at)?.strip_prefix('.')?, file)),
+        });
+        match inside.min_by_key(|(inner, _)| inner.len()) {
+            Some((inner, file)) => file.error(inner, problem),
+            None => at_key(key, problem),
+        }
+    }
+
+    /// The same for an error whose key starts at the key `below`. An error that names its file stays as it is.
+    pub fn locate(&self, below: &str, error: SpecError) -> SpecError {
+        match error.place() {
+            ErrorLocation { file: None, key: Some(key), .. } => {
+                self.error_at(&joined(below, key), error.problem().clone())
+            }
+            _ => error,
+        }
+    }
+}
+
+fn at_key(key: &str, problem: SpecProblem) -> SpecError {
+    SpecError::new(problem, ErrorLocation { key: Some(key.to_owned()), ..ErrorLocation::default() })
+}
+
+fn joined(parent: &str, key: &str) -> String {
+    if parent.is_empty() { key.to_owned() } else { format!("{parent}.{key}") }
+}
+
+/// The value of a key. Azure ML takes a key without a value as absent.
+fn present<'a>(fields: &Fields<'a>, key: &str) -> Option<Field<'a>> {
+    fields.get(key).filter(|field| field.node.value != tree::Value::Null)
+}
+
+/// The entries of a map that may be absent.
+fn entries_of<'a>(fields: &Fields<'a>, key: &str) -> Result<Vec<(&'a str, Field<'a>)>, SpecError> {
+    present(fields, key).map_or(Ok(Vec::new()), |field| field.entries())
+}
+
+fn not_yet(field: &Field<'_>, what: impl Into<String>, advice: &'static str) -> SpecError {
+    field.error(SpecProblem::Unsupported { what: what.into(), advice: Some(advice) })
+}
+
+/// Ends the message about an unknown name with the likely one, or else with those that there are.
+fn instead<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    let known: Vec<&str> = known.into_iter().collect();
+    match nearest(name, known.iter().copied()) {
+        Some(near) => format!("did you mean `{near}`?"),
+        None if known.is_empty() => "it has none".to_owned(),
+        None if known.len() > 12 => format!("it has {} and others", known[..12].join(", ")),
+        None => format!("it has {}", known.join(", ")),
+    }
+}
+
+fn too_many_steps(field: &Field<'_>) -> SpecError {
+    let what = format!(
+        "a pipeline has at most {STEP_LIMIT} steps; let one step do the work of several, or split the pipeline"
+    );
+    field.error(SpecProblem::TooComplex { what })
+}
+
+fn too_deep(field: &Field<'_>) -> SpecError {
+    let what = format!(
+        "pipelines stand more than {NESTING_LIMIT} deep in each other; if a component names itself, remove that step"
+    );
+    field.error(SpecProblem::TooComplex { what })
+}

@@ -1,0 +1,365 @@
+//! Compiles a pipeline to its plan.
+
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::expression::{GivenData, GivenSource, GivenValue, GivenValues, ParentValues};
+use super::outputs::{self, OWN_DATASTORE};
+use super::ports::OutputKinds;
+use super::step::StepOrigin;
+use super::{
+    NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, at_key, entries_of, instead,
+    joined, not_yet, order, present, too_deep, too_many_steps,
+};
+use crate::error::{SpecError, SpecProblem};
+use crate::fields::{Field, Fields, MapSchema};
+use crate::job::{CommandJob, check_name, compute_name, malformed};
+use crate::load::FILE_LIMIT;
+use crate::nearest::nearest;
+use crate::source::SourceText;
+use crate::supported::supported;
+use crate::tree::{self, YamlNode, shorten};
+
+/// The keys that a pipeline has in common with a command job.
+const HEAD: [&str; 11] = [
+    "name",
+    "display_name",
+    "description",
+    "experiment_name",
+    "tags",
+    "properties",
+    "services",
+    "identity",
+    "parent_job_name",
+    "queue_settings",
+    "tidegate",
+];
+
+const SCHEMA: MapSchema = MapSchema {
+    known: &[
+        "$schema",
+        "type",
+        "name",
+        "display_name",
+        "description",
+        "experiment_name",
+        "tags",
+        "properties",
+        "inputs",
+        "outputs",
+        "jobs",
+        "component",
+        "settings",
+        "compute",
+        "services",
+        "identity",
+        "parent_job_name",
+        "queue_settings",
+        "tidegate",
+    ],
+    read_only: &["id", "status", "creation_context", "log_files"],
+};
+
+const SETTINGS: &[&str] =
+    &["default_compute", "default_datastore", "continue_on_step_failure", "force_rerun", "_source"];
+
+/// The keys of components of both types.
+pub(super) const COMPONENT_KEYS: &[&str] = &[
+    "$schema",
+    "type",
+    "name",
+    "version",
+    "display_name",
+    "description",
+    "tags",
+    "properties",
+    "is_deterministic",
+    "inputs",
+    "outputs",
+    "id",
+    "creation_context",
+    "latest_version",
+];
+
+/// Finds a registered component by its name and its version or `latest`. Gives its version and its definition.
+pub type FindComponent<'a> = &'a mut dyn FnMut(&str, &str) -> Option<(String, Value)>;
+
+/// A pipeline that is checked as far as that needs no cluster.
+#[derive(Debug, Clone)]
+pub struct CompiledPipeline {
+    /// The pipeline's own name, labels and settings, as a job whose command means nothing.
+    pub head: CommandJob,
+    pub plan: PipelinePlan,
+    /// The keys that have no effect.
+    pub warnings: Vec<SpecError>,
+    origins: Vec<StepOrigin>,
+}
+
+impl CompiledPipeline {
+    /// The key in the document from which a key of a step's job comes. The empty key means the step.
+    pub fn key_of(&self, step: usize, key: &str) -> String {
+        self.origins[step].key_of(key)
+    }
+
+    /// The key in the document that names one of the models of a step.
+    pub fn key_of_model(&self, step: usize, model: usize) -> &str {
+        &self.origins[step].models[model]
+    }
+}
+
+pub(super) struct PlanCompiler<'a> {
+    find: FindComponent<'a>,
+    pub(super) steps: Vec<PlannedStep>,
+    pub(super) origins: Vec<StepOrigin>,
+    /// The size of all jobs so far.
+    pub(super) bytes: usize,
+    warnings: Vec<SpecError>,
+}
+
+/// What the steps of a pipeline inherit.
+#[derive(Clone, Default)]
+pub(super) struct Inherited {
+    /// The name of the step that the pipeline is.
+    pub(super) name: String,
+    /// The pool of steps that name none, and its key.
+    pub(super) compute: Option<(Value, String)>,
+    pub(super) always_runs: bool,
+    pub(super) depth: usize,
+}
+
+/// A pipeline whose steps are being compiled.
+#[derive(Default)]
+pub(super) struct OpenPipeline {
+    pub(super) values: ParentValues,
+    pub(super) outputs: OutputKinds,
+    pub(super) inherited: Inherited,
+}
+
+impl PipelineDocument {
+    /// The keys of a pipeline that a command job has too, as a job whose command means nothing.
+    ///
+    /// # Errors
+    /// When one of them is wrong, or is for steps only.
+    pub fn head(&self) -> Result<CommandJob, SpecError> {
+        let mut head: Map<String, Value> = Map::from_iter([("command".to_owned(), json!("pipeline"))]);
+        let given = HEAD.iter().map(|key| ((*key).to_owned(), self.json[key].clone()));
+        head.extend(given.filter(|(_, value)| !value.is_null()));
+        let of_all: [(&str, &[&str]); 2] =
+            [("tidegate", &["priority", "team", "hold", "after", "keep_until"]), ("queue_settings", &["priority"])];
+        for (map, known) in of_all {
+            let mut keys = self.json[map].as_object().into_iter().flat_map(Map::keys);
+            if let Some(key) = keys.find(|key| !known.contains(&key.as_str())) {
+                let what = format!("a pipeline has only {} here; set other keys in its steps", known.join(", "));
+                return Err(self.error_at(&joined(map, key), SpecProblem::Contradiction { what }));
+            }
+        }
+        CommandJob::from_json(&head.into()).map_err(|error| self.locate("", error))
+    }
+
+    /// Checks a pipeline job, and makes its plan. Local paths and addresses of inputs stay as they are.
+    ///
+    /// # Errors
+    /// The first thing that is wrong or not supported yet.
+    pub fn compile(&self, find: FindComponent<'_>) -> Result<CompiledPipeline, SpecError> {
+        let head = self.head()?;
+        supported(&head).map_err(|error| self.locate("", error))?;
+        let (plan, compiler) = self.with_compiler(find, |compiler, root| compiler.job(root))?;
+        let plan = PipelinePlan { steps: compiler.steps, ..plan };
+        Ok(CompiledPipeline { head, plan, warnings: compiler.warnings, origins: compiler.origins })
+    }
+
+    /// Checks a component as far as that needs no values of its inputs. Returns the keys that have no effect.
+    ///
+    /// # Errors
+    /// As [`PipelineDocument::compile`].
+    pub fn check_component(&self, find: FindComponent<'_>) -> Result<Vec<SpecError>, SpecError> {
+        let check = |compiler: &mut PlanCompiler<'_>, root: &Field<'_>| compiler.component_alone(root);
+        Ok(self.with_compiler(find, check)?.1.warnings)
+    }
+
+    fn with_compiler<'a, T>(
+        &self,
+        find: FindComponent<'a>,
+        work: impl FnOnce(&mut PlanCompiler<'a>, &Field<'_>) -> Result<T, SpecError>,
+    ) -> Result<(T, PlanCompiler<'a>), SpecError> {
+        if self.json.to_string().len() as u64 > FILE_LIMIT {
+            let what = format!(
+                "with the files of its components the pipeline has more than {FILE_LIMIT} bytes; register them with \
+                 `tidegate component apply`, and name them as `azureml:NAME:VERSION`"
+            );
+            return Err(self.error_at("jobs", SpecProblem::TooComplex { what }));
+        }
+        let (node, source) = (YamlNode::deserialize(&self.json).map_err(malformed)?, SourceText::new("", ""));
+        let mut compiler =
+            PlanCompiler { find, steps: Vec::new(), origins: Vec::new(), bytes: 0, warnings: Vec::new() };
+        let result = work(&mut compiler, &Field::root(&node, &source)).map_err(|error| self.locate("", error))?;
+        compiler.warnings = compiler.warnings.into_iter().map(|warning| self.locate("", warning)).collect();
+        Ok((result, compiler))
+    }
+}
+
+impl PlanCompiler<'_> {
+    pub(super) fn warn(&mut self, warning: SpecError) {
+        // A component that many steps use would say the same for each.
+        if self.warnings.len() < 100 {
+            self.warnings.push(warning);
+        }
+    }
+
+    /// A map in which the Azure ML client accepts any key, so an unknown one is only a warning.
+    pub(super) fn lenient<'f>(&mut self, field: &Field<'f>, known: &[&str]) -> Result<Fields<'f>, SpecError> {
+        for (key, value) in field.entries()?.into_iter().filter(|(key, _)| !known.contains(key)) {
+            let near = nearest(key, known.iter().copied()).map(|near| format!("; did you mean `{near}`?"));
+            self.warn(value.contradiction(format!("this key has no effect here{}", near.unwrap_or_default())));
+        }
+        Fields::of(field)
+    }
+
+    /// The plan without its steps.
+    fn job(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
+        let fields = root.read_map(&SCHEMA)?;
+        let mut pipeline = OpenPipeline::default();
+        for (name, input) in entries_of(&fields, "inputs")? {
+            pipeline.values.inputs.insert(name.to_owned(), ParentValues::default().input(&input)?);
+        }
+        for (name, output) in entries_of(&fields, "outputs")? {
+            pipeline.outputs.insert(name.to_owned(), outputs::read(&output)?.kind);
+        }
+        let mut plan = self.settings(&fields, &mut pipeline)?;
+        let made = match (present(&fields, "component"), present(&fields, "jobs")) {
+            (Some(_), Some(jobs)) => {
+                return Err(jobs.contradiction("a pipeline has `jobs` or a `component`, not both"));
+            }
+            (Some(component), None) => self.with_component(&component, |this, component, _| {
+                let caller = Some((root, &pipeline.values.inputs));
+                Ok(this.pipeline_component(component, caller, pipeline.inherited.clone())?[1].clone())
+            })?,
+            (None, _) => self.jobs(&fields, pipeline)?,
+        };
+        for (name, output) in entries_of(&fields, "outputs")? {
+            match made.get(name) {
+                Some(GivenValue::Data(data)) => drop(self.settle(&output, data)?),
+                _ => {
+                    let what = format!("no step writes this output; give one `${{{{parent.outputs.{name}}}}}` as an output");
+                    if outputs::read(&output)?.name.is_some() {
+                        return Err(output.contradiction(what));
+                    }
+                    self.warn(output.contradiction(what));
+                }
+            }
+        }
+        for (name, value) in made {
+            if let GivenValue::Data(GivenData { source: GivenSource::Step(from), .. }) = value {
+                plan.outputs.insert(name, from);
+            }
+        }
+        Ok(plan)
+    }
+
+    fn settings(&mut self, job: &Fields<'_>, pipeline: &mut OpenPipeline) -> Result<PipelinePlan, SpecError> {
+        let settings = present(job, "settings").map(|field| self.lenient(&field, SETTINGS)).transpose()?;
+        let setting = |key: &str| present(settings.as_ref()?, key);
+        if let Some(field) = ["on_init", "on_finalize"].into_iter().find_map(setting) {
+            let advice = "submit it as a run of its own, with `--after PIPELINE:ended` to come last";
+            return Err(not_yet(&field, "a step that runs first or last in any case", advice));
+        }
+        if let Some(field) = setting("default_datastore")
+            && compute_name(&field.text()?) != OWN_DATASTORE
+        {
+            return Err(not_yet(&field, "storing outputs in another datastore", "remove `default_datastore`"));
+        }
+        if let Some(field) = setting("default_compute").or_else(|| present(job, "compute")) {
+            pipeline.inherited.compute = pipeline.values.setting(&field, None)?.map(|pool| (pool, field.key));
+        }
+        let flag = |key| setting(key).map(|field| field.boolean()).transpose();
+        Ok(PipelinePlan {
+            steps: Vec::new(),
+            outputs: indexmap::IndexMap::new(),
+            continue_on_step_failure: flag("continue_on_step_failure")?.unwrap_or(true),
+            force_rerun: flag("force_rerun")?.unwrap_or(false),
+        })
+    }
+
+    /// Compiles the steps under `jobs`. Returns the outputs of the pipeline that they write.
+    fn jobs(&mut self, fields: &Fields<'_>, mut pipeline: OpenPipeline) -> Result<GivenValues, SpecError> {
+        let jobs = fields.required("jobs")?;
+        let steps = jobs.entries()?;
+        if steps.is_empty() {
+            return Err(jobs.contradiction("a pipeline needs a step, such as `hello: {command: echo hello}`"));
+        }
+        if self.steps.len() + steps.len() > STEP_LIMIT {
+            return Err(too_many_steps(&jobs));
+        }
+        if pipeline.inherited.depth > NESTING_LIMIT {
+            return Err(too_deep(&jobs));
+        }
+        for position in order::in_order(&steps)? {
+            let (name, step) = &steps[position];
+            check_name(name, step)?;
+            let ports = self.step(name, step, &pipeline)?;
+            self.bind_outputs(&Fields::of(step)?, &ports[1], &mut pipeline)?;
+            pipeline.values.steps.insert((*name).to_owned(), ports);
+        }
+        Ok(pipeline.values.outputs)
+    }
+
+    /// Compiles the steps of a pipeline component. Returns its inputs and its outputs.
+    pub(super) fn pipeline_component(
+        &mut self,
+        component: &Field<'_>,
+        caller: Option<(&Field<'_>, &GivenValues)>,
+        mut inherited: Inherited,
+    ) -> Result<[GivenValues; 2], SpecError> {
+        if !super::step::is_pipeline(component, "a component")? {
+            return Err(component.contradiction("this is a command component; make it a step under `jobs`"));
+        }
+        let fields = self.lenient(component, &[COMPONENT_KEYS, &["jobs"]].concat())?;
+        inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
+        inherited.depth += 1;
+        let (inputs, outputs) = (self.bind_inputs(&fields, caller)?, self.declared_outputs(&fields)?);
+        let values = ParentValues { inputs: inputs.clone(), ..ParentValues::default() };
+        let made = self.jobs(&fields, OpenPipeline { values, outputs, inherited })?;
+        Ok([inputs, made])
+    }
+
+    /// Calls `work` with the definition of a component, and with `NAME:VERSION` if it is registered.
+    pub(super) fn with_component<T>(
+        &mut self,
+        field: &Field<'_>,
+        work: impl FnOnce(&mut Self, &Field<'_>, Option<String>) -> Result<T, SpecError>,
+    ) -> Result<T, SpecError> {
+        let tree::Value::Text(written) = &field.node.value else { return work(self, field, None) };
+        let (name, version) = registered_name(field, written)?;
+        let Some((version, definition)) = (self.find)(name, version) else {
+            return Err(field.contradiction(format!(
+                "there is no component `{}`; register it with `tidegate component apply FILE`, or give the path of its file",
+                shorten(written)
+            )));
+        };
+        let node = YamlNode::deserialize(&definition).map_err(malformed)?;
+        let mut component = Field::root(&node, field.source());
+        component.key.clone_from(&field.key);
+        work(self, &component, Some(format!("{name}:{version}")))
+    }
+}
+
+/// The name of a registered component, and its version or `latest`.
+fn registered_name<'a>(field: &Field<'_>, written: &'a str) -> Result<(&'a str, &'a str), SpecError> {
+    let Some(rest) = written.strip_prefix("azureml:") else {
+        return Err(field.invalid("`azureml:NAME:VERSION` or the component's keys; only a file can name a file"));
+    };
+    if rest.starts_with("//registries/") {
+        let advice = "get its file and code, and give the path of the file";
+        return Err(not_yet(field, format!("the component `{written}` of a registry"), advice));
+    }
+    let id = rest.split_once("/components/").and_then(|(_, rest)| rest.split_once("/versions/"));
+    match (id.or_else(|| rest.split_once(':')), rest.split_once('@')) {
+        (Some(named), _) => Ok(named),
+        (None, Some((name, "latest" | "default"))) => Ok((name, "latest")),
+        (None, Some((_, label))) => {
+            let what = format!("a component has no label `{}`; {}", shorten(label), instead(label, ["latest"]));
+            Err(at_key(&field.key, SpecProblem::Contradiction { what }))
+        }
+        (None, None) => Ok((rest, "latest")),
+    }
+}

@@ -1,0 +1,201 @@
+//! The values of inputs, and the expressions `${{parent...}}` that refer to them.
+
+use std::ops::Range;
+
+use indexmap::IndexMap;
+use serde_json::{Map, Value, json};
+use tidegate_scheduler::limits::agreed::BODY_BYTES;
+
+use super::{StepOutput, instead, present};
+use crate::error::SpecError;
+use crate::fields::Field;
+use crate::job::{DataKind, INPUT_SCHEMA};
+use crate::literal::Literal;
+use crate::tree::{self, shorten};
+
+/// What an input is given.
+#[derive(Debug, Clone)]
+pub(super) enum GivenValue {
+    Absent,
+    /// An input of a component that is checked by itself. It fits everywhere.
+    Open,
+    Literal(Literal),
+    Data(GivenData),
+}
+
+/// A file or folder that an input is given.
+#[derive(Debug, Clone)]
+pub(super) struct GivenData {
+    pub(super) source: GivenSource,
+    pub(super) kind: Option<DataKind>,
+    pub(super) mode: Option<String>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) enum GivenSource {
+    /// The keys of the input as written, and their own key in the document.
+    Written(Map<String, Value>, String),
+    Step(StepOutput),
+}
+
+pub(super) type GivenValues = IndexMap<String, GivenValue>;
+
+/// What `parent` means to the steps of one pipeline.
+#[derive(Default)]
+pub(super) struct ParentValues {
+    pub(super) inputs: GivenValues,
+    /// Those that a step writes, as far as the steps are compiled.
+    pub(super) outputs: GivenValues,
+    /// The inputs and the outputs of the steps that are compiled.
+    pub(super) steps: IndexMap<String, [GivenValues; 2]>,
+}
+
+/// Whether a text is one expression and nothing else.
+pub(crate) fn is_expression(text: &str) -> bool {
+    expressions(text).next().is_some_and(|(place, _)| place.len() == text.trim().len())
+}
+
+/// The place of each `${{ }}` in a text, and its words between the dots.
+pub(super) fn expressions(text: &str) -> impl Iterator<Item = (Range<usize>, Vec<&str>)> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        let start = at + text[at..].find("${{")?;
+        at = start + text[start..].find("}}")? + 2;
+        Some((start..at, text[start + 3..at - 2].trim().split('.').collect()))
+    })
+}
+
+impl ParentValues {
+    /// Reads the value of an input: a literal, an expression, or a map with a path.
+    pub(super) fn input(&self, field: &Field<'_>) -> Result<GivenValue, SpecError> {
+        match &field.node.value {
+            tree::Value::Null => Ok(GivenValue::Absent),
+            tree::Value::Text(text) => self.text(field, text, None),
+            tree::Value::Map(entries) if matches!(&entries[..], [only] if only.key == "value") => {
+                self.input(&field.entries()?.remove(0).1)
+            }
+            tree::Value::Map(_) => self.data(field),
+            _ => Literal::read(field).map(GivenValue::Literal),
+        }
+    }
+
+    fn data(&self, field: &Field<'_>) -> Result<GivenValue, SpecError> {
+        let fields = field.read_map(&INPUT_SCHEMA)?;
+        let kind = fields.read("type", |field| field.choice(&DataKind::WORDS, str::to_lowercase))?;
+        let mode = fields.text("mode")?;
+        let Some(path) = present(&fields, "path") else { return Ok(GivenValue::Absent) };
+        let mut keys = field.object()?;
+        match self.text(&path, &path.text()?, None)? {
+            GivenValue::Literal(path) => {
+                keys.insert("path".to_owned(), path.to_text().into());
+                Ok(GivenValue::Data(GivenData { source: GivenSource::Written(keys, field.key.clone()), kind, mode }))
+            }
+            GivenValue::Data(data) => {
+                if let Some(other) = ["path_on_compute", "datastore"].iter().find_map(|key| fields.get(key)) {
+                    return Err(super::not_yet(&other, "this key beside an expression", "remove it"));
+                }
+                let kind = super::ports::agreed_kind(field, data.kind, kind)?;
+                Ok(GivenValue::Data(GivenData { kind, mode: mode.or(data.mode), source: data.source }))
+            }
+            other => Ok(other),
+        }
+    }
+
+    /// A setting of a step with its expressions replaced; `None` if it is an expression without a value. `own` are the step's
+    /// inputs, where `${{inputs.NAME}}` is to be replaced too.
+    pub(super) fn setting(
+        &self,
+        field: &Field<'_>,
+        own: Option<&GivenValues>,
+    ) -> Result<Option<Value>, SpecError> {
+        Ok(match &field.node.value {
+            tree::Value::Text(text) => match self.text(field, text, own)? {
+                GivenValue::Literal(literal) => Some(json!(literal)),
+                GivenValue::Absent | GivenValue::Open => None,
+                GivenValue::Data(_) => return Err(data_in_text(field, text)),
+            },
+            tree::Value::Map(_) => {
+                let mut map = Map::new();
+                for (key, field) in field.entries()? {
+                    map.extend(self.setting(&field, own)?.map(|value| (key.to_owned(), value)));
+                }
+                Some(map.into())
+            }
+            tree::Value::List(_) => {
+                let items = field.list()?.into_iter().filter_map(|item| self.setting(&item, own).transpose());
+                Some(Value::Array(items.collect::<Result<_, _>>()?))
+            }
+            _ => Some(field.node.to_json()),
+        })
+    }
+
+    /// An expression alone keeps the type of its value. Within other text, it must be a literal.
+    fn text(&self, field: &Field<'_>, text: &str, own: Option<&GivenValues>) -> Result<GivenValue, SpecError> {
+        let (mut result, mut at) = (String::new(), 0);
+        for (place, words) in expressions(text) {
+            let Some(value) = self.find(field, &words, own)? else { continue };
+            if place.len() == text.trim().len() {
+                return Ok(value.clone());
+            }
+            result.push_str(&text[at..place.start]);
+            at = place.end;
+            match value {
+                GivenValue::Literal(literal) => result.push_str(&literal.to_text()),
+                GivenValue::Open if field.key.ends_with(".command") => result.push('1'),
+                GivenValue::Open => return Ok(GivenValue::Open),
+                GivenValue::Data(_) => return Err(data_in_text(field, &text[place])),
+                GivenValue::Absent => {
+                    let what = format!("`{}` has no value; give it one, or a `default`", &text[place]);
+                    return Err(field.contradiction(what));
+                }
+            }
+            if result.len() > BODY_BYTES {
+                return Err(field.contradiction(format!("the text gets longer than {BODY_BYTES} bytes")));
+            }
+        }
+        Ok(GivenValue::Literal(Literal::Text(result + &text[at..])))
+    }
+
+    /// `None` for an expression that is for the step's own job.
+    fn find<'a>(
+        &'a self,
+        field: &Field<'_>,
+        words: &[&str],
+        own: Option<&'a GivenValues>,
+    ) -> Result<Option<&'a GivenValue>, SpecError> {
+        let (values, name, lack) = match (words, own) {
+            (["inputs", name], Some(own)) => (own, name, "the step has no input".to_owned()),
+            (["parent", "inputs", name], _) => (&self.inputs, name, "the pipeline has no input".to_owned()),
+            (["parent", "outputs", name], _) => {
+                (&self.outputs, name, "the steps of the pipeline write no output".to_owned())
+            }
+            (["parent", "jobs", step, side @ ("inputs" | "outputs"), name], _)
+                if self.steps.contains_key(*step) =>
+            {
+                let lack = format!("the step `{step}` has no {}", side.trim_end_matches('s'));
+                (&self.steps[*step][usize::from(*side == "outputs")], name, lack)
+            }
+            (["parent", ..], _) => {
+                return Err(field.contradiction(format!(
+                    "`${{{{{}}}}}` is not a valid reference; use `parent.inputs.NAME`, `parent.outputs.NAME` or \
+                     `parent.jobs.STEP.outputs.NAME`",
+                    shorten(&words.join("."))
+                )));
+            }
+            _ => return Ok(None),
+        };
+        let unknown = || {
+            let known = values.keys().map(String::as_str);
+            field.contradiction(format!("{lack} `{}`; {}", shorten(name), instead(name, known)))
+        };
+        values.get(*name).map(Some).ok_or_else(unknown)
+    }
+}
+
+fn data_in_text(field: &Field<'_>, expression: &str) -> SpecError {
+    field.contradiction(format!(
+        "`{}` is a file or folder, which must be the whole value of an input of the step; the command can then use \
+         `${{{{inputs.NAME}}}}/more`",
+        shorten(expression)
+    ))
+}

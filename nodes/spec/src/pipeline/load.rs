@@ -1,0 +1,159 @@
+//! Reads the file of a pipeline or component, and puts the files that it names inline.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::{NESTING_LIMIT, PipelineDocument, STEP_LIMIT, entries_of, joined, present, too_deep, too_many_steps};
+use crate::data_path::DataPath;
+use crate::error::{SpecError, SpecProblem};
+use crate::fields::{Field, Fields};
+use crate::job::{CommandJob, EnvironmentRef, experiment_of};
+use crate::kind;
+use crate::load::read_source;
+use crate::source_map::SourceMap;
+use crate::tree::{self, parse_yaml};
+
+struct FileLoader<'a> {
+    /// The folder of the first file.
+    top: &'a Path,
+    files: Vec<(String, SourceMap)>,
+}
+
+/// Where a map stands.
+#[derive(Clone, Copy)]
+struct PlaceInFiles<'a> {
+    /// The key of its file's content in the whole document.
+    file_key: &'a str,
+    /// The folder of its file, from that of the first one.
+    folder: &'a Path,
+    /// The number of files that lead to its own.
+    depth: usize,
+}
+
+impl PipelineDocument {
+    /// Reads a file as a component, even if nothing in it says that it is one.
+    ///
+    /// # Errors
+    /// When it or a file that it names cannot be read, or it is of another kind.
+    pub fn read_component(path: &Path) -> Result<PipelineDocument, SpecError> {
+        let source = read_source(path)?;
+        let tree = parse_yaml(&source)?;
+        let root = Field::root(&tree, &source);
+        match kind::detect(&root)? {
+            (found, by) if !kind::can_be_component(&found) => {
+                Err(by.error(SpecProblem::UnsupportedKind { kind: found }))
+            }
+            _ => PipelineDocument::load(&root, path.parent().unwrap_or(Path::new(""))),
+        }
+    }
+
+    pub(crate) fn load_job(root: &Field<'_>, folder: &Path) -> Result<PipelineDocument, SpecError> {
+        let mut document = PipelineDocument::load(root, folder)?;
+        // The server never sees `$schema` as the only sign of the kind.
+        document.json["type"] = "pipeline".into();
+        if let Some(experiment) = experiment_of(folder).filter(|_| document.json["experiment_name"].is_null()) {
+            document.json["experiment_name"] = experiment.into();
+        }
+        Ok(document)
+    }
+
+    pub(crate) fn load(root: &Field<'_>, folder: &Path) -> Result<PipelineDocument, SpecError> {
+        let mut loader = FileLoader { top: folder, files: vec![(String::new(), SourceMap::of(root))] };
+        let json = loader.map(root, PlaceInFiles { file_key: "", folder: Path::new(""), depth: 0 })?;
+        Ok(PipelineDocument { json, files: loader.files })
+    }
+}
+
+impl FileLoader<'_> {
+    /// A pipeline, a step or a component.
+    fn map(&mut self, field: &Field<'_>, place: PlaceInFiles<'_>) -> Result<Value, SpecError> {
+        let (fields, mut json) = (Fields::of(field)?, field.node.to_json());
+        // The compiler refuses other types by name, which helps more than an error in their files.
+        if json["type"].as_str().is_some_and(|it| !["command", "pipeline"].contains(&&*it.to_lowercase())) {
+            return Ok(json);
+        }
+        // As a number, version 1.10 would become 1.1.
+        for key in ["name", "version"] {
+            if let Some(text) = present(&fields, key) {
+                json[key] = text.text()?.into();
+            }
+        }
+        if let Some(environment) = present(&fields, "environment") {
+            json["environment"] = self.environment(&environment, place.folder)?;
+        }
+        rebase_paths(&mut json, place.folder);
+        for (name, step) in entries_of(&fields, "jobs")? {
+            json["jobs"][name] = self.map(&step, place)?;
+        }
+        if let Some(component) = present(&fields, "component") {
+            json["component"] = self.component(&component, place)?;
+        }
+        Ok(json)
+    }
+
+    fn component(&mut self, field: &Field<'_>, place: PlaceInFiles<'_>) -> Result<Value, SpecError> {
+        let written = match &field.node.value {
+            tree::Value::Text(written) if written.starts_with("azureml:") => return Ok(json!(written)),
+            tree::Value::Text(written) => written,
+            _ => return self.map(field, place),
+        };
+        if place.depth > NESTING_LIMIT {
+            return Err(too_deep(field));
+        }
+        if self.files.len() > 2 * STEP_LIMIT {
+            return Err(too_many_steps(field));
+        }
+        let path = place.folder.join(written.strip_prefix("file:").unwrap_or(written));
+        let whole: std::path::PathBuf = self.top.join(&path).components().collect();
+        let source = read_source(&whole).map_err(|error| {
+            let what = format!(
+                "the component `{}` {}; correct the path, or name a registered component as `azureml:NAME:VERSION`",
+                whole.display(),
+                error.problem()
+            );
+            field.error(SpecProblem::LocalPath { what })
+        })?;
+        let tree = parse_yaml(&source)?;
+        let (root, key) = (Field::root(&tree, &source), joined(place.file_key, &field.key));
+        self.files.push((key.clone(), SourceMap::of(&root)));
+        let folder = path.parent().unwrap_or(Path::new(""));
+        self.map(&root, PlaceInFiles { file_key: &key, folder, depth: place.depth + 1 })
+    }
+
+    fn environment(&self, field: &Field<'_>, folder: &Path) -> Result<Value, SpecError> {
+        let written = field.node.to_json();
+        if written.to_string().contains("${{parent.") {
+            return Ok(written);
+        }
+        let folder = self.top.join(folder);
+        let mut job = CommandJob::from_json(&json!({"command": "true"}))?;
+        job.environment = EnvironmentRef::read(field, Some(&folder))?;
+        // The lists that an inline conda file names start at the folder of this file.
+        if written["conda_file"].is_object() {
+            job.include_conda_file(&folder)?;
+        }
+        Ok(json!(job.environment))
+    }
+}
+
+/// Makes the local paths of a map from a file in `folder` valid for the first file.
+fn rebase_paths(json: &mut Value, folder: &Path) {
+    let rebase = |path: Option<&mut Value>| {
+        if let Some(Value::String(text)) = path
+            && !text.contains("${{")
+            // An asset needs no scheme: `name@label`.
+            && (text.contains('/') || !text.contains('@'))
+            && folder.components().any(|part| part != std::path::Component::CurDir)
+        {
+            *text = DataPath::parse(text).rebased(folder).as_str().to_owned();
+        }
+    };
+    for pointer in ["/code", "/environment/conda_file", "/environment/build/path"] {
+        rebase(json.pointer_mut(pointer));
+    }
+    let inputs = json.get_mut("inputs").and_then(Value::as_object_mut);
+    inputs.into_iter().flat_map(|all| all.values_mut()).for_each(|input| rebase(input.get_mut("path")));
+    let includes = json.get_mut("additional_includes").and_then(Value::as_array_mut);
+    includes.into_iter().flatten().for_each(|path| rebase(Some(path)));
+}

@@ -1,0 +1,83 @@
+//! Puts the steps of a pipeline after those that they refer to, and finds cycles.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::expression::expressions;
+use super::{entries_of, instead, outputs};
+use crate::error::SpecError;
+use crate::fields::{Field, Fields};
+use crate::tree::{Value, shorten};
+
+/// The positions of the steps in an order in which they can run. Of those that are ready, the first in the file comes first.
+pub(super) fn in_order(steps: &[(&str, Field<'_>)]) -> Result<Vec<usize>, SpecError> {
+    let needs = needs(steps)?;
+    let mut waits_for: Vec<usize> = needs.iter().map(BTreeMap::len).collect();
+    let mut users = vec![Vec::new(); steps.len()];
+    for (step, needed) in needs.iter().enumerate() {
+        needed.keys().for_each(|needed| users[*needed].push(step));
+    }
+    let mut ready: BTreeSet<usize> = (0..steps.len()).filter(|step| waits_for[*step] == 0).collect();
+    let mut order = Vec::new();
+    while let Some(step) = ready.pop_first() {
+        order.push(step);
+        for user in &users[step] {
+            waits_for[*user] -= 1;
+            ready.extend((waits_for[*user] == 0).then_some(*user));
+        }
+    }
+    // Each step that is left waits for another that is left, so following them leads into a cycle.
+    let mut path: Vec<usize> = waits_for.iter().position(|count| *count > 0).into_iter().collect();
+    while let Some((next, field)) =
+        path.last().and_then(|last| needs[*last].iter().find(|(needed, _)| waits_for[**needed] > 0))
+    {
+        if let Some(start) = path.iter().position(|step| step == next) {
+            let names: Vec<&str> = path[start..].iter().chain([next]).map(|step| steps[*step].0).collect();
+            return Err(field.contradiction(format!(
+                "these steps form a cycle, so none of them could start: {}; take one of these inputs from elsewhere",
+                names.join(" needs ")
+            )));
+        }
+        path.push(*next);
+    }
+    Ok(order)
+}
+
+/// For each step, the steps that it refers to, and where it does so.
+fn needs<'a>(steps: &[(&str, Field<'a>)]) -> Result<Vec<BTreeMap<usize, Field<'a>>>, SpecError> {
+    let positions: BTreeMap<&str, usize> = steps.iter().enumerate().map(|(at, step)| (step.0, at)).collect();
+    let mut writers = BTreeMap::new();
+    for (at, (_, step)) in steps.iter().enumerate() {
+        for (_, output) in entries_of(&Fields::of(step)?, "outputs")? {
+            writers.extend(outputs::bound_to(&output).map(|name| (name, at)));
+        }
+    }
+    let of_step = |(_, step): &(&str, Field<'a>)| {
+        let (mut needed, mut open) = (BTreeMap::new(), step.entries()?);
+        // In a component, `parent` is another pipeline.
+        open.retain(|(key, _)| !["component", "outputs"].contains(key));
+        while let Some((_, field)) = open.pop() {
+            let text = match &field.node.value {
+                Value::Text(text) => text.as_str(),
+                _ => "",
+            };
+            for (_, words) in expressions(text) {
+                let other = match words[..] {
+                    ["parent", "outputs", name] => writers.get(name),
+                    ["parent", "jobs", name, ..] => Some(positions.get(name).ok_or_else(|| {
+                        let known = instead(name, steps.iter().map(|step| step.0));
+                        field.contradiction(format!("the pipeline has no step `{}`; {known}", shorten(name)))
+                    })?),
+                    _ => None,
+                };
+                needed.extend(other.map(|other| (*other, field.clone())));
+            }
+            match &field.node.value {
+                Value::Map(_) => open.extend(field.entries()?),
+                Value::List(_) => open.extend(field.list()?.into_iter().map(|item| ("", item))),
+                _ => {}
+            }
+        }
+        Ok(needed)
+    };
+    steps.iter().map(of_step).collect()
+}

@@ -1,0 +1,99 @@
+//! What a pipeline says about outputs: which step writes one of its own, and which become models.
+
+use super::compile::{OpenPipeline, PlanCompiler};
+use super::expression::{GivenData, GivenSource, GivenValue, GivenValues, expressions, is_expression};
+use super::ports::agreed_kind;
+use super::{ModelToRegister, entries_of, instead, not_yet};
+use crate::error::SpecError;
+use crate::fields::{Field, Fields};
+use crate::job::{DataKind, JobOutput, OutputMode};
+use crate::tree::Value;
+
+/// The datastore that every workspace of Azure ML has. Here it means the cluster's store.
+pub(super) const OWN_DATASTORE: &str = "workspaceblobstore";
+
+/// The output of the pipeline that a step's output is bound to, by its value or by its `path`.
+pub(super) fn bound_to(output: &Field<'_>) -> Option<String> {
+    let written = output.node.to_json();
+    let text = written.as_str().or(written["path"].as_str()).filter(|text| is_expression(text))?;
+    match expressions(text).next()?.1[..] {
+        ["parent", "outputs", name] => Some(name.to_owned()),
+        _ => None,
+    }
+}
+
+/// The keys of an output, without its binding.
+pub(super) fn read(output: &Field<'_>) -> Result<JobOutput, SpecError> {
+    match (&output.node.value, bound_to(output)) {
+        (Value::Text(_), Some(_)) => Ok(JobOutput::default()),
+        (Value::Text(_), None) => Err(output.invalid("a map, nothing, or `${{parent.outputs.NAME}}`")),
+        (_, Some(_)) => Ok(JobOutput { path: None, ..JobOutput::read(output)? }),
+        (_, None) => JobOutput::read(output),
+    }
+}
+
+impl PlanCompiler<'_> {
+    /// Applies the `outputs` of a step to those that it makes.
+    pub(super) fn bind_outputs(
+        &mut self,
+        step: &Fields<'_>,
+        made: &GivenValues,
+        pipeline: &mut OpenPipeline,
+    ) -> Result<(), SpecError> {
+        for (name, field) in entries_of(step, "outputs")? {
+            let Some(GivenValue::Data(data)) = made.get(name) else {
+                let known = instead(name, made.keys().map(String::as_str));
+                return Err(field.contradiction(format!("the component has no such output; {known}")));
+            };
+            let named = self.settle(&field, data)?;
+            let Some(target) = bound_to(&field) else { continue };
+            let Some(wanted) = pipeline.outputs.get(&target) else {
+                let known = instead(&target, pipeline.outputs.keys().map(String::as_str));
+                let what = format!("the pipeline has no output `{target}`; add it to its `outputs`; {known}");
+                return Err(field.contradiction(what));
+            };
+            let kind = agreed_kind(&field, named, *wanted)?;
+            let bound = GivenValue::Data(GivenData { kind, ..data.clone() });
+            if pipeline.values.outputs.insert(target.clone(), bound).is_some() {
+                let what = format!("the pipeline's output `{target}` is written twice; give each an output of its own");
+                return Err(field.contradiction(what));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the keys of an output against what is written to it, and notes its model. Returns its type.
+    pub(super) fn settle(&mut self, field: &Field<'_>, data: &GivenData) -> Result<Option<DataKind>, SpecError> {
+        let (output, kind) = (read(field)?, data.kind);
+        let kind = agreed_kind(field, kind, output.kind)?;
+        let below = |key: &str| Fields::of(field).ok().and_then(|keys| keys.get(key)).unwrap_or(field.clone());
+        if output.mode == Some(OutputMode::Direct) {
+            return Err(not_yet(&below("mode"), "the mode `direct`", "use `rw_mount` or `upload`"));
+        }
+        if let Some(path) = &output.path {
+            // No other run knows a path with this run's name before it, so the place does not matter.
+            let store = path.strip_prefix("azureml://datastores/").and_then(|rest| rest.split_once("/paths/"));
+            let is_own = |store| [OWN_DATASTORE, "${{default_datastore}}"].contains(&store);
+            if !store.is_some_and(|(store, rest)| is_own(store) && rest.contains("${{name}}")) {
+                return Err(not_yet(&below("path"), format!("storing an output at `{path}`"), "remove `path`"));
+            }
+            let what = "has no effect here: the output is stored with its run, and `tidegate run download` gets it";
+            self.warn(below("path").contradiction(what));
+        }
+        let (Some(name), GivenSource::Step(from)) = (output.name, &data.source) else { return Ok(kind) };
+        let is_model = |kind: &DataKind| kind.name().ends_with("_model");
+        let Some(model) = output.kind.into_iter().chain(kind).find(is_model) else {
+            let advice = "for a model, give it the `type` custom_model, mlflow_model or triton_model";
+            return Err(not_yet(&below("name"), "registering an output as a data asset", advice));
+        };
+        if output.version.as_ref().is_some_and(|version| !version.parse::<u32>().is_ok_and(|it| it > 0)) {
+            return Err(below("version").invalid("a whole number from 1; without `version` the next one is used"));
+        }
+        let step = &mut self.steps[from.step];
+        let is_file = from.output.as_ref().is_some_and(|name| step.job["outputs"][name]["type"] == "uri_file");
+        let (version, kind_name) = (output.version, model.name().to_owned());
+        step.models.push(ModelToRegister { output: from.output.clone(), name, version, kind: kind_name, is_file });
+        self.origins[from.step].models.push(below("name").key);
+        Ok(kind)
+    }
+}

@@ -1,0 +1,82 @@
+//! The code, environments and data inputs of a document, each as a small command job. So they are uploaded and checked as those
+//! of jobs are.
+
+use serde_json::{Value, json};
+
+use super::{PipelineDocument, is_expression, joined};
+use crate::job::CommandJob;
+
+/// The code, the environment or one input of a pipeline, step or component.
+#[derive(Debug, Clone)]
+pub struct PipelinePart {
+    /// The key of the map that has it. The keys of `job` start there.
+    pub key: String,
+    /// A job with nothing but this part, and for code the command.
+    pub job: CommandJob,
+    /// The files and folders that `additional_includes` puts beside the code.
+    pub includes: Vec<String>,
+    /// `key` as a list, because names may have dots.
+    path: Vec<String>,
+}
+
+impl PipelineDocument {
+    /// All parts that may name content. One that is malformed is left out: compiling refuses it.
+    pub fn parts(&self) -> Vec<PipelinePart> {
+        let mut parts = Vec::new();
+        collect(&self.json, &[], &mut parts);
+        parts
+    }
+
+    /// Writes a part back, after its paths were replaced. Its code then has the includes.
+    pub fn set_part(&mut self, part: &PipelinePart) {
+        let map = part.path.iter().try_fold(&mut self.json, |map, key| map.get_mut(key));
+        let Some(map) = map else { return };
+        if let Some(code) = &part.job.code {
+            map["code"] = code.as_str().into();
+            map.as_object_mut().and_then(|map| map.shift_remove("additional_includes"));
+        }
+        if !part.job.environment.is_host() {
+            map["environment"] = json!(part.job.environment);
+        }
+        for (name, data) in part.job.inputs.iter().filter_map(|(name, input)| Some((name, input.data()?))) {
+            map["inputs"][name]["path"] = data.path.as_str().into();
+            if let Some(kind) = data.kind {
+                map["inputs"][name]["type"] = kind.name().into();
+            }
+        }
+    }
+}
+
+fn collect(map: &Value, path: &[String], parts: &mut Vec<PipelinePart>) {
+    let key = path.iter().fold(String::new(), |key, name| joined(&key, name));
+    let part = |mut keys: Value| {
+        keys["command"] = "true".into();
+        let job = CommandJob::from_json(&keys).ok()?;
+        Some(PipelinePart { key: key.clone(), job, includes: Vec::new(), path: path.to_vec() })
+    };
+    let includes = map["additional_includes"].as_array().into_iter().flatten();
+    let includes: Vec<String> = includes.filter_map(|path| Some(path.as_str()?.to_owned())).collect();
+    let code = match &map["code"] {
+        Value::Null if includes.is_empty() => None,
+        Value::Null => part(json!({})),
+        code => part(json!({"code": code})),
+    };
+    parts.extend(code.map(|mut code| {
+        code.job.command = map["command"].as_str().unwrap_or("true").to_owned();
+        PipelinePart { includes, ..code }
+    }));
+    if map["environment"].is_object() {
+        parts.extend(part(json!({"environment": map["environment"]})));
+    }
+    for (name, input) in map["inputs"].as_object().into_iter().flatten() {
+        if input["path"].as_str().is_some_and(|path| !is_expression(path)) {
+            parts.extend(part(json!({"inputs": {name: input}})));
+        }
+    }
+    for (name, step) in map["jobs"].as_object().into_iter().flatten() {
+        collect(step, &[path, &["jobs".to_owned(), name.clone()]].concat(), parts);
+    }
+    if map["component"].is_object() {
+        collect(&map["component"], &[path, &["component".to_owned()]].concat(), parts);
+    }
+}

@@ -1,0 +1,106 @@
+//! The plan of a pipeline: whole command jobs, with holes for the outputs of earlier steps.
+
+use std::collections::BTreeSet;
+
+use indexmap::IndexMap;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// The most steps of a pipeline, with those of the pipelines in it.
+pub const STEP_LIMIT: usize = 2000;
+
+/// What a pipeline runs. It is stored as JSON, so later releases must be able to read it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PipelinePlan {
+    /// Each comes after those that it needs. A pipeline in a pipeline is replaced by its steps.
+    pub steps: Vec<PlannedStep>,
+    /// The outputs of the pipeline itself, by name.
+    pub outputs: IndexMap<String, StepOutput>,
+    /// Whether steps that do not need a failed one still start.
+    pub continue_on_step_failure: bool,
+    /// No step is taken from an earlier run.
+    pub force_rerun: bool,
+}
+
+/// One command of a pipeline.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct PlannedStep {
+    /// Its key under `jobs`. In a pipeline that is a step itself, it is `OUTER-INNER`.
+    pub name: String,
+    /// A command job without a name. An input that is a hole has a text as its value.
+    pub job: Value,
+    /// The inputs that are outputs of earlier steps, by name.
+    pub holes: IndexMap<String, StepInput>,
+    /// Whether an earlier result of the same job may stand for it.
+    pub is_deterministic: bool,
+    /// `NAME:VERSION` of the registered component that it runs.
+    pub component: Option<String>,
+    /// What is registered once the step has completed.
+    pub models: Vec<ModelToRegister>,
+}
+
+/// An output of a step.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepOutput {
+    /// The position in [`PipelinePlan::steps`].
+    pub step: usize,
+    /// `None` means what the step has written to `outputs/` and `logs/`.
+    pub output: Option<String>,
+}
+
+/// An input that an earlier step makes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepInput {
+    pub from: StepOutput,
+    /// The `type` of the input.
+    pub kind: String,
+    pub mode: Option<String>,
+}
+
+/// An output of a step that becomes a version of a model.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ModelToRegister {
+    /// As in [`StepOutput::output`].
+    pub output: Option<String>,
+    pub name: String,
+    /// Without one, the next number is meant.
+    pub version: Option<String>,
+    /// The `type` of the model.
+    pub kind: String,
+    /// The output is a folder with one file, which is the model.
+    pub is_file: bool,
+}
+
+impl PipelinePlan {
+    /// The digest of the plan that the stored body of a run names, if the run is a pipeline.
+    pub fn address_in(body: &[u8]) -> Option<String> {
+        #[derive(Deserialize)]
+        struct BodyWithPlan {
+            plan: String,
+        }
+        serde_json::from_slice::<BodyWithPlan>(body).ok().map(|body| body.plan)
+    }
+}
+
+impl PlannedStep {
+    /// The positions of the steps that must have completed before this one starts.
+    pub fn needs(&self) -> BTreeSet<usize> {
+        self.holes.values().map(|hole| hole.from.step).collect()
+    }
+
+    /// The whole job. `address` gives the content address of an output, `tree:sha256-…`.
+    ///
+    /// # Errors
+    /// The first error of `address`.
+    pub fn fill<E>(&self, mut address: impl FnMut(&StepOutput) -> Result<String, E>) -> Result<Value, E> {
+        let mut job = self.job.clone();
+        for (name, hole) in &self.holes {
+            let mut input = json!({"type": hole.kind, "path": address(&hole.from)?});
+            if let Some(mode) = &hole.mode {
+                input["mode"] = mode.as_str().into();
+            }
+            job["inputs"][name] = input;
+        }
+        Ok(job)
+    }
+}

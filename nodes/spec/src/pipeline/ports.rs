@@ -1,0 +1,177 @@
+//! The inputs and outputs that a component declares, and the check of what they are given.
+
+use indexmap::IndexMap;
+
+use super::compile::PlanCompiler;
+use super::expression::{GivenData, GivenSource, GivenValue, GivenValues};
+use super::{at_key, entries_of, instead, joined, not_yet, present};
+use crate::error::{SpecError, SpecProblem};
+use crate::fields::{Field, Fields};
+use crate::job::DataKind;
+use crate::literal::Literal;
+use crate::tree::shorten;
+
+const INPUT_KEYS: &[&str] = &["type", "optional", "default", "description", "min", "max", "enum", "mode"];
+const OUTPUT_KEYS: &[&str] = &["type", "description", "mode"];
+
+/// The type of an input or output of a component.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PortType {
+    Boolean,
+    Integer,
+    Number,
+    Text,
+    /// Without a kind, any file or folder.
+    Data(Option<DataKind>),
+}
+
+/// The types of the outputs of a pipeline or component, as far as it names them.
+pub(super) type OutputKinds = IndexMap<String, Option<DataKind>>;
+
+fn port_type(fields: &Fields<'_>) -> Result<PortType, SpecError> {
+    let mut words = vec![
+        ("boolean", PortType::Boolean),
+        ("integer", PortType::Integer),
+        ("number", PortType::Number),
+        ("string", PortType::Text),
+        ("path", PortType::Data(None)),
+    ];
+    words.extend(DataKind::WORDS.map(|(word, kind)| (word, PortType::Data(Some(kind)))));
+    fields.required("type")?.choice(&words, str::to_lowercase)
+}
+
+impl PlanCompiler<'_> {
+    /// The values of a component's inputs, from what `caller` gives them. Without a caller they stay open.
+    pub(super) fn bind_inputs(
+        &mut self,
+        component: &Fields<'_>,
+        caller: Option<(&Field<'_>, &GivenValues)>,
+    ) -> Result<GivenValues, SpecError> {
+        let mut values = GivenValues::new();
+        for (name, port) in entries_of(component, "inputs")? {
+            let port = self.lenient(&port, INPUT_KEYS)?;
+            let kind = port_type(&port)?;
+            let default = present(&port, "default").map(|field| default_of(&field, kind, &port)).transpose()?;
+            let is_optional = port.read("optional", Field::boolean)?.unwrap_or(false);
+            let Some((step, given)) = caller else {
+                values.insert(name.to_owned(), GivenValue::Open);
+                continue;
+            };
+            let mut at = step.clone();
+            at.key = joined(&step.key, &format!("inputs.{name}"));
+            let value = match (given.get(name), default) {
+                (None | Some(GivenValue::Absent), Some(default)) => default,
+                (None | Some(GivenValue::Absent), None) if is_optional => GivenValue::Absent,
+                (None | Some(GivenValue::Absent), None) => {
+                    return Err(at.contradiction("the component needs this input, and it has no value; give it one"));
+                }
+                (Some(value), _) => checked(&at, value.clone(), kind, &port)?,
+            };
+            values.insert(name.to_owned(), value);
+        }
+        // The Azure ML client drops them, and published files rely on that.
+        for (step, name) in caller.iter().flat_map(|(step, given)| given.keys().map(move |name| (step, name))) {
+            if !values.contains_key(name) {
+                let known = instead(name, values.keys().map(String::as_str));
+                let what = format!("has no effect, because the component has no such input; {known}");
+                self.warn(at_key(&joined(&step.key, &format!("inputs.{name}")), SpecProblem::Contradiction { what }));
+            }
+        }
+        Ok(values)
+    }
+
+    pub(super) fn declared_outputs(&mut self, component: &Fields<'_>) -> Result<OutputKinds, SpecError> {
+        let mut kinds = OutputKinds::new();
+        for (name, field) in entries_of(component, "outputs")? {
+            let PortType::Data(kind) = port_type(&self.lenient(&field, OUTPUT_KEYS)?)? else {
+                return Err(not_yet(&field, "an output that is a literal", "write it to a `uri_file`"));
+            };
+            kinds.insert(name.to_owned(), kind);
+        }
+        Ok(kinds)
+    }
+}
+
+fn default_of(field: &Field<'_>, kind: PortType, port: &Fields<'_>) -> Result<GivenValue, SpecError> {
+    let value = match kind {
+        PortType::Data(_) => {
+            let keys = [("path".to_owned(), field.text()?.into())].into_iter().collect();
+            let source = GivenSource::Written(keys, port.map.key.clone());
+            GivenValue::Data(GivenData { source, kind: None, mode: None })
+        }
+        _ => GivenValue::Literal(Literal::read(field)?),
+    };
+    checked(field, value, kind, port)
+}
+
+fn checked(at: &Field<'_>, value: GivenValue, kind: PortType, port: &Fields<'_>) -> Result<GivenValue, SpecError> {
+    let wrong = |found: String, hint: &str| {
+        let expected = format!("the type {}", port.required("type")?.text()?);
+        Err(at.error(SpecProblem::WrongType { expected, found, hint: Some(hint.to_owned()) }))
+    };
+    match (value, kind) {
+        (GivenValue::Data(data), PortType::Data(wanted)) => {
+            let kind = agreed_kind(at, data.kind, wanted)?;
+            let mode = port.text("mode")?.map(|mode| if mode == "mount" { "ro_mount".to_owned() } else { mode });
+            Ok(GivenValue::Data(GivenData { kind, mode: data.mode.or(mode), source: data.source }))
+        }
+        (GivenValue::Data(_), _) => {
+            wrong("a file or folder".to_owned(), "give a literal, or change the input's `type` in the component")
+        }
+        (GivenValue::Literal(literal), _) => {
+            let text = literal.to_text();
+            let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
+            let found = format!("the literal `{}`", shorten(&text));
+            let fits = match kind {
+                PortType::Data(_) => return wrong(found, "write a file or folder as a map with `path`"),
+                PortType::Boolean => ["true", "false"].contains(&text.to_lowercase().as_str()),
+                PortType::Integer => text.trim().parse::<i64>().is_ok(),
+                PortType::Number => number.is_some(),
+                PortType::Text => true,
+            };
+            if !fits {
+                return wrong(found, "give another value, or change the input's `type` in the component");
+            }
+            within_limits(at, &text, number.filter(|_| kind != PortType::Text), port)?;
+            Ok(GivenValue::Literal(literal))
+        }
+        (other, _) => Ok(other),
+    }
+}
+
+fn within_limits(at: &Field<'_>, text: &str, number: Option<f64>, port: &Fields<'_>) -> Result<(), SpecError> {
+    let refuse = |expected| {
+        Err(at.error(SpecProblem::Invalid { expected, found: format!("`{}`", shorten(text)), nearest: None }))
+    };
+    for (key, words, sign) in [("min", "at least", -1.0), ("max", "at most", 1.0)] {
+        let Some(field) = present(port, key) else { continue };
+        let written = field.text()?;
+        let limit: f64 = written.trim().parse().map_err(|_| field.wrong_type("a number"))?;
+        if number.is_some_and(|number| (number - limit) * sign > 0.0) {
+            return refuse(format!("{words} {written}"));
+        }
+    }
+    let Some(choices) = present(port, "enum") else { return Ok(()) };
+    let texts = choices.list()?.into_iter().map(|choice| Ok(Literal::read(&choice)?.to_text()));
+    let texts = texts.collect::<Result<Vec<_>, SpecError>>()?;
+    if texts.iter().any(|choice| choice == text) { Ok(()) } else { refuse(format!("one of {}", texts.join(", "))) }
+}
+
+/// The type of data that is of the type `given`, where `wanted` is named. Only a file and a folder contradict each other.
+pub(super) fn agreed_kind(
+    at: &Field<'_>,
+    given: Option<DataKind>,
+    wanted: Option<DataKind>,
+) -> Result<Option<DataKind>, SpecError> {
+    let is_file = |kind| (kind != DataKind::CustomModel).then_some(kind == DataKind::UriFile);
+    match given.zip(wanted) {
+        Some((given, wanted)) if is_file(given).zip(is_file(wanted)).is_some_and(|(one, other)| one != other) => {
+            Err(at.error(SpecProblem::WrongType {
+                expected: format!("the type {}", wanted.name()),
+                found: format!("the type {}", given.name()),
+                hint: Some("one is a file and the other a folder, so change one `type`".to_owned()),
+            }))
+        }
+        _ => Ok(given.or(wanted)),
+    }
+}

@@ -1,0 +1,314 @@
+//! Compiles one step of a pipeline to a command job.
+
+use indexmap::IndexMap;
+use serde_json::{Map, Value, json};
+
+use super::compile::{COMPONENT_KEYS, Inherited, OpenPipeline, PlanCompiler};
+use super::expression::{GivenData, GivenSource, GivenValue, GivenValues, ParentValues, expressions};
+use super::ports::OutputKinds;
+use super::{
+    PlannedStep, STEP_LIMIT, StepInput, StepOutput, at_key, entries_of, joined, not_yet,
+    outputs, present, too_many_steps,
+};
+use crate::error::{SpecError, SpecProblem};
+use crate::expand::Template;
+use crate::fields::{Field, Fields};
+use crate::job::{CommandJob, DataKind};
+use crate::nearest::nearest;
+use crate::supported::{inputs_from_addresses, unsupported};
+use crate::tree::shorten;
+
+/// The most bytes of all jobs of a plan.
+const PLAN_BYTES: usize = 16 << 20;
+
+/// The keys that both a command component and a step can give a job. The step's value wins.
+const SHARED: &[&str] =
+    &["environment", "environment_variables", "resources", "distribution", "queue_settings", "limits", "tidegate"];
+/// The keys that a job gets from its component, or else from the step.
+const PROGRAM: &[&str] = &["command", "code"];
+/// The keys that a job gets only from the step.
+const OF_STEP: &[&str] = &["display_name", "description", "tags", "properties", "compute", "services", "identity"];
+/// The keys of every step that do not go into a job as they are.
+const STRUCTURE: &[&str] = &["$schema", "type", "component", "inputs", "outputs", "comment", "is_deterministic"];
+
+/// An output with this name that the command does not mention is all that it writes to `outputs/` and `logs/`.
+const ARTIFACTS: &str = "artifacts";
+
+/// Where the keys of a step's job stand in the document.
+#[derive(Debug, Clone, Default)]
+pub(super) struct StepOrigin {
+    step: String,
+    /// Keys of the job with their keys in the document. A later one overrides an earlier one.
+    moved: Vec<(String, String)>,
+    /// The key of each of the step's models.
+    pub(super) models: Vec<String>,
+}
+
+impl StepOrigin {
+    pub(super) fn key_of(&self, key: &str) -> String {
+        let moved = self.moved.iter().rev().find_map(|(of_job, in_document)| {
+            let rest = key.strip_prefix(of_job.as_str())?;
+            (rest.is_empty() || rest.starts_with(['.', '['])).then(|| format!("{in_document}{rest}"))
+        });
+        moved.unwrap_or_else(|| if key.is_empty() { self.step.clone() } else { joined(&self.step, key) })
+    }
+}
+
+/// A command job that is being put together.
+#[derive(Default)]
+struct StepDraft {
+    job: Map<String, Value>,
+    origin: StepOrigin,
+    inputs: GivenValues,
+    outputs: OutputKinds,
+    inherited: Inherited,
+    component: Option<String>,
+}
+
+/// Whether a step or component is a pipeline. Refuses the types that are neither that nor a command.
+pub(super) fn is_pipeline(field: &Field<'_>, what: &str) -> Result<bool, SpecError> {
+    let fields = Fields::of(field)?;
+    let Some(kind) = present(&fields, "type") else { return Ok(fields.get("jobs").is_some()) };
+    let written = kind.text()?;
+    match (written.to_lowercase().as_str(), nearest(&written, ["command", "pipeline"])) {
+        (known @ ("command" | "pipeline"), _) => Ok(known == "pipeline"),
+        (_, Some(near)) => Err(kind.contradiction(format!("unknown type; did you mean `{near}`?"))),
+        _ => {
+            let what = format!("{what} of type `{}`", shorten(&written));
+            Err(not_yet(&kind, what, "the types are `command` and `pipeline`"))
+        }
+    }
+}
+
+impl PlanCompiler<'_> {
+    /// Adds a step, or the steps of the pipeline that it is. Returns its inputs and its outputs.
+    pub(super) fn step(
+        &mut self,
+        name: &str,
+        step: &Field<'_>,
+        pipeline: &OpenPipeline,
+    ) -> Result<[GivenValues; 2], SpecError> {
+        let (says_pipeline, fields) = (is_pipeline(step, "a step")?, Fields::of(step)?);
+        let mut draft = StepDraft { inherited: pipeline.inherited.clone(), ..StepDraft::default() };
+        draft.origin.step.clone_from(&step.key);
+        draft.inherited.name = match pipeline.inherited.name.as_str() {
+            "" => name.to_owned(),
+            outer => format!("{outer}-{name}"),
+        };
+        draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
+        for (name, input) in entries_of(&fields, "inputs")? {
+            draft.inputs.insert(name.to_owned(), pipeline.values.input(&input)?);
+        }
+        let Some(component) = present(&fields, "component") else {
+            if says_pipeline {
+                let what = "a step that is a pipeline needs a `component`: a file or a map with its `jobs`";
+                return Err(step.contradiction(what));
+            }
+            return self.inline_step(&fields, draft, pipeline);
+        };
+        self.with_component(&component, |this, component, registered| {
+            if is_pipeline(component, "a component")? {
+                this.lenient(step, &[STRUCTURE, &["compute"]].concat())?;
+                if let Some(field) = present(&fields, "compute") {
+                    let pool = pipeline.values.setting(&field, None)?.map(|pool| (pool, field.key));
+                    draft.inherited.compute = pool.or(draft.inherited.compute);
+                }
+                return this.pipeline_component(component, Some((step, &draft.inputs)), draft.inherited);
+            }
+            this.lenient(step, &[STRUCTURE, SHARED, OF_STEP].concat())?;
+            let given = std::mem::take(&mut draft.inputs);
+            draft.component = registered;
+            this.command_component(component, Some((step, &given)), &mut draft)?;
+            for (name, output) in entries_of(&fields, "outputs")? {
+                match draft.outputs.get_mut(name) {
+                    Some(kind @ None) => *kind = output_kind(&output, pipeline)?,
+                    None if name == ARTIFACTS => drop(draft.outputs.insert(name.to_owned(), None)),
+                    _ => {}
+                }
+            }
+            draft.take(&fields, &[SHARED, OF_STEP].concat(), &pipeline.values)?;
+            this.finish(step, draft)
+        })
+    }
+
+    fn inline_step(
+        &mut self,
+        step: &Fields<'_>,
+        mut draft: StepDraft,
+        pipeline: &OpenPipeline,
+    ) -> Result<[GivenValues; 2], SpecError> {
+        let keys = [PROGRAM, SHARED, OF_STEP].concat();
+        let known = [&keys[..], STRUCTURE].concat();
+        for (key, field) in step.map.entries()?.into_iter().filter(|(key, _)| !known.contains(key)) {
+            if !["name", "experiment_name"].contains(&key) {
+                let nearest = nearest(key, known.iter().copied()).map(str::to_owned);
+                return Err(field.error(SpecProblem::UnknownKey { nearest, known }));
+            }
+            self.warn(field.error(SpecProblem::NoEffect { why: "it follows from that of the pipeline" }));
+        }
+        if present(step, "command").is_none() {
+            return Err(step.map.contradiction("a step needs a `command` or a `component`"));
+        }
+        for (name, output) in entries_of(step, "outputs")? {
+            draft.outputs.insert(name.to_owned(), output_kind(&output, pipeline)?);
+        }
+        draft.take(step, &keys, &pipeline.values)?;
+        self.finish(&step.map, draft)
+    }
+
+    fn command_component(
+        &mut self,
+        component: &Field<'_>,
+        caller: Option<(&Field<'_>, &GivenValues)>,
+        draft: &mut StepDraft,
+    ) -> Result<(), SpecError> {
+        let known = [COMPONENT_KEYS, PROGRAM, SHARED, &["additional_includes"]].concat();
+        let fields = self.lenient(component, &known)?;
+        fields.required("command")?;
+        for path in present(&fields, "additional_includes").map_or(Ok(Vec::new()), |paths| paths.list())? {
+            path.node.to_json().as_str().ok_or_else(|| path.wrong_type("the path of a file or folder"))?;
+        }
+        draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
+        draft.inputs = self.bind_inputs(&fields, caller)?;
+        draft.outputs = self.declared_outputs(&fields)?;
+        draft.origin.moved.push(("outputs".to_owned(), joined(&component.key, "outputs")));
+        draft.take(&fields, &[PROGRAM, SHARED].concat(), &ParentValues::default())
+    }
+
+    /// Checks a component that no step uses.
+    pub(super) fn component_alone(&mut self, component: &Field<'_>) -> Result<(), SpecError> {
+        if is_pipeline(component, "a component")? {
+            return self.pipeline_component(component, None, Inherited::default()).map(drop);
+        }
+        let mut draft = StepDraft::default();
+        self.command_component(component, None, &mut draft)?;
+        self.finish(component, draft).map(drop)
+    }
+
+    /// Checks the job, and adds it to the plan.
+    fn finish(&mut self, step: &Field<'_>, mut draft: StepDraft) -> Result<[GivenValues; 2], SpecError> {
+        if self.steps.len() >= STEP_LIMIT {
+            return Err(too_many_steps(step));
+        }
+        if let Some((pool, key)) = draft.inherited.compute.take().filter(|_| !draft.job.contains_key("compute")) {
+            draft.job.insert("compute".to_owned(), pool);
+            draft.origin.moved.push(("compute".to_owned(), key));
+        }
+        let (holes, made) = (draft.add_inputs(&self.steps), draft.add_outputs(self.steps.len()));
+        let mut planned = PlannedStep {
+            name: draft.inherited.name.clone(),
+            job: Value::Object(std::mem::take(&mut draft.job)),
+            holes,
+            is_deterministic: !draft.inherited.always_runs,
+            component: draft.component.take(),
+            models: Vec::new(),
+        };
+        check(&planned, &draft.inputs).map_err(|error| {
+            at_key(&draft.origin.key_of(error.place().key.as_deref().unwrap_or_default()), error.problem().clone())
+        })?;
+        planned.job = json!(CommandJob::from_json(&planned.job)?);
+        self.bytes += planned.job.to_string().len();
+        if self.bytes > PLAN_BYTES {
+            let what = format!("the steps have more than {PLAN_BYTES} bytes together; move long values into files");
+            return Err(step.error(SpecProblem::TooComplex { what }));
+        }
+        self.steps.push(planned);
+        self.origins.push(draft.origin);
+        Ok([draft.inputs, made])
+    }
+}
+
+/// The type that a step gives an output, or else the type of the pipeline's output that it is bound to.
+fn output_kind(output: &Field<'_>, pipeline: &OpenPipeline) -> Result<Option<DataKind>, SpecError> {
+    Ok(outputs::read(output)?.kind.or_else(|| *pipeline.outputs.get(&outputs::bound_to(output)?)?))
+}
+
+/// Checks the job as it will be once its holes are filled. The keys of errors are those of the job.
+fn check(step: &PlannedStep, inputs: &GivenValues) -> Result<(), SpecError> {
+    let refuse = |key: &str, what: String| Err(at_key(key, SpecProblem::Contradiction { what }));
+    let template = step.job["command"].as_str().and_then(|command| Template::parse_parts(command).ok());
+    for (absent, _) in inputs.iter().filter(|(_, value)| matches!(value, GivenValue::Absent)) {
+        let others = inputs.keys().filter(|name| *name != absent).map(String::as_str);
+        let error = template.as_ref().and_then(|template| template.check_inputs(others).err());
+        if error.is_some_and(|error| error.fragment == format!("inputs.{absent}")) {
+            let what = format!("the input `{absent}` has no value; give it one, or put its part into `$[[ ]]`");
+            return refuse("command", what);
+        }
+    }
+    if let Some(key) = ["after", "hold", "array"].iter().find(|key| !step.job["tidegate"][key].is_null()) {
+        let what = "a step is one run, which starts when the steps that make its inputs have completed; remove this key";
+        return refuse(&format!("tidegate.{key}"), what.to_owned());
+    }
+    let job = CommandJob::from_json(&step.fill(|_| Ok::<_, SpecError>(format!("tree:sha256-{:064}", 0)))?)?;
+    // Only the server knows whether it has content for an address.
+    let addresses = inputs_from_addresses(&job);
+    let is_address = |error: &SpecError| addresses.iter().any(|input| input.error.place() == error.place());
+    unsupported(&job).into_iter().find(|error| !is_address(error)).map_or(Ok(()), Err)
+}
+
+impl StepDraft {
+    /// Copies keys into the job. Maps of settings that it has already are changed key by key.
+    fn take(&mut self, from: &Fields<'_>, keys: &[&str], parent: &ParentValues) -> Result<(), SpecError> {
+        for (key, field) in keys.iter().filter_map(|key| Some((*key, present(from, key)?))) {
+            // The node fills in the inputs elsewhere, since only it knows their paths.
+            let is_early = ["resources", "distribution", "limits", "queue_settings", "compute"].contains(&key);
+            let Some(value) = parent.setting(&field, is_early.then_some(&self.inputs))? else { continue };
+            let is_whole = key == "environment" || (key == "distribution" && !value["type"].is_null());
+            match (self.job.get_mut(key), value) {
+                (Some(Value::Object(earlier)), Value::Object(more)) if !is_whole => {
+                    let moved = more.keys().map(|inner| (joined(key, inner), joined(&field.key, inner)));
+                    self.origin.moved.extend(moved);
+                    earlier.extend(more);
+                }
+                (_, value) => {
+                    self.job.insert(key.to_owned(), value);
+                    self.origin.moved.push((key.to_owned(), field.key));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts the inputs into the job. Returns those that earlier steps make.
+    fn add_inputs(&mut self, earlier: &[PlannedStep]) -> IndexMap<String, StepInput> {
+        let (mut inputs, mut holes) = (Map::new(), IndexMap::new());
+        for (name, value) in &self.inputs {
+            let input = match value {
+                GivenValue::Absent => continue,
+                GivenValue::Open => json!(""),
+                GivenValue::Literal(literal) => json!(literal),
+                GivenValue::Data(GivenData { source: GivenSource::Written(keys, at), kind, mode }) => {
+                    self.origin.moved.push((format!("inputs.{name}"), at.clone()));
+                    let mut keys = keys.clone();
+                    keys.extend(kind.map(|kind| ("type".to_owned(), kind.name().into())));
+                    keys.extend(mode.clone().map(|mode| ("mode".to_owned(), mode.into())));
+                    keys.into()
+                }
+                GivenValue::Data(GivenData { source: GivenSource::Step(from), kind, mode }) => {
+                    let kind = kind.unwrap_or(DataKind::UriFolder).name().to_owned();
+                    holes.insert(name.clone(), StepInput { from: from.clone(), kind, mode: mode.clone() });
+                    let (step, output) = (&earlier[from.step].name, from.output.as_deref().unwrap_or(ARTIFACTS));
+                    json!(format!("${{{{parent.jobs.{step}.outputs.{output}}}}}"))
+                }
+            };
+            inputs.insert(name.clone(), input);
+        }
+        self.job.insert("inputs".to_owned(), inputs.into());
+        holes
+    }
+
+    /// Puts the outputs into the job of the step at this position. Returns them as later steps see them.
+    fn add_outputs(&mut self, step: usize) -> GivenValues {
+        let mentions_artifacts = expressions(&json!(self.job).to_string()).any(|(_, words)| words == ["outputs", ARTIFACTS]);
+        let (mut outputs, mut made) = (Map::new(), GivenValues::new());
+        for (name, kind) in &self.outputs {
+            let kind = kind.unwrap_or(DataKind::UriFolder);
+            let output = (name != ARTIFACTS || mentions_artifacts).then(|| name.clone());
+            outputs.extend(output.clone().map(|name| (name, json!({"type": kind.name()}))));
+            let source = GivenSource::Step(StepOutput { step, output });
+            made.insert(name.clone(), GivenValue::Data(GivenData { source, kind: Some(kind), mode: None }));
+        }
+        self.job.insert("outputs".to_owned(), outputs.into());
+        made
+    }
+}

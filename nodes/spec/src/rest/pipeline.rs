@@ -1,0 +1,89 @@
+//! The REST bodies of a pipeline and of a component.
+
+use serde_json::{Map, Value, json};
+
+use super::{Object, RestBody};
+use crate::job::{CommandJob, compute_name};
+use crate::pipeline::{PipelineDocument, is_expression};
+use crate::snake_case::snake_case;
+
+/// A component that the Azure ML client would register first stands inline, as `componentSpec`.
+pub(super) fn job(document: &PipelineDocument) -> Value {
+    let json = &document.json;
+    let mut whole = document.head().map_or_else(|_| json!({"properties": {}}), |head| head.rest_body());
+    let mut body = Object(whole["properties"].as_object().cloned().unwrap_or_default());
+    body.0.retain(|key, _| !["command", "environmentVariables"].contains(&key.as_str()));
+    for side in ["inputs", "outputs"] {
+        body.put(side, each(&json[side], |_, port| as_in_job(side, port)));
+    }
+    body.put("jobs", each(&json["jobs"], |name, keys| Some(step(name, keys))));
+    put_component(&mut body, &json["component"]);
+    let mut settings = json["settings"].as_object().cloned().unwrap_or_default();
+    for key in ["default_compute", "default_datastore"] {
+        settings.extend(json["settings"][key].as_str().map(|id| (key.to_owned(), compute_name(id).into())));
+    }
+    body.put("settings", settings);
+    body.put_some("computeId", json["compute"].as_str().map(compute_name));
+    body.put("jobType", "Pipeline");
+    whole["properties"] = body.into();
+    whole
+}
+
+pub(super) fn component(document: &PipelineDocument) -> Value {
+    json!({"properties": {"componentSpec": specification(&document.json), "isAnonymous": false}})
+}
+
+fn specification(component: &Value) -> Value {
+    let mut body = component.clone();
+    if component["jobs"].is_object() {
+        body["jobs"] = each(&component["jobs"], |name, keys| Some(step(name, keys))).into();
+    }
+    body
+}
+
+fn put_component(body: &mut Object, component: &Value) {
+    match component {
+        Value::Null => {}
+        Value::String(id) => body.put("componentId", id.as_str()),
+        keys => body.put("componentSpec", specification(keys)),
+    }
+}
+
+/// Unlike the rest of the API, steps have their keys in snake case.
+fn step(name: &str, keys: &Value) -> Value {
+    let mut body = Object(keys.as_object().cloned().unwrap_or_default());
+    let mut inline = json!({"type": "command"});
+    for key in ["command", "code", "environment"].into_iter().filter(|_| keys["component"].is_null()) {
+        if let Some(value) = body.0.shift_remove(key) {
+            inline[key] = value;
+        }
+    }
+    body.0.retain(|key, _| !["$schema", "component", "compute", "inputs", "outputs"].contains(&key.as_str()));
+    body.put("name", name);
+    body.put("type", keys["type"].as_str().or(keys["component"]["type"].as_str()).unwrap_or("command"));
+    body.put_some("computeId", keys["compute"].as_str().map(compute_name));
+    for (side, kind) in [("inputs", "job_input_type"), ("outputs", "type")] {
+        let port = |_: &str, port: &Value| match port.as_str().or(port["path"].as_str()) {
+            Some(binding) if is_expression(binding) => Some(json!({"value": binding, kind: "literal"})),
+            _ if port.is_null() => None,
+            _ => {
+                let keys = as_in_job(side, port)?.as_object()?.clone().into_iter();
+                Some(Value::Object(keys.map(|(key, value)| (snake_case(&key), value)).collect()))
+            }
+        };
+        body.put_some(side, Some(each(&keys[side], port)).filter(|ports| !ports.is_empty()));
+    }
+    put_component(&mut body, if keys["command"].is_null() { &keys["component"] } else { &inline });
+    body.into()
+}
+
+/// The body of an input or output, which is that of a command job.
+fn as_in_job(side: &str, port: &Value) -> Option<Value> {
+    let job = CommandJob::from_json(&json!({"command": "true", side: {"port": port}})).ok()?;
+    Some(job.rest_body()["properties"][side]["port"].take())
+}
+
+fn each(map: &Value, body: impl Fn(&str, &Value) -> Option<Value>) -> Map<String, Value> {
+    let entries = map.as_object().into_iter().flatten();
+    entries.filter_map(|(name, value)| Some((name.clone(), body(name, value)?))).collect()
+}
