@@ -67,8 +67,19 @@ impl AssetKind {
         is_registry: true,
     };
 
+    /// A command or a pipeline with typed inputs and outputs, which pipelines use as a step.
+    pub const COMPONENT: AssetKind = AssetKind {
+        name: "component",
+        plural: "components",
+        since: version::COMPONENTS,
+        role: AccessRole::Contributor,
+        max_versions: 10_000,
+        max_definition_bytes: 128 << 10,
+        is_registry: false,
+    };
+
     /// All kinds. An asset may refer only to kinds before its own.
-    pub const ALL: &[AssetKind] = &[AssetKind::ENVIRONMENT, AssetKind::WEBHOOK, AssetKind::MODEL];
+    pub const ALL: &[AssetKind] = &[AssetKind::ENVIRONMENT, AssetKind::WEBHOOK, AssetKind::MODEL, AssetKind::COMPONENT];
 
     /// Such as `an environment`.
     pub fn with_article(self) -> String {

@@ -76,6 +76,9 @@ pub const WEBHOOKS: u32 = 3;
 /// From this version on workspaces have models.
 pub const MODELS: u32 = 3;
 
+/// From this version on workspaces have components.
+pub const COMPONENTS: u32 = 3;
+
 /// From this version on the state remembers ended attempts: their numbers go on after a retry, a retry prefers another node,
 /// and a failing node is set aside.
 pub const PAST_ATTEMPTS: u32 = 3;

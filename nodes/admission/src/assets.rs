@@ -1,5 +1,6 @@
 //! Admits versions of assets, and lists their kinds.
 
+mod component;
 pub(crate) mod environment;
 pub(crate) mod kind;
 pub mod model;
@@ -21,6 +22,7 @@ pub const KINDS: &[AdmittedKind] = &[
     AdmittedKind::of::<environment::Environment>(),
     AdmittedKind::of::<WebhookDefinition>(),
     AdmittedKind::MODEL,
+    AdmittedKind::of::<component::Component>(),
 ];
 
 impl Admission {

@@ -52,8 +52,9 @@ fn the_example_of_the_openapi_document_is_accepted() {
 }
 
 #[test]
-fn a_job_needs_only_the_keys_that_the_openapi_document_requires() {
-    assert_eq!(schema()["required"], json!(["command"]));
+fn a_job_needs_only_a_command() {
+    // A pipeline has none.
+    assert_eq!(schema()["required"], Value::Null);
     assert!(read_one(request(json!({"command": "true"}))).is_ok());
 }
 

@@ -18,6 +18,7 @@ mod job;
 mod local_inputs;
 mod model_inputs;
 mod passwords;
+mod pipeline;
 mod provided;
 mod reference;
 mod registry;
@@ -32,5 +33,5 @@ pub use assets::{AdmittedKind, KINDS, model};
 pub use error::{
     AdmissionError, AdmissionFault, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };
-pub use reference::ContentReference;
+pub use reference::{ContentReference, references_of_any};
 pub use submissions::{AdmittedJob, Submissions, SubmitPurpose};

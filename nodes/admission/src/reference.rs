@@ -1,8 +1,9 @@
 //! Finds the content that jobs refer to.
 
-use crate::error::{AdmissionError, PathError};
+use crate::error::{AdmissionError, AdmissionFault, PathError};
+use serde_json::Value;
 use std::str::FromStr;
-use tidegate_spec::{CommandJob, DataPath, EnvironmentRef, JobInput};
+use tidegate_spec::{CommandJob, DataPath, EnvironmentRef, JobInput, PipelineDocument, PipelinePlan};
 use tidegate_store::{Digest, HeldContent};
 
 /// Content in the blob store that a job refers to.
@@ -23,8 +24,37 @@ impl ContentReference {
 
 /// The content that a stored job names. A digest under another key, as in its command, was never checked and does not count.
 pub(crate) fn content_of_job(body: &[u8]) -> Vec<HeldContent> {
-    let job = serde_json::from_slice(body).ok().and_then(|job| CommandJob::from_json(&job).ok());
-    job.iter().flat_map(references).flatten().map(|reference| reference.content()).collect()
+    // A pipeline names its plan, which is read like a job in turn.
+    if let Some(plan) = PipelinePlan::address_in(body) {
+        return plan.parse().into_iter().map(HeldContent::Job).collect();
+    }
+    let jobs = match serde_json::from_slice::<PipelinePlan>(body) {
+        Ok(plan) => plan.steps.into_iter().map(|step| step.job).collect(),
+        Err(_) => Vec::from_iter(serde_json::from_slice::<Value>(body).ok()),
+    };
+    let jobs = jobs.iter().filter_map(|job| CommandJob::from_json(job).ok());
+    jobs.flat_map(|job| references(&job)).flatten().map(|reference| reference.content()).collect()
+}
+
+/// The content that a command job, a pipeline or a component names. Keys begin with `prefix`. Addresses outside of the store are
+/// left to the admission of each run.
+pub fn references_of_any(json: &Value, prefix: &str) -> Result<Vec<ContentReference>, AdmissionError> {
+    let mut all = Vec::new();
+    for part in PipelineDocument::from_json(json.clone()).parts() {
+        let below = if part.key.is_empty() { prefix.to_owned() } else { format!("{prefix}.{}", part.key) };
+        if let Some(path) = part.includes.first() {
+            return Err(AdmissionError::new(PathError::Local(path.clone()), format!("{below}.additional_includes")));
+        }
+        let moved = |key: &str| key.replacen("job", &below, 1);
+        for found in references(&part.job) {
+            match found {
+                Ok(reference) => all.push(ContentReference { key: moved(&reference.key), ..reference }),
+                Err(error) if matches!(*error.cause, AdmissionFault::Path(PathError::Uri(_))) => {}
+                Err(error) => return Err(AdmissionError { key: error.key.as_deref().map(moved), ..error }),
+            }
+        }
+    }
+    Ok(all)
 }
 
 /// Each path of a job, as a reference or as the reason why it is none.

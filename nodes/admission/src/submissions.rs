@@ -20,6 +20,7 @@ use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::job::{AttemptSettings, Job};
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
 use tidegate_scheduler::version;
+use tidegate_spec::{PipelineDocument, PipelinePlan};
 use tidegate_store::HeldContent;
 use tokio::sync::OnceCell;
 
@@ -43,13 +44,15 @@ pub struct AdmittedJob {
     pub job: Box<Job>,
     /// What the user should know about it.
     pub warnings: Vec<String>,
+    /// The steps, if it is a pipeline. The job is then their parent.
+    pub plan: Option<Box<PipelinePlan>>,
 }
 
 /// The jobs of one request of a user. They share the checks of their images and their content.
 pub struct Submissions<'a> {
-    admission: &'a Admission,
+    pub(crate) admission: &'a Admission,
     user: &'a str,
-    purpose: SubmitPurpose,
+    pub(crate) purpose: SubmitPurpose,
     images: ImageDigests,
     contents: Mutex<HashMap<HeldContent, Arc<OnceCell<()>>>>,
 }
@@ -62,11 +65,27 @@ impl<'a> Submissions<'a> {
     /// Checks a job, and pins what it refers to. `default_name` names a run that has no name, and must always give the same.
     pub async fn admit(
         &self,
-        mut request: SubmitRequest,
+        request: SubmitRequest,
         default_name: impl Fn() -> String,
     ) -> Result<AdmittedJob, AdmissionError> {
-        let (admission, controller) = (self.admission, &self.admission.controller);
         self.check_role(request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE))?;
+        let mut admitted = if PipelineDocument::is_pipeline(&request.job) {
+            Box::pin(self.admit_pipeline(request, default_name())).await?
+        } else {
+            self.admit_command(request, default_name, false).await?
+        };
+        admitted.job.settings.owner = Some(self.user.to_owned());
+        Ok(admitted)
+    }
+
+    /// The dry run of a step says nothing about missing content: reuse needs the addresses before the upload.
+    pub(crate) async fn admit_command(
+        &self,
+        mut request: SubmitRequest,
+        default_name: impl Fn() -> String,
+        is_step: bool,
+    ) -> Result<AdmittedJob, AdmissionError> {
+        let (admission, controller) = (self.admission, &self.admission.controller);
         // Rare steps are in boxes, since their size would count for each run of a batch.
         if !admission.config.outside.mirrors.is_empty() {
             let uploader = (self.purpose == SubmitPurpose::Run).then_some(self.user);
@@ -97,13 +116,12 @@ impl<'a> Submissions<'a> {
             Box::pin(meet_gpu_model(admission, &mut submit, &mut settings)).await?;
         }
         for reference in &references {
-            warnings.extend(self.check_content(reference).await?);
+            warnings.extend(self.check_content(reference).await?.filter(|_| !is_step));
         }
         if !settings.attempts.is_empty() {
             warnings.extend(Box::pin(self.check_attempt_settings(&mut settings.attempts)).await?);
         }
-        settings.owner = Some(self.user.to_owned());
-        Ok(AdmittedJob { job: Box::new(Job::new(submit, settings)), warnings })
+        Ok(AdmittedJob { job: Box::new(Job::new(submit, settings)), warnings, plan: None })
     }
 
     /// A run can do without these settings, as it did in earlier releases. Returns a warning if it must.

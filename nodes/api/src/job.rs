@@ -1,4 +1,4 @@
-//! Describes command jobs in `/openapi.json`. `tidegate-spec` reads the jobs, and also accepts the looser spellings of YAML
+//! Describes jobs in `/openapi.json`. `tidegate-spec` reads the jobs, and also accepts the looser spellings of YAML
 //! files, such as numbers in quotes. Keys that it refuses as not supported yet are left out here.
 
 #![allow(dead_code, reason = "these types only describe bodies that are read elsewhere")]
@@ -7,7 +7,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// A command job, with the keys of Azure ML's YAML files and the map `tidegate`.
+/// A command job or a pipeline, with the keys of Azure ML's YAML files and the map `tidegate`.
 #[derive(Deserialize, ToSchema)]
 #[schema(examples(json!({
     "command": "python3 train.py --epochs ${{inputs.epochs}} --model ${{outputs.model}}/model.json",
@@ -25,7 +25,7 @@ pub(crate) struct Job {
     #[serde(rename = "$schema")]
     #[schema(required = false)]
     schema: String,
-    /// `command`, if it is given.
+    /// `command` or `pipeline`. If absent, a job with `jobs` is a pipeline.
     #[serde(rename = "type")]
     #[schema(required = false)]
     kind: String,
@@ -47,7 +47,8 @@ pub(crate) struct Job {
     /// Properties by name. A property may have no value.
     #[schema(required = false)]
     properties: BTreeMap<String, Option<String>>,
-    /// The shell command. `${{inputs.NAME}}` and `${{outputs.NAME}}` stand for inputs and outputs.
+    /// The shell command. `${{inputs.NAME}}` and `${{outputs.NAME}}` stand for inputs and outputs. Only a pipeline has none.
+    #[schema(required = false)]
     command: String,
     /// Address of the folder in which the command starts: `tree:sha256-` and 64 hexadecimal digits.
     #[schema(required = false)]
@@ -82,6 +83,31 @@ pub(crate) struct Job {
     /// Settings that Azure ML does not have.
     #[schema(required = false)]
     tidegate: JobSettings,
+    /// The steps of a pipeline by name. A step has the keys of a command job, or `component` in place of `command` and `code`.
+    /// Its inputs may be `${{parent.inputs.NAME}}` or `${{parent.jobs.STEP.outputs.NAME}}`, its outputs
+    /// `${{parent.outputs.NAME}}`. A `component` is `azureml:NAME:VERSION`, `azureml:NAME@latest` or a definition.
+    #[schema(required = false, value_type = BTreeMap<String, Object>)]
+    jobs: serde_json::Value,
+    /// In place of `jobs`: the registered pipeline component whose steps run, as `azureml:NAME:VERSION`.
+    #[schema(required = false)]
+    component: String,
+    /// How the steps of a pipeline run.
+    #[schema(required = false)]
+    settings: JobPipelineSettings,
+}
+
+/// How the steps of a pipeline run.
+#[derive(Deserialize, ToSchema)]
+struct JobPipelineSettings {
+    /// The pool of steps that name none.
+    #[schema(required = false)]
+    default_compute: String,
+    /// Whether steps that do not need a failed one still run; `true` if absent.
+    #[schema(required = false)]
+    continue_on_step_failure: bool,
+    /// `true`: no step is taken from an earlier run.
+    #[schema(required = false)]
+    force_rerun: bool,
 }
 
 /// A literal value, which the command sees as text.
@@ -128,6 +154,12 @@ struct JobOutput {
     /// How the data is stored; `rw_mount` if absent.
     #[schema(required = false)]
     mode: JobOutputMode,
+    /// Only in a pipeline: the model that the output is registered as.
+    #[schema(required = false)]
+    name: String,
+    /// The version of that model; the next number if absent.
+    #[schema(required = false)]
+    version: String,
 }
 
 /// Kind of an input or output.

@@ -13,7 +13,7 @@ pub struct SubmitRequest {
     /// job's `name` is used, or the server generates one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// The command job, with the keys of Azure ML's YAML. `code` and local inputs are addresses of content that is
+    /// The command job or pipeline, with the keys of Azure ML's YAML. `code` and local inputs are addresses of content that is
     /// already in the blob store.
     #[schema(value_type = Job)]
     pub job: serde_json::Value,

@@ -5,11 +5,12 @@ use crate::output::note;
 use crate::printable::one_line;
 use crate::table::{count, size};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 use tidegate_client::{Client, Upload, UploadEvent};
-use tidegate_spec::{CommandJob, LocalPathRole};
+use tidegate_spec::{CommandJob, LocalPathRole, PipelineDocument};
 use tidegate_store::{CodeRules, DATA_FOLDER, IgnoredPath, ScanOptions, preview_code};
 
 /// Files ignored by default are named up to this number.
@@ -38,6 +39,25 @@ pub(crate) fn gather_files_as(
         }
         report(event, &OnceCell::new());
     })?)
+}
+
+/// [`tidegate_client::gather_pipeline`] with notes, and one line for the code of all steps.
+pub(crate) fn gather_pipeline(document: &mut PipelineDocument, folder: &Path) -> Result<Upload, CliError> {
+    let (sizes, ignored_paths) = (RefCell::new(BTreeSet::new()), RefCell::new(BTreeSet::new()));
+    let upload = tidegate_client::gather_pipeline(document, folder, &|event| match event {
+        UploadEvent::Code { files, bytes } => drop(sizes.borrow_mut().insert((files, bytes))),
+        UploadEvent::Ignored(ignored) => {
+            if ignored_paths.borrow_mut().insert(Vec::from_iter(ignored.iter().map(|out| out.path.clone()))) {
+                note_default_ignores(ignored);
+            }
+        }
+        event => report(event, &OnceCell::new()),
+    })?;
+    let total = sizes.into_inner().into_iter().reduce(|sum, more| (sum.0 + more.0, sum.1 + more.1));
+    if let Some((files, bytes)) = total {
+        note_code_size(files, bytes);
+    }
+    Ok(upload)
 }
 
 /// [`Upload::send`] with a progress bar.

@@ -1,6 +1,9 @@
 //! Uploads the code and local inputs of a job, except for content that the server already has.
 
 mod batches;
+mod pipeline;
+
+pub use pipeline::gather_pipeline;
 
 use crate::client::Client;
 use crate::error::{ClientError, UploadError};

@@ -12,11 +12,7 @@ fn main() -> ExitCode {
     match tidegate_spec::read_file(path) {
         Ok(document) => {
             println!("{:#}", tidegate_spec::rest_body(&document));
-            let findings = match &document {
-                Document::Command(job) => unsupported(job),
-                Document::Pool(pool) => unsupported_pool(pool),
-            };
-            for finding in findings {
+            for finding in document.findings() {
                 eprintln!("{finding}");
             }
             ExitCode::SUCCESS

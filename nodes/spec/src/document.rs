@@ -9,23 +9,42 @@ use crate::job::CommandJob;
 use crate::kind;
 use crate::likely_cause::likely_cause;
 use crate::load::{FILE_LIMIT, read_source};
+use crate::pipeline::PipelineDocument;
 use crate::pool::PoolSpec;
 use crate::source::SourceText;
+use crate::supported::{unsupported, unsupported_pool};
 use crate::tree::parse_yaml;
 
-/// A job or a pool, as read from a file.
+/// A job, a component or a pool, as read from a file.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Document {
     Command(Box<CommandJob>),
     Pool(Box<PoolSpec>),
+    /// Its files are read, and [`PipelineDocument::compile`] checks their keys.
+    Pipeline(Box<PipelineDocument>),
+    /// The same for [`PipelineDocument::check_component`].
+    Component(Box<PipelineDocument>),
 }
 
 impl Document {
-    /// `job.command` or `compute.amlcompute`.
+    /// Such as `job.command` or `compute.amlcompute`.
     pub fn kind(&self) -> &'static str {
         match self {
             Document::Command(_) => kind::COMMAND_JOB,
             Document::Pool(_) => kind::POOL,
+            Document::Pipeline(_) => kind::PIPELINE_JOB,
+            Document::Component(it) if PipelineDocument::is_pipeline(&it.json) => kind::PIPELINE_COMPONENT,
+            Document::Component(_) => kind::COMMAND_COMPONENT,
+        }
+    }
+
+    /// What Tidegate would refuse, as far as that needs no cluster.
+    pub fn findings(&self) -> Vec<SpecError> {
+        match self {
+            Document::Command(job) => unsupported(job),
+            Document::Pool(pool) => unsupported_pool(pool),
+            Document::Pipeline(document) => document.check_alone().err().into_iter().collect(),
+            Document::Component(document) => document.check_component().err().into_iter().collect(),
         }
     }
 }
@@ -49,7 +68,7 @@ pub fn file_kind(path: &Path) -> Result<Option<FileKind>, SpecError> {
     let root = Field::root(&tree, &source);
     match kind::detect(&root) {
         Ok((kind, _)) => Ok(Some(match kind.as_str() {
-            kind::COMMAND_JOB => FileKind::Job,
+            kind::COMMAND_JOB | kind::PIPELINE_JOB => FileKind::Job,
             kind::POOL => FileKind::Pool,
             other => FileKind::Other(other.split_once('.').map_or(other, |(main, _)| main).to_owned()),
         })),
@@ -109,6 +128,10 @@ fn read_document(source: &Arc<SourceText>, folder: &Path) -> Result<Document, Sp
             CommandJob::read(&root, Some(folder)).map(|job| Document::Command(Box::new(job)))
         }
         kind::POOL => PoolSpec::read(&root).map(|pool| Document::Pool(Box::new(pool))),
+        kind::PIPELINE_JOB => PipelineDocument::load_job(&root, folder).map(Box::new).map(Document::Pipeline),
+        kind::COMMAND_COMPONENT | kind::PIPELINE_COMPONENT => {
+            PipelineDocument::load(&root, folder).map(Box::new).map(Document::Component)
+        }
         other => Err(decided_by.error(SpecProblem::UnsupportedKind { kind: other.to_owned() })),
     }
 }

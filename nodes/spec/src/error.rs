@@ -127,10 +127,10 @@ pub enum SpecProblem {
     /// A valid key that is read and has no effect: a warning, not a reason to refuse the document.
     #[error("has no effect here: {why}")]
     NoEffect { why: &'static str },
-    /// A document of a known kind that is neither a command job nor a pool.
+    /// A document of a known kind that cannot be read here.
     #[error("the file is of kind `{kind}`, which is not supported yet; {}", alternative(kind))]
     UnsupportedKind {
-        /// The kind's name, such as `job.pipeline`.
+        /// The kind's name, such as `job.sweep`.
         kind: String,
     },
     #[error("{what}")]
@@ -150,6 +150,11 @@ pub enum SpecProblem {
 impl SpecError {
     pub(crate) fn new(problem: SpecProblem, location: ErrorLocation) -> SpecError {
         SpecError(Box::new(SpecErrorDetails { problem, location, source: None }))
+    }
+
+    /// An error at a dotted key of a document whose text is not known.
+    pub fn at_key(key: &str, problem: SpecProblem) -> SpecError {
+        SpecError::new(problem, ErrorLocation { key: Some(key.to_owned()), ..ErrorLocation::default() })
     }
 
     /// An error at a place in a text that is no YAML.
@@ -286,10 +291,7 @@ fn alternative(kind: &str) -> &'static str {
         "job.sweep" | "job.parallel" | "component.parallel" => {
             "instead, submit a command job with `--count N`, whose elements have `$TIDEGATE_ARRAY_INDEX` (examples/array.yml)"
         }
-        "job.pipeline" | "component.pipeline" => {
-            "instead, submit each step as a command job, with `--after` for their order (examples/after.yml)"
-        }
-        "component.command" => "instead, write a job with `type: command`",
+        kind if kind.starts_with("component.") => "the types of components are `command` and `pipeline`",
         "environment" => {
             "register it with `tidegate environment apply FILE`, and name it under `environment` in a job"
         }
@@ -300,6 +302,6 @@ fn alternative(kind: &str) -> &'static str {
         kind if kind.starts_with("compute.") => {
             "instead, write a pool with `type: amlcompute` (examples/pools)"
         }
-        _ => "supported kinds: `job.command`, `compute.amlcompute`",
+        _ => "supported kinds: `job.command`, `job.pipeline`, `compute.amlcompute`",
     }
 }

@@ -2,21 +2,27 @@
 
 use std::path::Path;
 
-use crate::document::{self, Document};
+use crate::document;
 use crate::image_name::ImageName;
 use crate::job::CommandJob;
 use crate::load::decode_source;
 use crate::outside::OutsideAccess;
+use crate::pipeline::PipelineDocument;
 use crate::rest::rest_body;
 use crate::supported::unsupported;
 
 /// Reads arbitrary bytes as YAML, as the name of an image, and as JSON. Fuzzing checks only that this returns.
 pub fn fuzz_read(bytes: &[u8]) {
     if let Ok(source) = decode_source("fuzz.yml", bytes.to_vec())
-        && let Ok(Document::Command(job)) = document::read(&source, Path::new("/nonexistent"))
+        && let Ok(document) = document::read(&source, Path::new("/nonexistent"))
     {
-        drop(rest_body(&*job));
-        drop(unsupported(&job));
+        drop((rest_body(&document), document.findings()));
+    }
+    if let Ok(json) = serde_json::from_slice::<serde_json::Value>(bytes) {
+        // Each registered component is the document itself, so that it may name itself.
+        let document = PipelineDocument::from_json(json.clone());
+        drop(document.compile(&mut |_, version| Some((version.to_owned(), json.clone()))));
+        drop((document.check_component(), document.parts()));
     }
     if let Ok(image) = ImageName::resolve(&String::from_utf8_lossy(bytes), &OutsideAccess::default()) {
         drop((image.is_valid(), image.is_on_loopback(), image.to_string()));

@@ -36,7 +36,7 @@ mod tests {
     fn warnings(document: Result<Document, SpecError>) -> Vec<String> {
         match document.unwrap() {
             Document::Command(job) => ignored(&job).iter().map(ToString::to_string).collect(),
-            Document::Pool(_) => panic!("a pool"),
+            other => panic!("{other:?}"),
         }
     }
 

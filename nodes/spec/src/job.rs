@@ -27,6 +27,7 @@ pub use environment::{Build, CondaFile, EnvironmentRef, InlineEnvironment, Pytho
 pub use extension::{After, ArrayElements, ArrayIndices, DependsOn, OnDisconnect, TidegateSettings};
 pub use identity::{JobIdentity, JobIdentityKind};
 pub use input::{DataInput, DataKind, InputMode, JobInput};
+pub(crate) use input::{SCHEMA as INPUT_SCHEMA, check_name};
 use labels::labels;
 pub use limits::JobLimits;
 pub use output::{JobOutput, OutputMode};
@@ -313,12 +314,12 @@ impl<'de> Deserialize<'de> for CommandJob {
     }
 }
 
-fn malformed(error: serde_json::Error) -> SpecError {
+pub(crate) fn malformed(error: serde_json::Error) -> SpecError {
     SpecError::new(SpecProblem::Malformed { what: error.to_string() }, ErrorLocation::default())
 }
 
 /// The default experiment: the folder's name without extension and spaces.
-fn experiment_of(folder: &Path) -> Option<String> {
+pub(crate) fn experiment_of(folder: &Path) -> Option<String> {
     let folder = std::fs::canonicalize(folder).ok()?;
     let name = folder.file_stem().map(|stem| stem.to_string_lossy().replace(' ', "")).unwrap_or_default();
     Some(if name.is_empty() { "Default".to_owned() } else { name })

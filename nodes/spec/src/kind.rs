@@ -5,12 +5,15 @@ use crate::fields::Field;
 use crate::tree::Value;
 
 pub(crate) const COMMAND_JOB: &str = "job.command";
+pub(crate) const PIPELINE_JOB: &str = "job.pipeline";
+pub(crate) const COMMAND_COMPONENT: &str = "component.command";
+pub(crate) const PIPELINE_COMPONENT: &str = "component.pipeline";
 pub(crate) const POOL: &str = "compute.amlcompute";
 
 /// Kinds by the lower-case name of their schema file, without its extension.
 const SCHEMAS: [(&str, &str); 45] = [
     ("commandjob", COMMAND_JOB),
-    ("pipelinejob", "job.pipeline"),
+    ("pipelinejob", PIPELINE_JOB),
     ("sweepjob", "job.sweep"),
     ("automljob", "job.automl"),
     ("sparkjob", "job.spark"),
@@ -18,8 +21,8 @@ const SCHEMAS: [(&str, &str); 45] = [
     ("importjob", "job.import"),
     ("finetuningjob", "job.finetuning"),
     ("distillationjob", "job.distillation"),
-    ("commandcomponent", "component.command"),
-    ("pipelinecomponent", "component.pipeline"),
+    ("commandcomponent", COMMAND_COMPONENT),
+    ("pipelinecomponent", PIPELINE_COMPONENT),
     ("sparkcomponent", "component.spark"),
     ("parallelcomponent", "component.parallel"),
     ("importcomponent", "component.import"),
@@ -61,7 +64,7 @@ const TYPES: [(&str, &str); 43] = [
     ("command", COMMAND_JOB),
     ("webhook", "webhook"),
     ("quota", "quota"),
-    ("pipeline", "job.pipeline"),
+    ("pipeline", PIPELINE_JOB),
     ("sweep", "job.sweep"),
     ("automl", "job.automl"),
     ("spark", "job.spark"),
@@ -106,7 +109,7 @@ const TYPES: [(&str, &str); 43] = [
 /// Kinds by a key, for documents with neither `$schema` nor `type`. The first key that the document has decides.
 const KEYS: [(&str, &str); 11] = [
     ("command", COMMAND_JOB),
-    ("jobs", "job.pipeline"),
+    ("jobs", PIPELINE_JOB),
     ("create_job", "schedule"),
     ("create_monitor", "schedule.monitor"),
     ("image", "environment"),
@@ -147,7 +150,10 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
         (Some((schema, _)), Some((kind, field))) if is_more_specific(schema, kind) => (kind, field),
         (Some(decided), _) => decided,
         (None, Some((COMMAND_JOB, field))) if COMPONENT_KEYS.iter().any(|key| has(key)) => {
-            ("component.command", field)
+            (COMMAND_COMPONENT, field)
+        }
+        (None, Some((PIPELINE_JOB, field))) if COMPONENT_KEYS.iter().any(|key| has(key)) => {
+            (PIPELINE_COMPONENT, field)
         }
         (None, Some(decided)) => decided,
         (None, None) => match written {
@@ -156,6 +162,11 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
         },
     };
     Ok((kind.to_owned(), field))
+}
+
+/// Files of components need not say that they are ones, and then look like jobs.
+pub(crate) fn can_be_component(kind: &str) -> bool {
+    [COMMAND_COMPONENT, PIPELINE_COMPONENT, COMMAND_JOB, PIPELINE_JOB].contains(&kind)
 }
 
 /// Whether the document has a key that tells a kind, be its value right or wrong.

@@ -1,6 +1,6 @@
 //! Azure ML's v2 YAML as typed run and pool specifications.
 //!
-//! [`read_file`] reads a job or pool file, [`rest_body`] converts it to the body of Azure ML's REST API, and
+//! [`read_file`] reads a job, pipeline, component or pool file, [`rest_body`] converts it to the body of Azure ML's REST API, and
 //! [`supported`] refuses settings that Tidegate cannot run yet, and [`ignored`] names those without effect. Errors name
 //! the position in the file: see [`SpecError`].
 //!
@@ -33,6 +33,7 @@ mod model_reference;
 mod moment;
 mod nearest;
 mod outside;
+mod pipeline;
 mod plan;
 mod pool;
 mod python_float;
@@ -69,6 +70,10 @@ pub use model_reference::{ModelChoice, ModelReference};
 pub use moment::{parse_moment, parse_start};
 pub use nearest::nearest;
 pub use outside::{OutsideAccess, OutsideForbidden};
+pub use pipeline::{
+    CompiledPipeline, FindComponent, ModelToRegister, PipelineDocument, PipelinePart, PipelinePlan, PlannedStep,
+    STEP_LIMIT, StepInput, StepOutput,
+};
 pub use plan::{
     PlanCheckpoints, PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanPrice, PlanQuota,
     PlanRunTimes, PlanSize, PlanSpec, PlanStockOuts, PlanWorkload, read_plan, read_plan_str, read_prices,
@@ -85,7 +90,5 @@ pub use supported::{
     InputFromAddress, inputs_from_addresses, supported, supported_pool, unsupported, unsupported_pool,
 };
 
-mod pipeline;
 #[cfg(test)]
 mod schema_tests;
-pub use pipeline::*;

@@ -149,7 +149,7 @@ mod tests {
     fn job(text: &str, folder: &Path) -> CommandJob {
         match read_str(text, "job.yml", folder).unwrap() {
             Document::Command(job) => *job,
-            Document::Pool(_) => panic!("a pool"),
+            other => panic!("{other:?}"),
         }
     }
 

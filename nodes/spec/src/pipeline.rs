@@ -60,7 +60,7 @@ impl PipelineDocument {
         });
         match inside.min_by_key(|(inner, _)| inner.len()) {
             Some((inner, file)) => file.error(inner, problem),
-            None => at_key(key, problem),
+            None => SpecError::at_key(key, problem),
         }
     }
 
@@ -73,10 +73,6 @@ impl PipelineDocument {
             _ => error,
         }
     }
-}
-
-fn at_key(key: &str, problem: SpecProblem) -> SpecError {
-    SpecError::new(problem, ErrorLocation { key: Some(key.to_owned()), ..ErrorLocation::default() })
 }
 
 fn joined(parent: &str, key: &str) -> String {

@@ -1,6 +1,7 @@
 //! Request bodies of Azure ML's REST API.
 
 mod job;
+mod pipeline;
 mod pool;
 
 use serde_json::{Map, Value};
@@ -25,6 +26,8 @@ impl RestBody for Document {
         match self {
             Document::Command(job) => job.rest_body(),
             Document::Pool(pool) => pool.rest_body(),
+            Document::Pipeline(document) => pipeline::job(document),
+            Document::Component(document) => pipeline::component(document),
         }
     }
 }

@@ -133,7 +133,7 @@ fn job(rest: &str) -> crate::CommandJob {
     let text = format!("command: x\nenvironment: azureml:e\n{rest}\n");
     match crate::read_str(&text, "f.yml", "/").unwrap() {
         crate::Document::Command(job) => *job,
-        crate::Document::Pool(_) => panic!("a job"),
+        _ => panic!("a job"),
     }
 }
 

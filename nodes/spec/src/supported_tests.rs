@@ -5,6 +5,7 @@ fn findings(text: &str) -> Vec<String> {
     match read_str(text, "f.yml", "/nonexistent").unwrap_or_else(|error| panic!("{error}")) {
         Document::Command(job) => unsupported(&job).iter().map(ToString::to_string).collect(),
         Document::Pool(pool) => unsupported_pool(&pool).iter().map(ToString::to_string).collect(),
+        other => panic!("{other:?}"),
     }
 }
 

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use tidegate_spec::{Document, read_file, read_plan, unsupported, unsupported_pool};
+use tidegate_spec::{Document, read_file, read_plan, unsupported};
 
 pub(crate) fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples")
@@ -59,7 +59,7 @@ fn every_example_can_be_run() {
                 }
                 unsupported(&job)
             }
-            Document::Pool(pool) => unsupported_pool(&pool),
+            other => other.findings(),
         };
         assert!(wrong.is_empty(), "{}: {wrong:?}", path.display());
     }

@@ -41,6 +41,7 @@ fn findings(text: &str) -> Vec<String> {
     match read_str(text, "f.yml", "/").unwrap_or_else(|error| panic!("{text}: {error}")) {
         Document::Command(job) => unsupported(&job).iter().map(ToString::to_string).collect(),
         Document::Pool(pool) => unsupported_pool(&pool).iter().map(ToString::to_string).collect(),
+        other => other.findings().iter().map(ToString::to_string).collect(),
     }
 }
 

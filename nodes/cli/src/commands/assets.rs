@@ -43,6 +43,8 @@ impl AssetApplyArgs {
         format.print(&applied, |_| format!("{name}:{version}"))?;
         if kind == AssetKind::ENVIRONMENT {
             note(format_args!("jobs name it as `environment: azureml:{name}:{version}`"));
+        } else if kind == AssetKind::COMPONENT {
+            note(format_args!("steps name it as `component: azureml:{name}:{version}`"));
         } else if kind == AssetKind::WEBHOOK {
             note(format_args!("`tidegate webhook test {name}{}` tries it", client.workspace_option()));
         }

@@ -4,7 +4,7 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use std::path::PathBuf;
-use tidegate_spec::{Document, read_file, rest_body, unsupported, unsupported_pool};
+use tidegate_spec::{Document, read_file, rest_body};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -17,17 +17,20 @@ refuses them.";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct SpecArgs {
-    /// Job or pool file
+    /// Job, pipeline, component or pool file
     file: PathBuf,
 }
 
 impl SpecArgs {
     pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
         let document = read_file(&self.file)?;
-        let findings = match &document {
-            Document::Command(job) => unsupported(job),
-            Document::Pool(pool) => unsupported_pool(pool),
-        };
+        let findings = document.findings();
+        // The reader of a command job refuses such errors itself.
+        if matches!(document, Document::Pipeline(_) | Document::Component(_))
+            && findings.iter().any(|finding| !finding.is_unsupported())
+        {
+            return Err(CliError::Spec(findings));
+        }
         for finding in findings {
             note(format_args!("warning: {finding}"));
         }

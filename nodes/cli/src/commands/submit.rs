@@ -11,6 +11,7 @@ mod git_commit;
 mod job_file;
 mod options;
 mod outside_inputs;
+mod pipeline;
 mod run_warnings;
 mod source;
 mod taken_name;
@@ -21,7 +22,7 @@ pub(super) use change::{scalar, set_all};
 use change::{with_changes, with_labels, with_variables};
 pub(super) use git_commit::commit_of;
 pub(super) use job_file::JobFile;
-use source::JobSource;
+use source::{JobSource, SourceJob};
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
 
 use crate::commands::run::names::{NameUse, resolve_name};
@@ -36,7 +37,7 @@ use crate::{follow, interrupt, wait_reason};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use tidegate_api::{SubmitAnswer, SubmitRequest, friendly_name};
-use tidegate_spec::{CommandJob, SpecError, ignored, inputs_from_addresses, unsupported};
+use tidegate_spec::{CommandJob, PipelineDocument, SpecError, ignored, inputs_from_addresses, unsupported};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -66,8 +67,10 @@ Without `compute`, a run goes to a pool that `tidegate up` made, unless it sets 
 The instances of a distributed run start together, and know each other's addresses:
   tidegate submit job.yml --nodes 4 --stream --rank 2
 
-The file is an Azure ML command job. Its `code` and local inputs are uploaded, except for content
-that the server already has. With --wait or --stream, Ctrl-C does not stop the run.";
+The file is an Azure ML command job or pipeline. Its `code` and local inputs are uploaded, except for
+content that the server already has. With --wait or --stream, Ctrl-C does not stop the run.";
+
+const NO_JOB: &str = "give a job file, a command after `--`, or the name of an earlier run with --like";
 
 #[derive(Debug, Default, Args)]
 #[command(after_help = EXAMPLES)]
@@ -152,7 +155,12 @@ impl SubmitArgs {
         global: &GlobalOptions,
     ) -> Result<(), CliError> {
         // Errors in the job are reported without a server.
-        let job = source.map(|source| source.read().and_then(|job| self.with_options(job))).transpose()?;
+        let folder = source.map_or(Path::new("."), JobSource::folder);
+        let job = match source.map(JobSource::read).transpose()? {
+            Some(SourceJob::Pipeline(document)) => return self.submit_pipeline(*document, folder, format, global),
+            Some(SourceJob::Command(job)) => Some(self.with_options(*job)?),
+            None => None,
+        };
         let given = job.as_ref().map(|checked| &checked.job);
         let client = global.client().map_err(|error| outside_inputs::or_without_server(error, given))?;
         let (CheckedJob { mut job, without_effect }, count) = match (job, &self.like) {
@@ -161,12 +169,7 @@ impl SubmitArgs {
                 let (job, count) = job_from_run(run, &client)?;
                 (self.with_options(job)?, count)
             }
-            (None, None) => {
-                return Err(CliError::Usage(
-                    "give a job file, a command after `--`, or the name of an earlier run with --like"
-                        .to_owned(),
-                ));
-            }
+            (None, None) => return Err(CliError::Usage(NO_JOB.to_owned())),
         };
         let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
         if let Some(run) = &self.from_checkpoint {
@@ -174,7 +177,6 @@ impl SubmitArgs {
         }
         outside_inputs::check(&client, &job)?;
         run_warnings::warn_about_keys(&client, &job, without_effect);
-        let folder = source.map_or(Path::new("."), JobSource::folder);
         let words = source.map_or(&[][..], JobSource::words);
         let is_array = count.is_some() || job.tidegate.array.is_some();
         let warnings = command_warnings::command_warnings(&job, folder, words, is_array);
@@ -329,6 +331,11 @@ fn job_from_run(name: &str, client: &Client) -> Result<(CommandJob, Option<u32>)
     let mut name = name.to_owned();
     resolve_name(client, &mut name, NameUse::Read)?;
     let run = client.run(&name, None)?;
+    if PipelineDocument::is_pipeline(&run.job) {
+        return Err(CliError::Usage(format!(
+            "run {name} is a pipeline; submit its file again, which reuses the steps that have not changed"
+        )));
+    }
     let mut job = CommandJob::from_json(&run.job).map_err(|error| CliError::Spec(vec![error]))?;
     job.tidegate.code_times = run.settings.code_times.clone();
     job.tidegate.keep_files = run.settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());

@@ -61,7 +61,7 @@ pub(crate) fn read_all(field: &Field<'_>) -> Result<IndexMap<String, JobOutput>,
 }
 
 impl JobOutput {
-    fn read(field: &Field<'_>) -> Result<JobOutput, SpecError> {
+    pub(crate) fn read(field: &Field<'_>) -> Result<JobOutput, SpecError> {
         if field.node.value == Value::Null {
             return Ok(JobOutput::default());
         }

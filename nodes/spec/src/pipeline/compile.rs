@@ -8,7 +8,7 @@ use super::outputs::{self, OWN_DATASTORE};
 use super::ports::OutputKinds;
 use super::step::StepOrigin;
 use super::{
-    NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, at_key, entries_of, instead,
+    NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, entries_of, instead,
     joined, not_yet, order, present, too_deep, too_many_steps,
 };
 use crate::error::{SpecError, SpecProblem};
@@ -168,13 +168,21 @@ impl PipelineDocument {
         Ok(CompiledPipeline { head, plan, warnings: compiler.warnings, origins: compiler.origins })
     }
 
-    /// Checks a component as far as that needs no values of its inputs. Returns the keys that have no effect.
+    /// Checks a pipeline up to its first registered component. Returns the keys that have no effect, if it has no such one.
     ///
     /// # Errors
     /// As [`PipelineDocument::compile`].
-    pub fn check_component(&self, find: FindComponent<'_>) -> Result<Vec<SpecError>, SpecError> {
+    pub fn check_alone(&self) -> Result<Vec<SpecError>, SpecError> {
+        without_registry(|find| Ok(self.compile(find)?.warnings))
+    }
+
+    /// The same for a component, as far as that needs no values of its inputs.
+    ///
+    /// # Errors
+    /// As [`PipelineDocument::compile`].
+    pub fn check_component(&self) -> Result<Vec<SpecError>, SpecError> {
         let check = |compiler: &mut PlanCompiler<'_>, root: &Field<'_>| compiler.component_alone(root);
-        Ok(self.with_compiler(find, check)?.1.warnings)
+        without_registry(|find| Ok(self.with_compiler(find, check)?.1.warnings))
     }
 
     fn with_compiler<'a, T>(
@@ -196,6 +204,17 @@ impl PipelineDocument {
         compiler.warnings = compiler.warnings.into_iter().map(|warning| self.locate("", warning)).collect();
         Ok((result, compiler))
     }
+}
+
+fn without_registry(
+    check: impl FnOnce(FindComponent<'_>) -> Result<Vec<SpecError>, SpecError>,
+) -> Result<Vec<SpecError>, SpecError> {
+    let mut needs_registry = false;
+    let result = check(&mut |_, _| {
+        needs_registry = true;
+        None
+    });
+    if needs_registry { Ok(Vec::new()) } else { result }
 }
 
 impl PlanCompiler<'_> {
@@ -358,7 +377,7 @@ fn registered_name<'a>(field: &Field<'_>, written: &'a str) -> Result<(&'a str, 
         (None, Some((name, "latest" | "default"))) => Ok((name, "latest")),
         (None, Some((_, label))) => {
             let what = format!("a component has no label `{}`; {}", shorten(label), instead(label, ["latest"]));
-            Err(at_key(&field.key, SpecProblem::Contradiction { what }))
+            Err(SpecError::at_key(&field.key, SpecProblem::Contradiction { what }))
         }
         (None, None) => Ok((rest, "latest")),
     }

@@ -4,7 +4,7 @@ use indexmap::IndexMap;
 
 use super::compile::PlanCompiler;
 use super::expression::{GivenData, GivenSource, GivenValue, GivenValues};
-use super::{at_key, entries_of, instead, joined, not_yet, present};
+use super::{entries_of, instead, joined, not_yet, present};
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields};
 use crate::job::DataKind;
@@ -74,7 +74,7 @@ impl PlanCompiler<'_> {
             if !values.contains_key(name) {
                 let known = instead(name, values.keys().map(String::as_str));
                 let what = format!("has no effect, because the component has no such input; {known}");
-                self.warn(at_key(&joined(&step.key, &format!("inputs.{name}")), SpecProblem::Contradiction { what }));
+                self.warn(SpecError::at_key(&joined(&step.key, &format!("inputs.{name}")), SpecProblem::Contradiction { what }));
             }
         }
         Ok(values)

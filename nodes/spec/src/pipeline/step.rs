@@ -7,7 +7,7 @@ use super::compile::{COMPONENT_KEYS, Inherited, OpenPipeline, PlanCompiler};
 use super::expression::{GivenData, GivenSource, GivenValue, GivenValues, ParentValues, expressions};
 use super::ports::OutputKinds;
 use super::{
-    PlannedStep, STEP_LIMIT, StepInput, StepOutput, at_key, entries_of, joined, not_yet,
+    PlannedStep, STEP_LIMIT, StepInput, StepOutput, entries_of, joined, not_yet,
     outputs, present, too_many_steps,
 };
 use crate::error::{SpecError, SpecProblem};
@@ -204,7 +204,7 @@ impl PlanCompiler<'_> {
             models: Vec::new(),
         };
         check(&planned, &draft.inputs).map_err(|error| {
-            at_key(&draft.origin.key_of(error.place().key.as_deref().unwrap_or_default()), error.problem().clone())
+            SpecError::at_key(&draft.origin.key_of(error.place().key.as_deref().unwrap_or_default()), error.problem().clone())
         })?;
         planned.job = json!(CommandJob::from_json(&planned.job)?);
         self.bytes += planned.job.to_string().len();
@@ -225,7 +225,7 @@ fn output_kind(output: &Field<'_>, pipeline: &OpenPipeline) -> Result<Option<Dat
 
 /// Checks the job as it will be once its holes are filled. The keys of errors are those of the job.
 fn check(step: &PlannedStep, inputs: &GivenValues) -> Result<(), SpecError> {
-    let refuse = |key: &str, what: String| Err(at_key(key, SpecProblem::Contradiction { what }));
+    let refuse = |key: &str, what: String| Err(SpecError::at_key(key, SpecProblem::Contradiction { what }));
     let template = step.job["command"].as_str().and_then(|command| Template::parse_parts(command).ok());
     for (absent, _) in inputs.iter().filter(|(_, value)| matches!(value, GivenValue::Absent)) {
         let others = inputs.keys().filter(|name| *name != absent).map(String::as_str);

@@ -100,7 +100,7 @@ mod tests {
     fn read(text: &str) -> Result<PoolSpec, SpecError> {
         match read_str(&format!("type: amlcompute\nname: lab\n{text}\n"), "f.yml", "/")? {
             Document::Pool(pool) => Ok(*pool),
-            Document::Command(_) => panic!("a pool"),
+            _ => panic!("a pool"),
         }
     }
 

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use tidegate_api::{Problem, PutEffect, PutPreview, QuotaPut};
 use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{CommandJob, EnvironmentRef};
+use tidegate_spec::{EnvironmentRef, PipelineDocument};
 
 const POOL: &str = "pool";
 const RUN: &str = "run";
@@ -121,7 +121,7 @@ impl ApplyItem {
                 "run {name} exists with {why}, and a run never changes; give the job another `name`, or delete the run"
             )
         };
-        let provider = |problem: &str| earlier.iter().find(|item| item.provides(problem, &file.job));
+        let provider = |problem: &str| earlier.iter().find(|item| item.provides(problem, file));
         let follows_latest =
             file.job.environment.in_workspace().is_some_and(|(_, at)| at == EnvironmentRef::LATEST);
         match file.dry_run(client) {
@@ -175,10 +175,14 @@ impl ApplyItem {
 
 impl ItemReport {
     /// Whether this item will remove the reason for which the server refuses a job now.
-    fn provides(&self, problem: &str, job: &CommandJob) -> bool {
-        let name = self.name.as_deref().unwrap_or_default();
+    fn provides(&self, problem: &str, file: &JobFile) -> bool {
+        let (name, job) = (self.name.as_deref().unwrap_or_default(), &file.job);
+        let is_in_pipeline = |it: &PipelineDocument| it.json.to_string().contains(&format!("azureml:{name}"));
         self.result != ItemResult::Unchanged
             && match problem {
+                "unknown-environment" | "unknown-asset" | "bad-specification" if file.pipeline.is_some() => {
+                    ![POOL, RUN].contains(&self.kind) && file.pipeline.as_ref().is_some_and(is_in_pipeline)
+                }
                 // A new pool may become the default, and a changed one may have more nodes.
                 "unknown-pool" | "no-pool" | "never-fits" => {
                     self.kind == POOL && job.pool().is_none_or(|pool| pool.eq_ignore_ascii_case(name))
@@ -201,7 +205,7 @@ impl ItemReport {
 pub(super) fn in_file(error: CliError, path: &Path) -> CliError {
     let file = path.display();
     match error {
-        CliError::Refused(mut problem) => {
+        CliError::Refused(mut problem) if !problem.detail.starts_with(&format!("{file}:")) => {
             let key = problem.key.take().filter(|key| !problem.detail.starts_with(key.as_str()));
             problem.detail =
                 format!("{file}: {}{}", key.map(|key| key + ": ").unwrap_or_default(), problem.detail);

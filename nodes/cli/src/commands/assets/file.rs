@@ -1,13 +1,14 @@
 //! Reads the file of an asset, and sends it.
 
 use crate::error::CliError;
-use crate::upload::{gather_files, send_files};
+use crate::output::note;
+use crate::upload::{gather_files, gather_pipeline, send_files};
 use serde_json::{Value, json};
 use std::path::Path;
 use tidegate_api::{AssetPut, AssetView};
 use tidegate_client::{Client, Upload};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{CommandJob, DataPath, read_keys};
+use tidegate_spec::{CommandJob, DataPath, PipelineDocument, read_keys};
 
 /// A version of an asset, with the local content that its definition names.
 pub(crate) struct AssetFile {
@@ -23,7 +24,8 @@ impl AssetFile {
         if kind == AssetKind::ENVIRONMENT {
             return read_environment(file);
         }
-        let mut keys = read_keys(file)?;
+        let (mut keys, upload) =
+            if kind == AssetKind::COMPONENT { read_component(file)? } else { (read_keys(file)?, Upload::default()) };
         let mut take = |key| {
             keys.shift_remove(key)
                 .map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
@@ -37,7 +39,7 @@ impl AssetFile {
             kind,
             name,
             put: AssetPut { version, definition: Value::Object(keys) },
-            upload: Upload::default(),
+            upload,
         })
     }
 
@@ -70,6 +72,14 @@ impl AssetFile {
         send_files(&self.upload, client)?;
         Ok(client.put_asset(self.kind, name, &self.put)?)
     }
+}
+
+/// The keys of a component, with the components that it names by file, and with addresses for its code.
+fn read_component(file: &Path) -> Result<(serde_json::Map<String, Value>, Upload), CliError> {
+    let mut document = PipelineDocument::read_component(file)?;
+    document.check_component()?.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+    let upload = gather_pipeline(&mut document, file.parent().unwrap_or(Path::new("")))?;
+    Ok((document.json.as_object().cloned().unwrap_or_default(), upload))
 }
 
 /// The definition has the content of all files that it names, or their addresses, as in a job.

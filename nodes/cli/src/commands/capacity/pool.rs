@@ -140,7 +140,11 @@ impl PoolApplyArgs {
 pub(crate) fn from_file(file: &Path) -> Result<PoolSpec, CliError> {
     match read_file(file)? {
         Document::Pool(pool) => Ok(*pool),
-        Document::Command(_) => {
+        Document::Component(_) => {
+            let file = file.display();
+            Err(CliError::Usage(format!("{file} is a component; register it with `tidegate component apply {file}`")))
+        }
+        Document::Command(_) | Document::Pipeline(_) => {
             let file = file.display();
             let what = format!("{file} is a job, not a pool; submit it with `tidegate submit {file}`");
             Err(CliError::Usage(what))

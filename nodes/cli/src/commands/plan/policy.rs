@@ -12,7 +12,7 @@ use tidegate_spec::{Document, PoolSpec, read_file};
 pub(super) fn with_pool_file(scenario: &Scenario, file: &Path, sizes: &Sizes) -> Result<Scenario, CliError> {
     let spec = match read_file(file)? {
         Document::Pool(pool) => *pool,
-        Document::Command(_) => {
+        _ => {
             let what = format!(
                 "--policy {}: this is a job; give a pool file, as for `tidegate pool apply`",
                 file.display()

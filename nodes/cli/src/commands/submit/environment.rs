@@ -31,7 +31,7 @@ pub(super) fn named(written: &str) -> Result<EnvironmentRef, CliError> {
     let job = json!({"command": "true", "environment": reference}).to_string();
     match read_str(&job, "--environment", ".")? {
         Document::Command(job) => Ok(job.environment),
-        Document::Pool(_) => Err(CliError::Usage(format!("`{written}` is no environment"))),
+        _ => Err(CliError::Usage(format!("`{written}` is no environment"))),
     }
 }
 

@@ -1,19 +1,23 @@
 //! The steps of `tidegate submit FILE` one by one, so that `tidegate apply` can check all files before it submits any.
 
 use super::git_commit::record_commit;
+use super::pipeline::{located, warn_about_steps};
 use super::taken_name::send_or_compare;
-use super::{CheckedJob, JobSource, SubmitArgs, outside_inputs, run_warnings, send};
+use super::{CheckedJob, JobSource, SourceJob, SubmitArgs, outside_inputs, run_warnings, send};
 use crate::error::CliError;
 use crate::output::note;
 use crate::upload::{gather_files, send_files};
+use serde_json::{Value, json};
 use std::path::Path;
 use tidegate_api::{SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_client::{Client, Upload};
-use tidegate_spec::{CommandJob, SpecError};
+use tidegate_spec::{CommandJob, PipelineDocument, SpecError};
 
 /// A job whose paths are replaced by the addresses of content that is not sent yet.
 pub(crate) struct JobFile {
+    /// Of a pipeline, only its name, labels and settings.
     pub(crate) job: CommandJob,
+    pub(crate) pipeline: Option<PipelineDocument>,
     without_effect: Vec<SpecError>,
     upload: Upload,
     earlier_job: Option<CommandJob>,
@@ -22,35 +26,63 @@ pub(crate) struct JobFile {
 impl JobFile {
     /// Reads the job and all that it names, without a server.
     pub(crate) fn read(file: &Path) -> Result<JobFile, CliError> {
-        let source = JobSource::File(file);
-        let CheckedJob { mut job, without_effect } = SubmitArgs::default().with_options(source.read()?)?;
+        let (source, no_options) = (JobSource::File(file), SubmitArgs::default());
+        let CheckedJob { mut job, without_effect } = match source.read()? {
+            SourceJob::Command(job) => no_options.with_options(*job)?,
+            SourceJob::Pipeline(mut document) => {
+                let upload = super::pipeline::gather(&mut document, source.folder())?;
+                let (job, pipeline) = (document.head()?, Some(*document));
+                return Ok(JobFile { job, pipeline, without_effect: Vec::new(), upload, earlier_job: None });
+            }
+        };
         record_commit(&mut job, source.folder());
         let (upload, earlier_job) = gather_files(&mut job, source.folder())?;
-        Ok(JobFile { job, without_effect, upload, earlier_job })
+        Ok(JobFile { job, pipeline: None, without_effect, upload, earlier_job })
+    }
+
+    /// The job as the REST API takes it.
+    pub(crate) fn json(&self) -> Value {
+        self.pipeline.as_ref().map_or_else(|| json!(self.job), |document| document.json.clone())
     }
 
     /// Asks the server whether it would accept the job. Returns whether the run exists already.
     pub(crate) fn dry_run(&self, client: &Client) -> Result<bool, CliError> {
         outside_inputs::check(client, &self.job)?;
         run_warnings::warn_about_keys(client, &self.job, self.without_effect.clone());
-        Ok(send_or_compare(client, &self.request(client)?, None, |request| client.dry_run(request))?.known)
+        let preview = send_or_compare(client, &self.request(client), None, |request| client.dry_run(request));
+        Ok(preview.map_err(|error| self.located(error))?.known)
+    }
+
+    pub(crate) fn send_files(&self, client: &Client) -> Result<(), CliError> {
+        send_files(&self.upload, client)
     }
 
     pub(crate) fn submit(&self, client: &Client) -> Result<SubmitAnswer, CliError> {
-        send_files(&self.upload, client)?;
-        let answer = send(client, self.request(client)?, self.earlier_job.clone())?;
+        self.send_files(client)?;
+        let answer = send(client, self.request(client), self.earlier_job.clone());
+        let answer = answer.map_err(|error| self.located(error))?;
         answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         run_warnings::warn(client, &self.job);
+        if let Some(Ok(compiled)) = self.pipeline.as_ref().map(|it| super::pipeline::compile(it, client)) {
+            warn_about_steps(client, &compiled.plan);
+        }
         Ok(answer)
     }
 
-    fn request(&self, client: &Client) -> Result<SubmitRequest, CliError> {
-        Ok(SubmitRequest {
+    fn located(&self, error: CliError) -> CliError {
+        match &self.pipeline {
+            Some(document) => located(document, error),
+            None => error,
+        }
+    }
+
+    fn request(&self, client: &Client) -> SubmitRequest {
+        SubmitRequest {
             name: Some(self.job.name.clone().unwrap_or_else(friendly_name)),
-            job: serde_json::to_value(&self.job).map_err(anyhow::Error::from)?,
+            job: self.json(),
             count: None,
             experiment: None,
             workspace: client.workspace(),
-        })
+        }
     }
 }

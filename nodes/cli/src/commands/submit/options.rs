@@ -70,7 +70,7 @@ impl JobKeyOptions {
         Ok(job)
     }
 
-    fn changes(&self) -> Result<Vec<KeyChange>, CliError> {
+    pub(super) fn changes(&self) -> Result<Vec<KeyChange>, CliError> {
         let (model, gpus) = self.gpus.as_deref().map(model_and_count).unzip();
         let level = self.priority.as_deref().map(|priority| priority.parse::<i64>().map_err(|_| priority));
         let (indices, at_once) = self.array.as_deref().map(|array| cut_at(array, '%')).unzip();

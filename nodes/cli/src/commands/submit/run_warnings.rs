@@ -24,6 +24,13 @@ pub(super) fn warn(client: &Client, job: &CommandJob) {
     }
 }
 
+/// The warning for an environment that the server neither knows nor makes.
+pub(super) fn about_environment(client: &Client, job: &CommandJob) -> Option<String> {
+    let status = (!job.environment.is_host()).then(|| status_for(client, job))??;
+    let environment = environment::defined(client, &job.environment);
+    unknown_environment(&status.environments?, &status.preparation.unwrap_or_default(), &environment)
+}
+
 /// The server's status, with what the nodes of the job's pool make. A server that does not answer is reported elsewhere, or has
 /// accepted the run already.
 fn status_for(client: &Client, job: &CommandJob) -> Option<StatusView> {

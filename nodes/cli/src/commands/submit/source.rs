@@ -7,7 +7,7 @@ use crate::output::note;
 use serde_json::json;
 use std::io::Read;
 use std::path::Path;
-use tidegate_spec::{CommandJob, Document, FILE_LIMIT, read_file, read_str};
+use tidegate_spec::{CommandJob, Document, FILE_LIMIT, PipelineDocument, read_file, read_str};
 
 /// A typed command keeps what it writes in its folder, as it does at home, up to this size.
 const KEEP_FILES: &str = "10Gi";
@@ -21,6 +21,12 @@ pub(super) enum JobSource<'a> {
     Words(&'a [String]),
     /// A command that does nothing: its nodes only make its environment.
     Build,
+}
+
+/// The job that a source has.
+pub(super) enum SourceJob {
+    Command(Box<CommandJob>),
+    Pipeline(Box<PipelineDocument>),
 }
 
 impl<'a> JobSource<'a> {
@@ -47,7 +53,7 @@ impl<'a> JobSource<'a> {
         file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
     }
 
-    pub(super) fn read(self) -> Result<CommandJob, CliError> {
+    pub(super) fn read(self) -> Result<SourceJob, CliError> {
         let (document, name) = match self {
             JobSource::File(file) => {
                 let name = file.display().to_string();
@@ -69,7 +75,12 @@ impl<'a> JobSource<'a> {
             }
         };
         match document {
-            Document::Command(job) => Ok(*job),
+            Document::Command(job) => Ok(SourceJob::Command(job)),
+            Document::Pipeline(document) => Ok(SourceJob::Pipeline(document)),
+            Document::Component(_) => Err(CliError::Usage(format!(
+                "{name} is a component, not a job; name it as the `component` of a step of a pipeline, or register it with \
+                 `tidegate component apply {name}`"
+            ))),
             Document::Pool(_) => Err(CliError::Usage(format!(
                 "{name} is a pool, not a job; create it with `tidegate pool apply {name}`"
             ))),
@@ -121,7 +132,7 @@ mod tests {
     fn a_typed_command_runs_in_a_copy_of_this_folder() {
         let words = words(&["python", "train.py", "--lr", "0.1"]);
         let source = JobSource::of(None, &words).unwrap();
-        let job = source.read().unwrap();
+        let Ok(SourceJob::Command(job)) = source.read() else { panic!("a command") };
         assert_eq!((job.command.as_str(), source.folder()), ("python train.py --lr 0.1", Path::new(".")));
         assert_eq!(serde_json::to_value(&job).unwrap()["code"], ".");
         assert!(job.experiment_name.is_some());

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use tidegate_api::{RunDetails, SubmitRequest};
 use tidegate_client::{BlobDownload, Client, ClientError};
-use tidegate_spec::CommandJob;
+use tidegate_spec::{CommandJob, PipelineDocument};
 use tidegate_store::{FolderTree, MAX_TREE_BYTES};
 
 const MAX_NAMED_FILES: usize = 5;
@@ -34,7 +34,9 @@ pub(super) fn send_or_compare<T>(
             return Ok(answer);
         }
     }
-    let differences = differences(client, &known, request, job);
+    // The run of a pipeline does not show its steps.
+    let is_pipeline = PipelineDocument::is_pipeline(&job) || PipelineDocument::is_pipeline(&known.job);
+    let differences = if is_pipeline { Vec::new() } else { differences(client, &known, request, job) };
     if !differences.is_empty() {
         problem.detail = format!("{}. What differs: {}", problem.detail, differences.join(", "));
     }

@@ -30,7 +30,7 @@ pub(crate) async fn dry_run(
 ) -> ApiResult {
     let request = scope.of_run(request.into_inner().0);
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
-    let AdmittedJob { job, warnings } = submissions.admit(request, || key.run_name(0)).await?;
+    let AdmittedJob { job, warnings, .. } = submissions.admit(request, || key.run_name(0)).await?;
     let fork = app.read(explain::forecast_fork).await?;
     let workspace = job.submit.workspace.clone();
     let account = job.submit.scheduling.serverless.as_ref().map(|serverless| serverless.region.clone());

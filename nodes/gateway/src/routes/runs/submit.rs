@@ -40,7 +40,7 @@ pub(super) async fn queue_run(
     app: &App,
     caller: &Caller,
     key: IdempotencyKey,
-    AdmittedJob { job, mut warnings }: AdmittedJob,
+    AdmittedJob { job, mut warnings, .. }: AdmittedJob,
 ) -> ApiResult<SubmitAnswer> {
     let (name, workspace) = (job.submit.name.clone(), job.submit.workspace.clone());
     let outcome = app.ask(caller, key, ClientCommand::SubmitJob(job)).await?;

@@ -1,0 +1,198 @@
+//! Admits a pipeline: compiles it, admits each of its steps, and stores the plan.
+
+use crate::admission::blocking;
+use crate::error::{AdmissionError, AdmissionFault, PathError};
+use crate::job::{self, ParsedSubmission};
+use crate::passwords::check_passwords;
+use crate::submissions::{AdmittedJob, Submissions, SubmitPurpose};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use tidegate_api::SubmitRequest;
+use tidegate_scheduler::asset::{AssetKey, AssetKind};
+use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Command, Entry, Submit};
+use tidegate_scheduler::job::Job;
+use tidegate_scheduler::limits::agreed::BODY_BYTES;
+use tidegate_scheduler::{Refusal, State};
+use tidegate_spec::{CompiledPipeline, PipelineDocument, PipelinePlan, SpecError, SpecProblem};
+use tidegate_store::Digest;
+
+/// The keys of a pipeline that its run shows, beside those that a command job has too.
+const SHOWN: [&str; 4] = ["inputs", "outputs", "settings", "compute"];
+/// The longest name of a run, less the room for a number that avoids a name that is taken.
+const STEP_NAME_LIMIT: usize = 255 - 3;
+
+impl Submissions<'_> {
+    pub(crate) async fn admit_pipeline(
+        &self,
+        mut request: SubmitRequest,
+        default_name: String,
+    ) -> Result<AdmittedJob, AdmissionError> {
+        if request.count.is_some_and(|count| count != 1) {
+            let why = "a pipeline cannot be an array; leave `count` out, and submit it several times";
+            return Err(AdmissionError::new(AdmissionFault::Definition(why.to_owned()), "count"));
+        }
+        check_passwords(&request.job, "job")?;
+        let document = PipelineDocument::from_json(request.job.take());
+        let head = SubmitRequest { job: json!(document.head().map_err(wrong)?), count: None, ..request };
+        let no_size = |_: &_, _, _: &_| Err(AdmissionError::internal("a pipeline has no VM size"));
+        let ParsedSubmission { mut submit, mut settings, .. } = job::read(head, || default_name, no_size)?;
+        settings.tree.has_steps = true;
+        let mut body = body_of(&submit, &document)?;
+
+        let state = self.admission.controller.read(|core| core.state().fork()).await?;
+        let (plan, warnings) = match state.find_run(&submit.workspace, &submit.name).map(|(run, _)| run) {
+            // A request that is sent again means the components and environments that it meant then.
+            Some(run) => {
+                let history = self.admission.controller.complete_history().await?;
+                let earlier = blocking(move || Ok(history.body(run)?)).await?.unwrap_or_default();
+                if serde_json::from_slice::<Value>(&earlier).unwrap_or_default()["submitted"] != body["submitted"] {
+                    return Err(Refusal::NameConflict { name: submit.name, run }.into());
+                }
+                submit.body = earlier;
+                (self.stored_plan(&submit.body).await?, Vec::new())
+            }
+            None => {
+                let (plan, warnings) = self.plan(document, &submit, state).await?;
+                let text = serde_json::to_vec(&plan).map_err(AdmissionError::internal)?;
+                body["plan"] = Digest::of(&text).to_string().into();
+                submit.body = body.to_string().into_bytes();
+                if submit.body.len() > BODY_BYTES {
+                    return Err(AdmissionError::new(AdmissionFault::JobTooLarge(submit.body.len()), "job.inputs"));
+                }
+                if self.purpose == SubmitPurpose::Run {
+                    self.admission.controller.blobs().put_many(vec![text]).await?;
+                }
+                (plan, warnings)
+            }
+        };
+        submit.digest = Digest::of(&submit.body).into();
+        Ok(AdmittedJob { job: Box::new(Job::new(submit, settings)), warnings, plan: Some(Box::new(plan)) })
+    }
+
+    async fn stored_plan(&self, body: &[u8]) -> Result<PipelinePlan, AdmissionError> {
+        let address = PipelinePlan::address_in(body).unwrap_or_default();
+        let digest = address.parse::<Digest>().map_err(AdmissionError::internal)?;
+        let text = self.admission.controller.blobs().get(digest).await?;
+        serde_json::from_slice(&text.unwrap_or_default()).map_err(AdmissionError::internal)
+    }
+
+    /// The plan with pinned steps, and the warnings. What the core would refuse later is refused now.
+    async fn plan(
+        &self,
+        document: PipelineDocument,
+        parent: &Submit,
+        state: State,
+    ) -> Result<(PipelinePlan, Vec<String>), AdmissionError> {
+        let (assets, workspace) = (state.assets().clone(), parent.workspace.clone());
+        let is_run = self.purpose == SubmitPurpose::Run;
+        let compile = move || {
+            if let Some(part) = document.parts().iter().find(|part| is_run && !part.includes.is_empty()) {
+                let key = format!("job.{}.additional_includes", part.key);
+                return Err(AdmissionError::new(PathError::Local(part.includes[0].clone()), key));
+            }
+            let mut find = |name: &str, version: &str| {
+                let found = assets.find(&AssetKey::new(&workspace, AssetKind::COMPONENT, name))?.version(version)?;
+                Some((found.version.clone(), serde_json::from_slice(&found.definition).ok()?))
+            };
+            document.compile(&mut find).map_err(wrong)
+        };
+        let mut compiled = blocking(compile).await?;
+        let mut warnings: Vec<String> = compiled.warnings.iter().map(ToString::to_string).collect();
+        let mut tried = BTreeSet::new();
+        for position in 0..compiled.plan.steps.len() {
+            check_names(&compiled, position, parent, &state)?;
+            let request = SubmitRequest {
+                // No run has this name, so nothing is taken from an earlier submission.
+                name: Some(parent.name.clone()),
+                job: compiled.plan.steps[position].job.clone(),
+                count: None,
+                experiment: Some(parent.experiment.clone()),
+                workspace: Some(parent.workspace.clone()),
+            };
+            let admitted = self.admit_command(request, String::new, true).await;
+            let AdmittedJob { job, warnings: more, .. } = admitted.map_err(|it| in_step(&compiled, position, it))?;
+            let Submit { body, pool, need, count, scheduling, .. } = &job.submit;
+            let mut pinned: Value = serde_json::from_slice(body).map_err(AdmissionError::internal)?;
+            if tried.insert(json!([pool, need, count, scheduling, job.settings.require]).to_string()) {
+                let key = if pool.is_some() { "job.compute" } else { "job" };
+                let refused = |refusal| in_step(&compiled, position, AdmissionError::new(refusal, key));
+                try_out(&state, ClientCommand::SubmitJob(job)).map_err(refused)?;
+            }
+            let step = &mut compiled.plan.steps[position];
+            // A body lacks the settings that only the core keeps.
+            if let Some(settings) = step.job.get("tidegate") {
+                pinned["tidegate"] = settings.clone();
+            }
+            step.job = pinned;
+            let new: Vec<String> = more.into_iter().filter(|warning| !warnings.contains(warning)).collect();
+            warnings.extend(new);
+        }
+        Ok((compiled.plan, warnings))
+    }
+}
+
+fn wrong(error: SpecError) -> AdmissionError {
+    AdmissionFault::Spec { prefix: "job.", errors: vec![error] }.into()
+}
+
+/// The body of the pipeline's own run, without its plan. `submitted` identifies the request.
+fn body_of(head: &Submit, document: &PipelineDocument) -> Result<Value, AdmissionError> {
+    let mut body: serde_json::Map<String, Value> =
+        serde_json::from_slice(&head.body).map_err(AdmissionError::internal)?;
+    body.retain(|key, _| key != "command" && key != "environment");
+    body.insert("type".to_owned(), "pipeline".into());
+    body.extend(SHOWN.iter().filter_map(|key| Some(((*key).to_owned(), document.json.get(key)?.clone()))));
+    let mut whole = json!([body, document.json["jobs"], document.json["component"]]);
+    whole.sort_all_objects();
+    // With its prefix it would be taken for the address of a blob.
+    let submitted = Digest::of(whole.to_string().as_bytes()).to_string().replace("sha256-", "");
+    body.insert("submitted".to_owned(), submitted.into());
+    Ok(body.into())
+}
+
+/// Refuses a step whose run or whose models could not get their names.
+fn check_names(
+    compiled: &CompiledPipeline,
+    position: usize,
+    parent: &Submit,
+    state: &State,
+) -> Result<(), AdmissionError> {
+    let step = &compiled.plan.steps[position];
+    if parent.name.len() + 1 + step.name.len() > STEP_NAME_LIMIT {
+        let what = format!(
+            "the run of this step is named after the pipeline and the step, which may have {STEP_NAME_LIMIT} characters \
+             together; shorten one of these names"
+        );
+        return Err(wrong(SpecError::at_key(&compiled.key_of(position, ""), SpecProblem::Contradiction { what })));
+    }
+    for (index, model) in step.models.iter().enumerate() {
+        let key = AssetKey::new(&parent.workspace, AssetKind::MODEL, &model.name);
+        let change = AssetChange::Put { version: None, definition: b"{}".to_vec(), blobs: Vec::new() };
+        let at = format!("job.{}", compiled.key_of_model(position, index));
+        try_out(state, ClientCommand::Asset(Box::new(AssetCommand::new(key, change))))
+            .map_err(|refusal| AdmissionError::new(refusal, at))?;
+    }
+    Ok(())
+}
+
+/// Whether the core would accept a command now.
+fn try_out(state: &State, command: ClientCommand) -> Result<(), Refusal> {
+    let commands = vec![Command::Client { key: None, command }];
+    let entry = Entry { now: state.now(), wall: state.wall(), commands };
+    let reply = state.fork().apply(state.applied() + 1, &entry).replies.pop();
+    reply.map_or(Err(Refusal::Uncertain), |(_, reply)| reply.map(drop))
+}
+
+/// Moves an error in the job of a step to the key of the pipeline from which that part comes.
+fn in_step(compiled: &CompiledPipeline, position: usize, mut error: AdmissionError) -> AdmissionError {
+    if let AdmissionFault::Spec { errors, .. } = &mut *error.cause {
+        for error in errors {
+            let key = compiled.key_of(position, error.place().key.as_deref().unwrap_or_default());
+            *error = SpecError::at_key(&key, error.problem().clone());
+        }
+        return error;
+    }
+    let inner = error.key.as_deref().and_then(|key| key.strip_prefix("job.")).unwrap_or_default();
+    let key = format!("job.{}", compiled.key_of(position, inner));
+    error.at(key)
+}

@@ -1,0 +1,163 @@
+//! `tidegate submit` of a pipeline.
+
+use super::change::{scalar, set, set_all};
+use super::git_commit::record_commit;
+use super::{SubmitArgs, dry_run, run_warnings, send};
+use crate::commands::run::names::{NameUse, resolve_name};
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use crate::output::{OutputFormat, note};
+use crate::upload::{gather_pipeline, send_files};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use tidegate_api::{SubmitRequest, friendly_name};
+use tidegate_client::{Client, ClientError, Upload};
+use tidegate_scheduler::asset::AssetKind;
+use tidegate_spec::{CommandJob, CompiledPipeline, DataPath, PipelineDocument, PipelinePlan, SpecProblem};
+
+/// So many different environments of steps are compared with what the server can make.
+const CHECKED_ENVIRONMENTS: usize = 10;
+
+impl SubmitArgs {
+    pub(super) fn submit_pipeline(
+        &self,
+        mut document: PipelineDocument,
+        folder: &Path,
+        format: OutputFormat,
+        global: &GlobalOptions,
+    ) -> Result<(), CliError> {
+        self.change_pipeline(&mut document)?;
+        let upload = gather(&mut document, folder)?;
+        let client = global.client()?;
+        let CompiledPipeline { mut head, plan, warnings, .. } = compile(&document, &client)?;
+        for after in head.tidegate.after.iter_mut().rev().take(self.after.len()) {
+            resolve_name(&client, &mut after.run, NameUse::Change)?;
+        }
+        if !self.after.is_empty() {
+            document.json["tidegate"] = json!(head.tidegate);
+        }
+        let name = self.name.clone().or_else(|| head.name.clone()).unwrap_or_else(friendly_name);
+        let request = SubmitRequest {
+            name: Some(name.clone()),
+            job: document.json.clone(),
+            count: self.count,
+            experiment: self.experiment.clone(),
+            workspace: client.workspace(),
+        };
+        if self.dry_run {
+            dry_run::run(format, &client, &request).map_err(|error| located(&document, error))?;
+            warn_about_steps(&client, &plan);
+            return Ok(());
+        }
+        send_files(&upload, &client)?;
+        let answer = send(&client, request, None).map_err(|error| located(&document, error))?;
+        if answer.known {
+            note(format_args!("run {name} was accepted before; no new run was submitted"));
+        }
+        // The server knows no lines.
+        let own: Vec<String> = warnings.iter().map(ToString::to_string).collect();
+        for warning in &answer.warnings {
+            note(format_args!("warning: {}", own.iter().find(|own| own.ends_with(warning)).unwrap_or(warning)));
+        }
+        warn_about_steps(&client, &plan);
+        self.finish(format, &client, &answer, &head)
+    }
+
+    /// Applies the options, and refuses those that are for one command.
+    fn change_pipeline(&self, document: &mut PipelineDocument) -> Result<(), CliError> {
+        let for_a_step = |option: &str| {
+            Err(CliError::Usage(format!(
+                "{option} is for one command, not for a pipeline; set the key of a step, as in `--set jobs.STEP.resources.cpus=2`"
+            )))
+        };
+        let others = [
+            ("--env", !self.env.is_empty()),
+            ("--environment", self.environment.is_some()),
+            ("--require", !self.require.is_empty()),
+            ("--max-concurrent", self.max_concurrent.is_some()),
+            ("--from-checkpoint", self.from_checkpoint.is_some()),
+            ("--rank", self.rank.is_some()),
+        ];
+        if let Some((option, _)) = others.iter().find(|(_, is_given)| *is_given) {
+            return for_a_step(option);
+        }
+        let team = self.team.as_ref().map(|team| ("--team", "tidegate.team", json!(team)));
+        for (option, key, value) in self.keys.changes()?.into_iter().chain(team) {
+            let key = match option {
+                "--pool" => "settings.default_compute",
+                "--priority" | "--hold" | "--team" => key,
+                _ => return for_a_step(option),
+            };
+            set(&mut document.json, key, value).map_err(|what| CliError::Usage(format!("{option}: {what}")))?;
+        }
+        let names = |json: &Value| Vec::from_iter(json["inputs"].as_object().into_iter().flat_map(|it| it.keys().cloned()));
+        let known = names(&document.json);
+        set_all(&mut document.json, &self.set, scalar)?;
+        // The inputs of a component are checked against those that it declares.
+        let steps = document.json.get("jobs").map(Value::to_string);
+        let is_used = |name: &str| steps.as_ref().is_none_or(|it| it.contains(&format!("parent.inputs.{name}}}")));
+        if let Some(name) = names(&document.json).iter().find(|name| !known.contains(name) && !is_used(name)) {
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            return Err(CliError::Usage(format!(
+                "--set inputs.{name}: the pipeline has no input `{name}`, and no step uses one; existing inputs: {known}"
+            )));
+        }
+        if !self.after.is_empty() {
+            let mut settings = document.head()?.tidegate;
+            settings.after.extend(self.after.iter().map(|after| after.0.clone()));
+            document.json["tidegate"] = json!(settings);
+        }
+        Ok(())
+    }
+}
+
+/// Checks a pipeline as far as that needs no server, records its commit, and replaces its local paths.
+pub(super) fn gather(document: &mut PipelineDocument, folder: &Path) -> Result<Upload, CliError> {
+    document.check_alone()?;
+    let mut head = document.head()?;
+    head.code = Some(DataPath::parse("."));
+    record_commit(&mut head, folder);
+    if !head.properties.is_empty() {
+        document.json["properties"] = json!(head.properties);
+    }
+    gather_pipeline(document, folder)
+}
+
+/// Compiles with the components that the server has, so that errors come before the upload and with their lines.
+pub(super) fn compile(document: &PipelineDocument, client: &Client) -> Result<CompiledPipeline, CliError> {
+    let (mut known, mut failure) = (BTreeMap::new(), None);
+    let compiled = document.compile(&mut |name, version| {
+        let fetch = || match client.asset(AssetKind::COMPONENT, name, version) {
+            Ok(found) => Some((found.version, found.definition?)),
+            Err(ClientError::Refused(problem)) if problem.status == 404 => None,
+            Err(error) => failure.replace(error).and(None),
+        };
+        known.entry((name.to_owned(), version.to_owned())).or_insert_with(fetch).clone()
+    });
+    failure.map_or(Ok(()), Err)?;
+    Ok(compiled?)
+}
+
+/// Adds file and line to a refusal of the server.
+pub(super) fn located(document: &PipelineDocument, mut error: CliError) -> CliError {
+    if let CliError::Refused(problem) = &mut error
+        && let Some(key) = problem.key.clone()
+        && let Some(key) = key.strip_prefix("job.")
+    {
+        let what = problem.detail.strip_prefix(&format!("{key}: ")).unwrap_or(&problem.detail).to_owned();
+        problem.detail = document.error_at(key, SpecProblem::Contradiction { what }).to_string();
+        problem.key = None;
+    }
+    error
+}
+
+/// Warns about environments of steps that the server does not make.
+pub(super) fn warn_about_steps(client: &Client, plan: &PipelinePlan) {
+    let mut seen = BTreeSet::new();
+    let jobs = plan.steps.iter().map(|step| &step.job);
+    let jobs = jobs.filter(|job| seen.insert(json!([job["environment"], job["compute"]]).to_string()));
+    let jobs = jobs.filter_map(|job| CommandJob::from_json(job).ok()).take(CHECKED_ENVIRONMENTS);
+    let warnings: BTreeSet<String> = jobs.filter_map(|job| run_warnings::about_environment(client, &job)).collect();
+    warnings.into_iter().for_each(note);
+}

@@ -1,0 +1,98 @@
+//! Gathers the code, environments and local inputs of a pipeline or component.
+
+use super::{Upload, UploadEvent, UploadReporter, UploadSource, gather_files};
+use crate::error::{ClientError, UploadError};
+use serde_json::json;
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+use tidegate_spec::{CommandJob, DataPath, PipelineDocument, PipelinePart, SpecError, SpecProblem};
+use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
+
+/// [`gather_files`] for a pipeline or a component. Its local paths start at `folder`.
+pub fn gather_pipeline(
+    document: &mut PipelineDocument,
+    folder: &Path,
+    report: UploadReporter<'_>,
+) -> Result<Upload, ClientError> {
+    let (mut upload, mut gathered) = (Upload::default(), HashMap::<String, CommandJob>::new());
+    for mut part in document.parts() {
+        // Many steps may have the same component.
+        let same = json!([part.job, part.includes]).to_string();
+        if let Some(job) = gathered.get(&same) {
+            part.job = job.clone();
+        } else {
+            let key = part.key.clone();
+            let locate = |error| document.locate(&key, error);
+            let located = |event: UploadEvent<'_>| match event {
+                UploadEvent::NoBuildFolder(missing) => report(UploadEvent::NoBuildFolder(locate(missing))),
+                UploadEvent::NoCondaFile(missing) => report(UploadEvent::NoCondaFile(locate(missing))),
+                event => report(event),
+            };
+            upload.add_part(&mut part, folder, &located).map_err(|error| match error {
+                ClientError::Spec(error) => locate(error).into(),
+                error => error,
+            })?;
+            gathered.insert(same, part.job.clone());
+        }
+        document.set_part(&part);
+    }
+    Ok(upload)
+}
+
+impl Upload {
+    fn add_part(
+        &mut self,
+        part: &mut PipelinePart,
+        folder: &Path,
+        report: UploadReporter<'_>,
+    ) -> Result<(), ClientError> {
+        let code = self.add_job(&mut part.job, folder, report)?;
+        if part.includes.is_empty() || matches!(part.job.code, Some(DataPath::Uri(_))) {
+            return Ok(());
+        }
+        let mut entries: BTreeMap<String, TreeKind> = code.into_iter().map(|it| (it.path, it.kind)).collect();
+        for (index, written) in part.includes.iter().enumerate() {
+            let refuse = |problem| SpecError::at_key(&format!("additional_includes[{index}]"), problem);
+            let path = DataPath::Local(written.clone());
+            let whole = path.resolve(folder).unwrap_or_default();
+            let mut job = part.job.clone();
+            job.code = Some(path);
+            let mut added = self.add_job(&mut job, folder, report).map_err(|error| match error {
+                ClientError::Spec(error) => refuse(error.problem().clone()).into(),
+                error => error,
+            })?;
+            // A folder is put beside the code under its own name.
+            if whole.is_dir() {
+                let named = whole.file_name().map_or_else(|| whole.canonicalize(), |_| Ok(whole.clone()));
+                let named = named.map_err(UploadError::read(&whole))?;
+                let name = super::name(&named).ok_or_else(|| UploadError::Name(whole.clone()))?;
+                added.iter_mut().for_each(|entry| entry.path = format!("{name}/{}", entry.path));
+                added.push(TreeEntry { path: name.to_owned(), kind: TreeKind::Dir });
+            }
+            for TreeEntry { path, kind } in added {
+                if entries.insert(path.clone(), kind.clone()).is_some_and(|earlier| earlier != kind) {
+                    let what = format!("the code has another `{path}` already; rename one of them");
+                    return Err(refuse(SpecProblem::LocalPath { what }).into());
+                }
+            }
+        }
+        let entries = entries.into_iter().map(|(path, kind)| TreeEntry { path, kind }).collect();
+        part.job.code = Some(DataPath::Blob(self.tree(&FolderTree::new(entries).map_err(UploadError::from)?)));
+        Ok(())
+    }
+
+    /// Returns the entries of the job's local code.
+    fn add_job(
+        &mut self,
+        job: &mut CommandJob,
+        folder: &Path,
+        report: UploadReporter<'_>,
+    ) -> Result<Vec<TreeEntry>, ClientError> {
+        self.contents.extend(gather_files(job, folder, report)?.0.contents);
+        let code = job.code.as_ref().and_then(|code| code.as_str().strip_prefix("tree:")?.parse::<Digest>().ok());
+        match code.and_then(|code| self.contents.get(&code)) {
+            Some((_, UploadSource::Bytes(tree))) => Ok(FolderTree::decode(tree).map_err(UploadError::from)?.into()),
+            _ => Ok(Vec::new()),
+        }
+    }
+}
