@@ -79,7 +79,8 @@ impl AssetKind {
     };
 
     /// All kinds. An asset may refer only to kinds before its own.
-    pub const ALL: &[AssetKind] = &[AssetKind::ENVIRONMENT, AssetKind::WEBHOOK, AssetKind::MODEL, AssetKind::COMPONENT];
+    pub const ALL: &[AssetKind] =
+        &[AssetKind::ENVIRONMENT, AssetKind::WEBHOOK, AssetKind::MODEL, AssetKind::COMPONENT];
 
     /// Such as `an environment`.
     pub fn with_article(self) -> String {

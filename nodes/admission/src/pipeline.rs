@@ -45,7 +45,9 @@ impl Submissions<'_> {
             Some(run) => {
                 let history = self.admission.controller.complete_history().await?;
                 let earlier = blocking(move || Ok(history.body(run)?)).await?.unwrap_or_default();
-                if serde_json::from_slice::<Value>(&earlier).unwrap_or_default()["submitted"] != body["submitted"] {
+                if serde_json::from_slice::<Value>(&earlier).unwrap_or_default()["submitted"]
+                    != body["submitted"]
+                {
                     return Err(Refusal::NameConflict { name: submit.name, run }.into());
                 }
                 submit.body = earlier;
@@ -57,7 +59,10 @@ impl Submissions<'_> {
                 body["plan"] = Digest::of(&text).to_string().into();
                 submit.body = body.to_string().into_bytes();
                 if submit.body.len() > BODY_BYTES {
-                    return Err(AdmissionError::new(AdmissionFault::JobTooLarge(submit.body.len()), "job.inputs"));
+                    return Err(AdmissionError::new(
+                        AdmissionFault::JobTooLarge(submit.body.len()),
+                        "job.inputs",
+                    ));
                 }
                 if self.purpose == SubmitPurpose::Run {
                     self.admission.controller.blobs().put_many(vec![text]).await?;
@@ -91,7 +96,8 @@ impl Submissions<'_> {
                 return Err(AdmissionError::new(PathError::Local(part.includes[0].clone()), key));
             }
             let mut find = |name: &str, version: &str| {
-                let found = assets.find(&AssetKey::new(&workspace, AssetKind::COMPONENT, name))?.version(version)?;
+                let found =
+                    assets.find(&AssetKey::new(&workspace, AssetKind::COMPONENT, name))?.version(version)?;
                 Some((found.version.clone(), serde_json::from_slice(&found.definition).ok()?))
             };
             document.compile(&mut find).map_err(wrong)
@@ -110,7 +116,8 @@ impl Submissions<'_> {
                 workspace: Some(parent.workspace.clone()),
             };
             let admitted = self.admit_command(request, String::new, true).await;
-            let AdmittedJob { job, warnings: more, .. } = admitted.map_err(|it| in_step(&compiled, position, it))?;
+            let AdmittedJob { job, warnings: more, .. } =
+                admitted.map_err(|it| in_step(&compiled, position, it))?;
             let Submit { body, pool, need, count, scheduling, .. } = &job.submit;
             let mut pinned: Value = serde_json::from_slice(body).map_err(AdmissionError::internal)?;
             if tried.insert(json!([pool, need, count, scheduling, job.settings.require]).to_string()) {
@@ -163,7 +170,10 @@ fn check_names(
             "the run of this step is named after the pipeline and the step, which may have {STEP_NAME_LIMIT} characters \
              together; shorten one of these names"
         );
-        return Err(wrong(SpecError::at_key(&compiled.key_of(position, ""), SpecProblem::Contradiction { what })));
+        return Err(wrong(SpecError::at_key(
+            &compiled.key_of(position, ""),
+            SpecProblem::Contradiction { what },
+        )));
     }
     for (index, model) in step.models.iter().enumerate() {
         let key = AssetKey::new(&parent.workspace, AssetKind::MODEL, &model.name);

@@ -43,7 +43,10 @@ pub fn references_of_any(json: &Value, prefix: &str) -> Result<Vec<ContentRefere
     for part in PipelineDocument::from_json(json.clone()).parts() {
         let below = if part.key.is_empty() { prefix.to_owned() } else { format!("{prefix}.{}", part.key) };
         if let Some(path) = part.includes.first() {
-            return Err(AdmissionError::new(PathError::Local(path.clone()), format!("{below}.additional_includes")));
+            return Err(AdmissionError::new(
+                PathError::Local(path.clone()),
+                format!("{below}.additional_includes"),
+            ));
         }
         let moved = |key: &str| key.replacen("job", &below, 1);
         for found in references(&part.job) {

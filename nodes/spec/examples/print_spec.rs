@@ -2,8 +2,6 @@
 
 use std::process::ExitCode;
 
-use tidegate_spec::{Document, unsupported, unsupported_pool};
-
 fn main() -> ExitCode {
     let Some(path) = std::env::args_os().nth(1) else {
         eprintln!("usage: print_spec FILE");

@@ -71,8 +71,8 @@ pub use moment::{parse_moment, parse_start};
 pub use nearest::nearest;
 pub use outside::{OutsideAccess, OutsideForbidden};
 pub use pipeline::{
-    CompiledPipeline, FindComponent, ModelToRegister, PipelineDocument, PipelinePart, PipelinePlan, PlannedStep,
-    STEP_LIMIT, StepInput, StepOutput,
+    CompiledPipeline, FindComponent, ModelToRegister, PipelineDocument, PipelinePart, PipelinePlan,
+    PlannedStep, STEP_LIMIT, StepInput, StepOutput,
 };
 pub use plan::{
     PlanCheckpoints, PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanPrice, PlanQuota,

@@ -20,7 +20,10 @@ impl Definition for Component {
 
     fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
         let Some(mut keys) = definition.as_object().cloned() else {
-            return Err(AdmissionError::new(AdmissionFault::NoDefinition("`command` or `jobs`"), "definition"));
+            return Err(AdmissionError::new(
+                AdmissionFault::NoDefinition("`command` or `jobs`"),
+                "definition",
+            ));
         };
         keys.retain(|key, _| !["$schema", "name", "version"].contains(&key.as_str()));
         let document = PipelineDocument::from_json(keys.into());

@@ -157,7 +157,9 @@ impl SubmitArgs {
         // Errors in the job are reported without a server.
         let folder = source.map_or(Path::new("."), JobSource::folder);
         let job = match source.map(JobSource::read).transpose()? {
-            Some(SourceJob::Pipeline(document)) => return self.submit_pipeline(*document, folder, format, global),
+            Some(SourceJob::Pipeline(document)) => {
+                return self.submit_pipeline(*document, folder, format, global);
+            }
             Some(SourceJob::Command(job)) => Some(self.with_options(*job)?),
             None => None,
         };

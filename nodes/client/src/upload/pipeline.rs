@@ -77,7 +77,8 @@ impl Upload {
             }
         }
         let entries = entries.into_iter().map(|(path, kind)| TreeEntry { path, kind }).collect();
-        part.job.code = Some(DataPath::Blob(self.tree(&FolderTree::new(entries).map_err(UploadError::from)?)));
+        part.job.code =
+            Some(DataPath::Blob(self.tree(&FolderTree::new(entries).map_err(UploadError::from)?)));
         Ok(())
     }
 
@@ -89,9 +90,12 @@ impl Upload {
         report: UploadReporter<'_>,
     ) -> Result<Vec<TreeEntry>, ClientError> {
         self.contents.extend(gather_files(job, folder, report)?.0.contents);
-        let code = job.code.as_ref().and_then(|code| code.as_str().strip_prefix("tree:")?.parse::<Digest>().ok());
+        let code =
+            job.code.as_ref().and_then(|code| code.as_str().strip_prefix("tree:")?.parse::<Digest>().ok());
         match code.and_then(|code| self.contents.get(&code)) {
-            Some((_, UploadSource::Bytes(tree))) => Ok(FolderTree::decode(tree).map_err(UploadError::from)?.into()),
+            Some((_, UploadSource::Bytes(tree))) => {
+                Ok(FolderTree::decode(tree).map_err(UploadError::from)?.into())
+            }
             _ => Ok(Vec::new()),
         }
     }

@@ -8,8 +8,8 @@ use super::outputs::{self, OWN_DATASTORE};
 use super::ports::OutputKinds;
 use super::step::StepOrigin;
 use super::{
-    NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, entries_of, instead,
-    joined, not_yet, order, present, too_deep, too_many_steps,
+    NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, entries_of, instead, joined,
+    not_yet, order, present, too_deep, too_many_steps,
 };
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields, MapSchema};
@@ -144,12 +144,15 @@ impl PipelineDocument {
         let mut head: Map<String, Value> = Map::from_iter([("command".to_owned(), json!("pipeline"))]);
         let given = HEAD.iter().map(|key| ((*key).to_owned(), self.json[key].clone()));
         head.extend(given.filter(|(_, value)| !value.is_null()));
-        let of_all: [(&str, &[&str]); 2] =
-            [("tidegate", &["priority", "team", "hold", "after", "keep_until"]), ("queue_settings", &["priority"])];
+        let of_all: [(&str, &[&str]); 2] = [
+            ("tidegate", &["priority", "team", "hold", "after", "keep_until"]),
+            ("queue_settings", &["priority"]),
+        ];
         for (map, known) in of_all {
             let mut keys = self.json[map].as_object().into_iter().flat_map(Map::keys);
             if let Some(key) = keys.find(|key| !known.contains(&key.as_str())) {
-                let what = format!("a pipeline has only {} here; set other keys in its steps", known.join(", "));
+                let what =
+                    format!("a pipeline has only {} here; set other keys in its steps", known.join(", "));
                 return Err(self.error_at(&joined(map, key), SpecProblem::Contradiction { what }));
             }
         }
@@ -200,7 +203,8 @@ impl PipelineDocument {
         let (node, source) = (YamlNode::deserialize(&self.json).map_err(malformed)?, SourceText::new("", ""));
         let mut compiler =
             PlanCompiler { find, steps: Vec::new(), origins: Vec::new(), bytes: 0, warnings: Vec::new() };
-        let result = work(&mut compiler, &Field::root(&node, &source)).map_err(|error| self.locate("", error))?;
+        let result =
+            work(&mut compiler, &Field::root(&node, &source)).map_err(|error| self.locate("", error))?;
         compiler.warnings = compiler.warnings.into_iter().map(|warning| self.locate("", warning)).collect();
         Ok((result, compiler))
     }
@@ -229,7 +233,9 @@ impl PlanCompiler<'_> {
     pub(super) fn lenient<'f>(&mut self, field: &Field<'f>, known: &[&str]) -> Result<Fields<'f>, SpecError> {
         for (key, value) in field.entries()?.into_iter().filter(|(key, _)| !known.contains(key)) {
             let near = nearest(key, known.iter().copied()).map(|near| format!("; did you mean `{near}`?"));
-            self.warn(value.contradiction(format!("this key has no effect here{}", near.unwrap_or_default())));
+            self.warn(
+                value.contradiction(format!("this key has no effect here{}", near.unwrap_or_default())),
+            );
         }
         Fields::of(field)
     }
@@ -259,7 +265,9 @@ impl PlanCompiler<'_> {
             match made.get(name) {
                 Some(GivenValue::Data(data)) => drop(self.settle(&output, data)?),
                 _ => {
-                    let what = format!("no step writes this output; give one `${{{{parent.outputs.{name}}}}}` as an output");
+                    let what = format!(
+                        "no step writes this output; give one `${{{{parent.outputs.{name}}}}}` as an output"
+                    );
                     if outputs::read(&output)?.name.is_some() {
                         return Err(output.contradiction(what));
                     }
@@ -285,7 +293,11 @@ impl PlanCompiler<'_> {
         if let Some(field) = setting("default_datastore")
             && compute_name(&field.text()?) != OWN_DATASTORE
         {
-            return Err(not_yet(&field, "storing outputs in another datastore", "remove `default_datastore`"));
+            return Err(not_yet(
+                &field,
+                "storing outputs in another datastore",
+                "remove `default_datastore`",
+            ));
         }
         if let Some(field) = setting("default_compute").or_else(|| present(job, "compute")) {
             pipeline.inherited.compute = pipeline.values.setting(&field, None)?.map(|pool| (pool, field.key));
@@ -365,7 +377,9 @@ impl PlanCompiler<'_> {
 /// The name of a registered component, and its version or `latest`.
 fn registered_name<'a>(field: &Field<'_>, written: &'a str) -> Result<(&'a str, &'a str), SpecError> {
     let Some(rest) = written.strip_prefix("azureml:") else {
-        return Err(field.invalid("`azureml:NAME:VERSION` or the component's keys; only a file can name a file"));
+        return Err(
+            field.invalid("`azureml:NAME:VERSION` or the component's keys; only a file can name a file")
+        );
     };
     if rest.starts_with("//registries/") {
         let advice = "get its file and code, and give the path of the file";
@@ -376,7 +390,8 @@ fn registered_name<'a>(field: &Field<'_>, written: &'a str) -> Result<(&'a str, 
         (Some(named), _) => Ok(named),
         (None, Some((name, "latest" | "default"))) => Ok((name, "latest")),
         (None, Some((_, label))) => {
-            let what = format!("a component has no label `{}`; {}", shorten(label), instead(label, ["latest"]));
+            let what =
+                format!("a component has no label `{}`; {}", shorten(label), instead(label, ["latest"]));
             Err(SpecError::at_key(&field.key, SpecProblem::Contradiction { what }))
         }
         (None, None) => Ok((rest, "latest")),

@@ -88,7 +88,11 @@ impl ParentValues {
         match self.text(&path, &path.text()?, None)? {
             GivenValue::Literal(path) => {
                 keys.insert("path".to_owned(), path.to_text().into());
-                Ok(GivenValue::Data(GivenData { source: GivenSource::Written(keys, field.key.clone()), kind, mode }))
+                Ok(GivenValue::Data(GivenData {
+                    source: GivenSource::Written(keys, field.key.clone()),
+                    kind,
+                    mode,
+                }))
             }
             GivenValue::Data(data) => {
                 if let Some(other) = ["path_on_compute", "datastore"].iter().find_map(|key| fields.get(key)) {
@@ -130,7 +134,12 @@ impl ParentValues {
     }
 
     /// An expression alone keeps the type of its value. Within other text, it must be a literal.
-    fn text(&self, field: &Field<'_>, text: &str, own: Option<&GivenValues>) -> Result<GivenValue, SpecError> {
+    fn text(
+        &self,
+        field: &Field<'_>,
+        text: &str,
+        own: Option<&GivenValues>,
+    ) -> Result<GivenValue, SpecError> {
         let (mut result, mut at) = (String::new(), 0);
         for (place, words) in expressions(text) {
             let Some(value) = self.find(field, &words, own)? else { continue };

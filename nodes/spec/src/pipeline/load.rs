@@ -4,7 +4,9 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{NESTING_LIMIT, PipelineDocument, STEP_LIMIT, entries_of, joined, present, too_deep, too_many_steps};
+use super::{
+    NESTING_LIMIT, PipelineDocument, STEP_LIMIT, entries_of, joined, present, too_deep, too_many_steps,
+};
 use crate::data_path::DataPath;
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields};
@@ -52,7 +54,8 @@ impl PipelineDocument {
         let mut document = PipelineDocument::load(root, folder)?;
         // The server never sees `$schema` as the only sign of the kind.
         document.json["type"] = "pipeline".into();
-        if let Some(experiment) = experiment_of(folder).filter(|_| document.json["experiment_name"].is_null()) {
+        if let Some(experiment) = experiment_of(folder).filter(|_| document.json["experiment_name"].is_null())
+        {
             document.json["experiment_name"] = experiment.into();
         }
         Ok(document)

@@ -55,7 +55,9 @@ impl PlanCompiler<'_> {
             let kind = agreed_kind(&field, named, *wanted)?;
             let bound = GivenValue::Data(GivenData { kind, ..data.clone() });
             if pipeline.values.outputs.insert(target.clone(), bound).is_some() {
-                let what = format!("the pipeline's output `{target}` is written twice; give each an output of its own");
+                let what = format!(
+                    "the pipeline's output `{target}` is written twice; give each an output of its own"
+                );
                 return Err(field.contradiction(what));
             }
         }
@@ -63,21 +65,32 @@ impl PlanCompiler<'_> {
     }
 
     /// Checks the keys of an output against what is written to it, and notes its model. Returns its type.
-    pub(super) fn settle(&mut self, field: &Field<'_>, data: &GivenData) -> Result<Option<DataKind>, SpecError> {
+    pub(super) fn settle(
+        &mut self,
+        field: &Field<'_>,
+        data: &GivenData,
+    ) -> Result<Option<DataKind>, SpecError> {
         let (output, kind) = (read(field)?, data.kind);
         let kind = agreed_kind(field, kind, output.kind)?;
-        let below = |key: &str| Fields::of(field).ok().and_then(|keys| keys.get(key)).unwrap_or(field.clone());
+        let below =
+            |key: &str| Fields::of(field).ok().and_then(|keys| keys.get(key)).unwrap_or(field.clone());
         if output.mode == Some(OutputMode::Direct) {
             return Err(not_yet(&below("mode"), "the mode `direct`", "use `rw_mount` or `upload`"));
         }
         if let Some(path) = &output.path {
             // No other run knows a path with this run's name before it, so the place does not matter.
-            let store = path.strip_prefix("azureml://datastores/").and_then(|rest| rest.split_once("/paths/"));
+            let store =
+                path.strip_prefix("azureml://datastores/").and_then(|rest| rest.split_once("/paths/"));
             let is_own = |store| [OWN_DATASTORE, "${{default_datastore}}"].contains(&store);
             if !store.is_some_and(|(store, rest)| is_own(store) && rest.contains("${{name}}")) {
-                return Err(not_yet(&below("path"), format!("storing an output at `{path}`"), "remove `path`"));
+                return Err(not_yet(
+                    &below("path"),
+                    format!("storing an output at `{path}`"),
+                    "remove `path`",
+                ));
             }
-            let what = "has no effect here: the output is stored with its run, and `tidegate run download` gets it";
+            let what =
+                "has no effect here: the output is stored with its run, and `tidegate run download` gets it";
             self.warn(below("path").contradiction(what));
         }
         let (Some(name), GivenSource::Step(from)) = (output.name, &data.source) else { return Ok(kind) };
@@ -87,12 +100,21 @@ impl PlanCompiler<'_> {
             return Err(not_yet(&below("name"), "registering an output as a data asset", advice));
         };
         if output.version.as_ref().is_some_and(|version| !version.parse::<u32>().is_ok_and(|it| it > 0)) {
-            return Err(below("version").invalid("a whole number from 1; without `version` the next one is used"));
+            return Err(
+                below("version").invalid("a whole number from 1; without `version` the next one is used")
+            );
         }
         let step = &mut self.steps[from.step];
-        let is_file = from.output.as_ref().is_some_and(|name| step.job["outputs"][name]["type"] == "uri_file");
+        let is_file =
+            from.output.as_ref().is_some_and(|name| step.job["outputs"][name]["type"] == "uri_file");
         let (version, kind_name) = (output.version, model.name().to_owned());
-        step.models.push(ModelToRegister { output: from.output.clone(), name, version, kind: kind_name, is_file });
+        step.models.push(ModelToRegister {
+            output: from.output.clone(),
+            name,
+            version,
+            kind: kind_name,
+            is_file,
+        });
         self.origins[from.step].models.push(below("name").key);
         Ok(kind)
     }

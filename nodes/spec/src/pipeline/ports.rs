@@ -51,7 +51,8 @@ impl PlanCompiler<'_> {
         for (name, port) in entries_of(component, "inputs")? {
             let port = self.lenient(&port, INPUT_KEYS)?;
             let kind = port_type(&port)?;
-            let default = present(&port, "default").map(|field| default_of(&field, kind, &port)).transpose()?;
+            let default =
+                present(&port, "default").map(|field| default_of(&field, kind, &port)).transpose()?;
             let is_optional = port.read("optional", Field::boolean)?.unwrap_or(false);
             let Some((step, given)) = caller else {
                 values.insert(name.to_owned(), GivenValue::Open);
@@ -63,18 +64,24 @@ impl PlanCompiler<'_> {
                 (None | Some(GivenValue::Absent), Some(default)) => default,
                 (None | Some(GivenValue::Absent), None) if is_optional => GivenValue::Absent,
                 (None | Some(GivenValue::Absent), None) => {
-                    return Err(at.contradiction("the component needs this input, and it has no value; give it one"));
+                    return Err(
+                        at.contradiction("the component needs this input, and it has no value; give it one")
+                    );
                 }
                 (Some(value), _) => checked(&at, value.clone(), kind, &port)?,
             };
             values.insert(name.to_owned(), value);
         }
         // The Azure ML client drops them, and published files rely on that.
-        for (step, name) in caller.iter().flat_map(|(step, given)| given.keys().map(move |name| (step, name))) {
+        for (step, name) in caller.iter().flat_map(|(step, given)| given.keys().map(move |name| (step, name)))
+        {
             if !values.contains_key(name) {
                 let known = instead(name, values.keys().map(String::as_str));
                 let what = format!("has no effect, because the component has no such input; {known}");
-                self.warn(SpecError::at_key(&joined(&step.key, &format!("inputs.{name}")), SpecProblem::Contradiction { what }));
+                self.warn(SpecError::at_key(
+                    &joined(&step.key, &format!("inputs.{name}")),
+                    SpecProblem::Contradiction { what },
+                ));
             }
         }
         Ok(values)
@@ -104,7 +111,12 @@ fn default_of(field: &Field<'_>, kind: PortType, port: &Fields<'_>) -> Result<Gi
     checked(field, value, kind, port)
 }
 
-fn checked(at: &Field<'_>, value: GivenValue, kind: PortType, port: &Fields<'_>) -> Result<GivenValue, SpecError> {
+fn checked(
+    at: &Field<'_>,
+    value: GivenValue,
+    kind: PortType,
+    port: &Fields<'_>,
+) -> Result<GivenValue, SpecError> {
     let wrong = |found: String, hint: &str| {
         let expected = format!("the type {}", port.required("type")?.text()?);
         Err(at.error(SpecProblem::WrongType { expected, found, hint: Some(hint.to_owned()) }))
@@ -112,12 +124,14 @@ fn checked(at: &Field<'_>, value: GivenValue, kind: PortType, port: &Fields<'_>)
     match (value, kind) {
         (GivenValue::Data(data), PortType::Data(wanted)) => {
             let kind = agreed_kind(at, data.kind, wanted)?;
-            let mode = port.text("mode")?.map(|mode| if mode == "mount" { "ro_mount".to_owned() } else { mode });
+            let mode =
+                port.text("mode")?.map(|mode| if mode == "mount" { "ro_mount".to_owned() } else { mode });
             Ok(GivenValue::Data(GivenData { kind, mode: data.mode.or(mode), source: data.source }))
         }
-        (GivenValue::Data(_), _) => {
-            wrong("a file or folder".to_owned(), "give a literal, or change the input's `type` in the component")
-        }
+        (GivenValue::Data(_), _) => wrong(
+            "a file or folder".to_owned(),
+            "give a literal, or change the input's `type` in the component",
+        ),
         (GivenValue::Literal(literal), _) => {
             let text = literal.to_text();
             let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
@@ -139,7 +153,12 @@ fn checked(at: &Field<'_>, value: GivenValue, kind: PortType, port: &Fields<'_>)
     }
 }
 
-fn within_limits(at: &Field<'_>, text: &str, number: Option<f64>, port: &Fields<'_>) -> Result<(), SpecError> {
+fn within_limits(
+    at: &Field<'_>,
+    text: &str,
+    number: Option<f64>,
+    port: &Fields<'_>,
+) -> Result<(), SpecError> {
     let refuse = |expected| {
         Err(at.error(SpecProblem::Invalid { expected, found: format!("`{}`", shorten(text)), nearest: None }))
     };
@@ -154,7 +173,11 @@ fn within_limits(at: &Field<'_>, text: &str, number: Option<f64>, port: &Fields<
     let Some(choices) = present(port, "enum") else { return Ok(()) };
     let texts = choices.list()?.into_iter().map(|choice| Ok(Literal::read(&choice)?.to_text()));
     let texts = texts.collect::<Result<Vec<_>, SpecError>>()?;
-    if texts.iter().any(|choice| choice == text) { Ok(()) } else { refuse(format!("one of {}", texts.join(", "))) }
+    if texts.iter().any(|choice| choice == text) {
+        Ok(())
+    } else {
+        refuse(format!("one of {}", texts.join(", ")))
+    }
 }
 
 /// The type of data that is of the type `given`, where `wanted` is named. Only a file and a folder contradict each other.
@@ -165,7 +188,9 @@ pub(super) fn agreed_kind(
 ) -> Result<Option<DataKind>, SpecError> {
     let is_file = |kind| (kind != DataKind::CustomModel).then_some(kind == DataKind::UriFile);
     match given.zip(wanted) {
-        Some((given, wanted)) if is_file(given).zip(is_file(wanted)).is_some_and(|(one, other)| one != other) => {
+        Some((given, wanted))
+            if is_file(given).zip(is_file(wanted)).is_some_and(|(one, other)| one != other) =>
+        {
             Err(at.error(SpecProblem::WrongType {
                 expected: format!("the type {}", wanted.name()),
                 found: format!("the type {}", given.name()),

@@ -7,8 +7,8 @@ use super::compile::{COMPONENT_KEYS, Inherited, OpenPipeline, PlanCompiler};
 use super::expression::{GivenData, GivenSource, GivenValue, GivenValues, ParentValues, expressions};
 use super::ports::OutputKinds;
 use super::{
-    PlannedStep, STEP_LIMIT, StepInput, StepOutput, entries_of, joined, not_yet,
-    outputs, present, too_many_steps,
+    PlannedStep, STEP_LIMIT, StepInput, StepOutput, entries_of, joined, not_yet, outputs, present,
+    too_many_steps,
 };
 use crate::error::{SpecError, SpecProblem};
 use crate::expand::Template;
@@ -22,14 +22,23 @@ use crate::tree::shorten;
 const PLAN_BYTES: usize = 16 << 20;
 
 /// The keys that both a command component and a step can give a job. The step's value wins.
-const SHARED: &[&str] =
-    &["environment", "environment_variables", "resources", "distribution", "queue_settings", "limits", "tidegate"];
+const SHARED: &[&str] = &[
+    "environment",
+    "environment_variables",
+    "resources",
+    "distribution",
+    "queue_settings",
+    "limits",
+    "tidegate",
+];
 /// The keys that a job gets from its component, or else from the step.
 const PROGRAM: &[&str] = &["command", "code"];
 /// The keys that a job gets only from the step.
-const OF_STEP: &[&str] = &["display_name", "description", "tags", "properties", "compute", "services", "identity"];
+const OF_STEP: &[&str] =
+    &["display_name", "description", "tags", "properties", "compute", "services", "identity"];
 /// The keys of every step that do not go into a job as they are.
-const STRUCTURE: &[&str] = &["$schema", "type", "component", "inputs", "outputs", "comment", "is_deterministic"];
+const STRUCTURE: &[&str] =
+    &["$schema", "type", "component", "inputs", "outputs", "comment", "is_deterministic"];
 
 /// An output with this name that the command does not mention is all that it writes to `outputs/` and `logs/`.
 const ARTIFACTS: &str = "artifacts";
@@ -190,7 +199,9 @@ impl PlanCompiler<'_> {
         if self.steps.len() >= STEP_LIMIT {
             return Err(too_many_steps(step));
         }
-        if let Some((pool, key)) = draft.inherited.compute.take().filter(|_| !draft.job.contains_key("compute")) {
+        if let Some((pool, key)) =
+            draft.inherited.compute.take().filter(|_| !draft.job.contains_key("compute"))
+        {
             draft.job.insert("compute".to_owned(), pool);
             draft.origin.moved.push(("compute".to_owned(), key));
         }
@@ -204,12 +215,16 @@ impl PlanCompiler<'_> {
             models: Vec::new(),
         };
         check(&planned, &draft.inputs).map_err(|error| {
-            SpecError::at_key(&draft.origin.key_of(error.place().key.as_deref().unwrap_or_default()), error.problem().clone())
+            SpecError::at_key(
+                &draft.origin.key_of(error.place().key.as_deref().unwrap_or_default()),
+                error.problem().clone(),
+            )
         })?;
         planned.job = json!(CommandJob::from_json(&planned.job)?);
         self.bytes += planned.job.to_string().len();
         if self.bytes > PLAN_BYTES {
-            let what = format!("the steps have more than {PLAN_BYTES} bytes together; move long values into files");
+            let what =
+                format!("the steps have more than {PLAN_BYTES} bytes together; move long values into files");
             return Err(step.error(SpecProblem::TooComplex { what }));
         }
         self.steps.push(planned);
@@ -231,7 +246,8 @@ fn check(step: &PlannedStep, inputs: &GivenValues) -> Result<(), SpecError> {
         let others = inputs.keys().filter(|name| *name != absent).map(String::as_str);
         let error = template.as_ref().and_then(|template| template.check_inputs(others).err());
         if error.is_some_and(|error| error.fragment == format!("inputs.{absent}")) {
-            let what = format!("the input `{absent}` has no value; give it one, or put its part into `$[[ ]]`");
+            let what =
+                format!("the input `{absent}` has no value; give it one, or put its part into `$[[ ]]`");
             return refuse("command", what);
         }
     }
@@ -251,7 +267,8 @@ impl StepDraft {
     fn take(&mut self, from: &Fields<'_>, keys: &[&str], parent: &ParentValues) -> Result<(), SpecError> {
         for (key, field) in keys.iter().filter_map(|key| Some((*key, present(from, key)?))) {
             // The node fills in the inputs elsewhere, since only it knows their paths.
-            let is_early = ["resources", "distribution", "limits", "queue_settings", "compute"].contains(&key);
+            let is_early =
+                ["resources", "distribution", "limits", "queue_settings", "compute"].contains(&key);
             let Some(value) = parent.setting(&field, is_early.then_some(&self.inputs))? else { continue };
             let is_whole = key == "environment" || (key == "distribution" && !value["type"].is_null());
             match (self.job.get_mut(key), value) {
@@ -287,7 +304,8 @@ impl StepDraft {
                 GivenValue::Data(GivenData { source: GivenSource::Step(from), kind, mode }) => {
                     let kind = kind.unwrap_or(DataKind::UriFolder).name().to_owned();
                     holes.insert(name.clone(), StepInput { from: from.clone(), kind, mode: mode.clone() });
-                    let (step, output) = (&earlier[from.step].name, from.output.as_deref().unwrap_or(ARTIFACTS));
+                    let (step, output) =
+                        (&earlier[from.step].name, from.output.as_deref().unwrap_or(ARTIFACTS));
                     json!(format!("${{{{parent.jobs.{step}.outputs.{output}}}}}"))
                 }
             };
@@ -299,7 +317,8 @@ impl StepDraft {
 
     /// Puts the outputs into the job of the step at this position. Returns them as later steps see them.
     fn add_outputs(&mut self, step: usize) -> GivenValues {
-        let mentions_artifacts = expressions(&json!(self.job).to_string()).any(|(_, words)| words == ["outputs", ARTIFACTS]);
+        let mentions_artifacts =
+            expressions(&json!(self.job).to_string()).any(|(_, words)| words == ["outputs", ARTIFACTS]);
         let (mut outputs, mut made) = (Map::new(), GivenValues::new());
         for (name, kind) in &self.outputs {
             let kind = kind.unwrap_or(DataKind::UriFolder);

@@ -24,8 +24,11 @@ impl AssetFile {
         if kind == AssetKind::ENVIRONMENT {
             return read_environment(file);
         }
-        let (mut keys, upload) =
-            if kind == AssetKind::COMPONENT { read_component(file)? } else { (read_keys(file)?, Upload::default()) };
+        let (mut keys, upload) = if kind == AssetKind::COMPONENT {
+            read_component(file)?
+        } else {
+            (read_keys(file)?, Upload::default())
+        };
         let mut take = |key| {
             keys.shift_remove(key)
                 .map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
@@ -35,12 +38,7 @@ impl AssetFile {
             let model = AssetFile::of_model(Value::Object(keys), file.parent().unwrap_or(Path::new("")))?;
             return Ok(AssetFile { name, put: AssetPut { version, ..model.put }, ..model });
         }
-        Ok(AssetFile {
-            kind,
-            name,
-            put: AssetPut { version, definition: Value::Object(keys) },
-            upload,
-        })
+        Ok(AssetFile { kind, name, put: AssetPut { version, definition: Value::Object(keys) }, upload })
     }
 
     /// A local `path`, which starts at `folder`, is uploaded as an input of a job is.

@@ -142,7 +142,9 @@ pub(crate) fn from_file(file: &Path) -> Result<PoolSpec, CliError> {
         Document::Pool(pool) => Ok(*pool),
         Document::Component(_) => {
             let file = file.display();
-            Err(CliError::Usage(format!("{file} is a component; register it with `tidegate component apply {file}`")))
+            Err(CliError::Usage(format!(
+                "{file} is a component; register it with `tidegate component apply {file}`"
+            )))
         }
         Document::Command(_) | Document::Pipeline(_) => {
             let file = file.display();

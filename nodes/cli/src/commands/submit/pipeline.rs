@@ -58,7 +58,10 @@ impl SubmitArgs {
         // The server knows no lines.
         let own: Vec<String> = warnings.iter().map(ToString::to_string).collect();
         for warning in &answer.warnings {
-            note(format_args!("warning: {}", own.iter().find(|own| own.ends_with(warning)).unwrap_or(warning)));
+            note(format_args!(
+                "warning: {}",
+                own.iter().find(|own| own.ends_with(warning)).unwrap_or(warning)
+            ));
         }
         warn_about_steps(&client, &plan);
         self.finish(format, &client, &answer, &head)
@@ -89,15 +92,20 @@ impl SubmitArgs {
                 "--priority" | "--hold" | "--team" => key,
                 _ => return for_a_step(option),
             };
-            set(&mut document.json, key, value).map_err(|what| CliError::Usage(format!("{option}: {what}")))?;
+            set(&mut document.json, key, value)
+                .map_err(|what| CliError::Usage(format!("{option}: {what}")))?;
         }
-        let names = |json: &Value| Vec::from_iter(json["inputs"].as_object().into_iter().flat_map(|it| it.keys().cloned()));
+        let names = |json: &Value| {
+            Vec::from_iter(json["inputs"].as_object().into_iter().flat_map(|it| it.keys().cloned()))
+        };
         let known = names(&document.json);
         set_all(&mut document.json, &self.set, scalar)?;
         // The inputs of a component are checked against those that it declares.
         let steps = document.json.get("jobs").map(Value::to_string);
-        let is_used = |name: &str| steps.as_ref().is_none_or(|it| it.contains(&format!("parent.inputs.{name}}}")));
-        if let Some(name) = names(&document.json).iter().find(|name| !known.contains(name) && !is_used(name)) {
+        let is_used =
+            |name: &str| steps.as_ref().is_none_or(|it| it.contains(&format!("parent.inputs.{name}}}")));
+        if let Some(name) = names(&document.json).iter().find(|name| !known.contains(name) && !is_used(name))
+        {
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             return Err(CliError::Usage(format!(
                 "--set inputs.{name}: the pipeline has no input `{name}`, and no step uses one; existing inputs: {known}"
@@ -158,6 +166,7 @@ pub(super) fn warn_about_steps(client: &Client, plan: &PipelinePlan) {
     let jobs = plan.steps.iter().map(|step| &step.job);
     let jobs = jobs.filter(|job| seen.insert(json!([job["environment"], job["compute"]]).to_string()));
     let jobs = jobs.filter_map(|job| CommandJob::from_json(job).ok()).take(CHECKED_ENVIRONMENTS);
-    let warnings: BTreeSet<String> = jobs.filter_map(|job| run_warnings::about_environment(client, &job)).collect();
+    let warnings: BTreeSet<String> =
+        jobs.filter_map(|job| run_warnings::about_environment(client, &job)).collect();
     warnings.into_iter().for_each(note);
 }
