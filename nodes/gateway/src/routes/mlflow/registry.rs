@@ -329,7 +329,7 @@ async fn create_version(call: Call, key: IdempotencyKey) -> ApiResult {
     let (version, _) = added(call.change_model(key, name, change).await?)?;
     // The version exists, even if this controller lags or stops now. After an error the client would add another.
     let made = call.read_version(name, &version).await.unwrap_or_else(|_| {
-        let now = tidegate_controller::clock::wall();
+        let now = tidegate_controller::wall();
         AssetVersion { version, definition, labels, added: now, changed: now, blobs: Vec::new() }
     });
     answer(json!({"model_version": view::version(name, &made)?}))
