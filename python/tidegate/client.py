@@ -146,6 +146,11 @@ class Calls(TrackingCalls[Mode]):
         return await self._link.table("/nodes", "name pool state free_vcpu free_gpus runs", {"pool": pool}, limit)
 
     @call
+    async def schedules(self) -> Table[ScheduleStatus]:
+        """The schedules, with their coming and their last times. `command("schedule", "apply", FILE)` makes one."""
+        return await self._link.table("/schedules:status", "name owner paused next_times")
+
+    @call
     async def status(self) -> StatusView:
         """The state of the server."""
         return await self._link.ask("GET", "/status")

@@ -10,6 +10,9 @@ use std::fmt;
 /// The version that means the one that was added last. No version can have this name.
 pub const LATEST: &str = "latest";
 
+/// The label of a schedule that submits no runs.
+pub const PAUSED: &str = "paused";
+
 /// Labels of an asset or of a version. Unlike a definition, they can change. A key with a dot, such as `tag.team`, only
 /// annotates: setting it leaves the time of the last change as it is.
 pub type Labels = BTreeMap<String, String>;
@@ -78,9 +81,25 @@ impl AssetKind {
         is_registry: false,
     };
 
+    /// A job that the leader submits at given times. The server keeps one version of each.
+    pub const SCHEDULE: AssetKind = AssetKind {
+        name: "schedule",
+        plural: "schedules",
+        since: version::SCHEDULES,
+        role: AccessRole::Contributor,
+        max_versions: 500,
+        max_definition_bytes: 256 << 10,
+        is_registry: false,
+    };
+
     /// All kinds. An asset may refer only to kinds before its own.
-    pub const ALL: &[AssetKind] =
-        &[AssetKind::ENVIRONMENT, AssetKind::WEBHOOK, AssetKind::MODEL, AssetKind::COMPONENT];
+    pub const ALL: &[AssetKind] = &[
+        AssetKind::ENVIRONMENT,
+        AssetKind::WEBHOOK,
+        AssetKind::MODEL,
+        AssetKind::COMPONENT,
+        AssetKind::SCHEDULE,
+    ];
 
     /// Such as `an environment`.
     pub fn with_article(self) -> String {

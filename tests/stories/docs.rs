@@ -198,6 +198,7 @@ pages! {
     python: "docs/python.md",
     rest: "docs/rest.md",
     clients: "docs/clients.md",
+    schedules: "docs/schedules.md",
     simulator: "docs/simulator.md",
     this_machine: "docs/this-machine.md",
     tracking: "docs/tracking.md",

@@ -29,6 +29,7 @@ mod releases;
 mod replicas;
 mod rest_client;
 mod rig;
+mod schedules;
 mod secrets;
 mod support;
 mod trees;

@@ -4,6 +4,7 @@ mod component;
 pub(crate) mod environment;
 pub(crate) mod kind;
 pub mod model;
+mod schedule;
 mod webhook;
 
 pub use kind::AdmittedKind;
@@ -23,6 +24,7 @@ pub const KINDS: &[AdmittedKind] = &[
     AdmittedKind::of::<WebhookDefinition>(),
     AdmittedKind::MODEL,
     AdmittedKind::of::<component::Component>(),
+    AdmittedKind::of::<tidegate_api::ScheduleDefinition>(),
 ];
 
 impl Admission {

@@ -54,6 +54,9 @@ impl Submissions<'_> {
                 (self.stored_plan(&submit.body).await?, Vec::new())
             }
             None => {
+                // A schedule can name this run, and then needs the pipeline as it was written.
+                let written = document.json.to_string().into_bytes();
+                body["document"] = Digest::of(&written).to_string().into();
                 let (plan, warnings) = self.plan(document, &submit, state).await?;
                 let text = serde_json::to_vec(&plan).map_err(AdmissionError::internal)?;
                 body["plan"] = Digest::of(&text).to_string().into();
@@ -65,7 +68,7 @@ impl Submissions<'_> {
                     ));
                 }
                 if self.purpose == SubmitPurpose::Run {
-                    self.admission.controller.blobs().put_many(vec![text]).await?;
+                    self.admission.controller.blobs().put_many(vec![text, written]).await?;
                 }
                 (plan, warnings)
             }

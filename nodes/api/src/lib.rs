@@ -24,6 +24,7 @@ mod resource_use;
 mod run;
 mod run_change;
 mod run_name;
+mod schedule;
 mod secret;
 mod spelling;
 mod status;
@@ -68,6 +69,7 @@ pub use run::{
 };
 pub use run_change::{DrainReason, RunChange};
 pub use run_name::{friendly_name, name_from_seed};
+pub use schedule::{ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduledTime};
 pub use secret::{SecretPut, SecretView};
 pub use spelling::{UnknownWord, read_region, read_tier};
 pub use status::{AuthorityView, MachineView, MemberView, PreparationView, RenewalView, StatusView};

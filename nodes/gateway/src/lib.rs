@@ -38,6 +38,7 @@ mod request_memory;
 mod request_span;
 mod routes;
 mod run_watch;
+mod schedules;
 mod server;
 mod sse;
 mod startup_responder;

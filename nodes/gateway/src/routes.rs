@@ -16,7 +16,7 @@ pub(crate) mod unmatched;
 use crate::guard::RouteNeed::{Anywhere, InCluster, InWorkspace, InWorkspaces, Open, User};
 use crate::idempotency_key;
 use access::{audit, secrets, usage, users, workspaces};
-use assets::{models, webhooks};
+use assets::{models, schedules, webhooks};
 use cluster::{
     backup, ca, configuration, controllers, drain, health, join, metrics, program, status, tokens, vitals,
 };
@@ -58,11 +58,12 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     InWorkspace(Reader) => [
         show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
         outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
+        schedules::statuses, schedules::status,
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
         control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run, models::set,
-        tracked::move_run, tracked::delete,
+        tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
     ],
     InWorkspace(Operator) => [
         pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,

@@ -97,11 +97,18 @@ async fn advance(app: &App, key: &AssetKey) -> ApiResult<i64> {
         ScheduleAction::Submit { due, missed } => match submit(app, &schedule, time(due, missed)).await {
             Ok(Some(run)) => TimeRecord { run: Some(run), ..time(due, missed) },
             Ok(None) => return Ok(0),
-            Err(problem) if is_passing(&problem) && problem.status != 429 => return Err(problem),
+            Err(problem) if is_passing(&problem) => return Err(problem),
             Err(problem) => {
-                tracing::warn!(schedule = key.name, reason = problem.detail, "the run of a schedule was refused");
+                tracing::warn!(
+                    schedule = key.name,
+                    reason = problem.detail,
+                    "the run of a schedule was refused"
+                );
                 let why = problem.detail.chars().map(|it| if it.is_control() { ' ' } else { it });
-                TimeRecord { reason: Some("refused: ".chars().chain(why).take(REASON_LENGTH).collect()), ..time(due, missed) }
+                TimeRecord {
+                    reason: Some("refused: ".chars().chain(why).take(REASON_LENGTH).collect()),
+                    ..time(due, missed)
+                }
             }
         },
     };
@@ -115,7 +122,10 @@ async fn submit(app: &App, schedule: &StoredSchedule, time: TimeRecord) -> ApiRe
     if !write(app, schedule, TimeRecord { run: Some(name.clone()), is_claim: true, ..time }).await? {
         return Ok(None);
     }
-    let by = Requester { user: schedule.definition.owner.clone(), from: format!("schedule {}", schedule.key.name) };
+    let by = Requester {
+        user: schedule.definition.owner.clone(),
+        from: format!("schedule {}", schedule.key.name),
+    };
     match app.controller.ask(None, ClientCommand::SubmitJob(job).requested_by(Some(by))).await {
         Ok(_) | Err(Refusal::NameConflict { .. }) => Ok(Some(name)),
         Err(refusal) => Err(refusal.into()),
@@ -129,7 +139,9 @@ async fn admit(app: &App, schedule: &StoredSchedule, due: i64) -> ApiResult<Box<
     }
     let request = stored::request(&schedule.key, &schedule.definition.create_job, due);
     let (workspace, name) = (schedule.key.workspace.clone(), request.name.clone().unwrap_or_default());
-    if let Some(name) = app.read(move |core| core.state().find_run(&workspace, &name).is_some().then_some(name)).await? {
+    if let Some(name) =
+        app.read(move |core| core.state().find_run(&workspace, &name).is_some().then_some(name)).await?
+    {
         return Err(refused(format!("another run has the name {name}")));
     }
     let submissions = Submissions::new(&app.admission, &schedule.definition.owner, SubmitPurpose::Run);
@@ -140,11 +152,20 @@ async fn admit(app: &App, schedule: &StoredSchedule, due: i64) -> ApiResult<Box<
 async fn write(app: &App, schedule: &StoredSchedule, record: TimeRecord) -> ApiResult<bool> {
     let expected = record.is_claim.then_some(ExpectedAsset::Revision(schedule.asset.revision()));
     // The last run stays known, however many times it has blocked.
-    let last_run = schedule.records.iter().position(|it| it.run.is_some()).filter(|_| record.run.is_none() || record.is_claim);
-    let kept = schedule.records.iter().enumerate().filter(|(at, _)| at + 1 < KEPT_TIMES || Some(*at) == last_run);
+    let last_run = schedule
+        .records
+        .iter()
+        .position(|it| it.run.is_some())
+        .filter(|_| record.run.is_none() || record.is_claim);
+    let kept =
+        schedule.records.iter().enumerate().filter(|(at, _)| at + 1 < KEPT_TIMES || Some(*at) == last_run);
     let records: Vec<&TimeRecord> = [&record].into_iter().chain(kept.map(|(_, it)| it)).collect();
     let labels = [(TIMES.to_owned(), Some(serde_json::to_string(&records).map_err(internal)?))].into();
-    let command = AssetCommand { key: schedule.key.clone(), expected, change: AssetChange::Label { version: None, labels } };
+    let command = AssetCommand {
+        key: schedule.key.clone(),
+        expected,
+        change: AssetChange::Label { version: None, labels },
+    };
     match app.controller.ask(None, ClientCommand::Asset(Box::new(command))).await {
         Ok(_) => Ok(true),
         Err(Refusal::AssetChanged { .. } | Refusal::UnknownAsset { .. }) => Ok(false),

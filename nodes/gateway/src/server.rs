@@ -181,7 +181,11 @@ impl Gateway {
         let renewal = certificates.map(|certificates| certificates.keep_valid(ca));
         let server = async move {
             let server = async {
-                tokio::select! { ended = server => ended, () = crate::trees::drive(&of_trees) => Ok(()) }
+                tokio::select! {
+                    ended = server => ended,
+                    () = crate::trees::drive(&of_trees) => Ok(()),
+                    () = crate::schedules::drive(&of_trees) => Ok(()),
+                }
             };
             let ended = match renewal {
                 Some(renewal) => tokio::select! { ended = server => ended, () = renewal => Ok(()) },

@@ -120,17 +120,17 @@ pub(crate) fn read(source: &Arc<SourceText>, folder: &Path) -> Result<Document, 
 }
 
 fn read_document(source: &Arc<SourceText>, folder: &Path) -> Result<Document, SpecError> {
-    let tree = parse_yaml(source)?;
-    let root = Field::root(&tree, source);
-    let (kind, decided_by) = kind::detect(&root)?;
+    read_root(&Field::root(&parse_yaml(source)?, source), folder)
+}
+
+pub(crate) fn read_root(root: &Field<'_>, folder: &Path) -> Result<Document, SpecError> {
+    let (kind, decided_by) = kind::detect(root)?;
     match kind.as_str() {
-        kind::COMMAND_JOB => {
-            CommandJob::read(&root, Some(folder)).map(|job| Document::Command(Box::new(job)))
-        }
-        kind::POOL => PoolSpec::read(&root).map(|pool| Document::Pool(Box::new(pool))),
-        kind::PIPELINE_JOB => PipelineDocument::load_job(&root, folder).map(Box::new).map(Document::Pipeline),
+        kind::COMMAND_JOB => CommandJob::read(root, Some(folder)).map(|job| Document::Command(Box::new(job))),
+        kind::POOL => PoolSpec::read(root).map(|pool| Document::Pool(Box::new(pool))),
+        kind::PIPELINE_JOB => PipelineDocument::load_job(root, folder).map(Box::new).map(Document::Pipeline),
         kind::COMMAND_COMPONENT | kind::PIPELINE_COMPONENT => {
-            PipelineDocument::load(&root, folder).map(Box::new).map(Document::Component)
+            PipelineDocument::load(root, folder).map(Box::new).map(Document::Component)
         }
         other => Err(decided_by.error(SpecProblem::UnsupportedKind { kind: other.to_owned() })),
     }

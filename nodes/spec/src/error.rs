@@ -295,6 +295,10 @@ fn alternative(kind: &str) -> &'static str {
         "environment" => {
             "register it with `tidegate environment apply FILE`, and name it under `environment` in a job"
         }
+        "schedule" => "apply it with `tidegate schedule apply FILE`",
+        "schedule.monitor" | "schedule.import" => {
+            "instead, write that work as a job, and name it under `create_job`"
+        }
         "model" => "register it with `tidegate model apply FILE`, and name it under `inputs` in a job",
         "data" | "data.uri_file" | "data.uri_folder" | "data.mltable" | "datastore" => {
             "instead, give a local `path` under the job's `inputs` (examples/inputs.yml)"

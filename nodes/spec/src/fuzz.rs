@@ -27,6 +27,10 @@ pub fn fuzz_read(bytes: &[u8]) {
     if let Ok(image) = ImageName::resolve(&String::from_utf8_lossy(bytes), &OutsideAccess::default()) {
         drop((image.is_valid(), image.is_on_loopback(), image.to_string()));
     }
+    if let Ok(Ok(trigger)) = serde_json::from_slice(bytes).map(|json| crate::Trigger::from_json(&json)) {
+        let now = 1_800_000_000;
+        trigger.times_after(now, now).take(3).for_each(|time| drop(trigger.local_text(time)));
+    }
     if let Ok(job) = CommandJob::from_json_bytes(bytes) {
         drop(rest_body(&job));
         drop(unsupported(&job));

@@ -107,11 +107,12 @@ const TYPES: [(&str, &str); 43] = [
 ];
 
 /// Kinds by a key, for documents with neither `$schema` nor `type`. The first key that the document has decides.
-const KEYS: [(&str, &str); 11] = [
+const KEYS: [(&str, &str); 12] = [
     ("command", COMMAND_JOB),
     ("jobs", PIPELINE_JOB),
     ("create_job", "schedule"),
     ("create_monitor", "schedule.monitor"),
+    ("import_data", "schedule.import"),
     ("image", "environment"),
     ("conda_file", "environment"),
     ("auth_mode", "endpoint.online"),

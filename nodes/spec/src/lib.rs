@@ -38,6 +38,7 @@ mod plan;
 mod pool;
 mod python_float;
 mod rest;
+mod schedule;
 mod secret;
 mod size;
 mod snake_case;
@@ -84,6 +85,7 @@ pub use pool::{
     UserAssignedIdentity, pool_setting_like,
 };
 pub use rest::{RestBody, rest_body};
+pub use schedule::{ScheduleAction, ScheduleFacts, ScheduleFile, Trigger};
 pub use secret::{MissingSecret, fill_secrets, split_at_secrets};
 pub use size::{MemorySize, NotAMemorySize};
 pub use supported::{

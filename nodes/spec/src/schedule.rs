@@ -21,7 +21,17 @@ use crate::source_map::SourceMap;
 use crate::tree::{TextPosition, Value, YamlNode, parse_yaml};
 
 const SCHEMA: MapSchema = MapSchema {
-    known: &["$schema", "name", "display_name", "description", "tags", "properties", "trigger", "create_job", "tidegate"],
+    known: &[
+        "$schema",
+        "name",
+        "display_name",
+        "description",
+        "tags",
+        "properties",
+        "trigger",
+        "create_job",
+        "tidegate",
+    ],
     read_only: &["id", "creation_context", "is_enabled", "provisioning_state"],
 };
 const SETTINGS: MapSchema = MapSchema { known: &["overlap"], read_only: &[] };
@@ -45,7 +55,10 @@ impl ScheduleFile {
         let source = read_source(path)?;
         let tree = parse_yaml(&source)?;
         let root = Field::root(&tree, &source);
-        for (key, what) in [("create_monitor", "schedules that monitor models"), ("import_data", "schedules that import data")] {
+        for (key, what) in [
+            ("create_monitor", "schedules that monitor models"),
+            ("import_data", "schedules that import data"),
+        ] {
             if let Some(field) = Fields::of(&root)?.get(key) {
                 let advice = Some("write that work as a job, and name it under `create_job`");
                 return Err(field.error(SpecProblem::Unsupported { what: what.to_owned(), advice }));
@@ -64,7 +77,8 @@ impl ScheduleFile {
             definition[key] = map.object()?.into();
         }
         if let Some(settings) = fields.read("tidegate", |field| field.read_map(&SETTINGS))? {
-            definition["tidegate"] = json!({"overlap": settings.read("overlap", Field::boolean)?.unwrap_or(false)});
+            definition["tidegate"] =
+                json!({"overlap": settings.read("overlap", Field::boolean)?.unwrap_or(false)});
         }
         let folder = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let job = read_job(&root, &create_job, folder)?;
@@ -97,7 +111,9 @@ fn rest_trigger(keys: &serde_json::Value) -> serde_json::Value {
         let text = value.as_str().unwrap_or_default();
         let list = || if value.is_array() { value.clone() } else { json!([value]) };
         let (key, value) = match key.as_str() {
-            "type" => ("triggerType", json!(if text.eq_ignore_ascii_case("cron") { "Cron" } else { "Recurrence" })),
+            "type" => {
+                ("triggerType", json!(if text.eq_ignore_ascii_case("cron") { "Cron" } else { "Recurrence" }))
+            }
             "start_time" => ("startTime", json!(text.replacen('T', " ", 1))),
             "end_time" => ("endTime", json!(text.replacen('T', " ", 1))),
             "time_zone" => ("timeZone", value.clone()),
@@ -116,7 +132,11 @@ fn rest_trigger(keys: &serde_json::Value) -> serde_json::Value {
 }
 
 /// `None` for `azureml:RUN`, whose job the server has.
-fn read_job(root: &Field<'_>, field: &Field<'_>, folder: &Path) -> Result<Option<(Document, PathBuf)>, SpecError> {
+fn read_job(
+    root: &Field<'_>,
+    field: &Field<'_>,
+    folder: &Path,
+) -> Result<Option<(Document, PathBuf)>, SpecError> {
     let is_map = matches!(field.node.value, Value::Map(_));
     let Some(named) = (if is_map { Fields::of(field)?.get("job") } else { Some(field.clone()) }) else {
         return Ok(Some((read_root(&Field::root(field.node, field.source()), folder)?, folder.to_owned())));
@@ -127,7 +147,11 @@ fn read_job(root: &Field<'_>, field: &Field<'_>, folder: &Path) -> Result<Option
     }
     let path: PathBuf = folder.join(written.strip_prefix("file:").unwrap_or(&written)).components().collect();
     let source = read_source(&path).map_err(|error| {
-        let what = format!("the job file `{}` {}; correct the path, or name a run as `azureml:RUN`", path.display(), error.problem());
+        let what = format!(
+            "the job file `{}` {}; correct the path, or name a run as `azureml:RUN`",
+            path.display(),
+            error.problem()
+        );
         named.error(SpecProblem::LocalPath { what })
     })?;
     let mut tree = parse_yaml(&source)?;
@@ -136,9 +160,13 @@ fn read_job(root: &Field<'_>, field: &Field<'_>, folder: &Path) -> Result<Option
         overlay(&mut tree, without_positions(YamlNode { value: Value::Map(overrides), ..*field.node }));
     }
     let folder = path.parent().unwrap_or(folder);
-    let job = read_root(&Field::root(&tree, &source), folder).map_err(|error| match (error.place().line, &error.place().key) {
-        (None | Some(0), Some(key)) if is_map => SourceMap::of(root).error(&format!("create_job.{key}"), error.problem().clone()),
-        _ => error,
+    let job = read_root(&Field::root(&tree, &source), folder).map_err(|error| {
+        match (error.place().line, &error.place().key) {
+            (None | Some(0), Some(key)) if is_map => {
+                SourceMap::of(root).error(&format!("create_job.{key}"), error.problem().clone())
+            }
+            _ => error,
+        }
     })?;
     Ok(Some((job, folder.to_owned())))
 }
@@ -149,7 +177,9 @@ fn overlay(node: &mut YamlNode, over: YamlNode) {
         (Value::Map(entries), Value::Map(overrides)) => {
             for entry in overrides {
                 match entries.iter_mut().find(|known| known.key == entry.key) {
-                    Some(known) if matches!(entry.node.value, Value::Map(_)) => overlay(&mut known.node, entry.node),
+                    Some(known) if matches!(entry.node.value, Value::Map(_)) => {
+                        overlay(&mut known.node, entry.node)
+                    }
                     Some(known) => *known = entry,
                     None => entries.push(entry),
                 }
@@ -165,7 +195,10 @@ fn without_positions(node: YamlNode) -> YamlNode {
     let value = match node.value {
         Value::List(items) => Value::List(items.into_iter().map(without_positions).collect()),
         Value::Map(entries) => Value::Map(
-            entries.into_iter().map(|it| crate::tree::YamlEntry { position, node: without_positions(it.node), ..it }).collect(),
+            entries
+                .into_iter()
+                .map(|it| crate::tree::YamlEntry { position, node: without_positions(it.node), ..it })
+                .collect(),
         ),
         scalar => scalar,
     };

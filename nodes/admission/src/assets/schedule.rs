@@ -14,13 +14,17 @@ impl Definition for ScheduleDefinition {
     const KIND: AssetKind = AssetKind::SCHEDULE;
 
     fn check(definition: &Value) -> Result<CheckedDefinition, AdmissionError> {
-        let schedule = ScheduleDefinition::deserialize(definition)
-            .map_err(|error| AdmissionError::new(AdmissionFault::Definition(error.to_string()), "definition"))?;
+        let schedule = ScheduleDefinition::deserialize(definition).map_err(|error| {
+            AdmissionError::new(AdmissionFault::Definition(error.to_string()), "definition")
+        })?;
         Trigger::from_json(&schedule.trigger)
             .map_err(|error| AdmissionFault::Spec { prefix: "definition.trigger.", errors: vec![error] })?;
         let mut references = references_of_any(&schedule.create_job, "definition.create_job")?;
         if let Some(times) = schedule.create_job["tidegate"]["code_times"].as_str() {
-            references.push(reference("definition.create_job.tidegate.code_times".to_owned(), &DataPath::parse(times))?);
+            references.push(reference(
+                "definition.create_job.tidegate.code_times".to_owned(),
+                &DataPath::parse(times),
+            )?);
         }
         let mut seen = HashSet::new();
         references.retain(|reference| seen.insert(reference.content()));

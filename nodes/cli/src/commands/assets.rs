@@ -3,6 +3,7 @@
 mod environment;
 mod file;
 pub(super) mod model;
+pub(super) mod schedule;
 mod subcommands;
 mod webhook;
 

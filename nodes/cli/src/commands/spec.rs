@@ -4,7 +4,7 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use std::path::PathBuf;
-use tidegate_spec::{Document, read_file, rest_body};
+use tidegate_spec::{Document, FileKind, ScheduleFile, read_file, rest_body};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -17,12 +17,18 @@ refuses them.";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct SpecArgs {
-    /// Job, pipeline, component or pool file
+    /// Job, pipeline, component, schedule or pool file
     file: PathBuf,
 }
 
 impl SpecArgs {
     pub(crate) fn run(&self, format: OutputFormat) -> Result<(), CliError> {
+        let format = if format == OutputFormat::Yaml { format } else { OutputFormat::Json };
+        if tidegate_spec::file_kind(&self.file)
+            .is_ok_and(|kind| kind == Some(FileKind::Other("schedule".to_owned())))
+        {
+            return format.print(&ScheduleFile::read(&self.file)?.rest_body(), |_| String::new());
+        }
         let document = read_file(&self.file)?;
         let findings = document.findings();
         // The reader of a command job refuses such errors itself.
@@ -34,10 +40,6 @@ impl SpecArgs {
         for finding in findings {
             note(format_args!("warning: {finding}"));
         }
-        let body = rest_body(&document);
-        match format {
-            OutputFormat::Yaml => OutputFormat::Yaml.print(&body, |_| String::new()),
-            OutputFormat::Table | OutputFormat::Json => OutputFormat::Json.print(&body, |_| String::new()),
-        }
+        format.print(&rest_body(&document), |_| String::new())
     }
 }

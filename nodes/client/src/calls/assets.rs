@@ -4,7 +4,9 @@ use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::segment;
 use std::time::Duration;
-use tidegate_api::{AssetPut, AssetView, ModelChange, Page, PutPreview, WebhookStatus, WebhookTest};
+use tidegate_api::{
+    AssetPut, AssetView, ModelChange, Page, PutPreview, ScheduleStatus, WebhookStatus, WebhookTest,
+};
 use tidegate_scheduler::asset::AssetKind;
 
 impl Client {
@@ -50,6 +52,24 @@ impl Client {
     /// Has a test message sent, and waits for the result.
     pub fn test_webhook(&self, name: &str) -> Result<WebhookTest, ClientError> {
         self.post_with_wait(&format!("{}/test", path(AssetKind::WEBHOOK, name)), Duration::from_secs(45))
+    }
+
+    pub fn schedule_statuses(&self) -> Result<Page<ScheduleStatus>, ClientError> {
+        self.get("/schedules:status", &[])
+    }
+
+    pub fn schedule_status(&self, name: &str) -> Result<ScheduleStatus, ClientError> {
+        self.get(&format!("{}/status", path(AssetKind::SCHEDULE, name)), &[])
+    }
+
+    /// Pauses a schedule, or resumes it.
+    pub fn pause_schedule(&self, name: &str, paused: bool) -> Result<ScheduleStatus, ClientError> {
+        let verb = if paused { "pause" } else { "resume" };
+        self.post(&format!("{}/{verb}", path(AssetKind::SCHEDULE, name)), &[], &serde_json::json!({}))
+    }
+
+    pub fn delete_schedule(&self, name: &str) -> Result<(), ClientError> {
+        self.delete(&path(AssetKind::SCHEDULE, name), &[])
     }
 
     pub fn delete_asset(&self, kind: AssetKind, name: &str, version: &str) -> Result<(), ClientError> {

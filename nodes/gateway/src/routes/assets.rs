@@ -3,6 +3,7 @@
 mod document;
 pub(crate) mod models;
 mod route;
+pub(crate) mod schedules;
 pub(crate) mod webhooks;
 
 pub(super) use route::routes;
@@ -58,6 +59,7 @@ async fn put(
 ) -> ApiResult {
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     let mut wanted = wanted.into_inner().0;
+    schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::Run).await?;
     let (version, known) = added(app.ask(&caller, key, command(asset.clone(), change)).await?)?;
@@ -65,6 +67,7 @@ async fn put(
         let change = AssetChange::Label { version: Some(version.clone()), labels };
         app.ask(&caller, key.part(1), command(asset.clone(), change)).await?;
     }
+    schedules::drop_earlier(&app, &asset).await?;
     let found = app.read(move |core| find(core.state(), &asset, &version)).await??;
     let mut response = if known { HttpResponse::Ok() } else { HttpResponse::Created() };
     Ok(response.json(found))
@@ -80,12 +83,14 @@ async fn dry_run(
 ) -> ApiResult {
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     let mut wanted = wanted.into_inner().0;
+    schedules::complete(&app, &caller, &asset, &mut wanted).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::DryRun).await?;
     let (version, known) = added(app.try_out(&caller, command(asset.clone(), change)).await?.outcome)?;
-    let effect = if !known {
+    let replaces = !known && schedules::check_owner(&app, &caller, &asset).await?.is_some();
+    let effect = if !known && !replaces {
         PutEffect::Created
-    } else if differ(&app, &asset, &version, &labels).await? {
+    } else if replaces || differ(&app, &asset, &version, &labels).await? {
         PutEffect::Changed
     } else {
         PutEffect::Unchanged
@@ -103,6 +108,7 @@ async fn delete(
 ) -> ApiResult {
     let (name, version) = path.into_inner();
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
+    schedules::check_owner(&app, &caller, &asset).await?;
     app.ask(&caller, key, command(asset, AssetChange::Delete { version: Some(version) })).await?;
     Ok(HttpResponse::NoContent().finish())
 }

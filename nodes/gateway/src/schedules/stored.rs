@@ -92,8 +92,15 @@ impl StoredSchedule {
 
     pub(crate) fn status(&self, controller: &Controller) -> ScheduleStatus {
         let ScheduleFacts { created, since, now, .. } = self.facts();
-        let next = self.trigger.times_after(since.max(now), created).take(if self.is_paused() { 0 } else { 5 });
-        let view = |TimeRecord { due, missed, run, reason, state, .. }| ScheduledTime { due: self.trigger.local_text(due), run, state, reason, missed };
+        let next =
+            self.trigger.times_after(since.max(now), created).take(if self.is_paused() { 0 } else { 5 });
+        let view = |TimeRecord { due, missed, run, reason, state, .. }| ScheduledTime {
+            due: self.trigger.local_text(due),
+            run,
+            state,
+            reason,
+            missed,
+        };
         ScheduleStatus {
             name: self.key.name.clone(),
             workspace: self.key.workspace.clone(),
@@ -107,7 +114,8 @@ impl StoredSchedule {
 }
 
 fn records(core: &Core, workspace: &str, asset: &Asset) -> serde_json::Result<Vec<TimeRecord>> {
-    let mut records: Vec<TimeRecord> = serde_json::from_str(asset.labels().get(TIMES).map_or("[]", String::as_str))?;
+    let mut records: Vec<TimeRecord> =
+        serde_json::from_str(asset.labels().get(TIMES).map_or("[]", String::as_str))?;
     records.retain_mut(|record| {
         let run = record.run.as_ref().and_then(|name| core.state().find_run(workspace, name));
         record.state = run.map(|(_, run)| run_state(core, run));
@@ -145,7 +153,9 @@ pub(crate) fn request(key: &AssetKey, job: &Value, due: i64) -> SubmitRequest {
     for (key, value) in job.as_object_mut().into_iter().flatten() {
         match (key.as_str(), value) {
             ("display_name", text) => fill(text),
-            ("inputs" | "tags" | "environment_variables", Value::Object(map)) => map.values_mut().for_each(fill),
+            ("inputs" | "tags" | "environment_variables", Value::Object(map)) => {
+                map.values_mut().for_each(fill)
+            }
             _ => {}
         }
     }
@@ -153,5 +163,11 @@ pub(crate) fn request(key: &AssetKey, job: &Value, due: i64) -> SubmitRequest {
     if job.is_object() && (job["tags"].is_object() || job["tags"].is_null()) {
         job["tags"][TAG] = key.name.as_str().into();
     }
-    SubmitRequest { name: Some(name), job, count: None, experiment: None, workspace: Some(key.workspace.clone()) }
+    SubmitRequest {
+        name: Some(name),
+        job,
+        count: None,
+        experiment: None,
+        workspace: Some(key.workspace.clone()),
+    }
 }

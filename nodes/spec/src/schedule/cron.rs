@@ -6,13 +6,25 @@ use crate::fields::Field;
 use crate::tree::shorten;
 
 const MONTHS: [&str; 12] = [
-    "january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november", "december",
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
 ];
 
 pub(super) fn read(field: &Field<'_>) -> Result<CalendarPattern, SpecError> {
     let text = field.text()?.to_lowercase();
     let [minutes, hours, days, months, week_days] = text.split_whitespace().collect::<Vec<_>>()[..] else {
-        return Err(field.invalid("five fields, MINUTES HOURS DAYS MONTHS DAYS-OF-WEEK, such as \"30 2 * * mon-fri\""));
+        return Err(field
+            .invalid("five fields, MINUTES HOURS DAYS MONTHS DAYS-OF-WEEK, such as \"30 2 * * mon-fri\""));
     };
     let part = |text: &str, what: &str, least, most, names: &[&str]| {
         values(text, least, most, names).ok_or_else(|| {
@@ -54,7 +66,11 @@ fn values(text: &str, least: i64, most: i64, names: &[&str]) -> Option<Vec<i64>>
             None if range == "*" => (least, most),
             None => (value(range)?, if step.is_some() { most } else { value(range)? }),
         };
-        let step = step.unwrap_or("1").parse().ok().filter(|step| (1..=most as usize + 1).contains(step) && from <= to)?;
+        let step = step
+            .unwrap_or("1")
+            .parse()
+            .ok()
+            .filter(|step| (1..=most as usize + 1).contains(step) && from <= to)?;
         all.extend((from..=to).step_by(step));
     }
     Some(all.into_iter().collect())

@@ -28,8 +28,14 @@ pub struct ScheduleFacts {
 pub enum ScheduleAction {
     /// Nothing until this time, or for ever.
     Wait(Option<i64>),
-    Submit { due: i64, missed: u64 },
-    Skip { due: i64, missed: u64 },
+    Submit {
+        due: i64,
+        missed: u64,
+    },
+    Skip {
+        due: i64,
+        missed: u64,
+    },
 }
 
 impl Trigger {
@@ -47,19 +53,22 @@ impl Trigger {
     pub fn times_after(&self, after: i64, created: i64) -> impl Iterator<Item = i64> + '_ {
         let first = self.start.unwrap_or(created - created % 60);
         let after = after.max(first - 1);
-        let times: Box<dyn Iterator<Item = i64>> = if self.frequency < Frequency::Day && self.pattern == CalendarPattern::default() {
-            let step = self.interval * if self.frequency == Frequency::Hour { 3600 } else { 60 };
-            Box::new(((after - first).div_euclid(step) + 1..).map(move |count| first + count * step))
-        } else {
-            Box::new(self.by_calendar(after, first + self.zone.offset(first)))
-        };
+        let times: Box<dyn Iterator<Item = i64>> =
+            if self.frequency < Frequency::Day && self.pattern == CalendarPattern::default() {
+                let step = self.interval * if self.frequency == Frequency::Hour { 3600 } else { 60 };
+                Box::new(((after - first).div_euclid(step) + 1..).map(move |count| first + count * step))
+            } else {
+                Box::new(self.by_calendar(after, first + self.zone.offset(first)))
+            };
         times.take_while(|time| self.end.is_none_or(|end| *time <= end))
     }
 
     /// A time in RFC 3339, with the offset that the zone has then.
     pub fn local_text(&self, time: i64) -> String {
         let offset = UtcOffset::from_whole_seconds(self.zone.offset(time) as i32).ok();
-        let local = || OffsetDateTime::from_unix_timestamp(time).ok()?.checked_to_offset(offset?)?.format(&Rfc3339).ok();
+        let local = || {
+            OffsetDateTime::from_unix_timestamp(time).ok()?.checked_to_offset(offset?)?.format(&Rfc3339).ok()
+        };
         local().unwrap_or_else(|| time.to_string())
     }
 
@@ -81,7 +90,8 @@ impl Trigger {
 
     /// `None` for a day beyond the calendar.
     fn has_day(&self, day: i64, first_day: i64) -> Option<bool> {
-        let date_of = |day: i64| OffsetDateTime::from_unix_timestamp(day * DAY).ok().map(OffsetDateTime::date);
+        let date_of =
+            |day: i64| OffsetDateTime::from_unix_timestamp(day * DAY).ok().map(OffsetDateTime::date);
         let (date, first) = (date_of(day)?, date_of(first_day)?);
         let CalendarPattern { week_days, month_days, months, .. } = &self.pattern;
         let month = |date: Date| i64::from(date.year()) * 12 + date.month() as i64;
@@ -117,12 +127,22 @@ impl Trigger {
         let hours = or_usual(hours, Frequency::Hour, 24, of_day / 3600);
         let minutes = or_usual(minutes, Frequency::Minute, 60, of_day / 60 % 60);
         // An hour that comes twice counts twice only for a schedule that has every hour.
-        let repeats = if hours.len() == 24 && (self.frequency != Frequency::Hour || self.interval == 1) { 2 } else { 1 };
+        let repeats = if hours.len() == 24 && (self.frequency != Frequency::Hour || self.interval == 1) {
+            2
+        } else {
+            1
+        };
         let is_in_turn = move |local: &i64| {
             let unit = if self.frequency == Frequency::Hour { 3600 } else { 60 };
             self.frequency >= Frequency::Day || (local / unit - first / unit) % self.interval == 0
         };
-        let of_hour = move |hour: i64| minutes.clone().into_iter().map(move |it| day * DAY + hour * 3600 + it * 60 + second);
-        hours.into_iter().flat_map(of_hour).filter(is_in_turn).flat_map(move |local| self.zone.resolve(local).into_iter().take(repeats))
+        let of_hour = move |hour: i64| {
+            minutes.clone().into_iter().map(move |it| day * DAY + hour * 3600 + it * 60 + second)
+        };
+        hours
+            .into_iter()
+            .flat_map(of_hour)
+            .filter(is_in_turn)
+            .flat_map(move |local| self.zone.resolve(local).into_iter().take(repeats))
     }
 }

@@ -9,14 +9,17 @@ use crate::fields::{Field, Fields, MapSchema};
 use crate::source::SourceText;
 use crate::tree::{Value, YamlNode};
 
-pub(super) const WEEK_DAYS: [&str; 7] = ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
+pub(super) const WEEK_DAYS: [&str; 7] =
+    ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
 
-const CRON: MapSchema = MapSchema { known: &["type", "expression", "start_time", "end_time", "time_zone"], read_only: &[] };
+const CRON: MapSchema =
+    MapSchema { known: &["type", "expression", "start_time", "end_time", "time_zone"], read_only: &[] };
 const RECURRENCE: MapSchema = MapSchema {
     known: &["type", "frequency", "interval", "schedule", "start_time", "end_time", "time_zone"],
     read_only: &[],
 };
-const PATTERN: MapSchema = MapSchema { known: &["hours", "minutes", "week_days", "month_days"], read_only: &[] };
+const PATTERN: MapSchema =
+    MapSchema { known: &["hours", "minutes", "week_days", "month_days"], read_only: &[] };
 
 /// When a schedule is due. Times are seconds since 1970.
 #[derive(Debug, Clone)]
@@ -73,8 +76,11 @@ impl Trigger {
         if end.is_some() && end < start {
             return Err(fields.required("end_time")?.contradiction("it is before `start_time`"));
         }
-        let (frequency, interval, pattern) =
-            if is_cron { (Frequency::Day, 1, cron::read(&fields.required("expression")?)?) } else { recurrence(&fields)? };
+        let (frequency, interval, pattern) = if is_cron {
+            (Frequency::Day, 1, cron::read(&fields.required("expression")?)?)
+        } else {
+            recurrence(&fields)?
+        };
         Ok(Trigger { zone, start, end, frequency, interval, pattern })
     }
 }

@@ -138,6 +138,24 @@ fn pools_give_the_azure_ml_clients_rest_body() {
 }
 
 #[test]
+fn schedules_give_the_azure_ml_clients_rest_body() {
+    let Some(azureml) = shared() else { return };
+    let mut compared = 0;
+    for row in rows(&azureml).iter().filter(|row| row.kind == "schedule" && row.accepted) {
+        let file = tidegate_spec::ScheduleFile::read(&azureml.join("examples").join(&row.path)).unwrap();
+        // The steps of a pipeline are compared with those of pipelines.
+        let [wanted, got] = [golden(&azureml, row, "/schedules/"), file.rest_body()].map(|mut body| {
+            let job = &mut body["properties"]["action"]["jobDefinition"];
+            *job = serde_json::json!([job["jobType"], job["inputs"]]);
+            body
+        });
+        assert_eq!(got, wanted, "{}", row.path);
+        compared += 1;
+    }
+    assert!(compared > 0);
+}
+
+#[test]
 fn files_of_other_kinds_are_refused_with_their_kind() {
     let Some(azureml) = shared() else { return };
     let mut wrong = Vec::new();

@@ -4,3 +4,4 @@ mod errors;
 mod golden;
 mod properties;
 mod rest;
+mod schedules;

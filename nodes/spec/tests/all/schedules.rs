@@ -19,7 +19,8 @@ fn every(interval: u32, frequency: &str, start: &str, pattern: Value) -> Value {
 
 #[test]
 fn triggers_give_the_times_of_the_manual_also_when_clocks_change() {
-    let (spring, autumn, berlin) = ("2027-03-27T23:45:00Z", "2027-10-30T23:45:00Z", "W. Europe Standard Time");
+    let (spring, autumn, berlin) =
+        ("2027-03-27T23:45:00Z", "2027-10-30T23:45:00Z", "W. Europe Standard Time");
     let (none, year) = (|| json!({}), "2027-01-01");
     let mut ending = cron("0 9 * * *", "utc");
     ending["end_time"] = "2027-01-02".into();
@@ -28,14 +29,38 @@ fn triggers_give_the_times_of_the_manual_also_when_clocks_change() {
         (cron("30 2 * * *", berlin), autumn, "10-31T02:30+02 11-01T02:30+01 11-02T02:30+01"),
         (cron("30 * * * *", berlin), spring, "03-28T01:30+01 03-28T03:30+02 03-28T04:30+02"),
         (cron("30 * * * *", berlin), autumn, "10-31T02:30+02 10-31T02:30+01 10-31T03:30+01"),
-        (every(1, "day", "2020-01-01T02:30:00", none()), spring, "03-28T03:30+02 03-29T02:30+02 03-30T02:30+02"),
-        (every(1, "day", "2020-01-01 02:30:00", none()), autumn, "10-31T02:30+02 11-01T02:30+01 11-02T02:30+01"),
-        (every(1, "hour", "2020-01-01T00:30:00Z", none()), autumn, "10-31T02:30+02 10-31T02:30+01 10-31T03:30+01"),
+        (
+            every(1, "day", "2020-01-01T02:30:00", none()),
+            spring,
+            "03-28T03:30+02 03-29T02:30+02 03-30T02:30+02",
+        ),
+        (
+            every(1, "day", "2020-01-01 02:30:00", none()),
+            autumn,
+            "10-31T02:30+02 11-01T02:30+01 11-02T02:30+01",
+        ),
+        (
+            every(1, "hour", "2020-01-01T00:30:00Z", none()),
+            autumn,
+            "10-31T02:30+02 10-31T02:30+01 10-31T03:30+01",
+        ),
         (every(5, "hour", year, json!({"minutes": 7})), year, "01-01T05:07+01 01-01T10:07+01 01-01T15:07+01"),
-        (every(2, "week", year, json!({"week_days": ["Monday", "friday"], "hours": 8})), year, "01-01T08:00+01 01-11T08:00+01 01-15T08:00+01"),
+        (
+            every(2, "week", year, json!({"week_days": ["Monday", "friday"], "hours": 8})),
+            year,
+            "01-01T08:00+01 01-11T08:00+01 01-15T08:00+01",
+        ),
         (every(1, "month", "2027-01-31", none()), year, "01-31T00:00+01 02-28T00:00+01 03-31T00:00+02"),
-        (every(3, "month", year, json!({"month_days": -1})), year, "01-31T00:00+01 04-30T00:00+02 07-31T00:00+02"),
-        (cron("*/40 9 * feb sat-sun", "Asia/Kolkata"), year, "02-06T09:00+05:30 02-06T09:40+05:30 02-07T09:00+05:30"),
+        (
+            every(3, "month", year, json!({"month_days": -1})),
+            year,
+            "01-31T00:00+01 04-30T00:00+02 07-31T00:00+02",
+        ),
+        (
+            cron("*/40 9 * feb sat-sun", "Asia/Kolkata"),
+            year,
+            "02-06T09:00+05:30 02-06T09:40+05:30 02-07T09:00+05:30",
+        ),
         (cron("0 0 30 2 *", "UTC"), year, ""),
         (ending, year, "01-01T09:00Z 01-02T09:00Z"),
     ] {
@@ -53,7 +78,8 @@ fn triggers_give_the_times_of_the_manual_also_when_clocks_change() {
 fn only_the_last_time_of_an_outage_gets_a_run_and_none_from_before_a_change() {
     let trigger = Trigger::from_json(&every(1, "hour", "2020-01-01", json!({}))).unwrap();
     let since = at("2027-05-01T10:20:00Z");
-    let decide = |since, now, is_blocked| trigger.decide(ScheduleFacts { created: since, since, now, is_blocked });
+    let decide =
+        |since, now, is_blocked| trigger.decide(ScheduleFacts { created: since, since, now, is_blocked });
     let (next, due) = (at("2027-05-01T11:00:00Z"), at("2027-05-02T10:00:00Z"));
     assert_eq!(decide(since, next - 1, false), Wait(Some(next)));
     assert_eq!(decide(since, next, false), Submit { due: next, missed: 0 });
@@ -69,7 +95,8 @@ fn a_file_overrides_its_job_and_its_faults_have_their_lines() {
     std::fs::write(folder.path().join("job.yml"), "command: x\ninputs: {a: 1, b: 2}\n").unwrap();
     let read = |expression: &str, rest: &str| {
         let path = folder.path().join("s.yml");
-        std::fs::write(&path, format!("trigger: {{type: cron, expression: {expression}}}\n{rest}\n")).unwrap();
+        std::fs::write(&path, format!("trigger: {{type: cron, expression: {expression}}}\n{rest}\n"))
+            .unwrap();
         ScheduleFile::read(&path)
     };
     let (good, job) = ("0 * * * *", "create_job: job.yml");

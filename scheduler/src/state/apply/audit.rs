@@ -329,6 +329,9 @@ fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Descriptio
         AssetChange::Put { .. } | AssetChange::Append { .. } => ("apply", None),
         AssetChange::Create { .. } => ("create", None),
         AssetChange::Move { key, .. } => ("label", Some(key.clone())),
+        AssetChange::Label { labels, .. } if let Some(paused) = labels.get(crate::asset::PAUSED) => {
+            (if paused.is_some() { "pause" } else { "resume" }, None)
+        }
         // Without their values, which may be long.
         AssetChange::Label { labels, .. } => {
             ("label", Some(labels.keys().cloned().collect::<Vec<_>>().join(", ")))

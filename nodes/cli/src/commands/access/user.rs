@@ -200,6 +200,10 @@ impl UserCommand {
                 for name in &names {
                     client.delete_user(name)?;
                     note(format_args!("user {name} is deleted, and its token is refused from now on"));
+                    // The server may be too old for schedules, and users may have deleted themselves.
+                    if let Err(error) = crate::commands::assets::schedule::name_those_of(name, client) {
+                        note(format_args!("warning: the schedules of {name} could not be listed: {error}"));
+                    }
                 }
                 Ok(())
             }

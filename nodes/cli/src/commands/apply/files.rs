@@ -19,6 +19,8 @@ pub(super) struct PathToApply {
     is_named: bool,
     /// It lies in a folder that another file names as its `code`, so it is for the job's program.
     is_code: bool,
+    /// A schedule names it as its job.
+    is_scheduled: bool,
 }
 
 /// A YAML file in a folder that is there for another purpose.
@@ -38,14 +40,21 @@ pub(super) fn find<'a>(
         if path.is_dir() {
             add_folder(path, recursive, &mut found)?;
         } else {
-            found.push(PathToApply { path: path.clone(), is_named: true, is_code: false });
+            found.push(PathToApply {
+                path: path.clone(),
+                is_named: true,
+                is_code: false,
+                is_scheduled: false,
+            });
         }
     }
     let mut seen = HashSet::new();
     // A missing file is reported when it is read.
     found.retain(|file| seen.insert(file.path.canonicalize().unwrap_or_else(|_| file.path.clone())));
     let code: Vec<PathBuf> = found.iter().filter_map(|file| code_folder(&file.path)).collect();
+    let scheduled: Vec<PathBuf> = found.iter().filter_map(|file| scheduled_job(&file.path)).collect();
     for file in found.iter_mut().filter(|file| !file.is_named) {
+        file.is_scheduled = file.path.canonicalize().is_ok_and(|path| scheduled.contains(&path));
         file.is_code =
             file.path.canonicalize().is_ok_and(|path| code.iter().any(|code| path.starts_with(code)));
     }
@@ -60,6 +69,13 @@ fn code_folder(file: &Path) -> Option<PathBuf> {
     (!file.starts_with(&folder)).then_some(folder)
 }
 
+/// The job file that a schedule names.
+fn scheduled_job(file: &Path) -> Option<PathBuf> {
+    let job = read_keys(file).ok()?.shift_remove("create_job")?;
+    let job = job.get("job").unwrap_or(&job).as_str()?;
+    file.parent()?.join(job.strip_prefix("file:").unwrap_or(job)).canonicalize().ok()
+}
+
 fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> anyhow::Result<()> {
     let entries = std::fs::read_dir(folder).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let mut entries = entries.with_context(|| format!("cannot read the folder {}", folder.display()))?;
@@ -67,7 +83,7 @@ fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> a
     for entry in entries.iter().filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
         let path = entry.path();
         if !path.is_dir() && path.extension().is_some_and(|ending| ending == "yml" || ending == "yaml") {
-            found.push(PathToApply { path, is_named: false, is_code: false });
+            found.push(PathToApply { path, is_named: false, is_code: false, is_scheduled: false });
         } else if recursive && path.is_dir() && !path.is_symlink() {
             add_folder(&path, recursive, found)?;
         }
@@ -77,7 +93,7 @@ fn add_folder(folder: &Path, recursive: bool, found: &mut Vec<PathToApply>) -> a
 
 /// Reads a file without a server. Only a file that was found in a folder is ever skipped.
 pub(super) fn read(
-    PathToApply { path, is_named, is_code }: &PathToApply,
+    PathToApply { path, is_named, is_code, is_scheduled }: &PathToApply,
 ) -> Result<Result<ApplyItem, Skipped>, CliError> {
     let file = path.display().to_string();
     let skip = |reason: &'static str, advice: &str| {
@@ -88,6 +104,9 @@ pub(super) fn read(
     };
     if *is_code {
         return skip("it is in the `code` folder of a job", "");
+    }
+    if *is_scheduled {
+        return skip("a schedule submits it", "");
     }
     let kind = file_kind(path)?;
     let is_it = |asset: &&AssetKind| kind == Some(FileKind::Other(asset.name.to_owned()));

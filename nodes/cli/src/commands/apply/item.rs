@@ -92,7 +92,18 @@ impl ApplyItem {
         let (result, version) = match &self.content {
             Content::Quota(_, wanted) => (quota::effect(wanted, client)?, None),
             Content::Pool(name, body) => of_put(client.dry_run_pool(name, body)?),
-            Content::Asset(name, asset) => of_put(client.dry_run_asset(asset.kind, name, &asset.put)?),
+            Content::Asset(name, asset) => {
+                match (client.dry_run_asset(asset.kind, name, &asset.put).map_err(CliError::from), &asset.job)
+                {
+                    // The job of a schedule lacks only what an earlier item will bring.
+                    (Err(CliError::Refused(problem)), Some(job))
+                        if earlier.iter().any(|it| it.provides(problem.word(), job)) =>
+                    {
+                        (ItemResult::Created, None)
+                    }
+                    (preview, _) => of_put(preview?),
+                }
+            }
             Content::Job(file) => (self.dry_run_job(file, earlier, is_dry_run, client)?, None),
         };
         let (kind, name, _) = self.identity();

@@ -1,5 +1,6 @@
 //! Reads the file of an asset, and sends it.
 
+use crate::commands::submit::JobFile;
 use crate::error::CliError;
 use crate::output::note;
 use crate::upload::{gather_files, gather_pipeline, send_files};
@@ -8,7 +9,7 @@ use std::path::Path;
 use tidegate_api::{AssetPut, AssetView};
 use tidegate_client::{Client, Upload};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{CommandJob, DataPath, PipelineDocument, read_keys};
+use tidegate_spec::{CommandJob, DataPath, PipelineDocument, ScheduleFile, read_keys};
 
 /// A version of an asset, with the local content that its definition names.
 pub(crate) struct AssetFile {
@@ -16,6 +17,8 @@ pub(crate) struct AssetFile {
     pub(crate) name: Option<String>,
     pub(crate) put: AssetPut,
     upload: Upload,
+    /// The job of a schedule, with content of its own.
+    pub(crate) job: Option<Box<JobFile>>,
 }
 
 impl AssetFile {
@@ -23,6 +26,20 @@ impl AssetFile {
     pub(crate) fn read(kind: AssetKind, file: &Path) -> Result<AssetFile, CliError> {
         if kind == AssetKind::ENVIRONMENT {
             return read_environment(file);
+        }
+        if kind == AssetKind::SCHEDULE {
+            let ScheduleFile { name, mut definition, job } = ScheduleFile::read(file)?;
+            let job = job.map(|(job, folder)| JobFile::of(job, &folder).map(Box::new)).transpose()?;
+            if let Some(job) = &job {
+                definition["create_job"] = job.json();
+            }
+            return Ok(AssetFile {
+                kind,
+                name,
+                put: AssetPut { version: None, definition },
+                upload: Upload::default(),
+                job,
+            });
         }
         let (mut keys, upload) = if kind == AssetKind::COMPONENT {
             read_component(file)?
@@ -38,7 +55,13 @@ impl AssetFile {
             let model = AssetFile::of_model(Value::Object(keys), file.parent().unwrap_or(Path::new("")))?;
             return Ok(AssetFile { name, put: AssetPut { version, ..model.put }, ..model });
         }
-        Ok(AssetFile { kind, name, put: AssetPut { version, definition: Value::Object(keys) }, upload })
+        Ok(AssetFile {
+            kind,
+            name,
+            put: AssetPut { version, definition: Value::Object(keys) },
+            upload,
+            job: None,
+        })
     }
 
     /// A local `path`, which starts at `folder`, is uploaded as an input of a job is.
@@ -63,10 +86,14 @@ impl AssetFile {
             name: None,
             put: AssetPut { version: None, definition },
             upload,
+            job: None,
         })
     }
 
     pub(crate) fn send(&self, name: &str, client: &Client) -> Result<AssetView, CliError> {
+        if let Some(job) = &self.job {
+            job.send_for_schedule(client)?;
+        }
         send_files(&self.upload, client)?;
         Ok(client.put_asset(self.kind, name, &self.put)?)
     }
@@ -96,5 +123,5 @@ fn read_environment(file: &Path) -> Result<AssetFile, CliError> {
     }
     let (upload, _) = gather_files(&mut job, folder)?;
     let put = AssetPut { version, definition: json!(job)["environment"].take() };
-    Ok(AssetFile { kind: AssetKind::ENVIRONMENT, name, put, upload })
+    Ok(AssetFile { kind: AssetKind::ENVIRONMENT, name, put, upload, job: None })
 }

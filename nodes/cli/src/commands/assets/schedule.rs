@@ -64,11 +64,14 @@ pub(super) fn command() -> Command {
 
 impl ScheduleSubcommand {
     pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let brief = |status: ScheduleStatus| format.print(&status, |it| format!("{}: {}", it.name, outlook(it)));
+        let brief =
+            |status: ScheduleStatus| format.print(&status, |it| format!("{}: {}", it.name, outlook(it)));
         match self {
             ScheduleSubcommand::Apply { file: path, name } => {
                 let file = AssetFile::read(AssetKind::SCHEDULE, &path)?;
-                let nameless = || CliError::Usage(format!("{} has no `name`; give one with `--name NAME`", path.display()));
+                let nameless = || {
+                    CliError::Usage(format!("{} has no `name`; give one with `--name NAME`", path.display()))
+                };
                 let name = name.or(file.name.clone()).ok_or_else(nameless)?;
                 file.send(&name, client)?;
                 brief(client.schedule_status(&name)?)
@@ -76,7 +79,8 @@ impl ScheduleSubcommand {
             ScheduleSubcommand::List => format.print(&client.schedule_statuses()?, |page| list(&page.items)),
             ScheduleSubcommand::Show { name } => {
                 let status = client.schedule_status(&name)?;
-                let definition = client.asset(AssetKind::SCHEDULE, &name, LATEST)?.definition.unwrap_or_default();
+                let definition =
+                    client.asset(AssetKind::SCHEDULE, &name, LATEST)?.definition.unwrap_or_default();
                 let mut all = json!(status);
                 all["definition"] = definition.clone();
                 format.print(&all, |_| show(&status))?;
@@ -109,7 +113,10 @@ fn outlook(status: &ScheduleStatus) -> String {
 
 fn outcome(time: &ScheduledTime) -> String {
     let state = time.state.map_or_else(|| "deleted".to_owned(), |state| state.to_string());
-    let done = time.run.as_ref().map_or_else(|| time.reason.clone().unwrap_or_default(), |run| format!("{run} ({state})"));
+    let done = time
+        .run
+        .as_ref()
+        .map_or_else(|| time.reason.clone().unwrap_or_default(), |run| format!("{run} ({state})"));
     match time.missed {
         0 => done,
         missed => format!("{done}; {} missed while no server ran", count(missed as usize, "earlier time")),
@@ -127,10 +134,16 @@ fn list(all: &[ScheduleStatus]) -> String {
         let state = match last.and_then(|last| last.reason.as_deref()) {
             _ if it.paused => "paused",
             _ if it.next_times.is_empty() => "ended",
-            reason if it.unusable.is_some() || reason.is_some_and(|it| it.starts_with("refused")) => "failing",
+            reason if it.unusable.is_some() || reason.is_some_and(|it| it.starts_with("refused")) => {
+                "failing"
+            }
             _ => "active",
         };
-        let run = it.last_times.iter().find(|time| time.run.is_some()).map(|time| outcome(&ScheduledTime { missed: 0, ..time.clone() }));
+        let run = it
+            .last_times
+            .iter()
+            .find(|time| time.run.is_some())
+            .map(|time| outcome(&ScheduledTime { missed: 0, ..time.clone() }));
         let next = |at: usize| it.next_times.get(at).cloned().unwrap_or_default();
         [it.name.clone(), state.to_owned(), it.owner.clone(), next(0), next(1), run.unwrap_or_default()]
     };

@@ -1,6 +1,6 @@
 //! Gives each kind in the core's table a command. Clap cannot derive commands from a table.
 
-use super::{AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, environment, list, model, webhook};
+use super::{AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, environment, list, model, schedule, webhook};
 use crate::commands::submit::EnvironmentBuildArgs;
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
@@ -17,6 +17,7 @@ pub(crate) enum AssetSubcommand {
     Delete(AssetKind, AssetDeleteArgs),
     BuildEnvironment(EnvironmentBuildArgs),
     Model(model::ModelSubcommand),
+    Schedule(schedule::ScheduleSubcommand),
     TestWebhook(String),
     WebhookStatus(Option<String>),
 }
@@ -34,6 +35,7 @@ impl AssetSubcommand {
             AssetSubcommand::Delete(kind, delete) => delete.run(kind, &global.client()?),
             AssetSubcommand::BuildEnvironment(build) => build.run(format, global),
             AssetSubcommand::Model(command) => command.run(format, &global.client()?),
+            AssetSubcommand::Schedule(command) => command.run(format, &global.client()?),
             AssetSubcommand::TestWebhook(name) => webhook::send_test(&name, format, &global.client()?),
             AssetSubcommand::WebhookStatus(name) => webhook::status(name, format, &global.client()?),
         }
@@ -41,6 +43,9 @@ impl AssetSubcommand {
 }
 
 fn command_of(kind: AssetKind) -> Command {
+    if kind == AssetKind::SCHEDULE {
+        return schedule::command();
+    }
     let (one, all) = (kind.with_article(), kind.plural);
     // `create` is the verb of the `az` command line.
     let apply = AssetApplyArgs::augment_args(Command::new("apply").alias("create"))
@@ -94,6 +99,9 @@ impl Subcommand for AssetSubcommand {
 
 impl FromArgMatches for AssetSubcommand {
     fn from_arg_matches(matches: &ArgMatches) -> Result<AssetSubcommand, clap::Error> {
+        if let Some(args) = matches.subcommand_matches(AssetKind::SCHEDULE.name) {
+            return FromArgMatches::from_arg_matches(args).map(AssetSubcommand::Schedule);
+        }
         let chosen =
             matches.subcommand().and_then(|(name, rest)| Some((kind_named(name)?, rest.subcommand()?)));
         Ok(match chosen {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 use tidegate_api::{SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_client::{Client, Upload};
-use tidegate_spec::{CommandJob, PipelineDocument, SpecError};
+use tidegate_spec::{CommandJob, Document, PipelineDocument, SpecError};
 
 /// A job whose paths are replaced by the addresses of content that is not sent yet.
 pub(crate) struct JobFile {
@@ -26,17 +26,32 @@ pub(crate) struct JobFile {
 impl JobFile {
     /// Reads the job and all that it names, without a server.
     pub(crate) fn read(file: &Path) -> Result<JobFile, CliError> {
-        let (source, no_options) = (JobSource::File(file), SubmitArgs::default());
-        let CheckedJob { mut job, without_effect } = match source.read()? {
-            SourceJob::Command(job) => no_options.with_options(*job)?,
+        let source = JobSource::File(file);
+        JobFile::gather(source.read()?, source.folder())
+    }
+
+    /// The same for the job of a schedule, whose paths start at `folder`.
+    pub(crate) fn of(document: Document, folder: &Path) -> Result<JobFile, CliError> {
+        match document {
+            Document::Command(job) => JobFile::gather(SourceJob::Command(job), folder),
+            Document::Pipeline(document) => JobFile::gather(SourceJob::Pipeline(document), folder),
+            other => {
+                Err(CliError::Usage(format!("`create_job` must be a job, but is of kind `{}`", other.kind())))
+            }
+        }
+    }
+
+    fn gather(job: SourceJob, folder: &Path) -> Result<JobFile, CliError> {
+        let CheckedJob { mut job, without_effect } = match job {
+            SourceJob::Command(job) => SubmitArgs::default().with_options(*job)?,
             SourceJob::Pipeline(mut document) => {
-                let upload = super::pipeline::gather(&mut document, source.folder())?;
+                let upload = super::pipeline::gather(&mut document, folder)?;
                 let (job, pipeline) = (document.head()?, Some(*document));
                 return Ok(JobFile { job, pipeline, without_effect: Vec::new(), upload, earlier_job: None });
             }
         };
-        record_commit(&mut job, source.folder());
-        let (upload, earlier_job) = gather_files(&mut job, source.folder())?;
+        record_commit(&mut job, folder);
+        let (upload, earlier_job) = gather_files(&mut job, folder)?;
         Ok(JobFile { job, pipeline: None, without_effect, upload, earlier_job })
     }
 
@@ -55,6 +70,17 @@ impl JobFile {
 
     pub(crate) fn send_files(&self, client: &Client) -> Result<(), CliError> {
         send_files(&self.upload, client)
+    }
+
+    /// Sends the files, and warns as a submission does.
+    pub(crate) fn send_for_schedule(&self, client: &Client) -> Result<(), CliError> {
+        outside_inputs::check(client, &self.job)?;
+        run_warnings::warn_about_keys(client, &self.job, self.without_effect.clone());
+        // A fault of a pipeline is told with its line, which the server does not know.
+        if let Some(document) = &self.pipeline {
+            warn_about_steps(client, &super::pipeline::compile(document, client)?.plan);
+        }
+        self.send_files(client)
     }
 
     pub(crate) fn submit(&self, client: &Client) -> Result<SubmitAnswer, CliError> {

@@ -41,7 +41,11 @@ pub(crate) async fn statuses(app: web::Data<App>, scope: web::Query<WorkspaceQue
     (status = 200, description = "Its times", body = ScheduleStatus),
 ))]
 #[get("/api/v1/schedules/{name}/status")]
-pub(crate) async fn status(app: web::Data<App>, name: web::Path<String>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+pub(crate) async fn status(
+    app: web::Data<App>,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
     answer(&app, &key_of(&scope, &name)).await
 }
 
@@ -51,7 +55,13 @@ pub(crate) async fn status(app: web::Data<App>, name: web::Path<String>, scope: 
     (status = 200, description = "It is paused", body = ScheduleStatus),
 ))]
 #[post("/api/v1/schedules/{name}/pause")]
-pub(crate) async fn pause(app: web::Data<App>, caller: Caller, key: IdempotencyKey, name: web::Path<String>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+pub(crate) async fn pause(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
     set_paused(&app, &caller, key, key_of(&scope, &name), true).await
 }
 
@@ -61,7 +71,13 @@ pub(crate) async fn pause(app: web::Data<App>, caller: Caller, key: IdempotencyK
     (status = 200, description = "It is not paused", body = ScheduleStatus),
 ))]
 #[post("/api/v1/schedules/{name}/resume")]
-pub(crate) async fn resume(app: web::Data<App>, caller: Caller, key: IdempotencyKey, name: web::Path<String>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+pub(crate) async fn resume(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
     set_paused(&app, &caller, key, key_of(&scope, &name), false).await
 }
 
@@ -71,7 +87,13 @@ pub(crate) async fn resume(app: web::Data<App>, caller: Caller, key: Idempotency
     (status = 204, description = "It is deleted"),
 ))]
 #[delete("/api/v1/schedules/{name}")]
-pub(crate) async fn remove(app: web::Data<App>, caller: Caller, key: IdempotencyKey, name: web::Path<String>, scope: web::Query<WorkspaceQuery>) -> ApiResult {
+pub(crate) async fn remove(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
     let asset = key_of(&scope, &name);
     check_owner(&app, &caller, &asset).await?;
     app.ask(&caller, key, command(asset, AssetChange::Delete { version: None })).await?;
@@ -88,7 +110,13 @@ async fn answer(app: &App, asset: &AssetKey) -> ApiResult {
     Ok(HttpResponse::Ok().json(schedule.status(&app.controller)))
 }
 
-async fn set_paused(app: &App, caller: &Caller, key: IdempotencyKey, asset: AssetKey, paused: bool) -> ApiResult {
+async fn set_paused(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    asset: AssetKey,
+    paused: bool,
+) -> ApiResult {
     // Resuming a schedule that is not paused would drop a time that is due.
     if check_owner(app, caller, &asset).await?.is_some_and(|it| it.is_paused() != paused) {
         let labels = [(PAUSED.to_owned(), paused.then(String::new))].into();
@@ -98,7 +126,11 @@ async fn set_paused(app: &App, caller: &Caller, key: IdempotencyKey, asset: Asse
 }
 
 /// As with runs, only an operator changes the schedule of another user. Assets of other kinds pass.
-pub(super) async fn check_owner(app: &App, caller: &Caller, asset: &AssetKey) -> ApiResult<Option<StoredSchedule>> {
+pub(super) async fn check_owner(
+    app: &App,
+    caller: &Caller,
+    asset: &AssetKey,
+) -> ApiResult<Option<StoredSchedule>> {
     if asset.kind != AssetKind::SCHEDULE {
         return Ok(None);
     }
@@ -113,11 +145,20 @@ pub(super) async fn check_owner(app: &App, caller: &Caller, asset: &AssetKey) ->
 }
 
 /// Gives a new schedule its owner and its whole job, and refuses it if its run would be refused now.
-pub(super) async fn complete(app: &App, caller: &Caller, asset: &AssetKey, wanted: &mut AssetPut) -> ApiResult<()> {
-    let Some(keys) = wanted.definition.as_object_mut().filter(|_| asset.kind == AssetKind::SCHEDULE) else { return Ok(()) };
+pub(super) async fn complete(
+    app: &App,
+    caller: &Caller,
+    asset: &AssetKey,
+    wanted: &mut AssetPut,
+) -> ApiResult<()> {
+    let Some(keys) = wanted.definition.as_object_mut().filter(|_| asset.kind == AssetKind::SCHEDULE) else {
+        return Ok(());
+    };
     check_owner(app, caller, asset).await?;
     if wanted.version.is_some() {
-        return Err(bad_request("a schedule has one version, which the server numbers; leave it out").at("version"));
+        return Err(
+            bad_request("a schedule has one version, which the server numbers; leave it out").at("version")
+        );
     }
     if asset.name.len() > NAME_LENGTH {
         return Err(bad_request(format!("the name of a schedule has at most {NAME_LENGTH} characters")));
@@ -144,17 +185,23 @@ pub(super) async fn complete(app: &App, caller: &Caller, asset: &AssetKey, wante
 
 /// The job of `azureml:RUN`, without the runs that it waited for.
 async fn job_of_run(app: &App, workspace: &str, named: &Value) -> ApiResult<Value> {
-    let wrong = || bad_request("write the job itself, or name a run as `azureml:RUN`").at("definition.create_job");
+    let wrong =
+        || bad_request("write the job itself, or name a run as `azureml:RUN`").at("definition.create_job");
     let name = named.as_str().and_then(|it| it.strip_prefix("azureml:")).ok_or_else(wrong)?;
     let (workspace, name) = (workspace.to_owned(), name.chars().take(300).collect::<String>());
-    let found = app.read(move |core| core.state().find_run(&workspace, &name).map(|(id, _)| id).ok_or(Refusal::UnknownRun(name)));
+    let found = app.read(move |core| {
+        core.state().find_run(&workspace, &name).map(|(id, _)| id).ok_or(Refusal::UnknownRun(name))
+    });
     let (row, body) = history_view::run(app, found.await??).await?;
     let mut job: Value = serde_json::from_slice(&body).map_err(internal)?;
-    if let Some(address) = job["submitted"].as_str() {
+    if let Some(address) = job["document"].as_str() {
         let stored = app.controller.blobs().get(address.parse().map_err(internal)?).await?;
         let stored = stored.ok_or_else(|| internal(format!("the pipeline {address} is not stored")))?;
         job = serde_json::from_slice(&stored).map_err(internal)?;
-    } else if row.submit.count > 1 && row.submit.scheduling.gang.is_none() && job["tidegate"]["array"].is_null() {
+    } else if row.submit.count > 1
+        && row.submit.scheduling.gang.is_none()
+        && job["tidegate"]["array"].is_null()
+    {
         job["tidegate"]["array"] = format!("0-{}", row.submit.count - 1).into();
     }
     if let Some(settings) = job.get_mut("tidegate").and_then(Value::as_object_mut) {
@@ -167,7 +214,9 @@ async fn job_of_run(app: &App, workspace: &str, named: &Value) -> ApiResult<Valu
 fn overlay(value: &mut Value, over: Value) {
     match (value, over) {
         (Value::Object(keys), Value::Object(overrides)) => {
-            overrides.into_iter().for_each(|(key, over)| overlay(keys.entry(key).or_insert(Value::Null), over));
+            overrides
+                .into_iter()
+                .for_each(|(key, over)| overlay(keys.entry(key).or_insert(Value::Null), over));
         }
         (value, over) => *value = over,
     }

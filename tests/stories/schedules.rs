@@ -1,0 +1,137 @@
+//! Schedules, on controllers whose wall clocks the tests set.
+
+use anyhow::Result;
+use serde_json::{Value, json};
+use tidegate_tests::faults::{FakeClock, FakedClocks};
+use tidegate_tests::{Replicas, TestCluster, TestHome, wait};
+
+const HOUR: f64 = 3600.0;
+
+/// Its first time is 59 to 60 minutes away.
+const HOURLY: &str = "trigger: {type: recurrence, frequency: hour, interval: 1}\n";
+
+/// The last times of a schedule, once there are so many.
+fn times(count: usize, status: impl Fn() -> Result<Value>) -> Result<Value> {
+    wait::until("the schedule to act", || {
+        let times = status()?["last_times"].take();
+        Ok(times.get(count - 1).is_some().then_some(times))
+    })
+}
+
+#[test]
+fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner() -> Result<()> {
+    let home = TestHome::new()?;
+    let Some(clock) = FakeClock::new("a_schedule_follows_latest", home.path(), FakedClocks::Wall)? else {
+        return Ok(());
+    };
+    let options = clock
+        .variables()
+        .into_iter()
+        .fold(TestCluster::options(), |all, (name, value)| all.variable(name, value));
+    let cluster = options.up()?;
+    let said = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
+    let by = |token: &str, line: &str| {
+        tidegate_tests::CommandResult::run(
+            cluster.command().env("TIDEGATE_TOKEN", token.trim()).args(line.split(' ')),
+        )
+    };
+    let register =
+        |text| said(&format!("model register m {}", cluster.home().write("w.txt", text)?.display()));
+    let last = |count| times(count, || cluster.json(["schedule", "show", "s"]));
+    let (ann, bob) = (said("user create ann")?.stdout, said("user create bob")?.stdout);
+    register("one\n")?;
+    cluster.home().write("p/src/code.txt", "code\n")?;
+    let job = "code: src\ncommand: cat code.txt ${{inputs.m}} && echo ${{inputs.run}}\ntidegate: {hold: true}\n\
+        inputs: {run: x, m: {type: custom_model, path: 'azureml:m@latest'}}\n";
+    cluster.home().write("p/job.yml", job)?;
+    let file = cluster.home().write(
+        "p/s.yml",
+        format!("name: s\n{HOURLY}create_job:\n  job: job.yml\n  inputs:\n    run: ${{{{name}}}}\n"),
+    )?;
+    let apply = format!("schedule apply {}", file.display());
+    by(&ann, &format!("apply {}", cluster.home().path().join("p").display()))?.succeeded()?;
+    for line in [&apply, "schedule pause s", "schedule delete s"] {
+        assert!(by(&bob, line)?.ended_with(3)?.stderr.contains("belongs to ann"));
+    }
+    register("two\n")?;
+
+    clock.set(HOUR)?;
+    let run = last(1)?[0]["run"].as_str().unwrap_or_default().to_owned();
+    clock.set(2.0 * HOUR)?;
+    assert_eq!(last(2)?[0]["reason"], format!("skipped: run {run} had not ended"));
+    by(&ann, &format!("run release {run}"))?.succeeded()?;
+    assert_eq!(cluster.wait_for_end_of(&run)?, "Completed");
+    assert_eq!(said(&format!("run logs {run}"))?.stdout, format!("code\ntwo\n{run}\n"));
+
+    // The times of a pause are neither submitted nor missed.
+    by(&ann, "schedule pause s")?.succeeded()?;
+    clock.set(5.0 * HOUR)?;
+    by(&ann, "schedule resume s")?.succeeded()?;
+    assert!(said("user delete ann")?.stderr.contains("schedule s in workspace default"));
+    said("user create ann")?;
+    clock.set(6.0 * HOUR)?;
+    let refused = last(3)?;
+    assert_eq!((&refused[0]["missed"], &refused[2]["run"]), (&json!(0), &json!(run)));
+    assert!(said("schedule list")?.stdout.contains("refused: its owner ann was deleted"));
+
+    said(&apply)?;
+    assert_eq!(cluster.caller()?.list("/api/v1/schedules")?.len(), 1);
+    clock.set(7.0 * HOUR)?;
+    assert!(last(4)?[0]["run"].is_string());
+    said("schedule delete s")?;
+    assert_eq!(cluster.caller()?.list("/api/v1/runs")?.len(), 2);
+    let audit = said("audit")?.stdout;
+    assert!(
+        ["schedule.apply", "schedule.pause", "schedule.resume", "schedule.delete"]
+            .iter()
+            .all(|it| audit.contains(it)),
+        "{audit}"
+    );
+    Ok(())
+}
+
+#[test]
+fn each_time_of_an_earlier_pipeline_has_one_run_across_leaders_and_a_day_without_any() -> Result<()> {
+    let mut replicas = Replicas::found(3)?;
+    for at in 0..3 {
+        if !replicas.give_clock(at, "each_time_of_an_earlier_pipeline", FakedClocks::Wall)? {
+            return replicas.finish();
+        }
+    }
+    replicas.start_all()?;
+    let json = |replicas: &Replicas, line: &str| -> Result<Value> {
+        replicas.tidegate(0, &line.split(' ').chain(["-o", "json"]).collect::<Vec<_>>())?.succeeded()?.json()
+    };
+    let set =
+        |replicas: &Replicas, hours: f64| (0..3).try_for_each(|at| replicas.clock(at)?.set(hours * HOUR));
+    replicas.caller(0).apply_pool("p", &json!({"type": "amlcompute", "max_instances": 1}))?;
+    let job =
+        replicas.home().write("p.yml", "name: p\ntidegate: {hold: true}\njobs: {a: {command: 'true'}}\n")?;
+    json(&replicas, &format!("submit {}", job.display()))?;
+    let schedule = format!(
+        "name: s\n{HOURLY}tidegate: {{overlap: true}}\ncreate_job: {{job: 'azureml:p', tidegate: {{hold: true}}}}\n"
+    );
+    json(&replicas, &format!("schedule apply {}", replicas.home().write("s.yml", schedule)?.display()))?;
+    // The leader dies before the first time, and after the second.
+    for hour in 1..=2 {
+        let leader = replicas.leader()?.at;
+        set(&replicas, hour as f64)?;
+        if hour == 2 {
+            times(2, || json(&replicas, "schedule show s"))?;
+        }
+        replicas.kill(leader)?;
+        times(hour, || json(&replicas, "schedule show s"))?;
+        replicas.start_all()?;
+    }
+    (0..3).try_for_each(|at| replicas.kill(at))?;
+    set(&replicas, 26.0)?;
+    replicas.start_all()?;
+    let last = times(3, || json(&replicas, "schedule show s"))?;
+    assert_eq!([&last[0]["missed"], &last[1]["missed"], &last[2]["missed"]], [23, 0, 0]);
+    let runs = json(&replicas, "run list --tag tidegate.schedule=s")?["items"].take();
+    assert!(
+        (0..4).all(|at| runs[at]["name"] == last[at]["run"] && runs[at].is_null() == (at == 3)),
+        "{runs} {last}"
+    );
+    replicas.finish()
+}
