@@ -19,7 +19,7 @@ from ._submit import JobSource, SubmitOptions, command_line
 from .errors import Refused
 from .run import Run
 from .tracking import TrackingCalls
-from .types import NodeView, PoolView, Preview, RunState, RunSummary, StatusView, UserView
+from .types import NodeView, PoolView, Preview, RunState, RunSummary, ScheduleStatus, StatusView, UserView
 
 Folder = str | os.PathLike[str] | None
 

@@ -137,7 +137,7 @@ pub(super) async fn check_owner(
     let schedule = StoredSchedule::load(&app.controller, asset).await?;
     if let Some(owner) = schedule.as_ref().map(|it| &it.definition.owner).filter(|it| *it != caller.user()) {
         app.require(caller, AccessRole::Operator, &asset.workspace).map_err(|mut problem| {
-            problem.detail = format!("schedule {} belongs to {owner}; {}", asset.name, problem.detail);
+            problem.0.detail = format!("schedule {} belongs to {owner}; {}", asset.name, problem.detail);
             problem
         })?;
     }
@@ -178,7 +178,7 @@ pub(super) async fn complete(
         app.try_out(caller, ClientCommand::SubmitJob(job)).await.map(drop)
     };
     try_out.await.map_err(|mut problem: ApiError| {
-        problem.key = problem.key.take().map(|key| key.replacen("job", "definition.create_job", 1));
+        problem.0.key = problem.0.key.take().map(|key| key.replacen("job", "definition.create_job", 1));
         problem
     })
 }
