@@ -50,7 +50,7 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
     )?;
     let apply = format!("schedule apply {}", file.display());
     by(&ann, &format!("apply {}", cluster.home().path().join("p").display()))?.succeeded()?;
-    for line in [&apply, "schedule pause s", "schedule delete s"] {
+    for line in [apply.as_str(), "schedule pause s", "schedule delete s"] {
         assert!(by(&bob, line)?.ended_with(3)?.stderr.contains("belongs to ann"));
     }
     register("two\n")?;
@@ -75,11 +75,14 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
     assert!(said("schedule list")?.stdout.contains("refused: its owner ann was deleted"));
 
     said(&apply)?;
-    assert_eq!(cluster.caller()?.list("/api/v1/schedules")?.len(), 1);
+    assert_eq!(
+        cluster.caller()?.get("/schedules")?.json::<Value>()?["items"].as_array().map(Vec::len),
+        Some(1)
+    );
     clock.set(7.0 * HOUR)?;
     assert!(last(4)?[0]["run"].is_string());
     said("schedule delete s")?;
-    assert_eq!(cluster.caller()?.list("/api/v1/runs")?.len(), 2);
+    assert_eq!(cluster.caller()?.list("/runs")?.len(), 2);
     let audit = said("audit")?.stdout;
     assert!(
         ["schedule.apply", "schedule.pause", "schedule.resume", "schedule.delete"]
