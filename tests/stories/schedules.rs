@@ -3,12 +3,20 @@
 use anyhow::Result;
 use serde_json::{Value, json};
 use tidegate_tests::faults::{FakeClock, FakedClocks};
-use tidegate_tests::{Replicas, TestCluster, TestHome, wait};
+use tidegate_tests::{CommandResult, Replicas, TestCluster, TestHome, wait};
 
 const HOUR: f64 = 3600.0;
 
 /// Its first time is 59 to 60 minutes away.
 const HOURLY: &str = "trigger: {type: recurrence, frequency: hour, interval: 1}\n";
+
+const JOB: &str = "code: src\ncommand: cat code.txt ${{inputs.m}} && echo ${{inputs.run}}\ntidegate: {hold: true}\n\
+    inputs: {run: x, m: {type: custom_model, path: 'azureml:m@latest'}}\n";
+
+fn up_with(clock: &FakeClock) -> Result<TestCluster> {
+    let variables = clock.variables().into_iter();
+    variables.fold(TestCluster::options(), |all, (name, value)| all.variable(name, value)).up()
+}
 
 /// The last times of a schedule, once there are so many.
 fn times(count: usize, status: impl Fn() -> Result<Value>) -> Result<Value> {
@@ -24,16 +32,10 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
     let Some(clock) = FakeClock::new("a_schedule_follows_latest", home.path(), FakedClocks::Wall)? else {
         return Ok(());
     };
-    let options = clock
-        .variables()
-        .into_iter()
-        .fold(TestCluster::options(), |all, (name, value)| all.variable(name, value));
-    let cluster = options.up()?;
+    let cluster = up_with(&clock)?;
     let said = |line: &str| cluster.tidegate(line.split(' '))?.succeeded();
     let by = |token: &str, line: &str| {
-        tidegate_tests::CommandResult::run(
-            cluster.command().env("TIDEGATE_TOKEN", token.trim()).args(line.split(' ')),
-        )
+        CommandResult::run(cluster.command().env("TIDEGATE_TOKEN", token.trim()).args(line.split(' ')))
     };
     let register =
         |text| said(&format!("model register m {}", cluster.home().write("w.txt", text)?.display()));
@@ -41,9 +43,7 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
     let (ann, bob) = (said("user create ann")?.stdout, said("user create bob")?.stdout);
     register("one\n")?;
     cluster.home().write("p/src/code.txt", "code\n")?;
-    let job = "code: src\ncommand: cat code.txt ${{inputs.m}} && echo ${{inputs.run}}\ntidegate: {hold: true}\n\
-        inputs: {run: x, m: {type: custom_model, path: 'azureml:m@latest'}}\n";
-    cluster.home().write("p/job.yml", job)?;
+    cluster.home().write("p/job.yml", JOB)?;
     let file = cluster.home().write(
         "p/s.yml",
         format!("name: s\n{HOURLY}create_job:\n  job: job.yml\n  inputs:\n    run: ${{{{name}}}}\n"),
@@ -58,7 +58,7 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
     clock.set(HOUR)?;
     let run = last(1)?[0]["run"].as_str().unwrap_or_default().to_owned();
     clock.set(2.0 * HOUR)?;
-    assert_eq!(last(2)?[0]["reason"], format!("skipped: run {run} had not ended"));
+    assert_eq!(last(2)?[0]["reason"], format!("skipped, since run {run} had not ended"));
     by(&ann, &format!("run release {run}"))?.succeeded()?;
     assert_eq!(cluster.wait_for_end_of(&run)?, "Completed");
     assert_eq!(said(&format!("run logs {run}"))?.stdout, format!("code\ntwo\n{run}\n"));

@@ -91,7 +91,8 @@ async fn advance(app: &App, key: &AssetKey) -> ApiResult<i64> {
     let record = match schedule.trigger.decide(schedule.facts()) {
         ScheduleAction::Wait(until) => return Ok(until.unwrap_or(i64::MAX)),
         ScheduleAction::Skip { due, missed } => {
-            let reason = format!("skipped: run {} had not ended", schedule.open_run().unwrap_or_default());
+            let reason =
+                format!("skipped, since run {} had not ended", schedule.open_run().unwrap_or_default());
             TimeRecord { reason: Some(reason), ..time(due, missed) }
         }
         ScheduleAction::Submit { due, missed } => match submit(app, &schedule, time(due, missed)).await {

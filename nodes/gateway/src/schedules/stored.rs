@@ -87,7 +87,7 @@ impl StoredSchedule {
         } else {
             return None;
         };
-        Some(format!("its owner {owner} {why}; whoever applies the schedule again becomes its owner"))
+        Some(format!("its owner {owner} {why}; the user who applies the schedule again becomes its owner"))
     }
 
     pub(crate) fn status(&self, controller: &Controller) -> ScheduleStatus {

@@ -29,7 +29,8 @@ impl AssetFile {
         }
         if kind == AssetKind::SCHEDULE {
             let ScheduleFile { name, mut definition, job } = ScheduleFile::read(file)?;
-            let job = job.map(|(job, folder)| JobFile::of(job, &folder).map(Box::new)).transpose()?;
+            let job = job.map(|(job, folder)| JobFile::of(job, &folder).map(Box::new)).transpose();
+            let job = job.map_err(|error| in_override(error, file))?;
             if let Some(job) = &job {
                 definition["create_job"] = job.json();
             }
@@ -124,4 +125,12 @@ fn read_environment(file: &Path) -> Result<AssetFile, CliError> {
     let (upload, _) = gather_files(&mut job, folder)?;
     let put = AssetPut { version, definition: json!(job)["environment"].take() };
     Ok(AssetFile { kind: AssetKind::ENVIRONMENT, name, put, upload, job: None })
+}
+
+/// The keys with which a schedule overrides its job have line 0, since they are not in the job's file.
+fn in_override(error: CliError, schedule: &Path) -> CliError {
+    let CliError::Spec(errors) = &error else { return error };
+    let Some(wrong) = errors.iter().find(|it| it.place().line == Some(0)) else { return error };
+    let key = wrong.place().key.as_deref().unwrap_or_default();
+    CliError::Usage(format!("{}: create_job.{key}: {}", schedule.display(), wrong.problem()))
 }
