@@ -525,3 +525,21 @@ class TrackedRun(TypedDict):
     status: str
     tags: dict[str, str]
     user: str
+
+
+class ScheduledTime(TypedDict):
+    due: str
+    missed: int
+    reason: NotRequired[str | None]
+    run: NotRequired[str | None]
+    state: NotRequired[RunState | None]
+
+
+class ScheduleStatus(TypedDict):
+    last_times: list[ScheduledTime]
+    name: str
+    next_times: list[str]
+    owner: str
+    paused: bool
+    unusable: NotRequired[str | None]
+    workspace: str
