@@ -2,6 +2,7 @@
 
 import os
 import re
+import signal
 import time
 import venv
 from collections.abc import Callable, Iterator
@@ -14,6 +15,10 @@ import tidegate
 REPOSITORY = Path(__file__).parents[2]
 #: The variables of `make`, before the tests hide them.
 OUTSIDE = dict(os.environ)
+
+
+# A shell starts a command in the background with Ctrl-C ignored, and the tests that send it would hang.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -356,6 +356,15 @@ def test_an_idle_interpreter_ends_and_a_later_call_gets_a_new_one(client):
         assert executor.submit(os.getpid).result() != first.result()
 
 
+def test_an_interpreter_ends_after_its_number_of_calls_and_no_log_has_a_secret(client, caplog):
+    caplog.set_level("INFO", "tidegate")
+    caplog.set_level("DEBUG")
+    with tidegate.Executor(1, pool="functions", max_tasks_per_child=20) as executor:
+        runs = list(executor.map(os.getenv, ["TIDEGATE_RUN"] * 30))
+    assert [runs.count(run) for run in dict.fromkeys(runs)] == [20, 10]
+    assert client.variables()["TIDEGATE_TOKEN"] not in caplog.text and "HTTP Request" not in caplog.text
+
+
 def test_calls_within_calls_finish_on_one_slot(executor):
     def outer():
         with tidegate.Executor(gpus=1, env={"A": "1"}) as inner:

@@ -96,9 +96,10 @@ def test_a_call_that_waits_for_a_future_fails_with_it_or_is_cancelled(remote):
     with pytest.raises(tidegate.Refused, match="no pool named absent"):
         remote(abs).options(pool="absent").spawn(first)
     failed, cancelled = remote(abs).spawn(first), remote(abs).spawn(first)
+    behind = remote(abs).options(after=cancelled).spawn(1)
     with pytest.raises(concurrent.futures.TimeoutError, match="waits for its arguments"):
         failed.result(0)
-    assert cancelled.cancel()
+    assert cancelled.cancel() and concurrent.futures.wait([behind]).done and behind.cancelled()
     first.set_exception(KeyError("first"))
     assert not concurrent.futures.wait([failed, cancelled]).not_done and isinstance(failed.exception(), KeyError)
 

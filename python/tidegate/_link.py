@@ -2,12 +2,14 @@
 
 import itertools
 import json
+import logging
 import os
 import ssl
 import time
 import uuid
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing, suppress
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, ClassVar
 from urllib.parse import quote
@@ -26,6 +28,10 @@ START_SECONDS = 3
 ANSWER_SECONDS, ANSWER_SECONDS_ALONE = 5, 60
 #: The server sends something at least this often in a stream of events.
 KEEP_ALIVE_SECONDS = 15
+
+# httpx logs each request at the level INFO. A script that has set that level would get a line for each look at a run.
+_is_sending = ContextVar("is_sending", default=False)
+logging.getLogger("httpx").addFilter(lambda _: not _is_sending.get() or log.isEnabledFor(logging.DEBUG))
 
 
 def segment(name: str) -> str:
@@ -161,7 +167,7 @@ class Link:
             )
             pause = min(0.05 * 2**rounds, 0.8)
             try:
-                response = await self.mode.send(http, request)
+                response = await self._send_once(http, request)
                 self._had_contact = True
                 answer = b"".join([piece async for piece in self._body(response)]) if read or not response.is_success else b""
             except httpx.TransportError as error:
@@ -199,6 +205,13 @@ class Link:
                     is_reported = True
                 await self.mode.sleep(pause)
         raise AssertionError("the tries do not end")
+
+    async def _send_once(self, http: Any, request: httpx.Request) -> httpx.Response:
+        _is_sending.set(True)
+        try:
+            return await self.mode.send(http, request)
+        finally:
+            _is_sending.set(False)
 
     async def _body(self, response: httpx.Response) -> AsyncGenerator[bytes, None]:
         try:

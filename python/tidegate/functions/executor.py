@@ -107,9 +107,8 @@ def _capacity(pool: PoolView, need: NeedView) -> int:
 
 
 def check_executor_options(options: Mapping[str, object]) -> None:
-    check_options(
-        options, "max_concurrent", "from_checkpoint", own=("max_workers", "initializer", "initargs", "idle_timeout", "echo")
-    )
+    own = "max_workers", "initializer", "initargs", "max_tasks_per_child", "idle_timeout", "echo"
+    check_options(options, "max_concurrent", "from_checkpoint", own=own)
 
 
 class Executor(concurrent.futures.Executor):
@@ -117,7 +116,8 @@ class Executor(concurrent.futures.Executor):
 
     Interpreters start when calls wait, up to `max_workers`: by default as many as the pool can hold. One that has had no call for
     `idle_timeout` seconds ends: by default 300, or 3 if other runs wait for the pool. With `echo`, what calls print is printed here.
-    Each executes `initializer(*initargs)` before its first call. The options say what each interpreter needs.
+    Each executes `initializer(*initargs)` before its first call, and ends after `max_tasks_per_child` calls. The options say what
+    each interpreter needs.
     """
 
     # Pickled by this name, which on a node is that of `InlineExecutor`.
@@ -129,13 +129,16 @@ class Executor(concurrent.futures.Executor):
         *,
         initializer: Callable[..., object] | None = None,
         initargs: Iterable[Any] = (),
+        max_tasks_per_child: int | None = None,
         idle_timeout: float | None = None,
         echo: bool = True,
         **options: Unpack[CallOptions],
     ) -> None:
         check_executor_options(options)
-        if max_workers is not None and max_workers <= 0:
-            raise ValueError("max_workers must be greater than 0")
+        for name, number in ("max_workers", max_workers), ("max_tasks_per_child", max_tasks_per_child):
+            if number is not None and number <= 0:
+                raise ValueError(f"{name} must be greater than 0")
+        self._most_calls = max_tasks_per_child or sys.maxsize
         self._client, self._options = options.get("client") or Client(), options
         self._idle_timeout, self._echo, self._pid = IDLE_SECONDS if idle_timeout is None else idle_timeout, echo, os.getpid()
         self._initializer = initializer, tuple(initargs)
@@ -262,6 +265,7 @@ class Executor(concurrent.futures.Executor):
 
     def _take(self, interpreter: Interpreter, room: int) -> list[CallFuture[Any]]:
         taken: list[CallFuture[Any]] = []
+        room = min(room, self._most_calls - interpreter.answers - len(interpreter.calls))
         with self._lock:
             self._hungry.discard(interpreter)
             while self._queue and len(taken) < room and not interpreter.has_left:
@@ -296,7 +300,11 @@ class Executor(concurrent.futures.Executor):
             if self._queue:
                 interpreter.used_at = time.monotonic()
             is_idle = not interpreter.calls and time.monotonic() - interpreter.used_at > self._idle_timeout
-            if (is_idle and not self._queue) or (self._is_closed and not self._unfinished):
+            if (
+                (is_idle and not self._queue)
+                or (self._is_closed and not self._unfinished)
+                or interpreter.answers >= self._most_calls
+            ):
                 self._remove(interpreter, None)
             return interpreter.has_left
 

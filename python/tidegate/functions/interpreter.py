@@ -50,7 +50,7 @@ class Interpreter(threading.Thread):
         self._stream, self._session, self._room = wire.Stream(), bytes(16), 1
         self._parts: dict[str, int] = {}
         self._died: int | None = None
-        self._has_answered = self._said_bye = False
+        self.answers, self._said_bye = 0, False
         self._decoders = {kind: codecs.getincrementaldecoder("utf-8")("replace") for kind in (wire.STDOUT, wire.STDERR)}
 
     def run(self) -> None:
@@ -120,7 +120,7 @@ class Interpreter(threading.Thread):
         if self._session == bytes(16) or run.status()["state"] == "Canceled":
             raise failure(f"the interpreter {run.name} has ended", run)
         # A call that is cut off, as by the time limit, gets one whole life of an interpreter.
-        number = self._died if self._died is not None else None if self._has_answered else next(iter(self.calls), None)
+        number = self._died if self._died is not None else None if self.answers else next(iter(self.calls), None)
         if number in self.calls:
             call = self.calls[number]
             stderr = None if self._died is None else call.stderr()
@@ -188,7 +188,7 @@ class Interpreter(threading.Thread):
             raise _Local(error) from error
         for kind, number, body in messages:
             if kind in (wire.RESULT, wire.RAISED):
-                call, self._has_answered, self.used_at = self.calls.pop(number), True, time.monotonic()
+                call, self.answers, self.used_at = self.calls.pop(number), self.answers + 1, time.monotonic()
                 try:
                     if kind == wire.RAISED:
                         raise load_exception(wire.whole(body), str(call.run))

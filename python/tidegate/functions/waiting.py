@@ -41,8 +41,15 @@ class Submission(Future[Run]):
         # Those of a parent process never become done here. To ask for their results works, or says why not.
         own = [future for future in futures if getattr(future, "_pid", self._pid) == self._pid]
 
+        # `concurrent.futures.wait` would miss a future that is cancelled while no executor has it.
+        ended = threading.Semaphore(0)
+        for future in (self, *own):
+            future.add_done_callback(lambda _: ended.release())
+
         def work() -> None:
-            concurrent.futures.wait(own)
+            for _ in own:
+                if not self.cancelled():
+                    ended.acquire()
             if self.set_running_or_notify_cancel():
                 try:
                     self.set_result(submit())

@@ -1,6 +1,7 @@
 """A command inside a run, by the WebSocket of a controller. Only the opening blocks, so one thread can read and write."""
 
 import json
+import logging
 import socket
 import ssl
 import time
@@ -23,12 +24,17 @@ SILENCE = 20
 #: The most bytes of a message that a controller takes, and of one that it may send.
 MOST_SENT, MOST_RECEIVED = 256 << 10, 16 << 20
 
+# At the level DEBUG, the library would write the token and the executor's key to the program's log.
+_log = logging.getLogger("tidegate.websocket")
+_log.setLevel(logging.INFO)
+
 
 def _open(client: Client, run: str) -> tuple[socket.socket, ClientProtocol]:
     server, headers, tls = finish(client._link.endpoint())
     query = urlencode({"workspace": client._link.workspace or "default"})
     url = parse_uri(f"ws{server.removeprefix('http')}/api/v1/runs/{segment(run)}/exec?{query}")
-    protocol, connection = ClientProtocol(url, max_size=MOST_RECEIVED), socket.create_connection((url.host, url.port), SILENCE)
+    protocol = ClientProtocol(url, max_size=MOST_RECEIVED, logger=_log)
+    connection = socket.create_connection((url.host, url.port), SILENCE)
     try:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls:
