@@ -12,6 +12,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import httpx
 import pytest
+from conftest import until
 
 import tidegate
 
@@ -47,7 +48,7 @@ def test_a_change_whose_answer_is_lost_is_made_once(client, serve):
     assert [run["name"] for run in client.runs(experiment="once")] == [answer["name"]]
 
 
-def test_a_log_and_a_wait_outlast_the_leader(tmp_path):
+def test_a_log_a_wait_and_calls_outlast_the_leader(tmp_path):
     with tidegate.up(controllers=3) as cluster:
         leader = cluster.status()["controllers"]
         leader = next(controller["id"] for controller in leader if controller["leader"])
@@ -57,11 +58,17 @@ def test_a_log_and_a_wait_outlast_the_leader(tmp_path):
         run = client.submit(f"echo before; until [ -e {tmp_path}/go ]; do sleep 0.05; done; echo after")
         log = run.follow()
         assert next(log) == "before\n"
+        executor = tidegate.Executor(1, client=client)
+        call = executor.submit(os.system, f"echo once; until [ -e {tmp_path}/go ]; do sleep 0.05; done")
+        until(call.stdout)
         os.kill(int((cluster.data / f"c{leader}/lock").read_text()), signal.SIGKILL)
-        second = client.submit("true")
+        second = tidegate.function(abs, client=client).spawn(call)
         (tmp_path / "go").touch()
         assert "".join(log) == "after\n"
-        assert [run.wait()["state"], second.wait()["state"], len(client.runs())] == ["Completed", "Completed", 2]
+        executor.shutdown()
+        assert [run.wait()["state"], second.result(), call.stdout()] == ["Completed", 0, "once\n"]
+        # The held run of the second call is deleted meanwhile.
+        until(lambda: len(client.runs()) == 3)
 
 
 def test_a_missing_server_and_another_program_are_named(serve):

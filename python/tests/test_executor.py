@@ -83,6 +83,8 @@ def test_what_cannot_be_pickled_is_named(executor, monkeypatch):
     lock, table = threading.Lock(), bytes(3 << 20)
     with pytest.raises(pickle.PicklingError, match="argument 2 of max cannot be sent.*inside the function"):
         executor.submit(max, 1, lock)
+    with pytest.raises(pickle.PicklingError, match="argument 1 of print"):
+        tidegate.Executor(initializer=print, initargs=[lock])
     with pytest.raises(pickle.PicklingError, match="the variable `lock`"):
         executor.submit(lambda: lock)
     with pytest.raises(pickle.PicklingError, match="the result of .* return plain values"):
@@ -134,9 +136,9 @@ def test_processes_of_a_call_use_the_functions_of_the_script(executor):
 import concurrent.futures, multiprocessing, threading
 def prepare(): global factor; factor = 3
 def scale(x): return factor * x
-def work(method):
+def work(method, other):
     with concurrent.futures.ProcessPoolExecutor(1, multiprocessing.get_context(method), prepare) as pool:
-        return list(pool.map(scale, [1, 2]))
+        return [pool.submit(scale, 1).result(), pool.submit(other, 2).result()]
 def locked():
     global factor; factor = threading.Lock()
     with multiprocessing.get_context("spawn").Pool(1) as pool:
@@ -144,7 +146,7 @@ def locked():
 """
     exec(source, script := {"__name__": "__main__"})  # noqa: S102
     for method in ("fork", "spawn", "forkserver"):
-        assert executor.submit(script["work"], method).result() == [3, 6]
+        assert executor.submit(script["work"], method, script["scale"]).result() == [3, 6]
     future = executor.submit(script["locked"])
     assert isinstance(future.exception(), pickle.PicklingError) and "start them by `fork`" in future.stderr()
 

@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import os
+import pickle
 import signal
 import subprocess
 import sys
@@ -117,6 +118,8 @@ def test_map_keeps_good_results_and_retries_only_the_failed(remote, folder, monk
     first, error, last = calls
     assert first == last == calls[-1] == (100_000, "1") and isinstance(error, OSError)
     assert calls[::2] == [first, last]
+    with pytest.raises(pickle.PicklingError, match=r"list\(calls\)"):
+        remote(len).spawn(calls)
     (folder / "mended").touch()
     assert calls.retry() == 1
     assert [attempt for _, attempt in tidegate.CallMap.from_name(calls.name)] == ["1", "2", "1"]

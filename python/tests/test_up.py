@@ -65,9 +65,12 @@ def test_a_second_server_has_a_warning_and_all_its_clients_learn_of_its_end(clie
     assert "may still run" not in caplog.text
 
 
-def test_wrong_options_are_refused_by_their_keyword():
+def test_wrong_options_are_refused_by_their_keyword(folder):
     with pytest.raises(tidegate.UsageError, match="`data` is the current folder"):
         tidegate.up(".")
+    (folder / "tls.toml").write_text("http.tls = true")
+    with pytest.raises(tidegate.UsageError, match="remove HTTPS from `config`"):
+        tidegate.up(config="tls.toml")
     with pytest.raises(TypeError, match="path of a TOML file"):
         tidegate.up(config={"logs": {}})
     with pytest.raises(tidegate.UsageError, match=r"(?s)'0' for `controllers`(?!.*--help)"):

@@ -61,6 +61,8 @@ class LocalServer(Client):
                     raise UsageError(f"the server has not started:\n{with_keywords(said.read().strip())}")
                 #: The URLs of the controllers.
                 self.servers: list[str] = json.loads(line)["servers"]
+                if self.servers[0].startswith("https:"):
+                    raise UsageError("`up` serves only this machine, by HTTP; remove HTTPS from `config`, or run `tidegate up`")
                 self._address = ",".join(self.servers), (self.data / "token").read_text().strip()
             except BaseException:
                 self._stop_server()

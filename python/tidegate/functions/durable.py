@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import CancelledError, Future
 from contextlib import closing, contextmanager, suppress
-from typing import IO, Any, Generic, TypeVar, overload
+from typing import IO, Any, Generic, NoReturn, TypeVar, overload
 
 import httpx
 
@@ -154,6 +154,9 @@ class _Handle:
     def __init__(self, submission: Submission) -> None:
         super().__init__()
         self._submission, self.name, self._pid = submission, submission.name, os.getpid()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(f"{self!r} is not pickled; pass its `name` for `from_name`, or its results, such as `list(calls)` of a map")
 
     @property
     def run(self) -> Run:

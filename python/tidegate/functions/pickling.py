@@ -157,6 +157,8 @@ def name_of(function: object) -> str:
 
 def _variables(function: object) -> Iterator[tuple[str, object]]:
     """What a function brings along."""
+    if isinstance(function, functools.partial):
+        yield from ((f"argument {at}", value) for at, value in enumerate(function.args, 1))
     with suppress(TypeError, ValueError):
         found = inspect.getclosurevars(inspect.unwrap(function))  # type: ignore[arg-type]
         yield from ((f"the variable `{name}`", value) for name, value in {**found.globals, **found.nonlocals}.items())

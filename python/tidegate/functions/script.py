@@ -1,7 +1,9 @@
 """On a node, the functions and classes that a call has brought along stand for the user's script."""
 
+import multiprocessing.reduction
 import multiprocessing.spawn
 import pickle
+import pkgutil
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -24,6 +26,14 @@ class Script:
         self._kept, self._attributes = dict[str, Any](), list[tuple[type, str, object]]()
         prepare = multiprocessing.spawn.get_preparation_data
         multiprocessing.spawn.get_preparation_data = lambda name: {**prepare(name), "tidegate": self}
+        multiprocessing.reduction.ForkingPickler.reducer_override = self._by_name  # type: ignore[method-assign, assignment]
+
+    def _by_name(self, item: object) -> Any:
+        """A call, its arguments and the initializer each have their copy of a function. Pickle would accept only one of them."""
+        if type(item) is FunctionType and item.__module__ == "__main__" and (name := item.__qualname__).isidentifier():
+            is_copy = item.__code__ == getattr(self._named.get(name), "__code__", None)
+            return (pkgutil.resolve_name, (f"__main__:{name}",)) if is_copy else NotImplemented
+        return NotImplemented
 
     def name(self, items: list[Any]) -> None:
         """`multiprocessing` sends functions and classes by their names."""
