@@ -202,16 +202,6 @@ pub struct Report {
     pub notes: Vec<String>,
 }
 
-impl Report {
-    /// As the first note of a stopped attempt: its worker does not go on with it, through no fault. That uses up no try.
-    pub const GIVEN_BACK: &str = "its worker has given it back";
-
-    /// Whether the attempt was [given back](Report::GIVEN_BACK).
-    pub fn is_given_back(&self) -> bool {
-        self.end == End::Stopped && self.notes.first().is_some_and(|note| note == Report::GIVEN_BACK)
-    }
-}
-
 /// How an attempt ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -233,6 +223,9 @@ pub enum End {
     CannotStart { reason: String },
     /// The system failed: for example, the keeper was lost or the disk was full.
     System { reason: String },
+    /// Its worker does not go on with it, through no fault. That uses up no try. A worker may say so only from machine version
+    /// [`REFUSED_STARTS`](crate::version::REFUSED_STARTS) on.
+    GivenBack { reason: String },
 }
 
 impl End {
@@ -253,6 +246,7 @@ impl std::fmt::Display for End {
             End::Stopped => write!(f, "stopped"),
             End::CannotStart { reason } => write!(f, "could not start: {reason}"),
             End::System { reason } => write!(f, "system failure: {reason}"),
+            End::GivenBack { reason } => write!(f, "given back: {reason}"),
         }
     }
 }

@@ -4,10 +4,12 @@
 //! get no node; release nodes that are not needed; preempt less entitled runs; request nodes for the remaining runs, and
 //! reclaim lent quota for them; drop runs that ended long ago.
 
+pub mod admission;
 pub mod authority;
 mod band_promotion;
 mod copies;
 mod deadlines;
+pub mod deadlocks;
 mod drain_deadlines;
 mod excluded_nodes;
 mod fair_share_drain;

@@ -190,6 +190,7 @@ impl WorkloadMix {
                 5 => End::Signaled { signal: 9, out_of_memory: random.flip() },
                 6 => End::TimedOut,
                 7 => End::CannotStart { reason: "no such program".into() },
+                8 if number.is_multiple_of(2) => End::GivenBack { reason: "its worker shuts down".into() },
                 8 => End::Stopped,
                 _ => End::System { reason: "the preparation of ours broke".into() },
             }

@@ -2,7 +2,6 @@
 
 mod admission;
 mod calls;
-mod deadlocks;
 mod leading;
 mod nodes;
 mod requests;
@@ -253,8 +252,24 @@ impl EmbeddedDriver {
         }
     }
 
+    fn no_majority(&self) -> SchedulerError {
+        let addresses: Vec<String> = self.links.iter().flat_map(|links| links.strangers()).collect();
+        if addresses.is_empty() {
+            SchedulerError::NoMajority
+        } else {
+            SchedulerError::OtherSecret { addresses }
+        }
+    }
+
+    /// The roster knows a replica that only this one cannot reach, and a link shows one that has not joined yet.
+    pub(crate) fn is_running(&self, replica: u64) -> bool {
+        replica == self.process.replica
+            || self.ledger.roster.keys().any(|process| process.replica == replica)
+            || self.links.as_ref().is_some_and(|links| links.reaches(replica))
+    }
+
     fn health(&self) -> Result<(), SchedulerError> {
-        self.leader().ok_or(SchedulerError::NoMajority)?;
+        self.leader().ok_or_else(|| self.no_majority())?;
         let full = self.core.pressure().map(|reason| Refusal::Unavailable(reason.to_owned()));
         full.map_or(Ok(()), |full| Err(SchedulerError::Refused(full)))
     }

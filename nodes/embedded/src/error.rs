@@ -54,10 +54,22 @@ pub enum SchedulerError {
     NodeLeft { node: NodeId, reason: String },
     /// A change may or may not have been made.
     #[error(
-        "no majority of the replicas answers; check that they run, with the same secret and each other's addresses; if \
+        "no majority of the replicas answers; check that they run, and have each other's addresses; if \
          this was a submission, it may have been stored, and can be repeated with the same key"
     )]
     NoMajority,
+    /// In place of [`NoMajority`](SchedulerError::NoMajority), while the replicas at these addresses and this one refuse each other.
+    #[error(
+        "the secret of this replica is not that of {}, so it finds no majority; give all replicas the same secret. If they \
+         have it, their counts of addresses or their clocks differ",
+        .addresses.join(" and ")
+    )]
+    OtherSecret { addresses: Vec<String> },
+    #[error(
+        "replica {0} still runs, and only one whose folder is lost needs a successor; to replace it anyway, shut it down \
+         first. One that has crashed counts as running for `lost_after`"
+    )]
+    StillRunning(u64),
     /// The folder cannot be used.
     #[error("{}", .0.to_string().replace("this controller", "this scheduler"))]
     Storage(Arc<dyn std::error::Error + Send + Sync>),

@@ -54,8 +54,7 @@ impl WorkEvent {
                 WorkEvent::Started { id: id(slot.run)?, index: slot.element, attempt: *attempt, node: *node }
             }
             What::Requeued { slot, reason, report, .. } => {
-                let said = report.as_ref().and_then(|report| report.notes.last()).cloned();
-                let reason = said.unwrap_or_else(|| wording::own_words(reason));
+                let reason = wording::of_requeue(reason, report.as_deref());
                 WorkEvent::Requeued { id: id(slot.run)?, index: slot.element, reason }
             }
             What::RunEnded { run, ending } => WorkEvent::Ended { id: id(*run)?, ending: *ending },

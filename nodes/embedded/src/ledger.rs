@@ -80,17 +80,23 @@ pub(crate) fn report(fence: Fence, end: End) -> Report {
     }
 }
 
-/// The report on an attempt that uses up no try.
-pub(crate) fn given_back(fence: Fence, reason: String) -> Report {
-    Report { notes: vec![Report::GIVEN_BACK.into(), reason], ..report(fence, End::Stopped) }
+/// The artifacts of an attempt that is given back.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum GiveBackCause {
+    ShutDown,
+    /// The replica does not know its function or argument.
+    Unreadable,
 }
 
-/// Begins the reason for an attempt whose function or argument a replica does not know.
-pub(crate) const UNREADABLE: &str = "it waits for a replica that can read it";
+/// The report on an attempt that uses up no try.
+pub(crate) fn given_back(fence: Fence, cause: GiveBackCause, reason: String) -> Report {
+    Report { artifacts: stored::write(&cause), ..report(fence, End::GivenBack { reason }) }
+}
 
 /// The reason, if the attempt was given back as unreadable.
 pub(crate) fn why_unreadable(report: &Report) -> Option<&String> {
-    report.notes.last().filter(|reason| report.is_given_back() && reason.starts_with(UNREADABLE))
+    let End::GivenBack { reason } = &report.end else { return None };
+    matches!(stored::read(&report.artifacts), Ok(GiveBackCause::Unreadable)).then_some(reason)
 }
 
 pub(crate) type ElementResult = Result<ByteBuf, WorkFailure>;
@@ -107,6 +113,9 @@ pub(crate) struct WorkRecord {
     adopter: Option<Incarnation>,
     /// The work that it came after, if that has not completed.
     unmet: Option<WorkId>,
+    /// It has ended while it was paused or parked. The core keeps that hold, which is not its user's.
+    #[serde(default)]
+    ended_in_pause: bool,
 }
 
 impl WorkRecord {
@@ -180,6 +189,7 @@ impl WorkLedger {
                     has_ended: false,
                     adopter: None,
                     unmet: None,
+                    ended_in_pause: false,
                 };
                 self.works.insert(*run, work);
             }
@@ -197,10 +207,7 @@ impl WorkLedger {
                 let open: Vec<Slot> = self.callers.range(range).map(|(slot, _)| *slot).collect();
                 open.into_iter().for_each(|slot| self.unassign(slot));
             }
-            What::Retried { run, element } => self.change(*run, |work| {
-                (work.has_ended, work.unmet) = (false, None);
-                work.results.retain(|index, result| element.map_or(result.is_ok(), |only| only != *index));
-            }),
+            What::Retried { run, element } => self.retried(*run, *element),
             What::PrerequisiteNotMet { run, after } => {
                 let unmet = self.work(*after).map(|work| work.id.clone());
                 self.change(*run, |work| work.unmet = unmet);
@@ -210,10 +217,9 @@ impl WorkLedger {
                 self.retired.remove(&pool.to_ascii_lowercase());
             }
             What::RunEnded { run, ending } => {
-                self.parked.remove(run);
-                self.paused.remove(run);
+                let in_pause = self.parked.remove(run).is_some() | self.paused.remove(run).is_some();
                 self.change(*run, |work| {
-                    work.has_ended = true;
+                    (work.has_ended, work.ended_in_pause) = (true, in_pause);
                     if *ending == Ending::Completed {
                         work.body = ByteBuf::new();
                     }
@@ -226,6 +232,16 @@ impl WorkLedger {
             _ => {}
         }
         Ok(())
+    }
+
+    fn retried(&mut self, run: RunId, element: Option<u32>) {
+        let Some(work) = self.works.get_mut(&run) else { return };
+        (work.has_ended, work.unmet) = (false, None);
+        work.results.retain(|index, result| element.map_or(result.is_ok(), |only| only != *index));
+        if std::mem::take(&mut work.ended_in_pause) {
+            // The leader releases work whose pause is over.
+            self.paused.insert(run, WallMicros(0));
+        }
     }
 
     fn note(&mut self, note: LedgerNote) {
@@ -302,7 +318,7 @@ fn result_of(ending: Ending, report: &Report) -> ElementResult {
         End::Exited { .. } | End::Signaled { .. } => WorkFailure::Error(said()),
         End::CannotStart { reason } => WorkFailure::Error(reason.clone()),
         End::TimedOut => WorkFailure::TimedOut,
-        End::System { reason } => WorkFailure::Lost(reason.clone()),
+        End::System { reason } | End::GivenBack { reason } => WorkFailure::Lost(reason.clone()),
         End::Stopped => WorkFailure::Lost(report.end.to_string()),
     })
 }

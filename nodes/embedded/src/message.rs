@@ -81,6 +81,9 @@ pub(crate) trait ReplicaLinks: Send {
     /// Returns whether the message is on its way.
     fn tell(&self, to: u64, message: &ReplicaMessage) -> bool;
     fn snapshot(&self, to: u64, message: PeerMessage);
+    fn reaches(&self, replica: u64) -> bool;
+    /// The addresses at which the last attempt to connect has ended with a refused certificate.
+    fn strangers(&self) -> Vec<String>;
 }
 
 /// Work for the thread that owns the folder.

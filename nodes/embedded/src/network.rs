@@ -6,7 +6,7 @@ use crate::ledger::WorkLedger;
 use crate::message::{DriverInbox, ReplicaLinks, ReplicaMessage};
 use crate::storage::{self, OpenFolder, ReplicaIdentity};
 use crate::{millis, random};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -16,9 +16,11 @@ use tidegate_disk::SnapshotStore;
 use tidegate_scheduler::consensus::PeerMessage;
 use tidegate_scheduler::{Input, Member, version};
 use tidegate_transport::bulk::BulkStream;
+use tidegate_transport::close::{CloseCode, CloseReason};
 use tidegate_transport::config::Config;
-use tidegate_transport::dial::{DialPolicy, Dialer};
+use tidegate_transport::dial::{DialError, DialFailure, DialOutcome, DialPolicy, Dialer};
 use tidegate_transport::endpoint::Endpoint;
+use tidegate_transport::error::ConnectError;
 use tidegate_transport::link::{Link, MessageClass};
 use tidegate_transport::tls::{ClusterCa, PeerRole};
 use tidegate_wire::Digest;
@@ -89,6 +91,7 @@ impl ReplicaSet {
             number: self.number,
             identity: Mutex::new(identity),
             links: Mutex::default(),
+            strangers: Mutex::default(),
             snapshots,
             inbox: inbox.clone(),
         });
@@ -161,6 +164,12 @@ async fn resolve(address: String) -> io::Result<SocketAddr> {
     found.ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
+/// Whether one side has refused the certificate of the other. Certificates follow from the secret.
+fn is_stranger(error: &DialError) -> bool {
+    let DialError::Connect(ConnectError::Refused { reason, .. }) = error else { return false };
+    matches!(reason, CloseReason::Untrusted { .. } | CloseReason::Rejected { .. })
+}
+
 /// No code that could panic runs under these locks.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -180,6 +189,7 @@ struct ReplicaMesh {
     identity: Mutex<ReplicaIdentity>,
     /// Each replica dials every other, and the newest link serves. So one that returns is reached as soon as it has dialled.
     links: Mutex<BTreeMap<u64, Vec<Link>>>,
+    strangers: Mutex<BTreeSet<String>>,
     snapshots: SnapshotStore,
     inbox: DriverInbox,
 }
@@ -197,13 +207,29 @@ impl ReplicaMesh {
     }
 
     async fn dial(self: Arc<Self>, endpoint: Endpoint, address: String) {
-        let policy = DialPolicy::new(random());
+        let (policy, dialled) = (DialPolicy::new(random()), address.clone());
         let mut dialer =
-            Dialer::new(endpoint, PeerRole::Controller, policy, move || resolve(address.clone()));
+            Dialer::new(endpoint, PeerRole::Controller, policy, move || resolve(dialled.clone()));
         loop {
-            let link = dialer.link().await;
-            self.clone().serve(link.clone()).await;
-            link.close(tidegate_transport::close::CloseCode::Done, "the link is not used");
+            match dialer.next().await {
+                DialOutcome::Up(link) => {
+                    lock(&self.strangers).remove(&address);
+                    self.clone().serve(link.clone()).await;
+                    link.close(CloseCode::Done, "the link is not used");
+                }
+                DialOutcome::Failed(DialFailure { error, .. }) if is_stranger(&error) => {
+                    if lock(&self.strangers).insert(address.clone()) {
+                        tracing::warn!("the replica has another secret, count of addresses or time of day");
+                    }
+                }
+                DialOutcome::Failed(DialFailure { error, tries, .. }) => {
+                    lock(&self.strangers).remove(&address);
+                    // A replica that is away for long does not fill the log.
+                    if tries.is_power_of_two() {
+                        tracing::warn!(tries, %error, "cannot reach the replica; trying again");
+                    }
+                }
+            }
         }
     }
 
@@ -226,7 +252,7 @@ impl ReplicaMesh {
         if let Err(error) = self.listen(&link).await {
             tracing::info!(peer = link.peer().name, %error, "a link has ended");
         }
-        link.close(tidegate_transport::close::CloseCode::Done, "the link has failed");
+        link.close(CloseCode::Done, "the link has failed");
     }
 
     /// Returns the number of the peer, unless that is this replica itself.
@@ -339,6 +365,14 @@ impl ReplicaLinks for Arc<ReplicaMesh> {
 
     fn tell(&self, to: u64, message: &ReplicaMessage) -> bool {
         self.link(to).is_some_and(|link| link.try_send(MessageClass::Control, message).is_ok())
+    }
+
+    fn reaches(&self, replica: u64) -> bool {
+        self.link(replica).is_some()
+    }
+
+    fn strangers(&self) -> Vec<String> {
+        lock(&self.strangers).iter().cloned().collect()
     }
 
     fn snapshot(&self, to: u64, message: PeerMessage) {

@@ -193,11 +193,9 @@ impl Scheduler {
         Ok(was_open)
     }
 
-    /// Queues the calls of the work that have failed or were cancelled again, and releases it.
+    /// Queues the calls of the work that have failed or were cancelled again, without a pause. [Held](Work::held) work stays held.
     pub async fn retry(&self, id: &WorkId) -> Result<(), SchedulerError> {
-        self.change_work(id, ClientCommand::Retry(id.selector())).await?;
-        // Work that was cancelled in a pause is still held.
-        self.change_work(id, id.hold(false)).await.map(drop)
+        self.change_work(id, ClientCommand::Retry(id.selector())).await.map(drop)
     }
 
     /// Cancels the work, waits for its end, and removes it with its result. Its key is then free for other work.
@@ -293,12 +291,16 @@ impl Scheduler {
     }
 
     /// Gives up a replica whose folder is lost. Returns the number with which its successor starts, on an empty folder.
-    /// A repeated call returns the same number.
+    /// A repeated call returns the same number. A replica that runs is refused.
     pub async fn replace_replica(&self, number: u64) -> Result<u64, SchedulerError> {
         let replaces = Some(ControllerId(number));
-        let state = self.state().await?;
+        let (state, runs) =
+            self.read(move |driver| Ok((driver.core.state().fork(), driver.is_running(number)))).await?;
         if let Some((id, _)) = state.controllers().find(|(_, known)| known.replaces == replaces) {
             return Ok(id.0);
+        }
+        if runs {
+            return Err(SchedulerError::StillRunning(number));
         }
         match self.command(ClientCommand::AddController { voter: true, replaces }).await? {
             Outcome::Controller { id } => Ok(id.0),

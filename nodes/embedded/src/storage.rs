@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use std::{fs, io, thread};
-use tidegate_disk::{DataFolder, DurableLog, LogOptions, SnapshotStore};
+use tidegate_disk::{DataFolder, DurableLog, LogError, LogOptions, SnapshotStore};
 use tidegate_os::atomic_file::{self, Durability, PRIVATE};
 use tidegate_scheduler::consensus::SnapshotPoint;
 use tidegate_scheduler::{Input, Member, stored};
@@ -113,15 +113,8 @@ fn open_log(folder: &DataFolder, member: &Member) -> Result<(DurableLog, Replica
         }
     }
     let options = LogOptions { reserve_bytes: 16 << 20, file_bytes: 8 << 20, ..LogOptions::default() };
-    let (log, recovered) = DurableLog::open(folder, options).map_err(|error| {
-        // The log's own advice is for a server.
-        let text = error.to_string();
-        let Some((damage, _)) = text.split_once(", or start this controller") else {
-            return SchedulerError::storage(error);
-        };
-        let other = if member.founders.len() > 1 { "call `replace_replica`" } else { "use an empty one" };
-        SchedulerError::storage(format!("{damage}, or {other}"))
-    })?;
+    let (log, recovered) =
+        DurableLog::open(folder, options).map_err(|error| with_own_advice(error, member))?;
     if let Some(known) = known {
         return Ok((log, ReplicaIdentity { path, ..known }));
     }
@@ -133,6 +126,22 @@ fn open_log(folder: &DataFolder, member: &Member) -> Result<(DurableLog, Replica
     let identity = ReplicaIdentity { member: member.clone(), folders: [(member.id, random())].into(), path };
     identity.save()?;
     Ok((log, identity))
+}
+
+/// The log's advice on damage is for a server.
+fn with_own_advice(error: LogError, member: &Member) -> SchedulerError {
+    let damage = match error {
+        LogError::Damaged { file, offset, .. } => {
+            format!("{} has no valid record at byte {offset}", file.display())
+        }
+        LogError::MissingFile { file } => format!("{} is missing", file.display()),
+        LogError::Incomplete { folder, detail } => format!("{}: {detail}", folder.display()),
+        other => return SchedulerError::storage(other),
+    };
+    let other = if member.founders.len() > 1 { "call `replace_replica`" } else { "use an empty one" };
+    SchedulerError::storage(format!(
+        "the log is damaged: {damage}; nothing was changed. Restore the folder from a backup, or {other}"
+    ))
 }
 
 fn resume(

@@ -289,7 +289,11 @@ pub(crate) fn exit_code(end: &End) -> Option<i32> {
         End::Succeeded => Some(0),
         End::Exited { code } => Some(*code),
         End::Signaled { signal, .. } => Some(128 + signal),
-        End::TimedOut | End::Stopped | End::CannotStart { .. } | End::System { .. } => None,
+        End::TimedOut
+        | End::Stopped
+        | End::CannotStart { .. }
+        | End::System { .. }
+        | End::GivenBack { .. } => None,
     }
 }
 

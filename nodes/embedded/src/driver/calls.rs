@@ -3,7 +3,7 @@
 use super::EmbeddedDriver;
 use crate::error::{SchedulerError, panic_text};
 use crate::function::{CallContext, CallReturn, PreparedCall};
-use crate::ledger::{self, PANICKED, UNREADABLE};
+use crate::ledger::{self, GiveBackCause, PANICKED};
 use crate::message::ReplicaMessage;
 use crate::millis;
 use crate::work::{WorkBody, WorkId};
@@ -76,7 +76,7 @@ impl EmbeddedDriver {
         }
         for (fence, replica) in orphans {
             self.report(if self.ledger.given_back.contains(&fence) {
-                ledger::given_back(fence, format!("replica {replica} was shut down"))
+                ledger::given_back(fence, GiveBackCause::ShutDown, format!("replica {replica} was shut down"))
             } else {
                 let reason = format!("replica {replica} has stopped, or was silent for too long");
                 ledger::report(fence, End::System { reason })
@@ -128,7 +128,8 @@ impl EmbeddedDriver {
             Ok(prepared) => prepared,
             Err(error) => {
                 tracing::warn!(work = given.run, %error, "work waits for a replica that can read it");
-                return self.report(ledger::given_back(fence, format!("{UNREADABLE}: {error}")));
+                let reason = format!("it waits for a replica that can read it: {error}");
+                return self.report(ledger::given_back(fence, GiveBackCause::Unreadable, reason));
             }
         };
         let pause = body.pause(attempt.tries.user);

@@ -1,13 +1,14 @@
 //! Handles the messages of replicas, this one included. The leader puts them into the log, and gives leases.
 
 use super::calls::is_array;
-use super::{EmbeddedDriver, deadlocks, wall};
+use super::{EmbeddedDriver, wall};
 use crate::ledger::{self, Incarnation, LedgerNote};
 use crate::message::ReplicaMessage;
 use std::collections::BTreeMap;
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{ClientToken, Fence, NodeId, RunId};
 use tidegate_scheduler::message::{End, FromWorker, Report, StopCause};
+use tidegate_scheduler::plan::deadlocks;
 use tidegate_scheduler::time::{Millis, WallMicros};
 use tidegate_scheduler::{Input, Outcome, Refusal};
 

@@ -1,6 +1,5 @@
 //! What this replica waits for: answers of the leader, confirmed reads, and the ends of work.
 
-use super::admission::no_room;
 use super::{EmbeddedDriver, FIRST_VERSION, TICK};
 use crate::error::SchedulerError;
 use crate::ledger::{BuilderNames, ElementResult};
@@ -10,6 +9,7 @@ use crate::work::WorkId;
 use std::collections::{BTreeMap, BTreeSet};
 use tidegate_scheduler::command::ClientCommand;
 use tidegate_scheduler::ids::{ClientToken, DEFAULT_WORKSPACE, Fence, RequestKey, RunId};
+use tidegate_scheduler::plan::admission::{LackOfRoom, no_room};
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Input, Outcome, Refusal};
 use tokio::task::Id;
@@ -165,14 +165,15 @@ impl EmbeddedDriver {
         } else if !is_due {
             return;
         }
+        let error = self.no_majority();
         let is_over = |_: &u64, request: &mut LeaderRequest| {
             request.responder.as_ref().is_some_and(|(_, deadline)| *deadline <= now)
         };
         let over =
             self.requests.to_leader.extract_if(.., is_over).filter_map(|(_, request)| request.responder);
-        over.for_each(|(responder, _)| drop(responder.send(Err(SchedulerError::NoMajority))));
+        over.for_each(|(responder, _)| drop(responder.send(Err(error.clone()))));
         let over = self.requests.reads.extract_if(.., |_, (_, deadline)| *deadline <= now);
-        over.for_each(|(_, (read, _))| read(Err(SchedulerError::NoMajority)));
+        over.for_each(|(_, (read, _))| read(Err(error.clone())));
         let due = self.requests.to_leader.iter().filter(|(_, request)| request.repeat_at <= now);
         let due: Vec<u64> = due.map(|(number, _)| *number).collect();
         due.into_iter().for_each(|number| self.send_request(number));
@@ -247,7 +248,7 @@ impl EmbeddedDriver {
     }
 
     /// Why the work cannot start, if limit or quota have shrunk since its submission.
-    pub(crate) fn never_starts(&self, run: RunId) -> Option<String> {
+    pub(crate) fn never_starts(&self, run: RunId) -> Option<LackOfRoom> {
         let state = self.core.state();
         let run = state.run(run).filter(|run| run.startable() > 0)?;
         no_room(state, run.pool, run.need, run.demand().members, &BTreeMap::new())
@@ -260,7 +261,7 @@ impl EmbeddedDriver {
         let has_node = || state.nodes().any(|(_, node)| node.pool == own && node.is_up());
         let failure =
             pool.last_failure.as_ref().filter(|_| pool.boot_failures >= FAILED_NODES && !has_node());
-        let reason = self.never_starts(run).or_else(|| failure.cloned())?;
+        let reason = self.never_starts(run).map(|lack| lack.to_string()).or_else(|| failure.cloned())?;
         Some(SchedulerError::NoNode { id: id.clone(), pool: pool.settings.name.clone(), reason })
     }
 

@@ -53,6 +53,7 @@ async fn mistakes_are_refused_with_what_to_do() -> Tested {
     assert_error(scheduler.submit(echo(1).after(&"nothing".into())).await, "there is no work nothing");
     assert_error(scheduler.retry(&scheduler.submit(echo(1)).await?).await, "no call of work");
     assert_error(scheduler.replace_replica(9).await, "no replica 9");
+    assert_error(scheduler.replace_replica(1).await, "still runs");
     assert_error(with_functions(with_functions(Scheduler::in_memory())).start().await, "twice");
     assert_error(Scheduler::in_memory().quota("a b", Default::default()).start().await, "not a usable team");
     scheduler.shutdown().await?;

@@ -131,11 +131,13 @@ async fn a_replica_that_has_lost_its_folder_is_refused_and_can_be_replaced() -> 
     let id = three.submit(echo(7)).await?;
     let two = folders.start(2).await?;
     two.wait::<u64>(&id).await?;
+    assert_error(one.replace_replica(3).await, "replica 3 still runs");
     three.shutdown().await?;
     std::fs::remove_dir_all(folders.root.path().join("3"))?;
     let refused = async { folders.replica(3).start().await?.stopped().await };
     assert_error(refused.await, "`replace_replica`");
 
+    until(async || one.replace_replica(3).await.is_ok()).await;
     let number = one.replace_replica(3).await?;
     assert_eq!(one.replace_replica(3).await?, number);
     let peers = folders.peers(number).listen(addresses(folders.port).remove(2));
@@ -159,6 +161,21 @@ async fn wrong_settings_of_replicas_are_refused() -> Tested {
     folders.start(1).await?.shutdown().await?;
     assert_error(with(folders.peers(2)).await, "is that of replica 1 of 3, not 2 of 3");
     assert_error(Scheduler::at(folders.root.path().join("1")).start().await, "not 1 of 1");
+    Ok(())
+}
+
+#[tokio::test]
+async fn another_secret_is_named_until_it_is_mended() -> Tested {
+    let folders = ThreeFolders::new(19_090)?;
+    let peers = ReplicaSet::new(2, addresses(folders.port), SECRET.to_uppercase());
+    let (one, two) = (folders.start(1).await?, folders.replica(2).with_peers(peers).start().await?);
+    let says =
+        |replica: &Scheduler, part: &str| replica.health().is_err_and(|it| it.to_string().contains(part));
+    let named = format!("the secret of this replica is not that of {},", addresses(folders.port)[0]);
+    until(async || says(&two, &named) && says(&one, "the secret")).await;
+    two.shutdown().await?;
+    until(async || says(&one, "no majority of the replicas answers")).await;
+    assert_eq!(run::<u64>(&folders.start(2).await?, echo(1)).await?, 1);
     Ok(())
 }
 

@@ -21,6 +21,18 @@ async fn a_retry_follows_a_pause_in_which_other_work_runs() -> Tested {
 }
 
 #[tokio::test]
+async fn a_retry_keeps_the_hold_of_its_user() -> Tested {
+    let scheduler = with_functions(Scheduler::in_memory()).start().await?;
+    let id = scheduler.submit(echo(7).held()).await?;
+    scheduler.cancel(&id).await?;
+    scheduler.retry(&id).await?;
+    assert_eq!(scheduler.explain(&id).await?.to_string(), "it is held; `release` lets it start");
+    assert!(scheduler.release(&id).await?);
+    assert_eq!(scheduler.wait::<u64>(&id).await?, 7);
+    Ok(())
+}
+
+#[tokio::test]
 async fn one_call_of_an_array_pauses_alone() -> Tested {
     let scheduler = with_functions(Scheduler::in_memory()).limit(2).start().await?;
     let id = scheduler.submit(flaky().array(20)).await?;

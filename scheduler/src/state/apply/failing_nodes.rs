@@ -39,7 +39,8 @@ impl State {
         }
         match reported {
             Some(End::Succeeded) => self.note_success(attempt, context),
-            Some(end) if *end != End::Stopped && attempt.stopping.is_none() => self.note_failure(attempt),
+            Some(End::Stopped | End::GivenBack { .. }) => {}
+            Some(_) if attempt.stopping.is_none() => self.note_failure(attempt),
             Some(_) | None => {}
         }
         let failed_on = self.runs.get(attempt.slot.run).and_then(|run| run.failed_on().cloned());

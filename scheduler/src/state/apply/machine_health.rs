@@ -37,12 +37,11 @@ impl State {
     }
 
     /// Whether an attempt has not started because a health check of its machine fails. The agent reports the check first.
-    /// An attempt that its worker has given back counts as the same.
     pub(super) fn is_refused_start(&self, node: NodeId, report: &Report) -> bool {
-        let is_unhealthy = report.end.is_system()
+        self.version >= version::REFUSED_STARTS
+            && report.end.is_system()
             && report.started.0 == 0
-            && self.machines.node(node).is_some_and(|machine| machine.problem.is_some());
-        self.version >= version::REFUSED_STARTS && (is_unhealthy || report.is_given_back())
+            && self.machines.node(node).is_some_and(|machine| machine.problem.is_some())
     }
 
     /// Lets no run start on a ready node if a health check of its machine fails.

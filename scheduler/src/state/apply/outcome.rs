@@ -24,6 +24,7 @@ fn verdict(run: &Run, attempt: &Attempt, end: &End, is_refused: bool, version: u
         && !mutants::is(Mutant::RequeueCanceled);
     let Tries { user, system, evicted, preempted, earlier } = attempt.tries;
     let tries = attempt.tries;
+    let for_free = || AttemptVerdict::Requeued(Tries { earlier: earlier.saturating_add(1), ..tries });
     match (end, attempt.stopping) {
         (End::Succeeded, _) => AttemptVerdict::Ended(Ending::Completed),
         _ if canceled => AttemptVerdict::Ended(Ending::Canceled),
@@ -39,7 +40,8 @@ fn verdict(run: &Run, attempt: &Attempt, end: &End, is_refused: bool, version: u
             let earlier = earlier.saturating_add(u32::from(version >= version::PAST_ATTEMPTS));
             AttemptVerdict::Requeued(Tries { earlier, ..tries })
         }
-        _ if is_refused => AttemptVerdict::Requeued(Tries { earlier: earlier.saturating_add(1), ..tries }),
+        _ if is_refused => for_free(),
+        (End::GivenBack { .. }, _) => for_free(),
         (End::Stopped | End::System { .. }, _) if system + 1 < agreed::SYSTEM_TRIES => {
             AttemptVerdict::Requeued(Tries { system: system + 1, ..tries })
         }
@@ -87,8 +89,8 @@ impl State {
     ) {
         let unsaved = self.bill_attempt(fence);
         let Some(attempt) = self.remove_attempt(fence, context) else { return };
-        let is_interrupted =
-            matches!(end, End::Stopped | End::System { .. }) && attempt.stopping != Some(StopCause::Canceled);
+        let is_interrupted = matches!(end, End::Stopped | End::System { .. } | End::GivenBack { .. })
+            && attempt.stopping != Some(StopCause::Canceled);
         if let Some(unsaved) = unsaved.filter(|_| is_interrupted) {
             self.lose_work(&attempt, unsaved);
         }

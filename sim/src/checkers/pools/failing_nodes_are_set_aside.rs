@@ -32,7 +32,9 @@ impl FailingNodesAreSetAside {
             self.streaks.entry(node).or_default().insert(slot);
             self.failed_on.entry(slot.run).or_default().insert(node);
             let is_alone = at.before.run(slot.run)?.gang().is_none();
-            let is_own = report.end != End::Stopped && attempt.stopping.is_none() && at.commands.len() == 1;
+            let is_own = !matches!(report.end, End::Stopped | End::GivenBack { .. })
+                && attempt.stopping.is_none()
+                && at.commands.len() == 1;
             if is_alone && is_own && at.before.version() >= PAST_ATTEMPTS {
                 self.plain.entry(node).or_default().insert(slot);
             }

@@ -1,6 +1,6 @@
 //! Failures of the program use up the run's retries, and failures of the system the agreed number of tries.
-//! Evictions and preemptions use up neither. An element fails exactly when its tries are used up. The members
-//! of a gang share one count: the first failure counts, and the others restart because of it.
+//! Evictions, preemptions and attempts that are given back use up neither. An element fails exactly when its tries are used up.
+//! The members of a gang share one count: the first failure counts, and the others restart because of it.
 
 use crate::checkers::{AppliedEntry, Checker};
 use crate::coverage::Coverage;
@@ -46,7 +46,7 @@ fn is_of_the_program(report: Option<&Report>) -> Option<bool> {
     match report.map(|report| &report.end) {
         None | Some(End::System { .. } | End::Stopped) => Some(false),
         Some(End::Exited { .. } | End::Signaled { .. } | End::TimedOut) => Some(true),
-        Some(End::Succeeded | End::CannotStart { .. }) => None,
+        Some(End::Succeeded | End::CannotStart { .. } | End::GivenBack { .. }) => None,
     }
 }
 
@@ -76,7 +76,7 @@ impl TriesAreCounted {
         let run = self.runs.get_mut(&slot.run)?;
         let RunTries { retries, is_gang, restarts, .. } = *run;
         run.restarts = is_gang && others;
-        if for_others || restarts {
+        if for_others || restarts || report.is_some_and(|it| matches!(it.end, End::GivenBack { .. })) {
             return None;
         }
         let counted = self.counted(slot);

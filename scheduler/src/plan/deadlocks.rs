@@ -1,20 +1,20 @@
-//! Finds calls that wait for work which cannot run before they have ended.
+//! Finds attempts that wait for runs which cannot start before they have ended.
 
 use super::admission::no_room;
+use crate::ids::{Fence, NodeId, RunId};
+use crate::resources::Resources;
+use crate::state::State;
 use std::collections::BTreeMap;
-use tidegate_scheduler::State;
-use tidegate_scheduler::ids::{Fence, NodeId, RunId};
-use tidegate_scheduler::resources::Resources;
 
-/// The call that has done least, of those whose waits can never end.
-pub(super) fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>) -> Option<Fence> {
+/// The attempt that has done least, of those whose waits can never end. An attempt goes on when any of its runs has ended.
+pub fn youngest_stuck(state: &State, waits: impl Iterator<Item = (Fence, RunId)>) -> Option<Fence> {
     let mut stuck: BTreeMap<Fence, Vec<RunId>> = BTreeMap::new();
     for (fence, run) in
         waits.filter(|(fence, _)| state.attempt(*fence).is_some_and(|it| it.stopping.is_none()))
     {
         stuck.entry(fence).or_default().push(run);
     }
-    // Each call that is not stuck will free its place, which may help further ones.
+    // Each attempt that is not stuck will free its place, which may help further ones.
     loop {
         let mut kept: BTreeMap<NodeId, Resources> = BTreeMap::new();
         for attempt in stuck.keys().filter_map(|fence| state.attempt(*fence)) {

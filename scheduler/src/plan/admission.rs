@@ -1,0 +1,88 @@
+//! Chooses a pool for a submission, and tells whether a run could ever start in one.
+//!
+//! A server queues a run that is beyond a limit, since an operator may raise it. These are for a driver that refuses such a run.
+
+use crate::command::Submit;
+use crate::ids::{NodeId, PoolId};
+use crate::refusal::Refusal;
+use crate::resources::{Need, Resources};
+use crate::state::State;
+use crate::state::pools::Pool;
+use crate::state::quota::Account;
+use std::collections::{BTreeMap, BTreeSet};
+use thiserror::Error;
+
+/// What a pool would need to start a run, and may not have.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub enum LackOfRoom {
+    #[error("it needs {nodes} of the nodes of pool {pool} at once, whose limit is {most}")]
+    Limit { pool: String, nodes: u64, most: u32 },
+    #[error("it needs nodes with {vcpu} vCPU at once, which is beyond the quota of pool {pool}")]
+    Quota { pool: String, vcpu: u64 },
+}
+
+/// The name of the pool that takes the run: the one that it names, the oldest of its team, `default`, or else the oldest.
+/// `closed` has the names, in lower case, of pools that take no new runs.
+///
+/// # Errors
+/// There is no such pool, or the run could never start there.
+pub fn choose_pool(state: &State, submit: &Submit, closed: &BTreeSet<String>) -> Result<String, Refusal> {
+    let workspace = state.workspace(&submit.workspace);
+    let mut open = state.pools().filter(|(_, pool)| {
+        Some(pool.workspace) == workspace
+            && !pool.deleting
+            && !closed.contains(&pool.settings.name.to_ascii_lowercase())
+    });
+    let (id, pool) = match &submit.pool {
+        Some(name) => open
+            .find(|(_, pool)| pool.settings.name.eq_ignore_ascii_case(name))
+            .ok_or_else(|| Refusal::UnknownPool(name.clone()))?,
+        // Only in a pool of its team does the run use that team's quota.
+        None => open
+            .min_by_key(|(_, Pool { settings, .. })| {
+                let is_own = settings.team.is_some() && settings.team == submit.scheduling.team;
+                (!is_own, !settings.name.eq_ignore_ascii_case("default"))
+            })
+            .ok_or(Refusal::NoPool)?,
+    };
+    let members = if submit.scheduling.gang.is_some() { submit.count } else { 1 };
+    if let Some(lack) = no_room(state, id, submit.need, members, &BTreeMap::new()) {
+        let reason = format!("{lack}; ask for less, or allow more");
+        return Err(Refusal::BadRun { run: submit.name.clone(), reason });
+    }
+    Ok(pool.settings.name.clone())
+}
+
+/// Why `members` elements cannot start at once in this pool, even if all attempts end but those that have `kept` of their nodes.
+pub fn no_room(
+    state: &State,
+    id: PoolId,
+    need: Need,
+    members: u32,
+    kept: &BTreeMap<NodeId, Resources>,
+) -> Option<LackOfRoom> {
+    let pool =
+        state.pool(id).filter(|pool| pool.settings.policy.fallbacks.is_empty() && pool.can_hold(&need))?;
+    let (size, most) = (pool.capacity(), pool.settings.max_instances);
+    let (need, mut lacking, mut nodes, mut kept_vcpu) = (need.on(size), u64::from(members), 0, 0);
+    for (node, used) in kept {
+        let of = state.node(*node)?.pool;
+        kept_vcpu += u64::from(state.pool(of)?.capacity().vcpu);
+        if of == id {
+            nodes += 1;
+            lacking = lacking.saturating_sub(size.minus(used)?.times(&need));
+        }
+    }
+    let more = Some(lacking.div_ceil(size.times(&need).max(1))).filter(|more| *more > 0)?;
+    let (nodes, name) = (nodes + more, &pool.settings.name);
+    if nodes > most.into() {
+        return Some(LackOfRoom::Limit { pool: name.clone(), nodes, most });
+    }
+    let (quota, account) = (state.quota(), pool.account());
+    let (vcpu, more_vcpu) = (nodes * u64::from(size.vcpu), more * u64::from(size.vcpu));
+    let is_allowed = quota.could_ever(&account, vcpu)
+        && quota.could_ever(&Account { team: None, ..account.clone() }, kept_vcpu + more_vcpu);
+    // The total grows to the sum of what the teams own.
+    let is_short = !is_allowed && quota.available(&account, state.moment()) < more_vcpu as i64;
+    is_short.then(|| LackOfRoom::Quota { pool: name.clone(), vcpu })
+}
