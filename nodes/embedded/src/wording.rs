@@ -137,7 +137,9 @@ pub(crate) fn of_mismatch(error: &rmp_serde::decode::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{BoxError, Preemption, Scheduler, Work, WorkEvent, WorkPool, scheduler::quota_key};
+    use crate::{
+        BoxError, Preemption, Scheduler, SchedulerError, Work, WorkEvent, WorkPool, scheduler::quota_key,
+    };
     use tidegate_scheduler::time::Millis;
 
     #[tokio::test]
@@ -154,7 +156,11 @@ mod tests {
                 break reason;
             }
         };
-        let mut said = vec![reason];
+        let mut said = Vec::new();
+        let of_core = |error| match error {
+            SchedulerError::Refused(refusal) => refusal.to_string(),
+            other => panic!("{other}"),
+        };
         for work in [
             work().key("a/b"),
             work().vcpu(2),
@@ -163,14 +169,15 @@ mod tests {
             work().scheduling(|all| all.max_concurrent = Some(0)),
             (0..10_000).fold(work(), |work, _| work.after(&low)),
         ] {
-            said.push(scheduler.submit(work).await.unwrap_err().to_string());
+            said.push(of_core(scheduler.submit(work).await.unwrap_err()));
         }
         for pool in [pool().vcpu(0), pool().vcpu(2)] {
-            said.push(scheduler.apply_pool(pool).await.unwrap_err().to_string());
+            said.push(of_core(scheduler.apply_pool(pool).await.unwrap_err()));
         }
         for (theirs, ours) in PHRASES {
+            // An event has no text of the core, only ours.
             assert!(
-                said.iter().any(|text| text.contains(ours)),
+                reason.contains(ours) || said.iter().any(|text| text.contains(theirs)),
                 "the core no longer says `{theirs}`: {said:#?}"
             );
         }
