@@ -41,7 +41,7 @@ impl SubmitArgs {
         let request = SubmitRequest {
             name: Some(name.clone()),
             job: document.json.clone(),
-            count: self.count,
+            count: None,
             experiment: self.experiment.clone(),
             workspace: client.workspace(),
         };
@@ -75,6 +75,7 @@ impl SubmitArgs {
             )))
         };
         let others = [
+            ("--count", self.count.is_some()),
             ("--env", !self.env.is_empty()),
             ("--environment", self.environment.is_some()),
             ("--require", !self.require.is_empty()),
