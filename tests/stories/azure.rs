@@ -1,5 +1,6 @@
 //! Real job files are accepted unchanged and end as expected.
 
 mod examples;
+mod pipelines;
 mod real_files;
 mod stand_ins;

@@ -30,7 +30,7 @@ yaml() {
     tidegate plan "$1" --seeds 1 >/dev/null
   elif grep -q '^type: amlcompute' "$1"; then
     local said; said=$(tidegate spec "$1" 2>&1 >/dev/null) && [ -z "$said" ] || { echo "$said"; return 1; }
-  elif grep -q '^type: .*_model' "$1"; then
+  elif grep -q -e '^type: .*_model' -e '^.schema: .*Component' "$1"; then
     tidegate apply "$1" --dry-run >/dev/null
   else
     tidegate submit "$1" --dry-run >/dev/null
@@ -194,6 +194,7 @@ pages! {
     job_files: "docs/job-files.md",
     logging_from_a_run: "docs/logging-from-a-run.md",
     operations: "docs/operations.md",
+    pipelines: "docs/pipelines.md",
     pools_and_quota: "docs/pools-and-quota.md",
     python: "docs/python.md",
     rest: "docs/rest.md",

@@ -3,14 +3,32 @@
 use std::{fs, path::Path};
 
 use anyhow::{Context, Result, bail};
-use tidegate_spec::{Document, LocalPathRole, read_file};
+use tidegate_spec::{CommandJob, Document, LocalPathRole, read_file};
 
 /// Content of a stand-in program.
 const PROGRAM: &str = "print(\"a stand-in\")\n";
 
 /// Creates all missing local files and folders to which a job refers, but only below `root`.
 pub(crate) fn make(job: &Path, root: &Path) -> Result<()> {
-    let Document::Command(spec) = read_file(job)? else { bail!("{} is not a job file", job.display()) };
+    let folder = job.parent().context("the path has no parent folder")?;
+    match read_file(job)? {
+        Document::Command(spec) => make_for(&spec, job, root),
+        Document::Pipeline(document) | Document::Component(document) => {
+            for part in document.parts() {
+                make_for(&part.job, job, root)?;
+                let code = part.job.code.as_ref().and_then(|code| code.resolve(folder));
+                let program = part.job.command.split_whitespace().find(|word| word.ends_with(".py"));
+                if let Some((code, program)) = code.zip(program) {
+                    fs::write(code.join(program), PROGRAM)?;
+                }
+            }
+            Ok(())
+        }
+        Document::Pool(_) => bail!("{} is not a job file", job.display()),
+    }
+}
+
+fn make_for(spec: &CommandJob, job: &Path, root: &Path) -> Result<()> {
     let folder = job.parent().context("the path has no parent folder")?;
     for local in spec.local_paths(folder) {
         let path = &local.path;

@@ -67,8 +67,8 @@ Without `compute`, a run goes to a pool that `tidegate up` made, unless it sets 
 The instances of a distributed run start together, and know each other's addresses:
   tidegate submit job.yml --nodes 4 --stream --rank 2
 
-The file is an Azure ML command job or pipeline. Its `code` and local inputs are uploaded, except for
-content that the server already has. With --wait or --stream, Ctrl-C does not stop the run.";
+The file is an Azure ML command job or pipeline. Its `code` and local inputs are uploaded, except
+for content that the server already has. With --wait or --stream, Ctrl-C does not stop the run.";
 
 const NO_JOB: &str = "give a job file, a command after `--`, or the name of an earlier run with --like";
 

@@ -49,6 +49,7 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
             json!({"definition": {"format": "slack", "url": "${{secrets.none}}"}}),
             Some("operator"),
         ),
+        ("PUT", "/components/c", json!({"definition": {"command": "x"}}), Some("contributor")),
         ("PUT", "/models/m", json!({"definition": {}}), Some("contributor")),
         ("POST", "/models/m/versions/1/set", nothing(), Some("contributor")),
         ("POST", "/webhooks/w/test", nothing(), Some("operator")),

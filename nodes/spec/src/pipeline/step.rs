@@ -109,8 +109,7 @@ impl PlanCompiler<'_> {
         }
         // Published pipelines offer these to who watches a step, and their results do not depend on them.
         if let Some(services) = present(&fields, "services") {
-            let why =
-                "no service is started; use `tidegate run ssh` or `tidegate tensorboard` with the step's run";
+            let why = "no service is started; use `tidegate run exec` or `tidegate tensorboard` with the step's run";
             self.warn(services.error(SpecProblem::NoEffect { why }));
         }
         let Some(component) = present(&fields, "component") else {

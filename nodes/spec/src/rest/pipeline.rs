@@ -66,15 +66,20 @@ fn step(name: &str, keys: &Value) -> Value {
         let port = |_: &str, port: &Value| match port.as_str().or(port["path"].as_str()) {
             Some(binding) if is_expression(binding) => Some(json!({"value": binding, kind: "literal"})),
             _ if port.is_null() => None,
-            _ => {
-                let keys = as_in_job(side, port)?.as_object()?.clone().into_iter();
-                Some(Value::Object(keys.map(|(key, value)| (snake_case(&key), value)).collect()))
-            }
+            _ => in_snake_case(&as_in_job(side, port)?),
         };
         body.put_some(side, Some(each(&keys[side], port)).filter(|ports| !ports.is_empty()));
     }
+    for key in ["distribution", "limits"] {
+        let job = CommandJob::from_json(&json!({"command": "true", key: keys[key]}));
+        body.put_some(key, job.ok().and_then(|job| in_snake_case(&job.rest_body()["properties"][key])));
+    }
     put_component(&mut body, if keys["command"].is_null() { &keys["component"] } else { &inline });
     body.into()
+}
+
+fn in_snake_case(map: &Value) -> Option<Value> {
+    Some(map.as_object()?.iter().map(|(key, value)| (snake_case(key), value.clone())).collect())
 }
 
 /// The body of an input or output, which is that of a command job.

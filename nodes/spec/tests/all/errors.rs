@@ -83,7 +83,6 @@ fn messages_for_invalid_documents() {
         ("two documents", "command: a\n---\ncommand: b\n"),
         ("an unknown type", "type: comand\ncommand: echo\n"),
         ("an unknown kind", "name: x\n"),
-        ("a pipeline", "type: pipeline\njobs: {}\n"),
         ("a pool's wrong tier", "type: amlcompute\nname: p\ntier: spot\n"),
         ("a pool's order", "type: amlcompute\nname: p\ntidegate:\n  order: strickt\n"),
         ("a pool's team", "type: amlcompute\nname: p\ntidegate: {team: [a, b]}\n"),

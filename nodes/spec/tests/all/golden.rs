@@ -1,5 +1,7 @@
 //! Compares REST bodies with those that the Azure ML client sent for the same example files.
 
+mod pipelines;
+
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -8,6 +10,7 @@ use tidegate_spec::{CommandJob, Document, PoolSpec, read_file, rest_body, unsupp
 struct ExampleFile {
     path: String,
     kind: String,
+    class: String,
     accepted: bool,
 }
 
@@ -19,7 +22,12 @@ fn rows(azureml: &Path) -> Vec<ExampleFile> {
     let table = std::fs::read_to_string(azureml.join("dev.tsv")).unwrap();
     let row = |line: &str| {
         let columns: Vec<&str> = line.split('\t').collect();
-        ExampleFile { path: columns[0].to_owned(), kind: columns[1].to_owned(), accepted: columns[3] == "OK" }
+        ExampleFile {
+            path: columns[0].to_owned(),
+            kind: columns[1].to_owned(),
+            class: columns[2].to_owned(),
+            accepted: columns[3] == "OK",
+        }
     };
     table.lines().skip(1).map(row).collect()
 }
@@ -141,9 +149,10 @@ fn pools_give_the_azure_ml_clients_rest_body() {
 fn files_of_other_kinds_are_refused_with_their_kind() {
     let Some(azureml) = shared() else { return };
     let mut wrong = Vec::new();
-    for row in
-        rows(&azureml).iter().filter(|row| !matches!(row.kind.as_str(), "job.command" | "compute.amlcompute"))
-    {
+    let is_read = |kind: &str| {
+        ["job.command", "compute.amlcompute"].contains(&kind) || pipelines::KINDS.contains(&kind)
+    };
+    for row in rows(&azureml).iter().filter(|row| !is_read(&row.kind)) {
         let path = azureml.join("examples").join(&row.path);
         match read_file(&path) {
             Ok(document) => wrong.push(format!("{} ({}): read as {}", row.path, row.kind, document.kind())),

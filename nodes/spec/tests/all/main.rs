@@ -2,5 +2,6 @@
 
 mod errors;
 mod golden;
+mod pipelines;
 mod properties;
 mod rest;

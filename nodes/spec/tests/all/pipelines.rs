@@ -1,0 +1,151 @@
+//! Plans of pipelines, and their refusals.
+
+use serde_json::{Value, json};
+use tidegate_spec::{CompiledPipeline, Document, STEP_LIMIT, SpecError, fuzz_read, read_file};
+
+const TRAIN: &str = "name: train
+command: train ${{inputs.data}} ${{inputs.rate}} $[[--seed ${{inputs.seed}}]] ${{outputs.model}}
+code: src
+inputs:
+  data: {type: uri_folder}
+  rate: {type: number, default: 0.1, max: 1}
+  seed: {type: integer, optional: true}
+  nodes: {type: integer, default: 1}
+outputs:
+  model: {type: mlflow_model}
+resources:
+  instance_count: ${{inputs.nodes}}
+";
+
+const INNER: &str = "type: pipeline
+is_deterministic: false
+inputs: {data: {type: uri_folder}, pool: {type: string}}
+outputs: {best: {type: mlflow_model}}
+jobs:
+  fit:
+    component: ./train.yml
+    compute: ${{parent.inputs.pool}}
+    inputs:
+      data: ${{parent.inputs.data}}
+      nodes: 2
+    outputs:
+      model: ${{parent.outputs.best}}
+";
+
+/// Compiles `p.yml` beside the components in `parts/`. The component `known` is registered.
+fn compile(text: &str) -> Result<CompiledPipeline, SpecError> {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::create_dir(folder.path().join("parts")).unwrap();
+    let wrong = "command: x\ninputs:\n  a: {type: integr}\n";
+    let endless = "jobs:\n  again: {component: ./endless.yml}\n";
+    for (name, text) in [("train", TRAIN), ("inner", INNER), ("wrong", wrong), ("endless", endless)] {
+        std::fs::write(folder.path().join(format!("parts/{name}.yml")), text).unwrap();
+    }
+    std::fs::write(folder.path().join("p.yml"), text).unwrap();
+    let Document::Pipeline(document) = read_file(folder.path().join("p.yml"))? else { panic!("a pipeline") };
+    let known = json!({"command": "score ${{inputs.model}}", "inputs": {"model": {"type": "mlflow_model"}}});
+    document.compile(&mut |name, _| (name == "known").then(|| ("7".to_owned(), known.clone())))
+}
+
+#[test]
+fn steps_get_their_order_values_and_holes() {
+    let compiled = compile(
+        "type: pipeline
+settings: {default_compute: azureml:small, continue_on_step_failure: false}
+inputs: {pool: big, size: 3}
+outputs:
+  best: {type: mlflow_model, name: churn}
+jobs:
+  score:
+    component: azureml:known@latest
+    inputs:
+      model: ${{parent.outputs.best}}
+      modle: 1
+  nested:
+    component: file:parts/inner.yml
+    inputs:
+      data: {path: '${{parent.jobs.prep.outputs.out}}', mode: download}
+      pool: ${{parent.inputs.pool}}
+    outputs:
+      best: ${{parent.outputs.best}}
+  prep:
+    command: prep ${{outputs.out}}
+    environment_variables: {SIZE: 'n=${{parent.inputs.size}}'}
+    outputs: {out: }
+",
+    )
+    .unwrap();
+    let [prep, fit, score] = &compiled.plan.steps[..] else { panic!("three steps") };
+    assert_eq!([&prep.name, &fit.name, &score.name], ["prep", "nested-fit", "score"]);
+    assert_eq!([&prep.job["compute"], &fit.job["compute"]], ["azureml:small", "big"]);
+    assert_eq!(prep.job["environment_variables"]["SIZE"], "n=3");
+    let filled = fit.fill(|from| Ok::<_, SpecError>(format!("{}/{:?}", from.step, from.output))).unwrap();
+    let data = json!({"type": "uri_folder", "path": "0/Some(\"out\")", "mode": "download"});
+    assert_eq!(filled["inputs"], json!({"data": data, "rate": 0.1, "nodes": 2}));
+    assert_eq!([&filled["code"], &filled["resources"]["instance_count"]], [&json!("parts/src"), &json!(2)]);
+    assert_eq!((prep.is_deterministic, fit.is_deterministic), (true, false));
+    assert_eq!((fit.models[0].name.as_str(), compiled.plan.outputs["best"].step), ("churn", 1));
+    assert_eq!((score.component.as_deref(), Vec::from_iter(score.needs())), (Some("known:7"), vec![1]));
+    assert!(!compiled.plan.continue_on_step_failure);
+    let warning = compiled.warnings[0].to_string();
+    assert!(warning.contains("p.yml:11:") && warning.ends_with("did you mean `model`?"), "{warning}");
+}
+
+#[test]
+fn each_refusal_has_its_file_its_line_and_the_way_out() {
+    let train = |inputs: &str| format!("  b:\n    component: parts/train.yml\n    inputs: {{{inputs}}}");
+    let data = "data: {path: d}";
+    let many: String = (0..STEP_LIMIT).map(|number| format!("  s{number}: {{command: x}}\n")).collect();
+    let reads = |step: &str, what: &str| {
+        format!("  {step}:\n    command: x\n    inputs:\n      i: ${{{{parent.{what}}}}}\n")
+    };
+    let cycle = reads("b", "jobs.c.outputs.o") + &reads("c", "jobs.b.outputs.o");
+    for (steps, place, words) in [
+        (cycle, "p.yml:11", "b needs c needs b; take one of these inputs from elsewhere"),
+        (reads("b", "jobs.a.outputs.fiel"), "p.yml:7", "no output `fiel`; did you mean `file`?"),
+        (reads("b", "jobs.z.outputs.o"), "p.yml:7", "the pipeline has no step `z`"),
+        (reads("b", "inputs.rate"), "p.yml:7", "no input `rate`; it has none"),
+        (reads("b", "job.a"), "p.yml:7", "use `parent.inputs.NAME`"),
+        (
+            train("data: '${{parent.jobs.a.outputs.file}}'"),
+            "p.yml:6",
+            "found the type uri_file; one is a file",
+        ),
+        (train("data: d"), "p.yml:6", "write a file or folder as a map with `path`"),
+        (train(&format!("{data}, seed: 1.5")), "p.yml:6", "expected the type integer"),
+        (train(&format!("{data}, rate: 2")), "p.yml:6", "expected at most 1"),
+        (train("rate: 1"), "p.yml:6", "inputs.data: the component needs this input"),
+        ("  b: {component: ./none.yml}".to_owned(), "p.yml:4", "correct the path"),
+        ("  b: {component: 'azureml:other:1'}".to_owned(), "p.yml:4", "`tidegate component apply FILE`"),
+        ("  b: {component: parts/wrong.yml}".to_owned(), "parts/wrong.yml:3", "did you mean `integer`?"),
+        (
+            "  b: {component: parts/endless.yml}".to_owned(),
+            "parts/endless.yml:2",
+            "if a component names itself",
+        ),
+        ("  b: {comand: x}".to_owned(), "p.yml:4", "did you mean `command`?"),
+        ("  b: {type: sweep}".to_owned(), "p.yml:4", "not supported yet: a step of type `sweep`"),
+        ("  b: {type: parallel}".to_owned(), "p.yml:4", "not supported yet: a step of type `parallel`"),
+        ("  b: {type: spark}".to_owned(), "p.yml:4", "not supported yet: a step of type `spark`"),
+        ("  b: {command: x, tidegate: {array: 1-3}}".to_owned(), "p.yml:4", "a step is one run"),
+        ("  b: {command: x, outputs: {o: {name: n}}}".to_owned(), "p.yml:4", "as a data asset; for a model"),
+        (many, "p.yml:2", "at most 2000 steps; let one step do the work of several"),
+    ] {
+        let text = format!(
+            "type: pipeline\njobs:\n  a: {{command: x, outputs: {{file: {{type: uri_file}}}}}}\n{steps}\n"
+        );
+        let error = compile(&text).unwrap_err().to_string();
+        assert!(error.contains(&format!("{place}:")) && error.contains(words), "{words}: {error}");
+    }
+}
+
+#[test]
+fn a_registered_component_that_names_itself_ends() {
+    let step = json!({"component": "azureml:itself"});
+    let jobs: serde_json::Map<String, Value> = (0..50).map(|at| (format!("s{at}"), step.clone())).collect();
+    let pipeline = json!({"jobs": jobs});
+    let document = tidegate_spec::PipelineDocument::from_json(pipeline.clone());
+    let error = document.compile(&mut |_, _| Some(("1".to_owned(), pipeline.clone()))).unwrap_err();
+    assert!(error.to_string().contains("if a component names itself"), "{error}");
+    fuzz_read(pipeline.to_string().as_bytes());
+}

@@ -1,0 +1,119 @@
+//! Pipelines and components from files: Azure ML's public ones, and what only the server can refuse or pin.
+
+use std::fs;
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+use tidegate_tests::{CommandResult, TestCluster, shared_folder};
+
+use crate::azure::stand_ins;
+
+const POOL: &str = "{name: cpu-cluster, type: amlcompute, size: Standard_D4s_v3, max_instances: 4}";
+
+/// Runs `tidegate` with the words of a line in the home folder.
+fn typed(cluster: &TestCluster, line: &str) -> Result<CommandResult> {
+    CommandResult::run(cluster.command().current_dir(cluster.home().path()).args(line.split(' ')))
+}
+
+#[test]
+fn public_pipelines_run_unchanged() -> Result<()> {
+    let Some(shared) = shared_folder("public_pipelines_run_unchanged", "azureml") else { return Ok(()) };
+    let table = fs::read_to_string(shared.join("dev.tsv"))?;
+    let rows: Vec<Vec<&str>> = table.lines().skip(1).map(|line| line.split('\t').collect()).collect();
+    let cluster = TestCluster::up()?;
+    cluster.apply(POOL)?;
+    let root = cluster.home().path();
+    for row in rows.iter().filter(|row| row[1] == "job.pipeline" || row[1].starts_with("component.")) {
+        cluster.home().write(row[0], fs::read(shared.join("examples").join(row[0]))?)?;
+    }
+    for row in rows.iter().filter(|row| row[0].contains("registered_components") && row[2] == "parse") {
+        stand_ins::make(&root.join(row[0]), root)?;
+        typed(&cluster, &format!("component apply {}", row[0]))?.succeeded()?;
+    }
+    let is_plain = |row: &&Vec<&str>| ["R0", "R0+registered", "R1"].contains(&row[2]) && row[4] != "parallel";
+    let files: Vec<&str> =
+        rows.iter().filter(|row| row[1] == "job.pipeline").filter(is_plain).map(|row| row[0]).collect();
+    assert!(files.len() > 20, "{files:?}");
+    for (number, file) in files.iter().enumerate() {
+        stand_ins::make(&root.join(file), root)?;
+        typed(&cluster, &format!("submit {file} --name p{number}"))?.succeeded().context(file.to_string())?;
+    }
+    for (number, file) in files.iter().enumerate() {
+        let name = format!("p{number}");
+        assert_eq!(cluster.wait_for_end_of(&name)?, "Completed", "{file}: {}", cluster.run(&name)?);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_pipeline_keeps_the_component_that_was_the_latest_at_its_submission() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let home = cluster.home();
+    let component =
+        "type: command\nname: say\ncommand: sh say.sh\ncode: src\nadditional_includes: [../lib, ../mark]\n";
+    home.write("lab/say.yml", component)?;
+    home.write("lab/src/say.sh", "cat lib/word mark")?;
+    home.write("lib/word", "one")?;
+    home.write("mark", "!")?;
+    home.write(
+        "lab/p.yml",
+        "name: p\ntidegate: {hold: true}\njobs:\n  a: {component: 'azureml:say@latest'}\n",
+    )?;
+    assert_eq!(
+        typed(&cluster, "apply lab")?.succeeded()?.stdout,
+        "component say:1 created\nrun p submitted\n"
+    );
+    home.write("lib/word", "two")?;
+    assert_eq!(
+        typed(&cluster, "apply lab")?.succeeded()?.stdout,
+        "component say:2 created\nrun p unchanged\n"
+    );
+    typed(&cluster, "component delete say:1")?.succeeded()?;
+    typed(&cluster, "run release p")?.succeeded()?;
+    typed(&cluster, "submit lab/p.yml --name q --set tidegate.hold=false --priority 70 --after p")?
+        .succeeded()?;
+    assert_eq!([cluster.wait_for_end_of("p")?, cluster.wait_for_end_of("q")?], ["Completed"; 2]);
+    let printed =
+        |run| Ok::<_, anyhow::Error>(typed(&cluster, &format!("run logs {run}"))?.succeeded()?.stdout);
+    assert_eq!([printed("p-a")?, printed("q-a")?], ["one!", "two!"]);
+    assert_eq!(cluster.run("q-a")?["priority"], 70);
+    let taken = typed(&cluster, "submit lab/p.yml --set jobs.a.limits.timeout=5")?.ended_with(3)?;
+    assert!(taken.stderr.contains("exists"), "{taken}");
+    Ok(())
+}
+
+#[test]
+fn what_the_server_refuses_in_a_step_has_the_file_and_line_from_which_it_comes() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    cluster.home().write("c.yml", "command: x\nenvironment_variables:\n  A: ${{secrets.none}}\n")?;
+    for (step, place, words) in [
+        ("{command: x, compute: none}", "p.yml:2:19: ", "no pool named none"),
+        ("{command: x, resources: {cpus: 9999}}", "p.yml:2:3: ", "9999"),
+        ("{component: ./c.yml}", "c.yml:2:1: ", "tidegate secret set"),
+        (
+            "{command: x, inputs: {a: {path: 'azureml:data:1'}}}",
+            "p.yml:2:32: ",
+            "give a local file or folder",
+        ),
+        ("{command: x, outputs: {m: {type: custom_model, name: 'a/b'}}}", "p.yml:2:53: ", "name of a model"),
+        ("{command: x, code: none}", "p.yml:2:19: ", "cannot be read"),
+        ("{component: 'azureml:none:1'}", "p.yml:2:7: ", "tidegate component apply"),
+    ] {
+        cluster.home().write("p.yml", format!("jobs:\n  a: {step}\n"))?;
+        for more in ["", " --dry-run"] {
+            let said = typed(&cluster, &format!("submit p.yml{more}"))?.stderr;
+            assert!(said.contains(place) && said.contains(words), "{step}{more}: {said}");
+        }
+    }
+    cluster.home().write("p.yml", "inputs: {rate: 1}\njobs:\n  a: {command: x}\n")?;
+    for (option, words) in [("--gpus 1", "--set jobs.STEP."), ("--set inputs.rat=2", "existing inputs: rate")]
+    {
+        let said = typed(&cluster, &format!("submit p.yml {option}"))?.ended_with(2)?.stderr;
+        assert!(said.contains(words), "{said}");
+    }
+    let job = json!({"jobs": {"a": {"command": "x", "code": "src"}}});
+    let problem: Value = cluster.caller()?.post("/runs", &json!({"job": job}))?.json()?;
+    assert_eq!(problem["key"], "job.jobs.a.code", "{problem}");
+    assert_eq!(cluster.json(["run", "list"])?["items"], json!([]));
+    Ok(())
+}
