@@ -68,6 +68,15 @@ impl PlanCompiler<'_> {
                         at.contradiction("the component needs this input, and it has no value; give it one")
                     );
                 }
+                // Azure ML lets this pass, and published files rely on that.
+                (Some(file), _)
+                    if is_written_file(file) && kind == PortType::Data(Some(DataKind::UriFolder)) =>
+                {
+                    self.warn(at.contradiction(
+                        "the component expects a folder; its command gets the path of this file",
+                    ));
+                    checked(&at, file.clone(), PortType::Data(None), &port)?
+                }
                 (Some(value), _) => checked(&at, value.clone(), kind, &port)?,
             };
             values.insert(name.to_owned(), value);
@@ -97,6 +106,13 @@ impl PlanCompiler<'_> {
         }
         Ok(kinds)
     }
+}
+
+fn is_written_file(value: &GivenValue) -> bool {
+    matches!(
+        value,
+        GivenValue::Data(GivenData { source: GivenSource::Written(..), kind: Some(DataKind::UriFile), .. })
+    )
 }
 
 fn default_of(field: &Field<'_>, kind: PortType, port: &Fields<'_>) -> Result<GivenValue, SpecError> {

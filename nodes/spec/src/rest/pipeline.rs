@@ -63,7 +63,11 @@ fn step(name: &str, keys: &Value) -> Value {
     body.put("type", keys["type"].as_str().or(keys["component"]["type"].as_str()).unwrap_or("command"));
     body.put_some("computeId", keys["compute"].as_str().map(compute_name));
     for (side, kind) in [("inputs", "job_input_type"), ("outputs", "type")] {
-        let port = |_: &str, port: &Value| match port.as_str().or(port["path"].as_str()) {
+        // The client drops inputs that the component does not have.
+        let is_unknown =
+            |name: &str| keys["component"].is_object() && keys["component"]["inputs"][name].is_null();
+        let port = |name: &str, port: &Value| match port.as_str().or(port["path"].as_str()) {
+            _ if side == "inputs" && is_unknown(name) => None,
             Some(binding) if is_expression(binding) => Some(json!({"value": binding, kind: "literal"})),
             _ if port.is_null() => None,
             _ => in_snake_case(&as_in_job(side, port)?),
