@@ -150,6 +150,12 @@ fn body_of(head: &Submit, document: &PipelineDocument) -> Result<Value, Admissio
     body.insert("type".to_owned(), "pipeline".into());
     body.extend(SHOWN.iter().filter_map(|key| Some(((*key).to_owned(), document.json.get(key)?.clone()))));
     let mut whole = json!([body, document.json["jobs"], document.json["component"]]);
+    // Another commit alone makes no other pipeline.
+    if let Some(properties) = whole[0].as_object_mut().and_then(|body| body.remove("properties")) {
+        let own =
+            properties.as_object().into_iter().flatten().filter(|(key, _)| !key.starts_with("azureml.git."));
+        own.for_each(|(key, value)| whole[0]["properties"][key] = value.clone());
+    }
     whole.sort_all_objects();
     // With its prefix it would be taken for the address of a blob.
     let submitted = Digest::of(whole.to_string().as_bytes()).to_string().replace("sha256-", "");

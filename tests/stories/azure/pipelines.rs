@@ -1,6 +1,6 @@
 //! Pipelines and components from files: Azure ML's public ones, and what only the server can refuse or pin.
 
-use std::fs;
+use std::{fs, os::unix::fs::PermissionsExt};
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
@@ -20,7 +20,12 @@ fn public_pipelines_run_unchanged() -> Result<()> {
     let Some(shared) = shared_folder("public_pipelines_run_unchanged", "azureml") else { return Ok(()) };
     let table = fs::read_to_string(shared.join("dev.tsv"))?;
     let rows: Vec<Vec<&str>> = table.lines().skip(1).map(|line| line.split('\t').collect()).collect();
-    let cluster = TestCluster::up()?;
+    // A host need not have `python`, and the programs of the files are stand-ins too.
+    let programs = tempfile::tempdir()?;
+    fs::write(programs.path().join("python"), "#!/bin/sh\ntest -f \"$1\"\n")?;
+    fs::set_permissions(programs.path().join("python"), fs::Permissions::from_mode(0o755))?;
+    let path = format!("{}:{}", programs.path().display(), std::env::var("PATH")?);
+    let cluster = TestCluster::options().variable("PATH", path).up()?;
     cluster.apply(POOL)?;
     let root = cluster.home().path();
     for row in rows.iter().filter(|row| row[1] == "job.pipeline" || row[1].starts_with("component.")) {
@@ -77,6 +82,8 @@ fn a_pipeline_keeps_the_component_that_was_the_latest_at_its_submission() -> Res
         |run| Ok::<_, anyhow::Error>(typed(&cluster, &format!("run logs {run}"))?.succeeded()?.stdout);
     assert_eq!([printed("p-a")?, printed("q-a")?], ["one!", "two!"]);
     assert_eq!(cluster.run("q-a")?["priority"], 70);
+    typed(&cluster, "submit lab/p.yml --set properties={\"azureml.git.commit\":\"a\"} --dry-run")?
+        .succeeded()?;
     let taken = typed(&cluster, "submit lab/p.yml --set jobs.a.limits.timeout=5")?.ended_with(3)?;
     assert!(taken.stderr.contains("exists"), "{taken}");
     Ok(())

@@ -200,7 +200,7 @@ impl SubmitArgs {
         // The client chooses the name, so that a repeated request cannot create a second run.
         let name = self.name.clone().or_else(|| job.name.clone()).unwrap_or_else(friendly_name);
         let request = SubmitRequest {
-            name: Some(name.clone()),
+            name: Some(name),
             job: serde_json::to_value(&job).map_err(anyhow::Error::from)?,
             count,
             experiment: self.experiment.clone(),
@@ -212,9 +212,6 @@ impl SubmitArgs {
             return Ok(());
         }
         let answer = send(&client, request, earlier_job)?;
-        if answer.known {
-            note(format_args!("run {name} was accepted before; no new run was submitted"));
-        }
         answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         self.finish(format, &client, &answer, &job)
     }
@@ -264,6 +261,9 @@ impl SubmitArgs {
         job: &CommandJob,
     ) -> Result<(), CliError> {
         let name = &answer.name;
+        if answer.known {
+            note(format_args!("run {name} was accepted before; no new run was submitted"));
+        }
         if !self.wait && !self.stream {
             format.print(answer, |answer| answer.name.clone())?;
             self.warn(client, answer, job);

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::expression::{GivenData, GivenSource, GivenValue, GivenValues, ParentValues};
+use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues};
 use super::outputs::{self, OWN_DATASTORE};
 use super::ports::OutputKinds;
 use super::step::StepOrigin;
@@ -129,7 +129,7 @@ pub(super) struct Inherited {
 
 /// A pipeline whose steps are being compiled.
 #[derive(Default)]
-pub(super) struct OpenPipeline {
+pub(super) struct PipelineDraft {
     pub(super) values: ParentValues,
     pub(super) outputs: OutputKinds,
     pub(super) inherited: Inherited,
@@ -243,7 +243,7 @@ impl PlanCompiler<'_> {
     /// The plan without its steps.
     fn job(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
         let fields = root.read_map(&SCHEMA)?;
-        let mut pipeline = OpenPipeline::default();
+        let mut pipeline = PipelineDraft::default();
         for (name, input) in entries_of(&fields, "inputs")? {
             pipeline.values.inputs.insert(name.to_owned(), ParentValues::default().input(&input)?);
         }
@@ -263,7 +263,7 @@ impl PlanCompiler<'_> {
         };
         for (name, output) in entries_of(&fields, "outputs")? {
             match made.get(name) {
-                Some(GivenValue::Data(data)) => drop(self.settle(&output, data)?),
+                Some(InputValue::Data(data)) => drop(self.settle(&output, data)?),
                 _ => {
                     let what = format!(
                         "no step writes this output; give one `${{{{parent.outputs.{name}}}}}` as an output"
@@ -276,14 +276,18 @@ impl PlanCompiler<'_> {
             }
         }
         for (name, value) in made {
-            if let GivenValue::Data(GivenData { source: GivenSource::Step(from), .. }) = value {
+            if let InputValue::Data(GivenData { source: GivenSource::Step(from), .. }) = value {
                 plan.outputs.insert(name, from);
             }
         }
         Ok(plan)
     }
 
-    fn settings(&mut self, job: &Fields<'_>, pipeline: &mut OpenPipeline) -> Result<PipelinePlan, SpecError> {
+    fn settings(
+        &mut self,
+        job: &Fields<'_>,
+        pipeline: &mut PipelineDraft,
+    ) -> Result<PipelinePlan, SpecError> {
         let settings = present(job, "settings").map(|field| self.lenient(&field, SETTINGS)).transpose()?;
         let setting = |key: &str| present(settings.as_ref()?, key);
         if let Some(field) = ["on_init", "on_finalize"].into_iter().find_map(setting) {
@@ -312,7 +316,7 @@ impl PlanCompiler<'_> {
     }
 
     /// Compiles the steps under `jobs`. Returns the outputs of the pipeline that they write.
-    fn jobs(&mut self, fields: &Fields<'_>, mut pipeline: OpenPipeline) -> Result<GivenValues, SpecError> {
+    fn jobs(&mut self, fields: &Fields<'_>, mut pipeline: PipelineDraft) -> Result<InputValues, SpecError> {
         let jobs = fields.required("jobs")?;
         let steps = jobs.entries()?;
         if steps.is_empty() {
@@ -338,9 +342,9 @@ impl PlanCompiler<'_> {
     pub(super) fn pipeline_component(
         &mut self,
         component: &Field<'_>,
-        caller: Option<(&Field<'_>, &GivenValues)>,
+        caller: Option<(&Field<'_>, &InputValues)>,
         mut inherited: Inherited,
-    ) -> Result<[GivenValues; 2], SpecError> {
+    ) -> Result<[InputValues; 2], SpecError> {
         if !super::step::is_pipeline(component, "a component")? {
             return Err(component.contradiction("this is a command component; make it a step under `jobs`"));
         }
@@ -349,7 +353,7 @@ impl PlanCompiler<'_> {
         inherited.depth += 1;
         let (inputs, outputs) = (self.bind_inputs(&fields, caller)?, self.declared_outputs(&fields)?);
         let values = ParentValues { inputs: inputs.clone(), ..ParentValues::default() };
-        let made = self.jobs(&fields, OpenPipeline { values, outputs, inherited })?;
+        let made = self.jobs(&fields, PipelineDraft { values, outputs, inherited })?;
         Ok([inputs, made])
     }
 

@@ -15,7 +15,7 @@ use crate::tree::{self, shorten};
 
 /// What an input is given.
 #[derive(Debug, Clone)]
-pub(super) enum GivenValue {
+pub(super) enum InputValue {
     Absent,
     /// An input of a component that is checked by itself. It fits everywhere.
     Open,
@@ -38,16 +38,16 @@ pub(super) enum GivenSource {
     Step(StepOutput),
 }
 
-pub(super) type GivenValues = IndexMap<String, GivenValue>;
+pub(super) type InputValues = IndexMap<String, InputValue>;
 
 /// What `parent` means to the steps of one pipeline.
 #[derive(Default)]
 pub(super) struct ParentValues {
-    pub(super) inputs: GivenValues,
+    pub(super) inputs: InputValues,
     /// Those that a step writes, as far as the steps are compiled.
-    pub(super) outputs: GivenValues,
+    pub(super) outputs: InputValues,
     /// The inputs and the outputs of the steps that are compiled.
-    pub(super) steps: IndexMap<String, [GivenValues; 2]>,
+    pub(super) steps: IndexMap<String, [InputValues; 2]>,
 }
 
 /// Whether a text is one expression and nothing else.
@@ -67,39 +67,39 @@ pub(super) fn expressions(text: &str) -> impl Iterator<Item = (Range<usize>, Vec
 
 impl ParentValues {
     /// Reads the value of an input: a literal, an expression, or a map with a path.
-    pub(super) fn input(&self, field: &Field<'_>) -> Result<GivenValue, SpecError> {
+    pub(super) fn input(&self, field: &Field<'_>) -> Result<InputValue, SpecError> {
         match &field.node.value {
-            tree::Value::Null => Ok(GivenValue::Absent),
+            tree::Value::Null => Ok(InputValue::Absent),
             tree::Value::Text(text) => self.text(field, text, None),
             tree::Value::Map(entries) if matches!(&entries[..], [only] if only.key == "value") => {
                 self.input(&field.entries()?.remove(0).1)
             }
             tree::Value::Map(_) => self.data(field),
-            _ => Literal::read(field).map(GivenValue::Literal),
+            _ => Literal::read(field).map(InputValue::Literal),
         }
     }
 
-    fn data(&self, field: &Field<'_>) -> Result<GivenValue, SpecError> {
+    fn data(&self, field: &Field<'_>) -> Result<InputValue, SpecError> {
         let fields = field.read_map(&INPUT_SCHEMA)?;
         let kind = fields.read("type", |field| field.choice(&DataKind::WORDS, str::to_lowercase))?;
         let mode = fields.text("mode")?;
-        let Some(path) = present(&fields, "path") else { return Ok(GivenValue::Absent) };
+        let Some(path) = present(&fields, "path") else { return Ok(InputValue::Absent) };
         let mut keys = field.object()?;
         match self.text(&path, &path.text()?, None)? {
-            GivenValue::Literal(path) => {
+            InputValue::Literal(path) => {
                 keys.insert("path".to_owned(), path.to_text().into());
-                Ok(GivenValue::Data(GivenData {
+                Ok(InputValue::Data(GivenData {
                     source: GivenSource::Written(keys, field.key.clone()),
                     kind,
                     mode,
                 }))
             }
-            GivenValue::Data(data) => {
+            InputValue::Data(data) => {
                 if let Some(other) = ["path_on_compute", "datastore"].iter().find_map(|key| fields.get(key)) {
                     return Err(super::not_yet(&other, "this key beside an expression", "remove it"));
                 }
                 let kind = super::ports::agreed_kind(field, data.kind, kind)?;
-                Ok(GivenValue::Data(GivenData { kind, mode: mode.or(data.mode), source: data.source }))
+                Ok(InputValue::Data(GivenData { kind, mode: mode.or(data.mode), source: data.source }))
             }
             other => Ok(other),
         }
@@ -110,13 +110,13 @@ impl ParentValues {
     pub(super) fn setting(
         &self,
         field: &Field<'_>,
-        own: Option<&GivenValues>,
+        own: Option<&InputValues>,
     ) -> Result<Option<Value>, SpecError> {
         Ok(match &field.node.value {
             tree::Value::Text(text) => match self.text(field, text, own)? {
-                GivenValue::Literal(literal) => Some(json!(literal)),
-                GivenValue::Absent | GivenValue::Open => None,
-                GivenValue::Data(_) => return Err(data_in_text(field, text)),
+                InputValue::Literal(literal) => Some(json!(literal)),
+                InputValue::Absent | InputValue::Open => None,
+                InputValue::Data(_) => return Err(data_in_text(field, text)),
             },
             tree::Value::Map(_) => {
                 let mut map = Map::new();
@@ -138,8 +138,8 @@ impl ParentValues {
         &self,
         field: &Field<'_>,
         text: &str,
-        own: Option<&GivenValues>,
-    ) -> Result<GivenValue, SpecError> {
+        own: Option<&InputValues>,
+    ) -> Result<InputValue, SpecError> {
         let (mut result, mut at) = (String::new(), 0);
         for (place, words) in expressions(text) {
             let Some(value) = self.find(field, &words, own)? else { continue };
@@ -149,11 +149,11 @@ impl ParentValues {
             result.push_str(&text[at..place.start]);
             at = place.end;
             match value {
-                GivenValue::Literal(literal) => result.push_str(&literal.to_text()),
-                GivenValue::Open if field.key.ends_with(".command") => result.push('1'),
-                GivenValue::Open => return Ok(GivenValue::Open),
-                GivenValue::Data(_) => return Err(data_in_text(field, &text[place])),
-                GivenValue::Absent => {
+                InputValue::Literal(literal) => result.push_str(&literal.to_text()),
+                InputValue::Open if field.key.ends_with(".command") => result.push('1'),
+                InputValue::Open => return Ok(InputValue::Open),
+                InputValue::Data(_) => return Err(data_in_text(field, &text[place])),
+                InputValue::Absent => {
                     let what = format!("`{}` has no value; give it one, or a `default`", &text[place]);
                     return Err(field.contradiction(what));
                 }
@@ -162,7 +162,7 @@ impl ParentValues {
                 return Err(field.contradiction(format!("the text gets longer than {BODY_BYTES} bytes")));
             }
         }
-        Ok(GivenValue::Literal(Literal::Text(result + &text[at..])))
+        Ok(InputValue::Literal(Literal::Text(result + &text[at..])))
     }
 
     /// `None` for an expression that is for the step's own job.
@@ -170,8 +170,8 @@ impl ParentValues {
         &'a self,
         field: &Field<'_>,
         words: &[&str],
-        own: Option<&'a GivenValues>,
-    ) -> Result<Option<&'a GivenValue>, SpecError> {
+        own: Option<&'a InputValues>,
+    ) -> Result<Option<&'a InputValue>, SpecError> {
         let (values, name, lack) = match (words, own) {
             (["inputs", name], Some(own)) => (own, name, "the step has no input".to_owned()),
             (["parent", "inputs", name], _) => (&self.inputs, name, "the pipeline has no input".to_owned()),

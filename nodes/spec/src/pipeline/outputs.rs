@@ -1,7 +1,7 @@
 //! What a pipeline says about outputs: which step writes one of its own, and which become models.
 
-use super::compile::{OpenPipeline, PlanCompiler};
-use super::expression::{GivenData, GivenSource, GivenValue, GivenValues, expressions, is_expression};
+use super::compile::{PipelineDraft, PlanCompiler};
+use super::expression::{GivenData, GivenSource, InputValue, InputValues, expressions, is_expression};
 use super::ports::agreed_kind;
 use super::{ModelToRegister, entries_of, instead, not_yet};
 use crate::error::SpecError;
@@ -37,11 +37,11 @@ impl PlanCompiler<'_> {
     pub(super) fn bind_outputs(
         &mut self,
         step: &Fields<'_>,
-        made: &GivenValues,
-        pipeline: &mut OpenPipeline,
+        made: &InputValues,
+        pipeline: &mut PipelineDraft,
     ) -> Result<(), SpecError> {
         for (name, field) in entries_of(step, "outputs")? {
-            let Some(GivenValue::Data(data)) = made.get(name) else {
+            let Some(InputValue::Data(data)) = made.get(name) else {
                 let known = instead(name, made.keys().map(String::as_str));
                 return Err(field.contradiction(format!("the component has no such output; {known}")));
             };
@@ -53,7 +53,7 @@ impl PlanCompiler<'_> {
                 return Err(field.contradiction(what));
             };
             let kind = agreed_kind(&field, named, *wanted)?;
-            let bound = GivenValue::Data(GivenData { kind, ..data.clone() });
+            let bound = InputValue::Data(GivenData { kind, ..data.clone() });
             if pipeline.values.outputs.insert(target.clone(), bound).is_some() {
                 let what = format!(
                     "the pipeline's output `{target}` is written twice; give each an output of its own"

@@ -3,7 +3,7 @@
 use indexmap::IndexMap;
 
 use super::compile::PlanCompiler;
-use super::expression::{GivenData, GivenSource, GivenValue, GivenValues};
+use super::expression::{GivenData, GivenSource, InputValue, InputValues};
 use super::{entries_of, instead, joined, not_yet, present};
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields};
@@ -45,9 +45,9 @@ impl PlanCompiler<'_> {
     pub(super) fn bind_inputs(
         &mut self,
         component: &Fields<'_>,
-        caller: Option<(&Field<'_>, &GivenValues)>,
-    ) -> Result<GivenValues, SpecError> {
-        let mut values = GivenValues::new();
+        caller: Option<(&Field<'_>, &InputValues)>,
+    ) -> Result<InputValues, SpecError> {
+        let mut values = InputValues::new();
         for (name, port) in entries_of(component, "inputs")? {
             let port = self.lenient(&port, INPUT_KEYS)?;
             let kind = port_type(&port)?;
@@ -55,15 +55,15 @@ impl PlanCompiler<'_> {
                 present(&port, "default").map(|field| default_of(&field, kind, &port)).transpose()?;
             let is_optional = port.read("optional", Field::boolean)?.unwrap_or(false);
             let Some((step, given)) = caller else {
-                values.insert(name.to_owned(), GivenValue::Open);
+                values.insert(name.to_owned(), InputValue::Open);
                 continue;
             };
             let mut at = step.clone();
             at.key = joined(&step.key, &format!("inputs.{name}"));
             let value = match (given.get(name), default) {
-                (None | Some(GivenValue::Absent), Some(default)) => default,
-                (None | Some(GivenValue::Absent), None) if is_optional => GivenValue::Absent,
-                (None | Some(GivenValue::Absent), None) => {
+                (None | Some(InputValue::Absent), Some(default)) => default,
+                (None | Some(InputValue::Absent), None) if is_optional => InputValue::Absent,
+                (None | Some(InputValue::Absent), None) => {
                     return Err(
                         at.contradiction("the component needs this input, and it has no value; give it one")
                     );
@@ -108,47 +108,47 @@ impl PlanCompiler<'_> {
     }
 }
 
-fn is_written_file(value: &GivenValue) -> bool {
+fn is_written_file(value: &InputValue) -> bool {
     matches!(
         value,
-        GivenValue::Data(GivenData { source: GivenSource::Written(..), kind: Some(DataKind::UriFile), .. })
+        InputValue::Data(GivenData { source: GivenSource::Written(..), kind: Some(DataKind::UriFile), .. })
     )
 }
 
-fn default_of(field: &Field<'_>, kind: PortType, port: &Fields<'_>) -> Result<GivenValue, SpecError> {
+fn default_of(field: &Field<'_>, kind: PortType, port: &Fields<'_>) -> Result<InputValue, SpecError> {
     let value = match kind {
         PortType::Data(_) => {
             let keys = [("path".to_owned(), field.text()?.into())].into_iter().collect();
             let source = GivenSource::Written(keys, port.map.key.clone());
-            GivenValue::Data(GivenData { source, kind: None, mode: None })
+            InputValue::Data(GivenData { source, kind: None, mode: None })
         }
-        _ => GivenValue::Literal(Literal::read(field)?),
+        _ => InputValue::Literal(Literal::read(field)?),
     };
     checked(field, value, kind, port)
 }
 
 fn checked(
     at: &Field<'_>,
-    value: GivenValue,
+    value: InputValue,
     kind: PortType,
     port: &Fields<'_>,
-) -> Result<GivenValue, SpecError> {
+) -> Result<InputValue, SpecError> {
     let wrong = |found: String, hint: &str| {
         let expected = format!("the type {}", port.required("type")?.text()?);
         Err(at.error(SpecProblem::WrongType { expected, found, hint: Some(hint.to_owned()) }))
     };
     match (value, kind) {
-        (GivenValue::Data(data), PortType::Data(wanted)) => {
+        (InputValue::Data(data), PortType::Data(wanted)) => {
             let kind = agreed_kind(at, data.kind, wanted)?;
             let mode =
                 port.text("mode")?.map(|mode| if mode == "mount" { "ro_mount".to_owned() } else { mode });
-            Ok(GivenValue::Data(GivenData { kind, mode: data.mode.or(mode), source: data.source }))
+            Ok(InputValue::Data(GivenData { kind, mode: data.mode.or(mode), source: data.source }))
         }
-        (GivenValue::Data(_), _) => wrong(
+        (InputValue::Data(_), _) => wrong(
             "a file or folder".to_owned(),
             "give a literal, or change the input's `type` in the component",
         ),
-        (GivenValue::Literal(literal), _) => {
+        (InputValue::Literal(literal), _) => {
             let text = literal.to_text();
             let number = text.trim().parse::<f64>().ok().filter(|number| number.is_finite());
             let found = format!("the literal `{}`", shorten(&text));
@@ -163,7 +163,7 @@ fn checked(
                 return wrong(found, "give another value, or change the input's `type` in the component");
             }
             within_limits(at, &text, number.filter(|_| kind != PortType::Text), port)?;
-            Ok(GivenValue::Literal(literal))
+            Ok(InputValue::Literal(literal))
         }
         (other, _) => Ok(other),
     }

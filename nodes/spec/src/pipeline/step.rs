@@ -3,8 +3,8 @@
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
-use super::compile::{COMPONENT_KEYS, Inherited, OpenPipeline, PlanCompiler};
-use super::expression::{GivenData, GivenSource, GivenValue, GivenValues, ParentValues, expressions};
+use super::compile::{COMPONENT_KEYS, Inherited, PipelineDraft, PlanCompiler};
+use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues, expressions};
 use super::ports::OutputKinds;
 use super::{
     PlannedStep, STEP_LIMIT, StepInput, StepOutput, entries_of, joined, not_yet, outputs, present,
@@ -67,7 +67,7 @@ impl StepOrigin {
 struct StepDraft {
     job: Map<String, Value>,
     origin: StepOrigin,
-    inputs: GivenValues,
+    inputs: InputValues,
     outputs: OutputKinds,
     inherited: Inherited,
     component: Option<String>,
@@ -94,8 +94,8 @@ impl PlanCompiler<'_> {
         &mut self,
         name: &str,
         step: &Field<'_>,
-        pipeline: &OpenPipeline,
-    ) -> Result<[GivenValues; 2], SpecError> {
+        pipeline: &PipelineDraft,
+    ) -> Result<[InputValues; 2], SpecError> {
         let (says_pipeline, fields) = (is_pipeline(step, "a step")?, Fields::of(step)?);
         let mut draft = StepDraft { inherited: pipeline.inherited.clone(), ..StepDraft::default() };
         draft.origin.step.clone_from(&step.key);
@@ -148,8 +148,8 @@ impl PlanCompiler<'_> {
         &mut self,
         step: &Fields<'_>,
         mut draft: StepDraft,
-        pipeline: &OpenPipeline,
-    ) -> Result<[GivenValues; 2], SpecError> {
+        pipeline: &PipelineDraft,
+    ) -> Result<[InputValues; 2], SpecError> {
         let keys = [PROGRAM, SHARED, OF_STEP].concat();
         let known = [&keys[..], STRUCTURE].concat();
         for (key, field) in step.map.entries()?.into_iter().filter(|(key, _)| !known.contains(key)) {
@@ -172,7 +172,7 @@ impl PlanCompiler<'_> {
     fn command_component(
         &mut self,
         component: &Field<'_>,
-        caller: Option<(&Field<'_>, &GivenValues)>,
+        caller: Option<(&Field<'_>, &InputValues)>,
         draft: &mut StepDraft,
     ) -> Result<(), SpecError> {
         let known = [COMPONENT_KEYS, PROGRAM, SHARED, &["additional_includes"]].concat();
@@ -199,7 +199,7 @@ impl PlanCompiler<'_> {
     }
 
     /// Checks the job, and adds it to the plan.
-    fn finish(&mut self, step: &Field<'_>, mut draft: StepDraft) -> Result<[GivenValues; 2], SpecError> {
+    fn finish(&mut self, step: &Field<'_>, mut draft: StepDraft) -> Result<[InputValues; 2], SpecError> {
         if self.steps.len() >= STEP_LIMIT {
             return Err(too_many_steps(step));
         }
@@ -238,15 +238,15 @@ impl PlanCompiler<'_> {
 }
 
 /// The type that a step gives an output, or else the type of the pipeline's output that it is bound to.
-fn output_kind(output: &Field<'_>, pipeline: &OpenPipeline) -> Result<Option<DataKind>, SpecError> {
+fn output_kind(output: &Field<'_>, pipeline: &PipelineDraft) -> Result<Option<DataKind>, SpecError> {
     Ok(outputs::read(output)?.kind.or_else(|| *pipeline.outputs.get(&outputs::bound_to(output)?)?))
 }
 
 /// Checks the job as it will be once its holes are filled. The keys of errors are those of the job.
-fn check(step: &PlannedStep, inputs: &GivenValues) -> Result<(), SpecError> {
+fn check(step: &PlannedStep, inputs: &InputValues) -> Result<(), SpecError> {
     let refuse = |key: &str, what: String| Err(SpecError::at_key(key, SpecProblem::Contradiction { what }));
     let template = step.job["command"].as_str().and_then(|command| Template::parse_parts(command).ok());
-    for (absent, _) in inputs.iter().filter(|(_, value)| matches!(value, GivenValue::Absent)) {
+    for (absent, _) in inputs.iter().filter(|(_, value)| matches!(value, InputValue::Absent)) {
         let others = inputs.keys().filter(|name| *name != absent).map(String::as_str);
         let error = template.as_ref().and_then(|template| template.check_inputs(others).err());
         if error.is_some_and(|error| error.fragment == format!("inputs.{absent}")) {
@@ -295,17 +295,17 @@ impl StepDraft {
         let (mut inputs, mut holes) = (Map::new(), IndexMap::new());
         for (name, value) in &self.inputs {
             let input = match value {
-                GivenValue::Absent => continue,
-                GivenValue::Open => json!(""),
-                GivenValue::Literal(literal) => json!(literal),
-                GivenValue::Data(GivenData { source: GivenSource::Written(keys, at), kind, mode }) => {
+                InputValue::Absent => continue,
+                InputValue::Open => json!(""),
+                InputValue::Literal(literal) => json!(literal),
+                InputValue::Data(GivenData { source: GivenSource::Written(keys, at), kind, mode }) => {
                     self.origin.moved.push((format!("inputs.{name}"), at.clone()));
                     let mut keys = keys.clone();
                     keys.extend(kind.map(|kind| ("type".to_owned(), kind.name().into())));
                     keys.extend(mode.clone().map(|mode| ("mode".to_owned(), mode.into())));
                     keys.into()
                 }
-                GivenValue::Data(GivenData { source: GivenSource::Step(from), kind, mode }) => {
+                InputValue::Data(GivenData { source: GivenSource::Step(from), kind, mode }) => {
                     let kind = kind.unwrap_or(DataKind::UriFolder).name().to_owned();
                     holes.insert(name.clone(), StepInput { from: from.clone(), kind, mode: mode.clone() });
                     let (step, output) =
@@ -320,16 +320,16 @@ impl StepDraft {
     }
 
     /// Puts the outputs into the job of the step at this position. Returns them as later steps see them.
-    fn add_outputs(&mut self, step: usize) -> GivenValues {
+    fn add_outputs(&mut self, step: usize) -> InputValues {
         let mentions_artifacts =
             expressions(&json!(self.job).to_string()).any(|(_, words)| words == ["outputs", ARTIFACTS]);
-        let (mut outputs, mut made) = (Map::new(), GivenValues::new());
+        let (mut outputs, mut made) = (Map::new(), InputValues::new());
         for (name, kind) in &self.outputs {
             let kind = kind.unwrap_or(DataKind::UriFolder);
             let output = (name != ARTIFACTS || mentions_artifacts).then(|| name.clone());
             outputs.extend(output.clone().map(|name| (name, json!({"type": kind.name()}))));
             let source = GivenSource::Step(StepOutput { step, output });
-            made.insert(name.clone(), GivenValue::Data(GivenData { source, kind: Some(kind), mode: None }));
+            made.insert(name.clone(), InputValue::Data(GivenData { source, kind: Some(kind), mode: None }));
         }
         self.job.insert("outputs".to_owned(), outputs.into());
         made

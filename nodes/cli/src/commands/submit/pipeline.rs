@@ -39,7 +39,7 @@ impl SubmitArgs {
         }
         let name = self.name.clone().or_else(|| head.name.clone()).unwrap_or_else(friendly_name);
         let request = SubmitRequest {
-            name: Some(name.clone()),
+            name: Some(name),
             job: document.json.clone(),
             count: None,
             experiment: self.experiment.clone(),
@@ -52,9 +52,6 @@ impl SubmitArgs {
         }
         send_files(&upload, &client)?;
         let answer = send(&client, request, None).map_err(|error| located(&document, error))?;
-        if answer.known {
-            note(format_args!("run {name} was accepted before; no new run was submitted"));
-        }
         // The server knows no lines.
         let own: Vec<String> = warnings.iter().map(ToString::to_string).collect();
         for warning in &answer.warnings {
