@@ -67,8 +67,8 @@ Without `compute`, a run goes to a pool that `tidegate up` made, unless it sets 
 The instances of a distributed run start together, and know each other's addresses:
   tidegate submit job.yml --nodes 4 --stream --rank 2
 
-The file is an Azure ML command job or pipeline. Its `code` and local inputs are uploaded, except for
-content that the server already has. With --wait or --stream, Ctrl-C does not stop the run.";
+The file is an Azure ML command job or pipeline. Its `code` and local inputs are uploaded, except
+for content that the server already has. With --wait or --stream, Ctrl-C does not stop the run.";
 
 const NO_JOB: &str = "give a job file, a command after `--`, or the name of an earlier run with --like";
 
@@ -200,7 +200,7 @@ impl SubmitArgs {
         // The client chooses the name, so that a repeated request cannot create a second run.
         let name = self.name.clone().or_else(|| job.name.clone()).unwrap_or_else(friendly_name);
         let request = SubmitRequest {
-            name: Some(name.clone()),
+            name: Some(name),
             job: serde_json::to_value(&job).map_err(anyhow::Error::from)?,
             count,
             experiment: self.experiment.clone(),
@@ -212,9 +212,6 @@ impl SubmitArgs {
             return Ok(());
         }
         let answer = send(&client, request, earlier_job)?;
-        if answer.known {
-            note(format_args!("run {name} was accepted before; no new run was submitted"));
-        }
         answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         self.finish(format, &client, &answer, &job)
     }
@@ -264,6 +261,9 @@ impl SubmitArgs {
         job: &CommandJob,
     ) -> Result<(), CliError> {
         let name = &answer.name;
+        if answer.known {
+            note(format_args!("run {name} was accepted before; no new run was submitted"));
+        }
         if !self.wait && !self.stream {
             format.print(answer, |answer| answer.name.clone())?;
             self.warn(client, answer, job);

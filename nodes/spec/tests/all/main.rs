@@ -2,6 +2,7 @@
 
 mod errors;
 mod golden;
+mod pipelines;
 mod properties;
 mod rest;
 mod schedules;
