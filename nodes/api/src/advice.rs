@@ -1,6 +1,7 @@
 //! Advice about waiting runs: the reasons, the estimated start, and changes that would start the run sooner.
 
 use crate::run::{Reason, RunState};
+use crate::tree::StepPreview;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -13,6 +14,12 @@ pub struct Explanation {
     pub state: RunState,
     /// The state as a sentence.
     pub summary: String,
+    /// The run below this one that holds it up. Reasons, position, estimate and suggestions are then about that run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_up_by: Option<String>,
+    /// Whether a step was reused, or why not; for a pipeline, why its steps were not.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// Reasons, queue position, estimate and suggestions.
     #[serde(flatten)]
     pub advice: AdviceView,
@@ -21,15 +28,22 @@ pub struct Explanation {
 /// Result of a dry run: what would happen to the run if it were submitted now.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Preview {
-    /// The pool that the run would be queued in.
+    /// The pool that the run would be queued in. Empty for a pipeline.
     pub pool: String,
     /// `true` if the same run was already submitted; submitting it again would add nothing.
     pub known: bool,
     /// Names of the runs that would be stopped at once to make room for this run. They are queued again.
     #[serde(default)]
     pub stops: Vec<String>,
-    /// What the run would cost.
+    /// What the run would cost; for a pipeline, all steps together.
     pub price: PriceView,
+    /// What would happen to each step of a pipeline.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<StepPreview>,
+    /// Milliseconds from now until a pipeline would end. If a step that runs has no `takes_ms`, this is the earliest end. Absent
+    /// if no end is in sight; `reasons` then says why.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ends_in_ms: Option<u64>,
     /// What the submitter should know about the run, such as content that must be uploaded first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,

@@ -30,6 +30,7 @@ mod status;
 mod submit;
 mod times;
 mod tracking;
+mod tree;
 mod user;
 mod vitals;
 mod webhook;
@@ -74,6 +75,7 @@ pub use status::{AuthorityView, MachineView, MemberView, PreparationView, Renewa
 pub use submit::{BatchAnswer, BatchItem, BatchSubmit, MissingBlobs, SubmitAnswer, SubmitRequest};
 pub use times::{Timestamp, format_wall};
 pub use tracking::{Measured, MetricHistories, MetricPoint, MetricSummary, MoveTrackedRun, TrackedRun};
+pub use tree::{ChildView, StepPreview};
 pub use user::{
     AuditEntry, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,
     UserTokenCreate, UserView,

@@ -110,8 +110,17 @@ pub struct RunSummary {
     pub workspace: String,
     /// The experiment that the run belongs to.
     pub experiment: String,
-    /// The pool that the run is queued or placed in.
+    /// The pool that the run is queued or placed in. Empty for a pipeline, and for a step that was reused or refused.
     pub pool: String,
+    /// The run that this one is a child or a step of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
+    /// Number of its children by state. Only for a pipeline, and for a run that has children.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub children: Option<ElementCounts>,
+    /// Number of a pipeline's steps, with those that have not begun. Lists have it only with `details`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub steps: Option<u32>,
     /// The user who submitted the run.
     #[serde(default)]
     pub owner: String,
@@ -241,7 +250,7 @@ pub struct RunDetails {
     /// When the element last saved a checkpoint. Only while it is on a node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpointed_at: Option<Timestamp>,
-    /// What all elements have cost so far. Only for a run that was on a rented VM.
+    /// What all elements, and all runs below this one, have cost so far. Only if one was on a rented VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cost: Option<crate::provider::CostView>,
     /// Attempts to execute the element, latest last.
@@ -398,6 +407,9 @@ pub struct RunStatus {
     pub count: u32,
     /// Number of elements by state.
     pub elements: ElementCounts,
+    /// `true` if the run has steps in place of a command.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_pipeline: bool,
     /// Exit code of the command. Only for a run with one element that has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit_code: Option<i32>,

@@ -1,5 +1,7 @@
 //! Reports on a run that a command waits for.
 
+pub(crate) mod steps;
+
 use crate::error::CliError;
 use crate::failures::{FailureGroup, failures_of, part_name};
 use crate::output::note;

@@ -21,8 +21,8 @@ pub(crate) struct LogTarget<'a> {
     pub(crate) attempts: LogAttempts,
     /// Only the last lines of what is there at first.
     pub(crate) tail: Option<usize>,
-    /// Each line begins with this index.
-    pub(crate) label: Option<u32>,
+    /// Each line begins with this: the index of an element, or the name of a step.
+    pub(crate) label: Option<&'a str>,
 }
 
 /// The log that has the output of a rank.

@@ -17,16 +17,18 @@ pub(crate) fn explain_wait(client: &Client, name: &str) {
     std::thread::spawn(move || {
         let submitted = Instant::now();
         let mut reported = ReportedReason::default();
-        let (mut state, mut pause) = (RunState::Queued, QUIET_PERIOD);
+        let (mut state, mut pause, mut is_pipeline) = (RunState::Queued, QUIET_PERIOD, false);
         while !state.is_over() {
-            if state == RunState::Queued
+            if (state == RunState::Queued || is_pipeline)
                 && let Ok(explanation) = client.explain_run(&name)
                 && let Some(text) =
                     reported.next(&explanation, submitted.elapsed(), &client.workspace_option())
             {
                 note(text);
             }
-            match client.wait_for_change(&name, state, pause).ok().map(|status| status.state) {
+            let status = client.wait_for_change(&name, state, pause).ok();
+            is_pipeline |= status.as_ref().is_some_and(|status| status.is_pipeline);
+            match status.map(|status| status.state) {
                 Some(now) if now != state => (state, pause) = (now, QUIET_PERIOD),
                 Some(_) => pause = (pause * 2).min(MAX_PAUSE),
                 None => std::thread::sleep(pause),
@@ -48,7 +50,9 @@ impl ReportedReason {
         workspace_option: &str,
     ) -> Option<String> {
         let advice = &explanation.advice;
-        if explanation.state != RunState::Queued || advice.reasons.is_empty() {
+        if (explanation.state != RunState::Queued && explanation.held_up_by.is_none())
+            || advice.reasons.is_empty()
+        {
             return None;
         }
         // The first reason can stay while the one behind it changes.
@@ -61,7 +65,7 @@ impl ReportedReason {
         }
         self.0 = without_numbers;
         let when = advice.estimate.as_ref().map(|estimate| format!("; {}", estimate.text));
-        let name = &explanation.name;
+        let name = explanation.held_up_by.as_ref().unwrap_or(&explanation.name);
         Some(format!(
             "{name} waits: {reasons}{}\nfor details: `tidegate run explain {name}{workspace_option}`",
             when.unwrap_or_default()

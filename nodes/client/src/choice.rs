@@ -85,6 +85,19 @@ fn choose(choice: ClusterChoice<'_>) -> Result<ChosenCluster, ClientError> {
         }
         (None, contexts) => {
             let current = contexts.as_ref().map(Contexts::current).transpose()?.flatten();
+            // In a run without a login, the port of its agent takes what concerns the run's children.
+            if let (None, None, Ok(url), Ok(token)) = (
+                &current,
+                choice.token,
+                env::var(env_vars::TIDEGATE_RUN_API),
+                env::var(env_vars::TIDEGATE_RUN_TOKEN),
+            ) {
+                return Ok(ChosenCluster {
+                    servers: Servers::parse(&url)?,
+                    token: Some(token),
+                    context: None,
+                });
+            }
             let servers = current.as_ref().map(|current| current.servers.clone());
             let servers = Servers::new(servers.unwrap_or_else(|| vec![DEFAULT_SERVER.to_owned()]))?;
             (remembering(servers, current.as_ref(), true)?, current)

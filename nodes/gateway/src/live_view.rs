@@ -25,6 +25,7 @@ pub(crate) struct LiveRun {
     pub(crate) workspace: String,
     pub(crate) pool: String,
     pub(crate) owner: String,
+    pub(crate) parent: Option<String>,
     pub(crate) state: RunState,
     pub(crate) held: bool,
     pub(crate) count: u32,
@@ -52,7 +53,7 @@ pub(crate) struct LiveRun {
     pub(crate) retention: Millis,
     pub(crate) progress: Option<Progress>,
     pub(crate) submitted: WallMicros,
-    /// Start of the earliest command that still runs, if its agent has reported it.
+    /// Start of the earliest command that still runs, if its agent has reported it. For a pipeline, of its first step.
     pub(crate) started: Option<WallMicros>,
 }
 
@@ -69,6 +70,12 @@ impl LiveRun {
                 need => Some(need.on(pool.capacity())),
             })
             .unwrap_or_default();
+        let (run_state, mut elements) = (vocabulary::run_state(core, run), run.elements.counts());
+        // The one element of a pipeline waits in the core until its steps have ended.
+        if !run.has_pool() && run_state != RunState::Queued {
+            elements.placed += std::mem::take(&mut elements.waiting);
+        }
+        let first_step = state.trees().children(id).next().filter(|_| !run.has_pool());
         LiveRun {
             id,
             name: run.name.to_string(),
@@ -79,10 +86,11 @@ impl LiveRun {
                 None => String::new(),
             },
             owner: state.owner(id).to_owned(),
-            state: vocabulary::run_state(core, run),
+            parent: state.trees().parent(id).and_then(|parent| Some(state.run(parent)?.name.to_string())),
+            state: run_state,
             held: run.elements.is_held() && run.ended.is_none(),
             count: run.elements.count(),
-            elements: vocabulary::counts(run.elements.counts()),
+            elements: vocabulary::counts(elements),
             need: run.need,
             memory_mib: takes.memory_mib,
             gpu_milli: takes.gpu_milli,
@@ -101,7 +109,7 @@ impl LiveRun {
             retention: core.limits().retention,
             progress: progress(core, run),
             submitted: run.submitted,
-            started: started(core, run),
+            started: started(core, run).or_else(|| Some(state.run(first_step?)?.submitted)),
         }
     }
 }
@@ -116,6 +124,21 @@ impl LiveRun {
             _ => tidegate_spec::hide_passwords(&end.to_string()).into_owned(),
         }
     }
+}
+
+/// Number of a run's children by state. `None` for a command that has none.
+pub(crate) fn children(core: &Core, run: RunId) -> Option<ElementCounts> {
+    let (state, mut counts) = (core.state(), ElementCounts::default());
+    for child in state.trees().children(run).filter_map(|child| state.run(child)) {
+        *match vocabulary::run_state(core, child) {
+            RunState::Queued => &mut counts.queued,
+            RunState::Completed => &mut counts.completed,
+            RunState::Failed => &mut counts.failed,
+            RunState::Canceled => &mut counts.canceled,
+            _ => &mut counts.running,
+        } += 1;
+    }
+    (state.has_steps(run) || counts != ElementCounts::default()).then_some(counts)
 }
 
 /// The dependencies of a run that the core still knows. Lists omit them, because there can be many.
@@ -240,6 +263,7 @@ pub(crate) async fn status(
         state: run.state,
         count: run.count,
         elements: run.elements,
+        is_pipeline: run.settings.tree.has_steps,
         exit_code: None,
         result: None,
         notes: Vec::new(),
@@ -248,11 +272,16 @@ pub(crate) async fn status(
         status.notes = history_view::missing_result_notes(app, run.id, run.count).await?;
         status.notes.extend(unused::notes(app, &run).await?);
     } else {
-        status.notes.extend(storage_note(app, run.state))
+        status.notes.extend(storage_note(app, run.state));
+        if run.elements.queued + run.elements.running == 0 && !status.is_pipeline {
+            status.notes.push("its command has ended, and it waits for its children".to_owned());
+        }
     }
     if run.state.is_over() && run.count == 1 {
         let attempts = history_view::attempts(app, Slot { run: run.id, element: 0 }).await?;
-        if let Some(last) = attempts.last() {
+        // A pipeline that was retried and then cancelled has only its earlier result.
+        let is_outdated = |last: &&HistoryAttempt| status.is_pipeline && last.state() != run.state;
+        if let Some(last) = attempts.last().filter(|last| !is_outdated(last)) {
             status.exit_code = last.exit_code();
             status.result = last.result_by(|end| run.result(end));
         }

@@ -24,7 +24,7 @@ use content::{blobs, folders};
 use pools::{costs, nodes, providers, quotas, sizes};
 use runs::{
     batch, change, control, dry_run, elements, exec, explain, keep, list, logs, outputs, show, submit, top,
-    tracked, wait,
+    tracked, tree, wait,
 };
 use std::sync::LazyLock;
 use table::Route;
@@ -58,6 +58,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     InWorkspace(Reader) => [
         show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
         outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
+        tree::tree,
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,

@@ -2,9 +2,12 @@
 //!
 //! Events only say when to look. What is done follows from the state and from history, so nothing is stored here.
 
+pub(crate) mod explain;
 mod models;
 pub(crate) mod pipeline;
+pub(crate) mod preview;
 pub(crate) mod reuse;
+pub(crate) mod run_token;
 mod step;
 
 use crate::app::App;

@@ -55,8 +55,10 @@ pub(super) fn advise(mut present: IndexedFork, run: RunId, submitted: bool) -> A
     if reasons.is_empty() && !waits(&present, run) {
         return Advice::default();
     }
-    if matches!(reasons[..], [Blocker::Held { .. } | Blocker::PoolDrained { .. }]) {
-        // Only a client can end this, so no future shows a start.
+    if present.state().has_steps(run)
+        || matches!(reasons[..], [Blocker::Held { .. } | Blocker::PoolDrained { .. }])
+    {
+        // A parent is never placed, and only a client can end the rest, so no future shows a start.
         return Advice { reasons, ..Advice::default() };
     }
     let (estimate, range) = estimate_range(&present, run, EstimateEffort::for_people(&present));

@@ -128,7 +128,7 @@ fn stops(event: &Event, run: RunId) -> Option<RunId> {
 }
 
 /// Nodes that were requested at this very moment exist on the fork alone.
-fn as_if_submitted(mut advice: Advice) -> Advice {
+pub(super) fn as_if_submitted(mut advice: Advice) -> Advice {
     for reason in &mut advice.reasons {
         if let Blocker::Booting { pool, nodes, for_ms: ..1000 } = reason {
             *reason = Blocker::Grows { pool: std::mem::take(pool), nodes: *nodes };

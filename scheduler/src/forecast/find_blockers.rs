@@ -32,7 +32,7 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         return Vec::new();
     };
     let Some(pool) = state.pool(found.pool) else {
-        return Vec::new();
+        return if state.has_steps(run) { parent_reasons(&state, found) } else { Vec::new() };
     };
     if pool.deleting {
         return vec![Blocker::PoolDeleting { pool: pool.settings.name.clone() }];
@@ -92,6 +92,20 @@ pub fn reasons(present: &mut IndexedFork, run: RunId) -> Vec<Blocker> {
         reasons.append(&mut of_nodes);
         reasons.append(&mut of_growth);
     }
+    reasons
+}
+
+/// Why a parent submits no steps.
+fn parent_reasons(state: &State, run: &Run) -> Vec<Blocker> {
+    if state.is_standby() {
+        return vec![Blocker::Standby];
+    }
+    if run.elements.is_held() {
+        return vec![Blocker::Held { run: run.name.to_string() }];
+    }
+    let mut reasons = Vec::new();
+    run_limits(state, run, &mut reasons);
+    reasons.retain(|reason| matches!(reason, Blocker::Dependency { .. }));
     reasons
 }
 

@@ -76,6 +76,11 @@ impl Trees {
         !self.revisions.is_empty()
     }
 
+    /// The parents of steps that have not ended, and the parents with open children. Some come twice.
+    pub fn open_parents(&self) -> impl Iterator<Item = RunId> + '_ {
+        self.revisions.iter().map(|(run, _)| run).chain(self.open.iter().map(|(run, _)| run))
+    }
+
     /// The steps that have this mark, the newest first.
     pub fn marked(&self, mark: ContentId) -> impl Iterator<Item = RunId> + '_ {
         let before = move |run: u64| {

@@ -15,6 +15,7 @@ pub(super) mod names;
 mod retry;
 mod show;
 mod tracked;
+mod tree;
 mod wait;
 
 use self::cancel::RunCancelArgs;

@@ -35,7 +35,7 @@ use crate::upload::{gather_files_as, note_code, preview_files, send_files};
 use crate::{follow, interrupt, wait_reason};
 use clap::Args;
 use std::path::{Path, PathBuf};
-use tidegate_api::{SubmitAnswer, SubmitRequest, friendly_name};
+use tidegate_api::{ChildView, SubmitAnswer, SubmitRequest, friendly_name};
 use tidegate_spec::{CommandJob, SpecError, ignored, inputs_from_addresses, unsupported};
 
 const EXAMPLES: &str = "\
@@ -276,16 +276,19 @@ impl SubmitArgs {
         ))?;
         exit_with_reader(RunOutputStream::Stdout);
         wait_reason::explain_wait(client, name);
+        let target = LogTarget {
+            name,
+            element: None,
+            rank: None,
+            attempts: LogAttempts::All,
+            tail: None,
+            label: None,
+        };
+        let is_pipeline = follow::steps::is_pipeline(client, name);
         if self.stream {
             note(format_args!("run {name}"));
-            let target = LogTarget {
-                name,
-                element: None,
-                rank: None,
-                attempts: LogAttempts::All,
-                tail: None,
-                label: None,
-            };
+        }
+        if self.stream && !is_pipeline {
             let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
             if self.count.is_some_and(|count| count > 1) || job.tidegate.array.is_some() {
                 log::note_other_logs(client, target)?;
@@ -293,7 +296,17 @@ impl SubmitArgs {
             follow::report_pending_results(client, name);
             log::print_both(client, target, true)?;
         }
-        let status = follow::wait(client, name)?;
+        let print = |step: &ChildView, label: &str| {
+            let mut run = step.name.iter().filter(|_| step.reused_from.is_none());
+            run.try_for_each(|name| {
+                log::print_both(client, LogTarget { name, label: Some(label), ..target }, true)
+            })
+        };
+        let status = if is_pipeline {
+            follow::steps::wait(client, name, self.stream.then_some(&print))?
+        } else {
+            follow::wait(client, name)?
+        };
         if self.wait && format != OutputFormat::Table {
             let details = client.run(name, None)?;
             format.print(&details, |_| String::new())?;

@@ -9,6 +9,8 @@ use tidegate_client::{Client, LogAttempts, RunLogReader, RunOutputStream};
 
 /// How many bytes are read before those ahead of the last lines are dropped.
 const TAIL_BUFFER: usize = 16 << 20;
+/// A longer labelled line is printed in parts.
+const LINE_BUFFER: usize = 64 << 10;
 
 pub(super) struct LogPrinter<'a> {
     log: RunLogReader<'a>,
@@ -24,6 +26,8 @@ struct PrintedLines<'a> {
     stream: RunOutputStream,
     only: Option<RankFilter>,
     is_within_line: bool,
+    /// The beginning of a labelled line. It waits for its end, since other logs may be printed meanwhile.
+    begun: Vec<u8>,
 }
 
 /// The end of a log, and the offset of its first byte.
@@ -40,7 +44,7 @@ impl<'a> LogPrinter<'a> {
         };
         LogPrinter {
             log: RunLogReader::new(client, (target.name, target.element), target.attempts, stream),
-            lines: PrintedLines { target, stream, only: None, is_within_line: false },
+            lines: PrintedLines { target, stream, only: None, is_within_line: false, begun: Vec::new() },
             is_at_terminal: is_terminal && target.attempts != LogAttempts::All,
             has_printed_present: false,
         }
@@ -66,7 +70,11 @@ impl<'a> LogPrinter<'a> {
         } else if !self.has_printed_present {
             self.log.read_present(tail, print)?;
         }
-        if label.is_some() && lines.is_within_line { lines.write(b"\n") } else { Ok(()) }
+        if label.is_some() && (lines.is_within_line || !lines.begun.is_empty()) {
+            lines.write(b"\n")
+        } else {
+            Ok(())
+        }
     }
 
     /// Reads what is there, and keeps the lines that are wanted. With `asked`, the server sends only that many.
@@ -113,11 +121,18 @@ impl PrintedLines<'_> {
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         let mut labelled = Vec::new();
-        for line in bytes.split_inclusive(|byte| *byte == b'\n').take_while(|_| self.target.label.is_some()) {
-            if !std::mem::replace(&mut self.is_within_line, !line.ends_with(b"\n")) {
-                labelled.extend(format!("{}: ", self.target.label.unwrap_or(0)).bytes());
+        if let Some(label) = self.target.label {
+            self.begun.extend(bytes);
+            let ended =
+                self.begun.iter().rposition(|byte| matches!(byte, b'\n' | b'\r')).map_or(0, |at| at + 1);
+            let ended = if self.begun.len() - ended > LINE_BUFFER { self.begun.len() } else { ended };
+            for line in self.begun[..ended].split_inclusive(|byte| *byte == b'\n') {
+                if !std::mem::replace(&mut self.is_within_line, !line.ends_with(b"\n")) {
+                    labelled.extend(format!("{label}: ").bytes());
+                }
+                labelled.extend(line);
             }
-            labelled.extend(line);
+            self.begun.drain(..ended);
         }
         let bytes = if self.target.label.is_some() { &labelled } else { bytes };
         match self.stream {

@@ -6,8 +6,8 @@ use crate::request::{present, segment};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tidegate_api::{
-    ElementView, Explanation, KeepAnswer, KeepRequest, OutputList, Page, Preview, RunChange, RunDetails,
-    RunState, RunSummary, SubmitAnswer, SubmitRequest, Touched,
+    ChildView, ElementView, Explanation, KeepAnswer, KeepRequest, OutputList, Page, Preview, RunChange,
+    RunDetails, RunState, RunSummary, SubmitAnswer, SubmitRequest, Touched,
 };
 
 /// Which runs are listed. The fields are the query parameters of `GET /runs`.
@@ -27,6 +27,8 @@ pub struct RunSelection {
     pub mine: bool,
     /// Also asks for the commands of the runs, and why they wait.
     pub details: bool,
+    /// Also lists steps and other children.
+    pub children: bool,
 }
 
 fn of_element(element: Option<u32>) -> Vec<(&'static str, String)> {
@@ -73,6 +75,20 @@ impl Client {
         self.get(&format!("/runs/{}/explain", segment(name)), &[])
     }
 
+    /// All runs and steps below a run, each before its children.
+    pub fn run_tree(&self, name: &str) -> Result<Vec<ChildView>, ClientError> {
+        let (mut all, mut cursor) = (Vec::new(), None);
+        loop {
+            let page: Page<ChildView> =
+                self.get(&format!("/runs/{}/tree", segment(name)), &present([("cursor", cursor)]))?;
+            all.extend(page.items);
+            cursor = page.next_cursor;
+            if cursor.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
     pub fn keep_run(&self, name: &str, body: &KeepRequest) -> Result<KeepAnswer, ClientError> {
         self.post(&format!("/runs/{}/keep", segment(name)), &[], body)
     }
@@ -100,7 +116,8 @@ impl Client {
         limit: usize,
         cursor: Option<String>,
     ) -> Result<Page<RunSummary>, ClientError> {
-        let RunSelection { states, since, experiment, pool, text, tag, owner, mine, details } = which.clone();
+        let RunSelection { states, since, experiment, pool, text, tag, owner, mine, details, children } =
+            which.clone();
         let query = present([
             ("limit", Some(limit.to_string())),
             ("state", (!states.is_empty()).then(|| states.join(","))),
@@ -111,6 +128,7 @@ impl Client {
             ("tag", tag),
             ("owner", owner),
             ("details", details.then(|| "true".to_owned())),
+            ("children", children.then(|| "true".to_owned())),
             ("mine", mine.then(|| "true".to_owned())),
             ("cursor", cursor),
         ]);

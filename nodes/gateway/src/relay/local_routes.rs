@@ -11,6 +11,7 @@ use crate::request_memory;
 use crate::routes::mlflow;
 use crate::routes::table::{self, Route};
 use crate::routes::unmatched::{no_path, unmatched};
+use crate::trees::run_token;
 use actix_http::Request;
 use actix_service::{IntoServiceFactory, Service, ServiceFactory};
 use actix_web::body::{BodySize, BodyStream, BoxBody, MessageBody};
@@ -111,8 +112,8 @@ impl LocalRoutes {
         let caller = request.caller.as_ref().ok_or_else(|| {
             problem::unauthorized("the controller that forwarded the request named no user; upgrade it")
         })?;
-        if caller.attempt().is_some() && !route.is_of_mlflow() {
-            return Err(problem::unauthorized("the token of a run is valid only for MLflow's API"));
+        if caller.attempt().is_some() && !route.is_of_mlflow() && !run_token::may_call(route) {
+            return Err(run_token::refusal());
         }
         let users = self.app.controller.users();
         let (workspace, is_implied) = request.workspace(route.need, &users)?;

@@ -12,7 +12,8 @@ use crate::body_pace::paced;
 use crate::caller::Caller;
 use crate::guard::{Permit, RouteNeed};
 use crate::problem::{ApiError, unauthorized};
-use crate::routes::mlflow;
+use crate::routes::{mlflow, table};
+use crate::trees::run_token;
 use crate::{idempotency_key, request_span};
 use actix_web::{ResponseError, web};
 use std::net::SocketAddr;
@@ -30,11 +31,11 @@ pub(super) async fn answer(
     local_address: SocketAddr,
 ) -> Result<(), ForwardError> {
     let is_mlflow = mlflow::is_path(head.path_and_query.split('?').next().unwrap_or_default());
-    let admitted = if is_mlflow {
-        admit(app, attempt, head, local_address).await
-    } else {
-        Err(unauthorized("the token of a run is valid only for MLflow's API"))
-    };
+    let admitted = admit(app, attempt, head, local_address).await.and_then(|request| {
+        let is_allowed =
+            is_mlflow || table::find(&request.method, request.path()).is_some_and(run_token::may_call);
+        is_allowed.then_some(request).ok_or_else(run_token::refusal)
+    });
     let response = match admitted {
         Ok(request) => {
             let span = request_span::open(&request.method, request.path());
@@ -73,9 +74,12 @@ async fn admit(
     let (owner, workspace) = found.ok_or_else(|| {
         unauthorized("the token is that of an attempt that has ended or was replaced by a later one")
     })?;
-    // A request that names a workspace itself then has two, and is refused.
-    let separator = if head.path_and_query.contains('?') { '&' } else { '?' };
-    head.path_and_query.push_str(&format!("{separator}workspace={workspace}"));
+    // A request that names another workspace then has two, and is refused.
+    let (own, query) = (format!("workspace={workspace}"), head.path_and_query.split_once('?'));
+    if !query.is_some_and(|(_, query)| query.split('&').any(|pair| pair == own)) {
+        let separator = if query.is_some() { '&' } else { '?' };
+        head.path_and_query.push_str(&format!("{separator}{own}"));
+    }
     let (mut request, _) = RequestHead::from_peer(head, local_address)?;
     request.caller = Some(Caller::of_attempt(&owner, fence));
     idempotency_key::ensure(&request.method, &mut request.headers)?;

@@ -15,4 +15,5 @@ pub(crate) mod show;
 pub(crate) mod submit;
 pub(crate) mod top;
 pub(crate) mod tracked;
+pub(crate) mod tree;
 pub(crate) mod wait;

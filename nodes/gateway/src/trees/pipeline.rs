@@ -22,7 +22,7 @@ use tokio::sync::watch;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// So many steps are submitted at once, and share entries of the log.
 const AT_ONCE: usize = 32;
-/// The result of a pipeline names at most so many steps.
+/// A sentence names at most so many steps.
 const NAMED_STEPS: usize = 5;
 
 /// A pipeline that has not ended.
@@ -106,6 +106,24 @@ pub(crate) async fn plan_of(app: &App, body: &[u8]) -> ApiResult<PipelinePlan> {
     serde_json::from_slice(&stored).map_err(internal)
 }
 
+pub(crate) async fn plan_of_run(app: &App, run: RunId) -> ApiResult<PipelinePlan> {
+    plan_of(app, &history_view::run(app, run).await?.1).await
+}
+
+pub(super) fn graph_of(plan: &PipelinePlan) -> StepGraph {
+    let needs = plan.steps.iter().map(|step| step.needs().into_iter().map(|it| it as u32).collect());
+    StepGraph { needs: needs.collect(), continues: plan.continue_on_step_failure }
+}
+
+/// Names the first steps, and counts the others.
+pub(super) fn named_steps(names: &[&str]) -> String {
+    match names.len() {
+        1 => format!("step {}", names[0]),
+        ..=NAMED_STEPS => format!("steps {}", names.join(", ")),
+        all => format!("steps {} and {} more", names[..NAMED_STEPS].join(", "), all - NAMED_STEPS),
+    }
+}
+
 /// The logs and outputs of the accepted attempts of these runs.
 pub(super) async fn results_of(app: &App, runs: Vec<RunId>) -> ApiResult<Vec<Artifacts>> {
     if runs.is_empty() {
@@ -132,8 +150,7 @@ impl<'a> OpenPipeline<'a> {
     async fn load(app: &'a App, id: RunId) -> ApiResult<OpenPipeline<'a>> {
         let (row, body) = history_view::run(app, id).await?;
         let plan = plan_of(app, &body).await?;
-        let needs = plan.steps.iter().map(|step| step.needs().into_iter().map(|it| it as u32).collect());
-        let graph = StepGraph { needs: needs.collect(), continues: plan.continue_on_step_failure };
+        let graph = graph_of(&plan);
         let owner = app.read(move |core| core.state().owner(id).to_owned()).await?;
         Ok(OpenPipeline { app, id, submit: row.submit, owner, plan, graph, registered: BTreeSet::new() })
     }
@@ -191,12 +208,7 @@ impl<'a> OpenPipeline<'a> {
         let those = |state, what: &str| {
             let steps = self.plan.steps.iter().zip(children).filter(|(_, is)| **is == state);
             let names: Vec<&str> = steps.map(|(step, _)| step.name.as_str()).collect();
-            match names.len() {
-                0 => None,
-                1 => Some(format!("step {} {what}", names[0])),
-                2..=NAMED_STEPS => Some(format!("steps {} {what}", names.join(", "))),
-                all => Some(format!("{all} steps {what}, first {}", names[..NAMED_STEPS].join(", "))),
-            }
+            (!names.is_empty()).then(|| format!("{} {what}", named_steps(&names)))
         };
         let ending = if faults.is_empty() { ending } else { Ending::Failed };
         let mut why: Vec<String> = those(ChildState::Ended(Ending::Failed), "failed").into_iter().collect();

@@ -10,6 +10,7 @@ use tidegate_scheduler::command::{RunResult, StepRecord, Submit};
 use tidegate_scheduler::ids::{ContentId, RunId};
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::state::runs::Run;
+use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, State};
 use tidegate_spec::{CommandJob, PipelinePlan};
 use tidegate_store::Digest;
@@ -171,6 +172,20 @@ async fn difference(
     } else {
         format!("it differs from run {name} in {}", keys.join(", "))
     })
+}
+
+/// How long the step took when it last completed, in its experiment or else in any.
+pub(super) async fn last_duration(app: &App, record: &StepRecord) -> ApiResult<Option<Millis>> {
+    let marks = record.marks.clone();
+    let search = move |core: &Core| {
+        let has_worked = |run: &Run| run.has_pool() && run.ending() == Some(Ending::Completed);
+        let mut runs = marks.iter().flat_map(|mark| core.state().trees().marked(*mark).take(SEARCHED));
+        runs.find(|run| core.state().run(*run).is_some_and(has_worked))
+    };
+    let Some(run) = app.read(search).await? else { return Ok(None) };
+    let row = history_view::query(app, move |history| Ok(history.run(run)?)).await?;
+    let span = row.and_then(|row| Some((row.report.map(|last| last.started).or(row.started)?, row.ended?)));
+    Ok(span.map(|(started, ended)| Millis(ended.0.saturating_sub(started.0).div_ceil(1000).max(1))))
 }
 
 /// Says whether a step was reused: from which run, or why not.

@@ -3,8 +3,6 @@
 //! Every list reads the index `runs_by_state`, which has all columns that filters compare and is sorted by run within each
 //! state. So a page reads only index entries of the requested states, and stops when it is full.
 
-use std::collections::HashSet;
-
 use rusqlite::types::Value;
 use rusqlite::{Connection, OptionalExtension, params_from_iter};
 use tidegate_scheduler::event::Ending;
@@ -48,16 +46,16 @@ impl RunHistory {
         cursor: Option<HistoryCursor>,
         limit: u32,
     ) -> Result<HistoryPage<RunRow>, HistoryError> {
-        self.runs_except(&HashSet::new(), filter, cursor, limit)
+        self.runs_except(|_| false, filter, cursor, limit)
     }
 
-    /// As [`runs`](Self::runs), without the runs in `except`.
+    /// As [`runs`](Self::runs), without the runs for which `except` holds.
     ///
     /// # Errors
     /// When the database cannot be read.
     pub fn runs_except(
         &self,
-        except: &HashSet<RunId>,
+        except: impl Fn(RunId) -> bool,
         filter: &RunFilter,
         cursor: Option<HistoryCursor>,
         limit: u32,
@@ -78,7 +76,7 @@ impl RunHistory {
                 && let Some(row) = found.next()?
             {
                 let run = RunId(row.get(0)?);
-                if !except.contains(&run) {
+                if !except(run) {
                     items.push(one.query_row([run.0], rows::run)?);
                 }
             }

@@ -86,14 +86,17 @@ impl History {
 
 /// All runs of this span and all that have not ended, with what they need, which lists do not say.
 fn runs(client: &Client, span: Duration) -> Result<Vec<Value>, CliError> {
-    let recent = RunSelection { since: Some(format!("{}s", span.as_secs())), ..RunSelection::default() };
+    let all = RunSelection { children: true, ..RunSelection::default() };
+    let recent = RunSelection { since: Some(format!("{}s", span.as_secs())), ..all.clone() };
     let states = RunState::ALL.iter().filter(|state| !state.is_over()).map(RunState::to_string).collect();
     let (mut details, mut known) = (Vec::new(), BTreeSet::new());
-    for selection in [recent, RunSelection { states, ..RunSelection::default() }] {
+    for selection in [recent, RunSelection { states, ..all }] {
         let mut cursor = None;
         loop {
             let page = client.runs(&selection, PAGE, cursor)?;
-            for run in page.items.iter().filter(|run| known.insert(run.name.clone())) {
+            // A pipeline and a reused step need no node.
+            for run in page.items.iter().filter(|run| !run.pool.is_empty() && known.insert(run.name.clone()))
+            {
                 details.push(client.run_json(&run.name)?);
             }
             cursor = page.next_cursor;

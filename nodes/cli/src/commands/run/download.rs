@@ -28,7 +28,7 @@ Examples:
 Each element of an array gets a folder with its index, such as NAME/0. To continue an interrupted
 download, repeat the command. Existing files with different content are never replaced.";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RunDownloadArgs {
     /// Name of the run
@@ -36,7 +36,7 @@ pub(crate) struct RunDownloadArgs {
     /// Only download this named output of the job
     #[arg(long, value_name = "OUTPUT", conflicts_with = "all")]
     output_name: Option<String>,
-    /// Download all outputs, including those that the job names
+    /// Download all outputs, including those that the job names; of a pipeline also its steps', to steps/STEP
     #[arg(long)]
     all: bool,
     /// Download the last checkpoint of a run that has not completed; with --all, beside its outputs
@@ -114,6 +114,9 @@ impl RunDownloadArgs {
             }
             found.extend(wanted.of_element(list, element, &place, &mut names));
         }
+        if run.summary.steps.is_some() {
+            found.extend(self.find_of_steps(client, name, folder)?);
+        }
         let checkpoints = found.iter().filter(|found| found.is_checkpoint).count();
         if self.checkpoint && !self.all && checkpoints == 0 {
             return Err(crate::checkpoint::none(&run.summary.name));
@@ -134,6 +137,30 @@ impl RunDownloadArgs {
             }
             _ => Ok(found),
         }
+    }
+
+    /// With `--all`, the outputs of a pipeline's steps.
+    fn find_of_steps(
+        &self,
+        client: &Client,
+        name: &str,
+        folder: &Path,
+    ) -> Result<Vec<DownloadOutput>, CliError> {
+        let mut found = Vec::new();
+        if !self.all {
+            note(format_args!("run {name} is a pipeline; --all fetches the outputs of its steps too"));
+            return Ok(found);
+        }
+        for child in client.run_tree(name)?.into_iter().filter(|child| child.depth == 1) {
+            let Some((step, run)) = child.step.zip(child.name) else { continue };
+            let of_step = RunDownloadArgs { name: run, element: None, attempt: None, ..self.clone() };
+            found.extend(of_step.find(
+                client,
+                &client.run(&of_step.name, None)?,
+                &folder.join("steps").join(step),
+            )?);
+        }
+        Ok(found)
     }
 
     /// The elements to download, and the folder for each.

@@ -20,7 +20,8 @@ impl RunExplainArgs {
 }
 
 fn text(explanation: &Explanation) -> String {
-    advice(&explanation.summary, &explanation.advice)
+    let notes = if explanation.notes.is_empty() { "" } else { "\n\n" };
+    advice(&explanation.summary, &explanation.advice) + notes + &explanation.notes.join("\n")
 }
 
 /// Lists the reasons why a run waits, an estimate of its start, and changes that would start it.
@@ -73,6 +74,8 @@ mod tests {
             name: "train".into(),
             state: RunState::Queued,
             summary: "train is queued".into(),
+            held_up_by: None,
+            notes: Vec::new(),
             advice: AdviceView { reasons: blocked.iter().map(reason).collect(), ..AdviceView::default() },
         })
     }

@@ -54,6 +54,9 @@ pub(crate) struct RunListArgs {
     /// Only list runs of this user
     #[arg(long, value_name = "USER")]
     owner: Option<String>,
+    /// Also list the steps of pipelines, and other children; --name, --pool, --tag and --where always find them
+    #[arg(long, visible_alias = "steps")]
+    children: bool,
     /// Maximum number of runs to list [default: 50; with --csv, all]
     #[arg(long)]
     limit: Option<usize>,
@@ -87,6 +90,7 @@ impl RunListArgs {
             owner: self.owner.clone(),
             mine: self.mine,
             details: !self.quiet,
+            children: self.children,
         };
         let page = client.runs(&filters, self.limit.unwrap_or(LIMIT), self.cursor.clone())?;
         format.print(&page, |page| {
@@ -167,10 +171,12 @@ fn row(run: &RunSummary) -> [String; 12] {
         run.name.clone(),
         state(run),
         run.experiment.clone(),
-        run.pool.clone(),
+        or_dash(Some(run.pool.clone()).filter(|pool| !pool.is_empty())),
         between(run.submitted_at.as_ref(), None),
         duration,
-        elements(run.count, &run.elements),
+        super::tree::progress(run)
+            .filter(|_| run.count == 1)
+            .unwrap_or_else(|| elements(run.count, &run.elements)),
         run.owner.clone(),
         or_dash(run.gpus.map(|gpus| gpus.to_string())),
         or_dash((!run.waits_for.is_empty()).then(|| run.waits_for.join(","))),

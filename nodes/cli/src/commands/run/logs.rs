@@ -2,11 +2,13 @@
 
 use crate::array_index::{element_at, indices_of};
 use crate::error::CliError;
+use crate::follow::steps;
 use crate::interrupt;
 use crate::log::{self, LogTarget};
 use crate::output::OutputFormat;
 use crate::reader_watch::exit_with_reader;
 use clap::{Args, ValueEnum};
+use tidegate_api::ChildView;
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
 
 const EXAMPLES: &str = "\
@@ -20,6 +22,7 @@ Examples:
   tidegate run logs NAME --attempt 1     an earlier attempt
   tidegate run logs NAME --only stderr
 
+A pipeline prints the logs of its steps, each line with the name of its step.
 The standard error of the run is printed on standard error. A terminal gets both streams in the
 order of printing, and only the last state of a progress bar.";
 
@@ -89,17 +92,42 @@ impl RunLogsArgs {
             tail: self.tail,
             label: None,
         };
+        if steps::is_pipeline(client, &self.name) {
+            return self.print_steps(client, target);
+        }
         if self.all {
             let mut elements = 0..client.run_status(&self.name)?.count;
             let indices = indices_of(client, &self.name)?;
             return elements.try_for_each(|element| {
-                let label = self.prefix.then(|| indices.index(element));
-                self.print(client, LogTarget { element: Some(element), label, ..target })
+                let label = self.prefix.then(|| indices.index(element).to_string());
+                self.print(client, LogTarget { element: Some(element), label: label.as_deref(), ..target })
             });
         }
         let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
         log::note_other_logs(client, target)?;
         self.print(client, target)
+    }
+
+    /// A pipeline has no log of its own.
+    fn print_steps(&self, client: &Client, target: LogTarget<'_>) -> Result<(), CliError> {
+        if self.attempt.or(self.rank).or(self.element).is_some() {
+            let name = &self.name;
+            return Err(CliError::Usage(format!(
+                "run {name} is a pipeline; for an attempt, a rank or an element, name the run of a step, such as {name}-STEP"
+            )));
+        }
+        let print = |child: &ChildView, label: &str| {
+            child
+                .name
+                .iter()
+                .try_for_each(|name| self.print(client, LogTarget { name, label: Some(label), ..target }))
+        };
+        if self.follow {
+            return steps::wait(client, &self.name, Some(&print)).map(drop);
+        }
+        let tree = client.run_tree(&self.name)?;
+        let has_log = |child: &&ChildView| child.pool.is_some() || child.reused_from.is_some();
+        tree.iter().filter(has_log).try_for_each(|child| print(child, steps::label(child)))
     }
 
     fn print(&self, client: &Client, target: LogTarget<'_>) -> Result<(), CliError> {

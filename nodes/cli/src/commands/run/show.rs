@@ -2,6 +2,7 @@
 
 use super::metrics::paragraphs;
 use super::tracked::{is_own, is_unknown_run, seconds, state};
+use super::tree;
 use crate::array_index::element_at;
 use crate::commands::submit::commit_of;
 use crate::error::CliError;
@@ -14,8 +15,8 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 use tidegate_api::{
-    AfterView, AttemptView, BandName, DependsOnName, NeedView, ProgressView, RunDetails, RunSettings,
-    Timestamp, TrackedRun,
+    AfterView, AttemptView, BandName, ChildView, DependsOnName, NeedView, ProgressView, RunDetails,
+    RunSettings, Timestamp, TrackedRun,
 };
 use tidegate_client::{Client, ClientError, TrackedSelection};
 use tidegate_scheduler::forecast::in_workspace;
@@ -44,7 +45,9 @@ impl RunShowArgs {
             details => (details?, self.element.is_some()),
         };
         let (name, is_table) = (details.summary.name.clone(), format == OutputFormat::Table);
-        let waits = if is_table && details.summary.elements.queued > 0 {
+        let children = details.summary.children;
+        let tree = children.map(|_| client.run_tree(&name)).transpose()?;
+        let waits = if is_table && details.summary.elements.queued + children.map_or(0, |it| it.queued) > 0 {
             why_it_waits(client, &name)?
         } else {
             String::new()
@@ -64,13 +67,19 @@ impl RunShowArgs {
             _ => String::new(),
         };
         let tracked = tracked.filter(|run| !run.params.is_empty() || !run.metrics.is_empty());
-        format.print(&ShownRun { details, failures, tracked }, |run| {
+        format.print(&ShownRun { details, failures, tracked, tree }, |run| {
             let failures = run.failures.as_ref().map(|failures| {
                 let groups: Vec<_> = failures.iter().map(|group| group.by_index(&run.details)).collect();
                 let part = part_name(&run.details);
                 format!("\n\n{}", failure_table(&groups, &name, part, &client.workspace_option()))
             });
-            page(&run.details) + &measured + &waits + &failures.unwrap_or_default()
+            let tree =
+                run.tree.as_ref().map(|tree| format!("\n\n{}", tree::table(&run.details.summary, tree)));
+            page(&run.details)
+                + &tree.unwrap_or_default()
+                + &measured
+                + &waits
+                + &failures.unwrap_or_default()
         })
     }
 }
@@ -121,9 +130,11 @@ fn show_tracked(format: OutputFormat, client: &Client, run: &TrackedRun) -> Resu
 
 /// The reasons why a run waits, as a paragraph.
 fn why_it_waits(client: &Client, name: &str) -> Result<String, CliError> {
-    let reasons = client.explain_run(name)?.advice.reasons;
-    let lines: String = reasons.iter().map(|reason| format!("\n  - {}", reason.text)).collect();
-    Ok(if lines.is_empty() { lines } else { format!("\n\nit waits:{lines}") })
+    let explanation = client.explain_run(name)?;
+    let who = explanation.held_up_by.map_or("it".to_owned(), |run| format!("run {run}"));
+    let lines: String =
+        explanation.advice.reasons.iter().map(|reason| format!("\n  - {}", reason.text)).collect();
+    Ok(if lines.is_empty() { lines } else { format!("\n\n{who} waits:{lines}") })
 }
 
 /// The value of the element that is shown, if its array has a list or a range.
@@ -141,6 +152,8 @@ struct ShownRun {
     failures: Option<Vec<FailureGroup>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     tracked: Option<TrackedRun>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tree: Option<Vec<ChildView>>,
 }
 
 fn page(details: &RunDetails) -> String {
@@ -156,7 +169,8 @@ fn page(details: &RunDetails) -> String {
         ("display name", run.display_name.as_deref().map(|name| one_line(name).into_owned())),
         ("state", Some(run.state.to_string())),
         ("held", run.held.then(|| in_workspace(&release, &run.workspace))),
-        ("progress", run.progress.as_ref().map(progress)),
+        ("part of", run.parent.clone()),
+        ("progress", run.progress.as_ref().map(progress).or_else(|| tree::progress(run))),
         ("result", run.result.clone().or_else(|| element_result.cloned())),
         ("instances", details.gang.as_ref().map(|near| instances(run.count, near))),
         ("elements", (run.count > 1).then(|| elements(run.count, &run.elements))),
@@ -166,7 +180,7 @@ fn page(details: &RunDetails) -> String {
         ("array value", array_value(details)),
         ("git commit", commit_of(details)),
         ("models", Some(crate::commands::assets::model::models_of(details))),
-        ("resources", Some(need(&details.need))),
+        ("resources", (!run.pool.is_empty()).then(|| need(&details.need))),
         ("requires", Some(labels(&details.settings.require))),
         ("concurrency", details.max_concurrent.map(|most| format!("at most {most} elements"))),
         ("run time", expected_time(details).map(|time| format!("{} expected", span(time)))),

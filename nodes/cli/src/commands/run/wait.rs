@@ -14,7 +14,11 @@ pub(crate) struct RunWaitArgs {
 
 impl RunWaitArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let status = follow::wait(client, &self.name)?;
+        let status = if follow::steps::is_pipeline(client, &self.name) {
+            follow::steps::wait(client, &self.name, None)?
+        } else {
+            follow::wait(client, &self.name)?
+        };
         format.print(&status, |_| String::new())?;
         follow::conclude(client, &status)
     }

@@ -3,8 +3,8 @@
 use crate::commands::run::explain::advice;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
-use crate::table::count;
-use tidegate_api::{Preview, PriceView, SubmitRequest};
+use crate::table::{count, span, table_without_empty};
+use tidegate_api::{Preview, PriceView, StepPreview, SubmitRequest};
 use tidegate_client::Client;
 use tidegate_scheduler::forecast::{SUBMIT, quoted};
 
@@ -49,15 +49,54 @@ fn shell_word(word: &str) -> String {
 }
 
 fn text(preview: &Preview) -> String {
-    let PriceView { size, tier, .. } = &preview.price;
-    let outcome =
-        if preview.known { "the run was submitted before, to" } else { "the run would be accepted, in" };
-    let outcome = format!("{outcome} pool {} ({size}, {tier})", preview.pool);
     let stops = match preview.stops.as_slice() {
         [] => String::new(),
         stops => format!("These runs would be stopped for it and queued again: {}.\n\n", stops.join(", ")),
     };
+    if !preview.steps.is_empty() {
+        return of_pipeline(preview, &stops);
+    }
+    let PriceView { size, tier, .. } = &preview.price;
+    let outcome =
+        if preview.known { "the run was submitted before, to" } else { "the run would be accepted, in" };
+    let outcome = format!("{outcome} pool {} ({size}, {tier})", preview.pool);
     format!("{}\n\n{stops}{}", advice(&outcome, &preview.advice), price(&preview.price))
+}
+
+fn of_pipeline(preview: &Preview, stops: &str) -> String {
+    if preview.known {
+        return "the pipeline was submitted before under this name; nothing would be added".to_owned();
+    }
+    let time = |ms: u64| span(ms as f64 / 1000.0);
+    let row = |step: &StepPreview| {
+        [
+            Some(step.step.clone()),
+            Some(if step.reused_from.is_some() { "be reused" } else { "run" }.to_owned()),
+            step.pool.clone(),
+            step.starts_in_ms.map(time),
+            step.takes_ms.map(time),
+            step.reused_from
+                .as_ref()
+                .map(|run| format!("from run {run}"))
+                .or_else(|| step.not_reused.clone()),
+        ]
+        .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+    };
+    let headings = ["STEP", "WOULD", "POOL", "STARTS IN", "TAKES", "NOTE"];
+    let table = table_without_empty(headings, preview.steps.iter().map(row).collect(), &headings[2..]);
+    let running = || preview.steps.iter().filter(|step| step.reused_from.is_none());
+    let end = match (preview.ends_in_ms.map(time), running().filter(|step| step.takes_ms.is_none()).count()) {
+        (None, _) => advice("It has no end in sight", &preview.advice),
+        (Some(_), _) if running().next().is_none() => "No step would run, so it costs nothing.".to_owned(),
+        (Some(end), 0) => format!("It should end in about {end}.\n{stops}{}", price(&preview.price)),
+        (Some(end), unknown) => format!(
+            "It ends in {end} at the earliest: the time of {} is unknown without `tidegate.expected_time`.\n{stops}{}",
+            count(unknown, "step"),
+            price(&preview.price)
+        ),
+    };
+    let steps = count(preview.steps.len(), "step");
+    format!("the pipeline would be accepted; {} of {steps} would run\n\n{table}\n\n{end}", running().count())
 }
 
 fn price(price: &PriceView) -> String {
@@ -128,6 +167,8 @@ mod tests {
             warnings: Vec::new(),
             pool: "gpus".into(),
             known: false,
+            steps: Vec::new(),
+            ends_in_ms: None,
             stops: vec!["sweep".into(), "night-job".into()],
             price: PriceView {
                 size: "Standard_NC6s_v3".into(),

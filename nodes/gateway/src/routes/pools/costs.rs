@@ -10,13 +10,13 @@ use tidegate_controller::wall;
 use tidegate_scheduler::State;
 use tidegate_scheduler::command::SpendingLimits;
 use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::state::costs::{CostParts, SpendingMeter};
+use tidegate_scheduler::state::costs::{CostLedger, CostParts, SpendingMeter};
 use tidegate_scheduler::time::WallMicros;
 
 /// Reports what rented VMs have cost up to now: for work, lost work, boots and idle time.
 ///
 /// A VM counts at the price that it had when it was requested, from its creation until the cloud confirms that it is gone. A
-/// run pays for its largest part of any resource of the VM.
+/// run pays for its largest part of any resource of the VM, and for the runs below it.
 #[utoipa::path(operation_id = "report_costs", tag = "providers", params(CostQuery), responses(
     (status = 200, description = "The report", body = CostReport),
 ))]
@@ -62,7 +62,11 @@ fn rows(state: &State, by: CostGroup, period: &str, only: Option<&str>) -> Vec<(
     let ledger = state.ledger_at(wall());
     let is_wanted = |workspace: &str| only.is_none_or(|only| only == workspace);
     if by == CostGroup::Run {
-        let runs = ledger.runs().filter_map(|(id, parts)| Some((state.run(id)?, parts)));
+        let mut roots: BTreeMap<RunId, CostParts> = BTreeMap::new();
+        for (run, parts) in ledger.runs() {
+            *roots.entry(state.trees().ancestors(run).last().unwrap_or(run)).or_default() += parts;
+        }
+        let runs = roots.into_iter().filter_map(|(id, parts)| Some((state.run(id)?, parts)));
         let named =
             runs.map(|(run, parts)| (state.workspace_name(run.workspace), run.name.to_string(), parts));
         return named
@@ -104,13 +108,27 @@ fn view(CostParts { work, lost, boot, idle, vm_micros }: CostParts) -> CostView 
     CostView { total, work, lost, boot, idle, vm_seconds: (vm_micros / 1000) as f64 / 1000.0 }
 }
 
-/// What a run has cost so far; `None` if it was on no rented VM.
-pub(crate) async fn of_run(app: &App, run: RunId) -> ApiResult<Option<CostView>> {
+/// What each run and those below it have cost so far; `None` if none was on a rented VM.
+pub(crate) async fn of_runs(app: &App, runs: Vec<RunId>) -> ApiResult<Vec<Option<CostView>>> {
+    let sums = move |state: &State, ledger: &CostLedger| {
+        let sum = |run| {
+            let parts = state.descendants(run).into_iter().chain([run]).filter_map(|run| ledger.run(run));
+            parts.reduce(|mut sum, parts| {
+                sum += parts;
+                sum
+            })
+        };
+        runs.into_iter().map(|run| sum(run).map(view)).collect()
+    };
     if app.controller.accounts().is_empty() {
-        return app.read(move |core| core.state().rentals().ledger().run(run).map(view)).await;
+        return app.read(move |core| sums(core.state(), core.state().rentals().ledger())).await;
     }
     let state = app.read(|core| core.state().fork()).await?;
-    Ok(state.ledger_at(wall()).run(run).map(view))
+    Ok(sums(&state, &state.ledger_at(wall())))
+}
+
+pub(crate) async fn of_run(app: &App, run: RunId) -> ApiResult<Option<CostView>> {
+    Ok(of_runs(app, vec![run]).await?.pop().flatten())
 }
 
 pub(super) fn dollars(micros: u64) -> f64 {

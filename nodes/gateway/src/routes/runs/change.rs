@@ -5,6 +5,7 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
+use crate::trees::run_token;
 use actix_web::{HttpResponse, post, web};
 use serde::Deserialize;
 use tidegate_api::Touched;
@@ -38,6 +39,7 @@ pub(crate) async fn cancel(
     query: web::Query<ChangeQuery>,
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
+    run_token::check_below(&app, &caller, (&scope.name(), Some(&name)), false).await?;
     let elements = touch(&app, &caller, key, ClientCommand::Cancel(selector(name, &query, &scope))).await?;
     Ok(HttpResponse::Ok().json(Touched { elements, ..Touched::default() }))
 }

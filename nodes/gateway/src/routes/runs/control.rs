@@ -75,6 +75,13 @@ pub(crate) async fn set(
     change: JsonBody<RunChange>,
 ) -> ApiResult {
     let (mut change, workspace, run) = (change.into_inner().0, scope.name(), name.into_inner());
+    let is_of_command =
+        change.timeout.is_some() || change.expected_time.is_some() || change.max_concurrent.is_some();
+    if is_of_command && live_view::run(&app, workspace.clone(), run.clone()).await?.settings.tree.has_steps {
+        return Err(bad_request(format!(
+            "run {run} is a pipeline, which has only a priority and a team; change the run of one of its steps"
+        )));
+    }
     if change.timeout.is_some()
         && change.expected_time.is_none()
         && expects_its_limit(&app, &workspace, &run).await?

@@ -10,6 +10,7 @@ use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{Preview, PriceView, SubmitRequest};
+use tidegate_scheduler::State;
 use tidegate_scheduler::forecast::{self, Price};
 use tidegate_scheduler::resources::Tier;
 
@@ -36,24 +37,37 @@ pub(crate) async fn dry_run(
     let account = job.submit.scheduling.serverless.as_ref().map(|serverless| serverless.region.clone());
     let preview = blocking(move || forecast::dry_run_job(fork, *job)).await?;
     let state = app.read(|core| core.state().fork()).await?;
-    let pool = state.workspace(&workspace).and_then(|workspace| state.find_pool(workspace, &preview.pool));
+    Ok(HttpResponse::Ok().json(Preview {
+        price: price_in(&app, &state, (&workspace, &preview.pool), account, &preview.price),
+        pool: preview.pool,
+        known: preview.known,
+        stops: preview.stops,
+        steps: Vec::new(),
+        ends_in_ms: None,
+        warnings,
+        advice: explain::view(&preview.advice, &workspace),
+    }))
+}
+
+/// The price of nodes of a pool in its tier. `account` is the region of a pool that does not exist yet.
+pub(crate) fn price_in(
+    app: &App,
+    state: &State,
+    (workspace, pool): (&str, &str),
+    account: Option<String>,
+    of_nodes: &Price,
+) -> PriceView {
+    let pool = state.workspace(workspace).and_then(|workspace| state.find_pool(workspace, pool));
     let region = pool.map(|(_, pool)| pool.settings.region.clone()).or(account);
-    let low_priority_price = match preview.price.tier {
+    let low_priority_price = match of_nodes.tier {
         Tier::Dedicated => None,
         // A rented size has the price of its tier.
         Tier::LowPriority if region.is_some_and(|region| state.rentals().account(&region).is_some()) => {
             Some((1, 1))
         }
-        Tier::LowPriority => app.controller.catalogue().low_priority_price(&preview.price.size),
+        Tier::LowPriority => app.controller.catalogue().low_priority_price(&of_nodes.size),
     };
-    Ok(HttpResponse::Ok().json(Preview {
-        pool: preview.pool,
-        known: preview.known,
-        stops: preview.stops,
-        price: price(&preview.price, low_priority_price),
-        warnings,
-        advice: explain::view(&preview.advice, &workspace),
-    }))
+    price(of_nodes, low_priority_price)
 }
 
 /// `low_priority` is the price in millionths of a US dollar of an hour of one node and its dedicated price, if the nodes

@@ -3,7 +3,8 @@
 use crate::app::{App, blocking};
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::vocabulary;
+use crate::trees::explain::TreeExplanation;
+use crate::{trees, vocabulary};
 use actix_web::{HttpResponse, get, web};
 use serde_json::json;
 use tidegate_api::{AdviceView, EstimateView, Explanation, PositionView, Reason, RunState, SuggestionView};
@@ -13,7 +14,7 @@ use tidegate_scheduler::{Core, Refusal};
 
 /// Explains why a run waits, when it should start, and what would start it sooner.
 ///
-/// Every suggestion was tried on a copy of the cluster, where the run did start.
+/// For a parent, this is about the run below it that holds it up. Every suggestion was tried on a copy of the cluster, where the run did start.
 #[utoipa::path(tag = "runs", params(("name" = String, Path, description = "The run"), WorkspaceQuery), responses(
     (status = 200, description = "Reasons, estimate and suggestions", body = Explanation),
 ))]
@@ -39,8 +40,12 @@ pub(crate) async fn explain(
         })
         .await?;
     let (fork, id, name, state, summary) = found?;
+    let TreeExplanation { holder, notes } = trees::explain::explain(&app, fork.state(), id).await?;
+    let (id, held_up_by, summary) =
+        holder.map_or((id, None, summary), |(run, name, summary)| (run, Some(name), summary));
     let advice = blocking(move || Ok::<Advice, ApiError>(forecast::explain(fork, id))).await?;
-    Ok(HttpResponse::Ok().json(Explanation { name, state, summary, advice: view(&advice, &scope.name()) }))
+    let advice = view(&advice, &scope.name());
+    Ok(HttpResponse::Ok().json(Explanation { name, state, summary, held_up_by, notes, advice }))
 }
 
 /// A fork that knows how long nodes take which have not booted in their pool yet.
@@ -89,6 +94,9 @@ fn summary(state: RunState, run: &Run) -> String {
     let name = &run.name;
     match (state, run.elements.count()) {
         (RunState::Queued, 1) => format!("{name} is queued"),
+        (RunState::Running, 1) if !run.has_pool() && run.elements.is_held() => {
+            format!("{name} starts no steps")
+        }
         (state, 1) => format!("{name} does not wait: it is {state}"),
         (_, count) if counts.waiting > 0 => {
             format!("{} of {count} elements of {name} queued, {} on nodes", counts.waiting, counts.placed)

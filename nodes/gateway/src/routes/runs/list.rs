@@ -7,7 +7,7 @@ mod run_search;
 use super::show::summary;
 use crate::app::App;
 use crate::caller::Caller;
-use crate::live_view::LiveRun;
+use crate::live_view::{self, LiveRun};
 use crate::problem::{self, ApiError, ApiResult};
 use actix_web::{HttpResponse, get, web};
 use run_search::RunSearch;
@@ -48,7 +48,10 @@ pub(crate) struct RunListQuery {
     filter: Option<String>,
     /// Sorts by these keys, such as `metrics.loss DESC, params.lr`. Runs without the value come last.
     order_by: Option<String>,
-    /// Adds `command` and `waits_for` to the runs, which takes longer.
+    /// Also lists steps and other children. Without it, only `pool`, `text`, `tag`, `filter` and `order_by` find them.
+    #[serde(default)]
+    children: bool,
+    /// Adds `command`, `steps` and `waits_for` to the runs, which takes longer.
     #[serde(default)]
     details: bool,
     /// Largest number of runs per page: 1 to 1000, 100 if absent.
@@ -114,7 +117,7 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller, query: web::Query<
     let (mut found, next_cursor) = if query.filter.is_some() || query.order_by.is_some() {
         measured::page(&app, &query, query.filter(since), limit, is_wanted).await?
     } else {
-        let search = RunSearch::new(&app, query.filter(since), &wanted).await?;
+        let search = RunSearch::new(&app, query.filter(since), &wanted, query.children).await?;
         newest(&app, &search, query.cursor.as_deref(), (limit, owner.is_some()), is_wanted).await?
     };
     if query.details {
@@ -160,11 +163,17 @@ async fn with_states(app: &App, rows: Vec<RunRow>) -> Result<Vec<(RunId, RunSumm
     let ids: Vec<RunId> = rows.iter().map(|row| row.run).collect();
     let live = app
         .read(move |core| {
-            let run = |id: RunId| core.state().run(id).map(|run| LiveRun::of(core, id, run));
+            let run = |id: RunId| {
+                core.state().run(id).map(|run| (LiveRun::of(core, id, run), live_view::children(core, id)))
+            };
             ids.into_iter().map(run).collect::<Vec<_>>()
         })
         .await?;
-    Ok(rows.iter().zip(live).filter_map(|(row, live)| Some((row.run, summary(&live?, row)))).collect())
+    let listed = rows.iter().zip(live).filter_map(|(row, live)| {
+        let (run, children) = live?;
+        Some((row.run, RunSummary { children, ..summary(&run, row) }))
+    });
+    Ok(listed.collect())
 }
 
 #[cfg(test)]

@@ -47,6 +47,10 @@ pub(crate) async fn show(
     details.preemptions = interruptions.preemptions;
     details.checkpointed_at = interruptions.saved.and_then(|ago| Timestamp::ago(ago.0));
     details.cost = crate::routes::pools::costs::of_run(&app, run.id).await?;
+    details.summary.children = app.read(move |core| live_view::children(core, slot.run)).await?;
+    if run.settings.tree.has_steps {
+        details.summary.steps = Some(trees::pipeline::plan_of(&app, &body).await?.steps.len() as u32);
+    }
     details.after = live_view::dependencies(&app, run.id).await?;
     let expire = app.controller.outputs_retention().and_then(|span| removed_after(&run, &row, span));
     details.settings.outputs_removed_after =
@@ -137,6 +141,9 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
         workspace: run.workspace.clone(),
         experiment: row.submit.experiment.clone(),
         pool: run.pool.clone(),
+        parent: run.parent.clone(),
+        children: None,
+        steps: None,
         owner: run.owner.clone(),
         state: run.state,
         held: run.held,
@@ -147,7 +154,11 @@ pub(crate) fn summary(run: &LiveRun, row: &RunRow) -> RunSummary {
             message: progress.message.clone(),
         }),
         submitted_at: Timestamp::of(run.submitted),
-        started_at: row.started.or(run.started).and_then(Timestamp::of),
+        started_at: row
+            .started
+            .filter(|_| !run.settings.tree.has_steps)
+            .or(run.started)
+            .and_then(Timestamp::of),
         ended_at: row.ended.filter(|_| run.state.is_over()).and_then(Timestamp::of),
         exit_code: end.and_then(history_view::exit_code),
         result: reason.or_else(|| end.map(|end| run.result(end))),

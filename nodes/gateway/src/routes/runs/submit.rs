@@ -6,6 +6,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
+use crate::trees::run_token;
 use actix_web::{HttpResponse, post, web};
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{SubmitAnswer, SubmitRequest};
@@ -29,6 +30,8 @@ pub(crate) async fn submit_run(
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
     let request = scope.of_run(request.into_inner().0);
+    let parent = (request.workspace.as_deref().unwrap_or_default(), request.job["parent_job_name"].as_str());
+    run_token::check_below(&app, &caller, parent, true).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let admitted = submissions.admit(request, || key.run_name(0)).await?;
     let answer = queue_run(&app, &caller, key, admitted).await?;

@@ -78,7 +78,7 @@ fn runs_can_be_excluded_or_selected_by_their_numbers() {
         page.items.into_iter().map(|row| row.submit.name).collect()
     };
     let all = RunFilter::default();
-    let page = history.runs_except(&[gamma].into(), &all, None, 2).unwrap();
+    let page = history.runs_except(|run| run == gamma, &all, None, 2).unwrap();
     assert_eq!(page.next, Some(HistoryCursor::after(number("beta"))));
     assert_eq!(names(page), ["Delta", "beta"]);
 

@@ -4,8 +4,9 @@ use crate::app::{App, blocking};
 use crate::history_view;
 use crate::problem::ApiError;
 use crate::routes::runs::explain::forecast_fork;
+use crate::trees::pipeline::plan_of_run;
 use serde_json::{Value, json};
-use tidegate_api::RunSummary;
+use tidegate_api::{RunState, RunSummary};
 use tidegate_scheduler::forecast::{self, Blocker, IndexedFork};
 use tidegate_scheduler::ids::RunId;
 
@@ -22,13 +23,29 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
     for ((_, run), command) in runs.iter_mut().zip(commands.await?) {
         run.command = command;
     }
-    let waiting = runs.iter_mut().filter(|(_, run)| run.elements.queued > 0).take(MAX_EXPLAINED);
+    for (id, run) in runs.iter_mut().filter(|(_, run)| run.pool.is_empty()) {
+        run.steps = match run.children {
+            Some(steps) if run.state == RunState::Completed => Some(steps.completed),
+            Some(_) => Some(plan_of_run(app, *id).await?.steps.len() as u32),
+            None => None,
+        };
+    }
+    let waits = |run: &RunSummary| run.elements.queued > 0 || run.children.is_some_and(|it| it.queued > 0);
+    let waiting = runs.iter_mut().filter(|(_, run)| waits(run)).take(MAX_EXPLAINED);
     let (ids, waiting): (Vec<RunId>, Vec<&mut RunSummary>) = waiting.map(|(id, run)| (*id, run)).unzip();
     let Some(&first) = ids.first() else { return Ok(()) };
     let fork = app.read(forecast_fork).await?;
     let reasons = blocking(move || {
         let mut present = IndexedFork::around(fork, first);
-        let of_run = |id| forecast::reasons(&mut present, id).iter().filter_map(kind).collect();
+        let of_run = |id| {
+            let mut reasons = forecast::reasons(&mut present, id);
+            if let Some(child) =
+                forecast::holding_run(present.state(), id, &[]).filter(|_| reasons.is_empty())
+            {
+                reasons = forecast::reasons(&mut present, child);
+            }
+            reasons.iter().filter_map(kind).collect()
+        };
         Ok::<Vec<Vec<String>>, ApiError>(ids.into_iter().map(of_run).collect())
     });
     for (run, reasons) in waiting.into_iter().zip(reasons.await?) {

@@ -8,8 +8,10 @@ use crate::vocabulary::run_state;
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use tidegate_api::RunState;
+use tidegate_scheduler::Core;
 use tidegate_scheduler::event::Ending;
 use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::state::trees::Trees;
 use tidegate_store::{HistoryCursor, HistoryPage, RunFilter, RunHistory, RunRow};
 
 /// Placed runs whose state is read from the core at once.
@@ -20,8 +22,24 @@ pub(super) struct RunSearch<'a> {
     filter: RunFilter,
     /// An empty list stands for all states.
     states: &'a [RunState],
-    /// Runs with an attempt on a node, newest first. Only for states of runs that have not ended.
+    /// Runs with an attempt on a node and parents that have begun, newest first. Only for states of runs that have not ended.
     placed: Vec<RunId>,
+    /// Their children are left out; `None` if none are.
+    trees: Option<Trees>,
+}
+
+/// A child that is no step may have another experiment than its parent, so a list of one experiment has it.
+fn is_left_out(trees: Option<&Trees>, filter: &RunFilter, run: RunId) -> bool {
+    trees.is_some_and(|trees| {
+        trees.step(run).is_some() || (filter.experiment.is_none() && trees.parent(run).is_some())
+    })
+}
+
+fn begun(core: &Core) -> Vec<RunId> {
+    let state = core.state();
+    let has_begun = |run: &RunId| state.run(*run).is_some_and(|run| run_state(core, run) != RunState::Queued);
+    let parents = state.trees().open_parents().filter(has_begun);
+    state.attempts().map(|(_, attempt)| attempt.slot.run).chain(parents).collect()
 }
 
 impl<'a> RunSearch<'a> {
@@ -29,15 +47,19 @@ impl<'a> RunSearch<'a> {
         app: &'a App,
         filter: RunFilter,
         states: &'a [RunState],
+        with_children: bool,
     ) -> Result<RunSearch<'a>, ApiError> {
-        let mut placed: Vec<RunId> = if states.iter().all(|state| state.is_over()) {
-            Vec::new()
-        } else {
-            app.read(|core| core.state().attempts().map(|(_, attempt)| attempt.slot.run).collect()).await?
-        };
+        // A parent need not have the pool, the name or the tags of its children.
+        let finds_children =
+            with_children || filter.pool.is_some() || filter.text.is_some() || filter.tag.is_some();
+        let trees =
+            if finds_children { None } else { Some(app.read(|core| core.state().trees().clone()).await?) };
+        let mut placed: Vec<RunId> =
+            if states.iter().all(|state| state.is_over()) { Vec::new() } else { app.read(begun).await? };
         placed.sort_unstable_by(|a, b| b.cmp(a));
         placed.dedup();
-        Ok(RunSearch { app, filter, states, placed })
+        placed.retain(|run| !is_left_out(trees.as_ref(), &filter, *run));
+        Ok(RunSearch { app, filter, states, placed, trees })
     }
 
     /// The next rows that can be in one of the requested states.
@@ -66,7 +88,11 @@ impl<'a> RunSearch<'a> {
         let states = self.states.iter().filter(|state| !needs_attempt(state));
         let filter = RunFilter { endings: states.map(ending).collect(), ..self.filter.clone() };
         let placed: HashSet<RunId> = self.placed.iter().copied().collect();
-        let read = move |history: &RunHistory| Ok(history.runs_except(&placed, &filter, from, limit)?);
+        let trees = self.trees.clone();
+        let read = move |history: &RunHistory| {
+            let except = |run| placed.contains(&run) || is_left_out(trees.as_ref(), &filter, run);
+            Ok(history.runs_except(except, &filter, from, limit)?)
+        };
         history_view::query(self.app, read).await
     }
 
@@ -93,7 +119,7 @@ impl<'a> RunSearch<'a> {
     }
 }
 
-/// Whether only runs with an attempt on a node can be in this state.
+/// Whether only runs with an attempt on a node, and parents, can be in this state.
 fn needs_attempt(state: &RunState) -> bool {
     !state.is_over() && *state != RunState::Queued
 }

@@ -1,0 +1,111 @@
+//! Lists the runs and steps below a run.
+
+use super::show::summary;
+use crate::app::App;
+use crate::history_view;
+use crate::live_view::{self, LiveRun};
+use crate::problem::ApiResult;
+use crate::routes::parameters::{self, WorkspaceQuery};
+use crate::routes::pools::costs;
+use crate::trees::pipeline::plan_of_run;
+use actix_web::{HttpResponse, get, web};
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use tidegate_api::{ChildView, Page};
+use tidegate_scheduler::ids::RunId;
+use tidegate_scheduler::{Core, State};
+use tidegate_spec::PipelinePlan;
+use utoipa::IntoParams;
+
+const PAGE: usize = 1000;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct TreeQuery {
+    /// Largest number of items per page: 1 to 1000, 1000 if absent.
+    limit: Option<usize>,
+    /// `next_cursor` of the previous page.
+    cursor: Option<String>,
+}
+
+/// Lists the children of a run at any depth, each before its own, with the steps that have not begun.
+///
+/// The steps of a pipeline come after those that they need, and other children in the order of submission.
+#[utoipa::path(operation_id = "run_tree", tag = "runs", params(("name" = String, Path, description = "The run"), TreeQuery, WorkspaceQuery), responses(
+    (status = 200, description = "One page of the tree", body = Page<ChildView>),
+))]
+#[get("/api/v1/runs/{name}/tree")]
+pub(crate) async fn tree(
+    app: web::Data<App>,
+    name: web::Path<String>,
+    query: web::Query<TreeQuery>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let root = live_view::run(&app, scope.name(), name.into_inner()).await?.id;
+    let skipped = parameters::cursor(query.cursor.as_deref())?.unwrap_or(0) as usize;
+    let limit = query.limit.unwrap_or(PAGE).clamp(1, PAGE);
+    let (state, mut plans) = (app.read(|core| core.state().fork()).await?, BTreeMap::new());
+    for run in state.descendants(root).into_iter().chain([root]).filter(|run| state.has_steps(*run)) {
+        plans.insert(run, plan_of_run(&app, run).await?);
+    }
+    let mut all = Vec::new();
+    walk(&state, &plans, (root, 1), &mut all);
+    let next_cursor = (all.len().saturating_sub(skipped) > limit).then(|| (skipped + limit).to_string());
+    let mut page: Vec<_> = all.into_iter().skip(skipped).take(limit).collect();
+    add_states(&app, &mut page).await?;
+    Ok(HttpResponse::Ok().json(Page { items: page.into_iter().map(|(_, view)| view).collect(), next_cursor }))
+}
+
+/// Adds all that is below a parent, with what the tree itself knows.
+fn walk(
+    state: &State,
+    plans: &BTreeMap<RunId, PipelinePlan>,
+    (parent, depth): (RunId, u32),
+    all: &mut Vec<(Option<RunId>, ChildView)>,
+) {
+    let name = |run| state.run(run).map(|run| run.name.to_string());
+    let mut add = |run: Option<RunId>, step, needs| {
+        let record = run.and_then(|run| state.trees().step(run)).cloned().unwrap_or_default();
+        let view = ChildView {
+            name: run.and_then(name),
+            parent: name(parent).unwrap_or_default(),
+            reused_from: record.reused_from,
+            not_reused: record.why_run,
+            step,
+            depth,
+            needs,
+            ..ChildView::default()
+        };
+        all.push((run, view));
+        run.into_iter().for_each(|run| walk(state, plans, (run, depth + 1), all));
+    };
+    let Some(plan) = plans.get(&parent) else {
+        return state.trees().children(parent).for_each(|child| add(Some(child), None, Vec::new()));
+    };
+    for (position, step) in (0..).zip(&plan.steps) {
+        let needs = step.needs().into_iter().map(|need| plan.steps[need].name.clone());
+        add(state.trees().step_at(parent, position), Some(step.name.clone()), needs.collect());
+    }
+}
+
+async fn add_states(app: &App, page: &mut [(Option<RunId>, ChildView)]) -> ApiResult<()> {
+    let runs: Vec<RunId> = page.iter().filter_map(|(run, _)| *run).collect();
+    let (of_core, of_history) = (runs.clone(), runs.clone());
+    let look = move |core: &Core| {
+        let live = |id| core.state().run(id).map(|run| LiveRun::of(core, id, run));
+        of_core.into_iter().map(live).collect::<Vec<_>>()
+    };
+    let live = app.read(look).await?;
+    let rows = history_view::query(app, move |history| {
+        Ok(of_history.into_iter().map(|run| history.run(run)).collect::<Result<Vec<_>, _>>()?)
+    });
+    let known = live.into_iter().zip(rows.await?).zip(costs::of_runs(app, runs).await?);
+    for ((_, view), ((live, row), cost)) in page.iter_mut().filter(|(run, _)| run.is_some()).zip(known) {
+        // Retrying a step that was refused removes its run.
+        let Some(run) = live.zip(row).map(|(live, row)| summary(&live, &row)) else { continue };
+        (view.state, view.held, view.result, view.cost) = (Some(run.state), run.held, run.result, cost);
+        (view.started_at, view.ended_at) = (run.started_at, run.ended_at);
+        view.pool = Some(run.pool).filter(|pool| !pool.is_empty());
+    }
+    Ok(())
+}

@@ -1,0 +1,205 @@
+//! Forecasts for parents: which run holds one up, and when the steps of a new one would end.
+
+use super::advice::{Advice, advise};
+use super::dry_run::{Price, as_if_submitted};
+use super::expected_durations::LikelyDurations;
+use super::fork::{Fork, IndexedFork};
+use super::simulation::Simulation;
+use crate::command::{ClientCommand, Outcome, RunResult, StepRecord, TreeCommand};
+use crate::event::What;
+use crate::ids::{NodeId, PoolId, RunId};
+use crate::job::Job;
+use crate::refusal::Refusal;
+use crate::state::State;
+use crate::time::Millis;
+use crate::tree::{StepGraph, TreeAction};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Decisions and events that are simulated at most.
+const EFFORT: usize = 40_000;
+
+/// What would happen to the steps of a parent.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StepsForecast {
+    /// The same parent was submitted before: nothing would be added.
+    pub known: bool,
+    /// By position: the pool in which a step would be queued, and when it would start.
+    pub starts: BTreeMap<u32, (String, Option<Millis>)>,
+    /// When the last step would end; absent if the simulation did not get there.
+    pub ends: Option<Millis>,
+    /// By pool: the nodes that steps use, for as long as they do.
+    pub prices: BTreeMap<String, Price>,
+    /// If there is no end: the step that waits, unless the parent itself does, and why.
+    pub waiting: Option<u32>,
+    pub advice: Advice,
+    /// Runs that would be preempted for steps, and queued again.
+    pub stops: BTreeSet<String>,
+}
+
+/// The run below `parent` that holds it up: one that is queued if there is any, and of these the one with the longest chain of
+/// steps behind it. `needs` are those of the parent's steps, each of which needs only earlier ones.
+pub fn holding_run(state: &State, parent: RunId, needs: &[Vec<u32>]) -> Option<RunId> {
+    let mut behind = vec![0_u32; needs.len()];
+    for (step, needs) in needs.iter().enumerate().rev() {
+        for need in needs.iter().map(|need| *need as usize).filter(|need| *need < step) {
+            behind[need] = behind[need].max(behind[step] + 1);
+        }
+    }
+    let is_queued =
+        |run| state.run(run).is_some_and(|run| run.has_pool() && run.elements.counts().waiting > 0);
+    let open =
+        state.trees().children(parent).filter(|run| state.run(*run).is_some_and(|run| run.ended.is_none()));
+    let holding = open.map(|child| {
+        let chain = state.trees().step(child).and_then(|step| behind.get(step.position as usize));
+        let run = if is_queued(child) { child } else { holding_run(state, child, &[]).unwrap_or(child) };
+        (is_queued(run), chain.copied(), Reverse(run))
+    });
+    holding.max().map(|(.., Reverse(run))| run)
+}
+
+/// Simulates a parent from now on. Each step takes its expected time, or ends at once with its result.
+///
+/// # Errors
+/// The reason for which the parent or a step would be refused.
+pub fn dry_run_steps(
+    mut fork: Fork,
+    parent: Job,
+    graph: &StepGraph,
+    steps: &[(Job, Option<RunResult>)],
+) -> Result<StepsForecast, Refusal> {
+    let Outcome::Submitted { run: parent, known } = fork.ask(ClientCommand::SubmitJob(Box::new(parent)))?
+    else {
+        return Err(Refusal::Uncertain);
+    };
+    let mut forecast = StepsForecast { known, ..StepsForecast::default() };
+    if known {
+        return Ok(forecast);
+    }
+    let present = IndexedFork::around(fork, parent);
+    let durations = LikelyDurations::of(&present, parent);
+    let (mut course, mut decided) = (Simulation::from(present, durations), None);
+    let mut used = UsedNodes::default();
+    for _ in 0..EFFORT {
+        let revision = course.state().steered_revision(parent);
+        if revision.is_some() && std::mem::replace(&mut decided, revision) != revision {
+            match graph.next(&course.state().child_states(parent, steps.len())) {
+                Some(TreeAction::Submit(positions)) => {
+                    positions
+                        .into_iter()
+                        .try_for_each(|step| forecast.submit(&mut course, parent, step, steps))?;
+                    // Those with a result have ended, perhaps without a new revision.
+                    decided = None;
+                }
+                Some(TreeAction::End(_)) => {
+                    forecast.ends = Some(course.elapsed());
+                    break;
+                }
+                Some(TreeAction::Cancel(_)) | None => {}
+            }
+            continue;
+        }
+        let Some(events) = course.step() else { break };
+        events.iter().for_each(|event| forecast.see(&course, parent, &event.what));
+        used.update(course.state(), parent, course.elapsed());
+    }
+    forecast.prices = used.prices(course.state(), forecast.ends.is_some());
+    if forecast.ends.is_none() {
+        let waiting = holding_run(course.state(), parent, &graph.needs);
+        forecast.waiting = waiting.and_then(|run| position(course.state(), parent, run));
+        let Advice { reasons, .. } = advise(course.into_present(), waiting.unwrap_or(parent), false);
+        forecast.advice = as_if_submitted(Advice { reasons, ..Advice::default() });
+    }
+    Ok(forecast)
+}
+
+fn position(state: &State, parent: RunId, run: RunId) -> Option<u32> {
+    state.trees().step(run).filter(|_| state.trees().parent(run) == Some(parent)).map(|step| step.position)
+}
+
+fn pool_of(state: &State, run: RunId) -> Option<String> {
+    Some(state.pool(state.run(run)?.pool)?.settings.name.clone())
+}
+
+impl StepsForecast {
+    fn submit(
+        &mut self,
+        course: &mut Simulation<LikelyDurations>,
+        parent: RunId,
+        position: u32,
+        steps: &[(Job, Option<RunResult>)],
+    ) -> Result<(), Refusal> {
+        let (job, result) = steps[position as usize].clone();
+        let record = StepRecord { position, ..StepRecord::default() };
+        let step = TreeCommand::Step { parent, job: Box::new(job), record, result };
+        if let Outcome::Submitted { run, .. } = course.ask(ClientCommand::Tree(Box::new(step)))? {
+            self.starts.extend(pool_of(course.state(), run).map(|pool| (position, (pool, None))));
+        }
+        Ok(())
+    }
+
+    fn see(&mut self, course: &Simulation<LikelyDurations>, parent: RunId, what: &What) {
+        let state = course.state();
+        if let What::Started { slot, .. } = what
+            && let Some(start) = position(state, parent, slot.run).and_then(|step| self.starts.get_mut(&step))
+            && start.1.is_none()
+        {
+            *start = (pool_of(state, slot.run).unwrap_or_default(), Some(course.elapsed()));
+        }
+        if let What::Preempted { slot, by, .. } = what
+            && position(state, parent, *by).is_some()
+        {
+            self.stops.extend(state.run(slot.run).map(|run| run.name.to_string()));
+        }
+    }
+}
+
+/// The nodes on which steps run. Steps that share one pay for it once.
+#[derive(Default)]
+struct UsedNodes {
+    since: Millis,
+    pools: BTreeMap<PoolId, PoolUse>,
+}
+
+#[derive(Default)]
+struct PoolUse {
+    now: u32,
+    most: u32,
+    node_ms: u64,
+}
+
+impl UsedNodes {
+    fn update(&mut self, state: &State, parent: RunId, now: Millis) {
+        let passed = now.since(std::mem::replace(&mut self.since, now));
+        for pool in self.pools.values_mut() {
+            pool.node_ms =
+                pool.node_ms.saturating_add(passed.0.saturating_mul(std::mem::take(&mut pool.now).into()));
+        }
+        let placed = state.trees().children(parent).filter_map(|run| state.run(run));
+        let fences = placed.flat_map(|run| run.elements.placed().map(|(_, fence)| fence));
+        let nodes: BTreeSet<NodeId> = fences.filter_map(|fence| Some(state.attempt(fence)?.node)).collect();
+        for node in nodes.into_iter().filter_map(|node| state.node(node)) {
+            let pool = self.pools.entry(node.pool).or_default();
+            pool.now += 1;
+            pool.most = pool.most.max(pool.now);
+        }
+    }
+
+    fn prices(&self, state: &State, has_ended: bool) -> BTreeMap<String, Price> {
+        let price = |(pool, used): (&PoolId, &PoolUse)| {
+            let settings = &state.pool(*pool)?.settings;
+            let hour = Some(settings.size.hourly_price_micros).filter(|hour| *hour > 0);
+            let price = Price {
+                size: settings.size.name.clone(),
+                tier: settings.tier,
+                nodes: used.most,
+                hour_micros: hour.map(|hour| hour.saturating_mul(used.most.into())),
+                whole_micros: hour
+                    .filter(|_| has_ended)
+                    .map(|_| settings.size.cost_micros(1, Millis(used.node_ms))),
+            };
+            Some((settings.name.clone(), price))
+        };
+        self.pools.iter().filter_map(price).collect()
+    }
+}
