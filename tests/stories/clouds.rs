@@ -174,6 +174,29 @@ fn life_of_a_pool(kind: &'static str, sizes: [&'static str; 2], zones: [&'static
 }
 
 #[test]
+fn a_pipeline_costs_what_its_steps_do() -> Result<()> {
+    let Some(cloud) = StandInCloud::start("the cost of a pipeline", "ec2")? else { return Ok(()) };
+    let mut cluster = Replicas::found(1)?;
+    cluster.configure(&cloud.account())?;
+    cluster.start_all()?;
+    let it = RentingCluster { cluster, cloud, sizes: ["m5.large"; 2], zones: [""; 2] };
+    it.wait_for("provider list", |all| all["items"][0]["name"] == "sky")?;
+    it.json("size list --provider sky")?;
+    it.pool("spot", it.sizes[0], json!({}))?;
+    let step = |command| json!({"command": command, "environment": "azureml:any", "resources": {"cpus": 1}});
+    let job = json!({"type": "pipeline", "settings": {"default_compute": "spot"}, "jobs": {"a": step("sleep 1"), "b": step("sleep 2")}});
+    let file = it.cluster.home().write("steps/job.json", job.to_string())?;
+    it.json(&format!("submit {} --name steps", file.display()))?;
+    let run = it.finish("steps")?;
+    let [all, a, b] =
+        [&run, &run["tree"][0], &run["tree"][1]].map(|it| it["cost"]["vm_seconds"].as_f64().unwrap_or(0.0));
+    ensure!(a > 0.0 && b > 0.0 && (all - a - b).abs() < 0.01, "{run}");
+    let report = it.json("cost --by run")?.to_string();
+    ensure!(report.contains("\"steps\"") && !report.contains("steps-a"), "{report}");
+    it.cluster.finish()
+}
+
+#[test]
 fn a_restored_cluster_leaves_vms_alone_until_it_takes_over() -> Result<()> {
     let Some(cloud) = StandInCloud::start("a restored cluster", "ec2")? else { return Ok(()) };
     let mut cluster = Replicas::found(1)?;

@@ -199,6 +199,7 @@ pages! {
     rest: "docs/rest.md",
     clients: "docs/clients.md",
     simulator: "docs/simulator.md",
+    steps: "docs/steps.md",
     this_machine: "docs/this-machine.md",
     tracking: "docs/tracking.md",
     usage: "docs/usage.md",

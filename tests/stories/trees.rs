@@ -2,6 +2,7 @@
 
 mod leaders;
 mod reuse;
+mod views;
 
 use anyhow::Result;
 use serde_json::{Value, json};
@@ -67,6 +68,7 @@ fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_mo
     let folder = cluster.home().path().join("got");
     said(&cluster, &format!("run download p --all --path {}", folder.display()))?;
     assert_eq!(std::fs::read_to_string(folder.join("named/best/trained"))?, "p-train\n");
+    assert_eq!(std::fs::read_to_string(folder.join("steps/prep/named/o/by"))?, "p-prep\n");
     assert_eq!(cluster.json(["model", "show", "m:1"])?["definition"]["lineage"]["run"], "p-last");
     assert_eq!(said(&cluster, "model register n --run p --output-name best")?, "n:1\n");
     said(&cluster, "run delete p")?;
@@ -103,19 +105,25 @@ fn a_step_that_is_refused_later_fails_its_pipeline_which_cancels_the_others() ->
 fn a_cancel_reaches_the_child_that_the_command_of_a_step_has_submitted() -> Result<()> {
     let cluster = server()?;
     let child = cluster.job("command: sleep 600\nresources: {cpus: 1}\n")?;
+    // Without a login it has the token of its run, which does nothing beside or above that run.
     let command = format!(
-        "{} submit {child} --name inner --set parent_job_name=$TIDEGATE_RUN",
+        "t() {{ env -u XDG_CONFIG_HOME HOME=$PWD {} \"$@\"; }}; below=parent_job_name=$TIDEGATE_RUN; \
+         ! t submit {child} && ! t submit {child} --set parent_job_name=other && ! t run cancel other && ! t run cancel p && \
+         ! t secret list && t submit --name brief --set $below --cpus 1 --stream -- echo up && \
+         t submit {child} --name gone --set $below && t run cancel gone && t submit {child} --name inner --set $below",
         tidegate_binary()?.display()
     );
-    let mut driver = step(&command, &[]);
-    driver["environment_variables"] =
-        json!({"TIDEGATE_SERVER": cluster.url(), "TIDEGATE_TOKEN": cluster.token()?});
+    said(&cluster, "submit --name other --hold -- true")?;
+    let driver = step(&command, &[]);
     let jobs = json!({"driver": driver, "next": step("true", &["driver"])});
     submit(&cluster, "p", json!({"jobs": jobs, "tidegate": {"priority": 80, "team": "nlp"}}))?;
     tidegate_tests::wait::until("the end of the step's command", || {
-        Ok((exists(&cluster, "inner")? && cluster.run("p-driver")?["elements"]["completed"] == 1)
-            .then_some(()))
+        let is_over = |run: Value| run["elements"]["queued"] == 0 && run["elements"]["running"] == 0;
+        Ok((exists(&cluster, "p-driver")? && is_over(cluster.run("p-driver")?)).then_some(()))
     })?;
+    assert!(exists(&cluster, "inner")?, "{:?}", cluster.tidegate(["run", "logs", "p-driver"])?);
+    assert_eq!(said(&cluster, "run logs p")?, "driver: up\ndriver: gone\ndriver: inner\nbrief: up\n");
+    assert_eq!(said(&cluster, "run list -q")?, "p\nother\n");
     let inner = cluster.run("inner")?;
     assert_eq!([&inner["priority"], &inner["team"]], [&json!(80), &json!("nlp")]);
     assert_eq!([cluster.state("p")?, cluster.state("p-driver")?], ["Running", "Running"]);

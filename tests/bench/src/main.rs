@@ -23,6 +23,7 @@ mod lost_machines;
 mod machine;
 mod many_agents;
 mod memory;
+mod pipelines;
 mod placements;
 mod python;
 mod python_calls;
@@ -46,7 +47,7 @@ use report::BenchReport;
 type Measure = fn(&mut BenchReport) -> Result<()>;
 
 /// All measurements, in the order in which they run.
-const MEASUREMENTS: [(&str, Measure); 29] = [
+const MEASUREMENTS: [(&str, Measure); 31] = [
     ("bare", bare::measure),
     ("array_10000", throughput::array),
     ("singles_10000", singles::measure),
@@ -65,6 +66,8 @@ const MEASUREMENTS: [(&str, Measure); 29] = [
     ("overload", cluster_simulations::overload),
     ("quorum", quorum::measure),
     ("failover", failover::measure),
+    ("pipeline_chain", pipelines::chain),
+    ("pipeline_failover", pipelines::failover),
     ("lost_machines", lost_machines::measure),
     ("agents_5000", many_agents::measure),
     ("memory_queued_single", memory::singles),

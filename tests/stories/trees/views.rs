@@ -1,0 +1,110 @@
+//! What lists, trees, explanations, streams and dry runs say about a pipeline.
+
+use super::{said, server, step, submit};
+use anyhow::Result;
+use serde_json::{Value, json};
+use tidegate_tests::wait;
+
+/// The values of one key in a list.
+fn column(list: &Value, key: &str) -> Value {
+    list.as_array().into_iter().flatten().map(|item| item[key].clone()).collect()
+}
+
+#[test]
+fn a_pipeline_is_one_row_and_names_the_step_that_holds_it_up() -> Result<()> {
+    let cluster = server()?;
+    let mut train = step("true", &["prep"]);
+    train["tidegate"] = json!({"hold": true});
+    let jobs = json!({"prep": step("true", &[]), "side": step("sleep 600", &[]), "train": train, "eval": step("true", &["train"])});
+    submit(&cluster, "p", json!({"jobs": jobs, "tidegate": {"hold": true}}))?;
+    let listed = |options: &str| said(&cluster, &format!("run list -q {options}"));
+    assert_eq!([listed("--state Queued")?, listed("--state Running")?], ["p\n", ""]);
+    assert_eq!(
+        cluster.json(["run", "explain", "p"])?["reasons"][0]["details"],
+        json!({"reason": "held", "run": "p"})
+    );
+
+    said(&cluster, "run release p")?;
+    let states = json!(["Completed", "Running", "Queued", null]);
+    wait::until_value(
+        "the steps to go on",
+        || Ok(column(&cluster.run("p")?["tree"], "state")),
+        |now| *now == states,
+    )?;
+    assert_eq!([listed("--state Queued")?, listed("--state Running")?], ["", "p\n"]);
+    assert_eq!([listed("--state Queued --steps")?, listed("--name side")?], ["p-train\n", "p-side\n"]);
+    let list = said(&cluster, "run list")?;
+    assert!(list.lines().count() == 2 && list.contains("1/4 steps") && list.contains("held"), "{list}");
+    let told = said(&cluster, "run explain p")?;
+    assert!(
+        told.starts_with("p waits for step train (run p-train), which holds up step eval and is queued:"),
+        "{told}"
+    );
+    assert!(told.contains("tidegate run release p-train"), "{told}");
+    let shown = said(&cluster, "run show p")?;
+    assert!(shown.lines().any(|line| line.starts_with("eval ") && line.ends_with("needs train")), "{shown}");
+    let page: Value = cluster.caller()?.get("/runs/p/tree?limit=2&cursor=1")?.json()?;
+    assert_eq!(
+        (column(&page["items"], "step"), &page["next_cursor"]),
+        (json!(["side", "train"]), &json!("3"))
+    );
+
+    said(&cluster, "run set p --priority 70")?;
+    assert_eq!(cluster.run("p-train")?["priority"], 70);
+    said(&cluster, "run cancel p")?;
+    let waited = cluster.tidegate(["run", "wait", "p"])?.stderr;
+    assert!(waited.contains("step side Canceled") && waited.contains("run p Canceled"), "{waited}");
+    let plan = cluster.json(["plan", "--from-cluster", "1d", "--seeds", "1"])?.to_string();
+    assert!(!plan.contains("left out"), "{plan}");
+    Ok(())
+}
+
+#[test]
+fn a_dry_run_foretells_what_a_stream_shows() -> Result<()> {
+    let cluster = server()?;
+    let timed = |command: &str, needs: &[&str], hours: u32| {
+        let mut step = step(command, needs);
+        step["tidegate"] = json!({"expected_time": hours * 3600});
+        step
+    };
+    let file = |last: &str| {
+        let jobs = json!({"a": timed("printf 'one\\ntw' && printf o", &[], 1), "b": timed("true", &[], 3), "c": timed(last, &["a"], 1)});
+        cluster.job(&json!({"type": "pipeline", "jobs": jobs}).to_string())
+    };
+    let failing = file("echo three && false")?;
+    let preview = cluster.json(["submit", &failing, "--dry-run"])?;
+    let hours = |ms: &Value| ms.as_u64().map(|ms| ms / 3_600_000);
+    assert_eq!(
+        [hours(&preview["steps"][2]["starts_in_ms"]), hours(&preview["ends_in_ms"])],
+        [Some(1), Some(3)],
+        "{preview}"
+    );
+    // The steps share one node.
+    let [hourly, total] = ["hourly", "total"].map(|key| preview["price"][key].as_f64().unwrap_or(f64::NAN));
+    assert!((total / hourly - 3.0).abs() < 0.01, "{preview}");
+
+    let first = cluster.tidegate(["submit", &failing, "--name", "p", "--stream"])?.ended_with(1)?;
+    assert_eq!(first.stdout, "a: one\na: two\nc: three\n");
+    assert!(
+        first.stderr.contains("step c Failed after") && first.stderr.contains("run p Failed (step c failed)"),
+        "{first:?}"
+    );
+    let mended = file("echo four")?;
+    let preview = cluster.json(["submit", &mended, "--dry-run"])?;
+    assert_eq!(column(&preview["steps"], "reused_from"), json!(["p-a", "p-b", null]), "{preview}");
+    assert_eq!(preview["steps"][2]["not_reused"], "it differs from run p-c in `command`");
+    let second = cluster.tidegate(["submit", &mended, "--name", "q", "--stream"])?.succeeded()?;
+    assert!(
+        second.stdout == "c: four\n" && second.stderr.contains("step a reused from run p-a"),
+        "{second:?}"
+    );
+    assert_eq!(said(&cluster, "run logs q")?, "a: one\na: two\nc: four\n");
+    assert!(
+        said(&cluster, "run explain q-c")?.ends_with("not reused: it differs from run p-c in `command`\n")
+    );
+    assert!(
+        said(&cluster, &format!("submit {mended} --dry-run"))?
+            .ends_with("No step would run, so it costs nothing.\n")
+    );
+    Ok(())
+}
