@@ -11,7 +11,7 @@ pub(crate) fn may_call(route: &Route) -> bool {
     let path = route.template.strip_prefix("/api/v1").unwrap_or(&route.template);
     match route.method.as_str() {
         "GET" if path.starts_with("/runs/{name}") => !path.ends_with("/exec"),
-        "GET" => ["/blobs/{digest}", "/readyz"].contains(&path),
+        "GET" => path.starts_with("/components/") || ["/blobs/{digest}", "/readyz"].contains(&path),
         "POST" => ["/runs", "/runs/{name}/cancel", "/blobs:missing", "/folders"].contains(&path),
         "PUT" => path == "/blobs/{digest}",
         _ => false,

@@ -7,6 +7,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
+use crate::trees::preview;
 use actix_web::{HttpResponse, post, web};
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{Preview, PriceView, SubmitRequest};
@@ -31,7 +32,12 @@ pub(crate) async fn dry_run(
 ) -> ApiResult {
     let request = scope.of_run(request.into_inner().0);
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
-    let AdmittedJob { job, warnings } = submissions.admit(request, || key.run_name(0)).await?;
+    let AdmittedJob { job, warnings, plan } = submissions.admit(request, || key.run_name(0)).await?;
+    if let Some(plan) = plan {
+        return Ok(
+            HttpResponse::Ok().json(preview::preview(&app, &submissions, (*job, &plan), warnings).await?)
+        );
+    }
     let fork = app.read(explain::forecast_fork).await?;
     let workspace = job.submit.workspace.clone();
     let account = job.submit.scheduling.serverless.as_ref().map(|serverless| serverless.region.clone());
