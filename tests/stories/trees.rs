@@ -20,6 +20,7 @@ fn step(command: &str, needs: &[&str]) -> Value {
     json!({
         "command": format!("{command} && echo $TIDEGATE_RUN > ${{{{outputs.o}}}}/by"),
         "environment": "azureml:any",
+        "compute": "four",
         "resources": {"cpus": 1},
         "inputs": needs.iter().map(input).collect::<serde_json::Map<_, _>>(),
         "outputs": {"o": {"type": "uri_folder"}},
@@ -34,12 +35,12 @@ fn submit(cluster: &TestCluster, name: &str, mut pipeline: Value) -> Result<()> 
 /// A server with one node that has room for four steps.
 fn server() -> Result<TestCluster> {
     let cluster = TestCluster::up()?;
-    cluster.apply("{name: default, type: amlcompute, size: Standard_D4s_v3, max_instances: 1}")?;
+    cluster.apply("{name: four, type: amlcompute, size: Standard_D4s_v3, max_instances: 1}")?;
     Ok(cluster)
 }
 
 fn exists(cluster: &TestCluster, run: &str) -> Result<bool> {
-    Ok(cluster.caller()?.get(&format!("/runs/{run}"))?.status == 200)
+    Ok(cluster.caller()?.send(&format!("GET /api/v1/runs/{run}"), b"")?.status == 200)
 }
 
 #[test]
@@ -104,12 +105,12 @@ fn a_step_that_is_refused_later_fails_its_pipeline_which_cancels_the_others() ->
 #[test]
 fn a_cancel_reaches_the_child_that_the_command_of_a_step_has_submitted() -> Result<()> {
     let cluster = server()?;
-    let child = cluster.job("command: sleep 600\nresources: {cpus: 1}\n")?;
+    let child = cluster.job("command: sleep 600\ncompute: four\nresources: {cpus: 1}\n")?;
     // Without a login it has the token of its run, which does nothing beside or above that run.
     let command = format!(
         "t() {{ env -u XDG_CONFIG_HOME HOME=$PWD {} \"$@\"; }}; below=parent_job_name=$TIDEGATE_RUN; \
          ! t submit {child} && ! t submit {child} --set parent_job_name=other && ! t run cancel other && ! t run cancel p && \
-         ! t secret list && t submit --name brief --set $below --cpus 1 --stream -- echo up && \
+         ! t secret list && t submit --name brief --set $below --pool four --cpus 1 --stream -- echo up && \
          t submit {child} --name gone --set $below && t run cancel gone && t submit {child} --name inner --set $below",
         tidegate_binary()?.display()
     );

@@ -55,6 +55,18 @@ pub(crate) struct GlobalOptions {
 }
 
 impl GlobalOptions {
+    /// A child of the run in which this command executes goes to that run's cluster, whichever login its user has.
+    pub(crate) fn client_for_child_of(&self, parent: Option<&str>) -> Result<Client, CliError> {
+        let [run, server, token] =
+            [env_vars::TIDEGATE_RUN, env_vars::TIDEGATE_RUN_API, env_vars::TIDEGATE_RUN_TOKEN]
+                .map(|name| std::env::var(name).ok());
+        let is_named = self.server.is_some() || self.context.is_some() || self.token.is_some();
+        if is_named || parent.is_none() || parent != run.as_deref() {
+            return self.client();
+        }
+        GlobalOptions { server, token, ..self.clone() }.client()
+    }
+
     /// A client for the cluster that the options name, otherwise for that of the current context.
     pub(crate) fn client(&self) -> Result<Client, CliError> {
         let (server, context, token) =

@@ -11,10 +11,9 @@ fn each_step_runs_once_although_the_leader_is_killed() -> Result<()> {
     const STEPS: usize = 24;
     let mut replicas = Replicas::found(3)?;
     replicas.start_all()?;
-    replicas.caller(0).apply_pool(
-        "default",
-        &json!({"type": "amlcompute", "size": "Standard_D4s_v3", "max_instances": 1}),
-    )?;
+    replicas
+        .caller(0)
+        .apply_pool("four", &json!({"type": "amlcompute", "size": "Standard_D4s_v3", "max_instances": 1}))?;
     let tally = ExecutionTally::new(&replicas.home().path().join("tally"))?;
     let mut job = json!({"type": "pipeline"});
     for number in 0..STEPS {
@@ -40,6 +39,6 @@ fn each_step_runs_once_although_the_leader_is_killed() -> Result<()> {
     for run in (0..STEPS).map(|number| format!("p-s{number}")) {
         assert_eq!((tally.of(&run, 0)?.ended, caller.attempts(&run, 0)?.len()), (vec![1], 1), "{run}");
     }
-    assert_eq!(caller.get("/runs/p-s0-2")?.status, 404);
+    assert_eq!(caller.list("/runs?children=true")?.len(), STEPS + 1);
     replicas.finish()
 }

@@ -14,7 +14,8 @@ fn column(list: &Value, key: &str) -> Value {
 fn a_pipeline_is_one_row_and_names_the_step_that_holds_it_up() -> Result<()> {
     let cluster = server()?;
     let mut train = step("true", &["prep"]);
-    train["tidegate"] = json!({"hold": true});
+    // It does not fit beside `side`.
+    train["resources"]["cpus"] = 4.into();
     let jobs = json!({"prep": step("true", &[]), "side": step("sleep 600", &[]), "train": train, "eval": step("true", &["train"])});
     submit(&cluster, "p", json!({"jobs": jobs, "tidegate": {"hold": true}}))?;
     let listed = |options: &str| said(&cluster, &format!("run list -q {options}"));
@@ -34,13 +35,13 @@ fn a_pipeline_is_one_row_and_names_the_step_that_holds_it_up() -> Result<()> {
     assert_eq!([listed("--state Queued")?, listed("--state Running")?], ["", "p\n"]);
     assert_eq!([listed("--state Queued --steps")?, listed("--name side")?], ["p-train\n", "p-side\n"]);
     let list = said(&cluster, "run list")?;
-    assert!(list.lines().count() == 2 && list.contains("1/4 steps") && list.contains("held"), "{list}");
+    assert!(list.lines().count() == 2 && list.contains("1/4 steps") && list.contains("capacity"), "{list}");
     let told = said(&cluster, "run explain p")?;
     assert!(
         told.starts_with("p waits for step train (run p-train), which holds up step eval and is queued:"),
         "{told}"
     );
-    assert!(told.contains("tidegate run release p-train"), "{told}");
+    assert!(told.contains("max_instances=2"), "{told}");
     let shown = said(&cluster, "run show p")?;
     assert!(shown.lines().any(|line| line.starts_with("eval ") && line.ends_with("needs train")), "{shown}");
     let page: Value = cluster.caller()?.get("/runs/p/tree?limit=2&cursor=1")?.json()?;
@@ -49,13 +50,11 @@ fn a_pipeline_is_one_row_and_names_the_step_that_holds_it_up() -> Result<()> {
         (json!(["side", "train"]), &json!("3"))
     );
 
-    said(&cluster, "run set p --priority 70")?;
+    said(&cluster, "run set p priority=70")?;
     assert_eq!(cluster.run("p-train")?["priority"], 70);
     said(&cluster, "run cancel p")?;
     let waited = cluster.tidegate(["run", "wait", "p"])?.stderr;
     assert!(waited.contains("step side Canceled") && waited.contains("run p Canceled"), "{waited}");
-    let plan = cluster.json(["plan", "--from-cluster", "1d", "--seeds", "1"])?.to_string();
-    assert!(!plan.contains("left out"), "{plan}");
     Ok(())
 }
 
@@ -106,5 +105,7 @@ fn a_dry_run_foretells_what_a_stream_shows() -> Result<()> {
         said(&cluster, &format!("submit {mended} --dry-run"))?
             .ends_with("No step would run, so it costs nothing.\n")
     );
+    let plan = said(&cluster, "plan --from-cluster 1d --seeds 1")?;
+    assert!(plan.starts_with("4 jobs over") && !plan.contains("left out"), "{plan}");
     Ok(())
 }

@@ -164,7 +164,10 @@ impl SubmitArgs {
             None => None,
         };
         let given = job.as_ref().map(|checked| &checked.job);
-        let client = global.client().map_err(|error| outside_inputs::or_without_server(error, given))?;
+        let parent = given.and_then(|job| job.parent_job_name.as_deref());
+        let client = global
+            .client_for_child_of(parent)
+            .map_err(|error| outside_inputs::or_without_server(error, given))?;
         let (CheckedJob { mut job, without_effect }, count) = match (job, &self.like) {
             (Some(job), _) => (job, None),
             (None, Some(run)) => {

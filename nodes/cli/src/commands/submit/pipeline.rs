@@ -29,7 +29,7 @@ impl SubmitArgs {
     ) -> Result<(), CliError> {
         self.change_pipeline(&mut document)?;
         let upload = gather(&mut document, folder)?;
-        let client = global.client()?;
+        let client = global.client_for_child_of(document.json["parent_job_name"].as_str())?;
         let CompiledPipeline { mut head, plan, warnings, .. } = compile(&document, &client)?;
         for after in head.tidegate.after.iter_mut().rev().take(self.after.len()) {
             resolve_name(&client, &mut after.run, NameUse::Change)?;
