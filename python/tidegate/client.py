@@ -115,6 +115,7 @@ class Calls(TrackingCalls[Mode]):
         tag: str | None = None,
         owner: str | None = None,
         mine: bool | None = None,
+        children: bool | None = None,
         limit: int | None = 100,
     ) -> Table[RunSummary]:
         """Runs, newest first, with the filters of `tidegate run list`. `limit=None` gets all."""
@@ -124,7 +125,9 @@ class Calls(TrackingCalls[Mode]):
         elif isinstance(since, timedelta):
             since = f"{since.total_seconds():.0f}s"
         query = dict(state=states, experiment=experiment, pool=pool, since=since, text=text, tag=tag, owner=owner, mine=mine)
-        found = await self._link.table("/runs", "name state pool experiment submitted_at result", query, limit)
+        found = await self._link.table(
+            "/runs", "name state pool experiment submitted_at result", query | dict(children=children), limit
+        )
         # Any name is a workspace, so the server cannot refuse a misspelt one.
         if not found and self._link.workspace not in (None, "default") and not await self._link.table("/pools", ""):
             log.warning("workspace %s has no pools; check its name", self._link.workspace)

@@ -65,7 +65,9 @@ class AdviceView(TypedDict):
 
 
 class Explanation(AdviceView):
+    held_up_by: NotRequired[str | None]
     name: str
+    notes: NotRequired[list[str]]
     state: RunState
     summary: str
 
@@ -203,10 +205,21 @@ class PriceView(TypedDict):
     total: NotRequired[float | None]
 
 
+class StepPreview(TypedDict):
+    not_reused: NotRequired[str | None]
+    pool: NotRequired[str | None]
+    reused_from: NotRequired[str | None]
+    starts_in_ms: NotRequired[int | None]
+    step: str
+    takes_ms: NotRequired[int | None]
+
+
 class Preview(AdviceView):
+    ends_in_ms: NotRequired[int | None]
     known: bool
     pool: str
     price: PriceView
+    steps: NotRequired[list[StepPreview]]
     stops: NotRequired[list[str]]
     warnings: NotRequired[list[str]]
 
@@ -249,6 +262,7 @@ class ProgressView(TypedDict):
 
 
 class RunSummary(TypedDict):
+    children: NotRequired[ElementCounts | None]
     command: NotRequired[str | None]
     count: int
     display_name: NotRequired[str | None]
@@ -260,11 +274,13 @@ class RunSummary(TypedDict):
     held: NotRequired[bool]
     name: str
     owner: NotRequired[str]
+    parent: NotRequired[str | None]
     pool: str
     progress: NotRequired[ProgressView | None]
     result: NotRequired[str | None]
     started_at: NotRequired[Timestamp | None]
     state: RunState
+    steps: NotRequired[int | None]
     submitted_at: NotRequired[Timestamp | None]
     waits_for: NotRequired[list[str]]
     workspace: str
@@ -378,6 +394,7 @@ class RunStatus(TypedDict):
     count: int
     elements: ElementCounts
     exit_code: NotRequired[int | None]
+    is_pipeline: NotRequired[bool]
     name: str
     notes: NotRequired[list[str]]
     result: NotRequired[str | None]
