@@ -201,6 +201,7 @@ pages! {
     clients: "docs/clients.md",
     schedules: "docs/schedules.md",
     simulator: "docs/simulator.md",
+    steps: "docs/steps.md",
     this_machine: "docs/this-machine.md",
     tracking: "docs/tracking.md",
     usage: "docs/usage.md",
