@@ -548,6 +548,7 @@ class ScheduledTime(TypedDict):
     due: str
     missed: int
     reason: NotRequired[str | None]
+    reused: bool
     run: NotRequired[str | None]
     state: NotRequired[RunState | None]
 

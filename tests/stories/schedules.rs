@@ -72,9 +72,9 @@ fn a_schedule_follows_latest_skips_while_its_run_is_open_and_ends_with_its_owner
     clock.set(6.0 * HOUR)?;
     let refused = last(3)?;
     assert_eq!((&refused[0]["missed"], &refused[2]["run"]), (&json!(0), &json!(run)));
-    assert!(said("schedule list")?.stdout.contains("refused: its owner ann was deleted"));
+    assert!(said("schedule list")?.stdout.contains("its owner ann was deleted"));
 
-    said(&apply)?;
+    assert!(said(&apply)?.stderr.contains("belonged to ann"));
     assert_eq!(
         cluster.caller()?.get("/schedules")?.json::<Value>()?["items"].as_array().map(Vec::len),
         Some(1)
@@ -137,4 +137,20 @@ fn each_time_of_an_earlier_pipeline_has_one_run_across_leaders_and_a_day_without
         "{runs} {last}"
     );
     replicas.finish()
+}
+
+#[test]
+fn a_schedule_says_when_it_would_never_run_or_only_reuse() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let apply = |trigger: &str| {
+        let text = format!("name: s\n{trigger}create_job: {{jobs: {{a: {{command: 'true'}}}}}}\n");
+        cluster.tidegate(["schedule", "apply", &cluster.job(&text)?])
+    };
+    let never = apply("trigger: {type: cron, expression: 0 0 30 2 *}\n")?.ended_with(3)?;
+    assert!(never.stderr.contains("no time of this trigger is to come"), "{never}");
+    assert!(apply(HOURLY)?.succeeded()?.stderr.contains("force_rerun"));
+    let run = cluster.json(["schedule", "run", "s"])?["run"].take();
+    assert_eq!(cluster.wait_for_end_of(run.as_str().unwrap_or_default())?, "Completed");
+    assert_eq!(cluster.json(["schedule", "show", "s"])?["last_times"], json!([]));
+    Ok(())
 }

@@ -70,7 +70,7 @@ pub use run::{
 };
 pub use run_change::{DrainReason, RunChange};
 pub use run_name::{friendly_name, name_from_seed};
-pub use schedule::{ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduledTime};
+pub use schedule::{ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime};
 pub use secret::{SecretPut, SecretView};
 pub use spelling::{UnknownWord, read_region, read_tier};
 pub use status::{AuthorityView, MachineView, MemberView, PreparationView, RenewalView, StatusView};

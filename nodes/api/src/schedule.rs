@@ -77,8 +77,17 @@ pub struct ScheduledTime {
     pub run: Option<String>,
     /// Its state, unless it was deleted.
     pub state: Option<RunState>,
+    /// The run is a pipeline whose steps were all taken from earlier runs.
+    pub reused: bool,
     /// Why there is no run; it begins with `skipped` or `refused`.
     pub reason: Option<String>,
     /// The times before this one that passed while no controller led, and got no run.
     pub missed: u64,
+}
+
+/// The answer to a request that submits the job of a schedule at once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ScheduleTriggered {
+    /// The name of the run.
+    pub run: String,
 }

@@ -65,6 +65,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,
         control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run, models::set,
         tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
+        schedules::run_now,
     ],
     InWorkspace(Operator) => [
         pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,

@@ -138,7 +138,7 @@ async fn admit(app: &App, schedule: &StoredSchedule, due: i64) -> ApiResult<Box<
     if let Some(why) = schedule.unusable(&app.controller) {
         return Err(refused(why));
     }
-    let request = stored::request(&schedule.key, &schedule.definition.create_job, due);
+    let request = stored::request(&schedule.key, &schedule.definition.create_job, due, None);
     let (workspace, name) = (schedule.key.workspace.clone(), request.name.clone().unwrap_or_default());
     if let Some(name) =
         app.read(move |core| core.state().find_run(&workspace, &name).is_some().then_some(name)).await?

@@ -128,7 +128,7 @@ pub enum SpecProblem {
     #[error("has no effect here: {why}")]
     NoEffect { why: &'static str },
     /// A document of a known kind that cannot be read here.
-    #[error("the file is of kind `{kind}`, which is not supported yet; {}", alternative(kind))]
+    #[error("the file is of kind `{kind}`, which is {}; {}", if kind == "schedule" { "no job" } else { "not supported yet" }, alternative(kind))]
     UnsupportedKind {
         /// The kind's name, such as `job.sweep`.
         kind: String,

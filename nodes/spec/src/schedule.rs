@@ -44,6 +44,8 @@ pub struct ScheduleFile {
     pub definition: serde_json::Value,
     /// Else the job with its overrides, and the folder at which its paths start.
     pub job: Option<(Document, PathBuf)>,
+    /// Overrides that have no effect.
+    pub warnings: Vec<SpecError>,
 }
 
 impl ScheduleFile {
@@ -81,11 +83,12 @@ impl ScheduleFile {
                 json!({"overlap": settings.read("overlap", Field::boolean)?.unwrap_or(false)});
         }
         let folder = path.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let job = read_job(&root, &create_job, folder)?;
+        let mut warnings = Vec::new();
+        let job = read_job(&root, &create_job, folder, &mut warnings)?;
         if job.is_none() {
             definition["create_job"] = create_job.node.to_json();
         }
-        Ok(ScheduleFile { name: fields.text("name")?, definition, job })
+        Ok(ScheduleFile { name: fields.text("name")?, definition, job, warnings })
     }
 
     /// The body that Azure ML's client sends for it.
@@ -136,6 +139,7 @@ fn read_job(
     root: &Field<'_>,
     field: &Field<'_>,
     folder: &Path,
+    warnings: &mut Vec<SpecError>,
 ) -> Result<Option<(Document, PathBuf)>, SpecError> {
     let is_map = matches!(field.node.value, Value::Map(_));
     let Some(named) = (if is_map { Fields::of(field)?.get("job") } else { Some(field.clone()) }) else {
@@ -156,6 +160,20 @@ fn read_job(
     })?;
     let mut tree = parse_yaml(&source)?;
     if let Value::Map(overrides) = &field.node.value {
+        let (job, own) = (tree.to_json(), field.node.to_json());
+        // A component declares the inputs of a pipeline that names it.
+        let inputs = Fields::of(field)?.get("inputs").filter(|_| job["component"].is_null());
+        for (name, input) in inputs.and_then(|it| it.entries().ok()).unwrap_or_default() {
+            let is_used = |keys: &serde_json::Value| keys.to_string().contains(&format!("inputs.{name}}}"));
+            if job["inputs"].get(name).is_none() && !is_used(&job) && !is_used(&own) {
+                let known =
+                    job["inputs"].as_object().into_iter().flat_map(|all| all.keys().map(String::as_str));
+                let near = crate::nearest::nearest(name, known).map(|it| format!("; did you mean `{it}`?"));
+                warnings.push(
+                    input.contradiction(format!("the job has no such input{}", near.unwrap_or_default())),
+                );
+            }
+        }
         let overrides = overrides.iter().filter(|entry| entry.key != "job").cloned().collect();
         overlay(&mut tree, without_positions(YamlNode { value: Value::Map(overrides), ..*field.node }));
     }

@@ -44,7 +44,7 @@ fn a_zero_byte_is_refused_at_its_key() {
 }
 
 /// Unsupported settings, and the key of the error.
-const REFUSED: [(&str, &str); 29] = [
+const REFUSED: [(&str, &str); 28] = [
     ("code: https://h/x", "code"),
     ("code: azureml:c:1", "code"),
     ("inputs: {a: {path: 'https://h/x'}}", "inputs.a.path"),

@@ -5,7 +5,8 @@ use crate::error::ClientError;
 use crate::request::segment;
 use std::time::Duration;
 use tidegate_api::{
-    AssetPut, AssetView, ModelChange, Page, PutPreview, ScheduleStatus, WebhookStatus, WebhookTest,
+    AssetPut, AssetView, ModelChange, Page, PutPreview, ScheduleStatus, ScheduleTriggered, WebhookStatus,
+    WebhookTest,
 };
 use tidegate_scheduler::asset::AssetKind;
 
@@ -66,6 +67,11 @@ impl Client {
     pub fn pause_schedule(&self, name: &str, paused: bool) -> Result<ScheduleStatus, ClientError> {
         let verb = if paused { "pause" } else { "resume" };
         self.post(&format!("{}/{verb}", path(AssetKind::SCHEDULE, name)), &[], &serde_json::json!({}))
+    }
+
+    /// Submits the job of a schedule now.
+    pub fn trigger_schedule(&self, name: &str) -> Result<ScheduleTriggered, ClientError> {
+        self.post(&format!("{}/trigger", path(AssetKind::SCHEDULE, name)), &[], &serde_json::json!({}))
     }
 
     pub fn delete_schedule(&self, name: &str) -> Result<(), ClientError> {

@@ -31,6 +31,8 @@ pub(super) struct TimeRecord {
     pub(super) state: Option<RunState>,
     #[serde(skip)]
     pub(super) is_open: bool,
+    #[serde(skip)]
+    pub(super) reused: bool,
 }
 
 pub(crate) struct StoredSchedule {
@@ -94,7 +96,8 @@ impl StoredSchedule {
         let ScheduleFacts { created, since, now, .. } = self.facts();
         let next =
             self.trigger.times_after(since.max(now), created).take(if self.is_paused() { 0 } else { 5 });
-        let view = |TimeRecord { due, missed, run, reason, state, .. }| ScheduledTime {
+        let view = |TimeRecord { due, missed, run, reason, state, reused, .. }| ScheduledTime {
+            reused,
             due: self.trigger.local_text(due),
             run,
             state,
@@ -120,6 +123,10 @@ fn records(core: &Core, workspace: &str, asset: &Asset) -> serde_json::Result<Ve
         let run = record.run.as_ref().and_then(|name| core.state().find_run(workspace, name));
         record.state = run.map(|(_, run)| run_state(core, run));
         record.is_open = run.is_some_and(|(_, run)| run.ending().is_none());
+        let trees = core.state().trees();
+        let is_reused = |step| trees.step(step).is_some_and(|it| it.reused_from.is_some());
+        record.reused = record.state == Some(RunState::Completed)
+            && run.is_some_and(|(id, _)| core.state().has_steps(id) && trees.children(id).all(is_reused));
         !std::mem::take(&mut record.is_claim) || run.is_some()
     });
     Ok(records)
@@ -141,10 +148,11 @@ pub(crate) fn now() -> i64 {
     seconds(tidegate_controller::wall())
 }
 
-/// The run of a time, which its name tells in UTC. Azure ML's macros are filled in.
-pub(crate) fn request(key: &AssetKey, job: &Value, due: i64) -> SubmitRequest {
+/// The run of a time, which its name tells in UTC unless `name` takes that place. Azure ML's macros are filled in.
+pub(crate) fn request(key: &AssetKey, job: &Value, due: i64, name: Option<String>) -> SubmitRequest {
     let time = format_wall(WallMicros(due as u64 * 1_000_000)).replace(".000", "");
-    let (name, mut job) = (format!("{}-{}", key.name, time.replace(['-', ':'], "")), job.clone());
+    let (name, mut job) =
+        (format!("{}-{}", key.name, name.unwrap_or_else(|| time.replace(['-', ':'], ""))), job.clone());
     let fill = |value: &mut Value| {
         if let Value::String(text) = value {
             *text = text.replace("${{name}}", &name).replace("${{creation_context.trigger_time}}", &time);

@@ -55,11 +55,12 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
         (
             "PUT",
             "/schedules/s",
-            json!({"definition": {"trigger": {"type": "cron", "expression": "0 0 30 2 *"}, "create_job": job()}}),
+            json!({"definition": {"trigger": {"type": "cron", "expression": "0 0 29 2 *"}, "create_job": job()}}),
             Some("contributor"),
         ),
         ("POST", "/schedules/s/pause", nothing(), Some("contributor")),
         ("POST", "/schedules/s/resume", nothing(), Some("contributor")),
+        ("POST", "/schedules/s/trigger", nothing(), Some("contributor")),
         ("DELETE", "/schedules/s", Value::Null, Some("contributor")),
         ("POST", "/webhooks/w/test", nothing(), Some("operator")),
         ("PUT", "/config", json!({"key": "retention.days", "value": 9}), None),

@@ -22,10 +22,23 @@ const MONTHS: [&str; 12] = [
 
 pub(super) fn read(field: &Field<'_>) -> Result<CalendarPattern, SpecError> {
     let text = field.text()?.to_lowercase();
+    let text = match text.trim() {
+        "@hourly" => "0 * * * *",
+        "@daily" | "@midnight" => "0 0 * * *",
+        "@weekly" => "0 0 * * 0",
+        "@monthly" => "0 0 1 * *",
+        "@yearly" | "@annually" => "0 0 1 1 *",
+        text => text,
+    };
     let [minutes, hours, days, months, week_days] = text.split_whitespace().collect::<Vec<_>>()[..] else {
         return Err(field
             .invalid("five fields, MINUTES HOURS DAYS MONTHS DAYS-OF-WEEK, such as \"30 2 * * mon-fri\""));
     };
+    if days == "l" {
+        return Err(
+            field.contradiction("for the last day of a month, write a `recurrence` with `month_days: -1`")
+        );
+    }
     let part = |text: &str, what: &str, least, most, names: &[&str]| {
         values(text, least, most, names).ok_or_else(|| {
             field.contradiction(format!(

@@ -76,11 +76,19 @@ impl Trigger {
         if end.is_some() && end < start {
             return Err(fields.required("end_time")?.contradiction("it is before `start_time`"));
         }
-        let (frequency, interval, pattern) = if is_cron {
+        let (frequency, interval, mut pattern) = if is_cron {
             (Frequency::Day, 1, cron::read(&fields.required("expression")?)?)
         } else {
             recurrence(&fields)?
         };
+        // `hours: 9` does not mean the minute in which the schedule happens to be applied.
+        if start.is_none()
+            && frequency > Frequency::Minute
+            && !pattern.hours.is_empty()
+            && pattern.minutes.is_empty()
+        {
+            pattern.minutes.push(0);
+        }
         Ok(Trigger { zone, start, end, frequency, interval, pattern })
     }
 }

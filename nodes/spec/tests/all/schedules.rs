@@ -22,6 +22,7 @@ fn triggers_give_the_times_of_the_manual_also_when_clocks_change() {
     let (spring, autumn, berlin) =
         ("2027-03-27T23:45:00Z", "2027-10-30T23:45:00Z", "W. Europe Standard Time");
     let (none, year) = (|| json!({}), "2027-01-01");
+    let nine = json!({"type": "recurrence", "frequency": "day", "interval": 1, "schedule": {"hours": 9}});
     let mut ending = cron("0 9 * * *", "utc");
     ending["end_time"] = "2027-01-02".into();
     for (trigger, after, expected) in [
@@ -61,6 +62,8 @@ fn triggers_give_the_times_of_the_manual_also_when_clocks_change() {
             year,
             "02-06T09:00+05:30 02-06T09:40+05:30 02-07T09:00+05:30",
         ),
+        (cron("@monthly", "UTC"), year, "02-01T00:00Z 03-01T00:00Z 04-01T00:00Z"),
+        (nine, year, "01-01T09:00Z 01-02T09:00Z 01-03T09:00Z"),
         (cron("0 0 30 2 *", "UTC"), year, ""),
         (ending, year, "01-01T09:00Z 01-02T09:00Z"),
     ] {
@@ -69,7 +72,7 @@ fn triggers_give_the_times_of_the_manual_also_when_clocks_change() {
             let text = read.local_text(time);
             format!("{}{}", &text[5..16], text[19..].trim_end_matches(":00"))
         };
-        let times: Vec<String> = read.times_after(at(after), 0).take(3).map(short).collect();
+        let times: Vec<String> = read.times_after(at(after), 600).take(3).map(short).collect();
         assert_eq!(times.join(" "), expected, "{trigger}");
     }
 }
@@ -101,6 +104,9 @@ fn a_file_overrides_its_job_and_its_faults_have_their_lines() {
     };
     let (good, job) = ("0 * * * *", "create_job: job.yml");
     let file = read(good, "create_job: {job: ./job.yml, inputs: {b: 3}}").unwrap();
+    assert!(file.warnings.is_empty());
+    let typo = read(good, "create_job: {job: job.yml, inputs: {c: 3}}").unwrap().warnings;
+    assert!(typo[0].to_string().contains("create_job.inputs.c: the job has no such input"), "{typo:?}");
     let Some((Document::Command(merged), _)) = file.job else { panic!("a job") };
     assert_eq!(json!(merged)["inputs"], json!({"a": 1, "b": 3}));
     for (expression, rest, place, words) in [

@@ -55,7 +55,12 @@ pub(super) enum ItemResult {
 impl fmt::Display for ItemReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.name.clone().unwrap_or_else(|| format!("of {}", self.file));
-        let version = self.version.as_ref().map(|version| format!(":{version}")).unwrap_or_default();
+        let version = self
+            .version
+            .as_ref()
+            .filter(|_| self.kind != AssetKind::SCHEDULE.name)
+            .map(|version| format!(":{version}"))
+            .unwrap_or_default();
         let result = match self.result {
             ItemResult::Created => "created",
             ItemResult::Changed => "changed",

@@ -28,7 +28,8 @@ impl AssetFile {
             return read_environment(file);
         }
         if kind == AssetKind::SCHEDULE {
-            let ScheduleFile { name, mut definition, job } = ScheduleFile::read(file)?;
+            let ScheduleFile { name, mut definition, job, warnings } = ScheduleFile::read(file)?;
+            warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
             let job = job.map(|(job, folder)| JobFile::of(job, &folder).map(Box::new)).transpose();
             let job = job.map_err(|error| in_override(error, file))?;
             if let Some(job) = &job {
@@ -96,6 +97,9 @@ impl AssetFile {
             job.send_for_schedule(client)?;
         }
         send_files(&self.upload, client)?;
+        if self.kind == AssetKind::SCHEDULE {
+            return super::schedule::put(name, &self.put, client);
+        }
         Ok(client.put_asset(self.kind, name, &self.put)?)
     }
 }

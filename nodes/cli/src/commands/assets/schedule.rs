@@ -7,7 +7,7 @@ use crate::table::{count, table};
 use clap::{Command, Subcommand};
 use serde_json::json;
 use std::path::PathBuf;
-use tidegate_api::{ScheduleStatus, ScheduledTime};
+use tidegate_api::{AssetPut, AssetView, ScheduleStatus, ScheduledTime};
 use tidegate_client::Client;
 use tidegate_scheduler::asset::{AssetKind, LATEST};
 
@@ -34,6 +34,12 @@ pub(crate) enum ScheduleSubcommand {
     List,
     /// Show the coming and the last times of a schedule, and its job
     Show {
+        /// Name of the schedule
+        name: String,
+    },
+    /// Submit the job of a schedule now, as your own run
+    #[command(alias = "trigger")]
+    Run {
         /// Name of the schedule
         name: String,
     },
@@ -73,7 +79,11 @@ impl ScheduleSubcommand {
                     CliError::Usage(format!("{} has no `name`; give one with `--name NAME`", path.display()))
                 };
                 let name = name.or(file.name.clone()).ok_or_else(nameless)?;
-                file.send(&name, client)?;
+                let before = client.asset(AssetKind::SCHEDULE, &name, LATEST).ok().map(|it| it.version);
+                let version = file.send(&name, client)?.version;
+                let effect =
+                    before.map_or("created", |it| if it == version { "unchanged" } else { "changed" });
+                note(format_args!("schedule {name} {effect}"));
                 brief(client.schedule_status(&name)?)
             }
             ScheduleSubcommand::List => format.print(&client.schedule_statuses()?, |page| list(&page.items)),
@@ -91,6 +101,9 @@ impl ScheduleSubcommand {
                 keys.retain(|key, _| !key.starts_with("owner"));
                 OutputFormat::Yaml.print(&keys, |_| String::new())
             }
+            ScheduleSubcommand::Run { name } => {
+                format.print(&client.trigger_schedule(&name)?, |it| it.run.clone())
+            }
             ScheduleSubcommand::Pause { name } => brief(client.pause_schedule(&name, true)?),
             ScheduleSubcommand::Resume { name } => brief(client.pause_schedule(&name, false)?),
             ScheduleSubcommand::Delete { names } => names.iter().try_for_each(|name| {
@@ -100,6 +113,19 @@ impl ScheduleSubcommand {
             }),
         }
     }
+}
+
+/// Says so if the schedule gets another owner.
+pub(super) fn put(name: &str, wanted: &AssetPut, client: &Client) -> Result<AssetView, CliError> {
+    let before = client.schedule_status(name).ok().map(|it| it.owner);
+    let applied = client.put_asset(AssetKind::SCHEDULE, name, wanted)?;
+    let owner = applied.definition.as_ref().and_then(|it| it["owner"].as_str()).unwrap_or_default();
+    if let Some(before) = before.filter(|before| before != owner) {
+        note(format_args!(
+            "warning: schedule {name} belonged to {before}; it and its later runs now belong to {owner}"
+        ));
+    }
+    Ok(applied)
 }
 
 fn outlook(status: &ScheduleStatus) -> String {
@@ -113,6 +139,7 @@ fn outlook(status: &ScheduleStatus) -> String {
 
 fn outcome(time: &ScheduledTime) -> String {
     let state = time.state.map_or_else(|| "deleted".to_owned(), |state| state.to_string());
+    let state = if time.reused { format!("{state}, all steps reused") } else { state };
     let done = time
         .run
         .as_ref()
@@ -128,7 +155,7 @@ fn list(all: &[ScheduleStatus]) -> String {
     let mut reasons = String::new();
     let mut row = |it: &ScheduleStatus| {
         let last = it.last_times.first();
-        let odd = last.filter(|last| last.reason.is_some() || last.missed > 0);
+        let odd = last.filter(|last| it.unusable.is_none() && (last.reason.is_some() || last.missed > 0));
         reasons.extend(odd.map(|last| format!("\n{} at {}: {}", it.name, last.due, outcome(last))));
         reasons.extend(it.unusable.as_ref().map(|_| format!("\n{} {}", it.name, outlook(it))));
         let state = match last.and_then(|last| last.reason.as_deref()) {
@@ -153,8 +180,8 @@ fn list(all: &[ScheduleStatus]) -> String {
 
 fn show(status: &ScheduleStatus) -> String {
     let mut lines = vec![format!("{} of {}: {}", status.name, status.owner, outlook(status))];
-    lines.extend(status.next_times.iter().rev().map(|time| format!("  {time}  to come")));
-    lines.extend(status.last_times.iter().map(|time| format!("  {}  {}", time.due, outcome(time))));
+    lines.extend(status.last_times.iter().rev().map(|time| format!("  {}  {}", time.due, outcome(time))));
+    lines.extend(status.next_times.iter().map(|time| format!("  {time}  to come")));
     lines.join("\n")
 }
 

@@ -78,7 +78,22 @@ impl JobFile {
         run_warnings::warn_about_keys(client, &self.job, self.without_effect.clone());
         // A fault of a pipeline is told with its line, which the server does not know.
         if let Some(document) = &self.pipeline {
-            warn_about_steps(client, &super::pipeline::compile(document, client)?.plan);
+            let plan = super::pipeline::compile(document, client)?.plan;
+            warn_about_steps(client, &plan);
+            let text = document.json.to_string();
+            let can_change =
+                ["${{name}}", "${{creation_context.", "models:/"].iter().any(|it| text.contains(it));
+            if !plan.force_rerun && !can_change && plan.steps.iter().all(|step| step.is_deterministic) {
+                note(
+                    "warning: steps run only once, and are then reused until their code, environment or inputs change; if they \
+                     read a database or a shared folder, add `settings: {force_rerun: true}` to the pipeline",
+                );
+            }
+        }
+        if self.job.name.is_some() {
+            note(
+                "warning: the job's `name` has no effect, since runs are named after the schedule and the time",
+            );
         }
         self.send_files(client)
     }

@@ -11,7 +11,7 @@ use crate::schedules::stored::{StoredSchedule, now, request, user_created};
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde_json::{Value, json};
 use tidegate_admission::{Submissions, SubmitPurpose};
-use tidegate_api::{AssetPut, Page, ScheduleStatus};
+use tidegate_api::{AssetPut, Page, ScheduleStatus, ScheduleTriggered};
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::asset::{AssetKey, AssetKind, PAUSED};
@@ -79,6 +79,34 @@ pub(crate) async fn resume(
     scope: web::Query<WorkspaceQuery>,
 ) -> ApiResult {
     set_paused(&app, &caller, key, key_of(&scope, &name), false).await
+}
+
+/// Submits the job of a schedule now, as a run of the caller. The schedule's times stay as they are.
+#[utoipa::path(operation_id = "trigger_schedule", tag = "schedules",
+    params(("name" = String, Path, description = "The schedule"), WorkspaceQuery), responses(
+    (status = 200, description = "The run", body = ScheduleTriggered),
+))]
+#[post("/api/v1/schedules/{name}/trigger")]
+pub(crate) async fn run_now(
+    app: web::Data<App>,
+    caller: Caller,
+    key: IdempotencyKey,
+    name: web::Path<String>,
+    scope: web::Query<WorkspaceQuery>,
+) -> ApiResult {
+    let asset = key_of(&scope, &name);
+    let schedule = StoredSchedule::load(&app.controller, &asset).await?;
+    let schedule = schedule.ok_or_else(|| Refusal::unknown_asset(&asset, None))?;
+    let wanted = request(&asset, &schedule.definition.create_job, now(), Some(key.run_name(0)));
+    let run = wanted.name.clone().unwrap_or_default();
+    let known = run.clone();
+    // A request that is sent again has the same name, but another time.
+    if app.read(move |core| core.state().find_run(&asset.workspace, &known).is_none()).await? {
+        let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
+        let job = submissions.admit(wanted, String::new).await?.job;
+        app.ask(&caller, key, ClientCommand::SubmitJob(job)).await?;
+    }
+    Ok(HttpResponse::Ok().json(ScheduleTriggered { run }))
 }
 
 /// Deletes a schedule, whatever its version. Its runs stay.
@@ -154,7 +182,12 @@ pub(super) async fn complete(
     let Some(keys) = wanted.definition.as_object_mut().filter(|_| asset.kind == AssetKind::SCHEDULE) else {
         return Ok(());
     };
-    check_owner(app, caller, asset).await?;
+    let is_new = check_owner(app, caller, asset).await?.is_none();
+    let trigger = keys.get("trigger").and_then(|it| tidegate_spec::Trigger::from_json(it).ok());
+    if is_new && trigger.is_some_and(|it| it.times_after(now(), now()).next().is_none()) {
+        let why = "no time of this trigger is to come; check its days and its `end_time`";
+        return Err(bad_request(why).at("definition.trigger"));
+    }
     if wanted.version.is_some() {
         return Err(
             bad_request("a schedule has one version, which the server numbers; leave it out").at("version")
@@ -169,12 +202,19 @@ pub(super) async fn complete(
     let named = job.as_object_mut().and_then(|overrides| overrides.shift_remove("job"));
     if let Some(named) = named.or_else(|| job.is_string().then(|| std::mem::replace(job, json!({})))) {
         let overrides = std::mem::replace(job, job_of_run(app, &asset.workspace, &named).await?);
+        let mut inputs = overrides["inputs"].as_object().into_iter().flat_map(|all| all.keys());
+        if let Some(name) =
+            inputs.find(|it| job["inputs"].get(it.as_str()).is_none() && job["component"].is_null())
+        {
+            return Err(bad_request("the run has no such input")
+                .at(format!("definition.create_job.inputs.{name:.100}")));
+        }
         overlay(job, overrides);
     }
     let try_out = async {
         let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
         // No run has the name of a time so far away.
-        let job = submissions.admit(request(asset, job, now() + (1 << 31)), String::new).await?.job;
+        let job = submissions.admit(request(asset, job, now() + (1 << 31), None), String::new).await?.job;
         app.try_out(caller, ClientCommand::SubmitJob(job)).await.map(drop)
     };
     try_out.await.map_err(|mut problem: ApiError| {
