@@ -189,7 +189,7 @@ pub enum What {
         ending: Ending,
         /// How it came to this end, for people.
         why: String,
-        /// The run whose metrics it gets, and the user to whom the copy belongs.
+        /// The run whose metrics it gets, and the owner of the copy.
         reused: Option<(RunId, String)>,
         report: Box<Report>,
     },

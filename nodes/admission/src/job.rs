@@ -57,9 +57,7 @@ pub(crate) fn read(
     let mut settings = job.tidegate.for_core();
     // The core keeps the parent, and agents of earlier releases would refuse it.
     settings.tree.parent = job.parent_job_name.take();
-    let states_priority =
-        job.tidegate.priority.is_some() || job.queue_settings.is_some_and(|it| it.priority.is_some());
-    settings.tree.has_own_priority = settings.tree.parent.is_some() && states_priority;
+    settings.tree.has_own_priority = settings.tree.parent.is_some() && states_priority(&job);
     // These two do not make it another run, and agents of earlier releases would refuse them.
     let code_times =
         job.tidegate.code_times.take().and_then(|address| address.strip_prefix("blob:")?.parse().ok());
@@ -103,6 +101,10 @@ pub(crate) fn read(
     let mut secrets = job.secrets();
     secrets.extend(job.environment.secrets());
     Ok(ParsedSubmission { submit, settings, references, secrets })
+}
+
+fn states_priority(job: &CommandJob) -> bool {
+    job.tidegate.priority.is_some() || job.queue_settings.is_some_and(|it| it.priority.is_some())
 }
 
 /// Agents know an array by its number of elements, so the job itself gives an array of one its variables. That also works with

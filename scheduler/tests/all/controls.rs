@@ -1,5 +1,7 @@
 //! Holds, changes and deletions of runs, and drains by clients.
 
+mod trees;
+
 use crate::manual_cluster::{ManualCluster, pool, run, select, vcpu};
 use tidegate_scheduler::command::{
     After, ClientCommand, Command, DependsOn, Entry, Observation, PlanCommand, Scheduling, Submit,

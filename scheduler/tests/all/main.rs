@@ -31,7 +31,6 @@ mod retention;
 mod serverless;
 mod sharing;
 mod stored_types;
-mod trees;
 mod unequal_machines;
 mod users;
 mod version;

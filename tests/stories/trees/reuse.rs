@@ -84,7 +84,8 @@ fn a_step_runs_again_if_a_secret_has_changed_its_outputs_are_gone_or_it_is_asked
     assert!(run("b", &only, false)?.starts_with("not reused: a secret"));
 
     let entries: Value = cluster.caller()?.get("/runs/b-s/outputs/o")?.json()?;
-    let digest = entries[1]["kind"]["file"]["digest"].as_str().unwrap_or_default().trim_start_matches("sha256-");
+    let digest =
+        entries[1]["kind"]["file"]["digest"].as_str().unwrap_or_default().trim_start_matches("sha256-");
     let find =
         ["-type", "f", "-name", &format!("*{}*", &digest[8..]), "-delete", "-print"].map(str::to_owned);
     assert_ne!(

@@ -163,11 +163,7 @@ impl SubmitArgs {
             Some(SourceJob::Command(job)) => Some(self.with_options(*job)?),
             None => None,
         };
-        let given = job.as_ref().map(|checked| &checked.job);
-        let parent = given.and_then(|job| job.parent_job_name.as_deref());
-        let client = global
-            .client_for_child_of(parent)
-            .map_err(|error| outside_inputs::or_without_server(error, given))?;
+        let client = client_for(job.as_ref().map(|checked| &checked.job), global)?;
         let (CheckedJob { mut job, without_effect }, count) = match (job, &self.like) {
             (Some(job), _) => (job, None),
             (None, Some(run)) => {
@@ -327,6 +323,11 @@ struct CheckedJob {
     job: CommandJob,
     /// Warnings about keys that have no effect, unless the server's nodes make environments.
     without_effect: Vec<SpecError>,
+}
+
+fn client_for(job: Option<&CommandJob>, global: &GlobalOptions) -> Result<Client, CliError> {
+    let parent = job.and_then(|job| job.parent_job_name.as_deref());
+    global.client_for_child_of(parent).map_err(|error| outside_inputs::or_without_server(error, job))
 }
 
 fn send(

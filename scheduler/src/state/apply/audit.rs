@@ -197,13 +197,7 @@ fn setting_value(setting: &RunSetting) -> String {
 }
 
 fn summary(command: &ClientCommand) -> Description {
-    let of = |action: &str, workspace: &str, target: &str| Description {
-        action: action.to_owned(),
-        workspace: Some(workspace.to_owned()),
-        target: target.to_owned(),
-    };
-    let cluster =
-        |action: &str, target: String| Description { action: action.to_owned(), workspace: None, target };
+    let (of, cluster) = (in_workspace, in_cluster);
     match command {
         ClientCommand::Submit(submit) => of("run.submit", &submit.workspace, &submit.name),
         ClientCommand::SubmitJob(job) => of("run.submit", &job.submit.workspace, &job.submit.name),
@@ -266,6 +260,18 @@ fn summary(command: &ClientCommand) -> Description {
         ClientCommand::Act(Act::DrainCluster { ends: true }) => cluster("cluster.resume", String::new()),
         ClientCommand::Requested(request) => summary(&request.command),
     }
+}
+
+fn in_workspace(action: &str, workspace: &str, target: &str) -> Description {
+    Description {
+        action: action.to_owned(),
+        workspace: Some(workspace.to_owned()),
+        target: target.to_owned(),
+    }
+}
+
+fn in_cluster(action: &str, target: String) -> Description {
+    Description { action: action.to_owned(), workspace: None, target }
 }
 
 impl State {

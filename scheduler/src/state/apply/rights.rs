@@ -165,10 +165,8 @@ impl State {
         let within = |role, workspace: &'a str| Right { role, workspace: Some(workspace), own_run: None };
         let cluster = |role| Right { role, workspace: None, own_run: None };
         let run = |workspace, run| Right { own_run: Some(run), ..within(AccessRole::Operator, workspace) };
-        let on_node = |node: &NodeId| Right {
-            workspace: self.workspace_of_node(*node),
-            ..cluster(AccessRole::Operator)
-        };
+        let operator = |workspace| Right { workspace, ..cluster(AccessRole::Operator) };
+        let on_node = |node: &NodeId| operator(self.workspace_of_node(*node));
         Some(match command {
             ClientCommand::Submit(submit) => within(AccessRole::Contributor, &submit.workspace),
             ClientCommand::SubmitJob(job) => within(AccessRole::Contributor, &job.submit.workspace),

@@ -120,8 +120,7 @@ impl DependenciesAreKept {
         match what {
             What::Submitted { run, submit, .. } => self.submitted(*run, submit, at, broken),
             What::Started { slot, .. } => {
-                let waits = self.waits.get(&slot.run).filter(|waits| !waits.is_empty());
-                if let Some(first) = waits {
+                if let Some(first) = self.waits.get(&slot.run).filter(|waits| !waits.is_empty()) {
                     broken.push(format!("{} starts before {first:?}, on which it depends", slot.run));
                 }
                 if let Some(first) = self.unmet.get(&slot.run) {
