@@ -27,6 +27,15 @@ const EXPECTED: [(&str, &str, &str); 13] = [
     ("lightgbm/iris/job.yml", "accuracy 1.00\n", "lightgbm-3.3 (made by uv"),
 ];
 
+/// The jobs that log by MLflow: the end of a file's path, a metric of its run, and whether it logs a model.
+const LOGGED: [(&str, &str, bool); 5] = [
+    ("hello-iris-datastore-folder.yml", "training_score", true),
+    ("hello-iris-file.yml", "training_score", true),
+    ("hello-iris-literal.yml", "training_score", true),
+    ("hello-mlflow.yml", "hello_metric", false),
+    ("lightgbm/iris/job.yml", "multi_logloss", true),
+];
+
 const STAND_INS: [(&str, &str); 6] = [
     ("hello-git.py", include_str!("azure_jobs/hello-git.py")),
     ("hello-iris.py", include_str!("azure_jobs/hello-iris.py")),
@@ -88,7 +97,12 @@ fn public_azure_ml_jobs_find_their_images_packages_and_data() -> Result<()> {
         }
         let name = format!("job-{number}");
         let ran = CommandResult::run(
-            cluster.command().arg("submit").arg(file).args(["--stream", "--name", &name]),
+            cluster
+                .command()
+                .arg("submit")
+                .arg(file)
+                .args(["--stream", "--name", &name])
+                .args(["--env", "MLFLOW_DISABLE_TELEMETRY=true"]),
         )?;
         ensure!(
             ran.code == Some(0) && ran.stdout.replace("main.py\n", "").ends_with(prints),
@@ -96,6 +110,18 @@ fn public_azure_ml_jobs_find_their_images_packages_and_data() -> Result<()> {
         );
         let shown = cluster.tidegate(["run", "show", &name])?.succeeded()?;
         ensure!(shown.stdout.contains(environment), "{path}: {shown}");
+        let Some((_, metric, has_model)) = LOGGED.iter().find(|(end, ..)| path.ends_with(end)) else {
+            continue;
+        };
+        ensure!(shown.stdout.contains(metric), "{path}: {shown}");
+        if *has_model {
+            cluster.tidegate(["model", "register", &name, "model", "--run", &name])?.succeeded()?;
+            assert_eq!(
+                cluster.json(["model", "show", &name])?["definition"]["type"],
+                "mlflow_model",
+                "{path}"
+            );
+        }
     }
     Ok(())
 }

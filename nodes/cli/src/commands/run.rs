@@ -14,7 +14,7 @@ mod metrics;
 pub(super) mod names;
 mod retry;
 mod show;
-mod tracked;
+pub(super) mod tracked;
 mod wait;
 
 use self::cancel::RunCancelArgs;

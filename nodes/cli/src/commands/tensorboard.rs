@@ -6,7 +6,7 @@ mod scalars;
 pub(crate) use other_events::send_events;
 
 use self::{other_events::OtherEvents, scalars::ScalarWriter};
-use crate::commands::run::names::{NameUse, resolve_name};
+use crate::commands::run::names::{NameUse, resolve_tracked_name};
 use crate::error::CliError;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note};
@@ -57,9 +57,8 @@ impl TensorBoardArgs {
                     .to_owned(),
             )
         })?;
-        // Names of metrics go into files and queries, so they must stay as they are.
-        let client = GlobalOptions { output: OutputFormat::Json, ..global.clone() }.client()?;
-        self.runs.iter_mut().try_for_each(|name| resolve_name(&client, name, NameUse::Read))?;
+        let client = global.client()?;
+        self.runs.iter_mut().try_for_each(|name| resolve_tracked_name(&client, name, NameUse::Read))?;
         self.runs.sort();
         self.runs.dedup();
         let folder = std::env::temp_dir().join(format!("tidegate-tensorboard-{}", new_key()));

@@ -1,11 +1,11 @@
 //! MLflow's registry: its protocol, the files that versions keep, workspaces, and changes of the leader.
 
-use crate::cluster::GatewayCluster;
-use crate::harness::{TOKEN, TestGateway};
+use crate::cluster::{GatewayCluster, wait_for};
+use crate::harness::{TOKEN, TestGateway, job};
 use crate::users::create;
 use serde_json::{Value, json};
 use std::time::Duration;
-use tidegate_store::Digest;
+use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
 pub(crate) const FILES: &str = "/~/api/2.0/mlflow-artifacts/artifacts";
 
@@ -71,6 +71,36 @@ fn a_version_keeps_its_bytes_until_it_is_deleted() {
     ask(&server, "DELETE model-versions/delete", json!({"name": "m", "version": "1"}));
     assert_eq!(server.get(&own).status, 404);
     assert_eq!(stored_after_a_sweep(), [false, false]);
+}
+
+#[test]
+fn a_version_keeps_the_code_of_its_run_but_not_the_data() {
+    let server = TestGateway::with_pool();
+    let kind = TreeKind::File { digest: Digest::of(b"code"), size: 4, executable: false };
+    let tree = FolderTree::new(vec![TreeEntry { path: "train.py".into(), kind }]).unwrap().encode();
+    let path = |content: &[u8]| format!("/blobs/{}", Digest::of(content));
+    for content in [&b"code"[..], b"data", &tree] {
+        assert_eq!(server.put_bytes(&path(content), content).status, 201);
+    }
+    let mut job = job();
+    job["code"] = format!("tree:{}", Digest::of(&tree)).into();
+    job["inputs"] = json!({"rows": {"type": "uri_file", "path": format!("blob:{}", Digest::of(b"data"))}});
+    assert_eq!(server.post("/runs", &json!({"name": "train", "job": job})).status, 201);
+    let run = ask(&server, "GET runs/get?run_id=train", Value::Null)["run"]["info"]["run_id"].take();
+    let file = format!("{FILES}/runs/{}/artifacts/model/w", run.as_str().unwrap());
+    assert_eq!(server.put_bytes(&file, b"weights").status, 200);
+    assert_eq!(server.put("/models/m", &json!({"definition": {"path": "runs:/train/model"}})).status, 201);
+
+    assert_eq!(server.post("/runs/train/cancel", &json!({})).status, 200);
+    assert_eq!(server.delete("/tracked-runs/train").status, 204);
+    assert!(server.delete("/runs/train").status < 300);
+    let stored = wait_for("the run's data to be freed", || {
+        server.controller().history().sweep_blobs(Duration::ZERO).ok()?;
+        let stored =
+            ["data", "code", "weights"].map(|text| server.head(&path(text.as_bytes())).status == 200);
+        (!stored[0]).then_some(stored)
+    });
+    assert_eq!(stored, [false, true, true]);
 }
 
 #[test]

@@ -9,8 +9,9 @@ import mlflow
 
 def own_store():
     mlflow.set_tracking_uri("file:outputs/mlruns")
-    with mlflow.start_run():
+    with mlflow.start_run() as run:
         mlflow.log_metric("a", 8)
+    assert os.path.exists(f"outputs/mlruns/0/{run.info.run_id}/metrics/a")
 
 
 def faster_rank():

@@ -26,7 +26,7 @@ pub(crate) fn resolve_name(client: &Client, name: &mut String, purpose: NameUse)
 }
 
 /// As [`resolve_name`], for commands that also take tracked runs. `NAME[INDEX]` and the name of an MLflow run become its id.
-pub(super) fn resolve_tracked_name(
+pub(crate) fn resolve_tracked_name(
     client: &Client,
     name: &mut String,
     purpose: NameUse,

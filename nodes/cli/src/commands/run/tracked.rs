@@ -77,16 +77,16 @@ impl LabelledRun {
 }
 
 /// Whether it is the run of a job or element, and not one that a script has started beside that.
-pub(super) fn is_own(run: &TrackedRun) -> bool {
+pub(crate) fn is_own(run: &TrackedRun) -> bool {
     run.job.is_some() && job_of_run_id(&run.id).is_some()
 }
 
-pub(super) fn is_unknown_run(error: &ClientError) -> bool {
+pub(crate) fn is_unknown_run(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(problem) if problem.word() == "unknown-run")
 }
 
 /// All tracked runs of the job with this name, by element; or the one with this id.
-pub(super) fn runs_of(client: &Client, name: &str) -> Result<Vec<TrackedRun>, ClientError> {
+pub(crate) fn runs_of(client: &Client, name: &str) -> Result<Vec<TrackedRun>, ClientError> {
     let of_job = TrackedSelection { job: Some(name.to_owned()), ..TrackedSelection::default() };
     let (mut runs, mut cursor) = (Vec::<TrackedRun>::new(), None);
     loop {

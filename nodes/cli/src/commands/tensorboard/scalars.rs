@@ -1,19 +1,19 @@
 //! Writes the metrics of a run, of its elements and of its nested runs as event files.
 
 use super::append;
+use crate::commands::run::tracked::{is_own, is_unknown_run, runs_of};
 use crate::error::CliError;
 use anyhow::Context as _;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use tidegate_api::{MetricHistories, MetricPoint, Page, TrackedRun};
-use tidegate_client::{Client, ClientError};
+use tidegate_api::{MetricPoint, TrackedRun};
+use tidegate_client::Client;
 use tidegate_store::event_files::EventScalar;
-use tidegate_store::tracking::job_of_run_id;
 
 pub(super) struct ScalarWriter {
     client: Client,
     pub(super) name: String,
-    /// Otherwise it was logged from outside, as from a notebook.
+    /// Otherwise it is one tracked run: an element, a nested run, or that of a notebook.
     pub(super) is_job: bool,
     folder: PathBuf,
     /// By the id of a tracked run and the key of a metric.
@@ -48,34 +48,25 @@ impl WrittenPoints {
 
 impl ScalarWriter {
     pub(super) fn new(client: &Client, name: &str, folder: &Path) -> Result<Self, CliError> {
+        let is_job = match client.run_status(name) {
+            Err(error) if is_unknown_run(&error) => false,
+            status => status.map(|_| true)?,
+        };
         let (client, name, folder) = (client.clone(), name.to_owned(), folder.to_owned());
-        let mut writer = Self { client, name, is_job: true, folder, written: HashMap::new() };
-        match writer.client.run_status(&writer.name) {
-            Ok(_) => Ok(writer),
-            Err(error) => {
-                writer.is_job = false;
-                if writer.tracked_runs().is_ok_and(|runs| !runs.is_empty()) {
-                    Ok(writer)
-                } else {
-                    Err(error.into())
-                }
-            }
-        }
+        Ok(Self { client, name, is_job, folder, written: HashMap::new() })
     }
 
     /// Writes the new points. Returns whether no more can come.
     pub(super) fn update(&mut self) -> Result<bool, CliError> {
         let is_over = self.is_job && self.client.run_status(&self.name)?.state.is_over();
-        for run in self.tracked_runs()? {
+        for run in runs_of(&self.client, &self.name)? {
             for (key, metric) in &run.metrics {
                 let written = self.written.entry((run.id.clone(), key.clone())).or_default();
                 let summary = Some((metric.count, metric.step));
                 if written.summary == summary {
                     continue;
                 }
-                let found: MetricHistories =
-                    self.client.get(&format!("/tracked-runs/{}/metrics", run.id), &[("key", key.clone())])?;
-                let records = written.records(key, found.metrics.into_values().flatten().collect());
+                let records = written.records(key, self.client.metric_points(&run.id, key, None)?);
                 written.summary = summary;
                 append(&self.folder, &self.shown_name(&run), &records)
                     .context("cannot write an event file")?;
@@ -84,24 +75,10 @@ impl ScalarWriter {
         Ok(is_over)
     }
 
-    fn tracked_runs(&self) -> Result<Vec<TrackedRun>, ClientError> {
-        let (mut runs, mut cursor) = (Vec::new(), None);
-        loop {
-            let mut query = vec![(if self.is_job { "job" } else { "runs" }, self.name.clone())];
-            query.extend(cursor.map(|cursor| ("cursor", cursor)));
-            let page: Page<TrackedRun> = self.client.get("/tracked-runs", &query)?;
-            runs.extend(page.items);
-            cursor = page.next_cursor;
-            if cursor.is_none() {
-                return Ok(runs);
-            }
-        }
-    }
-
     fn shown_name(&self, run: &TrackedRun) -> PathBuf {
-        let mut name = PathBuf::from(if self.is_job { &self.name } else { "" });
+        let mut name = PathBuf::from(run.job.as_deref().unwrap_or_default());
         name.extend(run.element.map(|element| element.to_string()));
-        if !self.is_job || job_of_run_id(&run.id).is_none() {
+        if !is_own(run) {
             let own: String = run.name.replace('/', "_").chars().take(50).collect();
             name.push(format!("{own}-{}", run.id.get(26..).unwrap_or_default()));
         }
