@@ -98,8 +98,12 @@ fn a_run_logs_while_its_controller_is_away_and_after_its_agent_was_killed() -> R
 
     let (_, own) = run.post("create", json!({"experiment_id": "0"}))?;
     assert_eq!(own["run"]["info"]["run_id"], run.id);
-    let (_, second) = run.post("create", json!({"experiment_id": "0", "run_name": "second"}))?;
-    let second = second["run"]["info"]["run_id"].as_str().context("the run has no id")?;
+    let create = || {
+        let (_, made) = run.post("create", json!({"experiment_id": "0", "user_id": "unix"}))?;
+        made["run"]["info"]["run_id"].as_str().map(str::to_owned).context("the run has no id")
+    };
+    let (second, third) = (&*create()?, create()?);
+    assert_ne!(second[..8], third[..8]);
     // `serde_json` reads this number wrongly.
     let exact = 0.9856906946328695;
     for (id, key, value, step) in [
@@ -114,13 +118,14 @@ fn a_run_logs_while_its_controller_is_away_and_after_its_agent_was_killed() -> R
     assert_eq!(known["run"]["data"]["metrics"][0]["key"], "x");
 
     cluster.agents()?[0].kill()?;
-    run.end_with("tidegate metric loss 1 low=-inf --step 2 --param lr=0.1")?;
+    run.end_with("tidegate metric loss 1 low=-inf --step 2 --param lr=0.1 n=2")?;
     cluster.restart()?;
     assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
     let caller = cluster.caller()?;
     assert_eq!(values(&caller, "train")?, json!({"loss": [3.0, 2.0, 1.0], "low": ["-Infinity"]}));
     assert!(caller.get(&format!("/tracked-runs/{second}/metrics"))?.body.contains(&exact.to_string()));
-    assert_eq!(caller.list("/tracked-runs?runs=train")?[0]["params"], json!({"lr": "0.1"}));
+    assert_eq!(caller.list("/tracked-runs?runs=train")?[0]["params"], json!({"lr": "0.1", "n": "2"}));
+    assert_eq!(caller.list(&format!("/tracked-runs?runs={third}"))?[0]["user"], "admin");
     let shown = cluster.run("train")?.to_string();
     assert!(shown.contains("1 of the run's calls") && shown.contains("../bad"), "{shown}");
     Ok(())
@@ -146,8 +151,11 @@ fn a_token_is_for_the_results_of_its_own_attempt() -> Result<()> {
     let small = || json!({"resources": {"cpus": 1}});
     let other = WaitingRun::start(&cluster, "other", small())?;
     assert_eq!(other.log(&other.id, "loss", 1.0, 0)?, 200);
+    other.post("update", json!({"run_id": other.id, "status": "FAILED"}))?;
+    other.post("create", json!({"experiment_id": "0"}))?;
     other.end_with("")?;
     cluster.wait_for_end_of("other")?;
+    assert!(cluster.run("other")?.to_string().contains("ended its first MLflow run as FAILED"));
     assert_eq!(other.log(&other.id, "loss", 2.0, 1)?, 401);
 
     let run = WaitingRun::start(&cluster, "own", small())?;
@@ -234,6 +242,8 @@ fn all_event_files_are_read_while_they_grow() -> Result<()> {
 
     run.append(first, &half[20..])?;
     run.append(second, b"no record, and long enough")?;
+    run.append(first, &scalar("top (#)", 0, 7.0))?;
+    run.append("runs/top_1_test/events.out.tfevents.3", &scalar("top/1", 0, 6.0))?;
     run.append("runs/b/events.out.tfevents.3", &scalar("loss", 0, 5.0))?;
     run.append(
         "runs/train/events.out.tfevents.4",
@@ -241,14 +251,14 @@ fn all_event_files_are_read_while_they_grow() -> Result<()> {
     )?;
     run.end_with("")?;
     assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
-    let all =
-        json!({"loss": [3.0, 2.0], "top ___": ["NaN"], "runs/b/loss": [5.0], "train/loss": vec![0.1; 2500]});
+    let all = json!({
+        "loss": [3.0, 2.0], "top ___": ["NaN"], "top ____2": [7.0], "top/1/test": [6.0], "runs/b/loss": [5.0],
+        "train/loss": vec![0.1; 2500],
+    });
     assert_eq!(values(&caller, "train")?, all);
-    assert!(
-        cluster
-            .run("train")?
-            .to_string()
-            .contains("the metrics of logs/events.out.tfevents.2 were read only up to")
-    );
+    let shown = cluster.run("train")?.to_string();
+    for note in ["logs/events.out.tfevents.2 were read only up to", "`loss` in runs/b is `runs/b/loss`"] {
+        assert!(shown.contains(note), "{shown}");
+    }
     Ok(())
 }

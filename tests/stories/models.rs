@@ -18,6 +18,7 @@ fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_wi
         assert_eq!(said("model register m outputs/m --run train --alias champion")?, "m:1\n");
     }
     assert_eq!(said("model register m w.pkl --run train --output-name best --stage staging")?, "m:2\n");
+    assert!(run("model delete m:1")?.ended_with(2)?.stderr.contains("has the alias champion"));
     let absent = run("model register m outputs/none --run train")?.ended_with(3)?;
     assert!(absent.stderr.contains("its outputs: default, best"), "{absent}");
     said("run delete train")?;
@@ -55,6 +56,33 @@ fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_wi
         let refused = submit(path)?.ended_with(3)?;
         assert!(refused.stderr.contains(words), "{refused}");
     }
+    for (path, advice) in
+        [("runs:/train/m", "tidegate model register"), ("azureml:m", "a version or an alias")]
+    {
+        assert!(submit(path)?.stderr.contains(advice), "{path}");
+    }
+    said("model delete m@champion")?;
+    said(&format!("model register other {}", local.display()))?;
+    assert_eq!(cluster.json(["model", "list", "m"])?["items"].as_array().map(Vec::len), Some(1));
+    Ok(())
+}
+
+#[test]
+fn a_model_comes_from_the_run_of_a_notebook_and_one_without_files_says_so() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let caller = cluster.caller()?;
+    let post = |route: &str, body: Value| {
+        let (line, kind) = (format!("POST /api/2.0/mlflow/{route}"), [("Content-Type", "application/json")]);
+        caller.send_with(&line, &kind, body.to_string().as_bytes())?.json::<Value>()
+    };
+    let run = post("runs/create", json!({"experiment_id": "0", "run_name": "home"}))?;
+    let id = run["run"]["info"]["run_id"].as_str().unwrap_or_default();
+    caller.send(&format!("PUT /api/2.0/mlflow-artifacts/artifacts/runs/{id}/artifacts/best/w"), b"1")?;
+    cluster.tidegate(["model", "register", "m", "best", "--run", "home"])?.succeeded()?;
+    assert_eq!(cluster.json(["model", "show", "m"])?["definition"]["lineage"]["run_id"], id);
+    post("model-versions/create", json!({"name": "m", "source": format!("runs:/{id}/typo")}))?;
+    let shown = cluster.tidegate(["model", "show", "m:2"])?.succeeded()?;
+    assert!(shown.stderr.contains("m:2 has no files here") && shown.stdout.contains("added: "), "{shown}");
     Ok(())
 }
 

@@ -97,7 +97,7 @@ fn fill(
     let Some(path) = definition.path else {
         let source = definition.lineage.unwrap_or_default().source;
         let why = format!(
-            "model {}:{} has no files here, since it was registered from `{source}`; register them with `tidegate model register`",
+            "model {}:{} has no files here: the server had none at `{source}` when it was registered; register them with `tidegate model register`",
             key.name, version.version
         );
         return Err(AdmissionFault::Definition(why).into());

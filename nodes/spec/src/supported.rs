@@ -170,7 +170,16 @@ fn check_input(key: &str, data: &DataInput, findings: &mut UnsupportedKeys) {
     {
         let kind = data.kind().name();
         let what = format!("an input of type {kind} from `{uri}`");
-        let advice = "give a local file or folder, or map the address to one below `mirrors` in the server's configuration";
+        let advice = if ["runs:/", "models:/m-", "azureml://jobs/"].iter().any(|start| uri.starts_with(start))
+        {
+            "register it with `tidegate model register NAME PATH --run RUN`, and write `azureml:NAME@latest`"
+        } else if uri.starts_with("models:/")
+            || kind.ends_with("_model") && uri.starts_with("azureml:") && !uri.contains('/')
+        {
+            "name a version or an alias too, as in `azureml:NAME:3` or `models:/NAME@champion`"
+        } else {
+            "give a local file or folder, or map the address to one below `mirrors` in the server's configuration"
+        };
         findings.add(&child("path"), what, Some(advice));
     }
     match data.mode {

@@ -38,6 +38,8 @@ use crate::folder::WorkerFolder;
 
 /// Above the ports that Linux gives out by itself, so that no other program gets the port while the agent restarts.
 const PORTS: std::ops::Range<u16> = 61_000..65_535;
+const FAILED_OWN: &str = "the script has ended its first MLflow run as FAILED, but that run is the job's own and has the job's state; \
+                          to give each trial its own, nest them in one run";
 
 pub(crate) struct RunApi {
     node: WorkerFolder,
@@ -101,6 +103,7 @@ impl RunApi {
         let log = locked(&self.logs).get(&fence).cloned();
         if let Some(log) = log {
             notes.extend(log.finish().await);
+            notes.extend(locked(&log.runs).went_on_after_failure.then(|| FAILED_OWN.to_owned()));
         }
         notes
     }

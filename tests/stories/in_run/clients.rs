@@ -66,9 +66,15 @@ fn scripts_with_a_store_the_id_an_experiment_and_nested_runs_work_and_outlast_th
         let wanted = json!({
             "rank": ["mine", "FINISHED", 9.0, false], "own": ["mine", "FAILED", 2.0, false], "nested": ["mine", "FINISHED", 3.0, true],
             "next": ["mine", "FAILED", 4.0, false], "open": ["mine", "FAILED", 5.0, true],
+            "exit": ["mine", "FAILED", null, false], "done": ["mine", "FINISHED", null, false],
+            "outer": ["mine", "FAILED", null, false], "left": ["mine", "FAILED", null, true],
         });
         assert_eq!((seen, values(&caller, client)?), (wanted, json!({"a": [1.0, 2.0]})), "{client}");
         assert_eq!(caller.get(&format!("/runs/{client}/logs?stream=stdout"))?.body, "", "{client}");
+        assert!(
+            !caller.get(&format!("/runs/{client}/logs?stream=stderr"))?.body.contains("View run"),
+            "{client}"
+        );
     }
     Ok(())
 }

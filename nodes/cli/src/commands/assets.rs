@@ -87,11 +87,15 @@ impl AssetShowArgs {
         if format != OutputFormat::Table {
             return format.print(&found, |_| String::new());
         }
+        if let Some(why) = model::lacks_files(&found).filter(|_| kind == AssetKind::MODEL) {
+            note(why);
+        }
         // As in a file for `apply`.
         let mut file = json!({"name": found.name, "version": found.version});
         if let (Some(file), Some(Value::Object(definition))) = (file.as_object_mut(), found.definition) {
             file.extend(definition);
             let labels = [
+                ("added", json!(found.added_at.filter(|_| kind == AssetKind::MODEL))),
                 ("aliases", json!(found.aliases)),
                 ("stage", json!(found.stage)),
                 ("tags", json!(found.tags)),
@@ -124,6 +128,8 @@ impl AssetDeleteArgs {
                 webhook::delete(name, client)?;
                 continue;
             };
+            let version =
+                if kind == AssetKind::MODEL { &model::to_delete(client, name, version)? } else { version };
             client.delete_asset(kind, name, version)?;
             note(format_args!("{kind} {name}:{version} is deleted"));
         }
@@ -131,8 +137,19 @@ impl AssetDeleteArgs {
     }
 }
 
-fn list(kind: AssetKind, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-    format.print(&client.assets(kind)?, |page| {
+fn list(
+    kind: AssetKind,
+    name: Option<String>,
+    format: OutputFormat,
+    client: &Client,
+) -> Result<(), CliError> {
+    let mut page = client.assets(kind)?;
+    if let Some(name) = name {
+        // Its error says that there is no such name.
+        client.asset(kind, &name, LATEST)?;
+        page.items.retain(|asset| asset.name == name);
+    }
+    format.print(&page, |page| {
         if kind == AssetKind::MODEL {
             return model::list(&page.items);
         }

@@ -12,7 +12,7 @@ const EXAMPLES: &str = "\
 Examples, in the command of a job:
   tidegate metric loss 0.25
   tidegate metric loss=0.25 accuracy=0.91 --step 4
-  tidegate metric --param lr=0.01 --tag data=v2
+  tidegate metric --param lr=0.01 depth=3 --tag data=v2
 
 This needs no login. While no controller answers, the node keeps the values and delivers them later.";
 
@@ -25,11 +25,11 @@ pub(crate) struct MetricArgs {
     /// Step or epoch of the metrics
     #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
     step: i64,
-    /// A parameter of the run; can be repeated
-    #[arg(long, value_name = "NAME=VALUE")]
+    /// Parameters of the run
+    #[arg(long, value_name = "NAME=VALUE", num_args = 1..)]
     param: Vec<String>,
-    /// A tag of the run; can be repeated
-    #[arg(long, value_name = "NAME=VALUE")]
+    /// Tags of the run
+    #[arg(long, value_name = "NAME=VALUE", num_args = 1..)]
     tag: Vec<String>,
 }
 
@@ -70,7 +70,9 @@ impl MetricArgs {
 fn pairs(given: &[String]) -> Result<Vec<Value>, CliError> {
     let pair = |text: &String| match text.split_once('=') {
         Some((key, value)) => Ok(json!({"key": key, "value": value})),
-        None => Err(CliError::Usage(format!("`{text}` has no value; write NAME=VALUE"))),
+        None => Err(CliError::Usage(format!(
+            "`{text}` has no value; write NAME=VALUE, and metrics before --param and --tag"
+        ))),
     };
     given.iter().map(pair).collect()
 }

@@ -168,6 +168,7 @@ fn a_source_is_absolute_and_agrees_with_the_ids_beside_it() {
         ("models:/m", "", "", "model_id request parameter must identify"),
         ("s3://bucket/m", "", "m-none", "Logged model with ID 'm-none' not found"),
         ("models:/m/1", run, "", "must match the referenced model version"),
+        ("models://host/m/1", "", "", "must use the active model registry"),
         ("models:/m/9", "", "", "Model Version (name=m, version=9) not found"),
     ] {
         let wanted = json!({"name": "m", "source": source, "run_id": run_id, "model_id": model_id});
@@ -320,6 +321,13 @@ fn errors_have_the_codes_and_words_of_mlflow() {
             "stage",
         ),
         ("GET registered-models/search?order_by=x", Value::Null, invalid, "Invalid order by key 'x'"),
+        ("GET model-versions/search?filter=x%3Dtrue", Value::Null, invalid, "Invalid clause(s) in filter"),
+        (
+            "POST model-versions/transition-stage",
+            json!({"name": "m", "version": "1", "stage": "Staging", "archive_existing_versions": "true"}),
+            invalid,
+            "Value was of type 'str'",
+        ),
         ("GET registered-models/none", Value::Null, "ENDPOINT_NOT_FOUND", "no path"),
         ("GET registered-models/search?max_results=1001", Value::Null, invalid, "max_results"),
     ] {

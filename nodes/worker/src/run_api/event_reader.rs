@@ -34,9 +34,17 @@ const SPLITS: [&str; 5] = ["train", "validation", "val", "eval", "test"];
 pub(super) struct EventReader {
     /// Each with the reason why it cannot be read on.
     files: Vec<(EventFile, Option<String>)>,
-    /// The folder in which each metric was first seen.
-    folders: HashMap<String, PathBuf>,
+    names: MetricNames,
     next_search: Option<Instant>,
+}
+
+/// Gives each chart a metric of its own.
+#[derive(Clone, Default)]
+struct MetricNames {
+    /// The folder and the tag of each metric.
+    charts: HashMap<String, (PathBuf, String)>,
+    /// The names that a reader of the script would not expect.
+    changed: Vec<String>,
 }
 
 impl RunApi {
@@ -61,6 +69,7 @@ impl RunApi {
             failed.map(|error| format!("the metrics of TensorBoard's event files are incomplete: {error}"));
         failed
             .into_iter()
+            .chain(reader.names.note())
             .chain(reader.files.iter().filter_map(|(_, problem)| problem.clone()).take(5))
             .collect()
     }
@@ -145,7 +154,7 @@ impl EventReader {
             });
             for (_, record) in read.unwrap_or_default() {
                 let named = record.scalars.into_iter().map(|scalar| {
-                    let tag = metric_key(&mut self.folders, path.parent().unwrap_or(path), &scalar.tag);
+                    let tag = self.names.key(path.parent().unwrap_or(path), &scalar.tag);
                     EventScalar { tag, ..scalar }
                 });
                 scalars.get_or_insert_default().extend(named);
@@ -158,13 +167,48 @@ impl EventReader {
     }
 }
 
-/// The tag, after its folder if that is needed to tell two charts apart, and in the letters that MLflow allows.
-fn metric_key(folders: &mut HashMap<String, PathBuf>, folder: &Path, tag: &str) -> String {
-    let split = SPLITS.into_iter().find(|split| folder.ends_with(split) && !tag.starts_with(split));
-    let mut key = split.map_or_else(|| tag.to_owned(), |split| format!("{split}/{tag}"));
-    if *folders.entry(key.clone()).or_insert_with(|| folder.to_owned()) != folder {
-        key = format!("{}/{tag}", folder.display());
+impl MetricNames {
+    /// The tag, with as much of its folder as tells two charts apart.
+    fn key(&mut self, folder: &Path, tag: &str) -> String {
+        // PyTorch's `add_scalars` writes each curve into a folder `TAG_CURVE`.
+        let curve = folder
+            .file_name()
+            .and_then(|name| name.to_str()?.strip_prefix(&tag.replace('/', "_"))?.strip_prefix('_'));
+        let usual = match (
+            curve,
+            SPLITS.into_iter().find(|split| folder.ends_with(split) && !tag.starts_with(split)),
+        ) {
+            (Some(curve), _) => format!("{tag}/{curve}"),
+            (None, Some(split)) => format!("{split}/{tag}"),
+            (None, None) => tag.to_owned(),
+        };
+        let (mut key, mut number) = (allowed_key(&usual), 1);
+        while let Some((known_folder, known_tag)) = self.charts.get(&key) {
+            if known_folder == folder && known_tag == tag {
+                return key;
+            }
+            number += 1;
+            key = if number == 2 && known_folder != folder {
+                allowed_key(&format!("{}/{tag}", folder.display()))
+            } else {
+                format!("{}_{number}", allowed_key(&usual))
+            };
+        }
+        if key != usual {
+            self.changed.push(format!("`{tag:.100}` in {} is `{key}`", folder.display()));
+        }
+        self.charts.insert(key.clone(), (folder.to_owned(), tag.to_owned()));
+        key
     }
+
+    fn note(&self) -> Option<String> {
+        let (count, first) = (self.changed.len(), self.changed.chunks(5).next()?.join(", "));
+        Some(format!("the metrics of {count} of TensorBoard's tags have other names: {first}"))
+    }
+}
+
+/// A key in the letters that MLflow allows.
+fn allowed_key(key: &str) -> String {
     let is_allowed = |letter: char| letter.is_alphanumeric() || "_-. :/".contains(letter);
     let key: String =
         key.chars().map(|letter| if is_allowed(letter) { letter } else { '_' }).take(230).collect();

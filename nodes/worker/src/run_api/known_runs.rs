@@ -27,12 +27,16 @@ pub(super) struct KnownRuns {
     pub(super) own: String,
     /// The number of its instance in a gang; 0 outside of one.
     pub(super) instance: u32,
-    /// The ids of the attempt's other runs begin with this, so the next agent recognises them.
-    prefix: String,
+    /// The ids of the attempt's other runs end with this, so the next agent recognises them. People know them by their beginning.
+    suffix: String,
     /// Exists once the job's own run was started.
     started: PathBuf,
     runs: HashMap<String, KnownRun>,
     logged_metrics: HashSet<String>,
+    /// The command has ended the job's own run as failed.
+    has_failed_own: bool,
+    /// It has started another run after that, so the job's state may hide the failure.
+    pub(super) went_on_after_failure: bool,
 }
 
 #[derive(Default)]
@@ -46,20 +50,22 @@ struct KnownRun {
 impl KnownRuns {
     pub(super) fn new(assignment: &Assignment, folder: &AttemptFolder) -> Self {
         let own = own_run_id(assignment);
-        let prefix = Digest::of(format!("{own} {}", assignment.fence.0).as_bytes()).hex()[..16].to_owned();
+        let suffix = Digest::of(format!("{own} {}", assignment.fence.0).as_bytes()).hex()[..16].to_owned();
         let instance = if assignment.gang.is_some() { assignment.slot.element } else { 0 };
         Self {
             own,
             instance,
-            prefix,
+            suffix,
             started: folder.root().join("run-started"),
             runs: HashMap::new(),
             logged_metrics: HashSet::new(),
+            has_failed_own: false,
+            went_on_after_failure: false,
         }
     }
 
     pub(super) fn has(&self, id: &str) -> bool {
-        id == self.own || id.starts_with(&self.prefix)
+        id == self.own || id.ends_with(&self.suffix)
     }
 
     /// Whether the command has logged this metric to the job's run by the API.
@@ -77,8 +83,11 @@ impl KnownRuns {
             let id = if is_own {
                 self.own.clone()
             } else {
-                format!("{}{:016x}", self.prefix, rand::random::<u64>())
+                // The ids of jobs begin with a lower digit.
+                format!("{:x}{}", rand::random::<u64>() | (1 << 63), self.suffix)
             };
+            // The client names the node's Unix user. Without that, the run is the job's owner's.
+            call.body["user_id"] = Value::Null;
             call.body["run_id"] = id.into();
         } else if call.run().is_empty() {
             call.body["run_id"] = self.own.as_str().into();
@@ -92,7 +101,9 @@ impl KnownRuns {
         if !self.has(call.run()) {
             return;
         }
+        self.went_on_after_failure |= self.has_failed_own && call.route == "create";
         if call.run() == self.own {
+            self.has_failed_own |= call.body["status"] == "FAILED";
             self.logged_metrics.extend(
                 call.items("metrics").iter().filter_map(|point| Some(point["key"].as_str()?.to_owned())),
             );
@@ -103,7 +114,7 @@ impl KnownRuns {
         }
         match call.route.as_str() {
             "create" | "update" => {
-                for field in ["experiment_id", "run_name", "user_id", "status", "start_time", "end_time"] {
+                for field in ["experiment_id", "run_name", "status", "start_time", "end_time"] {
                     if let Some(value) = call.body.get(field) {
                         run["info"][field] = value.clone();
                     }

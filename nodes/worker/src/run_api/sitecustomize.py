@@ -9,6 +9,9 @@ Every Python of a run executes this file when it starts, even Python 2. It impor
 import os
 import sys
 
+usual_exit = sys.exit
+last_status = []
+
 
 class MlflowWatcher:
     """Finds no module, but notices when MLflow is imported."""
@@ -31,6 +34,7 @@ class MlflowWatcher:
                 if logs_to_tidegate():
                     name_rank()
                     watch_exit()
+                    hide_links()
             return usual()
 
         variable.get = get
@@ -56,19 +60,45 @@ def name_rank():
         os.environ["MLFLOW_RUN_CONTEXT"] = json.dumps(dict(tags, **{"tidegate.rank": rank}))
 
 
+def hide_links():
+    """Client 2 logs them, whatever the variable says."""
+    import logging
+
+    logging.getLogger("mlflow.tracking._tracking_service.client").addFilter(is_no_link)
+
+
+def is_no_link(record):
+    return record.funcName != "_log_url" or not logs_to_tidegate()
+
+
 def watch_exit():
     import atexit
 
+    if sys.exit is usual_exit:
+        sys.exit = noted_exit
     # The last handler is called first: before that of MLflow, which says FINISHED even after a crash.
     atexit.unregister(fail_open_runs)
     atexit.register(fail_open_runs)
 
 
+def noted_exit(status=None):
+    """Python does not tell handlers of the exit what its status is."""
+    import threading
+
+    if threading.current_thread() is threading.main_thread():
+        last_status[:] = [status]
+    usual_exit(status)
+
+
 def fail_open_runs():
     mlflow = sys.modules["mlflow"]
+    run = logs_to_tidegate() and mlflow.active_run()
     # A prompt has this value too, of an exception that ended nothing.
-    while hasattr(sys, "last_value") and not hasattr(sys, "ps1") and logs_to_tidegate() and mlflow.active_run():
-        mlflow.end_run("FAILED")
+    has_failed = any(last_status) or (hasattr(sys, "last_value") and not hasattr(sys, "ps1"))
+    # A run that stays open ends as its attempt does.
+    if run and (has_failed or "mlflow.parentRunId" in run.data.tags):
+        while mlflow.active_run():
+            mlflow.end_run("FAILED" if has_failed else "RUNNING")
 
 
 def step_aside():

@@ -1,7 +1,10 @@
 """Logs as scripts of several kinds do. They share one import of MLflow, which takes seconds."""
 
+import atexit
+import contextlib
 import multiprocessing
 import os
+import sys
 
 import gate
 import mlflow
@@ -21,8 +24,21 @@ def faster_rank():
         mlflow.log_metric("a", 9)
 
 
-for script in own_store, faster_rank:
-    process = multiprocessing.get_context("fork").Process(target=script)
+def ends_with_open_runs(name, nested, leave):
+    os.environ["RANK"] = "1"
+    mlflow.set_experiment("mine")
+    if nested:
+        mlflow.start_run(run_name="outer")
+    mlflow.start_run(run_name=name, nested=nested)
+    with contextlib.suppress(SystemExit):
+        leave()
+    # A forked process does not call them itself.
+    atexit._run_exitfuncs()
+
+
+endings = [("exit", False, lambda: sys.exit(3)), ("done", False, sys.exit), ("left", True, int)]
+for script, *args in [(own_store,), (faster_rank,)] + [(ends_with_open_runs, *ending) for ending in endings]:
+    process = multiprocessing.get_context("fork").Process(target=script, args=args)
     process.start()
     process.join()
     assert process.exitcode == 0

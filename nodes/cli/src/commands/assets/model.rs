@@ -2,11 +2,13 @@
 
 use super::{AssetFile, NamedVersion};
 use crate::commands::run::download::{list_blob, mark_new_folder};
+use crate::commands::run::names::{NameUse, resolve_tracked_name};
+use crate::commands::run::tracked::is_unknown_run;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::table::{count, size, table};
 use crate::upload::progress;
-use clap::{ArgGroup, Args, Command, Subcommand};
+use clap::{Arg, ArgGroup, Args, Command, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use tidegate_api::{AssetView, MODEL_PROPERTY, ModelChange, RunDetails};
@@ -107,6 +109,32 @@ pub(super) fn explain(command: Command) -> Command {
         .about("Keep trained models by name and version, so that jobs and MLflow can name them")
         .after_help(EXAMPLES)
         .mut_subcommand("show", show)
+        .mut_subcommand("list", |list| {
+            list.arg(Arg::new("name").value_name("NAME").help("Only the versions of this model"))
+        })
+}
+
+/// The number of a version that is to be deleted. Jobs may rely on its alias, so one that has an alias must be named by it.
+pub(super) fn to_delete(client: &Client, name: &str, version: &str) -> Result<String, CliError> {
+    let AssetView { version: number, aliases, .. } = client.asset(AssetKind::MODEL, name, version)?;
+    match aliases.first() {
+        _ if version == LATEST => {
+            Err(CliError::Usage(format!("name the version by its number: {name}:{number}")))
+        }
+        Some(alias) if number == version => Err(CliError::Usage(format!(
+            "model {name}:{number} has the alias {alias}; give that to another version first, or delete {name}@{alias}"
+        ))),
+        _ => Ok(number),
+    }
+}
+
+/// Says why a version has no files, if MLflow's API has registered it so.
+pub(super) fn lacks_files(view: &AssetView) -> Option<String> {
+    let source = &view.definition.as_ref().filter(|it| it["path"].is_null())?["lineage"]["source"];
+    Some(format!(
+        "model {}:{} has no files here: the server had none at {source} when it was registered",
+        view.name, view.version
+    ))
 }
 
 impl ModelSubcommand {
@@ -136,14 +164,24 @@ impl ModelRegisterArgs {
     fn run(self, client: &Client) -> Result<AssetView, CliError> {
         let path = self.path.unwrap_or_default();
         let mut definition = json!({"path": path});
-        if let Some(run) = &self.run {
+        if let Some(mut run) = self.run {
+            resolve_tracked_name(client, &mut run, NameUse::Read)?;
+            let is_job = !client.run_status(&run).is_err_and(|error| is_unknown_run(&error));
             let (output, path) =
                 (self.output_name.as_deref().unwrap_or("artifacts"), path.trim_start_matches("./"));
-            definition["path"] = format!("azureml://jobs/{run}/outputs/{output}/paths/{path}").into();
+            definition["path"] = json!(if is_job || self.output_name.is_some() {
+                format!("azureml://jobs/{run}/outputs/{output}/paths/{path}")
+            } else {
+                format!("runs:/{run}/{path}")
+            });
         } else if Path::new(&path).join("MLmodel").is_file() {
             definition["type"] = "mlflow_model".into();
         }
+        let before = client.asset(AssetKind::MODEL, &self.name, LATEST);
         let view = AssetFile::of_model(definition, Path::new(""))?.send(&self.name, client)?;
+        if before.is_ok_and(|before| before.version == view.version) {
+            note("the latest version has these files already, so none was added");
+        }
         note(format_args!(
             "jobs name it as the input `{{path: \"azureml:{}:{}\"}}`",
             view.name, view.version
@@ -164,14 +202,12 @@ fn download(
     client: &Client,
 ) -> Result<(), CliError> {
     let view = client.asset(AssetKind::MODEL, &model.name, model.version.as_deref().unwrap_or(LATEST))?;
+    let lacking = lacks_files(&view);
     let (what, definition) =
         (format!("model {}:{}", view.name, view.version), view.definition.unwrap_or_default());
     let Some(digest) = definition["path"].as_str().and_then(|path| path.strip_prefix("tree:")?.parse().ok())
     else {
-        let source = &definition["lineage"]["source"];
-        return Err(CliError::Usage(format!(
-            "{what} has no files here, since it was registered from {source}"
-        )));
+        return Err(CliError::Usage(lacking.unwrap_or_else(|| format!("{what} has no files"))));
     };
     let tree = FolderTree::decode(&list_blob(client, &what, digest)?).map_err(anyhow::Error::from)?;
     let folder = path.unwrap_or_else(|| format!("{}-{}", model.name, view.version).into());

@@ -12,7 +12,7 @@ use tidegate_scheduler::asset::AssetKind;
 #[derive(Debug)]
 pub(crate) enum AssetSubcommand {
     Apply(AssetKind, AssetApplyArgs),
-    List(AssetKind),
+    List(AssetKind, Option<String>),
     Show(AssetKind, AssetShowArgs),
     Delete(AssetKind, AssetDeleteArgs),
     BuildEnvironment(EnvironmentBuildArgs),
@@ -29,7 +29,7 @@ impl AssetSubcommand {
                 apply.run(kind, format, &client)?;
                 if kind == AssetKind::WEBHOOK { webhook::statuses(None, &client).map(drop) } else { Ok(()) }
             }
-            AssetSubcommand::List(kind) => list(kind, format, &global.client()?),
+            AssetSubcommand::List(kind, name) => list(kind, name, format, &global.client()?),
             AssetSubcommand::Show(kind, show) => show.run(kind, format, &global.client()?),
             AssetSubcommand::Delete(kind, delete) => delete.run(kind, &global.client()?),
             AssetSubcommand::BuildEnvironment(build) => build.run(format, global),
@@ -100,7 +100,9 @@ impl FromArgMatches for AssetSubcommand {
             Some((kind, ("apply", args))) => {
                 AssetSubcommand::Apply(kind, FromArgMatches::from_arg_matches(args)?)
             }
-            Some((kind, ("list", _))) => AssetSubcommand::List(kind),
+            Some((kind, ("list", args))) => {
+                AssetSubcommand::List(kind, args.try_get_one("name").ok().flatten().cloned())
+            }
             Some((kind, ("show", args))) => {
                 AssetSubcommand::Show(kind, FromArgMatches::from_arg_matches(args)?)
             }

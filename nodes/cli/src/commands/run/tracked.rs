@@ -11,7 +11,7 @@ use tidegate_store::tracking::job_of_run_id;
 /// The most runs that the server sends at once.
 pub(super) const PAGE: usize = 1000;
 /// The beginning of an id that tables show.
-pub(super) const SHORT_ID: usize = 8;
+pub(crate) const SHORT_ID: usize = 8;
 /// MLflow's statuses, with the words that commands have for them.
 pub(super) const STATES: [(&str, &str); 5] = [
     ("SCHEDULED", "Queued"),

@@ -1,7 +1,7 @@
 //! Writes the metrics of a run, of its elements and of its nested runs as event files.
 
 use super::append;
-use crate::commands::run::tracked::{is_own, is_unknown_run, runs_of};
+use crate::commands::run::tracked::{SHORT_ID, is_own, is_unknown_run, runs_of};
 use crate::error::CliError;
 use anyhow::Context as _;
 use std::collections::HashMap;
@@ -80,7 +80,7 @@ impl ScalarWriter {
         name.extend(run.element.map(|element| element.to_string()));
         if !is_own(run) {
             let own: String = run.name.replace('/', "_").chars().take(50).collect();
-            name.push(format!("{own}-{}", run.id.get(26..).unwrap_or_default()));
+            name.push(format!("{own} ({:.SHORT_ID$})", run.id));
         }
         name
     }

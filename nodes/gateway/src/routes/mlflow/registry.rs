@@ -13,7 +13,7 @@ use crate::routes::assets::models::{check_alias, known_stage, move_alias};
 use crate::routes::assets::{added, command};
 use actix_web::http::Method;
 use actix_web::http::header::USER_AGENT;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGE, STAGES, TAG};
 use tidegate_admission::{AdmittedKind, SubmitPurpose};
@@ -296,7 +296,11 @@ async fn delete_alias(call: Call, key: IdempotencyKey) -> ApiResult {
 
 async fn transition(call: Call, key: IdempotencyKey) -> ApiResult {
     let (name, version) = (call.model_name("name")?, call.model_version()?);
-    let (stage, archives) = (known_stage(call.required("stage")?)?, call.flag("archive_existing_versions")?);
+    let flag = "archive_existing_versions";
+    if call.value(flag).is_some_and(Value::is_string) {
+        return Err(call.mistyped(flag));
+    }
+    let (stage, archives) = (known_stage(call.required("stage")?)?, call.flag(flag)?);
     let [_, staging, production, archived] = STAGES;
     if archives && ![staging, production].contains(&stage) {
         return Err(invalid(format!(

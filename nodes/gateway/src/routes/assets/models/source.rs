@@ -56,8 +56,9 @@ pub(super) async fn fill(
         let names: Vec<&str> = stored.iter().map(|(name, _)| name.as_str()).collect();
         let has = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
         let yet = if run.state.is_over() { "" } else { " until it ends" };
+        let logged = if is_default { ", and has logged nothing of that name with MLflow" } else { "" };
         return Err(not_found(format!(
-            "run {name} has no files at `{output}/{path}`; its outputs{yet}: {has}"
+            "run {name} has no files at `{output}/{path}`{logged}; its outputs{yet}: {has}"
         )));
     };
     let (store, bytes) = (app.controller.blobs().local().clone(), tree.encode());

@@ -38,6 +38,9 @@ pub(super) async fn definition(call: &Call, is_prompt: bool) -> ApiResult<ModelD
         }
         return Ok(ModelDefinition { lineage: Some(given), ..ModelDefinition::default() });
     }
+    if source.starts_with("models://") && !source.starts_with("models:///") {
+        return Err(wrong(source, "Registered model sources must use the active model registry."));
+    }
     let is_version = |it: &ModelReference| {
         source.starts_with("models:/") && !it.name.strip_prefix("m-").is_some_and(is_id)
     };

@@ -140,7 +140,11 @@ fn found<T>(
 fn search(call: &Call, schema: &SearchSchema, by_default: &[&str]) -> ApiResult<(SearchFilter, SearchOrder)> {
     let (filter, order) = (call.text("filter")?.unwrap_or_default(), call.texts("order_by")?);
     let order = if order.is_empty() { by_default } else { &order };
-    let filter = SearchFilter::parse(filter, schema)?;
+    let filter = SearchFilter::parse(filter, schema).map_err(|error| match error {
+        // MLflow has these words first if the rest of the clause is wrong too.
+        FilterError::Attribute(..) => invalid(format!("Invalid clause(s) in filter string: {error}")),
+        error => error.into(),
+    })?;
     match SearchOrder::parse(order, schema) {
         Err(FilterError::Attribute(key, all)) if by_default.is_empty() => {
             Err(invalid(format!("Invalid order by key '{key}' specified. Valid keys are '{all}'")))
