@@ -242,6 +242,8 @@ fn all_event_files_are_read_while_they_grow() -> Result<()> {
 
     run.append(first, &half[20..])?;
     run.append(second, b"no record, and long enough")?;
+    run.log(&run.id, "both", 1.0, 0)?;
+    run.append(first, &scalar("both", 0, 2.0))?;
     run.append(first, &scalar("top (#)", 0, 7.0))?;
     run.append("runs/top_1_test/events.out.tfevents.3", &scalar("top/1", 0, 6.0))?;
     run.append("runs/b/events.out.tfevents.3", &scalar("loss", 0, 5.0))?;
@@ -253,7 +255,7 @@ fn all_event_files_are_read_while_they_grow() -> Result<()> {
     assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
     let all = json!({
         "loss": [3.0, 2.0], "top ___": ["NaN"], "top ____2": [7.0], "top/1/test": [6.0], "runs/b/loss": [5.0],
-        "train/loss": vec![0.1; 2500],
+        "train/loss": vec![0.1; 2500], "both": [1.0], "tensorboard/both": [2.0],
     });
     assert_eq!(values(&caller, "train")?, all);
     let shown = cluster.run("train")?.to_string();

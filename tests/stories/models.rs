@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use tidegate_tests::TestCluster;
+use tidegate_tests::{CommandResult, TestCluster};
 
 const TRAIN: &str = "name: train\ncode: src\ninputs: {rate: 0.1}\noutputs: {best: }\ncommand: >-\n  \
     mkdir outputs/m outputs/m2 && echo one > outputs/m/MLmodel && echo no > outputs/m2/x && echo two > ${{outputs.best}}/w.pkl\n";
@@ -83,6 +83,28 @@ fn a_model_comes_from_the_run_of_a_notebook_and_one_without_files_says_so() -> R
     post("model-versions/create", json!({"name": "m", "source": format!("runs:/{id}/typo")}))?;
     let shown = cluster.tidegate(["model", "show", "m:2"])?.succeeded()?;
     assert!(shown.stderr.contains("m:2 has no files here") && shown.stdout.contains("added: "), "{shown}");
+    Ok(())
+}
+
+#[test]
+fn an_element_of_an_array_is_registered_and_its_download_can_be_registered_again() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let home = cluster.home().path();
+    let run = |line: &str| CommandResult::run(cluster.command().current_dir(home).args(line.split(' ')));
+    let job = cluster.job("command: echo $TIDEGATE_ARRAY_INDEX > outputs/w")?;
+    for line in [
+        &format!("submit {job} --name all --count 2 --wait"),
+        "model register best outputs --run all[1]",
+        "model download best",
+        "model register a@b best-1",
+        "model download a@b:1 --path again",
+    ] {
+        run(line)?.succeeded()?;
+    }
+    assert_eq!(std::fs::read_to_string(home.join("again/w"))?, "1\n");
+    assert_eq!(cluster.json(["model", "show", "best"])?["definition"]["lineage"]["run"], "all");
+    std::fs::create_dir(home.join("none"))?;
+    assert!(run("model register m none")?.ended_with(2)?.stderr.contains("empty folder"));
     Ok(())
 }
 

@@ -66,8 +66,10 @@ impl std::str::FromStr for NamedVersion {
 
     fn from_str(text: &str) -> Result<NamedVersion, EmptyPart> {
         let bare = text.strip_prefix("azureml:").unwrap_or(text);
-        let (name, version) =
-            bare.split_once([':', '@']).map_or((bare, None), |(name, version)| (name, Some(version)));
+        let (name, version) = bare
+            .split_once(':')
+            .or(bare.rsplit_once('@'))
+            .map_or((bare, None), |(name, version)| (name, Some(version)));
         if name.is_empty() || version == Some("") {
             return Err(EmptyPart);
         }

@@ -92,9 +92,12 @@ impl RunApi {
                 let runs = locked(&log.runs);
                 let prefix =
                     if runs.instance == 0 { String::new() } else { format!("instance{}/", runs.instance) };
-                // A script that logs a metric in both ways would have each point twice.
-                let new = scalars.iter().filter(|scalar| !runs.has_metric(&scalar.tag));
-                (runs.own.clone(), new.map(|scalar| point(&prefix, scalar)).collect::<Vec<_>>())
+                // A script that logs a metric in both ways would mix two curves.
+                let apart = if prefix.is_empty() { "tensorboard/" } else { &prefix };
+                let named = |scalar: &EventScalar| {
+                    point(if runs.has_metric(&scalar.tag) { apart } else { &prefix }, scalar)
+                };
+                (runs.own.clone(), scalars.iter().map(named).collect::<Vec<_>>())
             };
             for batch in points.chunks(BATCH_POINTS) {
                 if let Some(refusal) = log

@@ -52,6 +52,9 @@ impl AssetFile {
                     path.display()
                 )));
             }
+            if path.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
+                return Err(CliError::Usage(format!("the model `{}` is an empty folder", path.display())));
+            }
             let input = json!({"path": format!("file:{}", path.display())});
             let mut job = CommandJob::from_json(&json!({"command": "true", "inputs": {"model": input}}))?;
             (upload, _) = gather_files(&mut job, Path::new(""))?;

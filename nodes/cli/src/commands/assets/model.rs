@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 use tidegate_api::{AssetView, MODEL_PROPERTY, ModelChange, RunDetails};
 use tidegate_client::{Client, ServerBlobs};
 use tidegate_scheduler::asset::{AssetKind, LATEST};
-use tidegate_store::{FolderTree, MissingEntries};
+use tidegate_store::tracking::job_of_run_id;
+use tidegate_store::{DOWNLOAD_MARK, FolderTree, MissingEntries};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -64,7 +65,7 @@ pub(crate) struct ModelRegisterArgs {
     /// Local folder or file; with --run, its path in that run
     #[arg(required_unless_present = "output_name")]
     path: Option<String>,
-    /// Take the files from this run
+    /// Take the files from this run, element of an array, or MLflow run
     #[arg(long)]
     run: Option<String>,
     /// Take them from this named output of the run
@@ -166,7 +167,8 @@ impl ModelRegisterArgs {
         let mut definition = json!({"path": path});
         if let Some(mut run) = self.run {
             resolve_tracked_name(client, &mut run, NameUse::Read)?;
-            let is_job = !client.run_status(&run).is_err_and(|error| is_unknown_run(&error));
+            let is_job = job_of_run_id(&run).is_some()
+                || !client.run_status(&run).is_err_and(|error| is_unknown_run(&error));
             let (output, path) =
                 (self.output_name.as_deref().unwrap_or("artifacts"), path.trim_start_matches("./"));
             definition["path"] = json!(if is_job || self.output_name.is_some() {
@@ -210,6 +212,9 @@ fn download(
         return Err(CliError::Usage(lacking.unwrap_or_else(|| format!("{what} has no files"))));
     };
     let tree = FolderTree::decode(&list_blob(client, &what, digest)?).map_err(anyhow::Error::from)?;
+    // A version that was registered from a download has its mark.
+    let entries = tree.entries().iter().filter(|entry| !Path::new(&entry.path).starts_with(DOWNLOAD_MARK));
+    let tree = FolderTree::new(entries.cloned().collect()).map_err(anyhow::Error::from)?;
     let folder = path.unwrap_or_else(|| format!("{}-{}", model.name, view.version).into());
     let missing = MissingEntries::of(&tree, &folder).map_err(anyhow::Error::from)?;
     mark_new_folder(&folder)?;

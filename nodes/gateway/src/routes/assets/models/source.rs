@@ -3,14 +3,14 @@
 use crate::app::{App, blocking};
 use crate::caller::Caller;
 use crate::problem::{ApiResult, bad_request, internal, not_found};
-use crate::routes::mlflow::artifacts::folder_of;
+use crate::routes::mlflow::{artifacts::folder_of, runs};
 use crate::routes::runs::outputs;
 use crate::{history_view, live_view};
 use serde_json::Value;
 use tidegate_api::{ModelDefinition, ModelLineage};
 use tidegate_scheduler::ids::RunId;
 use tidegate_spec::DataKind;
-use tidegate_store::tracking::job_run_id;
+use tidegate_store::tracking::{job_of_run_id, job_run_id};
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
 /// Replaces a `path` that lies in a run by the address of its content, and adds the lineage.
@@ -25,18 +25,24 @@ pub(super) async fn fill(
         return from_artifacts(app, caller, workspace, &source, model).await;
     }
     let Some(rest) = source.strip_prefix("azureml://jobs/") else { return Ok(()) };
-    let (name, output, path) = match rest.trim_end_matches('/').splitn(5, '/').collect::<Vec<_>>()[..] {
+    let (given, output, path) = match rest.trim_end_matches('/').splitn(5, '/').collect::<Vec<_>>()[..] {
         [name, "outputs", output] | [name, "outputs", output, "paths"] => (name, output, ""),
         [name, "outputs", output, "paths", path] => (name, output, path),
         _ => return Err(bad_request("write `azureml://jobs/RUN/outputs/OUTPUT/paths/PATH`")),
     };
-    let run = live_view::run(app, workspace.to_owned(), name.to_owned()).await?;
-    if run.count > 1 && run.gang.is_none() {
+    // An element of an array goes by its id.
+    let job = match job_of_run_id(given) {
+        Some(_) => runs::find(app, workspace, given).await?.job,
+        None => None,
+    };
+    let (name, element) = job.map_or((given.to_owned(), None), |job| (job.name, job.element));
+    let run = live_view::run(app, workspace.to_owned(), name.clone()).await?;
+    if run.count > 1 && run.gang.is_none() && element.is_none() {
         return Err(bad_request(format!(
-            "each element of array {name} has its own outputs; register the folder from `tidegate run download {name} --element N`"
+            "each element of array {name} has its own outputs; name one, as in `--run '{name}[INDEX]'`"
         )));
     }
-    let attempts = history_view::attempts(app, live_view::element(&run, None)?).await?;
+    let attempts = history_view::attempts(app, live_view::element(&run, element)?).await?;
     let stored =
         live_view::accepted(&attempts).map(history_view::HistoryAttempt::outputs).unwrap_or_default();
     // Azure ML's `artifacts` are the folders `outputs` and `logs`, and what the run has logged with MLflow.
@@ -48,7 +54,7 @@ pub(super) async fn fill(
     };
     let Some((tree, is_file)) = part else {
         if is_default {
-            match from_artifacts(app, caller, workspace, &format!("runs:/{name}/{path}"), model).await {
+            match from_artifacts(app, caller, workspace, &format!("runs:/{given}/{path}"), model).await {
                 Err(problem) if problem.status == 404 => {}
                 done => return done,
             }
@@ -64,7 +70,7 @@ pub(super) async fn fill(
     let (store, bytes) = (app.controller.blobs().local().clone(), tree.encode());
     keep(app, caller, workspace, blocking(move || store.put(bytes)).await?, model).await?;
     model.is_file = is_file;
-    let run_id = Some(job_run_id(run.id, 0));
+    let run_id = Some(job_run_id(run.id, element.unwrap_or(0)));
     model.lineage = Some(ModelLineage { source, run_id, ..lineage_of(app, run.id).await? });
     Ok(())
 }
