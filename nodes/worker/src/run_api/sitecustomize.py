@@ -61,14 +61,11 @@ def name_rank():
 
 
 def hide_links():
-    """Client 2 logs them, whatever the variable says."""
-    import logging
-
-    logging.getLogger("mlflow.tracking._tracking_service.client").addFilter(is_no_link)
-
-
-def is_no_link(record):
-    return record.funcName != "_log_url" or not logs_to_tidegate()
+    """Clients of release 2 show them, whatever the variable says."""
+    client = getattr(sys.modules.get("mlflow.tracking._tracking_service.client"), "TrackingServiceClient", None)
+    usual = getattr(client, "_log_url", None)
+    if usual and usual.__module__ != __name__:
+        client._log_url = lambda self, *args, **more: None if logs_to_tidegate() else usual(self, *args, **more)
 
 
 def watch_exit():
