@@ -18,14 +18,14 @@ use tidegate_tests::{TestCaller, TestCluster, wait};
 const RUNS: &str = "/api/2.0/mlflow/runs";
 
 /// A run that waits until the test lets it end, and what its command was given.
-struct WaitingRun {
+struct GatedRun {
     port: TestCaller,
     token: String,
     id: String,
     work: PathBuf,
 }
 
-impl WaitingRun {
+impl GatedRun {
     /// `more` has further keys of the job.
     fn start(cluster: &TestCluster, name: &str, more: Value) -> Result<Self> {
         let told = cluster.home().path().join(format!("{name}.told"));
@@ -93,7 +93,7 @@ fn scalar(tag: &str, step: i64, value: f64) -> Vec<u8> {
 #[test]
 fn a_run_logs_while_its_controller_is_away_and_after_its_agent_was_killed() -> Result<()> {
     let mut cluster = TestCluster::up()?;
-    let run = WaitingRun::start(&cluster, "train", json!({}))?;
+    let run = GatedRun::start(&cluster, "train", json!({}))?;
     cluster.kill_controller()?;
 
     let (_, own) = run.post("create", json!({"experiment_id": "0"}))?;
@@ -134,7 +134,7 @@ fn a_run_logs_while_its_controller_is_away_and_after_its_agent_was_killed() -> R
 #[test]
 fn a_run_that_ends_without_a_controller_delivers_before_it_is_over() -> Result<()> {
     let mut cluster = TestCluster::up()?;
-    let run = WaitingRun::start(&cluster, "train", json!({}))?;
+    let run = GatedRun::start(&cluster, "train", json!({}))?;
     cluster.kill_controller()?;
     run.end_with("tidegate metric loss=1")?;
     wait::until_value("the command's end", || cluster.run_processes(), Vec::is_empty)?;
@@ -149,7 +149,7 @@ fn a_run_that_ends_without_a_controller_delivers_before_it_is_over() -> Result<(
 fn a_token_is_for_the_results_of_its_own_attempt() -> Result<()> {
     let cluster = TestCluster::up()?;
     let small = || json!({"resources": {"cpus": 1}});
-    let other = WaitingRun::start(&cluster, "other", small())?;
+    let other = GatedRun::start(&cluster, "other", small())?;
     assert_eq!(other.log(&other.id, "loss", 1.0, 0)?, 200);
     other.post("update", json!({"run_id": other.id, "status": "FAILED"}))?;
     other.post("create", json!({"experiment_id": "0"}))?;
@@ -158,7 +158,7 @@ fn a_token_is_for_the_results_of_its_own_attempt() -> Result<()> {
     assert!(cluster.run("other")?.to_string().contains("ended its first MLflow run as FAILED"));
     assert_eq!(other.log(&other.id, "loss", 2.0, 1)?, 401);
 
-    let run = WaitingRun::start(&cluster, "own", small())?;
+    let run = GatedRun::start(&cluster, "own", small())?;
     assert_eq!(run.log(&other.id, "loss", 3.0, 2)?, 403);
     assert_eq!(values(&cluster.caller()?, "other")?, json!({"loss": [1.0]}));
     let get = format!("GET {RUNS}/get?run_id={}", other.id);
@@ -178,7 +178,7 @@ fn a_token_is_for_the_results_of_its_own_attempt() -> Result<()> {
 #[test]
 fn artifacts_stream_through_the_port_and_a_cut_upload_is_not_listed() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let run = WaitingRun::start(&cluster, "train", json!({}))?;
+    let run = GatedRun::start(&cluster, "train", json!({}))?;
     let (store, folder) = ("/api/2.0/mlflow-artifacts/artifacts", format!("runs/{}/artifacts", run.id));
     let content = "0123456789".repeat(300_000);
     let mut cut = TcpStream::connect(run.port.address())?;
@@ -228,7 +228,7 @@ fn variables_of_mlflow_leave_a_job_what_it_has() -> Result<()> {
 fn all_event_files_are_read_while_they_grow() -> Result<()> {
     let cluster = TestCluster::up()?;
     let old = cluster.home().write("code/events.out.tfevents.0", scalar("of_code", 0, 1.0))?;
-    let run = WaitingRun::start(&cluster, "train", json!({"code": old.parent()}))?;
+    let run = GatedRun::start(&cluster, "train", json!({"code": old.parent()}))?;
     let (first, second, half) =
         ("logs/events.out.tfevents.1", "logs/events.out.tfevents.2", scalar("loss", 1, 2.0));
     run.append(first, &[&scalar("loss", 0, 3.0), &half[..20]].concat())?;

@@ -33,7 +33,7 @@ use tidegate_store::Digest;
 use tidegate_transport::link::Link;
 use tokio::sync::watch;
 
-use self::{attempt_log::AttemptLog, event_reader::EventReader, relay::ApiRelay};
+use self::{attempt_log::AttemptCalls, event_reader::EventReader, relay::ApiRelay};
 use crate::folder::WorkerFolder;
 
 /// Above the ports that Linux gives out by itself, so that no other program gets the port while the agent restarts.
@@ -47,7 +47,7 @@ pub(crate) struct RunApi {
     /// `None` if no port could be opened.
     access: Option<PortAccess>,
     /// The attempts that have sent a request or written an event file.
-    logs: Mutex<HashMap<Fence, Arc<AttemptLog>>>,
+    logs: Mutex<HashMap<Fence, Arc<AttemptCalls>>>,
     readers: Mutex<HashMap<Fence, Arc<tokio::sync::Mutex<EventReader>>>>,
 }
 
@@ -114,12 +114,12 @@ impl RunApi {
         locked(&self.readers).remove(&fence);
     }
 
-    fn log(&self, fence: Fence) -> io::Result<Arc<AttemptLog>> {
+    fn log(&self, fence: Fence) -> io::Result<Arc<AttemptCalls>> {
         let mut logs = locked(&self.logs);
         if let Some(log) = logs.get(&fence) {
             return Ok(log.clone());
         }
-        let log = AttemptLog::open(self.node.attempt(fence), self.relay.clone())?;
+        let log = AttemptCalls::open(self.node.attempt(fence), self.relay.clone())?;
         logs.insert(fence, log.clone());
         Ok(log)
     }

@@ -9,7 +9,7 @@ use anyhow::Result;
 use serde_json::{Value, json};
 use tidegate_tests::{TestCluster, wait};
 
-use super::{RUNS, WaitingRun, values};
+use super::{GatedRun, RUNS, values};
 
 fn submit(cluster: &TestCluster, name: &str, job: &Value) -> Result<()> {
     cluster
@@ -40,7 +40,7 @@ fn a_later_attempt_replaces_points_and_parameters() -> Result<()> {
 #[test]
 fn a_superseded_attempt_cannot_write() -> Result<()> {
     let cluster = TestCluster::up()?;
-    let first = WaitingRun::start(&cluster, "train", json!({"tidegate": {"retries": 1}}))?;
+    let first = GatedRun::start(&cluster, "train", json!({"tidegate": {"retries": 1}}))?;
     // The agent accepts the token of this request, whose body comes late. So the controller must refuse it.
     let body = json!({"run_id": first.id, "key": "loss", "value": 9, "timestamp": 1}).to_string();
     let mut late = TcpStream::connect(first.port.address())?;

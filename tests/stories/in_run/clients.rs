@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tidegate_tests::{CommandResult, Replicas, TestCaller, TestCluster, tool_in, wait};
 
-use super::{WaitingRun, scalar, values};
+use super::{GatedRun, scalar, values};
 use crate::mlflow::CLIENTS;
 
 /// Writes a job with a script of this folder into `home`, and returns its path. The script waits for files there.
@@ -147,7 +147,7 @@ fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()
         return Ok(());
     };
     let cluster = TestCluster::up()?;
-    let run = WaitingRun::start(&cluster, "train", json!({}))?;
+    let run = GatedRun::start(&cluster, "train", json!({}))?;
     let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
     let mut command = cluster.command();
     command.args([

@@ -37,7 +37,7 @@ pub(super) enum SpoolState {
     Stalled,
 }
 
-pub(super) struct AttemptLog {
+pub(super) struct AttemptCalls {
     pub(super) fence: Fence,
     pub(super) relay: ApiRelay,
     pub(super) runs: Mutex<KnownRuns>,
@@ -50,7 +50,7 @@ pub(super) struct AttemptLog {
     refused: Mutex<Option<(u64, String)>>,
 }
 
-impl AttemptLog {
+impl AttemptCalls {
     /// Fails with `NotFound` if the attempt is not on this node.
     pub(super) fn open(folder: AttemptFolder, relay: ApiRelay) -> io::Result<Arc<Self>> {
         let assignment = folder.read_record()?.assignment;

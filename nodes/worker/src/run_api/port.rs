@@ -17,7 +17,7 @@ use tokio::{net::TcpListener, time};
 
 use super::{
     RunApi,
-    attempt_log::{ANSWER_WAIT, AttemptLog, RETRY_PAUSE, SpoolState},
+    attempt_log::{ANSWER_WAIT, AttemptCalls, RETRY_PAUSE, SpoolState},
     exact_json, locked,
     relay::{JsonAnswer, RUN_ROUTES, RelayedAnswer, Unanswered},
     spool::LoggingCall,
@@ -86,7 +86,7 @@ async fn answer(api: &RunApi, mut request: Request) -> Result<Response<BoxBody>,
     pass_on(&log, &request, body).await.map(stream)
 }
 
-async fn write(log: &Arc<AttemptLog>, route: &str, body: Payload) -> Result<JsonAnswer, JsonAnswer> {
+async fn write(log: &Arc<AttemptCalls>, route: &str, body: Payload) -> Result<JsonAnswer, JsonAnswer> {
     let body = exact_json::read(&read(body, LOGGING_BYTES).await?).and_then(serde_json::from_value);
     let body = body.map_err(|error| invalid(format_args!("the body is no JSON object: {error}")))?;
     let mut call = LoggingCall { route: route.to_owned(), body: Value::Object(body) };
@@ -109,7 +109,7 @@ async fn write(log: &Arc<AttemptLog>, route: &str, body: Payload) -> Result<Json
 }
 
 /// MLflow's clients ask for a run when they log to it or end it, so this must not wait for a controller either.
-async fn get_run(log: &AttemptLog, id: &str) -> JsonAnswer {
+async fn get_run(log: &AttemptCalls, id: &str) -> JsonAnswer {
     let ask = async {
         if log.wait_for(|state| state != SpoolState::Delivering).await == SpoolState::Stalled {
             return None;
@@ -125,7 +125,7 @@ async fn get_run(log: &AttemptLog, id: &str) -> JsonAnswer {
     }
 }
 
-async fn pass_on(log: &AttemptLog, request: &Request, body: Payload) -> Result<RelayedAnswer, JsonAnswer> {
+async fn pass_on(log: &AttemptCalls, request: &Request, body: Payload) -> Result<RelayedAnswer, JsonAnswer> {
     let given = &request.head().headers;
     let passed = given.iter().filter(|(name, _)| ![header::AUTHORIZATION, header::EXPECT].contains(name));
     let headers =
@@ -162,7 +162,7 @@ async fn pass_on(log: &AttemptLog, request: &Request, body: Payload) -> Result<R
 /// Tries until a controller answers, after all that the attempt has logged before. It ends in time even in the middle of a try:
 /// client 3 does not repeat a creating call for which it has waited in vain.
 async fn hold<T>(
-    log: &AttemptLog,
+    log: &AttemptCalls,
     send: impl AsyncFn(usize) -> Result<T, Unanswered>,
 ) -> Result<T, JsonAnswer> {
     let (mut turn, mut last) = (0, Unanswered::NoLink);
