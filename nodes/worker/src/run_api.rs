@@ -33,11 +33,13 @@ use tidegate_store::Digest;
 use tidegate_transport::link::Link;
 use tokio::sync::watch;
 
-use self::{attempt_log::AttemptLog, event_reader::EventReader, relay::ApiRelay};
+use self::{attempt_log::AttemptCalls, event_reader::EventReader, relay::ApiRelay};
 use crate::folder::WorkerFolder;
 
 /// Above the ports that Linux gives out by itself, so that no other program gets the port while the agent restarts.
 const PORTS: std::ops::Range<u16> = 61_000..65_535;
+const FAILED_OWN: &str = "the script has ended its first MLflow run as FAILED, but that run is the job's own and has the job's state; \
+                          to give each trial its own, nest them in one run";
 
 pub(crate) struct RunApi {
     node: WorkerFolder,
@@ -45,7 +47,7 @@ pub(crate) struct RunApi {
     /// `None` if no port could be opened.
     access: Option<PortAccess>,
     /// The attempts that have sent a request or written an event file.
-    logs: Mutex<HashMap<Fence, Arc<AttemptLog>>>,
+    logs: Mutex<HashMap<Fence, Arc<AttemptCalls>>>,
     readers: Mutex<HashMap<Fence, Arc<tokio::sync::Mutex<EventReader>>>>,
 }
 
@@ -101,6 +103,7 @@ impl RunApi {
         let log = locked(&self.logs).get(&fence).cloned();
         if let Some(log) = log {
             notes.extend(log.finish().await);
+            notes.extend(locked(&log.runs).went_on_after_failure.then(|| FAILED_OWN.to_owned()));
         }
         notes
     }
@@ -111,12 +114,12 @@ impl RunApi {
         locked(&self.readers).remove(&fence);
     }
 
-    fn log(&self, fence: Fence) -> io::Result<Arc<AttemptLog>> {
+    fn log(&self, fence: Fence) -> io::Result<Arc<AttemptCalls>> {
         let mut logs = locked(&self.logs);
         if let Some(log) = logs.get(&fence) {
             return Ok(log.clone());
         }
-        let log = AttemptLog::open(self.node.attempt(fence), self.relay.clone())?;
+        let log = AttemptCalls::open(self.node.attempt(fence), self.relay.clone())?;
         logs.insert(fence, log.clone());
         Ok(log)
     }
