@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import os
+import pickle
 import signal
 import subprocess
 import sys
@@ -96,9 +97,10 @@ def test_a_call_that_waits_for_a_future_fails_with_it_or_is_cancelled(remote):
     with pytest.raises(tidegate.Refused, match="no pool named absent"):
         remote(abs).options(pool="absent").spawn(first)
     failed, cancelled = remote(abs).spawn(first), remote(abs).spawn(first)
+    behind = remote(abs).options(after=cancelled).spawn(1)
     with pytest.raises(concurrent.futures.TimeoutError, match="waits for its arguments"):
         failed.result(0)
-    assert cancelled.cancel()
+    assert cancelled.cancel() and concurrent.futures.wait([behind]).done and behind.cancelled()
     first.set_exception(KeyError("first"))
     assert not concurrent.futures.wait([failed, cancelled]).not_done and isinstance(failed.exception(), KeyError)
 
@@ -116,6 +118,8 @@ def test_map_keeps_good_results_and_retries_only_the_failed(remote, folder, monk
     first, error, last = calls
     assert first == last == calls[-1] == (100_000, "1") and isinstance(error, OSError)
     assert calls[::2] == [first, last]
+    with pytest.raises(pickle.PicklingError, match=r"list\(calls\)"):
+        remote(len).spawn(calls)
     (folder / "mended").touch()
     assert calls.retry() == 1
     assert [attempt for _, attempt in tidegate.CallMap.from_name(calls.name)] == ["1", "2", "1"]
