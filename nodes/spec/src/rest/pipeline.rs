@@ -63,18 +63,27 @@ fn step(name: &str, keys: &Value) -> Value {
     body.put("type", keys["type"].as_str().or(keys["component"]["type"].as_str()).unwrap_or("command"));
     body.put_some("computeId", keys["compute"].as_str().map(compute_name));
     for (side, kind) in [("inputs", "job_input_type"), ("outputs", "type")] {
-        let port = |_: &str, port: &Value| match port.as_str().or(port["path"].as_str()) {
+        // The client drops inputs that the component does not have.
+        let is_unknown =
+            |name: &str| keys["component"].is_object() && keys["component"]["inputs"][name].is_null();
+        let port = |name: &str, port: &Value| match port.as_str().or(port["path"].as_str()) {
+            _ if side == "inputs" && is_unknown(name) => None,
             Some(binding) if is_expression(binding) => Some(json!({"value": binding, kind: "literal"})),
             _ if port.is_null() => None,
-            _ => {
-                let keys = as_in_job(side, port)?.as_object()?.clone().into_iter();
-                Some(Value::Object(keys.map(|(key, value)| (snake_case(&key), value)).collect()))
-            }
+            _ => in_snake_case(&as_in_job(side, port)?),
         };
         body.put_some(side, Some(each(&keys[side], port)).filter(|ports| !ports.is_empty()));
     }
+    for key in ["distribution", "limits"] {
+        let job = CommandJob::from_json(&json!({"command": "true", key: keys[key]}));
+        body.put_some(key, job.ok().and_then(|job| in_snake_case(&job.rest_body()["properties"][key])));
+    }
     put_component(&mut body, if keys["command"].is_null() { &keys["component"] } else { &inline });
     body.into()
+}
+
+fn in_snake_case(map: &Value) -> Option<Value> {
+    Some(map.as_object()?.iter().map(|(key, value)| (snake_case(key), value.clone())).collect())
 }
 
 /// The body of an input or output, which is that of a command job.
