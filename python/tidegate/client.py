@@ -19,7 +19,7 @@ from ._submit import JobSource, SubmitOptions, command_line
 from .errors import Refused
 from .run import Run
 from .tracking import TrackingCalls
-from .types import NodeView, PoolView, Preview, RunState, RunSummary, StatusView, UserView
+from .types import NodeView, PoolView, Preview, RunState, RunSummary, ScheduleStatus, StatusView, UserView
 
 Folder = str | os.PathLike[str] | None
 
@@ -147,6 +147,11 @@ class Calls(TrackingCalls[Mode]):
     async def nodes(self, pool: str | None = None, *, limit: int | None = 1000) -> Table[NodeView]:
         """The nodes of all pools, or of one."""
         return await self._link.table("/nodes", "name pool state free_vcpu free_gpus runs", {"pool": pool}, limit)
+
+    @call
+    async def schedules(self) -> Table[ScheduleStatus]:
+        """The schedules, with their coming and their last times. `command("schedule", "apply", FILE)` makes one."""
+        return await self._link.table("/schedules:status", "name owner paused next_times")
 
     @call
     async def status(self) -> StatusView:

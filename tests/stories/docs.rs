@@ -199,6 +199,7 @@ pages! {
     python: "docs/python.md",
     rest: "docs/rest.md",
     clients: "docs/clients.md",
+    schedules: "docs/schedules.md",
     simulator: "docs/simulator.md",
     steps: "docs/steps.md",
     this_machine: "docs/this-machine.md",

@@ -5,3 +5,4 @@ mod golden;
 mod pipelines;
 mod properties;
 mod rest;
+mod schedules;
