@@ -2,8 +2,6 @@
 
 use std::process::ExitCode;
 
-use tidegate_spec::{Document, unsupported, unsupported_pool};
-
 fn main() -> ExitCode {
     let Some(path) = std::env::args_os().nth(1) else {
         eprintln!("usage: print_spec FILE");
@@ -12,11 +10,7 @@ fn main() -> ExitCode {
     match tidegate_spec::read_file(path) {
         Ok(document) => {
             println!("{:#}", tidegate_spec::rest_body(&document));
-            let findings = match &document {
-                Document::Command(job) => unsupported(job),
-                Document::Pool(pool) => unsupported_pool(pool),
-            };
-            for finding in findings {
+            for finding in document.findings() {
                 eprintln!("{finding}");
             }
             ExitCode::SUCCESS
