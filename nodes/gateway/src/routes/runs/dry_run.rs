@@ -7,9 +7,11 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
 use crate::routes::parameters::WorkspaceQuery;
+use crate::trees::preview;
 use actix_web::{HttpResponse, post, web};
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
 use tidegate_api::{Preview, PriceView, SubmitRequest};
+use tidegate_scheduler::State;
 use tidegate_scheduler::forecast::{self, Price};
 use tidegate_scheduler::resources::Tier;
 
@@ -30,30 +32,48 @@ pub(crate) async fn dry_run(
 ) -> ApiResult {
     let request = scope.of_run(request.into_inner().0);
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
-    let AdmittedJob { job, warnings, .. } = submissions.admit(request, || key.run_name(0)).await?;
+    let AdmittedJob { job, warnings, plan } = submissions.admit(request, || key.run_name(0)).await?;
+    if let Some(plan) = plan {
+        return Ok(
+            HttpResponse::Ok().json(preview::preview(&app, &submissions, (*job, &plan), warnings).await?)
+        );
+    }
     let fork = app.read(explain::forecast_fork).await?;
     let workspace = job.submit.workspace.clone();
     let account = job.submit.scheduling.serverless.as_ref().map(|serverless| serverless.region.clone());
     let preview = blocking(move || forecast::dry_run_job(fork, *job)).await?;
     let state = app.read(|core| core.state().fork()).await?;
-    let pool = state.workspace(&workspace).and_then(|workspace| state.find_pool(workspace, &preview.pool));
+    Ok(HttpResponse::Ok().json(Preview {
+        price: price_in(&app, &state, (&workspace, &preview.pool), account, &preview.price),
+        pool: preview.pool,
+        known: preview.known,
+        stops: preview.stops,
+        steps: Vec::new(),
+        ends_in_ms: None,
+        warnings,
+        advice: explain::view(&preview.advice, &workspace),
+    }))
+}
+
+/// The price of nodes of a pool in its tier. `account` is the region of a pool that does not exist yet.
+pub(crate) fn price_in(
+    app: &App,
+    state: &State,
+    (workspace, pool): (&str, &str),
+    account: Option<String>,
+    of_nodes: &Price,
+) -> PriceView {
+    let pool = state.workspace(workspace).and_then(|workspace| state.find_pool(workspace, pool));
     let region = pool.map(|(_, pool)| pool.settings.region.clone()).or(account);
-    let low_priority_price = match preview.price.tier {
+    let low_priority_price = match of_nodes.tier {
         Tier::Dedicated => None,
         // A rented size has the price of its tier.
         Tier::LowPriority if region.is_some_and(|region| state.rentals().account(&region).is_some()) => {
             Some((1, 1))
         }
-        Tier::LowPriority => app.controller.catalogue().low_priority_price(&preview.price.size),
+        Tier::LowPriority => app.controller.catalogue().low_priority_price(&of_nodes.size),
     };
-    Ok(HttpResponse::Ok().json(Preview {
-        pool: preview.pool,
-        known: preview.known,
-        stops: preview.stops,
-        price: price(&preview.price, low_priority_price),
-        warnings,
-        advice: explain::view(&preview.advice, &workspace),
-    }))
+    price(of_nodes, low_priority_price)
 }
 
 /// `low_priority` is the price in millionths of a US dollar of an hour of one node and its dedicated price, if the nodes
