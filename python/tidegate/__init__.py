@@ -38,6 +38,14 @@ if TYPE_CHECKING:
     from .functions.jobs import CallOptions as CallOptions
     from .local import LocalServer as LocalServer
     from .local import up as up
+    from .pipelines.graph import Component as Component
+    from .pipelines.graph import Pipeline as Pipeline
+    from .pipelines.graph import PipelineJob as PipelineJob
+    from .pipelines.graph import Step as Step
+    from .pipelines.graph import load_component as load_component
+    from .pipelines.graph import pipeline as pipeline
+    from .pipelines.values import Input as Input
+    from .pipelines.values import Output as Output
     from .run import AsyncRun as AsyncRun
     from .run import Run as Run
 else:
@@ -54,6 +62,8 @@ else:
         "functions.inside": "load_checkpoint save_checkpoint stopping",
         "functions.jobs": "CallOptions",
         "local": "LocalServer up",
+        "pipelines.graph": "Component Pipeline PipelineJob Step load_component pipeline",
+        "pipelines.values": "Input Output",
         "run": "AsyncRun Run",
     }
     _MODULES = {name: module for module, names in _NAMES.items() for name in names.split()}

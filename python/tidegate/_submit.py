@@ -4,14 +4,22 @@ import json
 import math
 import os
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from datetime import timedelta
-from typing import Any, TypedDict
+from typing import Any, Protocol, TypedDict, runtime_checkable
 
 from .errors import UsageError
 from .run import Run
 
-#: A job file, a line for a shell, the words of a command, or the keys of a job file.
-JobSource = os.PathLike[str] | str | Sequence[str] | Mapping[str, Any]
+
+@runtime_checkable
+class BuiltJob(Protocol):
+    def _as_job(self) -> AbstractContextManager[Any]:
+        """The keys of its file, whose paths exist until the end of the block."""
+
+
+#: A job file, a line for a shell, the words of a command, the keys of a job file, or the call of a pipeline.
+JobSource = os.PathLike[str] | str | Sequence[str] | Mapping[str, Any] | BuiltJob
 
 
 class SubmitOptions(TypedDict, total=False):
@@ -42,6 +50,10 @@ class SubmitOptions(TypedDict, total=False):
     set: Mapping[str, object] | None
 
 
+def opened(job: JobSource) -> AbstractContextManager[Any]:
+    return job._as_job() if isinstance(job, BuiltJob) else nullcontext(job)
+
+
 def command_line(job: JobSource, options: SubmitOptions) -> tuple[list[str], bytes]:
     """The arguments after `submit`, and the standard input."""
     arguments = []
@@ -55,7 +67,9 @@ def command_line(job: JobSource, options: SubmitOptions) -> tuple[list[str], byt
     if isinstance(job, os.PathLike):
         return [*arguments, f"--file={os.fspath(job)}"], b""
     if isinstance(job, bytes) or not isinstance(job, Iterable):
-        advice = "; `tidegate.Executor` and `@tidegate.function` run functions" if callable(job) else ""
+        advice = (
+            "; `tidegate.Executor` and `@tidegate.function` run functions, and a pipeline is called first" if callable(job) else ""
+        )
         raise TypeError(f"a job is a command, the Path of a job file or a dictionary, not a {type(job).__name__}{advice}")
     words = [job] if isinstance(job, str) else [str(word) for word in job]
     if not words or not words[0].strip():

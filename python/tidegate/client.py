@@ -15,7 +15,7 @@ from ._display import Table
 from ._link import Link, segment
 from ._modes import Awaiting, Blocking, Mode, call
 from ._program import log
-from ._submit import JobSource, SubmitOptions, command_line
+from ._submit import JobSource, SubmitOptions, command_line, opened
 from .errors import Refused
 from .run import Run
 from .tracking import TrackingCalls
@@ -67,11 +67,12 @@ class Calls(TrackingCalls[Mode]):
 
         A command runs in a copy of that folder. The same job under the same `name` is accepted once; the name of another user's run is refused.
         """
-        arguments, stdin = command_line(job, options)
         try:
-            answer = await self._link.program(
-                ["submit", *arguments], stdin=stdin, folder=folder, progress=progress, has_keywords=True
-            )
+            with opened(job) as source:
+                arguments, stdin = command_line(source, options)
+                answer = await self._link.program(
+                    ["submit", *arguments], stdin=stdin, folder=folder, progress=progress, has_keywords=True
+                )
         except KeyboardInterrupt:
             raise KeyboardInterrupt("the run may have been submitted; `client.runs()` lists it then") from None
         run = self.run(answer["name"])
@@ -84,8 +85,9 @@ class Calls(TrackingCalls[Mode]):
     @call
     async def dry_run(self, job: JobSource, *, folder: Folder = None, **options: Unpack[SubmitOptions]) -> Preview:
         """Where and when the run would start, and its price."""
-        arguments, stdin = command_line(job, options)
-        return await self._link.program(["submit", "--dry-run", *arguments], stdin=stdin, folder=folder, has_keywords=True)
+        with opened(job) as source:
+            arguments, stdin = command_line(source, options)
+            return await self._link.program(["submit", "--dry-run", *arguments], stdin=stdin, folder=folder, has_keywords=True)
 
     @call
     async def upload(self, files: Mapping[str, bytes | Path]) -> str:

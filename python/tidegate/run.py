@@ -213,6 +213,34 @@ class Run(HasCalls[Mode]):
         return content
 
     @call
+    async def steps(self) -> dict[str, "Run[Mode]"]:
+        """The runs of a pipeline's steps that have begun, by the names of the steps."""
+        children = (await self._ask("GET")).get("tree", [])
+        return {
+            it["step"]: Run(self._mode, self._link, it["name"])
+            for it in children
+            if it["depth"] == 1 and {"step", "name"} <= set(it)
+        }
+
+    @call
+    async def result(self, output: str = "result", *, timeout: float | None = None) -> Any:
+        """Waits, and loads what the function of a step has returned; of a pipeline, the output that is such a result.
+
+        It is a pickle, so load only results of people that you trust.
+        """
+        from .functions.outcomes import load_result
+
+        await self._wait(timeout, True, None)
+        try:
+            return load_result((await self._link.send("GET", f"{self._path}/outputs/{segment(output)}/result"))[1], self.name)
+        except Refused as error:
+            if error.status != 404:
+                raise
+            raise Refused(
+                f"{error}; `outputs()` lists the outputs, and `download()` gets those that are files", error.problem
+            ) from None
+
+    @call
     async def download(
         self,
         folder: str | os.PathLike[str] | None = None,

@@ -197,6 +197,7 @@ pages! {
     pipelines: "docs/pipelines.md",
     pools_and_quota: "docs/pools-and-quota.md",
     python: "docs/python.md",
+    python_pipelines: "docs/python-pipelines.md",
     rest: "docs/rest.md",
     clients: "docs/clients.md",
     simulator: "docs/simulator.md",

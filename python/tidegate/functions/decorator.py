@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from types import MethodType
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
 
-from .inside import NEEDS, Here, InlineExecutor
+from .inside import NEEDS, Here, InlineExecutor, building
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 class Function(Generic[P, T]):
-    """A function whose calls can be runs. Called as it is, it executes here."""
+    """A function whose calls can be runs. Called as it is, it executes here, or becomes a step of a pipeline."""
 
     def __init__(self, function: Callable[P, T], options: CallOptions) -> None:
         functools.update_wrapper(self, function)
@@ -33,6 +33,8 @@ class Function(Generic[P, T]):
             check_options(options)
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
+        if graph := building.get():
+            return cast(T, graph.call(self, self._options, args, kwargs))
         return self._function(*args, **kwargs)
 
     @overload

@@ -19,6 +19,7 @@ from ..client import Client
 from ..errors import Refused, Unreachable, UsageError, WaitTimeout
 from ..run import ENDED, Run
 from . import modules
+from .inside import building
 from .jobs import CallOptions, check_options, new_name, prepare, start_command
 from .node import ERROR_FILE, INDEX_ENTRY, RESULT_FILE, input_name
 from .outcomes import failure, load_exception, load_result
@@ -48,6 +49,8 @@ def _inputs(requests: Sequence[Request]) -> dict[str, Part]:
 
 def submit(function: object, options: CallOptions, calls: Iterable[tuple[Sequence[Any], Mapping[str, Any]]], is_map: bool) -> Any:
     """Stores the calls, and submits their run: now, or when the futures that they need are done. Returns a `Call` or `CallMap`."""
+    if building.get():
+        raise UsageError(f"in a pipeline, `{name_of(function)}(...)` adds a step; `remote`, `spawn` and `map` would run it now")
     check_options(options, *([] if is_map else ["max_concurrent"]))
     packed, own = pack_function(function), modules.snapshot()
     if is_map and isinstance(body := packed.pickled[0], bytes):

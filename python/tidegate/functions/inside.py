@@ -7,12 +7,19 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor, Future
+from contextvars import ContextVar
 from types import CoroutineType
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import cloudpickle
 
+if TYPE_CHECKING:
+    from ..pipelines.graph import Graph
+
 T = TypeVar("T")
+
+#: The pipeline whose function is executing. Calls become its steps.
+building: "ContextVar[Graph | None]" = ContextVar("building", default=None)
 
 
 class Here:

@@ -4,9 +4,11 @@ import faulthandler
 import importlib
 import importlib.util
 import io
+import linecache
 import mmap
 import os
 import pickle
+import shutil
 import signal
 import socket
 import struct
@@ -17,6 +19,7 @@ import zipfile
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from types import CodeType
 from typing import IO, Any
 
 import cloudpickle
@@ -34,6 +37,23 @@ INDEX_ENTRY = struct.Struct("<QQ")
 
 def input_name(digest: str) -> str:
     return f"part_{digest[:32]}"
+
+
+def step_value(variable: str, kind: str) -> object:
+    """An argument that a pipeline gives to a step."""
+    text = os.environ[f"AZURE_ML_{variable}"]
+    if kind == "result":
+        with open(text, "rb") as file:
+            return pickle.load(file)
+    if kind == "boolean":
+        return {"true": True, "false": False}[text.lower()]
+    return {"integer": int, "number": float, "string": str}.get(kind, Path)(text)
+
+
+def with_source(code: CodeType, source: str) -> CodeType:
+    """Lets tracebacks show the lines of a step's function."""
+    linecache.cache[code.co_filename] = len(source), None, source.splitlines(True), code.co_filename
+    return code
 
 
 def _mapped(path: str) -> mmap.mmap:
@@ -165,6 +185,9 @@ def run_one() -> None:
     def write(result: object) -> None:
         with open(outputs / RESULT_FILE, "wb") as file:
             cloudpickle.dump(result, file, 5)
+        # The next steps get the result without the logs. The store keeps both files as one.
+        if named := os.environ.get("AZURE_ML_OUTPUT_result"):
+            shutil.copyfile(outputs / RESULT_FILE, named)
 
     outputs = Path("outputs").absolute()
     calls = _mapped(given("calls"))

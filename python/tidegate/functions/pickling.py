@@ -15,6 +15,8 @@ from typing import Any, ClassVar
 
 import cloudpickle
 
+from ..errors import UsageError
+
 #: Bytes, and items of a container, from which a value is a part.
 LARGE_BYTES, LARGE_ITEMS = 64 << 10, 4096
 #: The most bytes that a function may bring along in its global variables and its closure.
@@ -53,7 +55,7 @@ class Part:
 class Packed:
     """A value as it was when it was packed, with the parts and the futures that are in it."""
 
-    def __init__(self, value: object) -> None:
+    def __init__(self, value: object, kind: Any = None) -> None:
         self.parts: list[Part] = []
         self.futures: list[Future[Any]] = []
         buffers: list[str] = []
@@ -65,7 +67,7 @@ class Packed:
             return False
 
         file = io.BytesIO()
-        pickler = _Pickler(file, 5, buffer_callback=stays_inside)
+        pickler = (kind or _Pickler)(file, 5, buffer_callback=stays_inside)
         pickler.packed, pickler.seen = self, {}
         pickler.dump(value)
         body = file.getvalue()
@@ -135,6 +137,9 @@ class _Unpickler(pickle.Unpickler):
     def persistent_load(self, name: Any) -> object:
         if isinstance(name, int):
             return self.results[name]
+        if isinstance(name, list):
+            # A step's pickler has put this in place of a text or a set.
+            return name[0]
         if name not in self.loaded:
             self.loaded[name] = pickle.loads(self.read_part(name[0]))
         return self.loaded[name]
@@ -164,11 +169,11 @@ def _variables(function: object) -> Iterator[tuple[str, object]]:
         yield from ((f"the variable `{name}`", value) for name, value in {**found.globals, **found.nonlocals}.items())
 
 
-def _refusal(error: Exception, function: object, suspects: Iterator[tuple[str, object]]) -> pickle.PicklingError:
+def _refusal(error: Exception, function: object, suspects: Iterator[tuple[str, object]], kind: Any = None) -> pickle.PicklingError:
     culprit = "something"
     for name, value in suspects:
         try:
-            Packed(value)
+            Packed(value, kind)
         except Exception:
             culprit = name
             break
@@ -178,17 +183,19 @@ def _refusal(error: Exception, function: object, suspects: Iterator[tuple[str, o
     )
 
 
-def pack_function(function: object) -> Packed:
+def pack_function(function: object, kind: Any = None) -> Packed:
     if not callable(function):
         raise TypeError(f"{type(function).__name__!r} object is not callable")
     try:
-        packed = Packed(function)
+        packed = Packed(function, kind)
+    except UsageError:
+        raise
     except Exception as error:
-        raise _refusal(error, function, _variables(function)) from error
+        raise _refusal(error, function, _variables(function), kind) from error
     if packed.futures:
         raise pickle.PicklingError(f"{name_of(function)} refers to a future; pass it as an argument, and it becomes its result")
     if packed.parts and packed.size > FUNCTION_LIMIT:
-        sizes = [(Packed(value).size, name) for name, value in _variables(function)]
+        sizes = [(Packed(value, kind).size, name) for name, value in _variables(function)]
         size, name = max(sizes, default=(packed.size, "its state"))
         raise pickle.PicklingError(
             f"{name_of(function)} brings along {packed.size >> 20} MiB, and may have {FUNCTION_LIMIT >> 20}: "

@@ -1,0 +1,106 @@
+"""Pipelines that are made by calls."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import yaml
+
+import tidegate
+
+COPY = "name: copy\ncommand: cp ${{inputs.file}} ${{outputs.to}}\ninputs: {file: {type: uri_file}}\noutputs: {to: {type: uri_file}}"
+SCRIPT = """
+import dataclasses, pathlib, tidegate, helper
+@dataclasses.dataclass
+class Box:
+    names: set
+@tidegate.function
+def first(data, names):
+    return Box({name for name in names if name in {"a", "b", "c", "d"}})
+@tidegate.function
+def second(box):
+    return helper.size(box.names)
+@tidegate.pipeline
+def both():
+    second(first(pathlib.Path("helper.txt"), set("abcdef")))
+both().write("both.yml")
+"""
+
+
+def test_values_and_files_pass_through_nested_pipelines(client, folder):
+    (folder / "copy.yml").write_text(COPY)
+    (folder / "data").write_text("text")
+    client.command("component", "apply", "copy.yml")
+    copy = tidegate.load_component("copy")
+
+    @tidegate.function
+    def read(file, flag, label):
+        return file.read_text(), flag, label, os.environ["RATE"]
+
+    @tidegate.pipeline
+    def inner(file, flag: bool = False, rate: float = 1):
+        copied = copy(file=file).outputs.to.register("copied")
+        return read.options(env={"RATE": rate}, time=600, memory="1Gi", priority="high")(copied, flag, f"rate {rate}")
+
+    @tidegate.pipeline(force_rerun=True)
+    def outer(file: Path):
+        return tidegate.function(lambda parts: parts).options(name="gather")({"all": [inner(file, rate=1e-5)]})
+
+    run = client.submit(outer("data"))
+    text, flag, label, rate = run.result()["all"][0]
+    assert (text, flag, float(label.removeprefix("rate ")), float(rate)) == ("text", False, 1e-5, 1e-5)
+    assert list(run.steps()) == ["inner-copy", "inner-read", "gather"]
+    assert client.command("model", "show", "copied:1")["version"] == "1"
+
+
+def test_a_failed_function_shows_its_line(client):
+    @tidegate.function
+    def invert(x):
+        return 1 / x
+
+    with pytest.raises(tidegate.RunFailed, match=r"(?s)return 1 / x.*ZeroDivisionError"):
+        client.submit(tidegate.pipeline(lambda: invert(0), experiment_name="faults")()).result()
+
+
+def test_only_a_change_of_what_a_function_uses_changes_its_step(folder):
+    def steps(place, script, helper="size = len"):
+        for name, text in {f"{place.name}.py": script, "helper.py": helper, "helper.txt": ""}.items():
+            (place / name).write_text(text)
+        subprocess.run([sys.executable, "-B", f"{place.name}.py"], cwd=place, check=True)
+        return list(yaml.safe_load((place / "both.yml").read_text())["jobs"].values())
+
+    first, second = steps(folder, SCRIPT)
+    (other := folder.parent / "other").mkdir()
+    assert steps(other, "# moved down\n" + SCRIPT) == [first, second]
+    for changed in steps(other, SCRIPT.replace("return helper", "return 1 + helper")), steps(other, SCRIPT, "size = max"):
+        assert changed[0] == first and changed[1] != second
+
+
+@pytest.mark.parametrize(
+    "use, message",
+    [
+        (lambda step, n: 1 if step else 2, "the result of step copy has no value while"),
+        (lambda step, n: f"{step.outputs.to}/file", "`copy.outputs.to` has no value"),
+        (lambda step, n: n == 1, "`inputs.n` has no value"),
+        (lambda step, n: step.outputs.too, "no output `too`; it has: to"),
+        (lambda step, n: setattr(step, "compute", "gpu"), "options"),
+        (lambda step, n: n, "return a step's output"),
+        (lambda step, n: tidegate.function(abs).remote(n), "adds a step"),
+        (lambda step, n: tidegate.function(abs, hold=True)(n), "cannot have the option 'hold'"),
+        (lambda step, n: tidegate.load_component("copy.yml")(fil=n), "no input `fil`; it has: file"),
+        (lambda step, n: tidegate.pipeline(lambda: tidegate.function(abs)(step))(), "belongs to another pipeline"),
+    ],
+)
+def test_a_mistake_is_named_where_it_is_made(folder, use, message):
+    (folder / "copy.yml").write_text(COPY)
+
+    @tidegate.pipeline
+    def wrong(n: int = 1):
+        return use(tidegate.load_component("copy.yml")(file=folder / "copy.yml"), n)
+
+    with pytest.raises((tidegate.UsageError, TypeError), match=message):
+        wrong()
+    with pytest.raises(TypeError, match="takes int, not '1'"):
+        wrong("1")

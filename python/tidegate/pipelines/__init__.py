@@ -1,0 +1,1 @@
+"""Pipelines that are made by calls. They become the keys of a pipeline file, which `tidegate submit` checks and submits."""

@@ -1,0 +1,140 @@
+"""Makes the call of a function a step. Equal calls give equal bytes in any process and folder, so that they are reused."""
+
+import ast
+import dis
+import functools
+import inspect
+import linecache
+import os
+import zlib
+from collections.abc import Mapping
+from contextlib import suppress
+from types import CodeType, FunctionType, ModuleType
+from typing import Any, cast
+
+from cloudpickle.cloudpickle import _DYNAMIC_CLASS_TRACKER_BY_CLASS, _DYNAMIC_CLASS_TRACKER_BY_ID
+
+from ..functions import modules, node
+from ..functions.decorator import Function
+from ..functions.durable import _inputs
+from ..functions.jobs import CallOptions, _runtime, _start_script, start_command
+from ..functions.pickling import _ATOMS, Part, Request, _Pickler, name_of, pack_function
+from .graph import Graph, Step
+from .values import Input, Output, Port, Promise, annotations
+
+
+class _Made:
+    """Is unpickled as the result of a call."""
+
+    def __init__(self, function: object, *args: object) -> None:
+        self._call = function, args
+
+    def __reduce__(self) -> Any:
+        return self._call
+
+
+def _source(code: CodeType) -> str:
+    last = max(line or 0 for *_, line in code.co_lines())
+    return "".join(linecache.getlines(code.co_filename)[code.co_firstlineno - 1 : last])
+
+
+class _StepPickler(_Pickler):
+    """Leaves out what tells the place or the process. Notes the inputs of the step, and the modules that it needs."""
+
+    def __init__(self, graph: Graph, names: dict[int, str], inputs: dict[str, Any], needs: set[str], *args: Any, **how: Any):
+        super().__init__(*args, **how)
+        self._graph, self._names, self._inputs, self._needs = graph, names, inputs, needs
+
+    def _given(self, value: object) -> _Made:
+        name, port = "arg_" + self._names.get(id(value), str(len(self._inputs))), self._graph.port(value)
+        self._inputs[name], kind = self._graph.input(name, port), "string" if isinstance(port, str) else "path"
+        if isinstance(port, Port):
+            kind = port._kind if port._modules is None else "result"
+            self._needs.update(port._modules or ())
+        return _Made(node.step_value, f"INPUT_{name}", kind)
+
+    def persistent_id(self, value: Any) -> object:
+        # Pickle offers texts and sets only here. The order of a set differs between processes.
+        is_set = type(value) in (set, frozenset) and _ATOMS.issuperset(map(type, value))
+        if not is_set and not (type(value) is str and "${{parent.inputs." in value):
+            return super().persistent_id(value)
+        if id(value) not in self.seen:
+            self.seen[id(value)] = value, [_Made(type(value), sorted(value, key=repr)) if is_set else self._given(value)]
+        return self.seen[id(value)][1]
+
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, Promise | Input):
+            return self._given(value).__reduce__()
+        if isinstance(value, CodeType):
+            self._needs.update(step.argval for step in dis.get_instructions(value) if step.opname == "IMPORT_NAME")
+            # Lines count from the function's start, so that an edit above it changes nothing.
+            file = f"<{value.co_name} {zlib.crc32((source := _source(value)).encode()):x}>"
+            rebuild, fields = super().reducer_override(value.replace(co_filename=file, co_firstlineno=1))
+            return node.with_source, (_Made(rebuild, *fields), source)
+        if isinstance(value, FunctionType):
+            self.globals_ref.setdefault(
+                id(value.__globals__), {key: value.__globals__.get(key) for key in ("__name__", "__package__")}
+            )
+        elif isinstance(value, type) and (value.__module__ == "__main__" or "<locals>" in value.__qualname__):
+            _identify(value)
+        self._needs.add(value.__name__ if isinstance(value, ModuleType) else str(getattr(value, "__module__", "")))
+        return super().reducer_override(value)
+
+
+def _identify(kind: type) -> None:
+    """cloudpickle would give the class a random name, by which it knows it again in results."""
+    methods = "".join(_source(item.__code__) for item in vars(kind).values() if isinstance(item, FunctionType))
+    name = f"{kind.__qualname__} {zlib.crc32(methods.encode())}"
+    while _DYNAMIC_CLASS_TRACKER_BY_ID.setdefault(name, kind) is not kind:
+        name += "'"
+    _DYNAMIC_CLASS_TRACKER_BY_CLASS[kind] = name
+
+
+def _own_modules(needs: set[str]) -> Part:
+    """Of the user's modules and packages, these and all that they import. The others must not spoil the reuse."""
+    modules._warn_of_edits()
+    left, files, names = modules._sources(), dict[str, bytes](), {name.partition(".")[0] for name in needs} - {"__main__"}
+    while found := [file for file in left if file.partition(os.sep)[0].partition(".")[0] in names]:
+        for file in found:
+            files[file] = left.pop(file).read_bytes()
+            # A file that Python cannot read imports nothing.
+            with suppress(SyntaxError, ValueError):
+                for item in ast.walk(ast.parse(files[file] if file.endswith(".py") else "")):
+                    if isinstance(item, ast.Import):
+                        names.update(alias.name.partition(".")[0] for alias in item.names)
+                    elif isinstance(item, ast.ImportFrom) and item.module and not item.level:
+                        names.add(item.module.partition(".")[0])
+    return modules.zipped(files)
+
+
+def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any, kwargs: Any) -> Step:
+    # The options are keys of the step. Only a function of a module keeps its decorator, since it is pickled by that name.
+    while isinstance(function, Function) and not isinstance(function.__reduce_ex__(5), str):
+        function = function._function
+    title, signature = name_of(function), inspect.signature(function)
+    written = {name: kind.type for name, kind in annotations(function).items() if isinstance(kind, Output)}
+    if "result" in written:
+        raise TypeError(f"the output `result` of {title} is what it returns; give the parameter another name")
+    try:
+        call = signature.replace(parameters=[it for it in signature.parameters.values() if it.name not in written]).bind(
+            *args, **kwargs
+        )
+    except TypeError as error:
+        raise TypeError(f"{title}(): {error}") from None
+    call.apply_defaults()
+    given = {
+        name: Input(value) if isinstance(value, os.PathLike) and not isinstance(value, Promise) else value
+        for name, value in call.arguments.items()
+    }
+    given |= {name: _Made(node.step_value, f"OUTPUT_{name}", "path") for name in written}
+    call = inspect.BoundArguments(signature, cast(Any, given))
+    whole = functools.update_wrapper(functools.partial(function, *call.args, **call.kwargs), function, ["__name__"], ())
+    inputs, needs, names = dict[str, Any](), set[str](), {id(value): name for name, value in given.items() if name.isascii()}
+    packed = pack_function(whole, functools.partial(_StepPickler, graph, names, inputs, needs))
+    parts = {"start": _start_script(cast(CallOptions, options)), "runtime": _runtime()}
+    parts |= _inputs([Request(_own_modules(needs), function, packed, (), {})])
+    inputs |= {name: {"type": "uri_file", "path": part} for name, part in parts.items()}
+    keys = {"command": start_command("call", title), "inputs": inputs, "tidegate": {"keep_files": "10Gi"}}
+    keys |= {"code": graph.input("code", Input(os.path.abspath(code)))["path"]} if (code := options.get("code")) else {}
+    options = {"cpus": None if options.get("gpus") else 1, **options, "python": None, "code": None}
+    return graph.add(title, options, keys, {"result": ("uri_file", needs)} | {name: (kind, None) for name, kind in written.items()})

@@ -1,0 +1,261 @@
+"""Records the calls in a pipeline's function as its steps."""
+
+import functools
+import inspect
+import os
+import re
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NoReturn
+
+import yaml
+from typing_extensions import Self, Unpack
+
+from .._submit import SubmitOptions
+from ..errors import UsageError
+from ..functions.inside import building
+from ..functions.pickling import Part
+from .options import EnvironmentFile, put, step_keys
+from .values import LITERALS, Input, Port, Promise, annotations
+
+if TYPE_CHECKING:
+    from ..client import Client
+
+
+class Outputs:
+    """The outputs of a step, as attributes or by `[name]`."""
+
+    def __init__(self, step: str, ports: dict[str, Port]) -> None:
+        vars(self).update(ports, _step=step, _ports=ports)
+
+    def __getitem__(self, name: str) -> Port:
+        if name not in self._ports_by_name():
+            raise UsageError(f"step {vars(self)['_step']} has no output `{name}`; it has: {', '.join(self._ports_by_name())}")
+        return self._ports_by_name()[name]
+
+    def _ports_by_name(self) -> dict[str, Port]:
+        return vars(self)["_ports"]
+
+    def __getattr__(self, name: str) -> Port:
+        return object.__getattribute__(self, name) if name.startswith("_") else self[name]
+
+
+class Step(Promise):
+    """A call in a pipeline. As an argument it stands for the result of its function, or for its only output."""
+
+    name: str
+    outputs: Outputs
+
+    def __init__(self, name: str, ports: dict[str, Port]) -> None:
+        vars(self).update(name=name, outputs=Outputs(name, ports))
+
+    def __repr__(self) -> str:
+        return f"the result of step {self.name}"
+
+    def __setattr__(self, name: str, value: object) -> NoReturn:
+        raise UsageError(f"`{name}` of a step cannot be set; give settings before the call, as in `f.options(pool='gpu')(x)`")
+
+
+class Graph:
+    """The steps of one pipeline."""
+
+    def __init__(self) -> None:
+        self.jobs: dict[str, Any] = {}
+
+    def port(self, value: Any) -> Any:
+        """The port that a value stands for, or its `Input`, or else the value."""
+        if isinstance(value, Step):
+            if "result" not in (ports := value.outputs._ports_by_name()) and len(ports) != 1:
+                raise UsageError(f"step {value.name} has {len(ports)} outputs; name one by `.outputs.NAME`: {', '.join(ports)}")
+            value = ports["result" if "result" in ports else next(iter(ports))]
+        if isinstance(value, Port):
+            if value._graph is not self:
+                raise UsageError(f"{value!r} belongs to another pipeline; pass it as an argument, or return it")
+            return value
+        return Input(value) if isinstance(value, os.PathLike) else value
+
+    def input(self, name: str, value: Any) -> Any:
+        """A value as an input of a pipeline file."""
+        if isinstance(value := self.port(value), Port):
+            return value._expression
+        if isinstance(value, Input):
+            is_address = isinstance(value.path, str) and re.match(r"\w+:", value.path)
+            path = value.path if is_address else Path(value.path).absolute()
+            kind = value.type or (None if is_address else "uri_file" if os.path.isfile(path) else "uri_folder")
+            return {key: item for key, item in dict(type=kind, path=path, mode=value.mode).items() if item}
+        if not isinstance(value, int | float | str):
+            raise TypeError(f"input `{name}` is a {type(value).__name__}; give a number, a text, a Path or the output of a step")
+        return value
+
+    def add(self, title: str, options: Mapping[str, Any], keys: dict[str, Any], outputs: Mapping[str, tuple[str, Any]]) -> Step:
+        """`outputs` has the type of each, and the modules of one that is a function's result."""
+        name = start = options.get("name") or re.sub("[^a-z0-9]+", "_", title.lower()).strip("_") or "step"
+        if options.get("name") in self.jobs:
+            raise UsageError(f"two steps have the name {name}; give each its own")
+        number = 1
+        while name in self.jobs:
+            name = f"{start}_{(number := number + 1)}"
+        written = {output: {} if "component" in keys else {"type": kind} for output, (kind, _) in outputs.items()}
+        self.jobs[name] = keys | {"outputs": written}
+        for key, value in step_keys(name, options):
+            put(self.jobs[name], key, self.input(key, value) if isinstance(value, Promise) else value)
+        return Step(name, {key: Port(self, f"jobs.{name}.outputs.{key}", *outputs[key], written[key]) for key in outputs})
+
+    def call(self, function: Any, options: Mapping[str, Any], args: Any, kwargs: Any) -> Step:
+        from .function import add_call
+
+        return add_call(self, function, options, args, kwargs)
+
+
+class Configurable:
+    _options: Mapping[str, Any] = {}
+
+    def options(self, **options: Unpack[SubmitOptions]) -> Self:
+        """The same, with settings for its step."""
+        copy = object.__new__(type(self))
+        vars(copy).update(vars(self), _options={**self._options, **options})
+        return copy
+
+
+class Component(Configurable):
+    """A component. In a pipeline, a call with its inputs as keywords adds a step."""
+
+    def __init__(self, source: str | Path, name: str, definition: Mapping[str, Any]) -> None:
+        self._source, self.name = source, name
+        self.inputs: dict[str, Any] = definition.get("inputs") or {}
+        self.outputs: dict[str, Any] = definition.get("outputs") or {}
+
+    def __call__(self, *args: NoReturn, **inputs: object) -> Step:
+        if (graph := building.get()) is None:
+            raise UsageError(f"component {self.name} is called outside a pipeline; call it in a function with `@tidegate.pipeline`")
+        if wrong := ["input without a name"] if args else [f"input `{name}`" for name in inputs if name not in self.inputs]:
+            raise TypeError(f"component {self.name} has no {wrong[0]}; it has: {', '.join(self.inputs) or 'none'}")
+        given = {name: graph.input(name, value) for name, value in inputs.items() if value is not None}
+        outputs = {name: (port.get("type", "path"), None) for name, port in self.outputs.items()}
+        return graph.add(self.name, self._options, {"component": self._source, "inputs": given}, outputs)
+
+
+def load_component(source: str | os.PathLike[str], *, client: "Client | None" = None) -> Component:
+    """The component of a file, or a registered one: `NAME`, `NAME:VERSION` or `NAME@latest`."""
+    if not isinstance(source, str) or source.endswith((".yml", ".yaml")) or "/" in source:
+        with open(path := Path(source).absolute(), "rb") as file:
+            # Only names are needed here, and this loader leaves them as they are written.
+            definition = yaml.load(file, yaml.BaseLoader)
+        if not isinstance(definition, dict) or not {"command", "jobs", "type"} & set(definition):
+            raise UsageError(f"{path} is no component: it has neither `command` nor `jobs`")
+        return Component(path, definition.get("name") or path.stem, definition)
+    from ..client import Client
+
+    name, _, version = (source := source.removeprefix("azureml:")).removesuffix("@latest").partition(":")
+    found = (client or Client()).command("component", "show", "--", f"{name}:{version}" if version else name)
+    return Component(f"azureml:{name}:{version}" if version else f"azureml:{name}@latest", name, found["definition"])
+
+
+class PipelineJob:
+    """A pipeline with the values of its inputs, for `Client.submit`."""
+
+    def __init__(self, keys: dict[str, Any]) -> None:
+        self._keys = keys
+
+    def _json(self, files: Path, locate: Callable[[Path], str]) -> Any:
+        """The keys of the file. What functions need is written to `files`."""
+
+        def plain(value: Any) -> Any:
+            if isinstance(value, Part):
+                files.mkdir(exist_ok=True)
+                if not (path := files / value.digest).exists() or path.stat().st_size != len(value.data):
+                    path.write_bytes(value.data)
+                return locate(path)
+            if isinstance(value, Mapping):
+                return {key: plain(item) for key, item in value.items() if item != {} or key not in ("inputs", "outputs")}
+            if isinstance(value, list | tuple):
+                return [plain(item) for item in value]
+            if isinstance(value, EnvironmentFile):
+                return f"file:{locate(Path(value))}"
+            return locate(Path(value)) if isinstance(value, os.PathLike) else value
+
+        return plain(self._keys)
+
+    @contextmanager
+    def _as_job(self) -> Iterator[Any]:
+        with tempfile.TemporaryDirectory() as files:
+            yield self._json(Path(files), str)
+
+    def write(self, file: str | os.PathLike[str]) -> Path:
+        """Writes the pipeline file, with paths that start at its folder. Functions go into the folder `NAME.files` beside it."""
+        path = Path(file).absolute()
+        keys = self._json(path.with_suffix(".files"), lambda to: os.path.join(".", os.path.relpath(to, path.parent)))
+        path.write_text(yaml.safe_dump(keys, sort_keys=False, allow_unicode=True), encoding="utf-8")
+        return path
+
+
+class Pipeline(Configurable):
+    """A function that makes a pipeline. A call gives a `PipelineJob`, and within another pipeline a `Step`."""
+
+    def __init__(self, function: Callable[..., object], keys: Mapping[str, Any]) -> None:
+        functools.update_wrapper(self, function)
+        self._function, self._keys, self.name = function, keys, function.__name__
+
+    def __call__(self, *args: object, **kwargs: object) -> Any:
+        outer, graph, call = building.get(), Graph(), inspect.signature(self._function).bind(*args, **kwargs)
+        if self._options if outer is None else set(self._options) - {"name", "pool"}:
+            raise UsageError(f"pipeline {self.name} takes only `name` and `pool`, as a step; give others to its steps or `submit`")
+        call.apply_defaults()
+        given, declared = {}, {}
+        for name, wanted in annotations(self._function).items():
+            value = (outer or graph).port(self._checked(name, call.arguments[name], wanted))
+            if (
+                kind := value._kind
+                if isinstance(value, Port)
+                else "path"
+                if isinstance(value, Input)
+                else LITERALS.get(type(value))
+            ):
+                given[name], declared[name] = (outer or graph).input(name, value), {"type": kind}
+                call.arguments[name] = Port(graph, f"inputs.{name}", kind, value._modules if isinstance(value, Port) else None)
+        token = building.set(graph)
+        try:
+            ports = self._bind(graph, self._function(*call.args, **call.kwargs))
+        finally:
+            building.reset(token)
+        keys = {"type": "pipeline", "inputs": given, "outputs": {name: {} for name in ports}, "jobs": graph.jobs}
+        if outer is None:
+            about = {"display_name": self.name, "experiment_name": self.name, "description": inspect.getdoc(self._function)}
+            return PipelineJob({key: value for key, value in about.items() if value} | dict(self._keys) | keys)
+        keys |= {"inputs": declared, "outputs": {name: {"type": port._kind} for name, port in ports.items()}}
+        options = {"pool": self._keys.get("settings", {}).get("default_compute"), **self._options}
+        outputs = {name: (port._kind, port._modules) for name, port in ports.items()}
+        return outer.add(self.name, options, {"component": keys, "inputs": given}, outputs)
+
+    def _checked(self, name: str, value: Any, wanted: Any) -> Any:
+        if wanted in (Path, Input) and isinstance(value, str):
+            return Input(value)
+        if value is None or isinstance(value, Promise) or not any(wanted is kind for kind in LITERALS):
+            return value
+        if not isinstance(value, int | float if wanted is float else wanted) or (type(value) is bool and wanted is not bool):
+            raise TypeError(f"input `{name}` of pipeline {self.name} takes {wanted.__name__}, not {value!r}")
+        return wanted(value)
+
+    def _bind(self, graph: Graph, returned: object) -> dict[str, Port]:
+        """Makes what the function has returned the outputs of the pipeline."""
+        if isinstance(returned, Outputs):
+            returned = returned._ports_by_name()
+        named = returned if isinstance(returned, Mapping) else {} if returned is None else {"result": returned}
+        for name, port in (ports := {name: graph.port(value) for name, value in named.items()}).items():
+            if not isinstance(port, Port) or port._keys is None or "path" in port._keys:
+                raise UsageError(
+                    f"pipeline {self.name} returns {port!r}; return a step's output, or a dictionary of different ones"
+                )
+            port._keys["path"] = "${{parent.outputs." + name + "}}"
+        return ports
+
+
+def pipeline(function: Callable[..., object] | None = None, /, **keys: Any) -> Any:
+    """Makes a function a `Pipeline`. `keys` are those of a pipeline file, such as `tags`, or of its `settings`."""
+    if function is None:
+        return lambda function: pipeline(function, **keys)
+    for key in {"default_compute", "continue_on_step_failure", "force_rerun"} & set(keys):
+        keys["settings"] = {**keys.get("settings", {}), key: keys.pop(key)}
+    return Pipeline(function, keys)

@@ -1,0 +1,73 @@
+"""Turns the options of a step into its keys."""
+
+import copy
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from .._submit import _plain
+
+KEYS = {
+    "pool": "compute",
+    "cpus": "resources.cpus",
+    "memory": "resources.memory",
+    "gpus": "resources.gpus",
+    "nodes": "resources.instance_count",
+    "time": "limits.timeout",
+    "retries": "tidegate.retries",
+    "priority": "tidegate.priority",
+    "team": "tidegate.team",
+    "require": "tidegate.require",
+    "env": "environment_variables",
+}
+OTHERS = ("name", "spot", "environment", "set")
+
+
+def put(keys: dict[str, Any], path: str, value: object) -> None:
+    *maps, last = path.split(".")
+    for name in maps:
+        keys = keys.setdefault(name, {})
+    keys[last] = keys.get(last, {}) | copy.deepcopy(value) if isinstance(value, dict) else value
+
+
+def step_keys(step: str, options: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
+    for name, value in options.items():
+        if value is None or value is False or name in ("name", "set"):
+            continue
+        if name == "spot":
+            yield "queue_settings.job_tier", "spot"
+        elif name == "environment":
+            yield name, _environment(os.fspath(value))
+        elif name == "gpus" and isinstance(value, str) and value[:1].isalpha():
+            model, _, count = value.partition(":")
+            yield from {"tidegate.require.gpu": model, KEYS[name]: count or 1}.items()
+        elif name == "priority" and isinstance(value, str) and value.isalpha():
+            yield "queue_settings.priority", value
+        elif name in ("env", "require"):
+            yield KEYS[name], {key: str(item) for key, item in value.items() if item is not None}
+        elif name in KEYS:
+            yield KEYS[name], _plain(name, value)
+        else:
+            raise TypeError(f"step {step} cannot have the option {name!r}; the options are {', '.join([*KEYS, *OTHERS])}")
+    yield from (options.get("set") or {}).items()
+
+
+class EnvironmentFile(os.PathLike[str]):
+    """A path that is written with `file:` before it."""
+
+    def __init__(self, path: str) -> None:
+        self._path = str(Path(path).absolute())
+
+    def __fspath__(self) -> str:
+        return self._path
+
+
+def _environment(written: str) -> object:
+    """Reads a word as `tidegate submit --environment` does."""
+    if written.startswith("azureml:"):
+        return written
+    path = written.removeprefix("file:")
+    if path != written or path.endswith((".txt", ".in", ".yml", ".yaml", ".toml", ".lock")) or os.path.isfile(path):
+        return EnvironmentFile(path)
+    return {"image": written} if "/" in written else f"azureml:{written}"

@@ -1,0 +1,79 @@
+"""What steps are given. Nodes import this too, so it needs only the standard library."""
+
+import inspect
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, NoReturn
+
+from ..errors import UsageError
+
+LITERALS: dict[object, str] = {bool: "boolean", int: "integer", float: "number", str: "string"}
+
+
+@dataclass(frozen=True)
+class Input:
+    """A file or folder: a local path, or an address such as `azureml:churn:1`."""
+
+    path: str | os.PathLike[str]
+    type: str | None = None
+    mode: str | None = None
+
+
+@dataclass(frozen=True)
+class Output:
+    """As the annotation of a function's parameter: in a pipeline it is an output, and the function gets its `Path`."""
+
+    type: str = "uri_folder"
+
+
+class Promise:
+    """A value that only the running pipeline has."""
+
+    def _refuse(self, *_: object) -> NoReturn:
+        raise UsageError(
+            f"{self!r} has no value while the pipeline is built; pass it to a step, and decide or compute there. "
+            "An `if` or a loop that chooses steps can use variables from outside the pipeline's function"
+        )
+
+    __bool__ = __iter__ = __len__ = __getitem__ = __int__ = __float__ = __index__ = __fspath__ = __round__ = _refuse
+    __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = __neg__ = __abs__ = __pow__ = __rpow__ = __mod__ = __rmod__ = _refuse
+    __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = __truediv__ = __rtruediv__ = __floordiv__ = _refuse
+    __str__ = __format__ = __hash__ = _refuse
+
+
+class Port(Promise):
+    """An input of a pipeline, or an output of a step. `_modules` are those that a function's result may need; else `None`."""
+
+    def __init__(self, graph: object, path: str, kind: str, modules: set[str] | None = None, keys: Any = None) -> None:
+        self._graph, self._path, self._kind, self._modules, self._keys = graph, path, kind, modules, keys
+        self._expression = "${{parent." + path + "}}"
+
+    def __repr__(self) -> str:
+        return f"`{self._path.removeprefix('jobs.')}`"
+
+    def __format__(self, how: str = "") -> str:  # type: ignore[override]
+        return self._expression if self._kind in LITERALS.values() and not how else self._refuse()
+
+    __str__ = __format__  # type: ignore[assignment]
+
+    def register(self, name: str, *, type: str | None = None) -> "Port":
+        """Makes this output the next version of a model, when its step has completed."""
+        if self._keys is None:
+            raise UsageError(f"{self!r} is an input; only the output of a step can be registered")
+        self._keys.update(name=name, type=type or (self._kind if self._kind.endswith("_model") else "custom_model"))
+        return self
+
+
+def annotations(function: Callable[..., object]) -> dict[str, Any]:
+    """The types of the parameters, also of those that are written as text or as `Annotated[Path, Output()]`."""
+    found = {}
+    for name, parameter in inspect.signature(function).parameters.items():
+        kind = parameter.annotation
+        # A type that only a type checker imports is none of ours.
+        with suppress(NameError, AttributeError):
+            kind = eval(kind, inspect.unwrap(function).__globals__) if isinstance(kind, str) else kind
+        marks = [mark for mark in (kind, *getattr(kind, "__metadata__", ())) if mark is Output or isinstance(mark, Output)]
+        found[name] = Output(marks[0].type) if marks else kind
+    return found
