@@ -55,13 +55,15 @@ def test_values_and_files_pass_through_nested_pipelines(client, folder):
     assert client.command("model", "show", "copied:1")["version"] == "1"
 
 
-def test_a_failed_function_shows_its_line(client):
+def test_a_failed_function_shows_its_line(client, capsys):
     @tidegate.function
     def invert(x):
         return 1 / x
 
+    run = client.submit(tidegate.pipeline(lambda: invert(0), experiment_name="faults")())
     with pytest.raises(tidegate.RunFailed, match=r"(?s)return 1 / x.*ZeroDivisionError"):
-        client.submit(tidegate.pipeline(lambda: invert(0), experiment_name="faults")()).result()
+        run.watch()
+    assert "ZeroDivisionError" in capsys.readouterr().err and "invert: ZeroDivisionError" in run.logs()
 
 
 def test_only_a_change_of_what_a_function_uses_changes_its_step(folder):

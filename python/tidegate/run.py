@@ -118,6 +118,9 @@ class Run(HasCalls[Mode]):
         text, element = f"run {self.name}: {status['state']}", None
         text += f" ({status['result']})" if status.get("result") else ""
         try:
+            if status.get("is_pipeline"):
+                failed_steps = list((await self._steps("Failed")).values())[:3]
+                return "\n".join([text, *[await it._failure(await it._ask("GET", "/wait", timeout_s=0)) for it in failed_steps]])
             if status["count"] > 1 and (failed := (await self._ask("GET", "/elements", state="Failed", limit=1))["items"]):
                 element = failed[0]["element"]
                 text += f"\n{status['elements']['failed']} of {status['count']} have failed, such as element {element}"
@@ -142,17 +145,23 @@ class Run(HasCalls[Mode]):
                 error.add_note(f"the wait for run {self.name} has ended; {self._advice()}")
             raise
 
-    async def _warn_of_other_elements(self, element: int | None) -> None:
-        if element is None and (count := (await self._ask("GET", "/wait", timeout_s=0))["count"]) > 1:
+    async def _logs_by_step(self, element: int | None) -> bool:
+        """Whether this is a pipeline, which has no log of its own. Warns if the log is that of one element of many."""
+        status = {} if element is not None else await self._ask("GET", "/wait", timeout_s=0)
+        if (count := status.get("count", 1)) > 1:
             log.warning("run %s has %d elements, and this is the output of one; `element=` selects it", self.name, count)
+        return status.get("is_pipeline", False)
 
     @call
     async def logs(
         self, stream: LogStream = "both", *, tail: int | None = None, element: int | None = None, attempt: int | None = None
     ) -> str:
         """What the run has printed so far, or its last `tail` lines. With `both`, stderr comes after stdout."""
-        await self._warn_of_other_elements(element)
         query = {"stream": stream, "tail": tail, "element": element, "attempt": attempt}
+        if await self._logs_by_step(element):
+            steps = await self._steps("Running", *ENDED)
+            texts = {name: (await self._link.send("GET", step._path + "/logs", query))[1] for name, step in steps.items()}
+            return "".join(f"{name}: {line}\n" for name in texts for line in texts[name].decode(errors="replace").splitlines())
         return (await self._link.send("GET", self._path + "/logs", query))[1].decode(errors="replace")
 
     @stream
@@ -167,13 +176,30 @@ class Run(HasCalls[Mode]):
     async def _follow(self, stream: LogStream, tail: int | None, element: int | None) -> AsyncGenerator[tuple[str, str], None]:
         query = {"follow": True, "all_attempts": tail is None, "stream": stream, "tail": tail, "element": element}
         with self._going_on():
-            await self._warn_of_other_elements(element)
+            if await self._logs_by_step(element):
+                async with aclosing(self._follow_steps(stream, tail)) as pieces:
+                    async for piece in pieces:
+                        yield piece
+                return
             async with aclosing(self._link.events(self._path + "/logs", query)) as events:
                 async for kind, data in events:
                     if kind == "problem":
                         raise Refused(data["detail"], data)
                     if kind in ("stdout", "stderr"):
                         yield kind, data["text"]
+
+    async def _follow_steps(self, stream: LogStream, tail: int | None) -> AsyncGenerator[tuple[str, str], None]:
+        """One step after the other, each below its name."""
+        seen, has_ended = list[str](), False
+        while not has_ended:
+            has_ended = (await self._ask("GET", "/wait", timeout_s=1))["state"] in ENDED
+            for name, step in (await self._steps("Running", *ENDED)).items():
+                if name not in seen:
+                    seen.append(name)
+                    yield "stdout", f"step {name}:\n"
+                    async with aclosing(step._follow(stream, tail, None)) as pieces:
+                        async for piece in pieces:
+                            yield piece
 
     @call
     async def watch(self, *, element: int | None = None, check: bool = True) -> RunStatus:
@@ -215,12 +241,11 @@ class Run(HasCalls[Mode]):
     @call
     async def steps(self) -> dict[str, "Run[Mode]"]:
         """The runs of a pipeline's steps that have begun, by the names of the steps."""
-        children = (await self._ask("GET")).get("tree", [])
-        return {
-            it["step"]: Run(self._mode, self._link, it["name"])
-            for it in children
-            if it["depth"] == 1 and {"step", "name"} <= set(it)
-        }
+        return await self._steps()
+
+    async def _steps(self, *states: str) -> dict[str, "Run[Mode]"]:
+        begun = [it for it in await self._link.table(self._path + "/tree", "") if it["depth"] == 1 and {"step", "name"} <= set(it)]
+        return {it["step"]: Run(self._mode, self._link, it["name"]) for it in begun if not states or it.get("state") in states}
 
     @call
     async def result(self, output: str = "result", *, timeout: float | None = None) -> Any:

@@ -136,5 +136,10 @@ def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any,
     inputs |= {name: {"type": "uri_file", "path": part} for name, part in parts.items()}
     keys = {"command": start_command("call", title), "inputs": inputs, "tidegate": {"keep_files": "10Gi"}}
     keys |= {"code": graph.input("code", Input(os.path.abspath(code)))["path"]} if (code := options.get("code")) else {}
-    options = {"cpus": None if options.get("gpus") else 1, **options, "python": None, "code": None}
+    options = {
+        "cpus": None if isinstance(gpus := options.get("gpus"), Promise) or gpus else 1,
+        **options,
+        "python": None,
+        "code": None,
+    }
     return graph.add(title, options, keys, {"result": ("uri_file", needs)} | {name: (kind, None) for name, kind in written.items()})

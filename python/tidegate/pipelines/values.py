@@ -37,6 +37,13 @@ class Promise:
             "An `if` or a loop that chooses steps can use variables from outside the pipeline's function"
         )
 
+    def __getattr__(self, name: str) -> NoReturn:
+        if name.startswith("_"):
+            raise AttributeError(name)
+        raise AttributeError(
+            f"{self!r} has no `{name}` while the pipeline is built; pass it to a step whole, or a step's `.outputs.NAME`"
+        )
+
     __bool__ = __iter__ = __len__ = __getitem__ = __int__ = __float__ = __index__ = __fspath__ = __round__ = _refuse
     __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = __neg__ = __abs__ = __pow__ = __rpow__ = __mod__ = __rmod__ = _refuse
     __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = __truediv__ = __rtruediv__ = __floordiv__ = _refuse
