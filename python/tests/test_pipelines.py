@@ -1,5 +1,6 @@
 """Pipelines that are made by calls."""
 
+import dataclasses
 import os
 import subprocess
 import sys
@@ -55,12 +56,23 @@ def test_values_and_files_pass_through_nested_pipelines(client, folder):
     assert client.command("model", "show", "copied:1")["version"] == "1"
 
 
+def test_a_step_is_reused_after_its_result_was_loaded(client):
+    @dataclasses.dataclass
+    class Box:
+        size: int
+
+    boxes = tidegate.pipeline(lambda size: tidegate.function(lambda size: Box(size), name="box")(size))
+    assert (first := client.submit(boxes(3))).result() == Box(3)
+    assert (again := client.submit(boxes(3))).result() == Box(3)
+    assert again.steps()["box"].details()["notes"] == [f"reused from run {first.name}-box"]
+
+
 def test_a_failed_function_shows_its_line(client, capsys):
     @tidegate.function
     def invert(x):
         return 1 / x
 
-    run = client.submit(tidegate.pipeline(lambda: invert(0), experiment_name="faults")())
+    run = client.submit(tidegate.pipeline(lambda: invert(0))())
     with pytest.raises(tidegate.RunFailed, match=r"(?s)return 1 / x.*ZeroDivisionError"):
         run.watch()
     assert "ZeroDivisionError" in capsys.readouterr().err and "invert: ZeroDivisionError" in run.logs()

@@ -5,6 +5,7 @@ import linecache
 import pickle
 import re
 import signal
+import weakref
 from contextlib import suppress
 from typing import Any
 
@@ -21,6 +22,19 @@ class RemoteTraceback(Exception):
     """The `__cause__` of an exception from a node."""
 
 
+#: The script's classes that steps have got.
+step_classes: "weakref.WeakSet[type]" = weakref.WeakSet()
+
+
+class _ResultUnpickler(pickle.Unpickler):
+    def find_class(self, module: str, name: str) -> Any:
+        found = super().find_class(module, name)
+        if name != "_class_setstate":
+            return found
+        # cloudpickle would replace the methods of such a class by copies, and its steps would then not be reused.
+        return lambda kind, state: kind if kind in step_classes else found(kind, state)
+
+
 def load_result(body: Body, name: str) -> Any:
     with io.BytesIO(body) if isinstance(body, bytes) else body as file:
         if (size := file.seek(0, io.SEEK_END)) > LARGE_RESULT:
@@ -28,7 +42,7 @@ def load_result(body: Body, name: str) -> Any:
             log.warning("the result of %s has %.1f GB, and is loaded into memory; %s", name, size / 1e9, advice)
         file.seek(0)
         try:
-            return pickle.load(file)
+            return _ResultUnpickler(file).load()
         except Exception as error:
             advice = "return less" if isinstance(error, MemoryError) else "install here what it needs, or return plain values"
             raise pickle.UnpicklingError(f"the result of {name} ({size:,} bytes) cannot be loaded: {error!r}; {advice}") from error

@@ -18,6 +18,7 @@ from ..functions import modules, node
 from ..functions.decorator import Function
 from ..functions.durable import _inputs
 from ..functions.jobs import CallOptions, _runtime, _start_script, start_command
+from ..functions.outcomes import step_classes
 from ..functions.pickling import _ATOMS, Part, Request, _Pickler, name_of, pack_function
 from .graph import Graph, Step
 from .values import Input, Output, Port, Promise, annotations
@@ -88,6 +89,10 @@ def _identify(kind: type) -> None:
     while _DYNAMIC_CLASS_TRACKER_BY_ID.setdefault(name, kind) is not kind:
         name += "'"
     _DYNAMIC_CLASS_TRACKER_BY_CLASS[kind] = name
+    step_classes.add(kind)
+    # Pickle notes this at the first instance.
+    if "__slotnames__" in vars(kind):
+        delattr(kind, "__slotnames__")
 
 
 def _own_modules(needs: set[str]) -> Part:

@@ -196,7 +196,7 @@ class Pipeline(Configurable):
 
     def __init__(self, function: Callable[..., object], keys: Mapping[str, Any]) -> None:
         functools.update_wrapper(self, function)
-        self._function, self._keys, self.name = function, keys, function.__name__
+        self._function, self._keys, self.name = function, keys, function.__name__.strip("<>")
 
     def __call__(self, *args: object, **kwargs: object) -> Any:
         outer, graph, call = building.get(), Graph(), inspect.signature(self._function).bind(*args, **kwargs)
