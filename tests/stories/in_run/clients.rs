@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tidegate_tests::{CommandResult, Replicas, TestCaller, TestCluster, tool_in, wait};
 
-use super::{WaitingRun, scalar, values};
+use super::{GatedRun, scalar, values};
 use crate::mlflow::CLIENTS;
 
 /// Writes a job with a script of this folder into `home`, and returns its path. The script waits for files there.
@@ -66,9 +66,15 @@ fn scripts_with_a_store_the_id_an_experiment_and_nested_runs_work_and_outlast_th
         let wanted = json!({
             "rank": ["mine", "FINISHED", 9.0, false], "own": ["mine", "FAILED", 2.0, false], "nested": ["mine", "FINISHED", 3.0, true],
             "next": ["mine", "FAILED", 4.0, false], "open": ["mine", "FAILED", 5.0, true],
+            "exit": ["mine", "FAILED", null, false], "done": ["mine", "FINISHED", null, false],
+            "outer": ["mine", "FAILED", null, false], "left": ["mine", "FAILED", null, true],
         });
         assert_eq!((seen, values(&caller, client)?), (wanted, json!({"a": [1.0, 2.0]})), "{client}");
         assert_eq!(caller.get(&format!("/runs/{client}/logs?stream=stdout"))?.body, "", "{client}");
+        assert!(
+            !caller.get(&format!("/runs/{client}/logs?stream=stderr"))?.body.contains("View run"),
+            "{client}"
+        );
     }
     Ok(())
 }
@@ -141,7 +147,7 @@ fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()
         return Ok(());
     };
     let cluster = TestCluster::up()?;
-    let run = WaitingRun::start(&cluster, "train", json!({}))?;
+    let run = GatedRun::start(&cluster, "train", json!({}))?;
     let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
     let mut command = cluster.command();
     command.args([
