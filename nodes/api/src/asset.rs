@@ -1,5 +1,7 @@
 //! Types of the routes of assets, which are the same for every kind.
 
+pub(crate) mod schedule;
+
 use crate::times::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -24,7 +24,6 @@ mod resource_use;
 mod run;
 mod run_change;
 mod run_name;
-mod schedule;
 mod secret;
 mod spelling;
 mod status;
@@ -38,6 +37,9 @@ mod webhook;
 mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
+pub use asset::schedule::{
+    ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime,
+};
 pub use asset::{AssetPut, AssetView, PutEffect, PutPreview};
 pub use configuration::{ConfigDifference, ConfigItem, ConfigPut, ConfigSource, ConfigView};
 pub use controller::{
@@ -70,7 +72,6 @@ pub use run::{
 };
 pub use run_change::{DrainReason, RunChange};
 pub use run_name::{friendly_name, name_from_seed};
-pub use schedule::{ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime};
 pub use secret::{SecretPut, SecretView};
 pub use spelling::{UnknownWord, read_region, read_tier};
 pub use status::{AuthorityView, MachineView, MemberView, PreparationView, RenewalView, StatusView};
