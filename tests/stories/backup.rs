@@ -69,6 +69,14 @@ impl Original {
         self.0.home().write("job/job.json", job.to_string())?;
         self.json("submit job/job.json --name trained --wait")?;
         self.run("run download trained --path before")?.succeeded()?;
+        let (caller, kind) = (self.0.caller(self.0.running()[0]), [("Content-Type", "application/json")]);
+        let point = json!({"run_id": "trained", "key": "loss", "value": 0.25, "timestamp": 1}).to_string();
+        ensure!(
+            caller.send_with("POST /api/2.0/mlflow/runs/log-metric", &kind, point.as_bytes())?.status == 200
+        );
+        ensure!(
+            caller.send("POST /api/2.0/mlflow/upload-artifact?run_id=trained&path=a", b"[7]")?.status == 200
+        );
         self.json("submit job/job.json --name held --hold").map(drop)
     }
 
@@ -164,6 +172,8 @@ impl Original {
             "{acknowledged:?} in {names:?}"
         );
         says(&new.tidegate(["run", "logs", "trained"])?, &["emases"])?;
+        says(&new.tidegate(["run", "metrics", "trained", "--csv"])?, &["loss,0,1,0.25"])?;
+        ensure!(new.caller()?.send("GET /get-artifact?run_id=trained&path=a", b"")?.json()? == json!([7]));
         new.tidegate(["run", "download", "trained", "--path", "after"])?.succeeded()?;
         let model = fs::read(new.home().path().join("after/outputs/model"))?;
         ensure!(model.len() as u64 == MODEL_BYTES && model == fs::read(self.path("before/outputs/model"))?);

@@ -169,12 +169,7 @@ fn jobs_and_other_runs_are_filtered_sorted_and_paged_by_what_they_measured() {
     assert_eq!(names("/tracked-runs?order_by=metrics.loss&filter=params.lr < 99"), "array[2] notebook job");
     assert_eq!(names("/tracked-runs?filter=status = 'SCHEDULED' AND params.lr IS NULL"), "silent");
     assert_eq!(names("/tracked-runs?job=array"), "array[2]");
-    assert_eq!(names("/runs?order_by=min(metrics.loss)"), "job array silent");
-    assert_eq!(
-        names("/runs?filter=params.lr < 10 OR run_name = 'silent'&order_by=params.lr"),
-        "array silent"
-    );
-    assert_eq!(server.get("/runs?filter=loss").problem(), "bad-request");
+    assert_eq!(server.get("/tracked-runs?filter=loss").problem(), "bad-request");
 
     assert_eq!(server.post("/tracked-runs/job/move", &json!({"experiment": "best"})).status, 204);
     assert_eq!(names("/tracked-runs?experiment=best"), "job");
@@ -187,6 +182,18 @@ fn jobs_and_other_runs_are_filtered_sorted_and_paged_by_what_they_measured() {
     let stranger = create(&server, "stranger", "contributor", &["default"]);
     assert_eq!(users::send(&server, &stranger, "DELETE", "/tracked-runs/job", &Value::Null).0, 403);
     assert_eq!(send(&server, (TOKEN, ""), "GET runs/get?run_id=array[3]", &Value::Null).0, 404);
+}
+
+#[test]
+fn a_job_may_be_named_like_an_id_and_hides_no_run() {
+    let server = TestGateway::with_pool();
+    let names = [new_run(&server, "notebook"), "abcd".repeat(8)];
+    for (name, job) in names.iter().zip([Value::Null, names[1].as_str().into()]) {
+        submit(&server, name, 1);
+        log(&server, name, "1", &[]);
+        let run = server.get(&format!("/tracked-runs?runs={name}")).json()["items"][0].take();
+        assert_eq!([&run["job"], &run["params"]], [&job, &json!({"lr": "1"})]);
+    }
 }
 
 #[test]

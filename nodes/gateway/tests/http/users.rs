@@ -51,6 +51,8 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
         ),
         ("PUT", "/models/m", json!({"definition": {}}), Some("contributor")),
         ("POST", "/models/m/versions/1/set", nothing(), Some("contributor")),
+        ("POST", "/models/m/dry-run", json!({"definition": {}}), Some("contributor")),
+        ("DELETE", "/models/m/versions/9", Value::Null, Some("contributor")),
         ("POST", "/webhooks/w/test", nothing(), Some("operator")),
         ("PUT", "/config", json!({"key": "retention.days", "value": 9}), None),
         ("POST", "/tracked-runs/theirs/move", json!({"experiment": "e"}), Some("operator")),

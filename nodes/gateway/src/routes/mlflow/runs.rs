@@ -36,15 +36,25 @@ pub(super) fn is_id(text: &str) -> bool {
 
 /// The id of a run that is given by its id, or as in Azure ML by the name of its job. `NAME[3]` is an element of an array.
 pub(crate) async fn run_key(app: &App, workspace: &str, given: &str) -> ApiResult<String> {
-    if is_id(given) {
+    if job_of_run_id(given).is_some() {
         return Ok(given.to_owned());
     }
     let element = given.strip_suffix(']').and_then(|rest| rest.split_once('['));
     let (name, element) =
         element.and_then(|(name, number)| Some((name, number.parse().ok()?))).unwrap_or((given, 0));
-    let (workspace, name) = (workspace.to_owned(), name.to_owned());
-    let job = app.read(move |core| core.state().find_run(&workspace, &name).map(|(id, _)| id)).await?;
-    Ok(job.map_or_else(|| given.chars().take(300).collect(), |job| job_run_id(job, element)))
+    let (place, name) = (workspace.to_owned(), name.to_owned());
+    let job = app.read(move |core| core.state().find_run(&place, &name).map(|(id, _)| id)).await?;
+    let (workspace, key) = (workspace.to_owned(), given.chars().take(300).collect::<String>());
+    match job.map(|job| job_run_id(job, element)) {
+        // A job may be named like an id, but it cannot hide the run that has this id.
+        Some(of_job) if is_id(given) => {
+            history_view::query(app, move |history| {
+                Ok(history.tracked(&workspace, Run, &key)?.map_or(of_job, |_| key))
+            })
+            .await
+        }
+        of_job => Ok(of_job.unwrap_or(key)),
+    }
 }
 
 /// A run of the workspace, by its id or the name of its job.
@@ -163,7 +173,7 @@ async fn search(call: Call) -> ApiResult {
     let (page, order) =
         (call.page(1000, 50_000)?, SearchOrder::parse(&call.texts("order_by")?, &RUN_SCHEMA)?);
     let scope = RunScope {
-        workspace: Some(call.workspace.clone()),
+        workspace: call.workspace.clone(),
         experiments: Some(experiments),
         is_deleted: call.view("run_view_type")?,
         ..RunScope::default()

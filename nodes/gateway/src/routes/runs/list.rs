@@ -1,7 +1,6 @@
 //! Lists runs, with filters.
 
 mod details;
-mod measured;
 mod run_search;
 
 use super::show::summary;
@@ -44,10 +43,6 @@ pub(crate) struct RunListQuery {
     text: Option<String>,
     /// Only runs with this tag, as `KEY` or `KEY=VALUE`.
     tag: Option<String>,
-    /// Only runs whose metrics, parameters and tags match, such as `params.lr < 0.1 AND min(metrics.loss) < 0.3`.
-    filter: Option<String>,
-    /// Sorts by these keys, such as `metrics.loss DESC, params.lr`. Runs without the value come last.
-    order_by: Option<String>,
     /// Adds `command` and `waits_for` to the runs, which takes longer.
     #[serde(default)]
     details: bool,
@@ -98,7 +93,7 @@ fn since(text: &str) -> Result<WallMicros, ApiError> {
     })
 }
 
-/// Lists runs, newest first unless `order_by` is given.
+/// Lists runs, newest first.
 #[utoipa::path(operation_id = "list_runs", tag = "runs", params(RunListQuery), responses(
     (status = 200, description = "One page of runs", body = Page<RunSummary>),
 ))]
@@ -108,42 +103,22 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller, query: web::Query<
     let wanted = query.state.as_deref().map(states).transpose()?.unwrap_or_default();
     let since = query.since.as_deref().map(since).transpose()?;
     let limit = query.limit.unwrap_or(100).clamp(1, 1000);
-    let is_wanted = |run: &RunSummary| {
-        (wanted.is_empty() || wanted.contains(&run.state)) && owner.is_none_or(|owner| *owner == run.owner)
-    };
-    let (mut found, next_cursor) = if query.filter.is_some() || query.order_by.is_some() {
-        measured::page(&app, &query, query.filter(since), limit, is_wanted).await?
-    } else {
-        let search = RunSearch::new(&app, query.filter(since), &wanted).await?;
-        newest(&app, &search, query.cursor.as_deref(), (limit, owner.is_some()), is_wanted).await?
-    };
-    if query.details {
-        details::add(&app, &mut found).await?;
-    }
-    let items = found.into_iter().map(|(_, run)| run).collect();
-    Ok(HttpResponse::Ok().json(Page { items, next_cursor }))
-}
-
-/// The runs of a page, and the cursor of the next one.
-type ListedRuns = (Vec<(RunId, RunSummary)>, Option<String>);
-
-async fn newest(
-    app: &App,
-    search: &RunSearch<'_>,
-    cursor: Option<&str>,
-    (limit, is_of_one_owner): (usize, bool),
-    is_wanted: impl Fn(&RunSummary) -> bool,
-) -> Result<ListedRuns, ApiError> {
-    let cursor = cursor.map(HistoryCursor::from_str).transpose();
+    let cursor = query.cursor.as_deref().map(HistoryCursor::from_str).transpose();
     let mut next = cursor.map_err(|error| problem::bad_request(error.to_string()))?;
+    let search = RunSearch::new(&app, query.filter(since), &wanted).await?;
     let mut found = Vec::new();
     // One run more than requested shows whether there is a next page.
     while found.len() <= limit {
         let missing = limit + 1 - found.len();
         // History does not know the owners, so many rows may belong to others.
-        let rows = search.rows(next, if is_of_one_owner { OWNER_ROWS } else { missing }).await?;
+        let rows = search.rows(next, if owner.is_some() { OWNER_ROWS } else { missing }).await?;
+        let runs = with_states(&app, rows.items).await?;
         // States can have changed since the search.
-        found.extend(with_states(app, rows.items).await?.into_iter().filter(|(_, run)| is_wanted(run)));
+        let is_wanted = |(_, run): &(RunId, RunSummary)| {
+            (wanted.is_empty() || wanted.contains(&run.state))
+                && owner.is_none_or(|owner| *owner == run.owner)
+        };
+        found.extend(runs.into_iter().filter(is_wanted));
         next = rows.next;
         if next.is_none() {
             break;
@@ -152,7 +127,11 @@ async fn newest(
     let more = found.len() > limit;
     found.truncate(limit);
     let next_cursor = found.last().filter(|_| more).map(|(run, _)| HistoryCursor::after(*run).to_string());
-    Ok((found, next_cursor))
+    if query.details {
+        details::add(&app, &mut found).await?;
+    }
+    let items = found.into_iter().map(|(_, run)| run).collect();
+    Ok(HttpResponse::Ok().json(Page { items, next_cursor }))
 }
 
 /// Combines history rows with the core's current state. Runs that the core has just removed are left out.

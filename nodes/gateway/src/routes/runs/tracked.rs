@@ -15,8 +15,8 @@ use tidegate_api::{
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::tracking::{
-    ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem, TrackingChange,
-    ValueKind,
+    FilterError, ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem,
+    TrackingChange, ValueKind,
 };
 use utoipa::IntoParams;
 
@@ -103,32 +103,23 @@ async fn matching(
         None => None,
     };
     let scope = RunScope {
-        workspace: Some(workspace),
+        workspace,
         experiment_name: query.experiment.clone(),
         job,
         is_deleted: Some(false),
         with_silent_jobs: true,
         ..RunScope::default()
     };
-    let (runs, next) =
-        search(app, scope, query.filter.as_deref(), query.order_by.as_deref(), (skipped, limit)).await?;
-    Ok((runs, next.map(|next| next.to_string())))
-}
-
-/// A page of the runs of a scope that match the query parameters `filter` and `order_by`, and where the next one begins.
-pub(super) async fn search(
-    app: &App,
-    scope: RunScope,
-    filter: Option<&str>,
-    order: Option<&str>,
-    page: (usize, usize),
-) -> ApiResult<(Vec<TrackedItem>, Option<usize>)> {
-    let wrong = |key| {
-        move |error: tidegate_store::tracking::FilterError| problem::bad_request(error.to_string()).at(key)
-    };
-    let filter = SearchFilter::parse(filter.unwrap_or_default(), &RUN_SCHEMA).map_err(wrong("filter"))?;
-    let order = SearchOrder::parse(order.as_slice(), &RUN_SCHEMA).map_err(wrong("order_by"))?;
-    history_view::query(app, move |history| Ok(history.search_runs(&scope, &filter, &order, page)?)).await
+    let wrong = |key| move |error: FilterError| problem::bad_request(error.to_string()).at(key);
+    let filter = query.filter.as_deref().unwrap_or_default();
+    let filter = SearchFilter::parse(filter, &RUN_SCHEMA).map_err(wrong("filter"))?;
+    let order =
+        SearchOrder::parse(query.order_by.as_deref().as_slice(), &RUN_SCHEMA).map_err(wrong("order_by"))?;
+    history_view::query(app, move |history| {
+        let (runs, next) = history.search_runs(&scope, &filter, &order, (skipped, limit))?;
+        Ok((runs, next.map(|next| next.to_string())))
+    })
+    .await
 }
 
 async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {

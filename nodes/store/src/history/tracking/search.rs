@@ -38,15 +38,13 @@ pub const RUN_SCHEMA: SearchSchema = SearchSchema {
 /// Which runs are searched. Absent conditions match every run.
 #[derive(Clone, Debug, Default)]
 pub struct RunScope {
-    pub workspace: Option<String>,
+    pub workspace: String,
     /// The ids of experiments.
     pub experiments: Option<Vec<String>>,
     pub experiment_name: Option<String>,
     /// Only the runs that belong to this job.
     pub job: Option<RunId>,
     pub is_deleted: Option<bool>,
-    /// Only the own runs of jobs.
-    pub only_jobs: bool,
     /// Also the jobs to which nothing was logged.
     pub with_silent_jobs: bool,
 }
@@ -147,27 +145,22 @@ fn visit_stored(
     let columns: String = keys.iter().map(column).collect();
     let needs_item = keys.iter().any(|key| matches!(key.kind, KeyKind::Attribute | KeyKind::Dataset));
     // The index of ids would lead through the tables in a random order.
-    let index = match (scope.job, &scope.workspace) {
-        (Some(_), _) => "INDEXED BY tracked_by_job",
-        (None, Some(_)) => "INDEXED BY tracked_by_experiment",
-        (None, None) => "NOT INDEXED",
-    };
+    let index = if scope.job.is_some() { "tracked_by_job" } else { "tracked_by_experiment" };
     let experiments =
         scope.experiments.as_ref().map_or(vec![None], |ids| ids.iter().cloned().map(Some).collect());
     for experiment in experiments {
         let names = keys.iter().map(|key| key.name.clone().into()).collect();
         let ScopeConditions(conditions, values) = ScopeConditions(String::new(), names)
-            .and("workspace", scope.workspace.clone())
+            .and("workspace", Some(scope.workspace.clone()))
             .and("experiment", experiment)
             .and(
                 "(SELECT name FROM tracked WHERE workspace = t.workspace AND kind = 0 AND key = t.experiment)",
                 scope.experiment_name.clone(),
             )
             .and("job", scope.job.map(|job| integer(job.0)))
-            .and("deleted", scope.is_deleted)
-            .and("(job IS NOT NULL AND fence IS NULL)", scope.only_jobs.then_some(true));
+            .and("deleted", scope.is_deleted);
         let mut query = db.prepare(&format!(
-            "SELECT id, started, key, job IS NOT NULL {columns} FROM tracked t {index} WHERE kind = 1 {conditions}"
+            "SELECT id, started, key, job IS NOT NULL {columns} FROM tracked t INDEXED BY {index} WHERE kind = 1 {conditions}"
         ))?;
         let mut rows = query.query(params_from_iter(values))?;
         while let Some(row) = rows.next()? {
@@ -194,7 +187,7 @@ fn visit_silent_jobs(
     visit: &mut impl FnMut(SearchedRun),
 ) -> rusqlite::Result<()> {
     let ScopeConditions(conditions, values) = ScopeConditions::default()
-        .and("r.workspace", scope.workspace.clone())
+        .and("r.workspace", Some(scope.workspace.clone()))
         .and("r.experiment", scope.experiment_name.clone())
         .and("r.run", scope.job.map(|job| integer(job.0)));
     let mut query = db.prepare_cached(&format!(
