@@ -9,6 +9,7 @@ pub(crate) mod check;
 pub(crate) mod error;
 mod experiments;
 mod fields;
+mod graphql;
 pub(crate) mod history;
 mod logged_models;
 mod logging;
@@ -41,6 +42,7 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
         logged_models::routes(),
         artifacts::routes(),
         registry::routes(),
+        vec![route(Method::POST, "/graphql", AccessRole::Reader, graphql::answer)],
         vec![open("/health", "OK"), open("/version", VERSION)],
     ]
     .into_iter()
@@ -70,7 +72,7 @@ fn has_json(method: &Method, path: &str) -> bool {
 pub(crate) fn is_path(path: &str) -> bool {
     let folders = ["/api/2.0/", "/api/3.0/", "/ajax-api/", "/mlflow/", "/model-versions/"];
     folders.iter().any(|folder| path.starts_with(folder))
-        || ["/get-artifact", "/health", "/version"].contains(&path)
+        || ["/get-artifact", "/graphql", "/health", "/version"].contains(&path)
 }
 
 /// The response to a request for this path: on MLflow's paths, an error gets MLflow's form.

@@ -78,7 +78,9 @@ fn every_route_needs_its_role_in_the_workspace_and_runs_have_owners() {
         ["reader", "contributor", "operator"].map(|role| create(&server, role, role, &["default"]));
     let routes =
         include_str!("../../src/snapshots/tidegate_gateway__routes__tests__all_routes_are_listed.snap");
-    let routes = routes.lines().filter(|line| line.contains("/api/2.0/") || line.contains("/get-artifact"));
+    let routes = routes
+        .lines()
+        .filter(|line| ["/api/2.0/", "/get-artifact", "/graphql"].iter().any(|part| line.contains(part)));
     assert!(routes.clone().count() > 60);
     for (route, need) in routes.map(|line| line.split_once(": ").unwrap()) {
         let (method, path) = route.split_once(' ').unwrap();
@@ -193,6 +195,40 @@ fn a_job_may_be_named_like_an_id_and_hides_no_run() {
         log(&server, name, "1", &[]);
         let run = server.get(&format!("/tracked-runs?runs={name}")).json()["items"][0].take();
         assert_eq!([&run["job"], &run["params"]], [&job, &json!({"lr": "1"})]);
+    }
+}
+
+#[test]
+fn graphql_selects_from_the_answers_of_the_other_routes() {
+    let server = TestGateway::start();
+    let run = new_run(&server, "a");
+    log(&server, &run, "1", &[json!(0.5), json!("NaN")]);
+    ask(&server, "POST registered-models/create", json!({"name": "m"}));
+    ask(&server, "POST model-versions/create", json!({"name": "m", "source": "s3://b/m", "run_id": run}));
+    let query =
+        |text: &str| server.post("/~/graphql", &json!({"query": text, "variables": {"id": run}})).json();
+    let found = query(
+        r#"query Q($id: String) @component(name: "page") {
+            mlflowGetRun(input: {runId: $id}) { apiError { code } run { ...F info { endTime } modelVersions { version } } }
+            points: mlflowGetMetricHistoryBulkInterval(input: {runIds: $id, metricKey: "loss"}) { metrics { step value } }
+            mlflowGetExperiment(input: {experimentId: "9"}) { experiment { name } }
+        } fragment F on MlflowRunExtension { info { runName } experiment { __typename name tags { key } } }"#,
+    );
+    let shown = json!({"info": {"runName": "a", "endTime": "0"}, "modelVersions": [{"version": "1"}],
+        "experiment": {"__typename": "MlflowExperiment", "name": "Default", "tags": []}});
+    let data = json!({"mlflowGetRun": {"apiError": null, "run": shown}, "mlflowGetExperiment": null,
+        "points": {"metrics": [{"step": "0", "value": 0.5}, {"step": "1", "value": null}]}});
+    assert_eq!(found, json!({"data": data, "errors": ["No Experiment with id=9 exists"]}));
+    for (text, words) in [
+        ("{ mlflowGetRun { rum } }", "Cannot query field 'rum' on type 'MlflowGetRunResponse'."),
+        ("{ ...F } fragment F on Query { ...F }", "at most 300 selections"),
+        (&"{ a ".repeat(4000), "Syntax Error"),
+    ] {
+        let refused = query(text);
+        assert!(
+            refused["data"].is_null() && refused["errors"][0].as_str().unwrap().contains(words),
+            "{refused}"
+        );
     }
 }
 

@@ -128,7 +128,7 @@ async fn list(call: Call) -> ApiResult {
     )
 }
 
-async fn list_of_item(call: Call, field: &str) -> ApiResult {
+pub(super) async fn list_of_item(call: Call, field: &str) -> ApiResult {
     let (path, item) = (call.path(field)?, call.holder().await?);
     let files =
         files_below(&call.app, &call.workspace, &joined(&served_path(&item.location)?, &path)).await?;

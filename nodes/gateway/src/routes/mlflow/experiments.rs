@@ -79,7 +79,7 @@ fn checked_location(location: &str) -> ApiResult<String> {
     Ok(std::path::absolute(location).map_err(internal)?.display().to_string())
 }
 
-async fn get(call: Call) -> ApiResult {
+pub(super) async fn get(call: Call) -> ApiResult {
     answer(json!({"experiment": view(&call.item(Experiment, call.required("experiment_id")?).await?)}))
 }
 
@@ -119,7 +119,7 @@ async fn search(call: Call) -> ApiResult {
     .await
 }
 
-async fn search_datasets(call: Call) -> ApiResult {
+pub(super) async fn search_datasets(call: Call) -> ApiResult {
     let ids: Vec<String> = call.texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
     let rule = match ids.len() {
         0 => Some("must specify at least one experiment_id.".to_owned()),

@@ -194,12 +194,14 @@ fn in_snake_case(values: Map<String, Value>) -> Map<String, Value> {
     if !values.keys().any(|name| name.contains(char::is_uppercase)) {
         return values;
     }
-    let renamed = |name: String| {
-        let letters =
-            name.chars().flat_map(|c| [c.is_uppercase().then_some('_'), Some(c.to_ascii_lowercase())]);
-        letters.flatten().collect()
-    };
-    values.into_iter().map(|(name, value)| (renamed(name), value)).collect()
+    values.into_iter().map(|(name, value)| (snake_case(&name), value)).collect()
+}
+
+pub(super) fn snake_case(name: &str) -> String {
+    name.chars()
+        .flat_map(|c| [c.is_uppercase().then_some('_'), Some(c.to_ascii_lowercase())])
+        .flatten()
+        .collect()
 }
 
 /// The part of a list that a request asks for.

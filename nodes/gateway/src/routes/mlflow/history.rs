@@ -120,7 +120,7 @@ async fn of_several_runs(call: Call) -> ApiResult {
 }
 
 /// Gives all runs the same steps: evenly spaced ones, and the first and last of each run.
-async fn sampled(call: Call) -> ApiResult {
+pub(super) async fn sampled(call: Call) -> ApiResult {
     let runs = call.texts("run_ids")?;
     if runs.is_empty() {
         return Err(call.absent("run_ids"));

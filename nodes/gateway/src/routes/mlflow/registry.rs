@@ -2,7 +2,7 @@
 
 pub(super) mod files;
 mod source;
-mod view;
+pub(super) mod view;
 
 use super::call::{Call, answer};
 use super::error::{exists, invalid, missing};

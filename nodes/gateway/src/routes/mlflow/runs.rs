@@ -140,7 +140,7 @@ async fn create(call: Call, request: IdempotencyKey) -> ApiResult {
     answer(json!({"run": view(&call.item(Run, &key).await?)}))
 }
 
-async fn get(call: Call) -> ApiResult {
+pub(super) async fn get(call: Call) -> ApiResult {
     let key = call.run().await?;
     let mut run = call.item(Run, &key).await?;
     // A client needs the id of the job's experiment, which may not exist yet.
@@ -165,7 +165,7 @@ async fn set_deleted(call: Call, is_deleted: bool) -> ApiResult {
     call.confirm(Run, &call.run().await?, TrackingChange::SetDeleted(is_deleted)).await
 }
 
-async fn search(call: Call) -> ApiResult {
+pub(super) async fn search(call: Call) -> ApiResult {
     let mut experiments: Vec<String> = call.texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
     experiments.sort_unstable();
     experiments.dedup();

@@ -173,7 +173,7 @@ pub(super) async fn search_models(call: Call) -> ApiResult {
     answer(list.await?)
 }
 
-pub(super) async fn search_versions(call: Call) -> ApiResult {
+pub(crate) async fn search_versions(call: Call) -> ApiResult {
     let (page, search) =
         (page(&call, 200_000, 200_000)?, search(&call, &VERSIONS, &["last_updated_timestamp DESC"])?);
     let (assets, workspace) = (call.assets().await?, call.workspace.clone());

@@ -1,0 +1,137 @@
+//! MLflow's GraphQL route. It only reads: each top field is a REST route, of whose answer the query selects parts.
+
+mod query;
+
+use super::call::{Call, Fields, json_response};
+use super::fields::snake_case;
+use super::{artifacts, experiments, history, registry, runs};
+use crate::problem::{ApiResult, internal};
+use actix_web::body::to_bytes;
+use query::WantedField;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use std::collections::HashMap;
+
+/// The fields of an object as their JSON, so that numbers keep their digits.
+type RawFields<'a> = HashMap<&'a str, &'a RawValue>;
+
+/// As in GraphQL, the errors of a query are part of an answer with status 200.
+pub(super) async fn answer(call: Call) -> ApiResult {
+    let variables =
+        call.value("variables").map(|all| all.as_object().ok_or_else(|| call.mistyped("variables")));
+    let variables = variables.transpose()?.cloned().unwrap_or_default();
+    let (kind, wanted) = match query::read(call.required("query")?, call.filled("operation_name")?, variables)
+    {
+        Ok(operation) => operation,
+        Err(error) => return Ok(json_response(json!({"data": null, "errors": [error.detail]}).to_string())),
+    };
+    let (mut data, mut errors) = (Vec::new(), Vec::new());
+    for field in &wanted {
+        let json = match select(&call, kind, field, &RawFields::new()).await {
+            Err(error) if [400, 404].contains(&error.status) => {
+                errors.push(error.detail.clone());
+                "null".to_owned()
+            }
+            json => json?,
+        };
+        data.push(format!("\"{}\":{json}", field.key));
+    }
+    let errors = json!(Some(errors).filter(|all| !all.is_empty()));
+    Ok(json_response(format!(r#"{{"data":{{{}}},"errors":{errors}}}"#, data.join(","))))
+}
+
+/// The JSON that the REST route of a top field answers.
+async fn ask(call: &Call, name: &str, mut input: Value) -> ApiResult<String> {
+    // GraphQL takes one item for a list of it.
+    for list in ["experimentIds", "runIds", "orderBy"] {
+        if let Some(one @ Value::String(_)) = input.get_mut(list) {
+            *one = json!([one.take()]);
+        }
+    }
+    let call = Call {
+        app: call.app.clone(),
+        caller: call.caller.clone(),
+        workspace: call.workspace.clone(),
+        request: call.request.clone(),
+        fields: Fields::of_json(input.as_object().cloned().unwrap_or_default()),
+        body: Vec::new(),
+    };
+    let response = match name {
+        "mlflowGetExperiment" => experiments::get(call).await,
+        "mlflowSearchDatasets" => experiments::search_datasets(call).await,
+        "mlflowGetRun" => runs::get(call).await,
+        "mlflowSearchRuns" => runs::search(call).await,
+        "mlflowGetMetricHistoryBulkInterval" => history::sampled(call).await,
+        "mlflowListArtifacts" => artifacts::list_of_item(call, "path").await,
+        "mlflowSearchModelVersions" => registry::view::search_versions(call).await,
+        _ => Err(internal(format!("the field {name} has no route"))),
+    };
+    String::from_utf8(to_bytes(response?.into_body()).await.map_err(internal)?.into()).map_err(internal)
+}
+
+/// The JSON of one field of an object of the type `of`.
+async fn select(call: &Call, of: &str, field: &WantedField, object: &RawFields<'_>) -> ApiResult<String> {
+    let argument = |name| field.arguments.get(name).cloned().unwrap_or_default();
+    let (key, answer) = (
+        snake_case(&field.name),
+        match (of, field.name.as_str()) {
+            (_, "__typename") => return Ok(json!(of).to_string()),
+            (_, "apiError") => return Ok("null".to_owned()),
+            (_, "test" | "testMutation") => {
+                return shape(call, field, Some(&json!({"output": argument("inputString")}).to_string()))
+                    .await;
+            }
+            ("Query" | "Mutation", name) => {
+                return shape(call, field, Some(&ask(call, name, argument("input")).await?)).await;
+            }
+            ("MlflowRunExtension", name @ ("experiment" | "modelVersions")) => {
+                let info: Value =
+                    object.get("info").map_or("{}", |info| info.get()).parse().map_err(internal)?;
+                let filter = format!("run_id = {}", info["run_id"]);
+                let route =
+                    if name == "experiment" { "mlflowGetExperiment" } else { "mlflowSearchModelVersions" };
+                Some(
+                    ask(call, route, json!({"experiment_id": info["experiment_id"], "filter": filter}))
+                        .await?,
+                )
+            }
+            _ => None,
+        },
+    );
+    let linked: Option<RawFields<'_>> =
+        answer.as_deref().map(serde_json::from_str).transpose().map_err(internal)?;
+    let json = linked.as_ref().unwrap_or(object).get(key.as_str()).map(|json| json.get());
+    if !field.is_list {
+        return shape(call, field, json).await;
+    }
+    let mut items = Vec::new();
+    for item in serde_json::from_str::<Vec<&RawValue>>(json.unwrap_or("[]")).map_err(internal)? {
+        items.push(shape(call, field, Some(item.get())).await?);
+        // A list can be long, and this thread serves other requests too.
+        tokio::task::yield_now().await;
+    }
+    Ok(format!("[{}]", items.join(",")))
+}
+
+/// A value in the form of the field's type. An absent one has protobuf's default.
+async fn shape(call: &Call, field: &WantedField, json: Option<&str>) -> ApiResult<String> {
+    Ok(match field.kind {
+        "String" => json.unwrap_or("\"\"").to_owned(),
+        "Boolean" => json.unwrap_or("false").to_owned(),
+        "Long" => format!("\"{}\"", json.unwrap_or("0")),
+        // GraphQL has no NaN and no infinity, which are texts here.
+        "Float" => json.filter(|json| !json.starts_with('"')).unwrap_or("null").to_owned(),
+        kind => {
+            let (object, mut parts) =
+                (serde_json::from_str(json.unwrap_or("{}")).map_err(internal)?, Vec::new());
+            for inner in &field.inner {
+                parts.push(format!(
+                    "\"{}\":{}",
+                    inner.key,
+                    Box::pin(select(call, kind, inner, &object)).await?
+                ));
+            }
+            format!("{{{}}}", parts.join(","))
+        }
+    })
+}
