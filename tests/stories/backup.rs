@@ -173,7 +173,10 @@ impl Original {
         );
         says(&new.tidegate(["run", "logs", "trained"])?, &["emases"])?;
         says(&new.tidegate(["run", "metrics", "trained", "--csv"])?, &["loss,0,1,0.25"])?;
-        ensure!(new.caller()?.send("GET /get-artifact?run_id=trained&path=a", b"")?.json()? == json!([7]));
+        ensure!(
+            new.caller()?.send("GET /get-artifact?run_id=trained&path=a", b"")?.json::<Value>()?
+                == json!([7])
+        );
         new.tidegate(["run", "download", "trained", "--path", "after"])?.succeeded()?;
         let model = fs::read(new.home().path().join("after/outputs/model"))?;
         ensure!(model.len() as u64 == MODEL_BYTES && model == fs::read(self.path("before/outputs/model"))?);
