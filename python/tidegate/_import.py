@@ -269,11 +269,15 @@ class StoreImport:
 
     async def _copy_registry(self, is_whole: bool) -> None:
         there = {it["name"]: it for it in await self._search("registered-models", "registered_models", "GET")}
-        known = {_tags(it).get(ORIGIN): it for it in await self._search("model-versions", "model_versions", "GET")}
+        present = await self._search("model-versions", "model_versions", "GET")
+        known = {_tags(it).get(ORIGIN): it for it in present}
+        foreign = {it["name"] for it in present} - {it["name"] for it in present if ORIGIN in _tags(it)}
         versions = sorted(await self._read_all(self._source.search_model_versions), key=lambda it: int(it.version))
         for model in await self._read_all(self._source.search_registered_models):
             own = [it for it in versions if it.name == model.name and (is_whole or it.run_id in self._ids)]
             with self._trying(f"model {model.name}"):
+                if own and model.name in foreign:
+                    raise FileExistsError("a model here has this name, and would get another `latest`; rename one and import again")
                 if model.name not in there and (own or is_whole):
                     await self._ask(
                         "registered-models/create", name=model.name, description=model.description, tags=_pairs(model.tags)

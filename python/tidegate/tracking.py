@@ -90,9 +90,10 @@ class TrackingCalls(HasCalls[Mode]):
             if column in ("started", "ended"):
                 frame[column] = pandas.to_datetime(frame[column], utc=True)
             elif column == "array_value" or column.startswith("params."):
-                # A column stays text unless all of its values are numbers.
+                # A column stays text unless all of its values are numbers. With leading zeros, digits are a name.
                 with suppress(ValueError, TypeError):
-                    frame[column] = pandas.to_numeric(frame[column])
+                    if not frame[column].astype(str).str.match(r"0\d").any():
+                        frame[column] = pandas.to_numeric(frame[column])
         return frame.set_index("label").rename_axis("run")
 
     @call

@@ -61,6 +61,8 @@ fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> 
     assert_eq!(said("list|-q|--sort|metrics.loss")?, ["rates[2]", &id, "rates[9]", "rates[10]", "one"]);
     let either = "list|-q|--sort|min(metrics.loss)|--where|params.lr < 0.03 OR metrics.loss > 9";
     assert_eq!(said(either)?, ["rates[10]", "rates[2]"]);
+    let ended = "list|-q|--sort|params.lr|--where|status = 'Completed' AND params.lr IN (0.02, 0.05, 0.1) AND duration >= 0";
+    assert_eq!(said(ended)?, ["rates[2]", "rates[10]"]);
     let listed = said("list|--job|rates|--sort|params.lr DESC|--where|max(metrics.loss) < 10")?;
     has(&listed[..2], &["NAME params.lr max(metrics.loss) STATE", "rates[9] 9e-2 9 Completed"]);
     assert_eq!(said("list|-q|--tracked|--state|running|--mine|--since|1d|--name|MINE")?, [&*id]);
@@ -72,7 +74,7 @@ fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> 
         .json(format!("{page}|--cursor|{}", first["next_cursor"].as_str().context("more")?).split('|'))?;
     assert_eq!([&first["items"][1]["label"], &rest["items"][0]["label"]], ["rates[9]", "rates[10]"]);
     let misspelt = cluster.tidegate(["list", "--sort", "metrics.los"])?.succeeded()?;
-    assert!(misspelt.stderr.contains("no listed run has metrics.los"), "{misspelt}");
+    assert!(misspelt.stderr.contains("no listed run has metrics.los; there are metrics.loss"), "{misspelt}");
     let wrong = cluster.tidegate(["list", "--where", "params.lr <"])?.ended_with(2)?;
     assert!(wrong.stderr.contains("--where: "), "{wrong}");
 
@@ -91,10 +93,46 @@ fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> 
 
     said(&format!("run|move|rates|{id}|--experiment|best"))?;
     assert_eq!(said("list|-q|--tracked|--experiment|best")?.len(), 4);
+    assert!(
+        cluster.tidegate(["list", "--experiment", "best"])?.succeeded()?.stderr.contains("--tracked lists")
+    );
     // A script must give the whole id of what it deletes.
-    cluster.tidegate(["run", "delete", "it's mine"])?.ended_with(3)?;
+    cluster.tidegate(["run", "delete", "it's mine"])?.ended_with(2)?;
     said(&format!("run|delete|{id}|rates[9]"))?;
     assert_eq!(said("list|-q|--sort|params.lr|--experiment|best")?, ["rates[2]", "rates[10]"]);
+    Ok(())
+}
+
+#[test]
+fn all_that_the_attempts_of_a_job_have_logged_is_shown_and_fetched() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let said = |words: &str| lines(&cluster, words);
+    let command = r#"post() { python3 -c 'import os, sys, urllib.request as web; given = os.environ
+url = given["MLFLOW_TRACKING_URI"] + "/api/2.0/mlflow/" + sys.argv[1]
+headers = {"Authorization": "Bearer " + given["MLFLOW_TRACKING_TOKEN"], "Content-Type": "application/json"}
+web.build_opener(web.ProxyHandler({})).open(web.Request(url, sys.argv[2].encode(), headers))' "$@"; }
+        post 'upload-artifact?run_id=train&path=d/plot' drawn && post runs/create '{"run_name": "fold"}' &&
+        $M loss=0.123456$TIDEGATE_ATTEMPT --tag mlflow.runName=first --tag data=v2 && test $TIDEGATE_ATTEMPT = 2"#;
+    submit(&cluster, json!({"name": "train", "command": command, "tidegate": {"retries": 1}}))?;
+    let id = notebook(&cluster, "mine", [json!({"metrics": [point("loss", 0, 0.1234564)]})])?;
+    cluster.caller()?.send(&format!("POST /api/2.0/mlflow/upload-artifact?run_id={id}&path=a"), b"noted")?;
+
+    has(&said("show|train")?, &["MLflow run 71de", "run name first", "logged tags data=v2", "artifacts 1 5"]);
+    for (name, file, content) in [("train", "d/plot", "drawn"), ("mine", "a", "noted")] {
+        said(&format!("download|{name}|--path|here"))?;
+        assert_eq!(
+            std::fs::read_to_string(cluster.home().path().join("here/artifacts").join(file))?,
+            content
+        );
+    }
+    has(&said("run|compare|first|mine")?, &["RUN train (first) mine (", "metrics.loss 0.1234562 0.1234564"]);
+    assert_eq!(cluster.json(["run", "compare", "train"])?["runs"].as_array().map(Vec::len), Some(3));
+    let listed = said("list|--job|train|--name|fold")?;
+    assert!(listed[1].ends_with(" train 2") && listed[2].ends_with(" train 1"), "{listed:#?}");
+    assert_eq!(
+        [said("run|metrics|train|--csv")?.len(), said("run|metrics|train|--csv|--all-attempts")?.len()],
+        [2, 3]
+    );
     Ok(())
 }
 

@@ -58,6 +58,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
     InWorkspace(Reader) => [
         show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
         outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
+        runs::artifacts::list,
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,

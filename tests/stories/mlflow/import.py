@@ -76,6 +76,10 @@ with tidegate.up() as client:
     assert (report["runs"], report["files"], report["model_versions"]) == (1, 1, 0), report
     assert len(client.metrics_frame("at 1e-05")) == 1201 and client.download_model("churn@champion").name == "churn-4"
 
+    other = tidegate.Client(workspace="third")
+    other.register_model("churn", "outside")
+    assert "rename one" in other.import_mlflow("mlruns")["problems"][0] and len(other.models()) == 1
+
     sys.modules["pandas"] = None
     for wrong, advice in [(client.runs_frame, "pip install pandas"), (lambda: client.import_mlflow("outside"), "no store")]:
         try:

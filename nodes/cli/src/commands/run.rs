@@ -140,7 +140,12 @@ impl RunCommand {
         }
         let takes_tracked = matches!(
             self,
-            Self::Show(_) | Self::Compare(_) | Self::Metrics(_) | Self::Move(_) | Self::Delete(_)
+            Self::Show(_)
+                | Self::Download(_)
+                | Self::Compare(_)
+                | Self::Metrics(_)
+                | Self::Move(_)
+                | Self::Delete(_)
         );
         let resolve = if takes_tracked { resolve_tracked_name } else { resolve_name };
         let (names, purpose) = self.names();

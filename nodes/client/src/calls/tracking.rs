@@ -3,7 +3,7 @@
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::request::{present, segment};
-use tidegate_api::{MetricHistories, MetricPoint, MoveTrackedRun, Page, TrackedRun};
+use tidegate_api::{MetricHistories, MetricPoint, MoveTrackedRun, OutputView, Page, TrackedRun};
 
 /// Which tracked runs are listed. The fields are the query parameters of `GET /tracked-runs`.
 #[derive(Debug, Clone, Default)]
@@ -50,10 +50,29 @@ impl Client {
         key: &str,
         max_points: Option<usize>,
     ) -> Result<Vec<MetricPoint>, ClientError> {
-        let query =
-            present([("key", Some(key.to_owned())), ("max_points", max_points.map(|most| most.to_string()))]);
-        let found: MetricHistories = self.get(&format!("/tracked-runs/{}/metrics", segment(run)), &query)?;
+        self.points(
+            run,
+            &present([
+                ("key", Some(key.to_owned())),
+                ("max_points", max_points.map(|most| most.to_string())),
+            ]),
+        )
+    }
+
+    /// All points of a metric by step, with those that a later attempt has replaced.
+    pub fn points_of_all_attempts(&self, run: &str, key: &str) -> Result<Vec<MetricPoint>, ClientError> {
+        self.points(run, &[("key", key.to_owned()), ("replaced", true.to_string())])
+    }
+
+    fn points(&self, run: &str, query: &[(&str, String)]) -> Result<Vec<MetricPoint>, ClientError> {
+        let found: MetricHistories = self.get(&format!("/tracked-runs/{}/metrics", segment(run)), query)?;
         Ok(found.metrics.into_values().flatten().collect())
+    }
+
+    /// The folders of a run's artifacts and logged models. Their blobs can be read after a call `for_download`.
+    pub fn artifact_folders(&self, run: &str, for_download: bool) -> Result<Vec<OutputView>, ClientError> {
+        let path = format!("/tracked-runs/{}/artifacts", segment(run));
+        Ok(self.get::<Page<OutputView>>(&path, &[("download", for_download.to_string())])?.items)
     }
 
     /// Moves a run to an experiment, which is made if it does not exist.

@@ -1,5 +1,6 @@
 //! Routes of runs: submitting, watching and changing them.
 
+pub(crate) mod artifacts;
 pub(crate) mod batch;
 pub(crate) mod change;
 pub(crate) mod control;

@@ -47,6 +47,7 @@ fn errors_have_the_status_and_words_of_mlflow() {
         POST runs/log-inputs | {} | 400 | Missing value for required parameter 'datasets'.
         POST runs/search | {"max_results": 50001} | 400 | Invalid value 50001 for parameter 'max_results' supplied
         POST runs/search | {"filter": "params.a = b"} | 400 | Parameter value is either not quoted
+        POST runs/search | {"filter": "run_id IN ()"} | 400 | expected a non-empty list of string values, but got empty list
         GET runs/get?run_id=none | {} | 404 | Run with id=none not found
         GET artifacts/list?run_id=none&path=a/%252e%252e | {} | 400 | Invalid path
         GET traces | {} | 404 | there is no path"#;
@@ -63,10 +64,14 @@ fn errors_have_the_status_and_words_of_mlflow() {
             "{row}: {error}"
         );
     }
-    assert_eq!(
-        send(&server, ("wrong", ""), "GET experiments/search", &Value::Null).1["error_code"],
-        "UNAUTHENTICATED"
-    );
+    let guest = create(&server, "guest", "reader", &["lab"]);
+    for (token, code, words) in [
+        ("wrong", "UNAUTHENTICATED", "MLFLOW_TRACKING_TOKEN"),
+        (&guest, "PERMISSION_DENIED", "`/mlflow/lab` at the end"),
+    ] {
+        let (_, error) = send(&server, (token, ""), "GET experiments/search", &Value::Null);
+        assert!(error["error_code"] == code && error["message"].as_str().unwrap().contains(words), "{error}");
+    }
 }
 
 #[test]
@@ -109,13 +114,21 @@ fn every_route_needs_its_role_in_the_workspace_and_runs_have_owners() {
     let file = format!("{FILES}/0/{run}/artifacts/a");
     assert_eq!(server.put_bytes(&file, b"secret").status, 200);
     assert_eq!(server.get(&file.replace("/~", "/~/mlflow/lab")).status, 404);
+    let get = |token: &str, path: &str| users::send(&server, token, "GET", path, &Value::Null).0;
+    for (token, statuses) in [(&reader, [200, 200]), (&guest, [403, 404])] {
+        let paths = [
+            format!("/tracked-runs/{run}/artifacts?download=true"),
+            format!("/blobs/{}", Digest::of(b"secret")),
+        ];
+        assert_eq!(paths.map(|path| get(token, &path)), statuses);
+    }
 }
 
 #[test]
 fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
     let server = TestGateway::start();
     let run = new_run(&server, "a");
-    let model = json!({"experiment_id": "0", "source_run_id": run});
+    let model = json!({"experiment_id": "0", "source_run_id": run, "name": "net"});
     let models = ["a", "a"].map(|key| server.post_as(key, "/~/api/2.0/mlflow/logged-models", &model).json());
     assert_eq!(models[0], models[1], "a repeated request makes no second model");
     let model = models[0]["model"]["info"]["model_id"].as_str().unwrap();
@@ -130,6 +143,10 @@ fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
     let head = format!("GET {}/d/a%20b HTTP/1.1\nHost: {}", &folder[2..], server.address);
     let (_, text) = server.raw(&format!("{head}\nAuthorization: Bearer {TOKEN}"));
     assert!(text.contains("content-length: 5") && text.ends_with("notes"), "{text}");
+
+    ask(&server, "POST runs/outputs", json!({"run_id": run, "models": [{"model_id": model}]}));
+    let folders = server.get(&format!("/tracked-runs/{run}/artifacts")).json();
+    assert_eq!(each(&folders["items"], "name"), json!(["artifacts", "models/net"]));
 
     let stored_after_a_sweep = || {
         server.controller().history().sweep_blobs(Duration::ZERO).unwrap();

@@ -24,8 +24,9 @@ pub use points::{LoggedPoint, PointSummary};
 pub use request::{
     NewItem, TextValue, TrackingAuthor, TrackingChange, TrackingRefusal, TrackingRequest, TrackingVerdict,
 };
-pub use search::{RUN_SCHEMA, RunScope};
+pub use search::{RUN_SCHEMA, RUN_STATES, RunScope};
 pub use values::{ItemValues, RUN_NAME_TAG, StoredFile, ValueKind};
+pub use write::ATTEMPT_TAG;
 pub(super) use write::{copy_job, forget_job, write_batch};
 
 use super::RunHistory;

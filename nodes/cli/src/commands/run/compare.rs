@@ -1,6 +1,6 @@
 //! `tidegate run compare` shows runs side by side: the settings that differ, results, time and cost.
 
-use super::tracked::{LabelledRun, is_own, runs_of, seconds, state};
+use super::tracked::{LabelledRun, is_own, runs_of, seconds, state, told_apart};
 use crate::commands::capacity::cost::of_run;
 use crate::csv::print_csv;
 use crate::error::CliError;
@@ -10,7 +10,7 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_api::{CostView, RunDetails};
+use tidegate_api::{CostView, Measured, MetricSummary, RunDetails};
 use tidegate_client::Client;
 
 /// More runs are better read as a list.
@@ -62,7 +62,9 @@ impl RunCompareArgs {
         let mut found = Vec::new();
         for name in &self.names {
             let of_name = runs_of(client, name)?;
-            found.extend(of_name.into_iter().filter(|run| is_own(run) || run.id == *name));
+            // A job alone is compared with the runs that it has started.
+            let is_alone = self.names.len() == 1 && of_name.iter().filter(|run| is_own(run)).count() == 1;
+            found.extend(of_name.into_iter().filter(|run| is_alone || is_own(run) || run.id == *name));
         }
         if found.len() > MAX_RUNS {
             return Err(CliError::Usage(format!(
@@ -141,16 +143,13 @@ impl RunComparison {
         }
         let metrics = || self.runs.iter().map(|it| &it.tracked.run.metrics);
         for key in metrics().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
-            add(&format!("metrics.{key}"), each(&|it| it.tracked.metric(key, |all| all.last, is_csv)));
+            let row = |part: fn(&MetricSummary) -> Measured| {
+                told_apart(|is_exact| each(&|it| it.tracked.metric(key, part, is_exact || is_csv)))
+            };
+            add(&format!("metrics.{key}"), row(|all| all.last));
             if metrics().any(|all| all.get(key).is_some_and(|metric| metric.count > 1)) {
-                add(
-                    &format!("min(metrics.{key})"),
-                    each(&|it| it.tracked.metric(key, |all| all.min, is_csv)),
-                );
-                add(
-                    &format!("max(metrics.{key})"),
-                    each(&|it| it.tracked.metric(key, |all| all.max, is_csv)),
-                );
+                add(&format!("min(metrics.{key})"), row(|all| all.min));
+                add(&format!("max(metrics.{key})"), row(|all| all.max));
             }
         }
         add("state", each(&|it| Some(state(&it.tracked.run))));

@@ -52,7 +52,9 @@ impl RunNamesArgs {
     pub(crate) fn delete(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         self.change(format, client, |name| {
             match client.delete_run(name) {
-                Ok(()) => note(format_args!("run {name} is deleted, with its logs and outputs")),
+                Ok(()) => note(format_args!(
+                    "run {name} is deleted, with its logs and outputs, and all that it has logged"
+                )),
                 Err(error)
                     if is_unknown_run(&error)
                         && name.bytes().all(|digit| digit.is_ascii_hexdigit())

@@ -4,6 +4,8 @@ mod outputs;
 
 pub(crate) use self::outputs::list_blob;
 use self::outputs::{DownloadOutput, OutputSelection, tree_of};
+use super::show::tracked;
+use super::tracked::{is_own, is_unknown_run, logged_runs};
 use crate::array_index::element_at;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
@@ -14,7 +16,7 @@ use clap::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use tidegate_api::RunDetails;
-use tidegate_client::{Client, ServerBlobs};
+use tidegate_client::{Client, ClientError, ServerBlobs};
 use tidegate_spec::ArrayIndices;
 use tidegate_store::{DOWNLOAD_MARK, MissingEntries};
 
@@ -25,13 +27,14 @@ Examples:
   tidegate run download NAME --output-name model
   tidegate run download NAME --checkpoint            its last checkpoint, to ./NAME/checkpoint
 
+What a run has logged by MLflow goes to `artifacts` and `models/MODEL`.
 Each element of an array gets a folder with its index, such as NAME/0. To continue an interrupted
 download, repeat the command. Existing files with different content are never replaced.";
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RunDownloadArgs {
-    /// Name of the run
+    /// Name of the run, or name or id of an MLflow run
     pub(super) name: String,
     /// Only download this named output of the job
     #[arg(long, value_name = "OUTPUT", conflicts_with = "all")]
@@ -55,17 +58,61 @@ pub(crate) struct RunDownloadArgs {
 
 impl RunDownloadArgs {
     pub(crate) fn run(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
-        let run = client.run(&self.name, None)?;
+        let run = match client.run(&self.name, None) {
+            Err(error) if is_unknown_run(&error) => return self.run_tracked(format, client, error),
+            run => run?,
+        };
         let attempt = self.attempt.map(|attempt| format!("-attempt-{attempt}")).unwrap_or_default();
         let folder = self.path.clone().unwrap_or_else(|| format!("{}{attempt}", run.summary.name).into());
         let found = self.find(client, &run, &folder)?;
+        Self::write(client, &found, &folder)?;
+        self.report(&run, &found);
+        client.run_status(&self.name)?.notes.iter().for_each(note);
+        format.print(
+            &found,
+            |found| if found.is_empty() { String::new() } else { folder.display().to_string() },
+        )
+    }
+
+    /// Downloads what was logged to a run that is given by its id.
+    fn run_tracked(
+        &self,
+        format: OutputFormat,
+        client: &Client,
+        unknown: ClientError,
+    ) -> Result<(), CliError> {
+        let run = tracked(client, &self.name)?.ok_or(unknown)?;
+        if let Some(name) = run.job.clone().filter(|_| is_own(&run)) {
+            let indices = ArrayIndices::of_job(&client.run(&name, None)?.job);
+            let element = run.element.map(|element| indices.index(element)).or(self.element);
+            return RunDownloadArgs { name, element, ..self.clone() }.run(format, client);
+        }
+        if self.output_name.is_some() || self.checkpoint || self.attempt.or(self.element).is_some() {
+            return Err(CliError::Usage(
+                "an MLflow run has only artifacts and models; these options need the name of a job"
+                    .to_owned(),
+            ));
+        }
+        let folder = self.path.clone().unwrap_or_else(|| run.id.clone().into());
+        let found = DownloadOutput::logged(client, &run, &folder)?;
+        Self::write(client, &found, &folder)?;
+        if found.is_empty() {
+            note(format_args!("run {} has no artifacts on this server", run.id));
+        }
+        format.print(
+            &found,
+            |found| if found.is_empty() { String::new() } else { folder.display().to_string() },
+        )
+    }
+
+    fn write(client: &Client, found: &[DownloadOutput], folder: &Path) -> Result<(), CliError> {
         let trees = found.iter().map(|found| tree_of(client, found)).collect::<Result<Vec<_>, _>>()?;
         // Check all outputs before any file is written.
         let missing =
             found.iter().zip(&trees).map(|(found, (tree, _))| MissingEntries::of(tree, &found.place));
         let missing = missing.collect::<Result<Vec<_>, _>>().map_err(anyhow::Error::from)?;
         if !found.is_empty() {
-            mark_new_folder(&folder)?;
+            mark_new_folder(folder)?;
         }
         let bar = progress("downloading", missing.iter().map(MissingEntries::bytes).sum());
         let blobs = ServerBlobs { client, received: &|bytes| bar.inc(bytes) };
@@ -75,12 +122,7 @@ impl RunDownloadArgs {
             let set = times.iter().try_for_each(|times| times.apply(tree, &found.place));
             set.with_context(|| format!("cannot set the file times in {}", found.place.display()))?;
         }
-        self.report(&run, &found);
-        client.run_status(&self.name)?.notes.iter().for_each(note);
-        format.print(
-            &found,
-            |found| if found.is_empty() { String::new() } else { folder.display().to_string() },
-        )
+        Ok(())
     }
 
     /// Selects the outputs to download, and the folder for each.
@@ -98,7 +140,22 @@ impl RunDownloadArgs {
         };
         let (mut found, mut names) = (Vec::new(), BTreeSet::new());
         let (name, indices, mut told) = (&run.summary.name, ArrayIndices::of_job(&run.job), false);
+        // Attempts share what they log.
+        let with_logged =
+            matches!(wanted, OutputSelection::All | OutputSelection::Default) && self.attempt.is_none();
+        let logged = if with_logged { logged_runs(client, name)? } else { Vec::new() };
+        let (own, started): (Vec<_>, Vec<_>) = logged.into_iter().partition(is_own);
+        let own: BTreeMap<_, _> = own.iter().map(|run| (run.element, run)).collect();
+        if !started.is_empty() {
+            let list = format!("tidegate run list --job {name}{}", client.workspace_option());
+            note(format_args!(
+                "it has started more runs, which are downloaded by their ids; `{list}` shows them"
+            ));
+        }
         for (element, place) in self.places(client, run, folder)? {
+            if let Some(run) = own.get(&element).or(own.get(&None)) {
+                found.extend(DownloadOutput::logged(client, run, &place)?);
+            }
             let list = client.outputs_of_attempt(name, element, self.attempt)?;
             if self.attempt.is_some() && list.attempt != self.attempt {
                 return Err(CliError::Usage("--attempt needs a server of a later release".to_owned()));

@@ -112,6 +112,9 @@ impl RunListArgs {
         if format != OutputFormat::Table {
             return Ok(());
         }
+        if page.items.is_empty() {
+            self.note_tracked_runs(client)?;
+        }
         if let Some(held) = page.items.iter().find(|run| run.held) {
             let release = format!("tidegate run release {}{}", held.name, client.workspace_option());
             note(format_args!("held runs do not start; `{release}` lets one start"));

@@ -5,7 +5,7 @@ use crate::csv::print_csv;
 use crate::error::CliError;
 use crate::output::{self, OutputFormat, note};
 use crate::printable::one_line;
-use crate::table::{MIN_CELL, count, table};
+use crate::table::{MIN_CELL, count, size, table};
 use clap::Args;
 use serde::Serialize;
 use tidegate_api::{MetricHistories, MetricPoint, MetricSummary, Page, TrackedRun};
@@ -34,6 +34,9 @@ pub(crate) struct RunMetricsArgs {
     /// Print every point as CSV
     #[arg(long)]
     csv: bool,
+    /// With --csv: also the points that a later attempt has replaced
+    #[arg(long, requires = "csv")]
+    all_attempts: bool,
 }
 
 #[derive(Serialize)]
@@ -64,7 +67,7 @@ impl RunMetricsArgs {
             note("no metric was logged");
         }
         if self.csv {
-            return print_points(format, client, &runs);
+            return print_points(format, client, &runs, self.all_attempts);
         }
         let mut items = Vec::new();
         for it in runs {
@@ -84,7 +87,12 @@ impl RunMetricsArgs {
 }
 
 /// Holds only one metric of one run in memory.
-fn print_points(format: OutputFormat, client: &Client, runs: &[LabelledRun]) -> Result<(), CliError> {
+fn print_points(
+    format: OutputFormat,
+    client: &Client,
+    runs: &[LabelledRun],
+    all_attempts: bool,
+) -> Result<(), CliError> {
     print_csv(
         format,
         ["run name metric step time_ms value attempt".split(' ').map(str::to_owned).collect()],
@@ -95,13 +103,18 @@ fn print_points(format: OutputFormat, client: &Client, runs: &[LabelledRun]) -> 
                 let numbers = [step.to_string(), time_ms.to_string(), exact(value), attempt.to_string()];
                 [label, &run.name, key].into_iter().cloned().chain(numbers).collect()
             };
-            print_csv(format, client.metric_points(&run.id, key, None)?.into_iter().map(row))?;
+            let points = if all_attempts {
+                client.points_of_all_attempts(&run.id, key)
+            } else {
+                client.metric_points(&run.id, key, None)
+            };
+            print_csv(format, points?.into_iter().map(row))?;
         }
     }
     Ok(())
 }
 
-/// The first parameters and metrics of a run as paragraphs. `name` is what commands take for it.
+/// The first parameters, metrics and folders of a run as paragraphs. `name` is what commands take for it.
 pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Result<String, CliError> {
     let more = |all: usize, noun: &str, command: &str| match all.saturating_sub(SHOWN) {
         0 => String::new(),
@@ -117,12 +130,19 @@ pub(super) fn paragraphs(client: &Client, run: &TrackedRun, name: &str) -> Resul
         text += &format!(
             "\n\n{}{}",
             table(["PARAMETER", "VALUE"], rows),
-            more(run.params.len(), "parameter", "compare")
+            more(run.params.len(), "parameter", "compare --all")
         );
     }
     if !run.metrics.is_empty() {
         text +=
             &format!("\n\n{}{}", charts(client, run, SHOWN)?, more(run.metrics.len(), "metric", "metrics"));
+    }
+    let folders = if run.tags.is_empty() { Vec::new() } else { client.artifact_folders(&run.id, false)? };
+    if !folders.is_empty() {
+        let rows =
+            folders.iter().take(SHOWN).map(|it| [it.name.clone(), it.files.to_string(), size(it.bytes)]);
+        let fetch = format!("`tidegate run download {name}{}` fetches all", client.workspace_option());
+        text += &format!("\n\n{}\n{fetch}", table(["LOGGED FOLDER", "FILES", "SIZE"], rows));
     }
     Ok(text)
 }

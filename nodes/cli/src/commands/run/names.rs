@@ -57,10 +57,19 @@ fn resolve(
         return Ok(());
     }
     let mut found =
-        if takes_tracked && name != LAST { tracked_candidates(client, name)? } else { Vec::new() };
-    if found.is_empty() {
+        if takes_tracked && name != LAST { tracked_candidates(client, name, purpose)? } else { Vec::new() };
+    let is_tracked = !found.is_empty();
+    if !is_tracked {
         found = candidates(client, name)?;
     }
+    // The command itself would say that no run has the name.
+    let unclear = |text: String| {
+        if is_tracked {
+            return Err(CliError::Usage(text));
+        }
+        note(text);
+        Ok(())
+    };
     match (&found[..], purpose) {
         ([whole], _) if whole == name => {}
         ([], _) => {}
@@ -71,26 +80,28 @@ fn resolve(
         ([whole], NameUse::Change) => match prompt::confirm(&format!("`{name}` is run {whole}. Go on?"))? {
             Some(true) => name.clone_from(whole),
             Some(false) => return Err(CliError::Usage("nothing was changed".to_owned())),
-            None => note(format_args!("without a terminal this command needs the whole name: {whole}")),
+            None => unclear(format!("without a terminal this command needs the whole name: {whole}"))?,
         },
-        (several, _) => {
-            note(format_args!("several runs begin with `{name}`, such as {}", several.join(", ")))
-        }
+        (several, _) => unclear(format!("several runs begin with `{name}`, such as {}", several.join(", ")))?,
     }
     Ok(())
 }
 
-/// The ids of the tracked runs that have this name, or whose id begins so. The runs of jobs go by their job's name.
-fn tracked_candidates(client: &Client, short: &str) -> Result<Vec<String>, CliError> {
+/// The ids of the tracked runs that have this name, or whose id begins so. The run of a job is changed only by the job's name.
+fn tracked_candidates(client: &Client, short: &str, purpose: NameUse) -> Result<Vec<String>, CliError> {
     let mut filter = format!("run_name = '{}'", short.replace('\'', "''"));
     if short.len() >= SHORT_ID && short.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         filter += &format!(" OR run_id LIKE '{short}%'");
     }
     let which = TrackedSelection { filter: Some(filter), ..TrackedSelection::default() };
     match client.tracked_runs(&which, PAGE, None) {
-        Ok(page) => {
-            Ok(page.items.into_iter().filter(|run| !is_own(run)).map(|run| run.id).take(MAX_NAMED).collect())
-        }
+        Ok(page) => Ok(page
+            .items
+            .into_iter()
+            .filter(|run| !is_own(run) || (run.name == short && purpose == NameUse::Read))
+            .map(|run| run.id)
+            .take(MAX_NAMED)
+            .collect()),
         // Servers of earlier releases do not have the route.
         Err(ClientError::Refused(problem)) if problem.status < 500 => Ok(Vec::new()),
         Err(error) => Err(error.into()),

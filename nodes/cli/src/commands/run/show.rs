@@ -76,7 +76,7 @@ impl RunShowArgs {
 }
 
 /// `None` if there is no such run, or the server is of an earlier release.
-fn tracked(client: &Client, name: &str) -> Result<Option<TrackedRun>, CliError> {
+pub(super) fn tracked(client: &Client, name: &str) -> Result<Option<TrackedRun>, CliError> {
     match client.tracked_runs_named(&[name]) {
         Err(ClientError::Refused(problem)) if problem.status < 500 => Ok(None),
         runs => Ok(runs?.pop()),
@@ -90,11 +90,26 @@ fn measured(client: &Client, details: &RunDetails, run: &TrackedRun) -> Result<S
     let text = paragraphs(client, run, &index.map_or(name.clone(), |index| format!("'{name}[{index}]'")))?;
     let list = format!("`tidegate run list --job {name}{}`", client.workspace_option());
     let of_job = TrackedSelection { job: Some(name.clone()), ..TrackedSelection::default() };
+    let logged = run.tags.iter().filter(|(key, _)| {
+        !key.starts_with("mlflow.") && !key.starts_with("tidegate.") && !details.tags.contains_key(*key)
+    });
+    // Only what the lines of the job do not say.
+    let lines = [
+        ("MLflow run", Some(run.id.clone())),
+        ("run name", Some(run.name.clone()).filter(|own| own.split('[').next() != Some(name))),
+        ("in experiment", Some(run.experiment.clone()).filter(|own| *own != details.summary.experiment)),
+        ("logged tags", Some(labels(&logged.map(|(key, value)| (key.clone(), value.clone())).collect()))),
+        ("note", run.tags.get("mlflow.note.content").cloned()),
+        ("element", index.and(seconds(run)).map(|seconds| format!("{}, {}", state(run), span(seconds)))),
+    ];
+    let head = pairs(lines.map(|(name, value)| (name, value.map(|value| one_line(&value).into_owned()))));
     Ok(match index {
-        Some(_) if text.is_empty() => text,
-        Some(index) => format!("{text}\n\nelement {index} has logged this; {list} shows all elements"),
-        None if client.tracked_runs(&of_job, 1, None)?.next_cursor.is_none() => text,
-        None => format!("{text}\n\nit has started more runs; {list} shows them"),
+        _ if run.tags.is_empty() => text,
+        Some(index) => {
+            format!("\n\n{head}{text}\n\nelement {index} has logged this; {list} shows all elements")
+        }
+        None if client.tracked_runs(&of_job, 1, None)?.next_cursor.is_none() => format!("\n\n{head}{text}"),
+        None => format!("\n\n{head}{text}\n\nit has started more runs; {list} shows them"),
     })
 }
 

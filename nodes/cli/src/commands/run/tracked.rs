@@ -2,24 +2,16 @@
 
 use crate::error::CliError;
 use serde::Serialize;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use tidegate_api::{Measured, MetricSummary, Timestamp, TrackedRun};
 use tidegate_client::{Client, ClientError, TrackedSelection};
 use tidegate_spec::ArrayIndices;
-use tidegate_store::tracking::job_of_run_id;
+use tidegate_store::tracking::{RUN_STATES, job_of_run_id};
 
 /// The most runs that the server sends at once.
 pub(super) const PAGE: usize = 1000;
 /// The beginning of an id that tables show.
 pub(super) const SHORT_ID: usize = 8;
-/// MLflow's statuses, with the words that commands have for them.
-pub(super) const STATES: [(&str, &str); 5] = [
-    ("SCHEDULED", "Queued"),
-    ("RUNNING", "Running"),
-    ("FINISHED", "Completed"),
-    ("FAILED", "Failed"),
-    ("KILLED", "Canceled"),
-];
 
 /// A tracked run with the name that commands take for it.
 #[derive(Serialize)]
@@ -58,10 +50,12 @@ impl LabelledRun {
 
     /// Its name for people. Names that MLflow's clients give need not be unique.
     pub(super) fn title(&self) -> String {
-        if is_own(&self.run) {
-            self.label.clone()
-        } else {
-            format!("{} ({:.SHORT_ID$})", self.run.name, self.run.id)
+        match &self.run.job {
+            Some(job) if is_own(&self.run) && self.run.name.split('[').next() == Some(job) => {
+                self.label.clone()
+            }
+            Some(_) if is_own(&self.run) => format!("{} ({})", self.label, self.run.name),
+            _ => format!("{} ({:.SHORT_ID$})", self.run.name, self.run.id),
         }
     }
 
@@ -103,8 +97,27 @@ pub(super) fn runs_of(client: &Client, name: &str) -> Result<Vec<TrackedRun>, Cl
     }
 }
 
+/// The cells of a row or column: rounded, unless that makes different values look equal.
+pub(super) fn told_apart(cells: impl Fn(bool) -> Vec<Option<String>>) -> Vec<Option<String>> {
+    let [rounded, exact] = [false, true].map(cells);
+    let different = |cells: &[Option<String>]| cells.iter().collect::<HashSet<_>>().len();
+    if different(&rounded) < different(&exact) { exact } else { rounded }
+}
+
+/// The runs of a job to which something was logged. A server of an earlier release has none.
+pub(super) fn logged_runs(client: &Client, job: &str) -> Result<Vec<TrackedRun>, ClientError> {
+    match runs_of(client, job) {
+        Err(ClientError::Refused(problem)) if problem.status == 404 => Ok(Vec::new()),
+        runs => Ok(runs?.into_iter().filter(|run| !run.tags.is_empty()).collect()),
+    }
+}
+
 pub(super) fn state(run: &TrackedRun) -> String {
-    STATES.iter().find(|(status, _)| *status == run.status).map_or(&*run.status, |(_, word)| word).to_owned()
+    RUN_STATES
+        .iter()
+        .find(|(status, _)| *status == run.status)
+        .map_or(&*run.status, |(_, word)| word)
+        .to_owned()
 }
 
 /// How long it ran, or has run so far.

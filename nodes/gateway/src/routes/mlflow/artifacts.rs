@@ -235,22 +235,15 @@ pub(crate) struct ArtifactFolder {
 /// Stores the files at a URI as a folder on a majority of the controllers. Later changes of the artifacts do not change it.
 pub(crate) async fn folder_of(app: &App, workspace: &str, uri: &str) -> ApiResult<ArtifactFolder> {
     let path = resolve(app, workspace, uri).await?;
-    let (mut folders, mut entries) = (BTreeSet::new(), Vec::new());
-    let files = files_below(app, workspace, &path).await?;
-    let is_file = files.first().is_some_and(|file| file.path.is_empty());
-    for StoredFile { path: inner, digest, size } in files {
-        let path = if is_file { path.rsplit('/').next().unwrap_or_default().to_owned() } else { inner };
-        folders.extend(path.match_indices('/').map(|(at, _)| path[..at].to_owned()));
-        entries.push(TreeEntry { path, kind: TreeKind::File { digest, size, executable: false } });
+    let mut files = files_below(app, workspace, &path).await?;
+    let first = files.first_mut();
+    let first = first
+        .ok_or_else(|| missing(format!("There are no artifacts at '{uri}' in the workspace {workspace}.")))?;
+    let is_file = first.path.is_empty();
+    if is_file {
+        first.path = path.rsplit('/').next().unwrap_or_default().to_owned();
     }
-    if entries.is_empty() {
-        return Err(missing(format!("There are no artifacts at '{uri}' in the workspace {workspace}.")));
-    }
-    entries.extend(folders.into_iter().map(|path| TreeEntry { path, kind: TreeKind::Dir }));
-    let tree = FolderTree::new(entries).map_err(|error| invalid(error.to_string()))?;
-    let stored = app.controller.blobs().put_many(vec![tree.encode()]).await?;
-    let digest = *stored.first().ok_or_else(|| internal("a folder was not stored"))?;
-    app.admission.note_upload(SERVER_USER, Some(workspace), [stored, tree.contents()].concat()).await?;
+    let digest = store_tree(app, workspace, &tree_of(files)?).await?;
     let ((kind, key, _), workspace) = (owner(&path), workspace.to_owned());
     history_view::query(app, move |history| {
         let (item, values) = history
@@ -268,6 +261,24 @@ pub(crate) async fn folder_of(app: &App, workspace: &str, uri: &str) -> ApiResul
         })
     })
     .await
+}
+
+pub(crate) fn tree_of(files: Vec<StoredFile>) -> ApiResult<FolderTree> {
+    let (mut folders, mut entries) = (BTreeSet::new(), Vec::new());
+    for StoredFile { path, digest, size } in files {
+        folders.extend(path.match_indices('/').map(|(at, _)| path[..at].to_owned()));
+        entries.push(TreeEntry { path, kind: TreeKind::File { digest, size, executable: false } });
+    }
+    entries.extend(folders.into_iter().map(|path| TreeEntry { path, kind: TreeKind::Dir }));
+    FolderTree::new(entries).map_err(|error| invalid(error.to_string()))
+}
+
+/// Stores the list of a folder, and lets the workspace use it and its files as it does an upload.
+pub(crate) async fn store_tree(app: &App, workspace: &str, tree: &FolderTree) -> ApiResult<Digest> {
+    let stored = app.controller.blobs().put_many(vec![tree.encode()]).await?;
+    let digest = *stored.first().ok_or_else(|| internal("a folder was not stored"))?;
+    app.admission.note_upload(SERVER_USER, Some(workspace), [stored, tree.contents()].concat()).await?;
+    Ok(digest)
 }
 
 /// The path in this server's store of `runs:/ID/PATH`, `models:/m-ID/PATH` or `mlflow-artifacts:/PATH`.

@@ -80,10 +80,21 @@ pub(crate) fn in_mlflow_form(response: HttpResponse) -> HttpResponse {
         }
         head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         BoxBody::new(
-            json!({"error_code": code(head.status.as_u16(), problem.word()), "message": problem.detail})
+            json!({"error_code": code(head.status.as_u16(), problem.word()), "message": message(&problem)})
                 .to_string(),
         )
     })
+}
+
+/// MLflow's clients have other ways than `tidegate` to give a token and a workspace.
+fn message(Problem { status, detail, .. }: &Problem) -> String {
+    match (status, detail.strip_suffix(", or in TIDEGATE_WORKSPACE")) {
+        (401, _) => format!("{detail}. MLflow's clients take the token from MLFLOW_TRACKING_TOKEN"),
+        (_, Some(hint)) => {
+            format!("{} at the end of the tracking URI", hint.replace("`--workspace ", "`/mlflow/"))
+        }
+        _ => detail.clone(),
+    }
 }
 
 fn code(status: u16, word: &str) -> &str {

@@ -83,7 +83,7 @@ type Points = Vec<(LoggedPoint, u32)>;
 /// As in MLflow, an unknown run has no points.
 fn stored_points(history: &RunHistory, workspace: &str, run: &str, key: &str) -> ApiResult<Points> {
     let run = history.tracked(workspace, ItemKind::Run, run)?;
-    Ok(run.map(|run| history.points(&run, key)).transpose()?.unwrap_or_default())
+    Ok(run.map(|run| history.points(&run, key, false)).transpose()?.unwrap_or_default())
 }
 
 async fn points_of(call: &Call, given: &str, key: &str) -> ApiResult<Points> {

@@ -122,7 +122,7 @@ async fn matching(
     .await
 }
 
-async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
+pub(super) async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
     mlflow::runs::find(app, workspace, name).await.map_err(|problem| in_own_terms(problem, name))
 }
 
@@ -168,9 +168,12 @@ pub(crate) struct PointsQuery {
     key: Option<String>,
     /// Thins each metric to so many points, at least 4. Its first and last point and its minima and maxima stay.
     max_points: Option<usize>,
+    /// Also the points that a later attempt has replaced.
+    #[serde(default)]
+    replaced: bool,
 }
 
-/// Returns the points of a run's metrics, without those that a later attempt has replaced.
+/// Returns the points of a run's metrics.
 #[utoipa::path(operation_id = "get_metrics_of_run", tag = "tracking", params(
     ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), PointsQuery,
 ), responses(
@@ -182,7 +185,7 @@ pub(crate) async fn metrics(
     name: web::Path<String>,
     query: web::Query<PointsQuery>,
 ) -> ApiResult {
-    let PointsQuery { workspace, key, max_points } = query.into_inner();
+    let PointsQuery { workspace, key, max_points, replaced } = query.into_inner();
     let run = find(&app, &WorkspaceQuery { workspace }.name(), &name).await?;
     let histories = history_view::query(&app, move |history| {
         let mut all = MetricHistories::default();
@@ -191,7 +194,8 @@ pub(crate) async fn metrics(
                 values.metrics.into_iter().filter(|(name, _)| key.as_ref().is_none_or(|key| key == name))
             {
                 let points =
-                    thinned(history.points(&run, &name)?, max_points.unwrap_or(usize::MAX)).into_iter();
+                    thinned(history.points(&run, &name, replaced)?, max_points.unwrap_or(usize::MAX))
+                        .into_iter();
                 let points = points.map(|(point, attempt)| MetricPoint {
                     step: point.step,
                     time_ms: point.time,

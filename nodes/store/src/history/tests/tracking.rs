@@ -72,9 +72,10 @@ fn a_later_attempt_replaces_points_and_parameters_and_a_repeated_batch_adds_noth
     fixture.log(first, &id, "0.1", &[(4, 0.1)]).unwrap();
 
     let (item, values) = fixture.tracked(&id);
-    let points = fixture.history().points(&item, "loss").unwrap();
+    let points = fixture.history().points(&item, "loss", false).unwrap();
     let points: Vec<_> = points.iter().map(|(point, attempt)| (point.value, *attempt)).collect();
     assert_eq!(points, [(9.0, 1), (8.0, 1), (7.0, 2)]);
+    assert_eq!(fixture.history().points(&item, "loss", true).unwrap().len(), 6);
     let summary = values.metrics[0].1;
     assert_eq!((summary.last.value, summary.min, summary.max, summary.count), (7.0, 7.0, 9.0, 3));
     assert_eq!(values.text(ValueKind::Param, "lr"), Some("0.2"));

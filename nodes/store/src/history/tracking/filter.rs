@@ -72,6 +72,8 @@ pub enum FilterError {
          double quotes."
     )]
     NotQuoted(String),
+    #[error("While parsing a list in the query, expected {0}")]
+    List(String),
     #[error("Invalid filter: it has more than {0} {1}")]
     TooLarge(usize, &'static str),
 }
@@ -95,6 +97,8 @@ enum ValueTest {
     Number([bool; 3], f64),
     /// Whether the value must be among the texts, or must not.
     Among(bool, Vec<String>),
+    /// Whether the value must be among the numbers, or must not.
+    AmongNumbers(bool, Vec<f64>),
     /// A pattern of `LIKE`; in lower case if case does not matter.
     Like { pattern: Vec<char>, ignores_case: bool },
 }
@@ -158,6 +162,9 @@ impl ValueTest {
             ValueTest::IsNull(is_null) => !is_null,
             ValueTest::Number(..) => self.holds_for_number(text.trim().parse().unwrap_or(f64::NAN)),
             ValueTest::Among(is_among, texts) => texts.iter().any(|own| own == text) == *is_among,
+            ValueTest::AmongNumbers(is_among, all) => {
+                text.trim().parse().is_ok_and(|own| all.contains(&own)) == *is_among
+            }
             ValueTest::Like { pattern, ignores_case: true } => is_like(&text.to_lowercase(), pattern),
             ValueTest::Like { pattern, ignores_case: false } => is_like(text, pattern),
         }

@@ -81,7 +81,12 @@ fn bounds(points: impl Iterator<Item = LoggedPoint>) -> (i64, i64, i64, i64) {
 
 /// The points of a metric that count, each with its attempt, in no order. A later attempt replaces earlier ones from its
 /// first step on. Attempt 0 is a user, who neither replaces nor is replaced.
-pub(super) fn counting(db: &Connection, item: i64, metric: i64) -> rusqlite::Result<Vec<(LoggedPoint, u32)>> {
+pub(super) fn counting(
+    db: &Connection,
+    item: i64,
+    metric: i64,
+    with_replaced: bool,
+) -> rusqlite::Result<Vec<(LoggedPoint, u32)>> {
     let mut attempts: BTreeMap<u32, Vec<LoggedPoint>> = BTreeMap::new();
     let mut query =
         db.prepare_cached("SELECT attempt, data FROM tracked_points WHERE item = ?1 AND metric = ?2")?;
@@ -91,8 +96,9 @@ pub(super) fn counting(db: &Connection, item: i64, metric: i64) -> rusqlite::Res
     }
     let (mut all, mut replaced_from) = (Vec::new(), None::<i64>);
     for (attempt, points) in attempts.into_iter().rev() {
-        let counts =
-            |point: &&LoggedPoint| attempt == 0 || replaced_from.is_none_or(|from| point.step < from);
+        let counts = |point: &&LoggedPoint| {
+            with_replaced || attempt == 0 || replaced_from.is_none_or(|from| point.step < from)
+        };
         all.extend(points.iter().filter(counts).map(|point| (*point, attempt)));
         replaced_from = points.iter().map(|point| point.step).chain(replaced_from).min();
     }
@@ -133,7 +139,7 @@ pub(super) fn add(
     let summary = if only_adds {
         new.into_iter().fold(before, PointSummary::with)
     } else {
-        counting(db, item, metric)?.into_iter().map(|(point, _)| point).fold(None, PointSummary::with)
+        counting(db, item, metric, false)?.into_iter().map(|(point, _)| point).fold(None, PointSummary::with)
     };
     let packed = summary.map(|summary| stored::write(&PointSummary { newest, ..summary }));
     values::put(db, place, (index, 0), packed.as_deref())

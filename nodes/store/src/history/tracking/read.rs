@@ -59,11 +59,17 @@ impl RunHistory {
         })
     }
 
-    /// The points of a metric that no later attempt has replaced, by step, each with its attempt; 0 is a user.
-    pub fn points(&self, run: &TrackedItem, key: &str) -> Result<Vec<(LoggedPoint, u32)>, HistoryError> {
+    /// The points of a metric by step, each with its attempt; 0 is a user. `with_replaced` adds those that a later attempt has
+    /// replaced.
+    pub fn points(
+        &self,
+        run: &TrackedItem,
+        key: &str,
+        with_replaced: bool,
+    ) -> Result<Vec<(LoggedPoint, u32)>, HistoryError> {
         let mut all = self.read_at_once(|db| {
             match values::get(db, (run.id, ValueKind::Metric, key), |row| row.get(2))? {
-                Some(metric) => points::counting(db, run.id, metric),
+                Some(metric) => points::counting(db, run.id, metric, with_replaced),
                 None => Ok(Vec::new()),
             }
         })?;

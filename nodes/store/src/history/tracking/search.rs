@@ -16,7 +16,7 @@ use crate::history::{HistoryError, RunHistory};
 /// What filters and orders of runs may name.
 pub const RUN_SCHEMA: SearchSchema = SearchSchema {
     texts: &["run_id", "run_name", "status", "user_id", "artifact_uri", "experiment"],
-    numbers: &["start_time", "end_time"],
+    numbers: &["start_time", "end_time", "duration"],
     aliases: &[
         ("created", "start_time"),
         ("Created", "start_time"),
@@ -34,6 +34,15 @@ pub const RUN_SCHEMA: SearchSchema = SearchSchema {
         KeyKind::Dataset,
     ],
 };
+
+/// MLflow's statuses, with the words that commands have for them. A filter takes both.
+pub const RUN_STATES: [(&str, &str); 5] = [
+    ("SCHEDULED", "Queued"),
+    ("RUNNING", "Running"),
+    ("FINISHED", "Completed"),
+    ("FAILED", "Failed"),
+    ("KILLED", "Canceled"),
+];
 
 /// Which runs are searched. Absent conditions match every run.
 #[derive(Clone, Debug, Default)]
@@ -240,6 +249,9 @@ fn attribute(run: &TrackedItem, name: &str) -> Option<SearchValue> {
     let text = match name {
         "start_time" => return Some(SearchValue::Number(run.started as f64)),
         "end_time" => return run.ended.map(|ended| SearchValue::Number(ended as f64)),
+        "duration" => {
+            return run.ended.map(|ended| SearchValue::Number((ended as f64 - run.started as f64) / 1000.0));
+        }
         "run_id" => &run.key,
         "run_name" => &run.name,
         "status" => &run.status,

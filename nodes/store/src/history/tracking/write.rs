@@ -28,6 +28,9 @@ const VERSIONS_TAG: &str = "mlflow.modelVersions";
 /// The tag with the name of the job that a run belongs to.
 const JOB_TAG: &str = "tidegate.run";
 
+/// The tag with the number of the attempt that has started a run, unless that is the first one.
+pub const ATTEMPT_TAG: &str = "tidegate.attempt";
+
 /// Why a request was not written.
 #[derive(Debug, thiserror::Error)]
 enum NotWritten {
@@ -381,7 +384,9 @@ impl RequestWriter<'_> {
             job: job.cloned(),
             ..TrackedItem::default()
         };
-        Ok(self.insert(item, &new.texts)?.key)
+        let later = self.attempt.iter().filter(|(_, number)| *number > 1);
+        let later = later.map(|(_, number)| (ValueKind::Tag, ATTEMPT_TAG.to_owned(), number.to_string()));
+        Ok(self.insert(item, &new.texts.iter().cloned().chain(later).collect::<Vec<_>>())?.key)
     }
 
     fn update(

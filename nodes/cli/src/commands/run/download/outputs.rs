@@ -6,7 +6,7 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use tidegate_api::{OutputList, OutputView};
+use tidegate_api::{OutputList, OutputView, TrackedRun};
 use tidegate_client::{BlobDownload, Client};
 use tidegate_store::{Digest, FileTimes, FolderTree, MAX_TREE_BYTES};
 
@@ -23,6 +23,23 @@ pub(super) struct DownloadOutput {
     /// A job may name an output `checkpoint` too.
     #[serde(skip)]
     pub(super) is_checkpoint: bool,
+}
+
+impl DownloadOutput {
+    /// The artifacts and logged models of a tracked run, to be written below `folder`.
+    pub(super) fn logged(
+        client: &Client,
+        run: &TrackedRun,
+        folder: &Path,
+    ) -> Result<Vec<DownloadOutput>, CliError> {
+        let placed = |output: OutputView| DownloadOutput {
+            place: folder.join(&output.name),
+            output,
+            element: run.element,
+            is_checkpoint: false,
+        };
+        Ok(client.artifact_folders(&run.id, true)?.into_iter().map(placed).collect())
+    }
 }
 
 #[derive(Clone, Copy)]

@@ -1,16 +1,19 @@
 //! `tidegate run list` by what runs measured. It then lists tracked runs: also elements, nested runs and those of notebooks.
 
 use super::RunListArgs;
-use crate::commands::run::tracked::{LabelledRun, PAGE, STATES, is_own, seconds, state};
+use crate::commands::run::tracked::{LabelledRun, PAGE, is_own, seconds, state, told_apart};
 use crate::csv::print_csv;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
+use crate::printable::one_line;
 use crate::table::{between, span, wide_table};
 use clap::Args;
 use std::collections::{BTreeSet, HashSet};
 use tidegate_api::{Page, Timestamp, TrackedRun};
-use tidegate_client::{Client, RunSelection, TrackedSelection};
-use tidegate_store::tracking::{FilterError, KeyKind, RUN_SCHEMA, SearchFilter, SearchKey, SearchOrder};
+use tidegate_client::{Client, ClientError, RunSelection, TrackedSelection};
+use tidegate_store::tracking::{
+    ATTEMPT_TAG, FilterError, KeyKind, RUN_SCHEMA, RUN_STATES, SearchFilter, SearchKey, SearchOrder,
+};
 
 /// A table gets this many parameters and metrics that were not asked for.
 const UNASKED: usize = 3;
@@ -43,6 +46,12 @@ impl MeasuredArgs {
     fn keys(&self) -> Result<Vec<SearchKey>, CliError> {
         let wrong = |option| {
             move |error| match error {
+                FilterError::Attribute(name, _) if name.eq_ignore_ascii_case("not") => CliError::Usage(
+                    format!("{option}: a condition cannot begin with NOT; use !=, NOT IN or IS NOT NULL"),
+                ),
+                FilterError::NotANumber(ref key, _) if key.ends_with("_time") => CliError::Usage(format!(
+                    "{option}: {error}. Times are milliseconds since 1970; --since takes a date"
+                )),
                 FilterError::Attribute(name, all) => CliError::Usage(format!(
                     "{option}: `{name}` is no key; write metrics.{name}, params.{name} or tags.{name}, or one of {all}"
                 )),
@@ -67,7 +76,13 @@ impl RunListArgs {
         let page = Page { items: LabelledRun::all(client, items)?, next_cursor };
         let runs = &page.items;
         for key in keys.iter().filter(|key| runs.iter().all(|run| value(run, key, false).is_none())) {
-            note(format_args!("no listed run has {}", heading(key)));
+            let all = unasked(runs, &[], true);
+            let others =
+                all.iter().filter(|other| (other.kind == KeyKind::Param) == (key.kind == KeyKind::Param));
+            let others: Vec<_> = others.map(|other| one_line(&heading(other)).into_owned()).take(8).collect();
+            let others =
+                if others.is_empty() { String::new() } else { format!("; there are {}", others.join(", ")) };
+            note(format_args!("no listed run has {}{others}", heading(key)));
         }
         keys.extend(unasked(runs, &keys, is_csv));
         let mut seen = HashSet::new();
@@ -81,6 +96,22 @@ impl RunListArgs {
         }
         if format == OutputFormat::Table && page.next_cursor.is_some() {
             note(format_args!("the first {} are shown; --limit shows more", runs.len()));
+        }
+        Ok(())
+    }
+
+    /// A script may choose another experiment than its job has, and the list of jobs does not know it.
+    pub(super) fn note_tracked_runs(&self, client: &Client) -> Result<(), CliError> {
+        let Some(name) = &self.experiment else { return Ok(()) };
+        let which = TrackedSelection { experiment: Some(name.clone()), ..TrackedSelection::default() };
+        let which = TrackedSelection { filter: Some("tags.mlflow.runName IS NOT NULL".to_owned()), ..which };
+        match client.tracked_runs(&which, 1, None) {
+            Ok(page) if !page.items.is_empty() => {
+                note("the experiment has tracked runs, which --tracked lists")
+            }
+            // Also of a server of an earlier release.
+            Ok(_) | Err(ClientError::Refused(_)) => {}
+            Err(error) => return Err(error.into()),
         }
         Ok(())
     }
@@ -122,8 +153,8 @@ impl RunListArgs {
     /// The options that the server has only for jobs.
     fn other_conditions(&self, client: &Client) -> Result<impl Fn(&TrackedRun) -> bool, CliError> {
         let status = |given: &str| {
-            let found = STATES.iter().find(|(_, word)| word.eq_ignore_ascii_case(given.trim()));
-            let all = STATES.map(|(_, word)| word).join(", ");
+            let found = RUN_STATES.iter().find(|(_, word)| word.eq_ignore_ascii_case(given.trim()));
+            let all = RUN_STATES.map(|(_, word)| word).join(", ");
             found
                 .map(|(status, _)| *status)
                 .ok_or(CliError::Usage(format!("--state {given}: tracked runs are {all}")))
@@ -206,21 +237,31 @@ fn value(it: &LabelledRun, SearchKey { kind, name }: &SearchKey, is_exact: bool)
 }
 
 fn table(runs: &[LabelledRun], keys: &[SearchKey]) -> String {
+    let each = |cell: &dyn Fn(&LabelledRun) -> Option<String>| runs.iter().map(cell).collect::<Vec<_>>();
     let mut columns: Vec<(String, Vec<Option<String>>)> = Vec::new();
-    let mut add = |heading: &str, is_optional: bool, cell: &dyn Fn(&LabelledRun) -> Option<String>| {
-        let cells: Vec<_> = runs.iter().map(cell).collect();
+    let mut add = |heading: &str, is_optional: bool, cells: Vec<Option<String>>| {
         if !is_optional || cells.iter().any(Option::is_some) {
             columns.push((heading.to_owned(), cells));
         }
     };
-    add("NAME", false, &|it| Some(it.title()));
-    add("VALUE", true, &|it| it.array_value.clone());
-    keys.iter().for_each(|key| add(&heading(key), false, &|it| value(it, key, false)));
-    add("STATE", false, &|it| Some(state(&it.run)));
-    add("EXPERIMENT", false, &|it| Some(it.run.experiment.clone()));
-    add("AGE", false, &|it| Some(between(it.run.started.as_ref(), None)));
-    add("DURATION", false, &|it| seconds(&it.run).map(span));
-    add("JOB", true, &|it| it.run.job.clone().filter(|_| !is_own(&it.run)));
+    add("NAME", false, each(&|it| Some(it.title())));
+    add("VALUE", true, each(&|it| it.array_value.clone()));
+    keys.iter().for_each(|key| {
+        add(&heading(key), false, told_apart(|is_exact| each(&|it| value(it, key, is_exact))))
+    });
+    add("STATE", false, each(&|it| Some(state(&it.run))));
+    add("EXPERIMENT", false, each(&|it| Some(it.run.experiment.clone())));
+    add("AGE", false, each(&|it| Some(between(it.run.started.as_ref(), None))));
+    add("DURATION", false, each(&|it| seconds(&it.run).map(span)));
+    let job = |it: &LabelledRun| it.run.job.clone().filter(|_| !is_own(&it.run));
+    add("JOB", true, each(&job));
+    if runs.iter().any(|it| it.run.tags.contains_key(ATTEMPT_TAG)) {
+        add(
+            "ATTEMPT",
+            true,
+            each(&|it| job(it).map(|_| it.run.tags.get(ATTEMPT_TAG).map_or("1", String::as_str).to_owned())),
+        );
+    }
     let row =
         |at: usize| columns.iter().map(|(_, cells)| cells[at].clone().unwrap_or("-".to_owned())).collect();
     wide_table(columns.iter().map(|(heading, _)| heading.clone()).collect(), (0..runs.len()).map(row))

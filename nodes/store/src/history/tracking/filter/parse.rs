@@ -1,6 +1,7 @@
 //! Reads filters and the keys of orders.
 
 use super::{Clause, FilterError, KeyKind, SearchKey, SearchSchema, ValueTest};
+use crate::tracking::RUN_STATES;
 
 /// The most comparisons in a filter. Each is made for every item.
 const MAX_TESTS: usize = 200;
@@ -81,7 +82,7 @@ impl<'a> FilterParser<'a> {
         let key = self.key()?;
         let is_number = matches!(key.kind, KeyKind::Metric | KeyKind::MetricMin | KeyKind::MetricMax)
             || (key.kind == KeyKind::Attribute && self.schema.numbers.contains(&key.name.as_str()));
-        let test = if let Some(&(sign, allowed)) = COMPARATORS.iter().find(|(sign, _)| self.sign(sign)) {
+        let mut test = if let Some(&(sign, allowed)) = COMPARATORS.iter().find(|(sign, _)| self.sign(sign)) {
             self.compared_value(&key, is_number, sign, allowed)?
         } else if self.keyword("IS") {
             let is_null = !self.keyword("NOT");
@@ -102,8 +103,16 @@ impl<'a> FilterParser<'a> {
             if !self.keyword("IN") {
                 return Err(self.expected("a comparator such as =, <, LIKE or IN"));
             }
-            ValueTest::Among(is_among, self.list()?)
+            self.list(is_among, is_number || matches!(key.kind, KeyKind::Param | KeyKind::Tag))?
         };
+        if let (KeyKind::Attribute, "status", ValueTest::Among(_, texts)) =
+            (key.kind, key.name.as_str(), &mut test)
+        {
+            let named = RUN_STATES
+                .iter()
+                .filter(|(_, word)| texts.iter().any(|text| text.eq_ignore_ascii_case(word)));
+            texts.extend(named.map(|(status, _)| (*status).to_owned()).collect::<Vec<_>>());
+        }
         Ok(Clause::Test(key, test))
     }
 
@@ -116,7 +125,7 @@ impl<'a> FilterParser<'a> {
     ) -> Parsed<ValueTest> {
         let (value, is_quoted) = match self.quoted("'\"")? {
             Some(text) => (text, true),
-            None => (self.word(|c| c.is_alphanumeric() || "+-._".contains(c)).to_owned(), false),
+            None => (self.bare().to_owned(), false),
         };
         let may_be_number = if is_quoted {
             is_number && key.kind == KeyKind::Attribute
@@ -143,14 +152,43 @@ impl<'a> FilterParser<'a> {
         }
     }
 
-    fn list(&mut self) -> Parsed<Vec<String>> {
+    /// Reads a list of texts, or one of numbers.
+    fn list(&mut self, is_among: bool, may_be_numbers: bool) -> Parsed<ValueTest> {
         self.sign("(").then_some(()).ok_or_else(|| self.expected("a list such as ('a', 'b')"))?;
-        let mut texts = vec![self.text()?];
-        // Python writes a comma after the only item of a tuple.
-        while self.sign(",") && !self.rest.trim_start().starts_with(')') {
-            texts.push(self.text()?);
+        if self.sign(")") {
+            return Err(FilterError::List(
+                "a non-empty list of string values, but got empty list".to_owned(),
+            ));
         }
-        self.sign(")").then_some(texts).ok_or_else(|| self.expected("`,` or `)`"))
+        let (mut texts, mut numbers) = (Vec::new(), Vec::new());
+        loop {
+            let wrong = FilterError::List(format!(
+                "string value, punctuation, or whitespace, but got {}",
+                self.found()
+            ));
+            match self.quoted("'\"")? {
+                Some(text) if numbers.is_empty() => texts.push(text),
+                None if may_be_numbers && texts.is_empty() => {
+                    numbers.push(self.bare().parse().map_err(|_| wrong)?)
+                }
+                _ => return Err(wrong),
+            }
+            // Python writes a comma after the only item of a tuple.
+            let has_comma = self.sign(",");
+            if self.sign(")") {
+                return Ok(if texts.is_empty() {
+                    ValueTest::AmongNumbers(is_among, numbers)
+                } else {
+                    ValueTest::Among(is_among, texts)
+                });
+            }
+            has_comma.then_some(()).ok_or_else(|| self.expected("`,` or `)`"))?;
+        }
+    }
+
+    /// Reads a value without quotes.
+    fn bare(&mut self) -> &'a str {
+        self.word(|c| c.is_alphanumeric() || "+-._".contains(c))
     }
 
     fn text(&mut self) -> Parsed<String> {

@@ -30,6 +30,7 @@ fn filters_match() {
         ("min(metrics.`val/loss`) < 0.3", true),
         ("status = 'FINISHED' AND created > 1 OR attributes.status IN ('KILLED', 'FAILED',)", true),
         ("status = 'FINISHED' AND (created > 1 OR status = 'FAILED')", false),
+        ("status = 'failed' AND params.lr IN (1, 0.01) AND metrics.val/loss NOT IN (2,)", true),
         ("metrics.broken != 1", true),
         ("metrics.broken >= -1e9 or metrics.broken < 1e9", false),
         ("params.absent != 'x' or params.absent IS NOT NULL", false),

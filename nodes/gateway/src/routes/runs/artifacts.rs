@@ -1,0 +1,76 @@
+//! The artifacts and logged models of a tracked run as folders, which clients download as they do outputs.
+
+use super::tracked::find;
+use crate::app::App;
+use crate::history_view;
+use crate::problem::ApiResult;
+use crate::routes::mlflow::artifacts::{store_tree, tree_of};
+use crate::routes::parameters::WorkspaceQuery;
+use actix_web::{HttpResponse, get, web};
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use tidegate_api::{OutputView, Page};
+use tidegate_store::tracking::{ItemKind, StoredFile, TrackedItem, ValueKind};
+use tidegate_store::{Digest, RunHistory};
+use utoipa::IntoParams;
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct ArtifactsQuery {
+    /// Name of the workspace; `default` if absent.
+    workspace: Option<String>,
+    /// Lets `GET /blobs/{digest}` return each `tree` and its files.
+    #[serde(default)]
+    download: bool,
+}
+
+/// Lists the folders of a tracked run that have files: `artifacts`, and `models/NAME` for each model that it has logged.
+#[utoipa::path(operation_id = "list_artifacts_of_run", tag = "tracking", params(
+    ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), ArtifactsQuery,
+), responses(
+    (status = 200, description = "All folders", body = Page<OutputView>),
+))]
+#[get("/api/v1/tracked-runs/{name}/artifacts")]
+pub(crate) async fn list(
+    app: web::Data<App>,
+    name: web::Path<String>,
+    query: web::Query<ArtifactsQuery>,
+) -> ApiResult {
+    let workspace = WorkspaceQuery { workspace: query.workspace.clone() }.name();
+    let (run, place) = (find(&app, &workspace, &name).await?, workspace.clone());
+    let mut items = Vec::new();
+    for (name, files) in history_view::query(&app, move |history| folders(history, &place, run)).await? {
+        let (count, bytes) = (files.len() as u64, files.iter().map(|file| file.size).sum());
+        let tree = tree_of(files)?;
+        let digest = if query.download {
+            store_tree(&app, &workspace, &tree).await?
+        } else {
+            Digest::of(&tree.encode())
+        };
+        items.push(OutputView { name, tree: digest.to_string(), files: count, bytes });
+    }
+    Ok(HttpResponse::Ok().json(Page::whole(items)))
+}
+
+fn folders(
+    history: &RunHistory,
+    workspace: &str,
+    run: TrackedItem,
+) -> ApiResult<Vec<(String, Vec<StoredFile>)>> {
+    let (mut folders, mut models) =
+        (vec![("artifacts".to_owned(), history.tracked_files(&run, "")?)], Vec::new());
+    for (_, values) in history.with_values(vec![run])? {
+        // The key of an output is its step and the model's id.
+        let outputs = values.texts(ValueKind::ModelOutput).iter();
+        for id in outputs.filter_map(|(key, _)| Some(key.split_once(' ')?.1)).collect::<BTreeSet<_>>() {
+            models.extend(history.tracked(workspace, ItemKind::Model, id)?.filter(|model| !model.is_deleted));
+        }
+    }
+    for model in &models {
+        let is_shared = models.iter().any(|other| other.name == model.name && other.key != model.key);
+        let name = if is_shared { format!("{}-{}", model.name, model.key) } else { model.name.clone() };
+        folders.push((format!("models/{name}"), history.tracked_files(model, "")?));
+    }
+    folders.retain(|(_, files)| !files.is_empty());
+    Ok(folders)
+}
