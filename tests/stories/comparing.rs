@@ -127,6 +127,13 @@ web.build_opener(web.ProxyHandler({})).open(web.Request(url, sys.argv[2].encode(
     }
     has(&said("run|compare|first|mine")?, &["RUN train (first) mine (", "metrics.loss 0.1234562 0.1234564"]);
     assert_eq!(cluster.json(["run", "compare", "train"])?["runs"].as_array().map(Vec::len), Some(3));
+    let own = cluster.json(["show", "train"])?["tracked"]["id"].take();
+    let (kind, body) = ([("Content-Type", "application/json")], json!({"run_id": own}).to_string());
+    assert_eq!(
+        cluster.caller()?.send_with("POST /api/2.0/mlflow/runs/delete", &kind, body.as_bytes())?.status,
+        200
+    );
+    has(&said("run|compare|train|mine")?, &["RUN train (first) mine ("]);
     let listed = said("list|--job|train|--name|fold")?;
     assert!(listed[1].ends_with(" train 2") && listed[2].ends_with(" train 1"), "{listed:#?}");
     assert_eq!(

@@ -111,6 +111,10 @@ fn every_route_needs_its_role_in_the_workspace_and_runs_have_owners() {
     );
     assert_eq!(send(&server, (&guest, "/mlflow/lab"), "POST runs/search", &tag), (200, json!({})));
     assert_eq!(send(&server, (&guest, "/mlflow/lab"), "POST runs/search?workspace=default", &tag).0, 400);
+    let shared = send(&server, (&contributor, ""), "POST experiments/create", &json!({"name": "shared"})).1;
+    ask(&server, "POST runs/create", shared.clone());
+    let delete = |token: &str| send(&server, (token, ""), "POST experiments/delete", &shared).0;
+    assert_eq!([delete(&contributor), delete(&operator)], [403, 200], "it has the run of another user");
     let file = format!("{FILES}/0/{run}/artifacts/a");
     assert_eq!(server.put_bytes(&file, b"secret").status, 200);
     assert_eq!(server.get(&file.replace("/~", "/~/mlflow/lab")).status, 404);

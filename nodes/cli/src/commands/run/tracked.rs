@@ -91,6 +91,10 @@ pub(super) fn runs_of(client: &Client, name: &str) -> Result<Vec<TrackedRun>, Cl
         runs.extend(page.items);
         cursor = page.next_cursor;
         if cursor.is_none() {
+            // Lists leave out what MLflow's clients have deleted, but the job is still there.
+            if !runs.iter().any(is_own) {
+                runs.extend(client.tracked_runs_named(&[name])?);
+            }
             runs.sort_by_key(|run| (run.element, !is_own(run), run.started.clone(), run.id.clone()));
             return Ok(runs);
         }

@@ -47,7 +47,9 @@ impl From<TrackingRefusal> for ApiError {
             Unknown(..) | UnknownTag { .. } => missing(message),
             Deleted(..) | ParamChanged { .. } | FileOrFolder(..) | ModelsFull => invalid(message),
             NameTaken(_) => exists(message),
-            NotYours(..) => denied(message),
+            NotYours(..) => {
+                denied(format!("{message} A job may not change the run of another job; start a new run."))
+            }
         }
     }
 }

@@ -427,13 +427,24 @@ impl RequestWriter<'_> {
         if item.is_deleted == is_deleted {
             return Err(TrackingRefusal::Unknown(item.kind, item.key.clone()).into());
         }
+        let TrackingRequest { workspace, author, .. } = self.request;
+        if !author.is_operator {
+            let mut others = self.db.prepare_cached(
+                "SELECT key FROM tracked WHERE workspace = ?1 AND kind = 1 AND experiment = ?2 AND owner != ?3 AND deleted = 0",
+            )?;
+            if let Some(run) =
+                others.query_row((workspace, &item.key, &author.user), |row| row.get(0)).optional()?
+            {
+                return Err(TrackingRefusal::NotYours(ItemKind::Run, run).into());
+            }
+        }
         // The second bit of a model is its experiment's. So a model that was deleted itself is not restored, as in MLflow.
         self.db
             .prepare_cached(
                 "UPDATE tracked SET deleted = iif(kind = 2, (deleted & 1) + 2 * ?3, ?3), changed = ?4
                  WHERE workspace = ?1 AND kind IN (0, 1, 2) AND experiment = ?2",
             )?
-            .execute((&self.request.workspace, &item.key, is_deleted, self.index))?;
+            .execute((workspace, &item.key, is_deleted, self.index))?;
         self.update(item, &None, &None, None)
     }
 

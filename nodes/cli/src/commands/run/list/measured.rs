@@ -6,7 +6,7 @@ use crate::csv::print_csv;
 use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use crate::printable::one_line;
-use crate::table::{between, span, wide_table};
+use crate::table::{MIN_CELL, between, span, wide_table};
 use clap::Args;
 use std::collections::{BTreeSet, HashSet};
 use tidegate_api::{Page, Timestamp, TrackedRun};
@@ -82,7 +82,8 @@ impl RunListArgs {
             let others: Vec<_> = others.map(|other| one_line(&heading(other)).into_owned()).take(8).collect();
             let others =
                 if others.is_empty() { String::new() } else { format!("; there are {}", others.join(", ")) };
-            note(format_args!("no listed run has {}{others}", heading(key)));
+            let none = if runs.is_empty() { "no run matches, or none" } else { "no listed run" };
+            note(format_args!("{none} has {}{others}", heading(key)));
         }
         keys.extend(unasked(runs, &keys, is_csv));
         let mut seen = HashSet::new();
@@ -198,14 +199,22 @@ fn jobs_in(client: &Client, pool: &str) -> Result<HashSet<String>, CliError> {
     }
 }
 
-/// For CSV all parameters and metrics. For a table a few parameters that differ, and a few metrics unless one is `asked` for.
+/// For CSV all parameters and metrics. For a table a few short parameters that differ, and the most common metrics unless one
+/// is `asked` for.
 fn unasked(runs: &[LabelledRun], asked: &[SearchKey], is_csv: bool) -> Vec<SearchKey> {
-    let mut params: BTreeSet<_> = runs.iter().flat_map(|it| it.run.params.keys()).collect();
-    let mut metrics: BTreeSet<_> = runs.iter().flat_map(|it| it.run.metrics.keys()).collect();
+    let (mut params, mut metrics) = (BTreeSet::new(), BTreeSet::new());
+    for it in runs {
+        params.extend(it.run.params.keys());
+        metrics.extend(it.run.metrics.keys());
+    }
+    let (mut params, mut metrics) = (Vec::from_iter(params), Vec::from_iter(metrics));
     if !is_csv {
-        let values = |key| runs.iter().filter_map(|it| it.run.params.get(key)).collect::<HashSet<_>>().len();
-        params.retain(|key| values(*key) > 1);
+        params.retain(|key| {
+            let values: HashSet<_> = runs.iter().filter_map(|it| it.run.params.get(*key)).collect();
+            values.len() > 1 && values.iter().all(|value| value.len() <= MIN_CELL)
+        });
         metrics.retain(|_| asked.iter().all(|key| matches!(key.kind, KeyKind::Param | KeyKind::Tag)));
+        metrics.sort_by_cached_key(|key| runs.iter().filter(|it| !it.run.metrics.contains_key(*key)).count());
     }
     let most = if is_csv { usize::MAX } else { UNASKED };
     let kinds = [(KeyKind::Param, params), (KeyKind::Metric, metrics)].into_iter();
