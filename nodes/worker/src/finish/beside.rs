@@ -48,7 +48,11 @@ pub(super) fn select(
     }
     if lost.iter().any(|file| file.bytes > 0) {
         let rule = match keep_bytes {
-            None => "only outputs/ and logs/ are stored; write there, or add `tidegate: {keep_files: 10Gi}` to the job".to_owned(),
+            None => {
+                "only outputs/ and logs/ are stored, and what was logged as an artifact; write there, or add \
+                     `tidegate: {keep_files: 10Gi}` to the job"
+                    .to_owned()
+            }
             Some(limit) => format!(
                 "beside outputs/ and logs/, the newest {} in at most {MAX_FILES} files are stored; write into outputs/, or raise \
                  `tidegate.keep_files`",
