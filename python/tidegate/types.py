@@ -500,14 +500,14 @@ class AssetView(TypedDict):
     workspace: str
 
 
-Measured = Any
+MetricValue = Any
 
 
 class MetricSummary(TypedDict):
     count: int
-    last: Measured
-    max: Measured
-    min: Measured
+    last: MetricValue
+    max: MetricValue
+    min: MetricValue
     step: int
 
 

@@ -68,7 +68,7 @@ fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> 
     assert_eq!(said("list|-q|--tracked|--state|running|--mine|--since|1d|--name|MINE")?, [&*id]);
     assert_eq!(said("list|-q|--tag|by=o'k|--where|params.lr < 0.03 OR params.lr IS NULL")?, ["one"]);
     // A page ends where its last match is, also if the command and not the server applies the condition.
-    let page = "list|--sort|metrics.loss|--pool|this-machine|--limit|2";
+    let page = "list|--sort|metrics.loss|--pool|default|--limit|2";
     let first = cluster.json(page.split('|'))?;
     let rest = cluster
         .json(format!("{page}|--cursor|{}", first["next_cursor"].as_str().context("more")?).split('|'))?;
@@ -111,7 +111,8 @@ fn all_that_the_attempts_of_a_job_have_logged_is_shown_and_fetched() -> Result<(
 url = given["MLFLOW_TRACKING_URI"] + "/api/2.0/mlflow/" + sys.argv[1]
 headers = {"Authorization": "Bearer " + given["MLFLOW_TRACKING_TOKEN"], "Content-Type": "application/json"}
 web.build_opener(web.ProxyHandler({})).open(web.Request(url, sys.argv[2].encode(), headers))' "$@"; }
-        post 'upload-artifact?run_id=train&path=d/plot' drawn && post runs/create '{"run_name": "fold"}' &&
+        post 'upload-artifact?run_id=train&path=d/plot' drawn &&
+        post runs/create '{}' && post runs/create '{"run_name": "fold"}' &&
         $M loss=0.123456$TIDEGATE_ATTEMPT --tag mlflow.runName=first --tag data=v2 && test $TIDEGATE_ATTEMPT = 2"#;
     submit(&cluster, json!({"name": "train", "command": command, "tidegate": {"retries": 1}}))?;
     let id = notebook(&cluster, "mine", [json!({"metrics": [point("loss", 0, 0.1234564)]})])?;

@@ -73,7 +73,7 @@ pub use spelling::{UnknownWord, read_region, read_tier};
 pub use status::{AuthorityView, MachineView, MemberView, PreparationView, RenewalView, StatusView};
 pub use submit::{BatchAnswer, BatchItem, BatchSubmit, MissingBlobs, SubmitAnswer, SubmitRequest};
 pub use times::{Timestamp, format_wall};
-pub use tracking::{Measured, MetricHistories, MetricPoint, MetricSummary, MoveTrackedRun, TrackedRun};
+pub use tracking::{MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, TrackedRun};
 pub use user::{
     AuditEntry, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,
     UserTokenCreate, UserView,

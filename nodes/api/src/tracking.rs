@@ -10,9 +10,9 @@ use utoipa::ToSchema;
 /// The value of a metric: a number, or one of the texts `NaN`, `Infinity` and `-Infinity`.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd, ToSchema)]
 #[schema(value_type = Value)]
-pub struct Measured(pub f64);
+pub struct MetricValue(pub f64);
 
-impl Serialize for Measured {
+impl Serialize for MetricValue {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
             f64::INFINITY => serializer.serialize_str("Infinity"),
@@ -23,11 +23,11 @@ impl Serialize for Measured {
     }
 }
 
-impl<'de> Deserialize<'de> for Measured {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Measured, D::Error> {
+impl<'de> Deserialize<'de> for MetricValue {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<MetricValue, D::Error> {
         // serde_json's own reading of a number can be wrong in the last bit.
         let text = Box::<RawValue>::deserialize(deserializer)?;
-        text.get().trim_matches('"').parse().map(Measured).map_err(D::Error::custom)
+        text.get().trim_matches('"').parse().map(MetricValue).map_err(D::Error::custom)
     }
 }
 
@@ -65,9 +65,9 @@ pub struct TrackedRun {
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MetricSummary {
     /// The value at the highest step.
-    pub last: Measured,
-    pub min: Measured,
-    pub max: Measured,
+    pub last: MetricValue,
+    pub min: MetricValue,
+    pub max: MetricValue,
     /// The highest step.
     pub step: i64,
     /// The number of points.
@@ -80,7 +80,7 @@ pub struct MetricPoint {
     pub step: i64,
     /// Milliseconds since 1970, by the clock of the program that logged it.
     pub time_ms: i64,
-    pub value: Measured,
+    pub value: MetricValue,
     /// The job's attempt that logged it, counted from 1; 0 if a user did.
     pub attempt: u32,
 }

@@ -4,7 +4,7 @@ use crate::error::CliError;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use serde_json::{Value, json};
-use tidegate_api::Measured;
+use tidegate_api::MetricValue;
 use tidegate_client::{RunPortError, log_from_run};
 use tidegate_os::env_vars::{TIDEGATE_RUN_API, TIDEGATE_RUN_TOKEN};
 
@@ -61,7 +61,8 @@ impl MetricArgs {
                     "the metric `{key}` needs a number, not `{text}`; for a text use --param or --tag"
                 ))
             })?;
-            points.push(json!({"key": key, "value": Measured(number), "timestamp": now, "step": self.step}));
+            points
+                .push(json!({"key": key, "value": MetricValue(number), "timestamp": now, "step": self.step}));
         }
         Ok(points)
     }

@@ -10,7 +10,7 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_api::{CostView, Measured, MetricSummary, RunDetails};
+use tidegate_api::{CostView, MetricSummary, MetricValue, RunDetails};
 use tidegate_client::Client;
 
 /// More runs are better read as a list.
@@ -143,7 +143,7 @@ impl RunComparison {
         }
         let metrics = || self.runs.iter().map(|it| &it.tracked.run.metrics);
         for key in metrics().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
-            let row = |part: fn(&MetricSummary) -> Measured| {
+            let row = |part: fn(&MetricSummary) -> MetricValue| {
                 told_apart(|is_exact| each(&|it| it.tracked.metric(key, part, is_exact || is_csv)))
             };
             add(&format!("metrics.{key}"), row(|all| all.last));

@@ -3,7 +3,7 @@
 use crate::error::CliError;
 use serde::Serialize;
 use std::collections::{HashMap, HashSet};
-use tidegate_api::{Measured, MetricSummary, Timestamp, TrackedRun};
+use tidegate_api::{MetricSummary, MetricValue, Timestamp, TrackedRun};
 use tidegate_client::{Client, ClientError, TrackedSelection};
 use tidegate_spec::ArrayIndices;
 use tidegate_store::tracking::{RUN_STATES, job_of_run_id};
@@ -63,7 +63,7 @@ impl LabelledRun {
     pub(super) fn metric(
         &self,
         key: &str,
-        part: fn(&MetricSummary) -> Measured,
+        part: fn(&MetricSummary) -> MetricValue,
         is_exact: bool,
     ) -> Option<String> {
         self.run.metrics.get(key).map(part).map(if is_exact { exact } else { rounded })
@@ -132,13 +132,13 @@ pub(super) fn seconds(run: &TrackedRun) -> Option<f64> {
 }
 
 /// The shortest text that is read back as this number.
-pub(super) fn exact(Measured(value): Measured) -> String {
+pub(super) fn exact(MetricValue(value): MetricValue) -> String {
     let text = format!("{value:?}");
     text.strip_suffix(".0").unwrap_or(&text).to_owned()
 }
 
 /// Six significant digits, but all of a count.
-pub(super) fn rounded(Measured(value): Measured) -> String {
+pub(super) fn rounded(MetricValue(value): MetricValue) -> String {
     let is_large = (1e5..1e12).contains(&value.abs());
-    exact(Measured(if is_large { value.round() } else { format!("{value:.5e}").parse().unwrap_or(value) }))
+    exact(MetricValue(if is_large { value.round() } else { format!("{value:.5e}").parse().unwrap_or(value) }))
 }

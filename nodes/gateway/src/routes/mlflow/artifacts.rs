@@ -3,7 +3,7 @@
 //! A path `.../ID/artifacts/FILE` is a file of the run or logged model with this id, whatever comes before. So a run keeps its
 //! files when it moves to another experiment. All other paths are loose files of the workspace.
 
-use super::call::{Call, answer};
+use super::call::{MlflowCall, answer};
 use super::error::{coded, denied, invalid, missing};
 use super::runs::{self, is_id};
 use super::{Route, check, route};
@@ -108,7 +108,7 @@ fn served_path(uri: &str) -> ApiResult<String> {
     check::path(path.trim_start_matches('/'))
 }
 
-impl Call {
+impl MlflowCall {
     fn path(&self, field: &str) -> ApiResult<String> {
         check::path(self.text(field)?.unwrap_or_default())
     }
@@ -122,30 +122,30 @@ impl Call {
     }
 }
 
-async fn list(call: Call) -> ApiResult {
+async fn list(call: MlflowCall) -> ApiResult {
     answer(
         json!({"files": entries(&files_below(&call.app, &call.workspace, &call.path("path")?).await?, "")}),
     )
 }
 
-pub(super) async fn list_of_item(call: Call, field: &str) -> ApiResult {
+pub(super) async fn list_of_item(call: MlflowCall, field: &str) -> ApiResult {
     let (path, item) = (call.path(field)?, call.holder().await?);
     let files =
         files_below(&call.app, &call.workspace, &joined(&served_path(&item.location)?, &path)).await?;
     answer(json!({"root_uri": item.location, "files": entries(&files, &path)}))
 }
 
-async fn download(call: Call) -> ApiResult {
+async fn download(call: MlflowCall) -> ApiResult {
     send(&call, &call.path("path")?).await
 }
 
-async fn download_of_item(call: Call, field: &str) -> ApiResult {
+async fn download_of_item(call: MlflowCall, field: &str) -> ApiResult {
     let (path, item) = (check::path(call.required(field)?)?, call.holder().await?);
     send(&call, &joined(&served_path(&item.location)?, &path)).await
 }
 
 /// Sends a file as an attachment: a browser must not run a user's page under this origin.
-pub(super) async fn send(call: &Call, path: &str) -> ApiResult {
+pub(super) async fn send(call: &MlflowCall, path: &str) -> ApiResult {
     let absent = || missing(format!("No such artifact: '{path}'"));
     let file = files_below(&call.app, &call.workspace, path).await?.pop().ok_or_else(absent)?;
     if !file.path.is_empty() {
@@ -189,11 +189,11 @@ fn changed(path: &str) -> ApiResult<(ItemKind, String, String)> {
     Ok(owner(path))
 }
 
-async fn upload(call: Call, body: web::Payload) -> ApiResult {
+async fn upload(call: MlflowCall, body: web::Payload) -> ApiResult {
     store(&call, &call.path("path")?, body).await
 }
 
-async fn upload_to_run(call: Call, body: web::Payload) -> ApiResult {
+async fn upload_to_run(call: MlflowCall, body: web::Payload) -> ApiResult {
     call.filled("run_id")?
         .or(call.filled("run_uuid")?)
         .ok_or_else(|| invalid("Request must specify run_uuid."))?;
@@ -205,7 +205,7 @@ async fn upload_to_run(call: Call, body: web::Payload) -> ApiResult {
 }
 
 /// The file gets its name only when a majority has all of its content, so a cut upload is never listed.
-async fn store(call: &Call, path: &str, body: web::Payload) -> ApiResult {
+async fn store(call: &MlflowCall, path: &str, body: web::Payload) -> ApiResult {
     let (kind, key, path) = changed(path)?;
     if path.is_empty() {
         return Err(invalid("Invalid path"));
@@ -216,7 +216,7 @@ async fn store(call: &Call, path: &str, body: web::Payload) -> ApiResult {
     call.confirm(kind, &key, TrackingChange::PutFile(StoredFile { path, digest, size })).await
 }
 
-async fn delete(call: Call) -> ApiResult {
+async fn delete(call: MlflowCall) -> ApiResult {
     let (kind, key, path) = changed(&call.path("path")?)?;
     call.confirm(kind, &key, TrackingChange::DeleteFiles(path)).await
 }

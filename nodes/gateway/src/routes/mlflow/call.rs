@@ -1,7 +1,7 @@
 //! A request of MLflow's API as handlers get it, and their answers.
 
 use super::error::invalid;
-pub(crate) use super::fields::Fields;
+pub(crate) use super::fields::RequestFields;
 use super::{check, has_json};
 use crate::app::App;
 use crate::caller::Caller;
@@ -24,37 +24,37 @@ use tidegate_store::tracking::{
 };
 
 /// A request with its user, workspace and fields: those of its JSON body or its query, and of its path.
-pub(crate) struct Call {
+pub(crate) struct MlflowCall {
     pub(crate) app: web::Data<App>,
     pub(crate) caller: Caller,
     pub(crate) workspace: String,
     pub(crate) request: HttpRequest,
-    pub(crate) fields: Fields,
+    pub(crate) fields: RequestFields,
     /// The JSON as it was sent.
     pub(super) body: Vec<u8>,
 }
 
-impl Deref for Call {
-    type Target = Fields;
+impl Deref for MlflowCall {
+    type Target = RequestFields;
 
-    fn deref(&self) -> &Fields {
+    fn deref(&self) -> &RequestFields {
         &self.fields
     }
 }
 
-impl FromRequest for Call {
+impl FromRequest for MlflowCall {
     type Error = ApiError;
-    type Future = LocalBoxFuture<'static, ApiResult<Call>>;
+    type Future = LocalBoxFuture<'static, ApiResult<MlflowCall>>;
 
     fn from_request(request: &HttpRequest, payload: &mut Payload) -> Self::Future {
         let payload = if has_json(request.method(), request.path()) { payload.take() } else { Payload::None };
-        Box::pin(Call::read(request.clone(), payload))
+        Box::pin(MlflowCall::read(request.clone(), payload))
     }
 }
 
-impl Call {
+impl MlflowCall {
     /// The router has received the body within its limit, and has checked the role in the workspace of the query.
-    async fn read(request: HttpRequest, payload: Payload) -> ApiResult<Call> {
+    async fn read(request: HttpRequest, payload: Payload) -> ApiResult<MlflowCall> {
         let unreadable =
             |error: &dyn std::error::Error| bad_request(format!("the request cannot be read: {error}"));
         let app =
@@ -74,9 +74,9 @@ impl Call {
             }
         }
         let mut fields = if body.is_empty() {
-            Fields::of_query(web::Query::from_query(query).map_err(|error| unreadable(&error))?.0)
+            RequestFields::of_query(web::Query::from_query(query).map_err(|error| unreadable(&error))?.0)
         } else {
-            Fields::of_json(object(&body).map_err(|error| unreadable(&error))?)
+            RequestFields::of_json(object(&body).map_err(|error| unreadable(&error))?)
         };
         // Only `load` undoes all escapes, and it cannot read the names.
         let in_path: Vec<String> = request.match_info().load().map_err(|error| unreadable(&error))?;
@@ -84,7 +84,7 @@ impl Call {
             fields.insert(name.to_owned(), value);
         }
         let caller = Caller::extract(&request).await?;
-        Ok(Call { app, caller, workspace, request, fields, body })
+        Ok(MlflowCall { app, caller, workspace, request, fields, body })
     }
 
     /// Changes an item of the request's workspace, and returns its id.

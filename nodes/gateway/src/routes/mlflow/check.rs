@@ -1,6 +1,6 @@
 //! MLflow's rules for names, lengths and paths. No limit here is lower than MLflow's.
 
-use super::call::Fields;
+use super::call::RequestFields;
 use super::error::invalid;
 use crate::problem::ApiResult;
 use serde_json::json;
@@ -57,22 +57,22 @@ pub(crate) fn key(field: &str, key: &str) -> ApiResult<()> {
 }
 
 /// Checks a parameter or tag that is logged.
-pub(super) fn text(kind: ValueKind, fields: &Fields) -> ApiResult<TextValue> {
+pub(super) fn text(kind: ValueKind, fields: &RequestFields) -> ApiResult<TextValue> {
     let text = sized(kind, fields)?;
     key(&fields.place("key"), &text.1).map(|()| text)
 }
 
 /// Checks only the lengths of the parameters or tags in a list. MLflow takes any key for a new run, and for a model.
-pub(super) fn any_texts(kind: ValueKind, fields: &Fields, list: &str) -> ApiResult<Vec<TextValue>> {
+pub(super) fn any_texts(kind: ValueKind, fields: &RequestFields, list: &str) -> ApiResult<Vec<TextValue>> {
     fields.objects(list)?.iter().map(|one| sized(kind, one)).collect()
 }
 
 /// Checks the parameters or tags in a list.
-pub(super) fn texts(kind: ValueKind, fields: &Fields, list: &str) -> ApiResult<Vec<TextValue>> {
+pub(super) fn texts(kind: ValueKind, fields: &RequestFields, list: &str) -> ApiResult<Vec<TextValue>> {
     fields.objects(list)?.iter().map(|one| text(kind, one)).collect()
 }
 
-fn sized(kind: ValueKind, fields: &Fields) -> ApiResult<TextValue> {
+fn sized(kind: ValueKind, fields: &RequestFields) -> ApiResult<TextValue> {
     let (key, value) = fields.pair()?;
     let name = |part| if kind == ValueKind::Param { format!("Param {part}") } else { fields.place(part) };
     length(&name("key"), &key, MAX_KEY)?;

@@ -1,6 +1,6 @@
 //! MLflow's routes for experiments.
 
-use super::call::{Call, answer, lifecycle_stage, pairs};
+use super::call::{MlflowCall, answer, lifecycle_stage, pairs};
 use super::error::{invalid, missing};
 use super::{Route, check, route};
 use crate::problem::{ApiResult, internal};
@@ -49,7 +49,7 @@ fn view((experiment, values): &(TrackedItem, ItemValues)) -> Value {
     })
 }
 
-async fn create(call: Call) -> ApiResult {
+async fn create(call: MlflowCall) -> ApiResult {
     let (name, location) = (call.required("name")?.to_owned(), call.filled("artifact_location")?);
     let texts = check::texts(ValueKind::Tag, &call, "tags")?;
     check::experiment_name(&name)?;
@@ -79,11 +79,11 @@ fn checked_location(location: &str) -> ApiResult<String> {
     Ok(std::path::absolute(location).map_err(internal)?.display().to_string())
 }
 
-pub(super) async fn get(call: Call) -> ApiResult {
+pub(super) async fn get(call: MlflowCall) -> ApiResult {
     answer(json!({"experiment": view(&call.item(Experiment, call.required("experiment_id")?).await?)}))
 }
 
-async fn get_by_name(call: Call) -> ApiResult {
+async fn get_by_name(call: MlflowCall) -> ApiResult {
     let name = call.required("experiment_name")?.to_owned();
     call.answer_from(move |history, workspace| {
         let found =
@@ -104,7 +104,7 @@ fn value((experiment, values): &(TrackedItem, ItemValues), key: &SearchKey) -> O
     })
 }
 
-async fn search(call: Call) -> ApiResult {
+async fn search(call: MlflowCall) -> ApiResult {
     let (is_deleted, page) = (call.view("view_type")?, call.page(1000, 50_000)?);
     let filter = SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &SCHEMA)?;
     let order = SearchOrder::parse(&call.texts("order_by")?, &SCHEMA)?;
@@ -119,7 +119,7 @@ async fn search(call: Call) -> ApiResult {
     .await
 }
 
-pub(super) async fn search_datasets(call: Call) -> ApiResult {
+pub(super) async fn search_datasets(call: MlflowCall) -> ApiResult {
     let ids: Vec<String> = call.texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
     let rule = match ids.len() {
         0 => Some("must specify at least one experiment_id.".to_owned()),
@@ -146,7 +146,7 @@ pub(super) async fn search_datasets(call: Call) -> ApiResult {
     .await
 }
 
-async fn rename(call: Call) -> ApiResult {
+async fn rename(call: MlflowCall) -> ApiResult {
     let (id, name) = (call.required("experiment_id")?, call.required("new_name")?);
     check::experiment_name(name)?;
     call.confirm(
@@ -157,17 +157,17 @@ async fn rename(call: Call) -> ApiResult {
     .await
 }
 
-async fn set_deleted(call: Call, is_deleted: bool) -> ApiResult {
+async fn set_deleted(call: MlflowCall, is_deleted: bool) -> ApiResult {
     call.confirm(Experiment, call.required("experiment_id")?, TrackingChange::SetDeleted(is_deleted)).await
 }
 
-async fn set_tag(call: Call) -> ApiResult {
+async fn set_tag(call: MlflowCall) -> ApiResult {
     let id = call.required("experiment_id")?;
     let texts = vec![check::text(ValueKind::Tag, &call)?];
     call.confirm(Experiment, id, TrackingChange::Log { metrics: Vec::new(), texts }).await
 }
 
-async fn delete_tag(call: Call) -> ApiResult {
+async fn delete_tag(call: MlflowCall) -> ApiResult {
     let (id, key) = (call.required("experiment_id")?, call.required("key")?);
     call.confirm(Experiment, id, TrackingChange::DeleteTag(key.to_owned())).await
 }

@@ -8,7 +8,7 @@ pub(super) const SEE_DOCS: &str = "See the API docs for more information about r
 
 /// The fields of a request, or of an object in it.
 #[derive(Debug, Default)]
-pub(crate) struct Fields {
+pub(crate) struct RequestFields {
     values: Map<String, Value>,
     /// The place of an inner object, such as `metrics[3].`.
     prefix: String,
@@ -16,8 +16,8 @@ pub(crate) struct Fields {
     is_query: bool,
 }
 
-impl Fields {
-    pub(super) fn of_json(values: Map<String, Value>) -> Fields {
+impl RequestFields {
+    pub(super) fn of_json(values: Map<String, Value>) -> RequestFields {
         let mut values = in_snake_case(values);
         // MLflow 2 takes the ids of experiments as numbers too.
         for (_, ids) in values.iter_mut().filter(|(name, _)| name.starts_with("experiment_id")) {
@@ -27,17 +27,17 @@ impl Fields {
             };
             ids.iter_mut().filter(|id| id.is_u64()).for_each(|id| *id = id.to_string().into());
         }
-        Fields { values, ..Fields::default() }
+        RequestFields { values, ..RequestFields::default() }
     }
 
-    pub(super) fn of_query(pairs: Vec<(String, String)>) -> Fields {
+    pub(super) fn of_query(pairs: Vec<(String, String)>) -> RequestFields {
         let mut values = Map::new();
         for (name, value) in pairs {
             if let Value::Array(all) = values.entry(name).or_insert_with(|| Value::Array(Vec::new())) {
                 all.push(value.into());
             }
         }
-        Fields { values, is_query: true, ..Fields::default() }
+        RequestFields { values, is_query: true, ..RequestFields::default() }
     }
 
     pub(super) fn insert(&mut self, name: String, value: String) {
@@ -135,9 +135,9 @@ impl Fields {
         texts.ok_or_else(|| self.mistyped(name))
     }
 
-    fn inner(&self, name: &str, place: String, value: &Value) -> ApiResult<Fields> {
+    fn inner(&self, name: &str, place: String, value: &Value) -> ApiResult<RequestFields> {
         let values = value.as_object().ok_or_else(|| self.wrong(name, "Objects were expected."))?.clone();
-        Ok(Fields {
+        Ok(RequestFields {
             values: in_snake_case(values),
             prefix: format!("{}{place}.", self.prefix),
             is_query: false,
@@ -145,11 +145,11 @@ impl Fields {
     }
 
     /// An object that must be there.
-    pub(crate) fn object(&self, name: &str) -> ApiResult<Fields> {
+    pub(crate) fn object(&self, name: &str) -> ApiResult<RequestFields> {
         self.inner(name, name.to_owned(), self.value(name).ok_or_else(|| self.absent(name))?)
     }
 
-    pub(crate) fn objects(&self, name: &str) -> ApiResult<Vec<Fields>> {
+    pub(crate) fn objects(&self, name: &str) -> ApiResult<Vec<RequestFields>> {
         let items = self.list(name)?.iter().enumerate();
         items.map(|(position, item)| self.inner(name, format!("{name}[{position}]"), item)).collect()
     }
@@ -161,7 +161,7 @@ impl Fields {
 
     /// A list of objects with `key` and `value`.
     pub(crate) fn pairs(&self, name: &str) -> ApiResult<Vec<(String, String)>> {
-        self.objects(name)?.iter().map(Fields::pair).collect()
+        self.objects(name)?.iter().map(RequestFields::pair).collect()
     }
 
     /// Whether the view in this field shows only deleted items, or none; `None` if it shows all.

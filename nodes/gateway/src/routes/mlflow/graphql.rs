@@ -2,7 +2,7 @@
 
 mod query;
 
-use super::call::{Call, Fields, json_response};
+use super::call::{MlflowCall, RequestFields, json_response};
 use super::fields::snake_case;
 use super::{artifacts, experiments, history, registry, runs};
 use crate::problem::{ApiResult, internal};
@@ -16,7 +16,7 @@ use std::collections::HashMap;
 type RawFields<'a> = HashMap<&'a str, &'a RawValue>;
 
 /// As in GraphQL, the errors of a query are part of an answer with status 200.
-pub(super) async fn answer(call: Call) -> ApiResult {
+pub(super) async fn answer(call: MlflowCall) -> ApiResult {
     let variables =
         call.value("variables").map(|all| all.as_object().ok_or_else(|| call.mistyped("variables")));
     let variables = variables.transpose()?.cloned().unwrap_or_default();
@@ -41,19 +41,19 @@ pub(super) async fn answer(call: Call) -> ApiResult {
 }
 
 /// The JSON that the REST route of a top field answers.
-async fn ask(call: &Call, name: &str, mut input: Value) -> ApiResult<String> {
+async fn ask(call: &MlflowCall, name: &str, mut input: Value) -> ApiResult<String> {
     // GraphQL takes one item for a list of it.
     for list in ["experimentIds", "runIds", "orderBy"] {
         if let Some(one @ Value::String(_)) = input.get_mut(list) {
             *one = json!([one.take()]);
         }
     }
-    let call = Call {
+    let call = MlflowCall {
         app: call.app.clone(),
         caller: call.caller.clone(),
         workspace: call.workspace.clone(),
         request: call.request.clone(),
-        fields: Fields::of_json(input.as_object().cloned().unwrap_or_default()),
+        fields: RequestFields::of_json(input.as_object().cloned().unwrap_or_default()),
         body: Vec::new(),
     };
     let response = match name {
@@ -70,7 +70,12 @@ async fn ask(call: &Call, name: &str, mut input: Value) -> ApiResult<String> {
 }
 
 /// The JSON of one field of an object of the type `of`.
-async fn select(call: &Call, of: &str, field: &WantedField, object: &RawFields<'_>) -> ApiResult<String> {
+async fn select(
+    call: &MlflowCall,
+    of: &str,
+    field: &WantedField,
+    object: &RawFields<'_>,
+) -> ApiResult<String> {
     let argument = |name| field.arguments.get(name).cloned().unwrap_or_default();
     let (key, answer) = (
         snake_case(&field.name),
@@ -114,7 +119,7 @@ async fn select(call: &Call, of: &str, field: &WantedField, object: &RawFields<'
 }
 
 /// A value in the form of the field's type. An absent one has protobuf's default.
-async fn shape(call: &Call, field: &WantedField, json: Option<&str>) -> ApiResult<String> {
+async fn shape(call: &MlflowCall, field: &WantedField, json: Option<&str>) -> ApiResult<String> {
     Ok(match field.kind {
         "String" => json.unwrap_or("\"\"").to_owned(),
         "Boolean" => json.unwrap_or("false").to_owned(),

@@ -1,6 +1,6 @@
 //! MLflow's routes for the points of a metric, and the thinning of points for charts.
 
-use super::call::{Call, json_response};
+use super::call::{MlflowCall, json_response};
 use super::error::invalid;
 use super::fields::SEE_DOCS;
 use super::runs::run_key;
@@ -9,7 +9,7 @@ use crate::problem::{ApiResult, internal};
 use actix_web::http::Method;
 use serde::Serialize;
 use std::collections::BTreeSet;
-use tidegate_api::Measured;
+use tidegate_api::MetricValue;
 use tidegate_scheduler::access::AccessRole::Reader;
 use tidegate_store::RunHistory;
 use tidegate_store::tracking::{ItemKind, LoggedPoint};
@@ -28,7 +28,7 @@ pub(super) fn routes() -> Vec<Route> {
 #[derive(Serialize)]
 struct PointOfRun<'a> {
     key: &'a str,
-    value: Measured,
+    value: MetricValue,
     timestamp: i64,
     step: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +51,7 @@ impl<'a> PointList<'a> {
     ) -> ApiResult<String> {
         let metrics = points.map(|(run_id, LoggedPoint { step, time, value })| PointOfRun {
             key,
-            value: Measured(value),
+            value: MetricValue(value),
             timestamp: time,
             step,
             run_id,
@@ -67,7 +67,7 @@ fn by_time(points: Vec<(LoggedPoint, u32)>) -> Vec<LoggedPoint> {
     points
 }
 
-async fn of_one_run(call: Call) -> ApiResult {
+async fn of_one_run(call: MlflowCall) -> ApiResult {
     let (run, key) = (call.run().await?, call.required("metric_key")?.to_owned());
     let page = call.page(usize::MAX, usize::MAX)?;
     let json = call.query(move |history, workspace| {
@@ -86,12 +86,12 @@ fn stored_points(history: &RunHistory, workspace: &str, run: &str, key: &str) ->
     Ok(run.map(|run| history.points(&run, key, false)).transpose()?.unwrap_or_default())
 }
 
-async fn points_of(call: &Call, given: &str, key: &str) -> ApiResult<Points> {
+async fn points_of(call: &MlflowCall, given: &str, key: &str) -> ApiResult<Points> {
     let (run, key) = (run_key(&call.app, &call.workspace, given).await?, key.to_owned());
     call.query(move |history, workspace| stored_points(history, workspace, &run, &key)).await
 }
 
-async fn of_several_runs(call: Call) -> ApiResult {
+async fn of_several_runs(call: MlflowCall) -> ApiResult {
     let wrong = |rule: &str| invalid(format!("GetMetricHistoryBulk request {rule}"));
     let mut runs = call.texts("run_id")?;
     match runs.len() {
@@ -120,7 +120,7 @@ async fn of_several_runs(call: Call) -> ApiResult {
 }
 
 /// Gives all runs the same steps: evenly spaced ones, and the first and last of each run.
-pub(super) async fn sampled(call: Call) -> ApiResult {
+pub(super) async fn sampled(call: MlflowCall) -> ApiResult {
     let runs = call.texts("run_ids")?;
     if runs.is_empty() {
         return Err(call.absent("run_ids"));

@@ -1,6 +1,6 @@
 //! MLflow's routes for logged models. Since MLflow 3 a model is an item beside its run, with files of its own.
 
-use super::call::{Call, Fields, answer, new_id, pairs};
+use super::call::{MlflowCall, RequestFields, answer, new_id, pairs};
 use super::error::invalid;
 use super::logging::{log, value_of};
 use super::{Route, check, route};
@@ -72,7 +72,7 @@ fn view((model, values): &(TrackedItem, ItemValues)) -> Value {
     })
 }
 
-async fn show(call: &Call, id: &str) -> ApiResult {
+async fn show(call: &MlflowCall, id: &str) -> ApiResult {
     let model = call.item(Model, id).await?;
     if model.0.is_deleted && !call.flag("allow_deleted")? {
         return Err(TrackingRefusal::Unknown(Model, model.0.key).into());
@@ -80,7 +80,7 @@ async fn show(call: &Call, id: &str) -> ApiResult {
     answer(json!({"model": view(&model)}))
 }
 
-async fn create(call: Call, request: IdempotencyKey) -> ApiResult {
+async fn create(call: MlflowCall, request: IdempotencyKey) -> ApiResult {
     let experiment = call.required("experiment_id")?.to_owned();
     let name = call.filled("name")?.map_or_else(tidegate_api::friendly_name, str::to_owned);
     check::length("name", &name, 500)?;
@@ -102,26 +102,26 @@ async fn create(call: Call, request: IdempotencyKey) -> ApiResult {
         .await
 }
 
-async fn get(call: Call) -> ApiResult {
+async fn get(call: MlflowCall) -> ApiResult {
     show(&call, call.required("model_id")?).await
 }
 
-async fn finalize(call: Call) -> ApiResult {
+async fn finalize(call: MlflowCall) -> ApiResult {
     let status = call.choice("status", &STATUSES)?.ok_or_else(|| call.absent("status"))?;
     let change = TrackingChange::Update { name: None, status: Some(status.to_owned()), ended: None };
     show(&call, &call.change(Model, call.required("model_id")?, change).await?).await
 }
 
-async fn delete(call: Call) -> ApiResult {
+async fn delete(call: MlflowCall) -> ApiResult {
     call.confirm(Model, call.required("model_id")?, TrackingChange::SetDeleted(true)).await
 }
 
-async fn set(call: Call, field: &str, kind: ValueKind) -> ApiResult {
+async fn set(call: MlflowCall, field: &str, kind: ValueKind) -> ApiResult {
     let texts = check::any_texts(kind, &call, field)?;
     log(&call, (Model, call.required("model_id")?), Vec::new(), texts).await
 }
 
-async fn delete_tag(call: Call) -> ApiResult {
+async fn delete_tag(call: MlflowCall) -> ApiResult {
     call.confirm(
         Model,
         call.required("model_id")?,
@@ -134,7 +134,7 @@ async fn delete_tag(call: Call) -> ApiResult {
 struct NamedDataset(String, Option<String>);
 
 impl NamedDataset {
-    fn of(fields: &Fields) -> ApiResult<Option<NamedDataset>> {
+    fn of(fields: &RequestFields) -> ApiResult<Option<NamedDataset>> {
         let digest = fields.filled("dataset_digest")?.map(str::to_owned);
         Ok(fields.filled("dataset_name")?.map(|name| NamedDataset(name.to_owned(), digest)))
     }
@@ -173,7 +173,7 @@ fn value(
     Some(SearchValue::Text(text.to_owned()))
 }
 
-async fn search(call: Call) -> ApiResult {
+async fn search(call: MlflowCall) -> ApiResult {
     let experiments: Vec<String> = call.texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
     call.value("experiment_ids").ok_or_else(|| call.absent("experiment_ids"))?;
     let filter = SearchFilter::parse(call.text("filter")?.unwrap_or_default(), &SCHEMA)?;

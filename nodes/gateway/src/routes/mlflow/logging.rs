@@ -1,6 +1,6 @@
 //! MLflow's routes that log to a run: metrics, parameters, tags, inputs and outputs.
 
-use super::call::{Call, Fields, answer};
+use super::call::{MlflowCall, RequestFields, answer};
 use super::error::invalid;
 use super::{Route, check, route};
 use crate::problem::ApiResult;
@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashSet};
-use tidegate_api::Measured;
+use tidegate_api::MetricValue;
 use tidegate_scheduler::access::AccessRole::Contributor;
 use tidegate_store::tracking::ItemKind::{self, Model, Run};
 use tidegate_store::tracking::{LoggedPoint, TextValue, TrackingChange, ValueKind};
@@ -47,7 +47,7 @@ struct SentPoints {
 }
 
 impl SentPoints {
-    fn add(&mut self, run: &str, metric: &Fields, exact: Option<&ExactValues<'_>>) -> ApiResult<()> {
+    fn add(&mut self, run: &str, metric: &RequestFields, exact: Option<&ExactValues<'_>>) -> ApiResult<()> {
         let key = metric.required("key")?;
         let value =
             metric.value("value").filter(|value| *value != "").ok_or_else(|| metric.absent("value"))?;
@@ -81,7 +81,7 @@ impl SentPoints {
         Ok(())
     }
 
-    async fn log(self, call: &Call, run: &str, texts: Vec<TextValue>) -> ApiResult {
+    async fn log(self, call: &MlflowCall, run: &str, texts: Vec<TextValue>) -> ApiResult {
         log(call, (Run, run), self.of_run.into_iter().collect(), texts).await?;
         for (model, points) in self.of_models {
             log(call, (Model, &model), Vec::new(), points).await?;
@@ -91,13 +91,13 @@ impl SentPoints {
 }
 
 /// The value of a point that was stored for a model.
-pub(super) fn value_of(point: &Value) -> Measured {
-    Measured(point["value"].as_str().and_then(|digits| digits.parse().ok()).unwrap_or(f64::NAN))
+pub(super) fn value_of(point: &Value) -> MetricValue {
+    MetricValue(point["value"].as_str().and_then(|digits| digits.parse().ok()).unwrap_or(f64::NAN))
 }
 
 /// Logs points and texts, in one change unless the texts are very long.
 pub(super) async fn log(
-    call: &Call,
+    call: &MlflowCall,
     (kind, key): (ItemKind, &str),
     metrics: Vec<(String, Vec<LoggedPoint>)>,
     all: Vec<TextValue>,
@@ -115,13 +115,13 @@ pub(super) async fn log(
     call.confirm(kind, key, TrackingChange::Log { metrics, texts }).await
 }
 
-async fn log_metric(call: Call) -> ApiResult {
+async fn log_metric(call: MlflowCall) -> ApiResult {
     let (run, mut points) = (call.run().await?, SentPoints::default());
     points.add(&run, &call, serde_json::from_slice(&call.body).ok().as_ref())?;
     points.log(&call, &run, Vec::new()).await
 }
 
-async fn log_batch(call: Call) -> ApiResult {
+async fn log_batch(call: MlflowCall) -> ApiResult {
     let (run, mut points) = (call.run().await?, SentPoints::default());
     let (metrics, params) = (call.objects("metrics")?, check::texts(ValueKind::Param, &call, "params")?);
     let tags = check::texts(ValueKind::Tag, &call, "tags")?;
@@ -149,17 +149,17 @@ async fn log_batch(call: Call) -> ApiResult {
     points.log(&call, &run, params.into_iter().chain(tags).collect()).await
 }
 
-async fn log_text(call: Call, kind: ValueKind) -> ApiResult {
+async fn log_text(call: MlflowCall, kind: ValueKind) -> ApiResult {
     let run = call.run().await?;
     log(&call, (Run, &run), Vec::new(), vec![check::text(kind, &call)?]).await
 }
 
-async fn delete_tag(call: Call) -> ApiResult {
+async fn delete_tag(call: MlflowCall) -> ApiResult {
     let run = call.run().await?;
     call.confirm(Run, &run, TrackingChange::DeleteTag(call.required("key")?.to_owned())).await
 }
 
-async fn log_inputs(call: Call) -> ApiResult {
+async fn log_inputs(call: MlflowCall) -> ApiResult {
     let (run, mut texts) = (call.run().await?, Vec::new());
     // MLflow 2 refuses a request without inputs, but its client 3 sends one for an empty list.
     let agent = call.request.headers().get(header::USER_AGENT);
@@ -192,7 +192,7 @@ async fn log_inputs(call: Call) -> ApiResult {
     log(&call, (Run, &run), Vec::new(), texts).await
 }
 
-async fn log_outputs(call: Call) -> ApiResult {
+async fn log_outputs(call: MlflowCall) -> ApiResult {
     let (run, mut texts) = (call.run().await?, Vec::new());
     call.value("models").ok_or_else(|| call.absent("models"))?;
     for model in call.objects("models")? {
@@ -206,7 +206,7 @@ async fn log_outputs(call: Call) -> ApiResult {
     log(&call, (Run, &run), Vec::new(), texts).await
 }
 
-async fn log_model(call: Call) -> ApiResult {
+async fn log_model(call: MlflowCall) -> ApiResult {
     const NEEDED: [&str; 4] = ["artifact_path", "flavors", "run_id", "utc_time_created"];
     let (run, text) = (call.run().await?, call.required("model_json")?);
     let mut model: serde_json::Map<String, Value> = serde_json::from_str(text)

@@ -4,7 +4,7 @@ pub(super) mod files;
 mod source;
 pub(super) mod view;
 
-use super::call::{Call, answer};
+use super::call::{MlflowCall, answer};
 use super::error::{exists, invalid, missing};
 use super::{Route, check, route};
 use crate::idempotency_key::IdempotencyKey;
@@ -61,7 +61,7 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-impl Call {
+impl MlflowCall {
     fn model_name(&self, field: &str) -> ApiResult<&str> {
         let name = self.required(field)?;
         if name.trim().is_empty() {
@@ -204,7 +204,7 @@ fn is_prompt(labels: &Labels) -> bool {
     labels.get(&format!("{TAG}{PROMPT}")).is_some_and(|value| value.eq_ignore_ascii_case("true"))
 }
 
-async fn create(call: Call, key: IdempotencyKey) -> ApiResult {
+async fn create(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     let (name, labels) = (call.model_name("name")?, call.model_labels()?);
     let is_new_prompt = is_prompt(&labels);
     match call.change_model(key, name, AssetChange::Create { labels }).await {
@@ -216,15 +216,15 @@ async fn create(call: Call, key: IdempotencyKey) -> ApiResult {
     }
 }
 
-async fn get(call: Call) -> ApiResult {
+async fn get(call: MlflowCall) -> ApiResult {
     call.show_model(call.model_name("name")?, None).await
 }
 
-async fn get_version(call: Call) -> ApiResult {
+async fn get_version(call: MlflowCall) -> ApiResult {
     call.show_model(call.model_name("name")?, Some(&call.model_version()?)).await
 }
 
-async fn rename(call: Call, key: IdempotencyKey) -> ApiResult {
+async fn rename(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     let (name, to) = (call.model_name("name")?, call.model_name("new_name")?);
     if name != to {
         call.change_model(key, name, AssetChange::Rename { to: to.to_owned() }).await?;
@@ -232,21 +232,21 @@ async fn rename(call: Call, key: IdempotencyKey) -> ApiResult {
     call.show_model(to, None).await
 }
 
-async fn describe(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult {
+async fn describe(call: MlflowCall, key: IdempotencyKey, is_version: bool) -> ApiResult {
     let ((name, version), text) = (call.model_target(is_version)?, call.filled("description")?);
     call.change_model(key, name, label(version.clone(), DESCRIPTION.to_owned(), text.map(str::to_owned)))
         .await?;
     call.show_model(name, version.as_deref()).await
 }
 
-async fn delete(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult {
+async fn delete(call: MlflowCall, key: IdempotencyKey, is_version: bool) -> ApiResult {
     let (name, version) = call.model_target(is_version)?;
     call.change_model(key, name, AssetChange::Delete { version }).await?;
     answer(json!({}))
 }
 
 /// Sets or deletes a tag.
-async fn tag(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult {
+async fn tag(call: MlflowCall, key: IdempotencyKey, is_version: bool) -> ApiResult {
     let ((name, version), tag) = (call.model_target(is_version)?, call.required("key")?);
     if is_version && PROMPT_CONTENT.contains(&tag) && call.names_prompt(name).await? {
         return Err(invalid(format!(
@@ -260,14 +260,14 @@ async fn tag(call: Call, key: IdempotencyKey, is_version: bool) -> ApiResult {
     answer(json!({}))
 }
 
-async fn latest_versions(call: Call) -> ApiResult {
+async fn latest_versions(call: MlflowCall) -> ApiResult {
     let (name, assets) = (call.model_name("name")?, call.assets().await?);
     let model = call.model(&assets, name)?;
     let stages = call.texts("stages")?.into_iter().map(known_stage).collect::<ApiResult<Vec<_>>>()?;
     answer(json!({"model_versions": view::latest(name, model, &stages)?}))
 }
 
-async fn by_alias(call: Call) -> ApiResult {
+async fn by_alias(call: MlflowCall) -> ApiResult {
     let (name, alias, assets) = (call.model_name("name")?, call.required("alias")?, call.assets().await?);
     check_alias(alias)?;
     let choice = if alias.eq_ignore_ascii_case(LATEST) {
@@ -278,13 +278,13 @@ async fn by_alias(call: Call) -> ApiResult {
     answer(json!({"model_version": view::version(name, chosen(name, call.model(&assets, name)?, &choice)?)?}))
 }
 
-async fn set_alias(call: Call, key: IdempotencyKey) -> ApiResult {
+async fn set_alias(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     let (name, alias) = (call.model_name("name")?, call.required("alias")?);
     call.change_model(key, name, move_alias(alias, &call.model_version()?)?).await?;
     answer(json!({}))
 }
 
-async fn delete_alias(call: Call, key: IdempotencyKey) -> ApiResult {
+async fn delete_alias(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     let (name, alias, assets) = (call.model_name("name")?, call.required("alias")?, call.assets().await?);
     check_alias(alias)?;
     if let Some(found) = model::choose(call.model(&assets, name)?, &ModelChoice::Alias(alias.to_owned())) {
@@ -294,7 +294,7 @@ async fn delete_alias(call: Call, key: IdempotencyKey) -> ApiResult {
     answer(json!({}))
 }
 
-async fn transition(call: Call, key: IdempotencyKey) -> ApiResult {
+async fn transition(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     let (name, version) = (call.model_name("name")?, call.model_version()?);
     let (stage, archives) = (known_stage(call.required("stage")?)?, call.flag("archive_existing_versions")?);
     let [_, staging, production, archived] = STAGES;
@@ -315,7 +315,7 @@ async fn transition(call: Call, key: IdempotencyKey) -> ApiResult {
     call.show_model(name, Some(&version)).await
 }
 
-async fn create_version(call: Call, key: IdempotencyKey) -> ApiResult {
+async fn create_version(call: MlflowCall, key: IdempotencyKey) -> ApiResult {
     let (name, labels) = (call.model_name("name")?, call.model_labels()?);
     let definition =
         serde_json::to_value(source::definition(&call, is_prompt(&labels)).await?).map_err(internal)?;

@@ -1,6 +1,6 @@
 //! MLflow's routes that create, show, change and search runs.
 
-use super::call::{Call, answer, lifecycle_stage, new_id, object_of, pairs};
+use super::call::{MlflowCall, answer, lifecycle_stage, new_id, object_of, pairs};
 use super::error::invalid;
 use super::{Route, check, route};
 use crate::app::App;
@@ -9,7 +9,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::problem::ApiResult;
 use actix_web::http::Method;
 use serde_json::{Value, json};
-use tidegate_api::Measured;
+use tidegate_api::MetricValue;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_store::tracking::ItemKind::Run;
 use tidegate_store::tracking::{
@@ -66,7 +66,7 @@ pub(crate) async fn find(app: &App, workspace: &str, given: &str) -> ApiResult<T
     .await
 }
 
-impl Call {
+impl MlflowCall {
     /// The id of the run that the request names.
     pub(super) async fn run(&self) -> ApiResult<String> {
         let given =
@@ -95,7 +95,7 @@ fn view((run, values): &(TrackedItem, ItemValues)) -> Value {
         values.texts(kind).iter().filter_map(|(_, json)| json.parse::<Value>().ok()).collect::<Value>()
     };
     let metrics = values.metrics.iter().map(|(key, all)| {
-        json!({"key": key, "value": Measured(all.last.value), "timestamp": all.last.time, "step": all.last.step})
+        json!({"key": key, "value": MetricValue(all.last.value), "timestamp": all.last.time, "step": all.last.step})
     });
     let (params, tags) = (pairs(values, ValueKind::Param), pairs(values, ValueKind::Tag));
     let (datasets, models) = (objects(ValueKind::Dataset), objects(ValueKind::ModelInput));
@@ -107,7 +107,7 @@ fn view((run, values): &(TrackedItem, ItemValues)) -> Value {
     ])
 }
 
-async fn create(call: Call, request: IdempotencyKey) -> ApiResult {
+async fn create(call: MlflowCall, request: IdempotencyKey) -> ApiResult {
     let experiment = call.filled("experiment_id")?.unwrap_or(DEFAULT_EXPERIMENT).to_owned();
     let (started, name, mut texts) = (
         call.integer("start_time")?,
@@ -140,7 +140,7 @@ async fn create(call: Call, request: IdempotencyKey) -> ApiResult {
     answer(json!({"run": view(&call.item(Run, &key).await?)}))
 }
 
-pub(super) async fn get(call: Call) -> ApiResult {
+pub(super) async fn get(call: MlflowCall) -> ApiResult {
     let key = call.run().await?;
     let mut run = call.item(Run, &key).await?;
     // A client needs the id of the job's experiment, which may not exist yet.
@@ -151,7 +151,7 @@ pub(super) async fn get(call: Call) -> ApiResult {
     answer(object_of([("run", view(&run))]))
 }
 
-async fn update(call: Call) -> ApiResult {
+async fn update(call: MlflowCall) -> ApiResult {
     let (key, ended, status) =
         (call.run().await?, call.integer("end_time")?, call.choice("status", &STATUSES)?);
     let name = call.filled("run_name")?;
@@ -161,11 +161,11 @@ async fn update(call: Call) -> ApiResult {
     answer(json!({"run_info": info(&find(&call.app, &call.workspace, &key).await?)}))
 }
 
-async fn set_deleted(call: Call, is_deleted: bool) -> ApiResult {
+async fn set_deleted(call: MlflowCall, is_deleted: bool) -> ApiResult {
     call.confirm(Run, &call.run().await?, TrackingChange::SetDeleted(is_deleted)).await
 }
 
-pub(super) async fn search(call: Call) -> ApiResult {
+pub(super) async fn search(call: MlflowCall) -> ApiResult {
     let mut experiments: Vec<String> = call.texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
     experiments.sort_unstable();
     experiments.dedup();

@@ -10,7 +10,7 @@ use crate::routes::parameters::{self, WorkspaceQuery};
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde::Deserialize;
 use tidegate_api::{
-    Measured, MetricHistories, MetricPoint, MetricSummary, MoveTrackedRun, Page, Timestamp, TrackedRun,
+    MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, Page, Timestamp, TrackedRun,
 };
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::time::WallMicros;
@@ -139,7 +139,7 @@ fn in_own_terms(problem: ApiError, name: &str) -> ApiError {
 fn view(run: TrackedItem, values: &ItemValues, owner_of_job: Option<String>) -> TrackedRun {
     let time = |millis: i64| Timestamp::of(WallMicros(u64::try_from(millis).ok()?.saturating_mul(1000)));
     let summaries = values.metrics.iter().map(|(key, all)| {
-        let [last, min, max] = [all.last.value, all.min, all.max].map(Measured);
+        let [last, min, max] = [all.last.value, all.min, all.max].map(MetricValue);
         (key.clone(), MetricSummary { last, min, max, step: all.last.step, count: all.count })
     });
     TrackedRun {
@@ -199,7 +199,7 @@ pub(crate) async fn metrics(
                 let points = points.map(|(point, attempt)| MetricPoint {
                     step: point.step,
                     time_ms: point.time,
-                    value: Measured(point.value),
+                    value: MetricValue(point.value),
                     attempt,
                 });
                 all.metrics.insert(name, points.collect());

@@ -3,7 +3,7 @@
 use crate::app::App;
 use crate::problem::ApiResult;
 use crate::routes::mlflow::artifacts::{VERSIONS, send};
-use crate::routes::mlflow::call::{Call, answer};
+use crate::routes::mlflow::call::{MlflowCall, answer};
 use crate::routes::mlflow::check;
 use crate::routes::mlflow::error::missing;
 use crate::routes::runs::outputs;
@@ -35,15 +35,15 @@ pub(super) fn location(definition: &ModelDefinition) -> String {
     own_uri(definition).or_else(elsewhere).unwrap_or_else(|| source(definition))
 }
 
-async fn definition(call: &Call) -> ApiResult<ModelDefinition> {
+async fn definition(call: &MlflowCall) -> ApiResult<ModelDefinition> {
     Ok(model::stored(&call.read_version(call.model_name("name")?, &call.model_version()?).await?)?)
 }
 
-pub(super) async fn download_uri(call: Call) -> ApiResult {
+pub(super) async fn download_uri(call: MlflowCall) -> ApiResult {
     answer(json!({"artifact_uri": location(&definition(&call).await?)}))
 }
 
-pub(super) async fn download(call: Call) -> ApiResult {
+pub(super) async fn download(call: MlflowCall) -> ApiResult {
     let path = check::path(call.required("path")?)?;
     let folder = folder(&definition(&call).await?)
         .ok_or_else(|| missing("The version has no files on this server."))?;

@@ -6,7 +6,7 @@
 use super::{files, is_prompt};
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::assets::models::source::{from_artifacts, lineage_of_job};
-use crate::routes::mlflow::call::Call;
+use crate::routes::mlflow::call::MlflowCall;
 use crate::routes::mlflow::check;
 use crate::routes::mlflow::error::{coded, denied, invalid};
 use crate::routes::mlflow::runs::{is_id, run_key};
@@ -23,7 +23,7 @@ struct NamedItem {
     run: Option<String>,
 }
 
-pub(super) async fn definition(call: &Call, is_prompt: bool) -> ApiResult<ModelDefinition> {
+pub(super) async fn definition(call: &MlflowCall, is_prompt: bool) -> ApiResult<ModelDefinition> {
     let source = call.required("source")?.to_owned();
     check::length("source", &source, 4096)?;
     let text = |field| call.filled(field).map(|text| text.map(str::to_owned));
@@ -48,7 +48,7 @@ pub(super) async fn definition(call: &Call, is_prompt: bool) -> ApiResult<ModelD
 }
 
 /// The source is another version.
-async fn copy(call: &Call, given: ModelLineage, wanted: &ModelReference) -> ApiResult<ModelDefinition> {
+async fn copy(call: &MlflowCall, given: ModelLineage, wanted: &ModelReference) -> ApiResult<ModelDefinition> {
     let assets = call.assets().await?;
     let model = call.model(&assets, &wanted.name)?;
     if is_prompt(model.labels()) {
@@ -69,7 +69,7 @@ async fn copy(call: &Call, given: ModelLineage, wanted: &ModelReference) -> ApiR
 }
 
 /// The source is what a run has logged, or is stored elsewhere.
-async fn logged(call: &Call, given: ModelLineage) -> ApiResult<ModelDefinition> {
+async fn logged(call: &MlflowCall, given: ModelLineage) -> ApiResult<ModelDefinition> {
     let source = given.source.as_str();
     let run = named(call, ItemKind::Run, given.run_id.as_deref()).await?;
     let model = named(call, ItemKind::Model, given.model_id.as_deref()).await?;
@@ -138,7 +138,7 @@ fn not_contained(source: &str, field: &str) -> ApiError {
 }
 
 /// The run or logged model with this id, if there is one. One of another workspace is refused.
-async fn named(call: &Call, kind: ItemKind, id: Option<&str>) -> ApiResult<Option<NamedItem>> {
+async fn named(call: &MlflowCall, kind: ItemKind, id: Option<&str>) -> ApiResult<Option<NamedItem>> {
     let Some(id) = id else { return Ok(None) };
     let key = run_key(&call.app, &call.workspace, id).await?;
     let all = call

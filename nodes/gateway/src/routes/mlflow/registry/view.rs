@@ -3,7 +3,7 @@
 use super::{PROMPT, is_prompt};
 use crate::app::blocking;
 use crate::problem::ApiResult;
-use crate::routes::mlflow::call::{Call, answer};
+use crate::routes::mlflow::call::{MlflowCall, answer};
 use crate::routes::mlflow::error::invalid;
 use crate::routes::mlflow::fields::PageWanted;
 use serde_json::{Value, json};
@@ -137,7 +137,11 @@ fn found<T>(
     order.sort(all.filter(|item| is_shown(item) && filter.matches(&|key| value(item, key))).collect(), &value)
 }
 
-fn search(call: &Call, schema: &SearchSchema, by_default: &[&str]) -> ApiResult<(SearchFilter, SearchOrder)> {
+fn search(
+    call: &MlflowCall,
+    schema: &SearchSchema,
+    by_default: &[&str],
+) -> ApiResult<(SearchFilter, SearchOrder)> {
     let (filter, order) = (call.text("filter")?.unwrap_or_default(), call.texts("order_by")?);
     let order = if order.is_empty() { by_default } else { &order };
     let filter = SearchFilter::parse(filter, schema)?;
@@ -150,7 +154,7 @@ fn search(call: &Call, schema: &SearchSchema, by_default: &[&str]) -> ApiResult<
 }
 
 /// The registry has other words for a wrong size than the rest of MLflow.
-fn page(call: &Call, default: usize, most: usize) -> ApiResult<PageWanted> {
+fn page(call: &MlflowCall, default: usize, most: usize) -> ApiResult<PageWanted> {
     match call.integer("max_results")? {
         Some(size @ ..=0) => Err(invalid(format!(
             "Invalid value for max_results. It must be a positive integer, but got {size}"
@@ -162,7 +166,7 @@ fn page(call: &Call, default: usize, most: usize) -> ApiResult<PageWanted> {
     }
 }
 
-pub(super) async fn search_models(call: Call) -> ApiResult {
+pub(super) async fn search_models(call: MlflowCall) -> ApiResult {
     let (page, search) = (page(&call, 100, 1000)?, search(&call, &MODELS, &[])?);
     let (assets, workspace) = (call.assets().await?, call.workspace.clone());
     let list = blocking(move || {
@@ -173,7 +177,7 @@ pub(super) async fn search_models(call: Call) -> ApiResult {
     answer(list.await?)
 }
 
-pub(crate) async fn search_versions(call: Call) -> ApiResult {
+pub(crate) async fn search_versions(call: MlflowCall) -> ApiResult {
     let (page, search) =
         (page(&call, 200_000, 200_000)?, search(&call, &VERSIONS, &["last_updated_timestamp DESC"])?);
     let (assets, workspace) = (call.assets().await?, call.workspace.clone());
