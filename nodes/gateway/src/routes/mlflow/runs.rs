@@ -1,6 +1,6 @@
 //! MLflow's routes that create, show, change and search runs.
 
-use super::call::{Call, answer, lifecycle_stage, new_id, object_of, pairs};
+use super::call::{MlflowCall, answer, lifecycle_stage, new_id, object_of, pairs};
 use super::error::invalid;
 use super::{Route, check, route};
 use crate::app::App;
@@ -9,7 +9,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::problem::ApiResult;
 use actix_web::http::Method;
 use serde_json::{Value, json};
-use tidegate_api::Measured;
+use tidegate_api::MetricValue;
 use tidegate_scheduler::access::AccessRole::{Contributor, Reader};
 use tidegate_store::tracking::ItemKind::Run;
 use tidegate_store::tracking::{
@@ -36,15 +36,25 @@ pub(super) fn is_id(text: &str) -> bool {
 
 /// The id of a run that is given by its id, or as in Azure ML by the name of its job. `NAME[3]` is an element of an array.
 pub(crate) async fn run_key(app: &App, workspace: &str, given: &str) -> ApiResult<String> {
-    if is_id(given) {
+    if job_of_run_id(given).is_some() {
         return Ok(given.to_owned());
     }
     let element = given.strip_suffix(']').and_then(|rest| rest.split_once('['));
     let (name, element) =
         element.and_then(|(name, number)| Some((name, number.parse().ok()?))).unwrap_or((given, 0));
-    let (workspace, name) = (workspace.to_owned(), name.to_owned());
-    let job = app.read(move |core| core.state().find_run(&workspace, &name).map(|(id, _)| id)).await?;
-    Ok(job.map_or_else(|| given.chars().take(300).collect(), |job| job_run_id(job, element)))
+    let (place, name) = (workspace.to_owned(), name.to_owned());
+    let job = app.read(move |core| core.state().find_run(&place, &name).map(|(id, _)| id)).await?;
+    let (workspace, key) = (workspace.to_owned(), given.chars().take(300).collect::<String>());
+    match job.map(|job| job_run_id(job, element)) {
+        // A job may be named like an id, but it cannot hide the run that has this id.
+        Some(of_job) if is_id(given) => {
+            history_view::query(app, move |history| {
+                Ok(history.tracked(&workspace, Run, &key)?.map_or(of_job, |_| key))
+            })
+            .await
+        }
+        of_job => Ok(of_job.unwrap_or(key)),
+    }
 }
 
 /// A run of the workspace, by its id or the name of its job.
@@ -56,7 +66,7 @@ pub(crate) async fn find(app: &App, workspace: &str, given: &str) -> ApiResult<T
     .await
 }
 
-impl Call {
+impl MlflowCall {
     /// The id of the run that the request names.
     pub(super) async fn run(&self) -> ApiResult<String> {
         let given =
@@ -85,7 +95,7 @@ fn view((run, values): &(TrackedItem, ItemValues)) -> Value {
         values.texts(kind).iter().filter_map(|(_, json)| json.parse::<Value>().ok()).collect::<Value>()
     };
     let metrics = values.metrics.iter().map(|(key, all)| {
-        json!({"key": key, "value": Measured(all.last.value), "timestamp": all.last.time, "step": all.last.step})
+        json!({"key": key, "value": MetricValue(all.last.value), "timestamp": all.last.time, "step": all.last.step})
     });
     let (params, tags) = (pairs(values, ValueKind::Param), pairs(values, ValueKind::Tag));
     let (datasets, models) = (objects(ValueKind::Dataset), objects(ValueKind::ModelInput));
@@ -97,7 +107,7 @@ fn view((run, values): &(TrackedItem, ItemValues)) -> Value {
     ])
 }
 
-async fn create(call: Call, request: IdempotencyKey) -> ApiResult {
+async fn create(call: MlflowCall, request: IdempotencyKey) -> ApiResult {
     let experiment = call.filled("experiment_id")?.unwrap_or(DEFAULT_EXPERIMENT).to_owned();
     let (started, name, mut texts) = (
         call.integer("start_time")?,
@@ -130,7 +140,7 @@ async fn create(call: Call, request: IdempotencyKey) -> ApiResult {
     answer(json!({"run": view(&call.item(Run, &key).await?)}))
 }
 
-async fn get(call: Call) -> ApiResult {
+pub(super) async fn get(call: MlflowCall) -> ApiResult {
     let key = call.run().await?;
     let mut run = call.item(Run, &key).await?;
     // A client needs the id of the job's experiment, which may not exist yet.
@@ -141,7 +151,7 @@ async fn get(call: Call) -> ApiResult {
     answer(object_of([("run", view(&run))]))
 }
 
-async fn update(call: Call) -> ApiResult {
+async fn update(call: MlflowCall) -> ApiResult {
     let (key, ended, status) =
         (call.run().await?, call.integer("end_time")?, call.choice("status", &STATUSES)?);
     let name = call.filled("run_name")?;
@@ -151,11 +161,11 @@ async fn update(call: Call) -> ApiResult {
     answer(json!({"run_info": info(&find(&call.app, &call.workspace, &key).await?)}))
 }
 
-async fn set_deleted(call: Call, is_deleted: bool) -> ApiResult {
+async fn set_deleted(call: MlflowCall, is_deleted: bool) -> ApiResult {
     call.confirm(Run, &call.run().await?, TrackingChange::SetDeleted(is_deleted)).await
 }
 
-async fn search(call: Call) -> ApiResult {
+pub(super) async fn search(call: MlflowCall) -> ApiResult {
     let mut experiments: Vec<String> = call.texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
     experiments.sort_unstable();
     experiments.dedup();
@@ -163,7 +173,7 @@ async fn search(call: Call) -> ApiResult {
     let (page, order) =
         (call.page(1000, 50_000)?, SearchOrder::parse(&call.texts("order_by")?, &RUN_SCHEMA)?);
     let scope = RunScope {
-        workspace: Some(call.workspace.clone()),
+        workspace: call.workspace.clone(),
         experiments: Some(experiments),
         is_deleted: call.view("run_view_type")?,
         ..RunScope::default()
