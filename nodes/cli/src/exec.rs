@@ -29,6 +29,8 @@ pub(crate) struct CommandStreams {
     pub(crate) input: Box<dyn Read + Send>,
     pub(crate) stdout: Box<dyn Write + Send>,
     pub(crate) stderr: Box<dyn Write + Send>,
+    /// Whether the user is told why the command was ended.
+    pub(crate) tells_end: bool,
 }
 
 /// What signals to this process do.
@@ -52,11 +54,11 @@ pub(crate) fn exec(
     // Finds a server that answers, and tells if there is no such run.
     client.run_json(run.name)?;
     let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(anyhow::Error::from)?;
-    let CommandStreams { input, stdout, stderr } = streams;
+    let CommandStreams { input, stdout, stderr, tells_end } = streams;
     let ((stdout, out), (stderr, err)) = (writer(stdout), writer(stderr));
     let ended = runtime.block_on(async {
         let socket = client.open_exec(run.name, run.element).await?;
-        let conversation = Conversation::new(run.name, stdout, stderr);
+        let conversation = Conversation::new(run.name, stdout, stderr, tells_end);
         conversation.hold(socket, start, reader(input), signals).await
     });
     // Its threads may be waiting for input.

@@ -65,7 +65,7 @@ pub use job::{
 pub use literal::Literal;
 pub use load::FILE_LIMIT;
 pub use local::{ExpectedPathKind, LocalPath, LocalPathKind, LocalPathRole};
-pub use model_reference::{ModelChoice, ModelReference};
+pub use model_reference::{ModelChoice, ModelReference, is_logged_address};
 pub use moment::{parse_moment, parse_start};
 pub use nearest::nearest;
 pub use outside::{OutsideAccess, OutsideForbidden};

@@ -42,6 +42,13 @@ impl ModelReference {
     }
 }
 
+/// Whether an address names what was logged with MLflow: `runs:/RUN/PATH`, or a logged model as `models:/m-ID`.
+pub fn is_logged_address(text: &str) -> bool {
+    let model = text.strip_prefix("models:/m-").and_then(|rest| rest.split('/').next());
+    text.starts_with("runs:/")
+        || model.is_some_and(|id| id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
 impl DataInput {
     /// The registered model that the input may mean.
     pub fn model(&self) -> Option<ModelReference> {

@@ -167,11 +167,11 @@ fn check_input(key: &str, data: &DataInput, findings: &mut UnsupportedKeys) {
     let child = |name: &str| format!("{key}.{name}");
     if let DataPath::Uri(uri) = &data.path
         && !data.is_registered_model()
+        && !crate::is_logged_address(uri)
     {
         let kind = data.kind().name();
         let what = format!("an input of type {kind} from `{uri}`");
-        let advice = if ["runs:/", "models:/m-", "azureml://jobs/"].iter().any(|start| uri.starts_with(start))
-        {
+        let advice = if uri.starts_with("azureml://jobs/") {
             "register it with `tidegate model register NAME PATH --run RUN`, and write `azureml:NAME@latest`"
         } else if uri.starts_with("models:/")
             || kind.ends_with("_model") && uri.starts_with("azureml:") && !uri.contains('/')

@@ -273,7 +273,9 @@ async fn hear_end(mut answers: OwnedReadHalf, tell: &mpsc::Sender<FromCommand>) 
             Ok(None) => match answers.read(&mut bytes).await {
                 Ok(count) if count > 0 => decoder.push(&bytes[..count]),
                 Ok(_) | Err(_) => {
-                    let note = "it was killed, because the run has ended or its memory was full".to_owned();
+                    let note =
+                        "it was killed, because the run has ended, was evicted or has filled its memory"
+                            .to_owned();
                     return FromCommand::Ended { code: KILLED, note: Some(note) };
                 }
             },

@@ -13,6 +13,7 @@ mod attempt_log;
 mod event_reader;
 mod exact_json;
 mod known_runs;
+mod metric_sources;
 mod port;
 mod relay;
 mod spool;

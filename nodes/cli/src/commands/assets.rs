@@ -98,6 +98,8 @@ impl AssetShowArgs {
             file.extend(definition);
             let labels = [
                 ("added", json!(found.added_at.filter(|_| kind == AssetKind::MODEL))),
+                ("author", json!(found.author)),
+                ("owner", json!(found.owner)),
                 ("aliases", json!(found.aliases)),
                 ("stage", json!(found.stage)),
                 ("tags", json!(found.tags)),

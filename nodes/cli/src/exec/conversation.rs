@@ -23,6 +23,7 @@ pub(super) struct Conversation<'a> {
     run: &'a str,
     stdout: mpsc::Sender<Vec<u8>>,
     stderr: mpsc::Sender<Vec<u8>>,
+    tells_end: bool,
     was_started: Cell<bool>,
     /// How many bytes of input the server still takes.
     room: Cell<u64>,
@@ -34,9 +35,10 @@ impl Conversation<'_> {
         run: &str,
         stdout: mpsc::Sender<Vec<u8>>,
         stderr: mpsc::Sender<Vec<u8>>,
+        tells_end: bool,
     ) -> Conversation<'_> {
         let (was_started, room) = (Cell::new(false), Cell::new(0));
-        Conversation { run, stdout, stderr, was_started, room, has_room: Notify::new() }
+        Conversation { run, stdout, stderr, tells_end, was_started, room, has_room: Notify::new() }
     }
 
     /// Starts the command, and returns its exit code.
@@ -107,7 +109,7 @@ impl Conversation<'_> {
                 self.has_room.notify_one();
             }
             ExecEvent::Ended { exit_code, note: why } => {
-                if let Some(why) = why {
+                if let Some(why) = why.filter(|_| self.tells_end) {
                     note(format_args!("the command in run {} has ended: {why}", self.run));
                 }
                 return Ok(Some(exit_code));

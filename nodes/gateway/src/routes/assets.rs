@@ -14,7 +14,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, internal};
 use actix_web::{HttpResponse, web};
-use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGES, TAG, labels_below};
+use tidegate_admission::model::{self, ALIAS, AUTHOR, DESCRIPTION, STAGES, TAG, labels_below};
 use tidegate_admission::{AdmittedKind, SubmitPurpose};
 use tidegate_api::{AssetPut, AssetView, Page, PutEffect, PutPreview, Timestamp};
 use tidegate_scheduler::asset::{AssetKey, LATEST};
@@ -61,8 +61,10 @@ async fn put(
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::Run).await?;
     let (version, known) = added(app.ask(&caller, key, command(asset.clone(), change)).await?)?;
+    models::owners::sign(&app, &caller, &asset, &version).await?;
     if differ(&app, &asset, &version, &labels).await? {
         let change = AssetChange::Label { version: Some(version.clone()), labels };
+        models::owners::permit(&app, &caller, &asset, &change).await?;
         app.ask(&caller, key.part(1), command(asset.clone(), change)).await?;
     }
     let found = app.read(move |core| find(core.state(), &asset, &version)).await??;
@@ -103,7 +105,9 @@ async fn delete(
 ) -> ApiResult {
     let (name, version) = path.into_inner();
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
-    app.ask(&caller, key, command(asset, AssetChange::Delete { version: Some(version) })).await?;
+    let change = AssetChange::Delete { version: Some(version) };
+    models::owners::permit(&app, &caller, &asset, &change).await?;
+    app.ask(&caller, key, command(asset, change)).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -161,5 +165,10 @@ fn view(workspace: &str, name: &str, asset: &Asset, version: &AssetVersion) -> A
         stage: Some(model::stage(version)).filter(|stage| *stage != STAGES[0]).map(str::to_owned),
         tags: Default::default(),
         description: None,
+        author: version.labels.get(AUTHOR).cloned(),
+        owner: model::owner(asset).cloned(),
+        // Only models have an author.
+        lacks_files: version.labels.contains_key(AUTHOR)
+            && model::stored(version).is_ok_and(|it| it.path.is_none()),
     }
 }

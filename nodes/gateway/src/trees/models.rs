@@ -3,7 +3,7 @@
 use super::pipeline::OpenPipeline;
 use crate::caller::Caller;
 use crate::problem::{ApiResult, internal};
-use crate::routes::assets::{command, models};
+use crate::routes::assets::{added, command, models};
 use serde_json::json;
 use tidegate_admission::{AdmittedKind, SubmitPurpose, model};
 use tidegate_api::AssetPut;
@@ -47,6 +47,7 @@ pub(super) async fn register(
     }
     let change =
         app.admission.admit_asset(caller.user(), &AdmittedKind::MODEL, put, SubmitPurpose::Run).await?;
-    app.controller.ask(None, command(key, change).requested_by(caller.requester())).await?;
-    Ok(())
+    let outcome =
+        app.controller.ask(None, command(key.clone(), change).requested_by(caller.requester())).await?;
+    models::owners::sign(app, &caller, &key, &added(outcome)?.0).await
 }

@@ -65,9 +65,23 @@ pub(super) fn collect_default(
     if entries.is_empty() {
         return Ok(None);
     }
+    notes.extend(entries.iter().find_map(|entry| mlflow_store(&entry.path)).map(|store| {
+        format!(
+            "`{store}` is an MLflow store of the script's own, so its metrics are not in Tidegate; download the run, and \
+             import the store in Python with `tidegate.Client().import_mlflow(PATH)`"
+        )
+    }));
     let tree = FolderTree::new(entries);
     let tree = tree.map_err(FolderNotKept::Default)?;
     Ok(Some(add_blob(tree.encode(), contents)))
+}
+
+/// The MLflow store that has this file, if the file describes a run there or is its database.
+fn mlflow_store(path: &str) -> Option<&str> {
+    let Some(run) = path.strip_suffix("/meta.yaml") else {
+        return Path::new(path).ends_with("mlflow.db").then_some(path);
+    };
+    run.rsplitn(3, '/').nth(2).filter(|store| Path::new(store).ends_with("mlruns"))
 }
 
 /// Adds an output that the job names, as a tree.

@@ -14,6 +14,7 @@ use tokio::{sync::watch, time};
 use super::{
     known_runs::KnownRuns,
     locked,
+    metric_sources::MetricSources,
     relay::{ApiRelay, JsonAnswer},
     spool::{self, LoggingCall, Spool},
 };
@@ -41,6 +42,9 @@ pub(super) struct AttemptCalls {
     pub(super) fence: Fence,
     pub(super) relay: ApiRelay,
     pub(super) runs: Mutex<KnownRuns>,
+    pub(super) sources: Mutex<MetricSources>,
+    /// Held while points of event files are named and logged, and while a name changes its source.
+    pub(super) naming: tokio::sync::Mutex<()>,
     /// The idempotency keys of requests that their client was told to send again.
     pub(super) unanswered: Mutex<HashMap<Digest, u128>>,
     spool: Mutex<Spool>,
@@ -60,6 +64,8 @@ impl AttemptCalls {
             fence: assignment.fence,
             relay,
             runs: Mutex::new(KnownRuns::new(&assignment, &folder)),
+            sources: Mutex::new(MetricSources::open(folder.root().join("metric-sources"))),
+            naming: tokio::sync::Mutex::default(),
             unanswered: Mutex::default(),
             spool: Mutex::new(spool),
             state: watch::Sender::new(if is_empty { SpoolState::Empty } else { SpoolState::Stalled }),

@@ -3,7 +3,7 @@
 //! How far they were read is only in memory. The next agent reads them again, which adds no point.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     convert::Infallible,
     io,
     path::{Path, PathBuf},
@@ -18,6 +18,7 @@ use tokio::{sync::Mutex, time};
 
 use super::{
     RunApi, locked,
+    metric_sources::{MetricSource, MetricSources},
     spool::{BATCH_POINTS, LoggingCall},
 };
 use crate::{folder::AttemptFolder, threads::spawn_blocking};
@@ -29,11 +30,16 @@ const LONGEST_SEARCH_PAUSE: Duration = Duration::from_secs(60);
 /// Keras and others write the same tags into folders of these names.
 const SPLITS: [&str; 5] = ["train", "validation", "val", "eval", "test"];
 
+/// The folder of some event files, and a tag in them.
+type Chart = (PathBuf, String);
+
 /// How far the event files of one attempt were logged.
 #[derive(Clone, Default)]
 pub(super) struct EventReader {
     /// Each with the reason why it cannot be read on.
     files: Vec<(EventFile, Option<String>)>,
+    /// The key under which each chart is logged; empty before its first point.
+    keys: BTreeMap<Chart, String>,
     names: MetricNames,
     next_search: Option<Instant>,
 }
@@ -42,7 +48,7 @@ pub(super) struct EventReader {
 #[derive(Clone, Default)]
 struct MetricNames {
     /// The folder and the tag of each metric.
-    charts: HashMap<String, (PathBuf, String)>,
+    charts: HashMap<String, Chart>,
     /// The names that a reader of the script would not expect.
     changed: Vec<String>,
 }
@@ -83,32 +89,35 @@ impl RunApi {
             // The reader moves on only once the points are logged.
             let (mut next, folder) = (reader.clone(), self.node.attempt(fence));
             let (read, next) = spawn_blocking(move || (next.read(&folder), next)).await?;
-            let Some(scalars) = read? else {
+            let scalars = read?;
+            if scalars.is_none() && next.keys.is_empty() {
                 *reader = next;
                 break;
-            };
+            }
             let log = self.log(fence)?;
-            let (run, points) = {
+            let _naming = log.naming.lock().await;
+            let (run, instance) = {
                 let runs = locked(&log.runs);
-                let prefix =
-                    if runs.instance == 0 { String::new() } else { format!("instance{}/", runs.instance) };
-                // A script that logs a metric in both ways would mix two curves.
-                let apart = if prefix.is_empty() { "tensorboard/" } else { &prefix };
-                let named = |scalar: &EventScalar| {
-                    point(if runs.has_metric(&scalar.tag) { apart } else { &prefix }, scalar)
-                };
-                (runs.own.clone(), scalars.iter().map(named).collect::<Vec<_>>())
+                (runs.own.clone(), runs.instance)
             };
-            for batch in points.chunks(BATCH_POINTS) {
-                if let Some(refusal) = log
-                    .write(&LoggingCall::of_metrics(&run, batch))
-                    .await?
-                    .filter(|answer| answer.status != 200)
-                {
-                    log.note_refusal(refusal.message());
+            let outdated = next.name_charts(instance, &mut locked(&log.sources));
+            for key in &outdated {
+                log.withdraw(key).await?;
+            }
+            let is_done = scalars.is_none() && outdated.is_empty();
+            if outdated.is_empty() {
+                let named = |(chart, scalar): &(Chart, EventScalar)| point(&next.keys[chart], scalar);
+                let points: Vec<Value> = scalars.iter().flatten().map(named).collect();
+                for batch in points.chunks(BATCH_POINTS) {
+                    log.write_for_node(&LoggingCall::of_metrics(&run, batch)).await?;
                 }
+            } else {
+                next.files.iter_mut().for_each(|(file, _)| file.offset = 0);
             }
             *reader = next;
+            if is_done {
+                break;
+            }
         }
         Ok(())
     }
@@ -119,8 +128,27 @@ impl EventReader {
         self.next_search.is_none_or(|due| due <= Instant::now())
     }
 
-    /// The next scalars, with the keys of their metrics as tags; `None` if no file has grown. Blocks.
-    fn read(&mut self, folder: &AttemptFolder) -> io::Result<Option<Vec<EventScalar>>> {
+    /// Names all charts in their own order, so that no name depends on which was written first. Returns the keys that charts
+    /// have lost.
+    fn name_charts(&mut self, instance: u32, sources: &mut MetricSources) -> Vec<String> {
+        let prefix = if instance == 0 { String::new() } else { format!("instance{instance}/") };
+        let mut outdated = Vec::new();
+        self.names = MetricNames::default();
+        for ((folder, tag), known) in &mut self.keys {
+            let mut key = format!("{prefix}{}", self.names.key(folder, tag));
+            while sources.is(&key, MetricSource::Api) {
+                key.insert_str(0, "tensorboard/");
+            }
+            sources.set(&key, MetricSource::EventFiles);
+            if *known != key {
+                outdated.extend(Some(std::mem::replace(known, key)).filter(|old| !old.is_empty()));
+            }
+        }
+        outdated
+    }
+
+    /// The next scalars; `None` if no file has grown. Blocks.
+    fn read(&mut self, folder: &AttemptFolder) -> io::Result<Option<Vec<(Chart, EventScalar)>>> {
         // The record is written just before the command starts. An attempt without one has never run.
         let Ok(started) = folder.assignment().metadata().and_then(|record| record.modified()) else {
             return Ok(None);
@@ -140,7 +168,7 @@ impl EventReader {
             }
             self.next_search = Some(begun + (begun.elapsed() * SEARCH_SHARE).min(LONGEST_SEARCH_PAUSE));
         }
-        let mut scalars: Option<Vec<EventScalar>> = None;
+        let mut scalars: Option<Vec<(Chart, EventScalar)>> = None;
         for (file, problem) in &mut self.files {
             let read = file.read_on();
             let path = file
@@ -157,8 +185,9 @@ impl EventReader {
             });
             for (_, record) in read.unwrap_or_default() {
                 let named = record.scalars.into_iter().map(|scalar| {
-                    let tag = self.names.key(path.parent().unwrap_or(path), &scalar.tag);
-                    EventScalar { tag, ..scalar }
+                    let chart = (path.parent().unwrap_or(path).to_owned(), scalar.tag.clone());
+                    self.keys.entry(chart.clone()).or_default();
+                    (chart, scalar)
                 });
                 scalars.get_or_insert_default().extend(named);
             }
@@ -186,10 +215,7 @@ impl MetricNames {
             (None, None) => tag.to_owned(),
         };
         let (mut key, mut number) = (allowed_key(&usual), 1);
-        while let Some((known_folder, known_tag)) = self.charts.get(&key) {
-            if known_folder == folder && known_tag == tag {
-                return key;
-            }
+        while let Some((known_folder, _)) = self.charts.get(&key) {
             number += 1;
             key = if number == 2 && known_folder != folder {
                 allowed_key(&format!("{}/{tag}", folder.display()))
@@ -224,9 +250,9 @@ fn allowed_key(key: &str) -> String {
     if key.is_empty() { "_".to_owned() } else { key }
 }
 
-fn point(prefix: &str, EventScalar { tag, step, time_ms, value }: &EventScalar) -> Value {
+fn point(key: &str, EventScalar { step, time_ms, value, .. }: &EventScalar) -> Value {
     // JSON has no such numbers.
     let value =
         if value.is_finite() { json!(value) } else { json!(value.to_string().replace("inf", "Infinity")) };
-    json!({"key": format!("{prefix}{tag}"), "value": value, "timestamp": time_ms.max(&0), "step": step})
+    json!({"key": key, "value": value, "timestamp": time_ms.max(&0), "step": step})
 }

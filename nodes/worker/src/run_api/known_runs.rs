@@ -4,7 +4,7 @@
 //! no second run. The first run that a command starts is the job's own.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{BTreeMap, HashMap},
     fs::File,
     path::PathBuf,
 };
@@ -16,6 +16,8 @@ use tidegate_store::{Digest, tracking::job_run_id};
 use super::spool::LoggingCall;
 use crate::folder::AttemptFolder;
 
+/// `sitecustomize.py` gives this tag to a run that MLflow starts by itself, for a script that logs without `start_run`.
+const IMPLICIT: &str = "tidegate.implicit";
 const KINDS: [&str; 3] = ["metrics", "params", "tags"];
 
 /// The id of the MLflow run of an attempt's job. The members of a gang are one run.
@@ -32,7 +34,6 @@ pub(super) struct KnownRuns {
     /// Exists once the job's own run was started.
     started: PathBuf,
     runs: HashMap<String, KnownRun>,
-    logged_metrics: HashSet<String>,
     /// The command has ended the job's own run as failed.
     has_failed_own: bool,
     /// It has started another run after that, so the job's state may hide the failure.
@@ -58,7 +59,6 @@ impl KnownRuns {
             suffix,
             started: folder.root().join("run-started"),
             runs: HashMap::new(),
-            logged_metrics: HashSet::new(),
             has_failed_own: false,
             went_on_after_failure: false,
         }
@@ -68,18 +68,28 @@ impl KnownRuns {
         id == self.own || id.ends_with(&self.suffix)
     }
 
-    /// Whether the command has logged this metric to the job's run by the API.
-    pub(super) fn has_metric(&self, key: &str) -> bool {
-        self.logged_metrics.contains(key)
-    }
-
     /// Names the run of a call that creates one, or that names none. The body must be an object.
     pub(super) fn complete(&self, call: &mut LoggingCall) {
         let start_own = || File::create_new(&self.started).is_ok();
         if call.route == "create" {
             // `sitecustomize.py` tags the runs of all ranks but the first.
             let is_other = |tag: &Value| tag["key"] == "mlflow.parentRunId" || tag["key"] == "tidegate.rank";
-            let is_own = !call.items("tags").iter().any(is_other) && self.instance == 0 && start_own();
+            let tags = call.items("tags");
+            // A script that runs again is another trial, with other values for the same parameters.
+            let is_new_script = || {
+                let script = tags.iter().find(|tag| tag["key"] == "mlflow.source.name");
+                let script =
+                    Digest::of(script.and_then(|tag| tag["value"].as_str()).unwrap_or_default().as_bytes());
+                File::create_new(self.started.with_extension(script.hex())).is_ok()
+            };
+            let may_be_own = !tags.iter().any(is_other) && self.instance == 0;
+            let is_first = may_be_own && start_own();
+            let is_implicit = tags.iter().any(|tag| tag["key"] == IMPLICIT);
+            let is_own = may_be_own && (is_first || is_implicit) && is_new_script() || is_first;
+            if let Some(tags) = call.body.get_mut("tags").and_then(Value::as_array_mut) {
+                // The run keeps the source of its first script.
+                tags.retain(|tag| tag["key"] != IMPLICIT && (is_first || !is_own));
+            }
             let id = if is_own {
                 self.own.clone()
             } else {
@@ -101,12 +111,9 @@ impl KnownRuns {
         if !self.has(call.run()) {
             return;
         }
-        self.went_on_after_failure |= self.has_failed_own && call.route == "create";
+        self.went_on_after_failure |= self.has_failed_own && call.route == "create" && call.run() != self.own;
         if call.run() == self.own {
             self.has_failed_own |= call.body["status"] == "FAILED";
-            self.logged_metrics.extend(
-                call.items("metrics").iter().filter_map(|point| Some(point["key"].as_str()?.to_owned())),
-            );
         }
         let KnownRun { run, data } = self.runs.entry(call.run().to_owned()).or_default();
         for (kind, known) in KINDS.into_iter().zip(&mut *data) {

@@ -91,7 +91,11 @@ async fn write(log: &Arc<AttemptCalls>, route: &str, body: Payload) -> Result<Js
     let body = body.map_err(|error| invalid(format_args!("the body is no JSON object: {error}")))?;
     let mut call = LoggingCall { route: route.to_owned(), body: Value::Object(body) };
     locked(&log.runs).complete(&mut call);
-    let answer = log.write(&call).await;
+    let answer = async {
+        log.claim_metrics(&call).await?;
+        log.write(&call).await
+    }
+    .await;
     let answer = answer.map_err(|error| {
         later(format_args!("no controller answers, and the node cannot keep more: {error}"))
     })?;

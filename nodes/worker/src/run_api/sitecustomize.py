@@ -11,6 +11,7 @@ import sys
 
 usual_exit = sys.exit
 last_status = []
+main_frame = []
 
 
 class MlflowWatcher:
@@ -30,8 +31,11 @@ class MlflowWatcher:
 
         def get():
             if sys._getframe(1).f_globals.get("__name__") == name:
+                is_first = "TIDEGATE_MLFLOW_RUN_ID" in os.environ
                 forget_run_id()
                 if logs_to_tidegate():
+                    if is_first and not usual() and sys._getframe(2).f_code.co_name == "_get_or_start_run":
+                        mark_implicit()
                     name_rank()
                     watch_exit()
                     hide_links()
@@ -48,6 +52,18 @@ def forget_run_id():
 
 def logs_to_tidegate():
     return os.environ.get("MLFLOW_TRACKING_URI") == os.environ.get("TIDEGATE_RUN_API")
+
+
+def mark_implicit():
+    """Tags the run that MLflow is about to start by itself. The node lets it be the job's, also after another script."""
+    registry = sys.modules["mlflow.tracking.context.registry"]
+    usual = registry.resolve_tags
+
+    def once(*args, **more):
+        registry.resolve_tags = usual
+        return dict(usual(*args, **more), **{"tidegate.implicit": "true"})
+
+    registry.resolve_tags = once
 
 
 def name_rank():
@@ -70,7 +86,12 @@ def hide_links():
 
 def watch_exit():
     import atexit
+    import threading
 
+    frame = sys._current_frames().get(threading.main_thread().ident)
+    while frame:
+        main_frame[:] = [frame]
+        frame = frame.f_back
     if sys.exit is usual_exit:
         sys.exit = noted_exit
     # The last handler is called first: before that of MLflow, which says FINISHED even after a crash.
@@ -87,13 +108,21 @@ def noted_exit(status=None):
     usual_exit(status)
 
 
+def is_status_unknown():
+    """After `raise SystemExit(3)` nothing has the status. One can only see that the program has not reached its end."""
+    import opcode
+
+    names = [opcode.opname[frame.f_code.co_code[frame.f_lasti]] for frame in main_frame]
+    return not last_status and not any(name.startswith("RETURN_") for name in names)
+
+
 def fail_open_runs():
     mlflow = sys.modules["mlflow"]
     run = logs_to_tidegate() and mlflow.active_run()
     # A prompt has this value too, of an exception that ended nothing.
     has_failed = any(last_status) or (hasattr(sys, "last_value") and not hasattr(sys, "ps1"))
     # A run that stays open ends as its attempt does.
-    if run and (has_failed or "mlflow.parentRunId" in run.data.tags):
+    if run and (has_failed or is_status_unknown() or "mlflow.parentRunId" in run.data.tags):
         while mlflow.active_run():
             mlflow.end_run("FAILED" if has_failed else "RUNNING")
 

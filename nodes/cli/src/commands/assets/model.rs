@@ -231,9 +231,11 @@ pub(super) fn list(versions: &[AssetView]) -> String {
         let aliases: Vec<&str> =
             it.aliases.iter().map(String::as_str).chain(it.latest.then_some(LATEST)).collect();
         let added = it.added_at.as_ref().map(|added| added.0.clone()).unwrap_or_default();
-        [it.name.clone(), it.version.clone(), aliases.join(", "), it.stage.clone().unwrap_or_default(), added]
+        let (stage, author) = (it.stage.clone().unwrap_or_default(), it.author.clone().unwrap_or_default());
+        let remark = if it.lacks_files { "no files" } else { "" };
+        [it.name.clone(), it.version.clone(), aliases.join(", "), stage, added, author, remark.to_owned()]
     };
-    table(["NAME", "VERSION", "ALIASES", "STAGE", "ADDED"], versions.iter().map(row))
+    table(["NAME", "VERSION", "ALIASES", "STAGE", "ADDED", "AUTHOR", "NOTE"], versions.iter().map(row))
 }
 
 /// The registered models among the inputs of a run, for people.

@@ -116,6 +116,7 @@ fn streams(input: Option<PipeReader>, stdout: Option<PipeWriter>) -> CommandStre
         input: input.map_or_else(|| Box::new(io::empty()) as _, |input| Box::new(input) as _),
         stdout: stdout.map_or_else(|| Box::new(io::stdout()) as _, |stdout| Box::new(stdout) as _),
         stderr: Box::new(io::stderr()),
+        tells_end: true,
     }
 }
 

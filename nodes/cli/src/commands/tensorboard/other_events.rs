@@ -87,6 +87,8 @@ impl OtherEvents {
                 input: Box::new(io::empty()),
                 stdout: Box::new(writer),
                 stderr: Box::new(io::sink()),
+                // It ends with each attempt, and is started again in the next.
+                tells_end: false,
             };
             exec(&client, &EnteredRun { name: &name, element: None }, start, streams, LocalSignals::Usual)
         });

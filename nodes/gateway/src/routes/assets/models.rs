@@ -1,5 +1,7 @@
 //! What models have beyond other assets: files from runs, and aliases, stages and tags.
 
+pub(crate) mod inputs;
+pub(crate) mod owners;
 pub(crate) mod source;
 
 use super::{command, find, locate};
@@ -80,6 +82,9 @@ pub(crate) async fn set(
     let labels = labels(wanted)?;
     if !labels.is_empty() {
         changes.insert(0, AssetChange::Label { version: Some(version.clone()), labels });
+    }
+    for change in &changes {
+        owners::permit(&app, &caller, &asset, change).await?;
     }
     for (position, change) in changes.into_iter().enumerate() {
         app.ask(&caller, key.part(position), command(asset.clone(), change)).await?;

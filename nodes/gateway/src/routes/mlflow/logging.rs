@@ -123,6 +123,10 @@ async fn log_metric(call: MlflowCall) -> ApiResult {
 
 async fn log_batch(call: MlflowCall) -> ApiResult {
     let (run, mut points) = (call.run().await?, SentPoints::default());
+    // Only agents send this field, when a chart of TensorBoard must have another name.
+    if let Some(metric) = call.caller.attempt().and(call.filled("withdrawn_metric")?) {
+        return call.confirm(Run, &run, TrackingChange::Withdraw(metric.to_owned())).await;
+    }
     let (metrics, params) = (call.objects("metrics")?, check::texts(ValueKind::Param, &call, "params")?);
     let tags = check::texts(ValueKind::Tag, &call, "tags")?;
     let all = metrics.len() + params.len() + tags.len();

@@ -9,13 +9,13 @@ use super::error::{exists, invalid, missing};
 use super::{Route, check, route};
 use crate::idempotency_key::IdempotencyKey;
 use crate::problem::{self, ApiError, ApiResult, internal};
-use crate::routes::assets::models::{check_alias, known_stage, move_alias};
+use crate::routes::assets::models::{check_alias, known_stage, move_alias, owners};
 use crate::routes::assets::{added, command};
 use actix_web::http::Method;
 use actix_web::http::header::USER_AGENT;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
-use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGE, STAGES, TAG};
+use tidegate_admission::model::{self, ALIAS, AUTHOR, DESCRIPTION, STAGE, STAGES, TAG};
 use tidegate_admission::{AdmittedKind, SubmitPurpose};
 use tidegate_api::AssetPut;
 use tidegate_scheduler::Outcome;
@@ -99,12 +99,12 @@ impl MlflowCall {
         Ok((self.model_name("name")?, is_version.then(|| self.model_version()).transpose()?))
     }
 
-    /// The tags and the description of something new.
+    /// The author, the tags and the description of something new.
     fn model_labels(&self) -> ApiResult<Labels> {
         let tags = self.pairs("tags")?.into_iter().map(tag_label);
         let description =
             self.filled("description")?.map(|text| Ok((DESCRIPTION.to_owned(), text.to_owned())));
-        tags.chain(description).collect()
+        tags.chain(description).chain([Ok((AUTHOR.to_owned(), self.caller.user().to_owned()))]).collect()
     }
 
     fn model_key(&self, name: &str) -> AssetKey {
@@ -141,6 +141,7 @@ impl MlflowCall {
     /// MLflow's clients have no idempotency key, so they could not repeat a change safely. It is repeated here until a leader
     /// says what became of it.
     async fn change_model(&self, key: IdempotencyKey, name: &str, change: AssetChange) -> ApiResult<Outcome> {
+        owners::permit(&self.app, &self.caller, &self.model_key(name), &change).await?;
         let ask = || self.app.ask(&self.caller, key, command(self.model_key(name), change.clone()));
         let (until, mut reply) = (Instant::now() + PATIENCE, ask().await);
         while reply.as_ref().is_err_and(|problem| problem::may_be_done(problem)) && Instant::now() < until {

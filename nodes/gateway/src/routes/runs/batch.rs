@@ -7,6 +7,7 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::NamedFields;
 use crate::problem::{self, ApiError, ApiResult, bad_json};
 use crate::request_memory::receive;
+use crate::routes::assets::models::inputs::pin_logged;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpRequest, HttpResponse, post, web};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -54,7 +55,7 @@ pub(crate) async fn submit_batch(
     });
     let checks = runs.enumerate().map(|(position, (run, memory))| async move {
         let check = async {
-            let run = scope.of_run(run?.parse(position)?);
+            let run = pin_logged(app, caller, scope.of_run(run?.parse(position)?)).await?;
             Ok::<_, ApiError>(submissions.admit(run, || key.run_name(position)).await?)
         };
         (check.await, memory)

@@ -6,6 +6,7 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
+use crate::routes::assets::models::inputs::pin_logged;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
@@ -28,7 +29,7 @@ pub(crate) async fn dry_run(
     scope: web::Query<WorkspaceQuery>,
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
-    let request = scope.of_run(request.into_inner().0);
+    let request = pin_logged(&app, &caller, scope.of_run(request.into_inner().0)).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
     let AdmittedJob { job, warnings } = submissions.admit(request, || key.run_name(0)).await?;
     let fork = app.read(explain::forecast_fork).await?;

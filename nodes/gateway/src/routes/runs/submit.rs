@@ -5,6 +5,7 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
+use crate::routes::assets::models::inputs::pin_logged;
 use crate::routes::parameters::WorkspaceQuery;
 use actix_web::{HttpResponse, post, web};
 use tidegate_admission::{AdmittedJob, Submissions, SubmitPurpose};
@@ -28,7 +29,7 @@ pub(crate) async fn submit_run(
     scope: web::Query<WorkspaceQuery>,
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
-    let request = scope.of_run(request.into_inner().0);
+    let request = pin_logged(&app, &caller, scope.of_run(request.into_inner().0)).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let admitted = submissions.admit(request, || key.run_name(0)).await?;
     let answer = queue_run(&app, &caller, key, admitted).await?;

@@ -122,7 +122,11 @@ pub(super) fn add(
     let Some(first_step) = new.iter().map(|point| point.step).min() else { return Ok(()) };
     let metric = match known {
         Some((metric, _)) => metric,
-        None => values::put(db, place, (index, 0), Some(&[])).map(|()| db.last_insert_rowid())?,
+        None => {
+            values::put(db, place, (index, 0), Some(&[]))?;
+            // A metric that was withdrawn has a row already.
+            values::get(db, place, |row| row.get(2))?.ok_or(rusqlite::Error::QueryReturnedNoRows)?
+        }
     };
     append(db, (item, metric, attempt), index, &new)?;
 
@@ -141,6 +145,28 @@ pub(super) fn add(
     } else {
         counting(db, item, metric, false)?.into_iter().map(|(point, _)| point).fold(None, PointSummary::with)
     };
+    let packed = summary.map(|summary| stored::write(&PointSummary { newest, ..summary }));
+    values::put(db, place, (index, 0), packed.as_deref())
+}
+
+/// Removes the points of an attempt. Those that they had replaced count again, and those of users stay.
+pub(super) fn withdraw(
+    db: &Connection,
+    (item, key): (i64, &str),
+    (index, attempt): (u64, u32),
+) -> rusqlite::Result<()> {
+    let place = (item, ValueKind::Metric, key);
+    let Some(metric) = values::get(db, place, |row| row.get::<_, i64>(2))? else { return Ok(()) };
+    db.prepare_cached(
+        "DELETE FROM tracked_points WHERE item = ?1 AND metric = ?2 AND attempt = ?3 AND attempt != 0",
+    )?
+    .execute((item, metric, attempt))?;
+    let rest = counting(db, item, metric, false)?;
+    let latest = rest.iter().map(|(_, attempt)| *attempt).max().unwrap_or(0);
+    let steps =
+        rest.iter().filter(|(_, attempt)| *attempt == latest && latest > 1).map(|(point, _)| point.step);
+    let newest = (latest, steps.min().unwrap_or(i64::MIN));
+    let summary = rest.into_iter().map(|(point, _)| point).fold(None, PointSummary::with);
     let packed = summary.map(|summary| stored::write(&PointSummary { newest, ..summary }));
     values::put(db, place, (index, 0), packed.as_deref())
 }

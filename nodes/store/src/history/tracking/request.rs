@@ -70,6 +70,8 @@ pub enum TrackingChange {
     Move(String),
     /// Removes a run for good, with its files and the models that it has logged.
     Purge,
+    /// Removes the points of a metric that the author's attempt has logged. Its node logs them again under another name.
+    Withdraw(String),
 }
 
 /// What a client says about a new item.

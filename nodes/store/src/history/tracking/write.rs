@@ -192,6 +192,7 @@ impl RequestWriter<'_> {
             }
             TrackingChange::Move(name) => self.move_to(&item, &self.experiment_named(name)?.key)?,
             TrackingChange::Purge => self.purge_run(&item)?,
+            TrackingChange::Withdraw(key) => points::withdraw(self.db, (item.id, key), self.stamp(&item))?,
         }
         audit::note(self.db, in_audit_log, self.request, &item)?;
         Ok(item.key)

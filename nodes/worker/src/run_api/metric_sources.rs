@@ -1,0 +1,86 @@
+//! Keeps a metric of the job's run from getting points both by the API and from event files.
+//!
+//! The API has the first right to a name. The points that event files had there are withdrawn, and logged again under another.
+
+use std::{
+    collections::HashMap,
+    fs::{self, OpenOptions},
+    io::{self, Write},
+    path::PathBuf,
+    sync::Arc,
+};
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::{attempt_log::AttemptCalls, locked, spool::LoggingCall};
+
+/// No valid key has more bytes.
+const KEY_BYTES: usize = 1000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum MetricSource {
+    Api,
+    EventFiles,
+}
+
+/// The source of each metric. It is in a file too, for the next agent.
+pub(super) struct MetricSources {
+    file: PathBuf,
+    known: HashMap<String, MetricSource>,
+}
+
+impl MetricSources {
+    pub(super) fn open(file: PathBuf) -> Self {
+        let lines = fs::read_to_string(&file).unwrap_or_default();
+        let known =
+            lines.lines().filter_map(|line| serde_json::from_str::<(String, MetricSource)>(line).ok());
+        Self { known: known.collect(), file }
+    }
+
+    pub(super) fn is(&self, key: &str, source: MetricSource) -> bool {
+        self.known.get(key) == Some(&source)
+    }
+
+    pub(super) fn set(&mut self, key: &str, source: MetricSource) {
+        if self.known.insert(key.to_owned(), source) != Some(source) {
+            let file = OpenOptions::new().append(true).create(true).open(&self.file);
+            let line = format!("{}\n", json!([key, source]));
+            if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
+                tracing::warn!(%error, "cannot note the source of a metric for the next agent");
+            }
+        }
+    }
+}
+
+impl AttemptCalls {
+    /// Gives the API the names of the metrics in a call.
+    pub(super) async fn claim_metrics(self: &Arc<Self>, call: &LoggingCall) -> io::Result<()> {
+        let is_own = call.run() == locked(&self.runs).own;
+        for key in call.items("metrics").iter().filter_map(|point| point["key"].as_str()) {
+            if is_own && key.len() <= KEY_BYTES && !locked(&self.sources).is(key, MetricSource::Api) {
+                let _naming = self.naming.lock().await;
+                self.withdraw(key).await?;
+                locked(&self.sources).set(key, MetricSource::Api);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the points of a metric if they are from event files. The caller holds `naming`.
+    pub(super) async fn withdraw(self: &Arc<Self>, key: &str) -> io::Result<()> {
+        if !locked(&self.sources).is(key, MetricSource::EventFiles) {
+            return Ok(());
+        }
+        let body = json!({"run_id": locked(&self.runs).own, "withdrawn_metric": key});
+        self.write_for_node(&LoggingCall { route: "log-batch".to_owned(), body }).await
+    }
+
+    /// Writes a call that the command has not made, so a refusal becomes a note of the run.
+    pub(super) async fn write_for_node(self: &Arc<Self>, call: &LoggingCall) -> io::Result<()> {
+        if let Some(refusal) = self.write(call).await?.filter(|answer| answer.status != 200) {
+            self.note_refusal(refusal.message());
+        }
+        Ok(())
+    }
+}
