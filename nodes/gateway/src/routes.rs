@@ -60,6 +60,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
         schedules::statuses, schedules::status,
         tree::tree,
+        runs::artifacts::list,
     ],
     InWorkspace(Contributor) => [
         change::cancel, change::retry, keep::keep, control::hold, control::release, control::set,

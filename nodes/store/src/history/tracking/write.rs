@@ -28,6 +28,9 @@ const VERSIONS_TAG: &str = "mlflow.modelVersions";
 /// The tag with the name of the job that a run belongs to.
 const JOB_TAG: &str = "tidegate.run";
 
+/// The tag with the number of the attempt that has started a run, unless that is the first one.
+pub const ATTEMPT_TAG: &str = "tidegate.attempt";
+
 /// Why a request was not written.
 #[derive(Debug, thiserror::Error)]
 enum NotWritten {
@@ -189,6 +192,7 @@ impl RequestWriter<'_> {
             }
             TrackingChange::Move(name) => self.move_to(&item, &self.experiment_named(name)?.key)?,
             TrackingChange::Purge => self.purge_run(&item)?,
+            TrackingChange::Withdraw(key) => points::withdraw(self.db, (item.id, key), self.stamp(&item))?,
         }
         audit::note(self.db, in_audit_log, self.request, &item)?;
         Ok(item.key)
@@ -381,7 +385,9 @@ impl RequestWriter<'_> {
             job: job.cloned(),
             ..TrackedItem::default()
         };
-        Ok(self.insert(item, &new.texts)?.key)
+        let later = self.attempt.iter().filter(|(_, number)| *number > 1);
+        let later = later.map(|(_, number)| (ValueKind::Tag, ATTEMPT_TAG.to_owned(), number.to_string()));
+        Ok(self.insert(item, &new.texts.iter().cloned().chain(later).collect::<Vec<_>>())?.key)
     }
 
     fn update(
@@ -422,13 +428,24 @@ impl RequestWriter<'_> {
         if item.is_deleted == is_deleted {
             return Err(TrackingRefusal::Unknown(item.kind, item.key.clone()).into());
         }
+        let TrackingRequest { workspace, author, .. } = self.request;
+        if !author.is_operator {
+            let mut others = self.db.prepare_cached(
+                "SELECT key FROM tracked WHERE workspace = ?1 AND kind = 1 AND experiment = ?2 AND owner != ?3 AND deleted = 0",
+            )?;
+            if let Some(run) =
+                others.query_row((workspace, &item.key, &author.user), |row| row.get(0)).optional()?
+            {
+                return Err(TrackingRefusal::NotYours(ItemKind::Run, run).into());
+            }
+        }
         // The second bit of a model is its experiment's. So a model that was deleted itself is not restored, as in MLflow.
         self.db
             .prepare_cached(
                 "UPDATE tracked SET deleted = iif(kind = 2, (deleted & 1) + 2 * ?3, ?3), changed = ?4
                  WHERE workspace = ?1 AND kind IN (0, 1, 2) AND experiment = ?2",
             )?
-            .execute((&self.request.workspace, &item.key, is_deleted, self.index))?;
+            .execute((workspace, &item.key, is_deleted, self.index))?;
         self.update(item, &None, &None, None)
     }
 
