@@ -33,5 +33,6 @@ pub use assets::{AdmittedKind, KINDS, model};
 pub use error::{
     AdmissionError, AdmissionFault, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };
+pub use pipeline::fill_name;
 pub use reference::{ContentReference, references_of_any};
 pub use submissions::{AdmittedJob, Submissions, SubmitPurpose};

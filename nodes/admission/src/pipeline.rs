@@ -13,7 +13,7 @@ use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand, Comm
 use tidegate_scheduler::job::Job;
 use tidegate_scheduler::limits::agreed::BODY_BYTES;
 use tidegate_scheduler::{Refusal, State};
-use tidegate_spec::{CompiledPipeline, PipelineDocument, PipelinePlan, SpecError, SpecProblem};
+use tidegate_spec::{CompiledPipeline, PipelineDocument, PipelinePlan, PlannedStep, SpecError, SpecProblem};
 use tidegate_store::Digest;
 
 /// The keys of a pipeline that its run shows, beside those that a command job has too.
@@ -32,7 +32,7 @@ impl Submissions<'_> {
             return Err(AdmissionError::new(AdmissionFault::Definition(why.to_owned()), "count"));
         }
         check_passwords(&request.job, "job")?;
-        let document = PipelineDocument::from_json(request.job.take());
+        let mut document = PipelineDocument::from_json(request.job.take());
         let head = SubmitRequest { job: json!(document.head().map_err(wrong)?), count: None, ..request };
         let no_size = |_: &_, _, _: &_| Err(AdmissionError::internal("a pipeline has no VM size"));
         let ParsedSubmission { mut submit, mut settings, .. } = job::read(head, || default_name, no_size)?;
@@ -57,6 +57,7 @@ impl Submissions<'_> {
                 // A schedule can name this run, and then needs the pipeline as it was written.
                 let written = document.json.to_string().into_bytes();
                 body["document"] = Digest::of(&written).to_string().into();
+                fill_name(&mut document.json, &submit.name);
                 let (plan, warnings) = self.plan(document, &submit, state).await?;
                 let text = serde_json::to_vec(&plan).map_err(AdmissionError::internal)?;
                 body["plan"] = Digest::of(&text).to_string().into();
@@ -110,6 +111,7 @@ impl Submissions<'_> {
         let mut tried = BTreeSet::new();
         for position in 0..compiled.plan.steps.len() {
             check_names(&compiled, position, parent, &state)?;
+            warnings.extend(taken_versions(&compiled.plan.steps[position], parent, &state));
             let request = SubmitRequest {
                 // No run has this name, so nothing is taken from an earlier submission.
                 name: Some(parent.name.clone()),
@@ -139,6 +141,29 @@ impl Submissions<'_> {
         }
         Ok((compiled.plan, warnings))
     }
+}
+
+/// Replaces `${{name}}` in the literal inputs of a pipeline or of a step.
+pub fn fill_name(job: &mut Value, name: &str) {
+    let inputs = job.get_mut("inputs").and_then(Value::as_object_mut);
+    for input in inputs.into_iter().flat_map(|all| all.values_mut()) {
+        if let Value::String(text) = input {
+            *text = text.replace("${{name}}", name);
+        }
+    }
+}
+
+/// These are no refusals, because a step that is reused brings the files that the version has.
+fn taken_versions(step: &PlannedStep, parent: &Submit, state: &State) -> Vec<String> {
+    let taken = step.models.iter().filter_map(|model| {
+        let known = state.assets().find(&AssetKey::new(&parent.workspace, AssetKind::MODEL, &model.name))?;
+        let version = &known.version(model.version.as_ref()?)?.version;
+        Some(format!(
+            "model {}:{version} exists, so the pipeline will fail unless step {} writes the same files; without `version` the next one is used",
+            model.name, step.name
+        ))
+    });
+    taken.collect()
 }
 
 fn wrong(error: SpecError) -> AdmissionError {

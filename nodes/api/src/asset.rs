@@ -35,7 +35,7 @@ pub struct AssetView {
     /// What it is for. Absent in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub description: Option<String>,
-    /// The user who registered this version of a model.
+    /// The user who registered this version of a model or component.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
     /// The user whom the model belongs to.

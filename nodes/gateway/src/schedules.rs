@@ -7,7 +7,9 @@
 pub(crate) mod stored;
 
 use crate::app::App;
+use crate::caller::Caller;
 use crate::problem::{ApiError, ApiResult, internal};
+use crate::routes::assets::models::inputs::pin_logged;
 use crate::trees::is_passing;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -145,6 +147,11 @@ async fn admit(app: &App, schedule: &StoredSchedule, due: i64) -> ApiResult<Box<
     {
         return Err(refused(format!("another run has the name {name}")));
     }
+    let by = Requester {
+        user: schedule.definition.owner.clone(),
+        from: format!("schedule {}", schedule.key.name),
+    };
+    let request = pin_logged(app, &Caller(by), request).await?;
     let submissions = Submissions::new(&app.admission, &schedule.definition.owner, SubmitPurpose::Run);
     Ok(submissions.admit(request, String::new).await?.job)
 }

@@ -42,10 +42,11 @@ impl ModelReference {
     }
 }
 
-/// Whether an address names what was logged with MLflow: `runs:/RUN/PATH`, or a logged model as `models:/m-ID`.
+/// Whether an address names what a run has made: `azureml://jobs/RUN/...`, `runs:/RUN/PATH`, or a logged model as `models:/m-ID`.
 pub fn is_logged_address(text: &str) -> bool {
     let model = text.strip_prefix("models:/m-").and_then(|rest| rest.split('/').next());
     text.starts_with("runs:/")
+        || text.starts_with("azureml://jobs/")
         || model.is_some_and(|id| id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit()))
 }
 

@@ -171,9 +171,7 @@ fn check_input(key: &str, data: &DataInput, findings: &mut UnsupportedKeys) {
     {
         let kind = data.kind().name();
         let what = format!("an input of type {kind} from `{uri}`");
-        let advice = if uri.starts_with("azureml://jobs/") {
-            "register it with `tidegate model register NAME PATH --run RUN`, and write `azureml:NAME@latest`"
-        } else if uri.starts_with("models:/")
+        let advice = if uri.starts_with("models:/")
             || kind.ends_with("_model") && uri.starts_with("azureml:") && !uri.contains('/')
         {
             "name a version or an alias too, as in `azureml:NAME:3` or `models:/NAME@champion`"

@@ -73,6 +73,9 @@ fn a_pipeline_keeps_the_component_that_was_the_latest_at_its_submission() -> Res
         typed(&cluster, "apply lab")?.succeeded()?.stdout,
         "component say:2 created\nrun p unchanged\n"
     );
+    let again = typed(&cluster, "component apply lab/say.yml")?.succeeded()?;
+    assert_eq!((&*again.stdout, &*again.stderr), ("say:2\n", "component say:2 is unchanged\n"));
+    assert!(typed(&cluster, "component show say")?.succeeded()?.stdout.contains("\nauthor: "));
     typed(&cluster, "component delete say:1")?.succeeded()?;
     typed(&cluster, "run release p")?.succeeded()?;
     typed(&cluster, "submit lab/p.yml --name q --set tidegate.hold=false --priority 70 --after p")?
@@ -112,9 +115,17 @@ fn what_the_server_refuses_in_a_step_has_the_file_and_line_from_which_it_comes()
             assert!(said.contains(place) && said.contains(words), "{step}{more}: {said}");
         }
     }
-    cluster.home().write("p.yml", "inputs: {rate: 1}\njobs:\n  a: {command: x}\n")?;
-    for (option, words) in [("--gpus 1", "--set jobs.STEP."), ("--set inputs.rat=2", "existing inputs: rate")]
-    {
+    let steps = "  fit: {command: x, inputs: {rate: 1}}\n  b: {component: {command: x}}\n  c: {component: {jobs: {d: {command: x}}}}";
+    cluster.home().write("p.yml", format!("inputs: {{rate: 1}}\njobs:\n{steps}\n"))?;
+    assert!(typed(&cluster, "component apply p.yml --name p")?.stderr.contains("this is a job"));
+    for (option, words) in [
+        ("--gpus 1", "`--set jobs.STEP.resources.gpus=1`"),
+        ("--set inputs.rat=2", "existing inputs: rate"),
+        ("--set jobs.fitt.inputs.rate=2", "no step `fitt`; did you mean `fit`?"),
+        ("--set jobs.fit.inputs.rat=2", "uses none; did you mean `rate`?"),
+        ("--set jobs.b.inputs.epochs=2", "the component has no such input"),
+        ("--set jobs.c.jobs.e.limits.timeout=2", "no step `e`"),
+    ] {
         let said = typed(&cluster, &format!("submit p.yml {option}"))?.ended_with(2)?.stderr;
         assert!(said.contains(words), "{said}");
     }
@@ -122,5 +133,40 @@ fn what_the_server_refuses_in_a_step_has_the_file_and_line_from_which_it_comes()
     let problem: Value = cluster.caller()?.post("/runs", &json!({"job": job}))?.json()?;
     assert_eq!(problem["key"], "job.jobs.a.code", "{problem}");
     assert_eq!(cluster.json(["run", "list"])?["items"], json!([]));
+    Ok(())
+}
+
+#[test]
+fn jobs_read_the_outputs_of_a_pipeline_whose_inner_steps_were_changed() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let maker = "inputs: {whole: '${{name}}'}
+outputs: {m: {type: custom_model, name: m, version: 1}}
+jobs:
+  a:
+    command: echo ${{inputs.whole}} ${{inputs.own}} $A > ${{outputs.o}}/f
+    inputs: {whole: '${{parent.inputs.whole}}', own: '${{name}}'}
+    outputs: {o: '${{parent.outputs.m}}'}
+  b: {depends_on: [a], component: {jobs: {c: {command: echo $A $B}}}}
+  d: {command: 'echo ${{name}}'}
+";
+    cluster.home().write("p.yml", maker)?;
+    let printed = |run| anyhow::Ok(typed(&cluster, &format!("run logs {run}"))?.succeeded()?.stdout);
+    typed(&cluster, "submit p.yml --name p --wait --env A=1 --set jobs.b.jobs.c.environment_variables.B=2")?
+        .succeeded()?;
+    assert_eq!(printed("p-b-c")?, "1 2\n");
+    let again = typed(&cluster, "submit p.yml --name q --wait --env A=1")?;
+    assert!(again.stderr.contains("warning: model m:1 exists"), "{again}");
+    assert_eq!(printed("q-d")?, "q-d\n");
+
+    let reads = |path| format!("{{command: 'cat ${{{{inputs.i}}}}{path}}}}}}}");
+    cluster.home().write("job.yml", reads("', inputs: {i: {path: 'azureml://jobs/p/outputs/m/paths/f'"))?;
+    let step = reads("/f', inputs: {i: {path: 'azureml://jobs/p/outputs/m'");
+    cluster.home().write("next.yml", format!("jobs:\n  a: {step}"))?;
+    typed(&cluster, "submit job.yml --name job --wait")?.succeeded()?;
+    typed(&cluster, "submit next.yml --name next --wait")?.succeeded()?;
+    assert_eq!([printed("job")?, printed("next-a")?], ["p p-a 1\n"; 2]);
+    let said =
+        typed(&cluster, "submit next.yml --set jobs.a.inputs.i.path=azureml://jobs/p/outputs/x")?.stderr;
+    assert!(said.contains("next.yml:2:") && said.contains("run p has no files at `x/`"), "{said}");
     Ok(())
 }

@@ -16,7 +16,7 @@ use crate::table::table;
 use clap::Args;
 use serde_json::{Value, json};
 use std::path::PathBuf;
-use tidegate_api::AssetView;
+use tidegate_api::{AssetView, PutEffect};
 use tidegate_client::Client;
 use tidegate_scheduler::asset::{AssetKind, LATEST};
 
@@ -39,10 +39,14 @@ impl AssetApplyArgs {
             return Err(CliError::Usage(format!("{file} has no `name`; give one with `--name NAME`")));
         };
         file.put.version = self.version.or(file.put.version);
+        let is_unchanged = kind == AssetKind::COMPONENT
+            && client.dry_run_asset(kind, &name, &file.put)?.effect == PutEffect::Unchanged;
         let applied = file.send(&name, client)?;
         let AssetView { name, version, .. } = &applied;
         format.print(&applied, |_| format!("{name}:{version}"))?;
-        if kind == AssetKind::ENVIRONMENT {
+        if is_unchanged {
+            note(format_args!("{kind} {name}:{version} is unchanged"));
+        } else if kind == AssetKind::ENVIRONMENT {
             note(format_args!("jobs name it as `environment: azureml:{name}:{version}`"));
         } else if kind == AssetKind::COMPONENT {
             note(format_args!("steps name it as `component: azureml:{name}:{version}`"));
@@ -100,7 +104,12 @@ impl AssetShowArgs {
         if let (Some(file), Some(Value::Object(definition))) = (file.as_object_mut(), found.definition) {
             file.extend(definition);
             let labels = [
-                ("added", json!(found.added_at.filter(|_| kind == AssetKind::MODEL))),
+                (
+                    "added",
+                    json!(
+                        found.added_at.filter(|_| [AssetKind::MODEL, AssetKind::COMPONENT].contains(&kind))
+                    ),
+                ),
                 ("author", json!(found.author)),
                 ("owner", json!(found.owner)),
                 ("aliases", json!(found.aliases)),
@@ -168,6 +177,13 @@ fn list(
                 asset.added_at.as_ref().map(|added| added.0.clone()).unwrap_or_default(),
             ]
         };
+        if kind == AssetKind::COMPONENT {
+            let signed = page.items.iter().map(|asset| {
+                let [name, version, latest, added] = row(asset);
+                [name, version, latest, added, asset.author.clone().unwrap_or_default()]
+            });
+            return table(["NAME", "VERSION", "LATEST", "ADDED", "AUTHOR"], signed);
+        }
         table(["NAME", "VERSION", "LATEST", "ADDED"], page.items.iter().map(row))
     })
 }

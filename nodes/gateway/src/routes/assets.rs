@@ -18,7 +18,7 @@ use actix_web::{HttpResponse, web};
 use tidegate_admission::model::{self, ALIAS, AUTHOR, DESCRIPTION, STAGES, TAG, labels_below};
 use tidegate_admission::{AdmittedKind, SubmitPurpose};
 use tidegate_api::{AssetPut, AssetView, Page, PutEffect, PutPreview, Timestamp};
-use tidegate_scheduler::asset::{AssetKey, LATEST};
+use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand};
 use tidegate_scheduler::state::assets::{Asset, AssetVersion, Assets};
 use tidegate_scheduler::{Outcome, Refusal, State};
@@ -32,7 +32,9 @@ async fn list(
     let (workspace, assets) = (scope.name(), app.read(|core| core.state().assets().clone()).await?);
     let mut views = Vec::new();
     for (name, asset) in assets.of_kind(&workspace, kind.rules) {
-        views.extend(asset.versions().iter().map(|version| view(&workspace, name, asset, version)));
+        views.extend(
+            asset.versions().iter().map(|version| view(&workspace, kind.rules, name, asset, version)),
+        );
     }
     Ok(HttpResponse::Ok().json(Page::whole(views)))
 }
@@ -155,11 +157,12 @@ fn find(state: &State, key: &AssetKey, version: &str) -> Result<AssetView, ApiEr
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect(),
         description: found.labels.get(DESCRIPTION).cloned(),
-        ..view(&key.workspace, &key.name, asset, found)
+        ..view(&key.workspace, key.kind, &key.name, asset, found)
     })
 }
 
-fn view(workspace: &str, name: &str, asset: &Asset, version: &AssetVersion) -> AssetView {
+fn view(workspace: &str, kind: AssetKind, name: &str, asset: &Asset, version: &AssetVersion) -> AssetView {
+    let is_model = kind == AssetKind::MODEL;
     AssetView {
         name: name.to_owned(),
         version: version.version.clone(),
@@ -172,9 +175,7 @@ fn view(workspace: &str, name: &str, asset: &Asset, version: &AssetVersion) -> A
         tags: Default::default(),
         description: None,
         author: version.labels.get(AUTHOR).cloned(),
-        owner: model::owner(asset).cloned(),
-        // Only models have an author.
-        lacks_files: version.labels.contains_key(AUTHOR)
-            && model::stored(version).is_ok_and(|it| it.path.is_none()),
+        owner: model::owner(asset).filter(|_| is_model).cloned(),
+        lacks_files: is_model && model::stored(version).is_ok_and(|it| it.path.is_none()),
     }
 }

@@ -70,6 +70,8 @@ pub(crate) async fn look_up(
         "the pipeline has `force_rerun`".to_owned()
     } else if !step.is_deterministic {
         "it has `is_deterministic: false`".to_owned()
+    } else if let Some(why) = step.why_it_differs() {
+        why.to_owned()
     } else if submit.count > 1 && submit.scheduling.gang.is_none() {
         "it is an array".to_owned()
     } else if let Some(image) = app.admission.unpinned_image(&submit.workspace, &job).await? {

@@ -65,6 +65,7 @@ pub(super) async fn admit(
     position: u32,
     (name, mut job): (&str, Value),
 ) -> ApiResult<(Box<Job>, StepRecord, Option<RunResult>)> {
+    tidegate_admission::fill_name(&mut job, name);
     job["parent_job_name"] = parent.name.as_str().into();
     let (workspace, experiment) = (Some(parent.workspace.clone()), Some(parent.experiment.clone()));
     let request = SubmitRequest { name: Some(name.to_owned()), job, count: None, experiment, workspace };

@@ -1,12 +1,15 @@
 //! Compiles a pipeline to its plan.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues};
 use super::outputs::{self, OWN_DATASTORE};
 use super::ports::OutputKinds;
-use super::step::StepOrigin;
+use super::step::{DEFAULTS, StepOrigin};
 use super::{
     NESTING_LIMIT, PipelineDocument, PipelinePlan, PlannedStep, STEP_LIMIT, entries_of, instead, joined,
     not_yet, order, present, too_deep, too_many_steps,
@@ -60,8 +63,14 @@ const SCHEMA: MapSchema = MapSchema {
     read_only: &["id", "status", "creation_context", "log_files"],
 };
 
-const SETTINGS: &[&str] =
-    &["default_compute", "default_datastore", "continue_on_step_failure", "force_rerun", "_source"];
+const SETTINGS: &[&str] = &[
+    "default_compute",
+    "default_step",
+    "default_datastore",
+    "continue_on_step_failure",
+    "force_rerun",
+    "_source",
+];
 
 /// The keys of components of both types.
 pub(super) const COMPONENT_KEYS: &[&str] = &[
@@ -123,6 +132,9 @@ pub(super) struct Inherited {
     pub(super) name: String,
     /// The pool of steps that name none, and its key.
     pub(super) compute: Option<(Value, String)>,
+    /// The keys of a job that a step and its component can override, and where they stand.
+    pub(super) defaults: (Map<String, Value>, StepOrigin),
+    pub(super) depends_on: BTreeSet<usize>,
     pub(super) always_runs: bool,
     pub(super) depth: usize,
 }
@@ -133,6 +145,8 @@ pub(super) struct PipelineDraft {
     pub(super) values: ParentValues,
     pub(super) outputs: OutputKinds,
     pub(super) inherited: Inherited,
+    /// The positions in the plan that each compiled step has.
+    pub(super) positions: BTreeMap<String, Range<usize>>,
 }
 
 impl PipelineDocument {
@@ -151,8 +165,10 @@ impl PipelineDocument {
         for (map, known) in of_all {
             let mut keys = self.json[map].as_object().into_iter().flat_map(Map::keys);
             if let Some(key) = keys.find(|key| !known.contains(&key.as_str())) {
-                let what =
-                    format!("a pipeline has only {} here; set other keys in its steps", known.join(", "));
+                let what = format!(
+                    "a pipeline has only {} here; set other keys in a step, or for all in `settings.default_step`",
+                    known.join(", ")
+                );
                 return Err(self.error_at(&joined(map, key), SpecProblem::Contradiction { what }));
             }
         }
@@ -242,6 +258,13 @@ impl PlanCompiler<'_> {
 
     /// The plan without its steps.
     fn job(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
+        if let Some((key, field)) =
+            root.entries()?.into_iter().find(|(key, _)| *key != "tidegate" && DEFAULTS.contains(key))
+        {
+            return Err(field.contradiction(format!(
+                "only steps have this key; to give it to each of them, write `settings.default_step.{key}`"
+            )));
+        }
         let fields = root.read_map(&SCHEMA)?;
         let mut pipeline = PipelineDraft::default();
         for (name, input) in entries_of(&fields, "inputs")? {
@@ -306,6 +329,10 @@ impl PlanCompiler<'_> {
         if let Some(field) = setting("default_compute").or_else(|| present(job, "compute")) {
             pipeline.inherited.compute = pipeline.values.setting(&field, None)?.map(|pool| (pool, field.key));
         }
+        if let Some(field) = setting("default_step") {
+            let keys = field.read_map(&MapSchema { known: DEFAULTS, read_only: &[] })?;
+            pipeline.inherited.add_defaults(&keys, &pipeline.values)?;
+        }
         let flag = |key| setting(key).map(|field| field.boolean()).transpose();
         Ok(PipelinePlan {
             steps: Vec::new(),
@@ -331,7 +358,9 @@ impl PlanCompiler<'_> {
         for position in order::in_order(&steps)? {
             let (name, step) = &steps[position];
             check_name(name, step)?;
+            let first = self.steps.len();
             let ports = self.step(name, step, &pipeline)?;
+            pipeline.positions.insert((*name).to_owned(), first..self.steps.len());
             self.bind_outputs(&Fields::of(step)?, &ports[1], &mut pipeline)?;
             pipeline.values.steps.insert((*name).to_owned(), ports);
         }
@@ -353,7 +382,8 @@ impl PlanCompiler<'_> {
         inherited.depth += 1;
         let (inputs, outputs) = (self.bind_inputs(&fields, caller)?, self.declared_outputs(&fields)?);
         let values = ParentValues { inputs: inputs.clone(), ..ParentValues::default() };
-        let made = self.jobs(&fields, PipelineDraft { values, outputs, inherited })?;
+        let made =
+            self.jobs(&fields, PipelineDraft { values, outputs, inherited, positions: BTreeMap::new() })?;
         Ok([inputs, made])
     }
 

@@ -46,6 +46,9 @@ impl PipelineDocument {
             (found, by) if !kind::can_be_component(&found) => {
                 Err(by.error(SpecProblem::UnsupportedKind { kind: found }))
             }
+            (found, by) if found.starts_with("job.") && gives_values(&root.node.to_json()) => Err(by.contradiction(
+                "this is a job, since its inputs have values; run it with `tidegate submit`, or give each input a `type` and a `default`",
+            )),
             _ => PipelineDocument::load(&root, path.parent().unwrap_or(Path::new(""))),
         }
     }
@@ -66,6 +69,11 @@ impl PipelineDocument {
         let json = loader.map(root, PlaceInFiles { file_key: "", folder: Path::new(""), depth: 0 })?;
         Ok(PipelineDocument { json, files: loader.files })
     }
+}
+
+fn gives_values(file: &Value) -> bool {
+    let mut inputs = file["inputs"].as_object().into_iter().flat_map(|all| all.values());
+    inputs.any(|input| !input.is_object() || input.get("path").is_some())
 }
 
 impl FileLoader<'_> {

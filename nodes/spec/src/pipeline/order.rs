@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::expression::expressions;
-use super::{entries_of, instead, outputs};
+use super::{entries_of, instead, outputs, present};
 use crate::error::SpecError;
 use crate::fields::{Field, Fields};
 use crate::tree::{Value, shorten};
@@ -42,6 +42,11 @@ pub(super) fn in_order(steps: &[(&str, Field<'_>)]) -> Result<Vec<usize>, SpecEr
     Ok(order)
 }
 
+/// The names under a step's `depends_on`.
+pub(super) fn depends_on<'a>(step: &Fields<'a>) -> Result<Vec<Field<'a>>, SpecError> {
+    present(step, "depends_on").map_or(Ok(Vec::new()), |names| names.list())
+}
+
 /// For each step, the steps that it refers to, and where it does so.
 fn needs<'a>(steps: &[(&str, Field<'a>)]) -> Result<Vec<BTreeMap<usize, Field<'a>>>, SpecError> {
     let positions: BTreeMap<&str, usize> = steps.iter().enumerate().map(|(at, step)| (step.0, at)).collect();
@@ -51,8 +56,17 @@ fn needs<'a>(steps: &[(&str, Field<'a>)]) -> Result<Vec<BTreeMap<usize, Field<'a
             writers.extend(outputs::bound_to(&output).map(|name| (name, at)));
         }
     }
+    let position = |name: &str, field: &Field<'a>| {
+        positions.get(name).ok_or_else(|| {
+            let known = instead(name, steps.iter().map(|step| step.0));
+            field.contradiction(format!("the pipeline has no step `{}`; {known}", shorten(name)))
+        })
+    };
     let of_step = |(_, step): &(&str, Field<'a>)| {
         let (mut needed, mut open) = (BTreeMap::new(), step.entries()?);
+        for named in depends_on(&Fields::of(step)?)? {
+            needed.insert(*position(&named.text()?, &named)?, named);
+        }
         // In a component, `parent` is another pipeline.
         open.retain(|(key, _)| !["component", "outputs"].contains(key));
         while let Some((_, field)) = open.pop() {
@@ -63,10 +77,7 @@ fn needs<'a>(steps: &[(&str, Field<'a>)]) -> Result<Vec<BTreeMap<usize, Field<'a
             for (_, words) in expressions(text) {
                 let other = match words[..] {
                     ["parent", "outputs", name] => writers.get(name),
-                    ["parent", "jobs", name, ..] => Some(positions.get(name).ok_or_else(|| {
-                        let known = instead(name, steps.iter().map(|step| step.0));
-                        field.contradiction(format!("the pipeline has no step `{}`; {known}", shorten(name)))
-                    })?),
+                    ["parent", "jobs", name, ..] => Some(position(name, &field)?),
                     _ => None,
                 };
                 needed.extend(other.map(|other| (*other, field.clone())));

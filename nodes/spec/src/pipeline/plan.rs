@@ -6,6 +6,8 @@ use indexmap::IndexMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::expression::expressions;
+
 /// The most steps of a pipeline, with those of the pipelines in it.
 pub const STEP_LIMIT: usize = 2000;
 
@@ -31,6 +33,9 @@ pub struct PlannedStep {
     pub job: Value,
     /// The inputs that are outputs of earlier steps, by name.
     pub holes: IndexMap<String, StepInput>,
+    /// The positions of the steps that it waits for without reading their outputs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub depends_on: Vec<usize>,
     /// Whether an earlier result of the same job may stand for it.
     pub is_deterministic: bool,
     /// `NAME:VERSION` of the registered component that it runs.
@@ -85,7 +90,17 @@ impl PipelinePlan {
 impl PlannedStep {
     /// The positions of the steps that must have completed before this one starts.
     pub fn needs(&self) -> BTreeSet<usize> {
-        self.holes.values().map(|hole| hole.from.step).collect()
+        self.holes.values().map(|hole| hole.from.step).chain(self.depends_on.iter().copied()).collect()
+    }
+
+    /// Why the same job may have another effect, if its file shows that.
+    pub fn why_it_differs(&self) -> Option<&'static str> {
+        let texts = json!([self.job["command"], self.job["environment_variables"], self.job["tidegate"]]);
+        if expressions(&texts.to_string()).any(|(_, words)| words == ["name"]) {
+            return Some("it uses `${{name}}`, which is new in each run");
+        }
+        (!self.depends_on.is_empty())
+            .then_some("it has `depends_on`, so it may read what is none of its inputs")
     }
 
     /// The whole job. `address` gives the content address of an output, `tree:sha256-…`.

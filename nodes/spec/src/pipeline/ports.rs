@@ -3,12 +3,13 @@
 use indexmap::IndexMap;
 
 use super::compile::PlanCompiler;
-use super::expression::{GivenData, GivenSource, InputValue, InputValues};
+use super::expression::{GivenData, GivenSource, InputValue, InputValues, expressions};
 use super::{entries_of, instead, joined, not_yet, present};
 use crate::error::{SpecError, SpecProblem};
 use crate::fields::{Field, Fields};
 use crate::job::DataKind;
 use crate::literal::Literal;
+use crate::nearest::nearest;
 use crate::tree::shorten;
 
 const INPUT_KEYS: &[&str] = &["type", "optional", "default", "description", "min", "max", "enum", "mode"];
@@ -77,20 +78,26 @@ impl PlanCompiler<'_> {
                     ));
                     checked(&at, file.clone(), PortType::Data(None), &port)?
                 }
-                (Some(value), _) => checked(&at, value.clone(), kind, &port)?,
+                (Some(value), _) => {
+                    checked(&at, value.clone(), kind, &port).map_err(|error| at_value(step, name, error))?
+                }
             };
             values.insert(name.to_owned(), value);
         }
         // The Azure ML client drops them, and published files rely on that.
-        for (step, name) in caller.iter().flat_map(|(step, given)| given.keys().map(move |name| (step, name)))
-        {
-            if !values.contains_key(name) {
+        if let Some((step, given)) = caller {
+            for name in given.keys().filter(|name| !values.contains_key(*name)) {
                 let known = instead(name, values.keys().map(String::as_str));
                 let what = format!("has no effect, because the component has no such input; {known}");
-                self.warn(SpecError::at_key(
-                    &joined(&step.key, &format!("inputs.{name}")),
-                    SpecProblem::Contradiction { what },
-                ));
+                let key = joined(&step.key, &format!("inputs.{name}"));
+                let error = SpecError::at_key(&key, SpecProblem::Contradiction { what });
+                // With a slip of the pen, the step would run with the default.
+                if nearest(name, values.keys().map(String::as_str))
+                    .is_some_and(|near| !given.contains_key(near))
+                {
+                    return Err(error);
+                }
+                self.warn(error);
             }
         }
         Ok(values)
@@ -105,6 +112,20 @@ impl PlanCompiler<'_> {
             kinds.insert(name.to_owned(), kind);
         }
         Ok(kinds)
+    }
+}
+
+/// Moves the refusal of a step's input to the input of the outermost pipeline that has the value.
+fn at_value(step: &Field<'_>, name: &str, error: SpecError) -> SpecError {
+    let (keys, key) = (step.node.to_json(), joined(&step.key, &format!("inputs.{name}")));
+    let is_outermost = step.key.matches('.').count() == 1 && error.place().key.as_ref() == Some(&key);
+    let words = keys["inputs"][name].as_str().and_then(|text| expressions(text).next()).unwrap_or_default().1;
+    match words[..] {
+        ["parent", "inputs", input] if is_outermost => {
+            let what = format!("as `{key}`: {}", error.problem());
+            SpecError::at_key(&format!("inputs.{input}"), SpecProblem::Contradiction { what })
+        }
+        _ => error,
     }
 }
 

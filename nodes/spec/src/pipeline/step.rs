@@ -7,7 +7,7 @@ use super::compile::{COMPONENT_KEYS, Inherited, PipelineDraft, PlanCompiler};
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues, expressions};
 use super::ports::OutputKinds;
 use super::{
-    PlannedStep, STEP_LIMIT, StepInput, StepOutput, entries_of, joined, not_yet, outputs, present,
+    PlannedStep, STEP_LIMIT, StepInput, StepOutput, entries_of, joined, not_yet, order, outputs, present,
     too_many_steps,
 };
 use crate::error::{SpecError, SpecProblem};
@@ -31,13 +31,24 @@ const SHARED: &[&str] = &[
     "limits",
     "tidegate",
 ];
+/// The keys that a pipeline can give all of its steps.
+pub(super) const DEFAULTS: &[&str] = &["environment_variables", "resources", "limits", "tidegate"];
 /// The keys that a job gets from its component, or else from the step.
 const PROGRAM: &[&str] = &["command", "code"];
 /// The keys that a job gets only from the step.
 const OF_STEP: &[&str] = &["display_name", "description", "tags", "properties", "compute", "identity"];
 /// The keys of every step that do not go into a job as they are.
-const STRUCTURE: &[&str] =
-    &["$schema", "type", "component", "inputs", "outputs", "comment", "services", "is_deterministic"];
+const STRUCTURE: &[&str] = &[
+    "$schema",
+    "type",
+    "component",
+    "inputs",
+    "outputs",
+    "comment",
+    "services",
+    "is_deterministic",
+    "depends_on",
+];
 
 /// An output with this name that the command does not mention is all that it writes to `outputs/` and `logs/`.
 const ARTIFACTS: &str = "artifacts";
@@ -98,6 +109,13 @@ impl PlanCompiler<'_> {
     ) -> Result<[InputValues; 2], SpecError> {
         let (says_pipeline, fields) = (is_pipeline(step, "a step")?, Fields::of(step)?);
         let mut draft = StepDraft { inherited: pipeline.inherited.clone(), ..StepDraft::default() };
+        (draft.job, draft.origin) = pipeline.inherited.defaults.clone();
+        for name in order::depends_on(&fields)? {
+            draft
+                .inherited
+                .depends_on
+                .extend(pipeline.positions.get(&name.text()?).cloned().into_iter().flatten());
+        }
         draft.origin.step.clone_from(&step.key);
         draft.inherited.name = match pipeline.inherited.name.as_str() {
             "" => name.to_owned(),
@@ -105,6 +123,7 @@ impl PlanCompiler<'_> {
         };
         draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
         for (name, input) in entries_of(&fields, "inputs")? {
+            check_for_parent(&input)?;
             draft.inputs.insert(name.to_owned(), pipeline.values.input(&input)?);
         }
         // Published pipelines offer these to who watches a step, and their results do not depend on them.
@@ -121,7 +140,8 @@ impl PlanCompiler<'_> {
         };
         self.with_component(&component, |this, component, registered| {
             if is_pipeline(component, "a component")? {
-                this.lenient(step, &[STRUCTURE, &["compute"]].concat())?;
+                this.lenient(step, &[STRUCTURE, DEFAULTS, &["compute"]].concat())?;
+                draft.inherited.add_defaults(&fields, &pipeline.values)?;
                 if let Some(field) = present(&fields, "compute") {
                     let pool = pipeline.values.setting(&field, None)?.map(|pool| (pool, field.key));
                     draft.inherited.compute = pool.or(draft.inherited.compute);
@@ -133,10 +153,8 @@ impl PlanCompiler<'_> {
             draft.component = registered;
             this.command_component(component, Some((step, &given)), &mut draft)?;
             for (name, output) in entries_of(&fields, "outputs")? {
-                match draft.outputs.get_mut(name) {
-                    Some(kind @ None) => *kind = output_kind(&output, pipeline)?,
-                    None if name == ARTIFACTS => drop(draft.outputs.insert(name.to_owned(), None)),
-                    _ => {}
+                if let Some(kind @ None) = draft.outputs.get_mut(name) {
+                    *kind = output_kind(&output, pipeline)?;
                 }
             }
             draft.take(&fields, &[SHARED, OF_STEP].concat(), &pipeline.values)?;
@@ -214,6 +232,7 @@ impl PlanCompiler<'_> {
             name: draft.inherited.name.clone(),
             job: Value::Object(std::mem::take(&mut draft.job)),
             holes,
+            depends_on: draft.inherited.depends_on.iter().copied().collect(),
             is_deterministic: !draft.inherited.always_runs,
             component: draft.component.take(),
             models: Vec::new(),
@@ -237,6 +256,29 @@ impl PlanCompiler<'_> {
     }
 }
 
+/// Refuses an input that lacks the `parent.` of its expression, which would reach the command as text.
+fn check_for_parent(input: &Field<'_>) -> Result<(), SpecError> {
+    let written = input.node.to_json().to_string();
+    let slip =
+        expressions(&written).find(|(_, words)| matches!(words[..], ["inputs" | "outputs" | "jobs", _, ..]));
+    slip.map_or(Ok(()), |(_, words)| {
+        let path = shorten(&words.join("."));
+        Err(input.contradiction(format!(
+            "this expression means nothing in an input; did you mean `${{{{parent.{path}}}}}`?"
+        )))
+    })
+}
+
+impl Inherited {
+    pub(super) fn add_defaults(&mut self, from: &Fields<'_>, parent: &ParentValues) -> Result<(), SpecError> {
+        let (job, origin) = std::mem::take(&mut self.defaults);
+        let mut draft = StepDraft { job, origin, ..StepDraft::default() };
+        draft.take(from, DEFAULTS, parent)?;
+        self.defaults = (draft.job, draft.origin);
+        Ok(())
+    }
+}
+
 /// The type that a step gives an output, or else the type of the pipeline's output that it is bound to.
 fn output_kind(output: &Field<'_>, pipeline: &PipelineDraft) -> Result<Option<DataKind>, SpecError> {
     Ok(outputs::read(output)?.kind.or_else(|| *pipeline.outputs.get(&outputs::bound_to(output)?)?))
@@ -256,7 +298,7 @@ fn check(step: &PlannedStep, inputs: &InputValues) -> Result<(), SpecError> {
         }
     }
     if let Some(key) = ["after", "hold", "array"].iter().find(|key| !step.job["tidegate"][key].is_null()) {
-        let what = "a step is one run, which starts when the steps that make its inputs have completed; remove this key";
+        let what = "a step is one run, which starts when the steps that make its inputs, and those in its `depends_on: [STEP]`, have completed; remove this key";
         return refuse(&format!("tidegate.{key}"), what.to_owned());
     }
     let job = CommandJob::from_json(&step.fill(|_| Ok::<_, SpecError>(format!("tree:sha256-{:064}", 0)))?)?;
@@ -331,6 +373,9 @@ impl StepDraft {
             let source = GivenSource::Step(StepOutput { step, output });
             made.insert(name.clone(), InputValue::Data(GivenData { source, kind: Some(kind), mode: None }));
         }
+        let source = GivenSource::Step(StepOutput { step, output: None });
+        let artifacts = GivenData { source, kind: Some(DataKind::UriFolder), mode: None };
+        made.entry(ARTIFACTS.to_owned()).or_insert(InputValue::Data(artifacts));
         self.job.insert("outputs".to_owned(), outputs.into());
         made
     }

@@ -92,6 +92,31 @@ jobs:
 }
 
 #[test]
+fn steps_inherit_defaults_and_wait_for_those_that_they_name() {
+    let compiled = compile(
+        "settings:
+  default_step: {environment_variables: {A: all, B: all}, limits: {timeout: 9}}
+jobs:
+  last: {command: x, depends_on: [nested], environment_variables: {B: own}}
+  nested:
+    component: parts/inner.yml
+    depends_on: [first]
+    inputs: {data: {path: d}, pool: big}
+    limits: {timeout: 5}
+  first: {command: 'mkdir /shared/${{name}}'}
+  reader: {command: x, inputs: {i: '${{parent.jobs.first.outputs.artifacts}}'}}
+",
+    )
+    .unwrap();
+    let [first, fit, last, reader] = &compiled.plan.steps[..] else { panic!("four steps") };
+    assert_eq!([fit, last, reader].map(|step| Vec::from_iter(step.needs())), [[0], [1], [0]]);
+    assert_eq!(last.job["environment_variables"], json!({"A": "all", "B": "own"}));
+    assert_eq!([first, fit].map(|step| step.job["limits"]["timeout"].clone()), [9, 5]);
+    assert_eq!([first, last, reader].map(|step| step.why_it_differs().is_some()), [true, true, false]);
+    assert_eq!(reader.holes["i"].from.output, None);
+}
+
+#[test]
 fn each_refusal_has_its_file_its_line_and_the_way_out() {
     let train = |inputs: &str| format!("  b:\n    component: parts/train.yml\n    inputs: {{{inputs}}}");
     let data = "data: {path: d}";
@@ -129,6 +154,23 @@ fn each_refusal_has_its_file_its_line_and_the_way_out() {
         ("  b: {type: spark}".to_owned(), "p.yml:4", "not supported yet: a step of type `spark`"),
         ("  b: {command: x, tidegate: {array: 1-3}}".to_owned(), "p.yml:4", "a step is one run"),
         ("  b: {command: x, outputs: {o: {name: n}}}".to_owned(), "p.yml:4", "as a data asset; for a model"),
+        (train(&format!("{data}, rat: 1")), "p.yml:6", "no such input; did you mean `rate`?"),
+        (
+            train("data: '${{jobs.a.outputs.file}}'"),
+            "p.yml:6",
+            "did you mean `${{parent.jobs.a.outputs.file}}`?",
+        ),
+        ("  b: {command: x, inputs: {i: '${{inputs.s}}'}}".to_owned(), "p.yml:4", "`${{parent.inputs.s}}`?"),
+        (
+            train(&format!("{data}, rate: '${{{{parent.inputs.r}}}}'")) + "\ninputs: {r: 2}",
+            "p.yml:7",
+            "as `jobs.b.inputs.rate`: expected at most 1",
+        ),
+        ("  b: {command: x, depends_on: [c]}".to_owned(), "p.yml:4", "the pipeline has no step `c`"),
+        ("  b: {command: x, depends_on: [b]}".to_owned(), "p.yml:4", "b needs b"),
+        ("  b: {command: x, tidegate: {after: [a]}}".to_owned(), "p.yml:4", "`depends_on: [STEP]`"),
+        ("limits: {timeout: 1}".to_owned(), "p.yml:4", "write `settings.default_step.limits`"),
+        ("settings:\n  default_step: {limits: {timeot: 1}}".to_owned(), "p.yml:5", "did you mean `timeout`?"),
         (many, "p.yml:2", "at most 2000 steps; let one step do the work of several"),
     ] {
         let text = format!(

@@ -241,7 +241,8 @@ pub(super) fn list(versions: &[AssetView]) -> String {
 /// The registered models among the inputs of a run, for people.
 pub(crate) fn models_of(run: &RunDetails) -> String {
     let model = |(key, value): (&String, &Option<String>)| {
-        Some(format!("{} = {}", key.strip_prefix(MODEL_PROPERTY)?, value.as_ref()?))
+        let value = value.as_ref().filter(|value| !value.starts_with("azureml://jobs/"))?;
+        Some(format!("{} = {value}", key.strip_prefix(MODEL_PROPERTY)?))
     };
     crate::printable::one_line(&run.properties.iter().filter_map(model).collect::<Vec<_>>().join(", "))
         .into_owned()

@@ -79,17 +79,20 @@ fn unused<'a>(
     command: &str,
 ) -> Option<String> {
     let before: Vec<&str> = before.map(String::as_str).collect();
-    let variable = format!("AZURE_ML_{}_", kind.to_uppercase());
-    let has = |name: String| {
-        let mut ends = command.match_indices(&name).map(|(at, _)| &command[at + name.len()..]);
-        ends.any(|rest| !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_'))
-    };
-    let is_used = |name: &str| has(format!("{kind}s.{name}")) || has(format!("{variable}{name}"));
-    let added = after.find(|name| !before.contains(&name.as_str()) && !is_used(name))?;
+    let added = after.find(|name| !before.contains(&name.as_str()) && !mentions(command, kind, name))?;
     let existing = if before.is_empty() { "none".to_owned() } else { before.join(", ") };
     Some(format!(
         "--set {kind}s.{added}: the job has no {kind} `{added}`, and its command uses none; existing {kind}s: {existing}"
     ))
+}
+
+/// Whether a command uses an `input` or `output`, by an expression or by its variable.
+pub(super) fn mentions(command: &str, kind: &str, name: &str) -> bool {
+    let has = |name: String| {
+        let mut ends = command.match_indices(&name).map(|(at, _)| &command[at + name.len()..]);
+        ends.any(|rest| !rest.starts_with(|next: char| next.is_alphanumeric() || next == '_'))
+    };
+    has(format!("{kind}s.{name}")) || has(format!("AZURE_ML_{}_{name}", kind.to_uppercase()))
 }
 
 /// Converts a value of `--set`: JSON if it is valid, otherwise text. A number stays text if it would be written

@@ -1,6 +1,6 @@
 //! `tidegate submit` of a pipeline.
 
-use super::change::{scalar, set, set_all};
+use super::change::{mentions, scalar, set, set_all, with_variables};
 use super::git_commit::record_commit;
 use super::{SubmitArgs, dry_run, run_warnings, send};
 use crate::commands::run::names::{NameUse, resolve_name};
@@ -14,7 +14,9 @@ use std::path::Path;
 use tidegate_api::{SubmitRequest, friendly_name};
 use tidegate_client::{Client, ClientError, Upload};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{CommandJob, CompiledPipeline, DataPath, PipelineDocument, PipelinePlan, SpecProblem};
+use tidegate_spec::{
+    CommandJob, CompiledPipeline, DataPath, PipelineDocument, PipelinePlan, SpecProblem, nearest,
+};
 
 /// So many different environments of steps are compared with what the server can make.
 const CHECKED_ENVIRONMENTS: usize = 10;
@@ -27,10 +29,18 @@ impl SubmitArgs {
         format: OutputFormat,
         global: &GlobalOptions,
     ) -> Result<(), CliError> {
-        self.change_pipeline(&mut document)?;
+        let changed = self.change_pipeline(&mut document)?;
         let upload = gather(&mut document, folder)?;
         let client = global.client_for_child_of(document.json["parent_job_name"].as_str())?;
         let CompiledPipeline { mut head, plan, warnings, .. } = compile(&document, &client)?;
+        let is_changed =
+            |key: &str| changed.iter().any(|it| format!("{it}.").starts_with(&format!("{key}.")));
+        let mut idle = warnings.iter().filter(|it| it.problem().to_string().contains("has no effect"));
+        if let Some((key, idle)) =
+            idle.find_map(|it| Some((it.place().key.as_ref().filter(|key| is_changed(key))?, it)))
+        {
+            return Err(CliError::Usage(format!("--set {key}: {}", idle.problem())));
+        }
         for after in head.tidegate.after.iter_mut().rev().take(self.after.len()) {
             resolve_name(&client, &mut after.run, NameUse::Change)?;
         }
@@ -64,31 +74,37 @@ impl SubmitArgs {
         self.finish(format, &client, &answer, &head)
     }
 
-    /// Applies the options, and refuses those that are for one command.
-    fn change_pipeline(&self, document: &mut PipelineDocument) -> Result<(), CliError> {
-        let for_a_step = |option: &str| {
-            Err(CliError::Usage(format!(
-                "{option} is for one command, not for a pipeline; set the key of a step, as in `--set jobs.STEP.resources.cpus=2`"
-            )))
-        };
+    /// Applies the options, and refuses those that are for one command. Returns the keys of the document that `--set` has changed.
+    fn change_pipeline(&self, document: &mut PipelineDocument) -> Result<Vec<String>, CliError> {
         let others = [
-            ("--count", self.count.is_some()),
-            ("--env", !self.env.is_empty()),
-            ("--environment", self.environment.is_some()),
-            ("--require", !self.require.is_empty()),
-            ("--max-concurrent", self.max_concurrent.is_some()),
-            ("--from-checkpoint", self.from_checkpoint.is_some()),
-            ("--rank", self.rank.is_some()),
+            ("--count", "", self.count.is_some()),
+            ("--environment", "environment=NAME", self.environment.is_some()),
+            ("--require", "tidegate.require.LABEL=VALUE", !self.require.is_empty()),
+            ("--max-concurrent", "", self.max_concurrent.is_some()),
+            ("--from-checkpoint", "", self.from_checkpoint.is_some()),
+            ("--rank", "", self.rank.is_some()),
         ];
-        if let Some((option, _)) = others.iter().find(|(_, is_given)| *is_given) {
-            return for_a_step(option);
+        if let Some((option, change, _)) = others.iter().find(|(.., is_given)| *is_given) {
+            return Err(for_a_step(option, change));
+        }
+        let variables = with_variables(document.head()?, &self.env)?.environment_variables;
+        for (name, value) in variables {
+            set(
+                &mut document.json,
+                &format!("settings.default_step.environment_variables.{name}"),
+                json!(value),
+            )
+            .map_err(|what| CliError::Usage(format!("--env: {what}")))?;
         }
         let team = self.team.as_ref().map(|team| ("--team", "tidegate.team", json!(team)));
         for (option, key, value) in self.keys.changes()?.into_iter().chain(team) {
             let key = match option {
                 "--pool" => "settings.default_compute",
                 "--priority" | "--hold" | "--team" => key,
-                _ => return for_a_step(option),
+                "--retries" => "settings.default_step.tidegate.retries",
+                "--array" | "--each" | "--each-line" => return Err(for_a_step(option, "")),
+                "--spot" => return Err(for_a_step(option, "queue_settings.job_tier=spot")),
+                _ => return Err(for_a_step(option, &format!("{key}={value}"))),
             };
             set(&mut document.json, key, value)
                 .map_err(|what| CliError::Usage(format!("{option}: {what}")))?;
@@ -97,7 +113,12 @@ impl SubmitArgs {
             Vec::from_iter(json["inputs"].as_object().into_iter().flat_map(|it| it.keys().cloned()))
         };
         let known = names(&document.json);
-        set_all(&mut document.json, &self.set, scalar)?;
+        let mut changed = Vec::new();
+        for change in &self.set {
+            let change = in_document(&document.json, change, &self.set)?;
+            set_all(&mut document.json, std::slice::from_ref(&change), scalar)?;
+            changed.extend(change.split_once('=').map(|(key, _)| key.to_owned()));
+        }
         // The inputs of a component are checked against those that it declares.
         let steps = document.json.get("jobs").map(Value::to_string);
         let is_used =
@@ -114,8 +135,69 @@ impl SubmitArgs {
             settings.after.extend(self.after.iter().map(|after| after.0.clone()));
             document.json["tidegate"] = json!(settings);
         }
-        Ok(())
+        Ok(changed)
     }
+}
+
+/// `change` has the same effect in a step; it is empty if a step has no such key.
+fn for_a_step(option: &str, change: &str) -> CliError {
+    let advice = match change.split(['.', '=']).next() {
+        Some("") => "leave it out".to_owned(),
+        Some("resources" | "limits" | "tidegate") => {
+            format!(
+                "write `--set jobs.STEP.{change}`, or for each step `--set settings.default_step.{change}`"
+            )
+        }
+        _ => format!("write `--set jobs.STEP.{change}`"),
+    };
+    CliError::Usage(format!("{option} is for one command, not for a pipeline; {advice}"))
+}
+
+/// One of `all` values of `--set`, with the `component` before the steps of an inner pipeline. Refuses names that are misspelt.
+fn in_document(pipeline: &Value, change: &str, all: &[String]) -> Result<String, CliError> {
+    let Some((whole, value)) = change.split_once('=') else { return Ok(change.to_owned()) };
+    let refuse = |what: String| Err(CliError::Usage(format!("--set {whole}: {what}")));
+    let instead = |name: &str, map: &Value| {
+        let known =
+            Vec::from_iter(map.as_object().into_iter().flat_map(|map| map.keys().map(String::as_str)));
+        nearest(name, known).map(|near| format!("; did you mean `{near}`?")).unwrap_or_default()
+    };
+    let (mut place, mut way, mut key) = (pipeline, String::new(), whole);
+    while let Some((name, rest)) = key.strip_prefix("jobs.").and_then(|rest| rest.split_once('.')) {
+        if let Some(registered) = place["component"].as_str() {
+            return refuse(format!(
+                "the steps of `{registered}` cannot be changed; name its file as the `component`"
+            ));
+        }
+        if let Some(component) = place.get("component") {
+            (place, way) = (component, way + "component.");
+        }
+        let Some(step) = place["jobs"].get(name) else {
+            let adds = |key| all.iter().any(|other| other.contains(&format!("jobs.{name}.{key}=")));
+            if adds("command") || adds("component") {
+                break;
+            }
+            return refuse(format!("the pipeline has no step `{name}`{}", instead(name, &place["jobs"])));
+        };
+        (place, way, key) = (step, format!("{way}jobs.{name}."), rest);
+    }
+    // The inputs of a component are checked against those that it declares.
+    if let Some(name) = key.strip_prefix("inputs.").and_then(|rest| rest.split('.').next())
+        && place.get("command").is_some()
+        && place["inputs"].get(name).is_none()
+        && !mentions(
+            &json!([place, all.iter().filter_map(|it| Some(it.split_once('=')?.1)).collect::<Vec<_>>()])
+                .to_string(),
+            "input",
+            name,
+        )
+    {
+        return refuse(format!(
+            "the step has no input `{name}`, and its command uses none{}",
+            instead(name, &place["inputs"])
+        ));
+    }
+    Ok(format!("{way}{key}={value}"))
 }
 
 /// Checks a pipeline as far as that needs no server, records its commit, and replaces its local paths.

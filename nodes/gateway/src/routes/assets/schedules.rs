@@ -1,6 +1,7 @@
 //! What schedules have beyond other assets: an owner, one version, a pause, and their times.
 
 use super::command;
+use super::models::inputs::pin_logged;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
@@ -174,7 +175,8 @@ pub(super) async fn complete(
     let try_out = async {
         let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
         // No run has the name of a time so far away.
-        let job = submissions.admit(request(asset, job, now() + (1 << 31)), String::new).await?.job;
+        let request = pin_logged(app, caller, request(asset, job, now() + (1 << 31))).await?;
+        let job = submissions.admit(request, String::new).await?.job;
         app.try_out(caller, ClientCommand::SubmitJob(job)).await.map(drop)
     };
     try_out.await.map_err(|mut problem: ApiError| {

@@ -1,42 +1,71 @@
-//! Pins the inputs that a run has logged with MLflow: the job gets the address of their files as they are now.
+//! Pins the inputs that a run has made, as outputs or with MLflow: the job gets the address of their files as they are now.
 
+use super::source;
 use crate::app::App;
 use crate::caller::Caller;
-use crate::problem::ApiResult;
+use crate::problem::{ApiResult, internal};
 use crate::routes::mlflow::artifacts::folder_of;
-use serde_json::Value;
-use tidegate_api::{MODEL_PROPERTY, SubmitRequest};
+use serde_json::{Value, json};
+use tidegate_api::{MODEL_PROPERTY, ModelDefinition, SubmitRequest};
 use tidegate_scheduler::access::AccessRole;
 use tidegate_scheduler::state::DEFAULT_WORKSPACE;
-use tidegate_spec::{CommandJob, DataKind, is_logged_address};
+use tidegate_spec::{CommandJob, DataKind, PipelineDocument, is_logged_address};
 
-/// It is cheap for a job without such inputs, since every job is asked.
+/// It is cheap for a command without such inputs, since every job is asked.
 pub(crate) async fn pin_logged(
     app: &App,
     caller: &Caller,
     mut request: SubmitRequest,
 ) -> ApiResult<SubmitRequest> {
+    let workspace = request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE);
+    if !PipelineDocument::is_pipeline(&request.job) {
+        pin(app, caller, workspace, &mut request.job, "job").await?;
+        return Ok(request);
+    }
+    let mut document = PipelineDocument::from_json(request.job.take());
+    for mut part in document.parts().into_iter().filter(|part| !part.job.inputs.is_empty()) {
+        let (mut job, key) = (json!(part.job), format!("job.{}", part.key));
+        if pin(app, caller, workspace, &mut job, key.trim_end_matches('.')).await? {
+            part.job = CommandJob::from_json(&job).map_err(internal)?;
+            document.set_part(&part);
+        }
+    }
+    Ok(SubmitRequest { job: document.json, ..request })
+}
+
+/// Returns whether it has changed the command job, which stands at `key`.
+async fn pin(app: &App, caller: &Caller, workspace: &str, job: &mut Value, key: &str) -> ApiResult<bool> {
     let logged = |(name, input): (&String, &Value)| {
         let address = input["path"].as_str().filter(|path| is_logged_address(path))?;
         app.config.outside.mirror(address).is_none().then(|| (name.clone(), address.to_owned()))
     };
-    let inputs: Vec<_> = request.job["inputs"].as_object().into_iter().flatten().filter_map(logged).collect();
+    let inputs: Vec<_> = job["inputs"].as_object().into_iter().flatten().filter_map(logged).collect();
     // Admission refuses an invalid job.
-    if inputs.is_empty() || CommandJob::from_json(&request.job).is_err() {
-        return Ok(request);
+    if inputs.is_empty() || CommandJob::from_json(job).is_err() {
+        return Ok(false);
     }
-    let workspace = request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE);
     app.require(caller, AccessRole::Contributor, workspace)?;
     for (name, address) in inputs {
-        let folder = Box::pin(folder_of(app, workspace, &address)).await;
-        let folder = folder.map_err(|problem| problem.at(format!("job.inputs.{name}.path")))?;
-        let input = &mut request.job["inputs"][&name];
-        input["path"] = format!("tree:{}", folder.tree).into();
+        let found = Box::pin(content(app, caller, workspace, &address)).await;
+        let (path, is_file) = found.map_err(|problem| problem.at(format!("{key}.inputs.{name}.path")))?;
+        let input = &mut job["inputs"][&name];
+        input["path"] = path.into();
         // Nodes give the path of a folder's only file for this type alone.
-        if folder.is_file {
+        if is_file {
             input["type"] = DataKind::UriFile.name().into();
         }
-        request.job["properties"][format!("{MODEL_PROPERTY}{name}")] = address.into();
+        job["properties"][format!("{MODEL_PROPERTY}{name}")] = address.into();
     }
-    Ok(request)
+    Ok(true)
+}
+
+/// The address of a folder with the files, and whether `address` names its only file.
+async fn content(app: &App, caller: &Caller, workspace: &str, address: &str) -> ApiResult<(String, bool)> {
+    if address.starts_with("azureml:") {
+        let mut files = ModelDefinition { path: Some(address.to_owned()), ..ModelDefinition::default() };
+        source::fill(app, caller, workspace, &mut files).await?;
+        return Ok((files.path.unwrap_or_default(), files.is_file));
+    }
+    let folder = folder_of(app, workspace, address).await?;
+    Ok((format!("tree:{}", folder.tree), folder.is_file))
 }

@@ -122,8 +122,7 @@ fn part_of(whole: &FolderTree, path: &str) -> ApiResult<Option<(FolderTree, bool
         Some(TreeEntry { path: rest.to_owned(), kind: entry.kind.clone() })
     };
     let part = FolderTree::new(whole.entries().iter().filter_map(below).collect());
-    let part =
-        part.map_err(|error| bad_request(format!("`{path}` cannot be a model on its own: {error}")))?;
+    let part = part.map_err(|error| bad_request(format!("`{path}` cannot be used on its own: {error}")))?;
     let has_files = part.files().next().is_some();
     Ok(has_files.then_some((part, is_file)))
 }
