@@ -67,6 +67,17 @@ def test_a_step_is_reused_after_its_result_was_loaded(client):
     assert again.steps()["box"].details()["notes"] == [f"reused from run {first.name}-box"]
 
 
+def test_a_path_in_a_list_is_an_input_and_a_global_one_warns(client, folder, caplog):
+    data = folder / "data"
+    read = tidegate.function(lambda files: files["all"][0].read_text(), name="read")
+    for text in "56":
+        data.write_text(text)
+        assert client.submit(tidegate.pipeline(lambda: read({"all": [data]}))()).result() == text
+    assert "only the name" not in caplog.text
+    tidegate.pipeline(lambda: tidegate.function(lambda: data.read_text())())()
+    assert f"only the name {data}" in caplog.text
+
+
 def test_a_failed_function_shows_its_line(client, capsys):
     @tidegate.function
     def invert(x):

@@ -56,6 +56,8 @@ fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_mo
     submit(&cluster, "p", json!({"jobs": jobs, "outputs": {"best": {"type": "custom_model", "name": "m"}}}))?;
     assert_eq!(cluster.wait_for_end_of("p")?, "Failed");
     assert_eq!(cluster.run("p")?["result"], "step train failed; step last did not start");
+    let unborn = cluster.tidegate(["run", "explain", "p-last"])?.stderr;
+    assert!(unborn.contains("has not started, so it is no run; it needs step train"), "{unborn}");
     assert_eq!(cluster.state("p-side-2")?, "Completed", "another run has the usual name");
 
     std::fs::write(mended, "")?;
@@ -66,6 +68,9 @@ fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_mo
         [attempts("p-prep")?, attempts("p-train")?, attempts("p-last")?, attempts("p")?],
         [1, 2, 1, 0]
     );
+    let shown = cluster.run("p")?;
+    assert_eq!(shown["result"], "all steps completed; registered as model m:1");
+    assert_eq!(shown["tree"][1]["started_at"], cluster.run("p-train")?["attempts"][1]["started_at"]);
     let folder = cluster.home().path().join("got");
     said(&cluster, &format!("run download p --all --path {}", folder.display()))?;
     assert_eq!(std::fs::read_to_string(folder.join("named/best/trained"))?, "p-train\n");

@@ -3,6 +3,7 @@
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
 use crate::problem::ApiError;
+use crate::trees::explain::UnknownName;
 use crate::unused;
 use crate::vocabulary::{self, gpus};
 use tidegate_api::{AfterView, BandName, ElementCounts, NeedView, RunState, RunStatus};
@@ -75,7 +76,8 @@ impl LiveRun {
         if !run.has_pool() && run_state != RunState::Queued {
             elements.placed += std::mem::take(&mut elements.waiting);
         }
-        let first_step = state.trees().children(id).next().filter(|_| !run.has_pool());
+        let first_step =
+            state.trees().children(id).next().filter(|_| !run.has_pool() && run_state != RunState::Queued);
         LiveRun {
             id,
             name: run.name.to_string(),
@@ -175,10 +177,13 @@ pub(crate) async fn run(app: &App, workspace: String, name: String) -> Result<Li
     let found = app
         .read(move |core| match core.state().find_run(&workspace, &name) {
             Some((id, run)) => Ok(LiveRun::of(core, id, run)),
-            None => Err(Refusal::UnknownRun(name)),
+            None => Err(UnknownName::of(core, &workspace, name)),
         })
         .await?;
-    found.map_err(ApiError::from)
+    match found {
+        Ok(run) => Ok(run),
+        Err(unknown) => Err(Box::pin(unknown.problem(app)).await),
+    }
 }
 
 /// Checks the index of an element; `None` means element 0.

@@ -6,6 +6,7 @@ pub(crate) mod explain;
 mod models;
 pub(crate) mod pipeline;
 pub(crate) mod preview;
+mod results;
 pub(crate) mod reuse;
 pub(crate) mod run_token;
 mod step;

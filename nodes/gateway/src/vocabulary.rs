@@ -69,7 +69,10 @@ pub(crate) fn run_state(core: &Core, run: &Run) -> RunState {
     }
     if !run.has_pool() {
         let id = core.state().runs().find(run.workspace, &run.name).map(|(id, _)| id);
-        let has_begun = id.is_some_and(|id| core.state().trees().children(id).next().is_some());
+        let steps = id.into_iter().flat_map(|id| core.state().trees().children(id));
+        let has_started =
+            |step: &Run| step.has_pool() && step.elements.counts().waiting < step.elements.count();
+        let has_begun = steps.filter_map(|step| core.state().run(step)).any(has_started);
         return if has_begun { RunState::Running } else { RunState::Queued };
     }
     let placed = run.elements.placed().take(MAX_ELEMENTS).map(|(_, fence)| attempt_state(core, fence));

@@ -5,15 +5,18 @@ import dis
 import functools
 import inspect
 import linecache
+import operator
 import os
 import zlib
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, cast
 
 from cloudpickle.cloudpickle import _DYNAMIC_CLASS_TRACKER_BY_CLASS, _DYNAMIC_CLASS_TRACKER_BY_ID
 
+from .._program import log
 from ..functions import modules, node
 from ..functions.decorator import Function
 from ..functions.durable import _inputs
@@ -66,6 +69,11 @@ class _StepPickler(_Pickler):
     def reducer_override(self, value: Any) -> Any:
         if isinstance(value, Promise | Input):
             return self._given(value).__reduce__()
+        if isinstance(value, Path) and os.path.exists(value):
+            log.warning(
+                "a step gets only the name %s, and is reused although its content changes; pass it as an argument, or as a text",
+                value,
+            )
         if isinstance(value, CodeType):
             self._needs.update(step.argval for step in dis.get_instructions(value) if step.opname == "IMPORT_NAME")
             # Lines count from the function's start, so that an edit above it changes nothing.
@@ -112,6 +120,19 @@ def _own_modules(needs: set[str]) -> Part:
     return modules.zipped(files)
 
 
+def _with_inputs(value: Any, depth: int = 4) -> Any:
+    """The value with an `Input` for each path in it. A container without one stays the same object."""
+    if isinstance(value, os.PathLike) and not isinstance(value, Promise):
+        return Input(value)
+    if not depth or type(value) not in (list, tuple, dict):
+        return value
+    old = list(value.values() if isinstance(value, dict) else value)
+    new = [_with_inputs(item, depth - 1) for item in old]
+    if all(map(operator.is_, old, new)):
+        return value
+    return dict(zip(value, new, strict=True)) if isinstance(value, dict) else type(value)(new)
+
+
 def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any, kwargs: Any) -> Step:
     # The options are keys of the step. Only a function of a module keeps its decorator, since it is pickled by that name.
     while isinstance(function, Function) and not isinstance(function.__reduce_ex__(5), str):
@@ -127,10 +148,7 @@ def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any,
     except TypeError as error:
         raise TypeError(f"{title}(): {error}") from None
     call.apply_defaults()
-    given = {
-        name: Input(value) if isinstance(value, os.PathLike) and not isinstance(value, Promise) else value
-        for name, value in call.arguments.items()
-    }
+    given = {name: _with_inputs(value) for name, value in call.arguments.items()}
     given |= {name: _Made(node.step_value, f"OUTPUT_{name}", "path") for name in written}
     call = inspect.BoundArguments(signature, cast(Any, given))
     whole = functools.update_wrapper(functools.partial(function, *call.args, **call.kwargs), function, ["__name__"], ())

@@ -34,6 +34,7 @@ class Promise:
     def _refuse(self, *_: object) -> NoReturn:
         raise UsageError(
             f"{self!r} has no value while the pipeline is built; pass it to a step, and decide or compute there. "
+            "So unpack, index, format or join it within that step, or write separate results to `Output` parameters. "
             "An `if` or a loop that chooses steps can use variables from outside the pipeline's function"
         )
 

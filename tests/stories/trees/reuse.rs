@@ -42,9 +42,9 @@ fn a_changed_step_and_those_behind_it_run_and_a_copy_of_the_project_runs_nothing
     assert_eq!(run_project(&cluster, "same", "false")?[1], "not reused: run one-b has not completed");
     assert_eq!(
         run_project(&cluster, "mended", "true")?[1],
-        "not reused: it differs from run same-b in `code`"
+        "not reused: it differs from run same-b in `code` (run.sh)"
     );
-    let [b, d] = ["b in `code`", "d in `inputs.b`"]
+    let [b, d] = ["b in `code` (run.sh)", "d in `inputs.b` (by)"]
         .map(|what| format!("not reused: it differs from run mended-{what}"));
     assert_eq!(
         run_project(&cluster, "changed", "echo")?,
@@ -61,6 +61,53 @@ fn a_changed_step_and_those_behind_it_run_and_a_copy_of_the_project_runs_nothing
         0.5
     );
     assert!(caller.list("/runs?filter=metrics.loss%3D0.5")?.iter().any(|run| run["name"] == "copy-e"));
+    assert!(said(&cluster, "run compare mended copy")?.contains("metrics.e.loss"));
+    assert_eq!(cluster.run("copy")?["result"], "all steps were reused");
+    Ok(())
+}
+
+#[test]
+fn the_output_of_a_distributed_step_has_the_files_of_all_instances_also_when_it_is_reused() -> Result<()> {
+    let cluster = server()?;
+    cluster.apply("{name: two, type: amlcompute, size: Standard_D2s_v3, max_instances: 2}")?;
+    let mut shards = step("touch ${{outputs.o}}/r$AZUREML_CR_NODE_RANK", &[]);
+    (shards["compute"], shards["resources"]) = ("two".into(), json!({"instance_count": 2}));
+    for (name, list) in [("p", "ls"), ("q", "ls -1")] {
+        let reader = step(&format!("{list} ${{{{inputs.shards}}}}/"), &["shards"]);
+        submit(&cluster, name, json!({"jobs": {"shards": shards, "reader": reader}}))?;
+        assert_eq!(cluster.wait_for_end_of(name)?, "Completed");
+        assert_eq!(said(&cluster, &format!("run logs {name}-reader"))?, "by\nr0\nr1\n");
+    }
+    assert_eq!(reuse(&cluster, "q-shards")?, "reused from run p-shards");
+    Ok(())
+}
+
+#[test]
+fn a_step_is_not_reused_if_it_wrote_no_file_or_submitted_children() -> Result<()> {
+    let cluster = server()?;
+    let mut lazy = step("true", &[]);
+    (lazy["command"], lazy["outputs"]["o"]["type"]) = ("true".into(), "uri_file".into());
+    let child = cluster.job("command: 'false'\ncompute: four\nresources: {cpus: 1}\n")?;
+    let fan = format!(
+        "{} submit {child} --name $TIDEGATE_RUN-1 --set parent_job_name=$TIDEGATE_RUN",
+        tidegate_binary()?.display()
+    );
+    for name in ["p", "q"] {
+        submit(
+            &cluster,
+            name,
+            json!({"jobs": {"lazy": lazy, "reader": step("true", &["lazy"]), "fan": step(&fan, &[])}}),
+        )?;
+        assert_eq!(cluster.wait_for_end_of(name)?, "Failed");
+    }
+    assert_eq!(cluster.run("q")?["result"], "step reader failed; run q-fan-1 below a step failed");
+    assert!(
+        cluster.run("q-reader")?["result"].to_string().contains("step lazy did not write its output `o`")
+    );
+    assert!(
+        reuse(&cluster, "q-lazy")?.starts_with("not reused")
+            && reuse(&cluster, "q-fan")?.contains("children")
+    );
     Ok(())
 }
 
@@ -92,7 +139,10 @@ fn a_step_runs_again_if_a_secret_has_changed_its_outputs_are_gone_or_it_is_asked
         CommandResult::run(std::process::Command::new("find").arg(cluster.data()).args(find))?.stdout,
         ""
     );
-    assert_eq!(run("c", &only, false)?, "not reused: the outputs of run b-s are no longer stored");
+    assert_eq!(
+        run("c", &only, false)?,
+        "not reused: the outputs of run b-s are incomplete or no longer stored"
+    );
     assert_eq!(run("d", &only, true)?, "not reused: the pipeline has `force_rerun`");
     assert_eq!(run("e", &only, false)?, "reused from run d-s");
     only["is_deterministic"] = false.into();

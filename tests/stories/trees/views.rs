@@ -50,6 +50,12 @@ fn a_pipeline_is_one_row_and_names_the_step_that_holds_it_up() -> Result<()> {
         (json!(["side", "train"]), &json!("3"))
     );
 
+    let mut large = step(": large", &[]);
+    large["resources"]["cpus"] = 4.into();
+    submit(&cluster, "behind", json!({"jobs": {"large": large}}))?;
+    wait::until("its step", || Ok(super::exists(&cluster, "behind-large")?.then_some(())))?;
+    assert_eq!(listed("--state Queued")?, "behind\n", "no step has started");
+
     said(&cluster, "run set p priority=70")?;
     assert_eq!(cluster.run("p-train")?["priority"], 70);
     said(&cluster, "run cancel p")?;

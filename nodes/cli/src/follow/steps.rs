@@ -23,6 +23,16 @@ pub(crate) fn is_pipeline(client: &Client, name: &str) -> bool {
     client.clone().notifying(drop).run_status(name).is_ok_and(|status| status.is_pipeline)
 }
 
+/// The steps that have begun, each with the name of its run. Empty for a run that is no pipeline.
+pub(crate) fn begun(client: &Client, name: &str) -> Result<Vec<(String, String)>, CliError> {
+    let tree = if is_pipeline(client, name) { client.run_tree(name)? } else { Vec::new() };
+    Ok(tree
+        .into_iter()
+        .filter(|child| child.depth == 1)
+        .filter_map(|child| child.step.zip(child.name))
+        .collect())
+}
+
 /// What a child is called: a step of the run itself by its name in the file, any other by that of its run.
 pub(crate) fn label(child: &ChildView) -> &str {
     let (first, second) =
@@ -81,6 +91,12 @@ impl FollowedSteps<'_, '_> {
                     "{kind} {label} {}",
                     ending(child, state, self.logs.is_none().then_some(client))
                 ));
+                // Files that were not kept are missing in the next step.
+                let status = child.pool.as_ref().and_then(|_| client.run_status(run).ok());
+                status
+                    .iter()
+                    .flat_map(|it| &it.notes)
+                    .for_each(|text| note(format_args!("{kind} {label}: {text}")));
             } else if !state.is_over() && state != RunState::Queued {
                 if self.states.insert(run.clone(), RunState::Running) != Some(RunState::Running) {
                     note(format_args!("{kind} {label} started"));

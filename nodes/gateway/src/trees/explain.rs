@@ -3,16 +3,18 @@
 use super::pipeline::{graph_of, named_steps, plan_of_run};
 use super::reuse;
 use crate::app::App;
-use crate::problem::ApiResult;
+use crate::problem::{ApiError, ApiResult};
 use crate::vocabulary::run_state;
 use std::collections::BTreeSet;
 use tidegate_api::RunState;
 use tidegate_scheduler::forecast::holding_run;
 use tidegate_scheduler::ids::RunId;
-use tidegate_scheduler::{Core, State};
+use tidegate_scheduler::{Core, Refusal, State};
 
 /// So many steps say why they were not reused.
 const NOTED_STEPS: usize = 10;
+/// A name is cut at so many hyphens to find its pipeline.
+const NAME_PARTS: usize = 32;
 
 /// What its tree adds to the explanation of a run.
 #[derive(Default)]
@@ -61,4 +63,40 @@ pub(crate) async fn explain(app: &App, state: &State, id: RunId) -> ApiResult<Tr
     let is = if is == RunState::Queued { "queued".to_owned() } else { is.to_string() };
     told.holder = Some((holder, name, format!("{} waits for {which}, which {holds}is {is}", run.name)));
     Ok(told)
+}
+
+/// A name that no run has. It may be that of a step which has not started.
+pub(crate) struct UnknownName {
+    name: String,
+    /// The pipeline with whose name it begins, and the length of that.
+    pipeline: Option<(RunId, usize)>,
+}
+
+impl UnknownName {
+    pub(crate) fn of(core: &Core, workspace: &str, name: String) -> UnknownName {
+        let pipeline = name.match_indices('-').take(NAME_PARTS).find_map(|(at, _)| {
+            let (id, _) = core.state().find_run(workspace, &name[..at])?;
+            core.state().has_steps(id).then_some((id, at))
+        });
+        UnknownName { name, pipeline }
+    }
+
+    pub(crate) async fn problem(self, app: &App) -> ApiError {
+        let mut problem = ApiError::from(Refusal::UnknownRun(self.name.clone()));
+        let Some((id, at)) = self.pipeline else { return problem };
+        let (pipeline, step) = (&self.name[..at], &self.name[at + 1..]);
+        if let Ok(plan) = plan_of_run(app, id).await
+            && let Some(planned) = plan.steps.iter().find(|planned| planned.name == step)
+        {
+            let needs: Vec<&str> =
+                planned.needs().into_iter().map(|need| plan.steps[need].name.as_str()).collect();
+            let needs =
+                if needs.is_empty() { String::new() } else { format!("; it needs {}", named_steps(&needs)) };
+            problem.0.detail = format!(
+                "step {step} of pipeline {pipeline} has not started, so it is no run{needs}; `tidegate run show {pipeline}` shows all steps"
+            );
+            (problem.0.hint, problem.0.action) = (None, None);
+        }
+        problem
+    }
 }

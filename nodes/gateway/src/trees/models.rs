@@ -1,6 +1,7 @@
 //! Registers the output of a step as a version of a model, once.
 
 use super::pipeline::OpenPipeline;
+use super::results::output_of;
 use crate::caller::Caller;
 use crate::problem::{ApiResult, internal};
 use crate::routes::assets::{command, models};
@@ -13,11 +14,12 @@ use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_spec::ModelToRegister;
 
+/// Returns `NAME:VERSION`.
 pub(super) async fn register(
     pipeline: &OpenPipeline<'_>,
     position: u32,
     wanted: &ModelToRegister,
-) -> ApiResult<()> {
+) -> ApiResult<String> {
     let (app, parent) = (pipeline.app, pipeline.id);
     let look = move |core: &Core| {
         let step = core.state().run(core.state().trees().step_at(parent, position)?)?;
@@ -30,6 +32,11 @@ pub(super) async fn register(
     let definition = json!({"type": wanted.kind, "path": path});
     let mut put = AssetPut { version: wanted.version.clone(), definition };
     models::complete(app, &caller, &key, &mut put).await?;
+    // That is the folder of the first instance alone.
+    let result = pipeline.results([position as usize].into()).await?.into_values().next();
+    if let Some(tree) = result.and_then(|result| output_of(&result, wanted.output.as_deref())) {
+        put.definition["path"] = format!("tree:{tree}").into();
+    }
     put.definition["is_file"] = wanted.is_file.into();
 
     // An earlier leader may have registered it, and a reused step brings no new files.
@@ -42,11 +49,15 @@ pub(super) async fn register(
         stored.path.as_deref() == put.definition["path"].as_str()
             && (is_meant || is_own && wanted.version.is_none())
     };
-    if known.is_some_and(|known| known.versions().iter().any(stands_for_it)) {
-        return Ok(());
+    if let Some(found) =
+        known.and_then(|known| known.versions().iter().find(|version| stands_for_it(version)))
+    {
+        return Ok(format!("{}:{}", wanted.name, found.version));
     }
     let change =
         app.admission.admit_asset(caller.user(), &AdmittedKind::MODEL, put, SubmitPurpose::Run).await?;
-    app.controller.ask(None, command(key, change).requested_by(caller.requester())).await?;
-    Ok(())
+    app.controller.ask(None, command(key.clone(), change).requested_by(caller.requester())).await?;
+    let assets = app.read(|core| core.state().assets().clone()).await?;
+    let made = assets.find(&key).and_then(|model| model.version(wanted.version.as_deref().unwrap_or(LATEST)));
+    Ok(format!("{}:{}", wanted.name, made.map_or(LATEST, |made| made.version.as_str())))
 }

@@ -1,20 +1,19 @@
 //! Carries out what the core's graph decides for one pipeline.
 
+use super::results::{output_of, results_of};
 use super::{is_passing, models, step};
 use crate::app::App;
-use crate::history_view::{self, HistoryAttempt};
-use crate::live_view;
+use crate::history_view;
 use crate::problem::{ApiResult, internal};
 use futures_util::{StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tidegate_scheduler::command::{ClientCommand, RunResult, Submit, TreeCommand};
-use tidegate_scheduler::ids::{RunId, Slot};
+use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::tree::{ChildState, StepGraph, TreeAction};
-use tidegate_scheduler::{Core, Refusal};
+use tidegate_scheduler::{Core, Refusal, State};
 use tidegate_spec::PipelinePlan;
-use tidegate_store::Digest;
 use tidegate_wire::artifacts::Artifacts;
 use tokio::sync::watch;
 
@@ -33,8 +32,8 @@ pub(super) struct OpenPipeline<'a> {
     pub(super) owner: String,
     pub(super) plan: PipelinePlan,
     graph: StepGraph,
-    /// The steps whose models are known to be registered.
-    registered: BTreeSet<usize>,
+    /// The steps whose models are known to be registered, each with `NAME:VERSION` of those.
+    registered: BTreeMap<usize, Vec<String>>,
 }
 
 /// Acts after each change of the pipeline, until no more changes are sent.
@@ -124,35 +123,13 @@ pub(super) fn named_steps(names: &[&str]) -> String {
     }
 }
 
-/// The logs and outputs of the accepted attempts of these runs.
-pub(super) async fn results_of(app: &App, runs: Vec<RunId>) -> ApiResult<Vec<Artifacts>> {
-    if runs.is_empty() {
-        return Ok(Vec::new());
-    }
-    history_view::query(app, move |history| {
-        let result = |run| {
-            let attempts = history.attempts(Slot { run, element: 0 })?.into_iter().map(HistoryAttempt::read);
-            let attempts = attempts.collect::<ApiResult<Vec<_>>>()?;
-            Ok(live_view::accepted(&attempts).and_then(|it| it.artifacts.clone()).unwrap_or_default())
-        };
-        runs.into_iter().map(result).collect()
-    })
-    .await
-}
-
-/// An output by its name; `None` is the default one.
-pub(super) fn output_of(artifacts: &Artifacts, name: Option<&str>) -> Option<Digest> {
-    let Some(name) = name else { return artifacts.default };
-    artifacts.named.iter().find(|(known, _)| known == name).map(|(_, tree)| *tree)
-}
-
 impl<'a> OpenPipeline<'a> {
     async fn load(app: &'a App, id: RunId) -> ApiResult<OpenPipeline<'a>> {
         let (row, body) = history_view::run(app, id).await?;
         let plan = plan_of(app, &body).await?;
         let graph = graph_of(&plan);
         let owner = app.read(move |core| core.state().owner(id).to_owned()).await?;
-        Ok(OpenPipeline { app, id, submit: row.submit, owner, plan, graph, registered: BTreeSet::new() })
+        Ok(OpenPipeline { app, id, submit: row.submit, owner, plan, graph, registered: BTreeMap::new() })
     }
 
     /// The results of these steps, by position.
@@ -171,21 +148,21 @@ impl<'a> OpenPipeline<'a> {
         let mut refused = Vec::new();
         for (position, step) in self.plan.steps.iter().enumerate() {
             if children[position] != ChildState::Ended(Ending::Completed)
-                || self.registered.contains(&position)
+                || self.registered.contains_key(&position)
             {
                 continue;
             }
-            let before = refused.len();
+            let (before, mut versions) = (refused.len(), Vec::new());
             for model in &step.models {
                 match models::register(self, position as u32, model).await {
                     Err(problem) if !is_passing(&problem) => {
                         refused.push(format!("model {} was not registered: {}", model.name, problem.detail));
                     }
-                    done => done?,
+                    done => versions.push(done?),
                 }
             }
             if refused.len() == before {
-                self.registered.insert(position);
+                self.registered.insert(position, versions);
             }
         }
         Ok(refused)
@@ -213,9 +190,26 @@ impl<'a> OpenPipeline<'a> {
         let ending = if faults.is_empty() { ending } else { Ending::Failed };
         let mut why: Vec<String> = those(ChildState::Ended(Ending::Failed), "failed").into_iter().collect();
         why.extend(faults);
-        why.extend(those(ChildState::Ended(Ending::Canceled), "got cancelled"));
+        why.extend(those(ChildState::Ended(Ending::Canceled), "ended as Canceled"));
         why.extend(those(ChildState::Absent, "did not start"));
-        let why = if why.is_empty() { "all steps completed".to_owned() } else { why.join("; ") };
-        Ok(RunResult { artifacts, ..RunResult::new(ending, why) })
+        let id = self.id;
+        let (is_reused, failed_below) = self.app.read(move |core| below(core.state(), id)).await?;
+        if why.is_empty() {
+            why.push(if is_reused { "all steps were reused" } else { "all steps completed" }.to_owned());
+        }
+        why.extend(failed_below.map(|run| format!("run {run} below a step failed")));
+        why.extend(
+            self.registered.values().flatten().map(|version| format!("registered as model {version}")),
+        );
+        Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })
     }
+}
+
+/// Whether all steps were reused, and the first run that a step has submitted and that has failed.
+fn below(state: &State, pipeline: RunId) -> (bool, Option<String>) {
+    let steps = || state.trees().children(pipeline);
+    let is_reused =
+        steps().all(|step| state.trees().step(step).is_some_and(|step| step.reused_from.is_some()));
+    let mut runs = steps().flat_map(|step| state.descendants(step)).filter_map(|run| state.run(run));
+    (is_reused, runs.find(|run| run.ending() == Some(Ending::Failed)).map(|run| run.name.to_string()))
 }

@@ -1,6 +1,6 @@
 //! Finds an earlier result that can stand for a step, or says why there is none.
 
-use super::pipeline::{output_of, results_of};
+use super::results::{output_of, results_of};
 use crate::app::App;
 use crate::history_view;
 use crate::problem::{ApiResult, internal};
@@ -12,8 +12,8 @@ use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::state::runs::Run;
 use tidegate_scheduler::time::Millis;
 use tidegate_scheduler::{Core, State};
-use tidegate_spec::{CommandJob, PipelinePlan};
-use tidegate_store::Digest;
+use tidegate_spec::{CommandJob, DataKind, PipelinePlan};
+use tidegate_store::{Digest, FolderTree};
 use tidegate_wire::artifacts::Artifacts;
 
 /// Keys that name a job or say when it runs. Any other key counts, also one of a later release.
@@ -27,6 +27,8 @@ const SEARCHED: usize = 1000;
 const TRIED: usize = 4;
 /// A reason names at most so many keys.
 const NAMED_KEYS: usize = 8;
+/// And so many files of one folder.
+const NAMED_FILES: usize = 2;
 
 /// A run that an earlier pipeline has as a step.
 struct EarlierStep {
@@ -36,6 +38,7 @@ struct EarlierStep {
     original: String,
     ending: Option<Ending>,
     is_same: bool,
+    has_children: bool,
 }
 
 /// The record of a step with this admitted job, and the result that stands for it if there is one.
@@ -50,7 +53,11 @@ pub(crate) async fn look_up(
     let (parts, secrets) = (content(&submit.body)?, job.secrets());
     let mut table = app.controller.settings().environments();
     let provided = job.environment.lookup_keys().iter().find_map(|key| table.remove(key));
-    let of_step = [json!([workspace, step.name, submit.experiment]), json!([workspace, step.name])].map(mark);
+    // A pipeline is known by the names of its steps, also in another folder, or else by its experiment.
+    let names: Vec<&str> = plan.steps.iter().map(|step| step.name.as_str()).collect();
+    let (names, experiment) = (Digest::of(names.join(" ").as_bytes()).to_string(), &submit.experiment);
+    let of_step = [json!([names, experiment]), json!([names]), json!(experiment)];
+    let of_step = of_step.map(|pipeline| mark(json!([workspace, step.name, pipeline])));
     let described = json!([workspace, parts, provided]);
     let search = move |core: &Core| {
         let state = core.state();
@@ -74,6 +81,8 @@ pub(crate) async fn look_up(
         "it is an array".to_owned()
     } else if let Some(image) = app.admission.unpinned_image(&submit.workspace, &job).await? {
         format!("the digest of the image {image} is not known, so it may have changed")
+    } else if let Some(earlier) = completed.iter().find(|earlier| earlier.has_children) {
+        format!("run {} has submitted children, which a reused step would not", earlier.name)
     } else if let Some((earlier, artifacts)) = first_with_outputs(app, &job, &completed).await? {
         let result = RunResult {
             artifacts: Artifacts { usage: None, ..artifacts }.encode(),
@@ -82,7 +91,7 @@ pub(crate) async fn look_up(
         };
         return Ok((StepRecord { reused_from: Some(earlier.original.clone()), ..record }, Some(result)));
     } else if let Some(earlier) = completed.first() {
-        format!("the outputs of run {} are no longer stored", earlier.name)
+        format!("the outputs of run {} are incomplete or no longer stored", earlier.name)
     } else {
         difference(app, &parts, last).await?
     };
@@ -94,7 +103,9 @@ impl EarlierStep {
         let (run, step) = (state.run(id)?, state.trees().step(id)?);
         let name = run.name.to_string();
         let original = step.reused_from.clone().unwrap_or_else(|| name.clone());
-        Some(EarlierStep { id, name, original, ending: run.ending(), is_same: step.marks.contains(&content) })
+        let (is_same, has_children) =
+            (step.marks.contains(&content), state.trees().children(id).next().is_some());
+        Some(EarlierStep { id, name, original, ending: run.ending(), is_same, has_children })
     }
 }
 
@@ -128,7 +139,11 @@ async fn first_with_outputs<'a>(
     let results = results_of(app, runs.iter().map(|run| run.id).collect()).await?;
     for (run, artifacts) in runs.iter().zip(results) {
         let mut digests: Vec<Digest> = artifacts.digests().collect();
-        let mut is_whole = job.outputs.keys().all(|name| output_of(&artifacts, Some(name)).is_some());
+        let mut is_whole = job.outputs.iter().all(|(name, output)| {
+            let is_written =
+                |tree| output.kind != Some(DataKind::UriFile) || tree != FolderTree::default().digest();
+            output_of(&artifacts, Some(name)).is_some_and(is_written)
+        });
         for tree in artifacts.default.into_iter().chain(artifacts.named.iter().map(|(_, tree)| *tree)) {
             let found = app.admission.read_tree(tree).await?;
             is_whole &= found.is_some();
@@ -161,11 +176,18 @@ async fn difference(
     };
     let former = content(&body)?;
     let keys: BTreeSet<&String> = parts.keys().chain(former.keys()).collect();
-    let differing = keys.into_iter().filter(|key| parts.get(*key) != former.get(*key));
-    let mut keys: Vec<String> = differing.map(|key| format!("`{key}`")).collect();
-    if keys.len() > NAMED_KEYS {
-        let more = keys.split_off(NAMED_KEYS).len();
-        keys.push(format!("and {more} more"));
+    let differing: Vec<&String> =
+        keys.into_iter().filter(|key| parts.get(*key) != former.get(*key)).collect();
+    let mut keys = Vec::new();
+    for key in differing.iter().copied().take(NAMED_KEYS) {
+        let how = match (former.get(key), parts.get(key)) {
+            (Some(was), Some(is)) => change(app, was, is).await?,
+            _ => None,
+        };
+        keys.push(format!("`{key}`{}", how.map(|how| format!(" ({how})")).unwrap_or_default()));
+    }
+    if differing.len() > NAMED_KEYS {
+        keys.push(format!("and {} more", differing.len() - NAMED_KEYS));
     }
     Ok(if keys.is_empty() {
         format!("a secret, or the server's definition of its environment, has changed since run {name}")
@@ -174,7 +196,28 @@ async fn difference(
     })
 }
 
-/// How long the step took when it last completed, in its experiment or else in any.
+/// Two numbers, or the first files in which two folders differ.
+async fn change(app: &App, was: &Value, is: &Value) -> ApiResult<Option<String>> {
+    if was.is_number() || was.is_boolean() {
+        return Ok((is.is_number() || is.is_boolean()).then(|| format!("{was}, now {is}")));
+    }
+    let mut trees = Vec::new();
+    for value in [was, is] {
+        let address = value.as_str().or(value["path"].as_str()).and_then(|path| path.strip_prefix("tree:"));
+        let Some(digest) = address.and_then(|address| address.parse::<Digest>().ok()) else {
+            return Ok(None);
+        };
+        let Some((tree, _)) = app.admission.read_tree(digest).await? else { return Ok(None) };
+        trees.push(tree);
+    }
+    let paths = trees.iter().flat_map(|tree| tree.entries()).map(|entry| entry.path.as_str());
+    let changed: BTreeSet<&str> = paths.filter(|path| trees[0].get(path) != trees[1].get(path)).collect();
+    let more = (changed.len() > NAMED_FILES).then(|| format!(" and {} more", changed.len() - NAMED_FILES));
+    let named: Vec<String> = changed.iter().take(NAMED_FILES).map(|path| format!("{path:.80}")).collect();
+    Ok(Some(named.join(", ") + &more.unwrap_or_default()))
+}
+
+/// How long the step took when it last completed.
 pub(super) async fn last_duration(app: &App, record: &StepRecord) -> ApiResult<Option<Millis>> {
     let marks = record.marks.clone();
     let search = move |core: &Core| {
@@ -184,7 +227,8 @@ pub(super) async fn last_duration(app: &App, record: &StepRecord) -> ApiResult<O
     };
     let Some(run) = app.read(search).await? else { return Ok(None) };
     let row = history_view::query(app, move |history| Ok(history.run(run)?)).await?;
-    let span = row.and_then(|row| Some((row.report.map(|last| last.started).or(row.started)?, row.ended?)));
+    let span =
+        row.and_then(|row| row.report.map(|last| (last.started, last.ended)).or(row.started.zip(row.ended)));
     Ok(span.map(|(started, ended)| Millis(ended.0.saturating_sub(started.0).div_ceil(1000).max(1))))
 }
 

@@ -1,6 +1,7 @@
 //! Submits one step: fills its inputs, admits it as the pipeline's owner, and looks for an earlier result.
 
-use super::pipeline::{OpenPipeline, output_of, send};
+use super::pipeline::{OpenPipeline, send};
+use super::results::output_of;
 use super::{is_passing, reuse};
 use crate::app::App;
 use crate::problem::{ApiResult, internal, not_found};
@@ -98,6 +99,15 @@ pub(super) fn fill(
     let (empty, mut needs_empty) = (FolderTree::default(), false);
     let job = step.fill(|StepOutput { step, output }| {
         match (results.get(step).and_then(|result| output_of(result, output.as_deref())), output) {
+            (Some(tree), Some(output))
+                if tree == empty.digest()
+                    && plan.steps[*step].job["outputs"][output]["type"] == "uri_file" =>
+            {
+                let step = &plan.steps[*step].name;
+                Err(not_found(format!(
+                    "step {step} did not write its output `{output}`; mend it, and submit again"
+                )))
+            }
             (Some(tree), _) => Ok(format!("tree:{tree}")),
             // Nodes store nothing for a command that leaves `outputs/` and `logs/` empty.
             (None, None) => {

@@ -16,8 +16,17 @@ use tidegate_client::Client;
 /// More runs are better read as a list.
 const MAX_RUNS: usize = 100;
 /// Keys of a job that are no setting of one run, or that have another row.
-const LEFT_OUT: [&str; 6] =
-    ["name", "display_name", "description", "experiment_name", "tidegate.array", "tidegate.code_times"];
+const LEFT_OUT: [&str; 9] = [
+    "name",
+    "display_name",
+    "description",
+    "experiment_name",
+    "tidegate.array",
+    "tidegate.code_times",
+    "plan",
+    "submitted",
+    "document",
+];
 /// Of a beginning that all values share, a table shows only the last characters.
 const SHARED: usize = 16;
 
@@ -71,9 +80,13 @@ impl RunCompareArgs {
             )));
         }
         let (mut runs, mut settings, size) = (Vec::new(), BTreeMap::new(), found.len());
-        for (at, tracked) in LabelledRun::all(client, found)?.into_iter().enumerate() {
+        for (at, mut tracked) in LabelledRun::all(client, found)?.into_iter().enumerate() {
             let job = tracked.run.job.as_ref().map(|job| client.run(job, None)).transpose()?;
-            for (key, value) in settings_of(&tracked, job.as_ref()) {
+            let mut own = settings_of(&tracked, job.as_ref());
+            if let Some(pipeline) = job.as_ref().filter(|job| job.summary.steps.is_some()) {
+                add_steps(client, &pipeline.summary.name, &mut tracked, &mut own)?;
+            }
+            for (key, value) in own {
                 settings.entry(key).or_insert_with(|| vec![None; size])[at] = Some(value);
             }
             let cost = job.and_then(|job| job.cost).filter(|_| is_own(&tracked.run));
@@ -96,6 +109,23 @@ impl RunCompareArgs {
         }
         Ok(())
     }
+}
+
+/// Gives a pipeline the settings of its steps as `jobs.STEP.KEY`, and their metrics as `STEP.KEY`.
+fn add_steps(
+    client: &Client,
+    pipeline: &str,
+    tracked: &mut LabelledRun,
+    settings: &mut BTreeMap<String, String>,
+) -> Result<(), CliError> {
+    for (step, run) in crate::follow::steps::begun(client, pipeline)? {
+        let mut own = BTreeMap::new();
+        flatten("", &client.run(&run, None)?.job, &mut own);
+        settings.extend(own.into_iter().map(|(key, value)| (format!("jobs.{step}.{key}"), value)));
+        let metrics = runs_of(client, &run)?.into_iter().filter(is_own).flat_map(|run| run.metrics);
+        tracked.run.metrics.extend(metrics.map(|(key, metric)| (format!("{step}.{key}"), metric)));
+    }
+    Ok(())
 }
 
 fn settings_of(it: &LabelledRun, job: Option<&RunDetails>) -> BTreeMap<String, String> {

@@ -151,14 +151,16 @@ impl RunDownloadArgs {
             note(format_args!("run {name} is a pipeline; --all fetches the outputs of its steps too"));
             return Ok(found);
         }
-        for child in client.run_tree(name)?.into_iter().filter(|child| child.depth == 1) {
-            let Some((step, run)) = child.step.zip(child.name) else { continue };
-            let of_step = RunDownloadArgs { name: run, element: None, attempt: None, ..self.clone() };
-            found.extend(of_step.find(
-                client,
-                &client.run(&of_step.name, None)?,
-                &folder.join("steps").join(step),
-            )?);
+        for (step, run) in crate::follow::steps::begun(client, name)? {
+            let (details, folder) = (client.run(&run, None)?, folder.join("steps").join(step));
+            let instances = if details.gang.is_some() { details.summary.count } else { 1 };
+            for instance in 0..instances {
+                let element = details.gang.as_ref().map(|_| instance);
+                let of_step = RunDownloadArgs { name: run.clone(), element, attempt: None, ..self.clone() };
+                let place =
+                    if instance == 0 { folder.clone() } else { folder.join(format!("instance-{instance}")) };
+                found.extend(of_step.find(client, &details, &place)?);
+            }
         }
         Ok(found)
     }

@@ -49,6 +49,9 @@ impl RunMetricsArgs {
         let mut runs = Vec::new();
         for name in &self.names {
             runs.extend(LabelledRun::all(client, runs_of(client, name)?)?);
+            for (_, run) in crate::follow::steps::begun(client, name)? {
+                runs.extend(LabelledRun::all(client, runs_of(client, &run)?)?);
+            }
         }
         if let Some(key) =
             self.key.iter().find(|key| runs.iter().all(|it| !it.run.metrics.contains_key(*key)))

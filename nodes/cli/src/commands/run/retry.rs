@@ -2,6 +2,7 @@
 
 use crate::array_index::element_at;
 use crate::error::CliError;
+use crate::follow::steps::is_pipeline;
 use crate::output::{OutputFormat, note};
 use clap::Args;
 use tidegate_api::Touched;
@@ -23,6 +24,10 @@ impl RunRetryArgs {
         for name in &self.names {
             let touched = client.retry_run(name, element_at(client, name, self.element)?)?;
             match touched.elements {
+                _ if is_pipeline(client, name) => note(format_args!(
+                    "pipeline {name} goes on with the steps that have not completed, as they were submitted; to run changed \
+                     code, submit it again"
+                )),
                 1 => note(format_args!("run {name} is queued again")),
                 many => note(format_args!("{many} elements of run {name} are queued again")),
             }

@@ -177,6 +177,7 @@ fn page(details: &RunDetails) -> String {
         ("experiment", Some(one_line(&run.experiment).into_owned())),
         ("pool", Some(run.pool.clone())),
         ("command", command),
+        ("inputs", run.steps.map(|_| inputs(&details.job))),
         ("array value", array_value(details)),
         ("git commit", commit_of(details)),
         ("models", Some(crate::commands::assets::model::models_of(details))),
@@ -223,6 +224,15 @@ fn page(details: &RunDetails) -> String {
         "attempts".to_owned()
     };
     format!("{head}\n\n{of}\n{}", attempts(&details.attempts))
+}
+
+/// The inputs of a pipeline, each with its value or address.
+fn inputs(job: &Value) -> String {
+    let line = |(name, input): (&String, &Value)| {
+        let value = literal(input).or_else(|| literal(&input["path"])).unwrap_or_default();
+        one_line(&format!("{name}={value}")).into_owned()
+    };
+    job["inputs"].as_object().into_iter().flatten().map(line).collect::<Vec<_>>().join("\n")
 }
 
 fn tags(details: &RunDetails) -> String {

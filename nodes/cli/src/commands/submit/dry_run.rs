@@ -60,7 +60,7 @@ fn text(preview: &Preview) -> String {
     let outcome =
         if preview.known { "the run was submitted before, to" } else { "the run would be accepted, in" };
     let outcome = format!("{outcome} pool {} ({size}, {tier})", preview.pool);
-    format!("{}\n\n{stops}{}", advice(&outcome, &preview.advice), price(&preview.price))
+    format!("{}\n\n{stops}{}", advice(&outcome, &preview.advice), price(&preview.price, "`limits.timeout`"))
 }
 
 fn of_pipeline(preview: &Preview, stops: &str) -> String {
@@ -88,25 +88,28 @@ fn of_pipeline(preview: &Preview, stops: &str) -> String {
     let end = match (preview.ends_in_ms.map(time), running().filter(|step| step.takes_ms.is_none()).count()) {
         (None, _) => advice("It has no end in sight", &preview.advice),
         (Some(_), _) if running().next().is_none() => "No step would run, so it costs nothing.".to_owned(),
-        (Some(end), 0) => format!("It should end in about {end}.\n{stops}{}", price(&preview.price)),
+        (Some(end), 0) => format!(
+            "It should end in about {end}.\n{stops}{}",
+            price(&preview.price, "the time of each step")
+        ),
         (Some(end), unknown) => format!(
             "It ends in {end} at the earliest: the time of {} is unknown without `tidegate.expected_time`.\n{stops}{}",
             count(unknown, "step"),
-            price(&preview.price)
+            price(&preview.price, "the time of each step")
         ),
     };
     let steps = count(preview.steps.len(), "step");
     format!("the pipeline would be accepted; {} of {steps} would run\n\n{table}\n\n{end}", running().count())
 }
 
-fn price(price: &PriceView) -> String {
+fn price(price: &PriceView, duration: &str) -> String {
     let nodes = count(price.nodes as usize, "node");
     let Some(hourly) = price.hourly else {
         return format!("It uses up to {nodes}; the catalogue has no price for {}.", price.size);
     };
     let total = match price.total {
         Some(total) => format!("${total:.2} in total"),
-        None => "the total is unknown without `limits.timeout`".to_owned(),
+        None => format!("the total is unknown without {duration}"),
     };
     let note = match price.tier.as_str() {
         "low_priority" if price.is_dedicated_price => {

@@ -3,14 +3,14 @@
 use crate::app::{App, blocking};
 use crate::problem::{ApiError, ApiResult};
 use crate::routes::parameters::WorkspaceQuery;
-use crate::trees::explain::TreeExplanation;
+use crate::trees::explain::{TreeExplanation, UnknownName};
 use crate::{trees, vocabulary};
 use actix_web::{HttpResponse, get, web};
 use serde_json::json;
 use tidegate_api::{AdviceView, EstimateView, Explanation, PositionView, Reason, RunState, SuggestionView};
+use tidegate_scheduler::Core;
 use tidegate_scheduler::forecast::{self, Advice, Blocker, Fork, Suggestion, in_workspace};
 use tidegate_scheduler::state::runs::Run;
-use tidegate_scheduler::{Core, Refusal};
 
 /// Explains why a run waits, when it should start, and what would start it sooner.
 ///
@@ -36,10 +36,13 @@ pub(crate) async fn explain(
                 }
                 Ok((forecast_fork(core), id, run.name.to_string(), state, summary))
             }
-            None => Err(ApiError::from(Refusal::UnknownRun(name))),
+            None => Err(UnknownName::of(core, &workspace, name)),
         })
         .await?;
-    let (fork, id, name, state, summary) = found?;
+    let (fork, id, name, state, summary) = match found {
+        Ok(found) => found,
+        Err(unknown) => return Err(unknown.problem(&app).await),
+    };
     let TreeExplanation { holder, notes } = trees::explain::explain(&app, fork.state(), id).await?;
     let (id, held_up_by, summary) =
         holder.map_or((id, None, summary), |(run, name, summary)| (run, Some(name), summary));

@@ -11,7 +11,7 @@ use crate::trees::pipeline::plan_of_run;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use tidegate_api::{ChildView, Page};
+use tidegate_api::{ChildView, Page, Timestamp};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::{Core, State};
 use tidegate_spec::PipelinePlan;
@@ -102,7 +102,14 @@ async fn add_states(app: &App, page: &mut [(Option<RunId>, ChildView)]) -> ApiRe
     let known = live.into_iter().zip(rows.await?).zip(costs::of_runs(app, runs).await?);
     for ((_, view), ((live, row), cost)) in page.iter_mut().filter(|(run, _)| run.is_some()).zip(known) {
         // Retrying a step that was refused removes its run.
-        let Some(run) = live.zip(row).map(|(live, row)| summary(&live, &row)) else { continue };
+        let Some((live, row)) = live.zip(row) else { continue };
+        let mut run = summary(&live, &row);
+        // The time of the last attempt, without the pause before a retry.
+        if run.count == 1 && !run.pool.is_empty() {
+            let last = row.report.as_ref().filter(|_| run.state.is_over());
+            run.started_at = last.map(|last| last.started).or(live.started).and_then(Timestamp::of);
+            run.ended_at = last.and_then(|last| Timestamp::of(last.ended)).or(run.ended_at);
+        }
         (view.state, view.held, view.result, view.cost) = (Some(run.state), run.held, run.result, cost);
         (view.started_at, view.ended_at) = (run.started_at, run.ended_at);
         view.pool = Some(run.pool).filter(|pool| !pool.is_empty());
