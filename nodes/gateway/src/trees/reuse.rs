@@ -140,8 +140,9 @@ async fn first_with_outputs<'a>(
     for (run, artifacts) in runs.iter().zip(results) {
         let mut digests: Vec<Digest> = artifacts.digests().collect();
         let mut is_whole = job.outputs.iter().all(|(name, output)| {
-            let is_written =
-                |tree| output.kind != Some(DataKind::UriFile) || tree != FolderTree::default().digest();
+            let is_written = |tree: Digest| {
+                output.kind != Some(DataKind::UriFile) || tree != FolderTree::default().digest()
+            };
             output_of(&artifacts, Some(name)).is_some_and(is_written)
         });
         for tree in artifacts.default.into_iter().chain(artifacts.named.iter().map(|(_, tree)| *tree)) {
