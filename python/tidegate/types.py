@@ -490,10 +490,13 @@ class UserView(TypedDict):
 class AssetView(TypedDict):
     added_at: NotRequired[Timestamp | None]
     aliases: NotRequired[list[str]]
+    author: NotRequired[str | None]
     definition: NotRequired[dict[str, Any] | None]
     description: NotRequired[str | None]
+    lacks_files: NotRequired[bool]
     latest: bool
     name: str
+    owner: NotRequired[str | None]
     stage: NotRequired[str | None]
     tags: NotRequired[dict[str, str]]
     version: str

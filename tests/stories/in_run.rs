@@ -231,14 +231,15 @@ fn all_event_files_are_read_while_they_grow() -> Result<()> {
     let run = GatedRun::start(&cluster, "train", json!({"code": old.parent()}))?;
     let (first, second, half) =
         ("logs/events.out.tfevents.1", "logs/events.out.tfevents.2", scalar("loss", 1, 2.0));
-    run.append(first, &[&scalar("loss", 0, 3.0), &half[..20]].concat())?;
+    // The three charts that come first lose their names later.
+    run.append("runs/b/events.out.tfevents.3", &[scalar("loss", 0, 5.0), scalar("late", 7, 8.0)].concat())?;
     run.append(second, &scalar("top (%)", 0, f64::NAN))?;
     let caller = cluster.caller()?;
-    wait::until_value(
-        "the first points",
-        || values(&caller, "train"),
-        |seen| *seen == json!({"loss": [3.0], "top ___": ["NaN"]}),
-    )?;
+    let early = json!({"loss": [5.0], "late": [8.0], "top ___": ["NaN"]});
+    wait::until_value("the first points", || values(&caller, "train"), |seen| *seen == early)?;
+    run.log(&run.id, "late", 0.5, 0)?;
+    run.append(first, &[&scalar("loss", 0, 3.0), &half[..20]].concat())?;
+    wait::until_value("the whole record", || values(&caller, "train"), |seen| seen["loss"] == json!([3.0]))?;
 
     run.append(first, &half[20..])?;
     run.append(second, b"no record, and long enough")?;
@@ -246,20 +247,27 @@ fn all_event_files_are_read_while_they_grow() -> Result<()> {
     run.append(first, &scalar("both", 0, 2.0))?;
     run.append(first, &scalar("top (#)", 0, 7.0))?;
     run.append("runs/top_1_test/events.out.tfevents.3", &scalar("top/1", 0, 6.0))?;
-    run.append("runs/b/events.out.tfevents.3", &scalar("loss", 0, 5.0))?;
     run.append(
         "runs/train/events.out.tfevents.4",
         &(0..2500).flat_map(|step| scalar("loss", step, 0.1)).collect::<Vec<_>>(),
     )?;
+    run.append("outputs/mlruns/0/1f/meta.yaml", b"")?;
+    // The next agent reads all files again, and must know which names are taken.
+    cluster.agents()?[0].kill()?;
     run.end_with("")?;
     assert_eq!(cluster.wait_for_end_of("train")?, "Completed");
     let all = json!({
-        "loss": [3.0, 2.0], "top ___": ["NaN"], "top ____2": [7.0], "top/1/test": [6.0], "runs/b/loss": [5.0],
-        "train/loss": vec![0.1; 2500], "both": [1.0], "tensorboard/both": [2.0],
+        "loss": [3.0, 2.0], "top ___": [7.0], "top ____2": ["NaN"], "top/1/test": [6.0], "runs/b/loss": [5.0],
+        "train/loss": vec![0.1; 2500], "both": [1.0], "tensorboard/both": [2.0], "late": [0.5], "tensorboard/late": [8.0],
     });
     assert_eq!(values(&caller, "train")?, all);
+    assert_eq!(caller.list("/tracked-runs?runs=train")?[0]["metrics"]["late"]["max"], 0.5);
     let shown = cluster.run("train")?.to_string();
-    for note in ["logs/events.out.tfevents.2 were read only up to", "`loss` in runs/b is `runs/b/loss`"] {
+    for note in [
+        "logs/events.out.tfevents.2 were read only up to",
+        "`loss` in runs/b is `runs/b/loss`",
+        "`outputs/mlruns` is an MLflow store",
+    ] {
         assert!(shown.contains(note), "{shown}");
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use serde_json::{Value, json};
-use tidegate_tests::{CommandResult, TestCluster};
+use tidegate_tests::{CommandResult, TestCaller, TestCluster};
 
 const TRAIN: &str = "name: train\ncode: src\ninputs: {rate: 0.1}\noutputs: {best: }\ncommand: >-\n  \
     mkdir outputs/m outputs/m2 && echo one > outputs/m/MLmodel && echo no > outputs/m2/x && echo two > ${{outputs.best}}/w.pkl\n";
@@ -56,9 +56,10 @@ fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_wi
         let refused = submit(path)?.ended_with(3)?;
         assert!(refused.stderr.contains(words), "{refused}");
     }
-    for (path, advice) in
-        [("runs:/train/m", "tidegate model register"), ("azureml:m", "a version or an alias")]
-    {
+    for (path, advice) in [
+        ("azureml://jobs/train/outputs/best", "tidegate model register"),
+        ("azureml:m", "a version or an alias"),
+    ] {
         assert!(submit(path)?.stderr.contains(advice), "{path}");
     }
     said("model delete m@champion")?;
@@ -82,7 +83,73 @@ fn a_model_comes_from_the_run_of_a_notebook_and_one_without_files_says_so() -> R
     assert_eq!(cluster.json(["model", "show", "m"])?["definition"]["lineage"]["run_id"], id);
     post("model-versions/create", json!({"name": "m", "source": format!("runs:/{id}/typo")}))?;
     let shown = cluster.tidegate(["model", "show", "m:2"])?.succeeded()?;
-    assert!(shown.stderr.contains("m:2 has no files here") && shown.stdout.contains("added: "), "{shown}");
+    assert!(
+        shown.stderr.contains("m:2 has no files here") && shown.stdout.contains("author: admin"),
+        "{shown}"
+    );
+    let listed = cluster.tidegate(["model", "list"])?.succeeded()?.stdout;
+    assert_eq!(
+        listed.lines().map(|line| line.contains("no files")).collect::<Vec<_>>(),
+        [false, false, true]
+    );
+
+    let model = post("logged-models", json!({"experiment_id": "0"}))?["model"]["info"].take();
+    let folder = model["artifact_uri"].as_str().unwrap_or_default().replace("mlflow-artifacts:", "");
+    caller.send(&format!("PUT /api/2.0/mlflow-artifacts/artifacts{folder}/w"), b"2")?;
+    let submit = |path: &str| {
+        let inputs = json!({
+            "a": {"path": format!("runs:/{id}/{path}")}, "b": {"path": format!("runs:/{id}/best/w")},
+            "c": {"type": "mlflow_model", "path": format!("models:/{}", model["model_id"].as_str().unwrap_or_default())},
+        });
+        let job = json!({"command": "cat ${{inputs.a}}/w ${{inputs.b}} ${{inputs.c}}/w", "inputs": inputs});
+        cluster.tidegate(["submit", &cluster.job(&job.to_string())?, "--stream"])
+    };
+    assert_eq!(submit("best")?.succeeded()?.stdout.trim(), "112");
+    assert!(cluster.tidegate(["run", "show", "last"])?.stdout.contains(&format!("a = runs:/{id}/best")));
+    assert!(submit("typo")?.ended_with(3)?.stderr.contains("no artifacts at"));
+    Ok(())
+}
+
+#[test]
+fn a_model_belongs_to_the_author_of_its_first_version() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let user = |name: &str, role: &str| {
+        let made = cluster.json(["user", "create", name, "--role", role, "--workspace", "default"])?;
+        anyhow::Ok(TestCaller::new(cluster.address(), made["token"].as_str().unwrap_or_default()))
+    };
+    let (ann, bob, op) = (user("ann", "contributor")?, user("bob", "contributor")?, user("op", "operator")?);
+    let version =
+        |number: &str| json!({"name": "m", "version": number, "alias": "best", "source": "s3://b/m"});
+    let stage = |archives: bool| json!({"name": "m", "version": "2", "stage": "Production", "archive_existing_versions": archives});
+    for (caller, line, body, status) in [
+        (&ann, "POST registered-models/create", version(""), 200),
+        (&ann, "POST model-versions/create", version(""), 200),
+        (&ann, "POST registered-models/alias", version("1"), 200),
+        (&ann, "POST /api/v1/models/m/versions/1/set", json!({"stage": "Production"}), 200),
+        (&bob, "POST model-versions/create", version(""), 200),
+        (&bob, "DELETE registered-models/delete", version(""), 403),
+        (&bob, "POST registered-models/rename", json!({"name": "m", "new_name": "n"}), 403),
+        (&bob, "DELETE model-versions/delete", version("1"), 403),
+        (&bob, "DELETE /api/v1/models/m/versions/1", json!({}), 403),
+        (&bob, "POST registered-models/alias", version("2"), 403),
+        (&bob, "DELETE registered-models/alias", version(""), 403),
+        (&bob, "POST /api/v1/models/m/versions/2/set", json!({"aliases": ["best"]}), 403),
+        (&bob, "POST model-versions/transition-stage", stage(true), 403),
+        (&bob, "POST model-versions/transition-stage", stage(false), 200),
+        (&ann, "POST registered-models/alias", version("2"), 200),
+        (&ann, "DELETE model-versions/delete", version("1"), 200),
+        (&bob, "DELETE registered-models/delete", version(""), 403),
+        (&bob, "PATCH model-versions/update", version("2"), 200),
+        (&op, "POST model-versions/transition-stage", stage(true), 200),
+    ] {
+        let line = if line.contains(" /") { line.to_owned() } else { line.replace(' ', " /api/2.0/mlflow/") };
+        let answer =
+            caller.send_with(&line, &[("Content-Type", "application/json")], body.to_string().as_bytes())?;
+        assert_eq!(answer.status, status, "{line} {body}: {}", answer.body);
+    }
+    let model = bob.send("GET /api/2.0/mlflow/registered-models/get?name=m", b"")?.json::<Value>()?["registered_model"].take();
+    assert_eq!([&model["user_id"], &model["latest_versions"][0]["user_id"]], ["ann", "bob"]);
+    assert_eq!(bob.send("DELETE /api/v1/models/m/versions/2", b"")?.status, 204);
     Ok(())
 }
 

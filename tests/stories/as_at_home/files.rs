@@ -43,7 +43,13 @@ fn files_beside_the_outputs_are_kept_or_named() -> Result<()> {
 
     cluster.home().write("project/job.yml", "{command: sh train.sh, code: .}")?;
     let told = submit_in_project(&cluster, &["job.yml", "--name", "file", "--wait"])?.succeeded()?;
-    for part in ["`model.pt` (8 B)", "`runs/` (2 files", "keep_files", "`outputs/best` was not kept"] {
+    for part in [
+        "`model.pt` (8 B)",
+        "`runs/` (2 files",
+        "keep_files",
+        "as an artifact",
+        "`outputs/best` was not kept",
+    ] {
         assert!(told.stderr.contains(part), "{told}");
     }
     cluster.tidegate(["run", "download", "file"])?.succeeded()?;

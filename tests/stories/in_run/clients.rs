@@ -79,6 +79,27 @@ fn scripts_with_a_store_the_id_an_experiment_and_nested_runs_work_and_outlast_th
     Ok(())
 }
 
+#[test]
+fn scripts_in_a_row_share_the_run_of_the_job_and_one_that_exits_with_an_error_has_failed() -> Result<()> {
+    let cluster = TestCluster::up()?;
+    let caller = cluster.caller()?;
+    for client in CLIENTS {
+        let Some(python) = tool_in(client, "scripts_in_a_row", "python")? else { return Ok(()) };
+        let file = job(cluster.home().path(), &python, "in_a_row.py", json!({}))?;
+        let ended = cluster.tidegate(["submit", &file, "--name", client, "--stream"])?;
+        let runs = caller.list(&format!("/tracked-runs?job={client}"))?;
+        let status = |step: f64| {
+            runs.iter()
+                .find(|run| run["metrics"]["step"]["last"] == step)
+                .and_then(|run| run["status"].as_str())
+        };
+        assert_eq!(values(&caller, client)?, json!({"step": [0.0, 1.0]}), "{ended}");
+        assert_eq!([2.0, 3.0, 4.0].map(status), ["FINISHED", "FINISHED", "FAILED"].map(Some), "{ended}");
+        assert!(!json!(runs).to_string().contains("implicit"), "{runs:?}");
+    }
+    Ok(())
+}
+
 /// Checks what `autolog.py` has logged, and lets the next run load its model.
 fn check_autolog(
     caller: &TestCaller,
@@ -161,7 +182,9 @@ fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()
         "--reload_interval=1",
     ]);
     let programs = program.parent().context("a program is in a folder")?;
-    let mut board = command.env("PATH", programs).stdout(Stdio::null()).spawn()?;
+    let told = cluster.home().path().join("board.err");
+    let mut board =
+        command.env("PATH", programs).stdout(Stdio::null()).stderr(fs::File::create(&told)?).spawn()?;
 
     let real = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/seeds/event_file/file");
     let points: Vec<u8> = (0..1400).flat_map(|step| scalar("loss", step, 0.5)).collect();
@@ -184,9 +207,14 @@ fn tensorboard_shows_every_point_and_the_histograms_of_a_live_run() -> Result<()
             "the histogram",
             || Ok(get("histograms/tags")?.body),
             |tags| tags.contains("weights"),
-        )
+        )?;
+        run.end_with("tidegate metric late=1 --step 6")?;
+        cluster.wait_for_end_of("train")?;
+        wait::until_value("the last point", || count("late"), |count| *count == 3)
     })();
     kill_process(Pid::from_child(&board), Signal::TERM)?;
     assert!(board.wait()?.success());
+    let told = fs::read_to_string(told)?;
+    assert!(!told.contains("the command in run"), "{told}");
     seen.map(drop)
 }

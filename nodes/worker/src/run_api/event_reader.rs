@@ -100,12 +100,16 @@ impl RunApi {
                 let runs = locked(&log.runs);
                 (runs.own.clone(), runs.instance)
             };
-            let outdated = next.name_charts(instance, &mut locked(&log.sources));
+            let outdated = next.name_charts(instance, &locked(&log.sources));
             for key in &outdated {
                 log.withdraw(key).await?;
             }
             let is_done = scalars.is_none() && outdated.is_empty();
             if outdated.is_empty() {
+                for ((folder, tag), key) in &next.keys {
+                    log.claim(key, MetricSource::Chart(folder.display().to_string(), format!("{tag:.1000}")))
+                        .await?;
+                }
                 let named = |(chart, scalar): &(Chart, EventScalar)| point(&next.keys[chart], scalar);
                 let points: Vec<Value> = scalars.iter().flatten().map(named).collect();
                 for batch in points.chunks(BATCH_POINTS) {
@@ -130,16 +134,15 @@ impl EventReader {
 
     /// Names all charts in their own order, so that no name depends on which was written first. Returns the keys that charts
     /// have lost.
-    fn name_charts(&mut self, instance: u32, sources: &mut MetricSources) -> Vec<String> {
+    fn name_charts(&mut self, instance: u32, sources: &MetricSources) -> Vec<String> {
         let prefix = if instance == 0 { String::new() } else { format!("instance{instance}/") };
         let mut outdated = Vec::new();
         self.names = MetricNames::default();
         for ((folder, tag), known) in &mut self.keys {
             let mut key = format!("{prefix}{}", self.names.key(folder, tag));
-            while sources.is(&key, MetricSource::Api) {
+            while sources.is(&key, &MetricSource::Api) {
                 key.insert_str(0, "tensorboard/");
             }
-            sources.set(&key, MetricSource::EventFiles);
             if *known != key {
                 outdated.extend(Some(std::mem::replace(known, key)).filter(|old| !old.is_empty()));
             }

@@ -1,4 +1,4 @@
-//! Keeps a metric of the job's run from getting points both by the API and from event files.
+//! Keeps a metric of the job's run from getting points from two sources: the API, and the charts of event files.
 //!
 //! The API has the first right to a name. The points that event files had there are withdrawn, and logged again under another.
 
@@ -18,10 +18,11 @@ use super::{attempt_log::AttemptCalls, locked, spool::LoggingCall};
 /// No valid key has more bytes.
 const KEY_BYTES: usize = 1000;
 
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum MetricSource {
     Api,
-    EventFiles,
+    /// The folder of event files, and a tag in them.
+    Chart(String, String),
 }
 
 /// The source of each metric. It is in a file too, for the next agent.
@@ -38,18 +39,17 @@ impl MetricSources {
         Self { known: known.collect(), file }
     }
 
-    pub(super) fn is(&self, key: &str, source: MetricSource) -> bool {
-        self.known.get(key) == Some(&source)
+    pub(super) fn is(&self, key: &str, source: &MetricSource) -> bool {
+        self.known.get(key) == Some(source)
     }
 
-    pub(super) fn set(&mut self, key: &str, source: MetricSource) {
-        if self.known.insert(key.to_owned(), source) != Some(source) {
-            let file = OpenOptions::new().append(true).create(true).open(&self.file);
-            let line = format!("{}\n", json!([key, source]));
-            if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
-                tracing::warn!(%error, "cannot note the source of a metric for the next agent");
-            }
+    fn set(&mut self, key: &str, source: MetricSource) {
+        let file = OpenOptions::new().append(true).create(true).open(&self.file);
+        let line = format!("{}\n", json!([key, source]));
+        if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
+            tracing::warn!(%error, "cannot note the source of a metric for the next agent");
         }
+        self.known.insert(key.to_owned(), source);
     }
 }
 
@@ -58,18 +58,26 @@ impl AttemptCalls {
     pub(super) async fn claim_metrics(self: &Arc<Self>, call: &LoggingCall) -> io::Result<()> {
         let is_own = call.run() == locked(&self.runs).own;
         for key in call.items("metrics").iter().filter_map(|point| point["key"].as_str()) {
-            if is_own && key.len() <= KEY_BYTES && !locked(&self.sources).is(key, MetricSource::Api) {
+            if is_own && key.len() <= KEY_BYTES && !locked(&self.sources).is(key, &MetricSource::Api) {
                 let _naming = self.naming.lock().await;
-                self.withdraw(key).await?;
-                locked(&self.sources).set(key, MetricSource::Api);
+                self.claim(key, MetricSource::Api).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Gives a name to a source, without the points of a chart that had it. The caller holds `naming`.
+    pub(super) async fn claim(self: &Arc<Self>, key: &str, source: MetricSource) -> io::Result<()> {
+        if !locked(&self.sources).is(key, &source) {
+            self.withdraw(key).await?;
+            locked(&self.sources).set(key, source);
         }
         Ok(())
     }
 
     /// Removes the points of a metric if they are from event files. The caller holds `naming`.
     pub(super) async fn withdraw(self: &Arc<Self>, key: &str) -> io::Result<()> {
-        if !locked(&self.sources).is(key, MetricSource::EventFiles) {
+        if !matches!(locked(&self.sources).known.get(key), Some(MetricSource::Chart(..))) {
             return Ok(());
         }
         let body = json!({"run_id": locked(&self.runs).own, "withdrawn_metric": key});

@@ -33,7 +33,7 @@ pub(crate) async fn permit(
         let detail = format!(
             "model {name} belongs to {owner}, and {user} may not {what}; ask its owner, or an `operator` of the workspace"
         );
-        return Err(ApiError::new(403, "not-allowed", "The model is another user's", detail));
+        return Err(ApiError::new(403, "not-yours", "The model is another user's", detail));
     }
     // The model keeps its owner when its first version goes.
     if matches!(change, AssetChange::Delete { version: Some(_) })
