@@ -88,7 +88,7 @@ impl RunApi {
         while self.relay.is_understood() && (!reader.files.is_empty() || reader.is_search_due()) {
             // The reader moves on only once the points are logged.
             let (mut next, folder) = (reader.clone(), self.node.attempt(fence));
-            let (read, next) = spawn_blocking(move || (next.read(&folder), next)).await?;
+            let (read, mut next) = spawn_blocking(move || (next.read(&folder), next)).await?;
             let scalars = read?;
             if scalars.is_none() && next.keys.is_empty() {
                 *reader = next;
