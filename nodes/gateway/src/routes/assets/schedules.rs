@@ -104,7 +104,7 @@ pub(crate) async fn run_now(
     // A request that is sent again has the same name, but another time.
     if app.read(move |core| core.state().find_run(&asset.workspace, &known).is_none()).await? {
         let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
-        let job = submissions.admit(wanted, String::new).await?.job;
+        let job = submissions.admit(pin_logged(&app, &caller, wanted).await?, String::new).await?.job;
         app.ask(&caller, key, ClientCommand::SubmitJob(job)).await?;
     }
     Ok(HttpResponse::Ok().json(ScheduleTriggered { run }))
