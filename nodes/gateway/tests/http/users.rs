@@ -62,6 +62,8 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
         ("POST", "/schedules/s/resume", nothing(), Some("contributor")),
         ("POST", "/schedules/s/trigger", nothing(), Some("contributor")),
         ("DELETE", "/schedules/s", Value::Null, Some("contributor")),
+        ("POST", "/models/m/dry-run", json!({"definition": {}}), Some("contributor")),
+        ("DELETE", "/models/m/versions/9", Value::Null, Some("contributor")),
         ("POST", "/webhooks/w/test", nothing(), Some("operator")),
         ("PUT", "/config", json!({"key": "retention.days", "value": 9}), None),
         ("POST", "/tracked-runs/theirs/move", json!({"experiment": "e"}), Some("operator")),

@@ -1,6 +1,6 @@
 //! `tidegate run compare` shows runs side by side: the settings that differ, results, time and cost.
 
-use super::tracked::{LabelledRun, is_own, runs_of, seconds, state};
+use super::tracked::{LabelledRun, is_own, runs_of, seconds, state, told_apart};
 use crate::commands::capacity::cost::of_run;
 use crate::csv::print_csv;
 use crate::error::CliError;
@@ -10,14 +10,23 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_api::{CostView, RunDetails};
+use tidegate_api::{CostView, MetricSummary, MetricValue, RunDetails};
 use tidegate_client::Client;
 
 /// More runs are better read as a list.
 const MAX_RUNS: usize = 100;
 /// Keys of a job that are no setting of one run, or that have another row.
-const LEFT_OUT: [&str; 6] =
-    ["name", "display_name", "description", "experiment_name", "tidegate.array", "tidegate.code_times"];
+const LEFT_OUT: [&str; 9] = [
+    "name",
+    "display_name",
+    "description",
+    "experiment_name",
+    "tidegate.array",
+    "tidegate.code_times",
+    "plan",
+    "submitted",
+    "document",
+];
 /// Of a beginning that all values share, a table shows only the last characters.
 const SHARED: usize = 16;
 
@@ -62,7 +71,9 @@ impl RunCompareArgs {
         let mut found = Vec::new();
         for name in &self.names {
             let of_name = runs_of(client, name)?;
-            found.extend(of_name.into_iter().filter(|run| is_own(run) || run.id == *name));
+            // A job alone is compared with the runs that it has started.
+            let is_alone = self.names.len() == 1 && of_name.iter().filter(|run| is_own(run)).count() == 1;
+            found.extend(of_name.into_iter().filter(|run| is_alone || is_own(run) || run.id == *name));
         }
         if found.len() > MAX_RUNS {
             return Err(CliError::Usage(format!(
@@ -71,9 +82,13 @@ impl RunCompareArgs {
             )));
         }
         let (mut runs, mut settings, size) = (Vec::new(), BTreeMap::new(), found.len());
-        for (at, tracked) in LabelledRun::all(client, found)?.into_iter().enumerate() {
+        for (at, mut tracked) in LabelledRun::all(client, found)?.into_iter().enumerate() {
             let job = tracked.run.job.as_ref().map(|job| client.run(job, None)).transpose()?;
-            for (key, value) in settings_of(&tracked, job.as_ref()) {
+            let mut own = settings_of(&tracked, job.as_ref());
+            if let Some(pipeline) = job.as_ref().filter(|job| job.summary.steps.is_some()) {
+                add_steps(client, &pipeline.summary.name, &mut tracked, &mut own)?;
+            }
+            for (key, value) in own {
                 settings.entry(key).or_insert_with(|| vec![None; size])[at] = Some(value);
             }
             let cost = job.and_then(|job| job.cost).filter(|_| is_own(&tracked.run));
@@ -96,6 +111,23 @@ impl RunCompareArgs {
         }
         Ok(())
     }
+}
+
+/// Gives a pipeline the settings of its steps as `jobs.STEP.KEY`, and their metrics as `STEP.KEY`.
+fn add_steps(
+    client: &Client,
+    pipeline: &str,
+    tracked: &mut LabelledRun,
+    settings: &mut BTreeMap<String, String>,
+) -> Result<(), CliError> {
+    for (step, run) in crate::follow::steps::begun(client, pipeline)? {
+        let mut own = BTreeMap::new();
+        flatten("", &client.run(&run, None)?.job, &mut own);
+        settings.extend(own.into_iter().map(|(key, value)| (format!("jobs.{step}.{key}"), value)));
+        let metrics = runs_of(client, &run)?.into_iter().filter(is_own).flat_map(|run| run.metrics);
+        tracked.run.metrics.extend(metrics.map(|(key, metric)| (format!("{step}.{key}"), metric)));
+    }
+    Ok(())
 }
 
 fn settings_of(it: &LabelledRun, job: Option<&RunDetails>) -> BTreeMap<String, String> {
@@ -141,16 +173,13 @@ impl RunComparison {
         }
         let metrics = || self.runs.iter().map(|it| &it.tracked.run.metrics);
         for key in metrics().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
-            add(&format!("metrics.{key}"), each(&|it| it.tracked.metric(key, |all| all.last, is_csv)));
+            let row = |part: fn(&MetricSummary) -> MetricValue| {
+                told_apart(|is_exact| each(&|it| it.tracked.metric(key, part, is_exact || is_csv)))
+            };
+            add(&format!("metrics.{key}"), row(|all| all.last));
             if metrics().any(|all| all.get(key).is_some_and(|metric| metric.count > 1)) {
-                add(
-                    &format!("min(metrics.{key})"),
-                    each(&|it| it.tracked.metric(key, |all| all.min, is_csv)),
-                );
-                add(
-                    &format!("max(metrics.{key})"),
-                    each(&|it| it.tracked.metric(key, |all| all.max, is_csv)),
-                );
+                add(&format!("min(metrics.{key})"), row(|all| all.min));
+                add(&format!("max(metrics.{key})"), row(|all| all.max));
             }
         }
         add("state", each(&|it| Some(state(&it.tracked.run))));

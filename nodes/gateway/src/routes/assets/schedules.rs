@@ -1,6 +1,7 @@
 //! What schedules have beyond other assets: an owner, one version, a pause, and their times.
 
 use super::command;
+use super::models::inputs::pin_logged;
 use crate::app::App;
 use crate::caller::Caller;
 use crate::history_view;
@@ -103,7 +104,7 @@ pub(crate) async fn run_now(
     // A request that is sent again has the same name, but another time.
     if app.read(move |core| core.state().find_run(&asset.workspace, &known).is_none()).await? {
         let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
-        let job = submissions.admit(wanted, String::new).await?.job;
+        let job = submissions.admit(pin_logged(&app, &caller, wanted).await?, String::new).await?.job;
         app.ask(&caller, key, ClientCommand::SubmitJob(job)).await?;
     }
     Ok(HttpResponse::Ok().json(ScheduleTriggered { run }))
@@ -214,7 +215,8 @@ pub(super) async fn complete(
     let try_out = async {
         let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
         // No run has the name of a time so far away.
-        let job = submissions.admit(request(asset, job, now() + (1 << 31), None), String::new).await?.job;
+        let request = pin_logged(app, caller, request(asset, job, now() + (1 << 31), None)).await?;
+        let job = submissions.admit(request, String::new).await?.job;
         app.try_out(caller, ClientCommand::SubmitJob(job)).await.map(drop)
     };
     try_out.await.map_err(|mut problem: ApiError| {

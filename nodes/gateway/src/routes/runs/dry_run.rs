@@ -6,6 +6,7 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
+use crate::routes::assets::models::inputs::pin_logged;
 use crate::routes::parameters::WorkspaceQuery;
 use crate::trees::preview;
 use actix_web::{HttpResponse, post, web};
@@ -30,7 +31,7 @@ pub(crate) async fn dry_run(
     scope: web::Query<WorkspaceQuery>,
     request: JsonBody<SubmitRequest>,
 ) -> ApiResult {
-    let request = scope.of_run(request.into_inner().0);
+    let request = pin_logged(&app, &caller, scope.of_run(request.into_inner().0)).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::DryRun);
     let AdmittedJob { job, warnings, plan } = submissions.admit(request, || key.run_name(0)).await?;
     if let Some(plan) = plan {

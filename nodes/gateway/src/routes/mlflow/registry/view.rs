@@ -3,13 +3,13 @@
 use super::{PROMPT, is_prompt};
 use crate::app::blocking;
 use crate::problem::ApiResult;
-use crate::routes::mlflow::call::{Call, answer};
+use crate::routes::mlflow::call::{MlflowCall, answer};
 use crate::routes::mlflow::error::invalid;
 use crate::routes::mlflow::fields::PageWanted;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use tidegate_admission::model::{self, ALIAS, DESCRIPTION, TAG, labels_below};
+use tidegate_admission::model::{self, ALIAS, AUTHOR, DESCRIPTION, TAG, labels_below};
 use tidegate_scheduler::asset::{AssetKind, Labels};
 use tidegate_scheduler::state::assets::{Asset, AssetVersion};
 use tidegate_scheduler::time::WallMicros;
@@ -50,6 +50,7 @@ pub(super) fn model(name: &str, model: &Asset) -> ApiResult<Value> {
         "creation_timestamp": millis(model.created()),
         "last_updated_timestamp": millis(model.changed()),
         "description": model.labels().get(DESCRIPTION),
+        "user_id": model::owner(model),
         "latest_versions": latest(name, model, &[])?,
         "tags": tags(model.labels()),
         "aliases": aliases.map(|(alias, version)| json!({"alias": alias, "version": version})).collect::<Value>(),
@@ -76,6 +77,7 @@ pub(super) fn version(name: &str, version: &AssetVersion) -> ApiResult<Value> {
         "version": version.version,
         "creation_timestamp": millis(version.added),
         "last_updated_timestamp": millis(version.changed),
+        "user_id": version.labels.get(AUTHOR),
         "current_stage": model::stage(version),
         "description": version.labels.get(DESCRIPTION).map_or("", String::as_str),
         "source": hide_passwords(&super::files::source(&definition)),
@@ -137,7 +139,11 @@ fn found<T>(
     order.sort(all.filter(|item| is_shown(item) && filter.matches(&|key| value(item, key))).collect(), &value)
 }
 
-fn search(call: &Call, schema: &SearchSchema, by_default: &[&str]) -> ApiResult<(SearchFilter, SearchOrder)> {
+fn search(
+    call: &MlflowCall,
+    schema: &SearchSchema,
+    by_default: &[&str],
+) -> ApiResult<(SearchFilter, SearchOrder)> {
     let (filter, order) = (call.text("filter")?.unwrap_or_default(), call.texts("order_by")?);
     let order = if order.is_empty() { by_default } else { &order };
     let filter = SearchFilter::parse(filter, schema).map_err(|error| match error {
@@ -154,7 +160,7 @@ fn search(call: &Call, schema: &SearchSchema, by_default: &[&str]) -> ApiResult<
 }
 
 /// The registry has other words for a wrong size than the rest of MLflow.
-fn page(call: &Call, default: usize, most: usize) -> ApiResult<PageWanted> {
+fn page(call: &MlflowCall, default: usize, most: usize) -> ApiResult<PageWanted> {
     match call.integer("max_results")? {
         Some(size @ ..=0) => Err(invalid(format!(
             "Invalid value for max_results. It must be a positive integer, but got {size}"
@@ -166,7 +172,7 @@ fn page(call: &Call, default: usize, most: usize) -> ApiResult<PageWanted> {
     }
 }
 
-pub(super) async fn search_models(call: Call) -> ApiResult {
+pub(super) async fn search_models(call: MlflowCall) -> ApiResult {
     let (page, search) = (page(&call, 100, 1000)?, search(&call, &MODELS, &[])?);
     let (assets, workspace) = (call.assets().await?, call.workspace.clone());
     let list = blocking(move || {
@@ -177,7 +183,7 @@ pub(super) async fn search_models(call: Call) -> ApiResult {
     answer(list.await?)
 }
 
-pub(super) async fn search_versions(call: Call) -> ApiResult {
+pub(crate) async fn search_versions(call: MlflowCall) -> ApiResult {
     let (page, search) =
         (page(&call, 200_000, 200_000)?, search(&call, &VERSIONS, &["last_updated_timestamp DESC"])?);
     let (assets, workspace) = (call.assets().await?, call.workspace.clone());
