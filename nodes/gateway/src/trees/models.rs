@@ -14,7 +14,7 @@ use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_spec::ModelToRegister;
 
-/// Returns `NAME:VERSION`.
+/// Returns the version that stands for the output, as `NAME:VERSION`.
 pub(super) async fn register(
     pipeline: &OpenPipeline<'_>,
     position: u32,
