@@ -49,7 +49,7 @@ fn point(key: &str, step: i64, value: impl Into<Value>) -> Value {
 fn elements_and_notebooks_are_sorted_compared_moved_and_deleted() -> Result<()> {
     let cluster = TestCluster::up()?;
     let said = |words: &str| lines(&cluster, words);
-    let command = "i=$TIDEGATE_ARRAY_INDEX; $M --param lr=${i}e-2 loss=-$i && $M loss=$i --step 1";
+    let command = "i=$TIDEGATE_ARRAY_INDEX; $M loss=-$i --param lr=${i}e-2 && $M loss=$i --step 1";
     let job =
         json!({"name": "rates", "command": command, "inputs": {"size": 1}, "tidegate": {"array": "2,9,10"}});
     submit(&cluster, job)?;
