@@ -10,13 +10,13 @@ use crate::routes::parameters::{self, WorkspaceQuery};
 use actix_web::{HttpResponse, delete, get, post, web};
 use serde::Deserialize;
 use tidegate_api::{
-    Measured, MetricHistories, MetricPoint, MetricSummary, MoveTrackedRun, Page, Timestamp, TrackedRun,
+    MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, Page, Timestamp, TrackedRun,
 };
 use tidegate_scheduler::Refusal;
 use tidegate_scheduler::time::WallMicros;
 use tidegate_store::tracking::{
-    ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem, TrackingChange,
-    ValueKind,
+    FilterError, ItemKind, ItemValues, RUN_SCHEMA, RunScope, SearchFilter, SearchOrder, TrackedItem,
+    TrackingChange, ValueKind,
 };
 use utoipa::IntoParams;
 
@@ -103,35 +103,26 @@ async fn matching(
         None => None,
     };
     let scope = RunScope {
-        workspace: Some(workspace),
+        workspace,
         experiment_name: query.experiment.clone(),
         job,
         is_deleted: Some(false),
         with_silent_jobs: true,
         ..RunScope::default()
     };
-    let (runs, next) =
-        search(app, scope, query.filter.as_deref(), query.order_by.as_deref(), (skipped, limit)).await?;
-    Ok((runs, next.map(|next| next.to_string())))
+    let wrong = |key| move |error: FilterError| problem::bad_request(error.to_string()).at(key);
+    let filter = query.filter.as_deref().unwrap_or_default();
+    let filter = SearchFilter::parse(filter, &RUN_SCHEMA).map_err(wrong("filter"))?;
+    let order =
+        SearchOrder::parse(query.order_by.as_deref().as_slice(), &RUN_SCHEMA).map_err(wrong("order_by"))?;
+    history_view::query(app, move |history| {
+        let (runs, next) = history.search_runs(&scope, &filter, &order, (skipped, limit))?;
+        Ok((runs, next.map(|next| next.to_string())))
+    })
+    .await
 }
 
-/// A page of the runs of a scope that match the query parameters `filter` and `order_by`, and where the next one begins.
-pub(super) async fn search(
-    app: &App,
-    scope: RunScope,
-    filter: Option<&str>,
-    order: Option<&str>,
-    page: (usize, usize),
-) -> ApiResult<(Vec<TrackedItem>, Option<usize>)> {
-    let wrong = |key| {
-        move |error: tidegate_store::tracking::FilterError| problem::bad_request(error.to_string()).at(key)
-    };
-    let filter = SearchFilter::parse(filter.unwrap_or_default(), &RUN_SCHEMA).map_err(wrong("filter"))?;
-    let order = SearchOrder::parse(order.as_slice(), &RUN_SCHEMA).map_err(wrong("order_by"))?;
-    history_view::query(app, move |history| Ok(history.search_runs(&scope, &filter, &order, page)?)).await
-}
-
-async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
+pub(super) async fn find(app: &App, workspace: &str, name: &str) -> ApiResult<TrackedItem> {
     mlflow::runs::find(app, workspace, name).await.map_err(|problem| in_own_terms(problem, name))
 }
 
@@ -148,7 +139,7 @@ fn in_own_terms(problem: ApiError, name: &str) -> ApiError {
 fn view(run: TrackedItem, values: &ItemValues, owner_of_job: Option<String>) -> TrackedRun {
     let time = |millis: i64| Timestamp::of(WallMicros(u64::try_from(millis).ok()?.saturating_mul(1000)));
     let summaries = values.metrics.iter().map(|(key, all)| {
-        let [last, min, max] = [all.last.value, all.min, all.max].map(Measured);
+        let [last, min, max] = [all.last.value, all.min, all.max].map(MetricValue);
         (key.clone(), MetricSummary { last, min, max, step: all.last.step, count: all.count })
     });
     TrackedRun {
@@ -177,9 +168,12 @@ pub(crate) struct PointsQuery {
     key: Option<String>,
     /// Thins each metric to so many points, at least 4. Its first and last point and its minima and maxima stay.
     max_points: Option<usize>,
+    /// Also the points that a later attempt has replaced.
+    #[serde(default)]
+    replaced: bool,
 }
 
-/// Returns the points of a run's metrics, without those that a later attempt has replaced.
+/// Returns the points of a run's metrics.
 #[utoipa::path(operation_id = "get_metrics_of_run", tag = "tracking", params(
     ("name" = String, Path, description = "A job's name, `NAME[3]` for an element, or the id of a tracked run"), PointsQuery,
 ), responses(
@@ -191,7 +185,7 @@ pub(crate) async fn metrics(
     name: web::Path<String>,
     query: web::Query<PointsQuery>,
 ) -> ApiResult {
-    let PointsQuery { workspace, key, max_points } = query.into_inner();
+    let PointsQuery { workspace, key, max_points, replaced } = query.into_inner();
     let run = find(&app, &WorkspaceQuery { workspace }.name(), &name).await?;
     let histories = history_view::query(&app, move |history| {
         let mut all = MetricHistories::default();
@@ -200,11 +194,12 @@ pub(crate) async fn metrics(
                 values.metrics.into_iter().filter(|(name, _)| key.as_ref().is_none_or(|key| key == name))
             {
                 let points =
-                    thinned(history.points(&run, &name)?, max_points.unwrap_or(usize::MAX)).into_iter();
+                    thinned(history.points(&run, &name, replaced)?, max_points.unwrap_or(usize::MAX))
+                        .into_iter();
                 let points = points.map(|(point, attempt)| MetricPoint {
                     step: point.step,
                     time_ms: point.time,
-                    value: Measured(point.value),
+                    value: MetricValue(point.value),
                     attempt,
                 });
                 all.metrics.insert(name, points.collect());
