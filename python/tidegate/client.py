@@ -15,11 +15,11 @@ from ._display import Table
 from ._link import Link, segment
 from ._modes import Awaiting, Blocking, Mode, call
 from ._program import log
-from ._submit import JobSource, SubmitOptions, command_line
+from ._submit import JobSource, SubmitOptions, command_line, opened
 from .errors import Refused
 from .run import Run
 from .tracking import TrackingCalls
-from .types import NodeView, PoolView, Preview, RunState, RunSummary, StatusView, UserView
+from .types import NodeView, PoolView, Preview, RunState, RunSummary, ScheduleStatus, StatusView, UserView
 
 Folder = str | os.PathLike[str] | None
 
@@ -67,11 +67,12 @@ class Calls(TrackingCalls[Mode]):
 
         A command runs in a copy of that folder. The same job under the same `name` is accepted once; the name of another user's run is refused.
         """
-        arguments, stdin = command_line(job, options)
         try:
-            answer = await self._link.program(
-                ["submit", *arguments], stdin=stdin, folder=folder, progress=progress, has_keywords=True
-            )
+            with opened(job) as source:
+                arguments, stdin = command_line(source, options)
+                answer = await self._link.program(
+                    ["submit", *arguments], stdin=stdin, folder=folder, progress=progress, has_keywords=True
+                )
         except KeyboardInterrupt:
             raise KeyboardInterrupt("the run may have been submitted; `client.runs()` lists it then") from None
         run = self.run(answer["name"])
@@ -84,8 +85,9 @@ class Calls(TrackingCalls[Mode]):
     @call
     async def dry_run(self, job: JobSource, *, folder: Folder = None, **options: Unpack[SubmitOptions]) -> Preview:
         """Where and when the run would start, and its price."""
-        arguments, stdin = command_line(job, options)
-        return await self._link.program(["submit", "--dry-run", *arguments], stdin=stdin, folder=folder, has_keywords=True)
+        with opened(job) as source:
+            arguments, stdin = command_line(source, options)
+            return await self._link.program(["submit", "--dry-run", *arguments], stdin=stdin, folder=folder, has_keywords=True)
 
     @call
     async def upload(self, files: Mapping[str, bytes | Path]) -> str:
@@ -115,6 +117,7 @@ class Calls(TrackingCalls[Mode]):
         tag: str | None = None,
         owner: str | None = None,
         mine: bool | None = None,
+        children: bool | None = None,
         limit: int | None = 100,
     ) -> Table[RunSummary]:
         """Runs, newest first, with the filters of `tidegate run list`. `limit=None` gets all."""
@@ -124,7 +127,9 @@ class Calls(TrackingCalls[Mode]):
         elif isinstance(since, timedelta):
             since = f"{since.total_seconds():.0f}s"
         query = dict(state=states, experiment=experiment, pool=pool, since=since, text=text, tag=tag, owner=owner, mine=mine)
-        found = await self._link.table("/runs", "name state pool experiment submitted_at result", query, limit)
+        found = await self._link.table(
+            "/runs", "name state pool experiment submitted_at result", query | dict(children=children), limit
+        )
         # Any name is a workspace, so the server cannot refuse a misspelt one.
         if not found and self._link.workspace not in (None, "default") and not await self._link.table("/pools", ""):
             log.warning("workspace %s has no pools; check its name", self._link.workspace)
@@ -144,6 +149,11 @@ class Calls(TrackingCalls[Mode]):
     async def nodes(self, pool: str | None = None, *, limit: int | None = 1000) -> Table[NodeView]:
         """The nodes of all pools, or of one."""
         return await self._link.table("/nodes", "name pool state free_vcpu free_gpus runs", {"pool": pool}, limit)
+
+    @call
+    async def schedules(self) -> Table[ScheduleStatus]:
+        """The schedules, with their coming and their last times. `command("schedule", "apply", FILE)` makes one."""
+        return await self._link.table("/schedules:status", "name owner paused next_times")
 
     @call
     async def status(self) -> StatusView:

@@ -30,7 +30,7 @@ yaml() {
     tidegate plan "$1" --seeds 1 >/dev/null
   elif grep -q '^type: amlcompute' "$1"; then
     local said; said=$(tidegate spec "$1" 2>&1 >/dev/null) && [ -z "$said" ] || { echo "$said"; return 1; }
-  elif grep -q '^type: .*_model' "$1"; then
+  elif grep -q -e '^type: .*_model' -e '^.schema: .*Component' "$1"; then
     tidegate apply "$1" --dry-run >/dev/null
   else
     tidegate submit "$1" --dry-run >/dev/null
@@ -194,11 +194,15 @@ pages! {
     job_files: "docs/job-files.md",
     logging_from_a_run: "docs/logging-from-a-run.md",
     operations: "docs/operations.md",
+    pipelines: "docs/pipelines.md",
     pools_and_quota: "docs/pools-and-quota.md",
     python: "docs/python.md",
+    python_pipelines: "docs/python-pipelines.md",
     rest: "docs/rest.md",
     clients: "docs/clients.md",
+    schedules: "docs/schedules.md",
     simulator: "docs/simulator.md",
+    steps: "docs/steps.md",
     this_machine: "docs/this-machine.md",
     tracking: "docs/tracking.md",
     usage: "docs/usage.md",

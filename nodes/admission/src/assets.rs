@@ -1,8 +1,10 @@
 //! Admits versions of assets, and lists their kinds.
 
+mod component;
 pub(crate) mod environment;
 pub(crate) mod kind;
 pub mod model;
+mod schedule;
 mod webhook;
 
 pub use kind::AdmittedKind;
@@ -21,6 +23,8 @@ pub const KINDS: &[AdmittedKind] = &[
     AdmittedKind::of::<environment::Environment>(),
     AdmittedKind::of::<WebhookDefinition>(),
     AdmittedKind::MODEL,
+    AdmittedKind::of::<component::Component>(),
+    AdmittedKind::of::<tidegate_api::ScheduleDefinition>(),
 ];
 
 impl Admission {

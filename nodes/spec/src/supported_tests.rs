@@ -5,6 +5,7 @@ fn findings(text: &str) -> Vec<String> {
     match read_str(text, "f.yml", "/nonexistent").unwrap_or_else(|error| panic!("{error}")) {
         Document::Command(job) => unsupported(&job).iter().map(ToString::to_string).collect(),
         Document::Pool(pool) => unsupported_pool(&pool).iter().map(ToString::to_string).collect(),
+        other => panic!("{other:?}"),
     }
 }
 
@@ -43,7 +44,7 @@ fn a_zero_byte_is_refused_at_its_key() {
 }
 
 /// Unsupported settings, and the key of the error.
-const REFUSED: [(&str, &str); 29] = [
+const REFUSED: [(&str, &str); 28] = [
     ("code: https://h/x", "code"),
     ("code: azureml:c:1", "code"),
     ("inputs: {a: {path: 'https://h/x'}}", "inputs.a.path"),

@@ -11,6 +11,7 @@ mod git_commit;
 mod job_file;
 mod options;
 mod outside_inputs;
+mod pipeline;
 mod run_warnings;
 mod source;
 mod taken_name;
@@ -21,7 +22,7 @@ pub(super) use change::{scalar, set_all};
 use change::{with_changes, with_labels, with_variables};
 pub(super) use git_commit::commit_of;
 pub(super) use job_file::JobFile;
-use source::JobSource;
+use source::{JobSource, SourceJob};
 use tidegate_client::{Client, LogAttempts, RunOutputStream};
 
 use crate::commands::run::names::{NameUse, resolve_name};
@@ -35,8 +36,8 @@ use crate::upload::{gather_files_as, note_code, preview_files, send_files};
 use crate::{follow, interrupt, wait_reason};
 use clap::Args;
 use std::path::{Path, PathBuf};
-use tidegate_api::{SubmitAnswer, SubmitRequest, friendly_name};
-use tidegate_spec::{CommandJob, SpecError, ignored, inputs_from_addresses, unsupported};
+use tidegate_api::{ChildView, SubmitAnswer, SubmitRequest, friendly_name};
+use tidegate_spec::{CommandJob, PipelineDocument, SpecError, ignored, inputs_from_addresses, unsupported};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -66,8 +67,10 @@ Without `compute`, a run goes to a pool that `tidegate up` made, unless it sets 
 The instances of a distributed run start together, and know each other's addresses:
   tidegate submit job.yml --nodes 4 --stream --rank 2
 
-The file is an Azure ML command job. Its `code` and local inputs are uploaded, except for content
-that the server already has. With --wait or --stream, Ctrl-C does not stop the run.";
+The file is an Azure ML command job or pipeline. Its `code` and local inputs are uploaded, except
+for content that the server already has. With --wait or --stream, Ctrl-C does not stop the run.";
+
+const NO_JOB: &str = "give a job file, a command after `--`, or the name of an earlier run with --like";
 
 #[derive(Debug, Default, Args)]
 #[command(after_help = EXAMPLES)]
@@ -152,21 +155,22 @@ impl SubmitArgs {
         global: &GlobalOptions,
     ) -> Result<(), CliError> {
         // Errors in the job are reported without a server.
-        let job = source.map(|source| source.read().and_then(|job| self.with_options(job))).transpose()?;
-        let given = job.as_ref().map(|checked| &checked.job);
-        let client = global.client().map_err(|error| outside_inputs::or_without_server(error, given))?;
+        let folder = source.map_or(Path::new("."), JobSource::folder);
+        let job = match source.map(JobSource::read).transpose()? {
+            Some(SourceJob::Pipeline(document)) => {
+                return self.submit_pipeline(*document, folder, format, global);
+            }
+            Some(SourceJob::Command(job)) => Some(self.with_options(*job)?),
+            None => None,
+        };
+        let client = client_for(job.as_ref().map(|checked| &checked.job), global)?;
         let (CheckedJob { mut job, without_effect }, count) = match (job, &self.like) {
             (Some(job), _) => (job, None),
             (None, Some(run)) => {
                 let (job, count) = job_from_run(run, &client)?;
                 (self.with_options(job)?, count)
             }
-            (None, None) => {
-                return Err(CliError::Usage(
-                    "give a job file, a command after `--`, or the name of an earlier run with --like"
-                        .to_owned(),
-                ));
-            }
+            (None, None) => return Err(CliError::Usage(NO_JOB.to_owned())),
         };
         let count = self.count.or(count.filter(|_| job.tidegate.array.is_none()));
         if let Some(run) = &self.from_checkpoint {
@@ -174,7 +178,6 @@ impl SubmitArgs {
         }
         outside_inputs::check(&client, &job)?;
         run_warnings::warn_about_keys(&client, &job, without_effect);
-        let folder = source.map_or(Path::new("."), JobSource::folder);
         let words = source.map_or(&[][..], JobSource::words);
         let is_array = count.is_some() || job.tidegate.array.is_some();
         let warnings = command_warnings::command_warnings(&job, folder, words, is_array);
@@ -196,7 +199,7 @@ impl SubmitArgs {
         // The client chooses the name, so that a repeated request cannot create a second run.
         let name = self.name.clone().or_else(|| job.name.clone()).unwrap_or_else(friendly_name);
         let request = SubmitRequest {
-            name: Some(name.clone()),
+            name: Some(name),
             job: serde_json::to_value(&job).map_err(anyhow::Error::from)?,
             count,
             experiment: self.experiment.clone(),
@@ -208,9 +211,6 @@ impl SubmitArgs {
             return Ok(());
         }
         let answer = send(&client, request, earlier_job)?;
-        if answer.known {
-            note(format_args!("run {name} was accepted before; no new run was submitted"));
-        }
         answer.warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
         self.finish(format, &client, &answer, &job)
     }
@@ -260,6 +260,9 @@ impl SubmitArgs {
         job: &CommandJob,
     ) -> Result<(), CliError> {
         let name = &answer.name;
+        if answer.known {
+            note(format_args!("run {name} was accepted before; no new run was submitted"));
+        }
         if !self.wait && !self.stream {
             format.print(answer, |answer| answer.name.clone())?;
             self.warn(client, answer, job);
@@ -276,16 +279,19 @@ impl SubmitArgs {
         ))?;
         exit_with_reader(RunOutputStream::Stdout);
         wait_reason::explain_wait(client, name);
+        let target = LogTarget {
+            name,
+            element: None,
+            rank: None,
+            attempts: LogAttempts::All,
+            tail: None,
+            label: None,
+        };
+        let is_pipeline = follow::steps::is_pipeline(client, name);
         if self.stream {
             note(format_args!("run {name}"));
-            let target = LogTarget {
-                name,
-                element: None,
-                rank: None,
-                attempts: LogAttempts::All,
-                tail: None,
-                label: None,
-            };
+        }
+        if self.stream && !is_pipeline {
             let target = self.rank.map_or(Ok(target), |rank| log::of_rank(client, target, rank))?;
             if self.count.is_some_and(|count| count > 1) || job.tidegate.array.is_some() {
                 log::note_other_logs(client, target)?;
@@ -293,7 +299,17 @@ impl SubmitArgs {
             follow::report_pending_results(client, name);
             log::print_both(client, target, true)?;
         }
-        let status = follow::wait(client, name)?;
+        let print = |step: &ChildView, label: &str| {
+            let mut run = step.name.iter().filter(|_| step.reused_from.is_none());
+            run.try_for_each(|name| {
+                log::print_both(client, LogTarget { name, label: Some(label), ..target }, true)
+            })
+        };
+        let status = if is_pipeline {
+            follow::steps::wait(client, name, self.stream.then_some(&print))?
+        } else {
+            follow::wait(client, name)?
+        };
         if self.wait && format != OutputFormat::Table {
             let details = client.run(name, None)?;
             format.print(&details, |_| String::new())?;
@@ -307,6 +323,11 @@ struct CheckedJob {
     job: CommandJob,
     /// Warnings about keys that have no effect, unless the server's nodes make environments.
     without_effect: Vec<SpecError>,
+}
+
+fn client_for(job: Option<&CommandJob>, global: &GlobalOptions) -> Result<Client, CliError> {
+    let parent = job.and_then(|job| job.parent_job_name.as_deref());
+    global.client_for_child_of(parent).map_err(|error| outside_inputs::or_without_server(error, job))
 }
 
 fn send(
@@ -329,6 +350,11 @@ fn job_from_run(name: &str, client: &Client) -> Result<(CommandJob, Option<u32>)
     let mut name = name.to_owned();
     resolve_name(client, &mut name, NameUse::Read)?;
     let run = client.run(&name, None)?;
+    if PipelineDocument::is_pipeline(&run.job) {
+        return Err(CliError::Usage(format!(
+            "run {name} is a pipeline; submit its file again, which reuses the steps that have not changed"
+        )));
+    }
     let mut job = CommandJob::from_json(&run.job).map_err(|error| CliError::Spec(vec![error]))?;
     job.tidegate.code_times = run.settings.code_times.clone();
     job.tidegate.keep_files = run.settings.keep_files.and_then(|bytes| format!("{bytes}B").parse().ok());

@@ -197,13 +197,7 @@ fn setting_value(setting: &RunSetting) -> String {
 }
 
 fn summary(command: &ClientCommand) -> Description {
-    let of = |action: &str, workspace: &str, target: &str| Description {
-        action: action.to_owned(),
-        workspace: Some(workspace.to_owned()),
-        target: target.to_owned(),
-    };
-    let cluster =
-        |action: &str, target: String| Description { action: action.to_owned(), workspace: None, target };
+    let (of, cluster) = (in_workspace, in_cluster);
     match command {
         ClientCommand::Submit(submit) => of("run.submit", &submit.workspace, &submit.name),
         ClientCommand::SubmitJob(job) => of("run.submit", &job.submit.workspace, &job.submit.name),
@@ -268,6 +262,18 @@ fn summary(command: &ClientCommand) -> Description {
     }
 }
 
+fn in_workspace(action: &str, workspace: &str, target: &str) -> Description {
+    Description {
+        action: action.to_owned(),
+        workspace: Some(workspace.to_owned()),
+        target: target.to_owned(),
+    }
+}
+
+fn in_cluster(action: &str, target: String) -> Description {
+    Description { action: action.to_owned(), workspace: None, target }
+}
+
 impl State {
     /// Changes the configuration. No user requests what an edit of a controller's file changes, so that is noted here.
     pub(super) fn configure_and_note(
@@ -329,6 +335,9 @@ fn describe_asset(AssetCommand { key, change, .. }: &AssetCommand) -> Descriptio
         AssetChange::Put { .. } | AssetChange::Append { .. } => ("apply", None),
         AssetChange::Create { .. } => ("create", None),
         AssetChange::Move { key, .. } => ("label", Some(key.clone())),
+        AssetChange::Label { labels, .. } if let Some(paused) = labels.get(crate::asset::PAUSED) => {
+            (if paused.is_some() { "pause" } else { "resume" }, None)
+        }
         // Without their values, which may be long.
         AssetChange::Label { labels, .. } => {
             ("label", Some(labels.keys().cloned().collect::<Vec<_>>().join(", ")))

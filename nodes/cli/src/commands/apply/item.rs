@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use tidegate_api::{Problem, PutEffect, PutPreview, QuotaPut};
 use tidegate_client::Client;
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{CommandJob, EnvironmentRef};
+use tidegate_spec::{EnvironmentRef, PipelineDocument};
 
 const POOL: &str = "pool";
 const RUN: &str = "run";
@@ -55,7 +55,12 @@ pub(super) enum ItemResult {
 impl fmt::Display for ItemReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = self.name.clone().unwrap_or_else(|| format!("of {}", self.file));
-        let version = self.version.as_ref().map(|version| format!(":{version}")).unwrap_or_default();
+        let version = self
+            .version
+            .as_ref()
+            .filter(|_| self.kind != AssetKind::SCHEDULE.name)
+            .map(|version| format!(":{version}"))
+            .unwrap_or_default();
         let result = match self.result {
             ItemResult::Created => "created",
             ItemResult::Changed => "changed",
@@ -92,7 +97,18 @@ impl ApplyItem {
         let (result, version) = match &self.content {
             Content::Quota(_, wanted) => (quota::effect(wanted, client)?, None),
             Content::Pool(name, body) => of_put(client.dry_run_pool(name, body)?),
-            Content::Asset(name, asset) => of_put(client.dry_run_asset(asset.kind, name, &asset.put)?),
+            Content::Asset(name, asset) => {
+                match (client.dry_run_asset(asset.kind, name, &asset.put).map_err(CliError::from), &asset.job)
+                {
+                    // The job of a schedule lacks only what an earlier item will bring.
+                    (Err(CliError::Refused(problem)), Some(job))
+                        if earlier.iter().any(|it| it.provides(problem.word(), job)) =>
+                    {
+                        (ItemResult::Created, None)
+                    }
+                    (preview, _) => of_put(preview?),
+                }
+            }
             Content::Job(file) => (self.dry_run_job(file, earlier, is_dry_run, client)?, None),
         };
         let (kind, name, _) = self.identity();
@@ -121,7 +137,7 @@ impl ApplyItem {
                 "run {name} exists with {why}, and a run never changes; give the job another `name`, or delete the run"
             )
         };
-        let provider = |problem: &str| earlier.iter().find(|item| item.provides(problem, &file.job));
+        let provider = |problem: &str| earlier.iter().find(|item| item.provides(problem, file));
         let follows_latest =
             file.job.environment.in_workspace().is_some_and(|(_, at)| at == EnvironmentRef::LATEST);
         match file.dry_run(client) {
@@ -175,10 +191,14 @@ impl ApplyItem {
 
 impl ItemReport {
     /// Whether this item will remove the reason for which the server refuses a job now.
-    fn provides(&self, problem: &str, job: &CommandJob) -> bool {
-        let name = self.name.as_deref().unwrap_or_default();
+    fn provides(&self, problem: &str, file: &JobFile) -> bool {
+        let (name, job) = (self.name.as_deref().unwrap_or_default(), &file.job);
+        let is_in_pipeline = |it: &PipelineDocument| it.json.to_string().contains(&format!("azureml:{name}"));
         self.result != ItemResult::Unchanged
             && match problem {
+                "unknown-environment" | "unknown-asset" | "bad-specification" if file.pipeline.is_some() => {
+                    ![POOL, RUN].contains(&self.kind) && file.pipeline.as_ref().is_some_and(is_in_pipeline)
+                }
                 // A new pool may become the default, and a changed one may have more nodes.
                 "unknown-pool" | "no-pool" | "never-fits" => {
                     self.kind == POOL && job.pool().is_none_or(|pool| pool.eq_ignore_ascii_case(name))
@@ -201,7 +221,7 @@ impl ItemReport {
 pub(super) fn in_file(error: CliError, path: &Path) -> CliError {
     let file = path.display();
     match error {
-        CliError::Refused(mut problem) => {
+        CliError::Refused(mut problem) if !problem.detail.starts_with(&format!("{file}:")) => {
             let key = problem.key.take().filter(|key| !problem.detail.starts_with(key.as_str()));
             problem.detail =
                 format!("{file}: {}{}", key.map(|key| key + ": ").unwrap_or_default(), problem.detail);

@@ -1,13 +1,15 @@
 //! Reads the file of an asset, and sends it.
 
+use crate::commands::submit::JobFile;
 use crate::error::CliError;
-use crate::upload::{gather_files, send_files};
+use crate::output::note;
+use crate::upload::{gather_files, gather_pipeline, send_files};
 use serde_json::{Value, json};
 use std::path::Path;
 use tidegate_api::{AssetPut, AssetView};
 use tidegate_client::{Client, Upload};
 use tidegate_scheduler::asset::AssetKind;
-use tidegate_spec::{CommandJob, DataPath, read_keys};
+use tidegate_spec::{CommandJob, DataPath, PipelineDocument, ScheduleFile, read_keys};
 
 /// A version of an asset, with the local content that its definition names.
 pub(crate) struct AssetFile {
@@ -15,6 +17,8 @@ pub(crate) struct AssetFile {
     pub(crate) name: Option<String>,
     pub(crate) put: AssetPut,
     upload: Upload,
+    /// The job of a schedule, with content of its own.
+    pub(crate) job: Option<Box<JobFile>>,
 }
 
 impl AssetFile {
@@ -23,7 +27,27 @@ impl AssetFile {
         if kind == AssetKind::ENVIRONMENT {
             return read_environment(file);
         }
-        let mut keys = read_keys(file)?;
+        if kind == AssetKind::SCHEDULE {
+            let ScheduleFile { name, mut definition, job, warnings } = ScheduleFile::read(file)?;
+            warnings.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+            let job = job.map(|(job, folder)| JobFile::of(job, &folder).map(Box::new)).transpose();
+            let job = job.map_err(|error| in_override(error, file))?;
+            if let Some(job) = &job {
+                definition["create_job"] = job.json();
+            }
+            return Ok(AssetFile {
+                kind,
+                name,
+                put: AssetPut { version: None, definition },
+                upload: Upload::default(),
+                job,
+            });
+        }
+        let (mut keys, upload) = if kind == AssetKind::COMPONENT {
+            read_component(file)?
+        } else {
+            (read_keys(file)?, Upload::default())
+        };
         let mut take = |key| {
             keys.shift_remove(key)
                 .map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
@@ -37,7 +61,8 @@ impl AssetFile {
             kind,
             name,
             put: AssetPut { version, definition: Value::Object(keys) },
-            upload: Upload::default(),
+            upload,
+            job: None,
         })
     }
 
@@ -66,13 +91,28 @@ impl AssetFile {
             name: None,
             put: AssetPut { version: None, definition },
             upload,
+            job: None,
         })
     }
 
     pub(crate) fn send(&self, name: &str, client: &Client) -> Result<AssetView, CliError> {
+        if let Some(job) = &self.job {
+            job.send_for_schedule(client)?;
+        }
         send_files(&self.upload, client)?;
+        if self.kind == AssetKind::SCHEDULE {
+            return super::schedule::put(name, &self.put, client);
+        }
         Ok(client.put_asset(self.kind, name, &self.put)?)
     }
+}
+
+/// The keys of a component, with the components that it names by file, and with addresses for its code.
+fn read_component(file: &Path) -> Result<(serde_json::Map<String, Value>, Upload), CliError> {
+    let mut document = PipelineDocument::read_component(file)?;
+    document.check_component()?.iter().for_each(|warning| note(format_args!("warning: {warning}")));
+    let upload = gather_pipeline(&mut document, file.parent().unwrap_or(Path::new("")))?;
+    Ok((document.json.as_object().cloned().unwrap_or_default(), upload))
 }
 
 /// The definition has the content of all files that it names, or their addresses, as in a job.
@@ -91,5 +131,13 @@ fn read_environment(file: &Path) -> Result<AssetFile, CliError> {
     }
     let (upload, _) = gather_files(&mut job, folder)?;
     let put = AssetPut { version, definition: json!(job)["environment"].take() };
-    Ok(AssetFile { kind: AssetKind::ENVIRONMENT, name, put, upload })
+    Ok(AssetFile { kind: AssetKind::ENVIRONMENT, name, put, upload, job: None })
+}
+
+/// The keys with which a schedule overrides its job have line 0, since they are not in the job's file.
+fn in_override(error: CliError, schedule: &Path) -> CliError {
+    let CliError::Spec(errors) = &error else { return error };
+    let Some(wrong) = errors.iter().find(|it| it.place().line == Some(0)) else { return error };
+    let key = wrong.place().key.as_deref().unwrap_or_default();
+    CliError::Usage(format!("{}: create_job.{key}: {}", schedule.display(), wrong.problem()))
 }

@@ -39,7 +39,7 @@ pub(crate) struct RunDownloadArgs {
     /// Only download this named output of the job
     #[arg(long, value_name = "OUTPUT", conflicts_with = "all")]
     output_name: Option<String>,
-    /// Download all outputs, including those that the job names
+    /// Download all outputs, including those that the job names; of a pipeline also its steps', to steps/STEP
     #[arg(long)]
     all: bool,
     /// Download the last checkpoint of a run that has not completed; with --all, beside its outputs
@@ -171,6 +171,9 @@ impl RunDownloadArgs {
             }
             found.extend(wanted.of_element(list, element, &place, &mut names));
         }
+        if run.summary.steps.is_some() {
+            found.extend(self.find_of_steps(client, name, folder)?);
+        }
         let checkpoints = found.iter().filter(|found| found.is_checkpoint).count();
         if self.checkpoint && !self.all && checkpoints == 0 {
             return Err(crate::checkpoint::none(&run.summary.name));
@@ -191,6 +194,32 @@ impl RunDownloadArgs {
             }
             _ => Ok(found),
         }
+    }
+
+    /// With `--all`, the outputs of a pipeline's steps.
+    fn find_of_steps(
+        &self,
+        client: &Client,
+        name: &str,
+        folder: &Path,
+    ) -> Result<Vec<DownloadOutput>, CliError> {
+        let mut found = Vec::new();
+        if !self.all {
+            note(format_args!("run {name} is a pipeline; --all fetches the outputs of its steps too"));
+            return Ok(found);
+        }
+        for (step, run) in crate::follow::steps::begun(client, name)? {
+            let (details, folder) = (client.run(&run, None)?, folder.join("steps").join(step));
+            let instances = if details.gang.is_some() { details.summary.count } else { 1 };
+            for instance in 0..instances {
+                let element = details.gang.as_ref().map(|_| instance);
+                let of_step = RunDownloadArgs { name: run.clone(), element, attempt: None, ..self.clone() };
+                let place =
+                    if instance == 0 { folder.clone() } else { folder.join(format!("instance-{instance}")) };
+                found.extend(of_step.find(client, &details, &place)?);
+            }
+        }
+        Ok(found)
     }
 
     /// The elements to download, and the folder for each.

@@ -6,7 +6,7 @@ mod run_search;
 use super::show::summary;
 use crate::app::App;
 use crate::caller::Caller;
-use crate::live_view::LiveRun;
+use crate::live_view::{self, LiveRun};
 use crate::problem::{self, ApiError, ApiResult};
 use actix_web::{HttpResponse, get, web};
 use run_search::RunSearch;
@@ -43,7 +43,10 @@ pub(crate) struct RunListQuery {
     text: Option<String>,
     /// Only runs with this tag, as `KEY` or `KEY=VALUE`.
     tag: Option<String>,
-    /// Adds `command` and `waits_for` to the runs, which takes longer.
+    /// Also lists steps and other children. Without it, only `pool`, `text` and `tag` find them.
+    #[serde(default)]
+    children: bool,
+    /// Adds `command`, `steps` and `waits_for` to the runs, which takes longer.
     #[serde(default)]
     details: bool,
     /// Largest number of runs per page: 1 to 1000, 100 if absent.
@@ -105,7 +108,7 @@ pub(crate) async fn list(app: web::Data<App>, caller: Caller, query: web::Query<
     let limit = query.limit.unwrap_or(100).clamp(1, 1000);
     let cursor = query.cursor.as_deref().map(HistoryCursor::from_str).transpose();
     let mut next = cursor.map_err(|error| problem::bad_request(error.to_string()))?;
-    let search = RunSearch::new(&app, query.filter(since), &wanted).await?;
+    let search = RunSearch::new(&app, query.filter(since), &wanted, query.children).await?;
     let mut found = Vec::new();
     // One run more than requested shows whether there is a next page.
     while found.len() <= limit {
@@ -139,11 +142,17 @@ async fn with_states(app: &App, rows: Vec<RunRow>) -> Result<Vec<(RunId, RunSumm
     let ids: Vec<RunId> = rows.iter().map(|row| row.run).collect();
     let live = app
         .read(move |core| {
-            let run = |id: RunId| core.state().run(id).map(|run| LiveRun::of(core, id, run));
+            let run = |id: RunId| {
+                core.state().run(id).map(|run| (LiveRun::of(core, id, run), live_view::children(core, id)))
+            };
             ids.into_iter().map(run).collect::<Vec<_>>()
         })
         .await?;
-    Ok(rows.iter().zip(live).filter_map(|(row, live)| Some((row.run, summary(&live?, row)))).collect())
+    let listed = rows.iter().zip(live).filter_map(|(row, live)| {
+        let (run, children) = live?;
+        Some((row.run, RunSummary { children, ..summary(&run, row) }))
+    });
+    Ok(listed.collect())
 }
 
 #[cfg(test)]
