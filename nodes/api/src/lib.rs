@@ -70,13 +70,13 @@ pub use run::{
 };
 pub use run_change::{DrainReason, RunChange};
 pub use run_name::{friendly_name, name_from_seed};
-pub use schedule::{ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduledTime};
+pub use schedule::{ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime};
 pub use secret::{SecretPut, SecretView};
 pub use spelling::{UnknownWord, read_region, read_tier};
 pub use status::{AuthorityView, MachineView, MemberView, PreparationView, RenewalView, StatusView};
 pub use submit::{BatchAnswer, BatchItem, BatchSubmit, MissingBlobs, SubmitAnswer, SubmitRequest};
 pub use times::{Timestamp, format_wall};
-pub use tracking::{Measured, MetricHistories, MetricPoint, MetricSummary, MoveTrackedRun, TrackedRun};
+pub use tracking::{MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, TrackedRun};
 pub use tree::{ChildView, StepPreview};
 pub use user::{
     AuditEntry, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,

@@ -42,6 +42,14 @@ impl ModelReference {
     }
 }
 
+/// Whether an address names what a run has made: `azureml://jobs/RUN/...`, `runs:/RUN/PATH`, or a logged model as `models:/m-ID`.
+pub fn is_logged_address(text: &str) -> bool {
+    let model = text.strip_prefix("models:/m-").and_then(|rest| rest.split('/').next());
+    text.starts_with("runs:/")
+        || text.starts_with("azureml://jobs/")
+        || model.is_some_and(|id| id.len() == 32 && id.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
 impl DataInput {
     /// The registered model that the input may mean.
     pub fn model(&self) -> Option<ModelReference> {

@@ -15,10 +15,10 @@ use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::{ApiError, ApiResult, internal};
 use actix_web::{HttpResponse, web};
-use tidegate_admission::model::{self, ALIAS, DESCRIPTION, STAGES, TAG, labels_below};
+use tidegate_admission::model::{self, ALIAS, AUTHOR, DESCRIPTION, STAGES, TAG, labels_below};
 use tidegate_admission::{AdmittedKind, SubmitPurpose};
 use tidegate_api::{AssetPut, AssetView, Page, PutEffect, PutPreview, Timestamp};
-use tidegate_scheduler::asset::{AssetKey, LATEST};
+use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::command::{AssetChange, AssetCommand, ClientCommand};
 use tidegate_scheduler::state::assets::{Asset, AssetVersion, Assets};
 use tidegate_scheduler::{Outcome, Refusal, State};
@@ -32,7 +32,9 @@ async fn list(
     let (workspace, assets) = (scope.name(), app.read(|core| core.state().assets().clone()).await?);
     let mut views = Vec::new();
     for (name, asset) in assets.of_kind(&workspace, kind.rules) {
-        views.extend(asset.versions().iter().map(|version| view(&workspace, name, asset, version)));
+        views.extend(
+            asset.versions().iter().map(|version| view(&workspace, kind.rules, name, asset, version)),
+        );
     }
     Ok(HttpResponse::Ok().json(Page::whole(views)))
 }
@@ -63,8 +65,10 @@ async fn put(
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::Run).await?;
     let (version, known) = added(app.ask(&caller, key, command(asset.clone(), change)).await?)?;
+    models::owners::sign(&app, &caller, &asset, &version).await?;
     if differ(&app, &asset, &version, &labels).await? {
         let change = AssetChange::Label { version: Some(version.clone()), labels };
+        models::owners::permit(&app, &caller, &asset, &change).await?;
         app.ask(&caller, key.part(1), command(asset.clone(), change)).await?;
     }
     schedules::drop_earlier(&app, &asset).await?;
@@ -109,7 +113,9 @@ async fn delete(
     let (name, version) = path.into_inner();
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     schedules::check_owner(&app, &caller, &asset).await?;
-    app.ask(&caller, key, command(asset, AssetChange::Delete { version: Some(version) })).await?;
+    let change = AssetChange::Delete { version: Some(version) };
+    models::owners::permit(&app, &caller, &asset, &change).await?;
+    app.ask(&caller, key, command(asset, change)).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
@@ -151,11 +157,12 @@ fn find(state: &State, key: &AssetKey, version: &str) -> Result<AssetView, ApiEr
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect(),
         description: found.labels.get(DESCRIPTION).cloned(),
-        ..view(&key.workspace, &key.name, asset, found)
+        ..view(&key.workspace, key.kind, &key.name, asset, found)
     })
 }
 
-fn view(workspace: &str, name: &str, asset: &Asset, version: &AssetVersion) -> AssetView {
+fn view(workspace: &str, kind: AssetKind, name: &str, asset: &Asset, version: &AssetVersion) -> AssetView {
+    let is_model = kind == AssetKind::MODEL;
     AssetView {
         name: name.to_owned(),
         version: version.version.clone(),
@@ -167,5 +174,8 @@ fn view(workspace: &str, name: &str, asset: &Asset, version: &AssetVersion) -> A
         stage: Some(model::stage(version)).filter(|stage| *stage != STAGES[0]).map(str::to_owned),
         tags: Default::default(),
         description: None,
+        author: version.labels.get(AUTHOR).cloned(),
+        owner: model::owner(asset).filter(|_| is_model).cloned(),
+        lacks_files: is_model && model::stored(version).is_ok_and(|it| it.path.is_none()),
     }
 }

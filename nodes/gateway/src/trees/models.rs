@@ -4,7 +4,7 @@ use super::pipeline::OpenPipeline;
 use super::results::output_of;
 use crate::caller::Caller;
 use crate::problem::{ApiResult, internal};
-use crate::routes::assets::{command, models};
+use crate::routes::assets::{added, command, models};
 use serde_json::json;
 use tidegate_admission::{AdmittedKind, SubmitPurpose, model};
 use tidegate_api::AssetPut;
@@ -56,8 +56,9 @@ pub(super) async fn register(
     }
     let change =
         app.admission.admit_asset(caller.user(), &AdmittedKind::MODEL, put, SubmitPurpose::Run).await?;
-    app.controller.ask(None, command(key.clone(), change).requested_by(caller.requester())).await?;
-    let assets = app.read(|core| core.state().assets().clone()).await?;
-    let made = assets.find(&key).and_then(|model| model.version(wanted.version.as_deref().unwrap_or(LATEST)));
-    Ok(format!("{}:{}", wanted.name, made.map_or(LATEST, |made| made.version.as_str())))
+    let outcome =
+        app.controller.ask(None, command(key.clone(), change).requested_by(caller.requester())).await?;
+    let (version, _) = added(outcome)?;
+    models::owners::sign(app, &caller, &key, &version).await?;
+    Ok(format!("{}:{version}", wanted.name))
 }

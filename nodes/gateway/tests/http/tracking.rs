@@ -47,6 +47,7 @@ fn errors_have_the_status_and_words_of_mlflow() {
         POST runs/log-inputs | {} | 400 | Missing value for required parameter 'datasets'.
         POST runs/search | {"max_results": 50001} | 400 | Invalid value 50001 for parameter 'max_results' supplied
         POST runs/search | {"filter": "params.a = b"} | 400 | Parameter value is either not quoted
+        POST runs/search | {"filter": "run_id IN ()"} | 400 | expected a non-empty list of string values, but got empty list
         GET runs/get?run_id=none | {} | 404 | Run with id=none not found
         GET artifacts/list?run_id=none&path=a/%252e%252e | {} | 400 | Invalid path
         GET traces | {} | 404 | there is no path"#;
@@ -63,10 +64,14 @@ fn errors_have_the_status_and_words_of_mlflow() {
             "{row}: {error}"
         );
     }
-    assert_eq!(
-        send(&server, ("wrong", ""), "GET experiments/search", &Value::Null).1["error_code"],
-        "UNAUTHENTICATED"
-    );
+    let guest = create(&server, "guest", "reader", &["lab"]);
+    for (token, code, words) in [
+        ("wrong", "UNAUTHENTICATED", "MLFLOW_TRACKING_TOKEN"),
+        (&guest, "PERMISSION_DENIED", "`/mlflow/lab` at the end"),
+    ] {
+        let (_, error) = send(&server, (token, ""), "GET experiments/search", &Value::Null);
+        assert!(error["error_code"] == code && error["message"].as_str().unwrap().contains(words), "{error}");
+    }
 }
 
 #[test]
@@ -78,7 +83,9 @@ fn every_route_needs_its_role_in_the_workspace_and_runs_have_owners() {
         ["reader", "contributor", "operator"].map(|role| create(&server, role, role, &["default"]));
     let routes =
         include_str!("../../src/snapshots/tidegate_gateway__routes__tests__all_routes_are_listed.snap");
-    let routes = routes.lines().filter(|line| line.contains("/api/2.0/") || line.contains("/get-artifact"));
+    let routes = routes
+        .lines()
+        .filter(|line| ["/api/2.0/", "/get-artifact", "/graphql"].iter().any(|part| line.contains(part)));
     assert!(routes.clone().count() > 60);
     for (route, need) in routes.map(|line| line.split_once(": ").unwrap()) {
         let (method, path) = route.split_once(' ').unwrap();
@@ -104,16 +111,28 @@ fn every_route_needs_its_role_in_the_workspace_and_runs_have_owners() {
     );
     assert_eq!(send(&server, (&guest, "/mlflow/lab"), "POST runs/search", &tag), (200, json!({})));
     assert_eq!(send(&server, (&guest, "/mlflow/lab"), "POST runs/search?workspace=default", &tag).0, 400);
+    let shared = send(&server, (&contributor, ""), "POST experiments/create", &json!({"name": "shared"})).1;
+    ask(&server, "POST runs/create", shared.clone());
+    let delete = |token: &str| send(&server, (token, ""), "POST experiments/delete", &shared).0;
+    assert_eq!([delete(&contributor), delete(&operator)], [403, 200], "it has the run of another user");
     let file = format!("{FILES}/0/{run}/artifacts/a");
     assert_eq!(server.put_bytes(&file, b"secret").status, 200);
     assert_eq!(server.get(&file.replace("/~", "/~/mlflow/lab")).status, 404);
+    let get = |token: &str, path: &str| users::send(&server, token, "GET", path, &Value::Null).0;
+    for (token, statuses) in [(&reader, [200, 200]), (&guest, [403, 404])] {
+        let paths = [
+            format!("/tracked-runs/{run}/artifacts?download=true"),
+            format!("/blobs/{}", Digest::of(b"secret")),
+        ];
+        assert_eq!(paths.map(|path| get(token, &path)), statuses);
+    }
 }
 
 #[test]
 fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
     let server = TestGateway::start();
     let run = new_run(&server, "a");
-    let model = json!({"experiment_id": "0", "source_run_id": run});
+    let model = json!({"experiment_id": "0", "source_run_id": run, "name": "net"});
     let models = ["a", "a"].map(|key| server.post_as(key, "/~/api/2.0/mlflow/logged-models", &model).json());
     assert_eq!(models[0], models[1], "a repeated request makes no second model");
     let model = models[0]["model"]["info"]["model_id"].as_str().unwrap();
@@ -128,6 +147,10 @@ fn a_cut_upload_is_never_listed_and_a_purged_run_frees_its_files_and_models() {
     let head = format!("GET {}/d/a%20b HTTP/1.1\nHost: {}", &folder[2..], server.address);
     let (_, text) = server.raw(&format!("{head}\nAuthorization: Bearer {TOKEN}"));
     assert!(text.contains("content-length: 5") && text.ends_with("notes"), "{text}");
+
+    ask(&server, "POST runs/outputs", json!({"run_id": run, "models": [{"model_id": model}]}));
+    let folders = server.get(&format!("/tracked-runs/{run}/artifacts")).json();
+    assert_eq!(each(&folders["items"], "name"), json!(["artifacts", "models/net"]));
 
     let stored_after_a_sweep = || {
         server.controller().history().sweep_blobs(Duration::ZERO).unwrap();
@@ -169,12 +192,7 @@ fn jobs_and_other_runs_are_filtered_sorted_and_paged_by_what_they_measured() {
     assert_eq!(names("/tracked-runs?order_by=metrics.loss&filter=params.lr < 99"), "array[2] notebook job");
     assert_eq!(names("/tracked-runs?filter=status = 'SCHEDULED' AND params.lr IS NULL"), "silent");
     assert_eq!(names("/tracked-runs?job=array"), "array[2]");
-    assert_eq!(names("/runs?order_by=min(metrics.loss)"), "job array silent");
-    assert_eq!(
-        names("/runs?filter=params.lr < 10 OR run_name = 'silent'&order_by=params.lr"),
-        "array silent"
-    );
-    assert_eq!(server.get("/runs?filter=loss").problem(), "bad-request");
+    assert_eq!(server.get("/tracked-runs?filter=loss").problem(), "bad-request");
 
     assert_eq!(server.post("/tracked-runs/job/move", &json!({"experiment": "best"})).status, 204);
     assert_eq!(names("/tracked-runs?experiment=best"), "job");
@@ -187,6 +205,52 @@ fn jobs_and_other_runs_are_filtered_sorted_and_paged_by_what_they_measured() {
     let stranger = create(&server, "stranger", "contributor", &["default"]);
     assert_eq!(users::send(&server, &stranger, "DELETE", "/tracked-runs/job", &Value::Null).0, 403);
     assert_eq!(send(&server, (TOKEN, ""), "GET runs/get?run_id=array[3]", &Value::Null).0, 404);
+}
+
+#[test]
+fn a_job_may_be_named_like_an_id_and_hides_no_run() {
+    let server = TestGateway::with_pool();
+    let names = [new_run(&server, "notebook"), "abcd".repeat(8)];
+    for (name, job) in names.iter().zip([Value::Null, names[1].as_str().into()]) {
+        submit(&server, name, 1);
+        log(&server, name, "1", &[]);
+        let run = server.get(&format!("/tracked-runs?runs={name}")).json()["items"][0].take();
+        assert_eq!([&run["job"], &run["params"]], [&job, &json!({"lr": "1"})]);
+    }
+}
+
+#[test]
+fn graphql_selects_from_the_answers_of_the_other_routes() {
+    let server = TestGateway::start();
+    let run = new_run(&server, "a");
+    log(&server, &run, "1", &[json!(0.5), json!("NaN")]);
+    ask(&server, "POST registered-models/create", json!({"name": "m"}));
+    ask(&server, "POST model-versions/create", json!({"name": "m", "source": "s3://b/m", "run_id": run}));
+    let query =
+        |text: &str| server.post("/~/graphql", &json!({"query": text, "variables": {"id": run}})).json();
+    let found = query(
+        r#"query Q($id: String) @component(name: "page") {
+            mlflowGetRun(input: {runId: $id}) { apiError { code } run { ...F info { endTime } modelVersions { version } } }
+            points: mlflowGetMetricHistoryBulkInterval(input: {runIds: $id, metricKey: "loss"}) { metrics { step value } }
+            mlflowGetExperiment(input: {experimentId: "9"}) { experiment { name } }
+        } fragment F on MlflowRunExtension { info { runName } experiment { __typename name tags { key } } }"#,
+    );
+    let shown = json!({"info": {"runName": "a", "endTime": "0"}, "modelVersions": [{"version": "1"}],
+        "experiment": {"__typename": "MlflowExperiment", "name": "Default", "tags": []}});
+    let data = json!({"mlflowGetRun": {"apiError": null, "run": shown}, "mlflowGetExperiment": null,
+        "points": {"metrics": [{"step": "0", "value": 0.5}, {"step": "1", "value": null}]}});
+    assert_eq!(found, json!({"data": data, "errors": ["No Experiment with id=9 exists"]}));
+    for (text, words) in [
+        ("{ mlflowGetRun { rum } }", "Cannot query field 'rum' on type 'MlflowGetRunResponse'."),
+        ("{ ...F } fragment F on Query { ...F }", "at most 300 selections"),
+        (&"{ a ".repeat(4000), "Syntax Error"),
+    ] {
+        let refused = query(text);
+        assert!(
+            refused["data"].is_null() && refused["errors"][0].as_str().unwrap().contains(words),
+            "{refused}"
+        );
+    }
 }
 
 #[test]

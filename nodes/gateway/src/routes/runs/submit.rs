@@ -5,6 +5,7 @@ use crate::caller::Caller;
 use crate::idempotency_key::IdempotencyKey;
 use crate::named_fields::JsonBody;
 use crate::problem::ApiResult;
+use crate::routes::assets::models::inputs::pin_logged;
 use crate::routes::parameters::WorkspaceQuery;
 use crate::trees::run_token;
 use actix_web::{HttpResponse, post, web};
@@ -32,6 +33,7 @@ pub(crate) async fn submit_run(
     let request = scope.of_run(request.into_inner().0);
     let parent = (request.workspace.as_deref().unwrap_or_default(), request.job["parent_job_name"].as_str());
     run_token::check_below(&app, &caller, parent, true).await?;
+    let request = pin_logged(&app, &caller, request).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let admitted = submissions.admit(request, || key.run_name(0)).await?;
     let answer = queue_run(&app, &caller, key, admitted).await?;
