@@ -1,7 +1,7 @@
 //! Advice about waiting runs: the reasons, the estimated start, and changes that would start the run sooner.
 
+use crate::run::tree::StepPreview;
 use crate::run::{Reason, RunState};
-use crate::tree::StepPreview;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

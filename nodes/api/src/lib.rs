@@ -31,7 +31,6 @@ mod status;
 mod submit;
 mod times;
 mod tracking;
-mod tree;
 mod user;
 mod vitals;
 mod webhook;
@@ -64,6 +63,7 @@ pub use provider::{
 };
 pub use quota::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView};
 pub use resource_use::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, TopItem};
+pub use run::tree::{ChildView, StepPreview};
 pub use run::{
     AfterView, AttemptView, BandName, DependsOnName, ElementCounts, ElementView, NeedView, ProgressView,
     Reason, RunDetails, RunSettings, RunState, RunStatus, RunSummary, Touched,
@@ -77,7 +77,6 @@ pub use status::{AuthorityView, MachineView, MemberView, PreparationView, Renewa
 pub use submit::{BatchAnswer, BatchItem, BatchSubmit, MissingBlobs, SubmitAnswer, SubmitRequest};
 pub use times::{Timestamp, format_wall};
 pub use tracking::{MetricHistories, MetricPoint, MetricSummary, MetricValue, MoveTrackedRun, TrackedRun};
-pub use tree::{ChildView, StepPreview};
 pub use user::{
     AuditEntry, RequestLimit, RoleName, RolePut, UnixUserPut, UsageView, UserCreate, UserToken,
     UserTokenCreate, UserView,

@@ -1,5 +1,7 @@
 //! Types for runs, their elements and their attempts.
 
+pub(crate) mod tree;
+
 use crate::resource_use::AttemptUseView;
 use crate::spelling::UnknownWord;
 use crate::times::Timestamp;
