@@ -284,10 +284,11 @@ fn every_answered_point_is_on_all_controllers_while_the_leader_is_lost() {
     assert_eq!(leader.put_bytes(&file, b"kept").status, 200);
     let log = |server: &TestGateway, step: usize| {
         let batch = json!({"run_id": run, "metrics": [point(step, 1)]});
-        wait_for("an answer", || match send(server, (TOKEN, ""), "POST runs/log-batch", &batch) {
-            (429, _) => None,
-            (status, answer) => Some(assert_eq!(status, 200, "{answer}")),
+        let (status, answer) = wait_for("an answer", || {
+            Some(send(server, (TOKEN, ""), "POST runs/log-batch", &batch))
+                .filter(|(status, _)| *status != 429)
         });
+        assert_eq!(status, 200, "{answer}");
     };
     let followers = cluster.followers(lost);
     std::thread::scope(|scope| {

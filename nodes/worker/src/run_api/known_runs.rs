@@ -85,7 +85,9 @@ impl KnownRuns {
             let may_be_own = !tags.iter().any(is_other) && self.instance == 0;
             let is_first = may_be_own && start_own();
             let is_implicit = tags.iter().any(|tag| tag["key"] == IMPLICIT);
-            let is_own = may_be_own && (is_first || is_implicit) && is_new_script() || is_first;
+            // The first script is recorded too, so that its next run is a new one.
+            let is_unseen = may_be_own && (is_first || is_implicit) && is_new_script();
+            let is_own = is_first || is_unseen;
             if let Some(tags) = call.body.get_mut("tags").and_then(Value::as_array_mut) {
                 // The run keeps the source of its first script.
                 tags.retain(|tag| tag["key"] != IMPLICIT && (is_first || !is_own));
