@@ -38,7 +38,7 @@ pub struct AssetView {
     /// The user who registered this version of a model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
-    /// The user whom the model belongs to.
+    /// The owner of the model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
     /// The server had no files at the source of this version of a model.

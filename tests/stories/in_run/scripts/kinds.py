@@ -36,7 +36,7 @@ def ends_with_open_runs(name, nested, leave):
     atexit._run_exitfuncs()
 
 
-endings = [("exit", False, lambda: sys.exit(3)), ("done", False, sys.exit), ("left", True, int)]
+endings = [("exit", False, lambda: sys.exit(3)), ("done", False, lambda: sys.exit(0)), ("left", True, int)]
 for script, *args in [(own_store,), (faster_rank,)] + [(ends_with_open_runs, *ending) for ending in endings]:
     process = multiprocessing.get_context("fork").Process(target=script, args=args)
     process.start()
