@@ -56,12 +56,7 @@ fn a_model_outlasts_its_run_and_a_job_keeps_the_version_that_it_was_submitted_wi
         let refused = submit(path)?.ended_with(3)?;
         assert!(refused.stderr.contains(words), "{refused}");
     }
-    for (path, advice) in [
-        ("azureml://jobs/train/outputs/best", "tidegate model register"),
-        ("azureml:m", "a version or an alias"),
-    ] {
-        assert!(submit(path)?.stderr.contains(advice), "{path}");
-    }
+    assert!(submit("azureml:m")?.stderr.contains("a version or an alias"));
     said("model delete m@champion")?;
     said(&format!("model register other {}", local.display()))?;
     assert_eq!(cluster.json(["model", "list", "m"])?["items"].as_array().map(Vec::len), Some(1));

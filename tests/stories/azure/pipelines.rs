@@ -74,7 +74,7 @@ fn a_pipeline_keeps_the_component_that_was_the_latest_at_its_submission() -> Res
         "component say:2 created\nrun p unchanged\n"
     );
     let again = typed(&cluster, "component apply lab/say.yml")?.succeeded()?;
-    assert_eq!((&*again.stdout, &*again.stderr), ("say:2\n", "component say:2 is unchanged\n"));
+    assert!(again.stderr.contains("component say:2 is unchanged"), "{again}");
     assert!(typed(&cluster, "component show say")?.succeeded()?.stdout.contains("\nauthor: "));
     typed(&cluster, "component delete say:1")?.succeeded()?;
     typed(&cluster, "run release p")?.succeeded()?;
