@@ -71,14 +71,44 @@ fn a_retry_goes_on_from_the_failed_step_and_the_pipeline_gets_its_outputs_and_mo
     let shown = cluster.run("p")?;
     assert_eq!(shown["result"], "all steps completed; registered as model m:1");
     assert_eq!(shown["tree"][1]["started_at"], cluster.run("p-train")?["attempts"][1]["started_at"]);
+    assert!(said(&cluster, "run show p")?.contains("Completed at attempt 2"), "{shown}");
+    let waited = cluster.tidegate(["run", "wait", "p"])?.stderr;
+    assert!(
+        waited.contains("step train Completed at attempt 2") && waited.contains("step prep Completed after"),
+        "{waited}"
+    );
     let folder = cluster.home().path().join("got");
     said(&cluster, &format!("run download p --all --path {}", folder.display()))?;
     assert_eq!(std::fs::read_to_string(folder.join("named/best/trained"))?, "p-train\n");
     assert_eq!(std::fs::read_to_string(folder.join("steps/prep/named/o/by"))?, "p-prep\n");
     assert_eq!(cluster.json(["model", "show", "m:1"])?["definition"]["lineage"]["run"], "p-last");
     assert_eq!(said(&cluster, "model register n --run p --output-name best")?, "n:1\n");
-    said(&cluster, "run delete p")?;
+    assert!(cluster.tidegate(["run", "delete", "p"])?.succeeded()?.stderr.contains("force_rerun"));
     assert!(!exists(&cluster, "p-prep")? && exists(&cluster, "p-side")?);
+    Ok(())
+}
+
+#[test]
+fn the_model_of_a_pipeline_waits_for_its_last_step_and_a_reused_one_adds_no_version() -> Result<()> {
+    let cluster = server()?;
+    let run = |name: &str, train: &str, gate: &str| {
+        let mut train = step(train, &[]);
+        train["outputs"]["o"] =
+            json!({"type": "custom_model", "name": "tried", "path": "${{parent.outputs.best}}"});
+        let jobs = json!({"train": train, "gate": step(gate, &["train"])});
+        submit(
+            &cluster,
+            name,
+            json!({"jobs": jobs, "outputs": {"best": {"type": "custom_model", "name": "m"}}}),
+        )?;
+        cluster.wait_for_end_of(name)?;
+        Ok::<_, anyhow::Error>(cluster.run(name)?["result"].to_string())
+    };
+    assert_eq!(run("bad", "true", "false")?, "\"step gate failed; registered as model tried:1\"");
+    assert!(run("good", "true", "true")?.contains("registered as model m:1"));
+    assert!(run("other", "echo", "true")?.contains("registered as model m:2"));
+    assert!(run("again", "true", "true")?.contains("model m:1 has these files, so no version was added"));
+    assert_eq!(cluster.json(["model", "show", "m"])?["version"], "2");
     Ok(())
 }
 
@@ -97,6 +127,14 @@ fn a_step_that_is_refused_later_fails_its_pipeline_which_cancels_the_others() ->
     )?;
     said(&cluster, "pool delete other")?;
     assert_eq!((cluster.state("p")?.as_str(), exists(&cluster, "p-first")?), ("Queued", false));
+    said(&cluster, "run cancel p")?;
+    assert_eq!(cluster.wait_for_end_of("p")?, "Canceled");
+    assert!(cluster.tidegate(["run", "retry", "p"])?.succeeded()?.stderr.contains("is still held"));
+    assert!(
+        said(&cluster, "run show p")?
+            .lines()
+            .any(|row| row.starts_with("first") && row.ends_with("run p is held"))
+    );
     said(&cluster, "run release p")?;
     assert_eq!([cluster.wait_for_end_of("p")?, cluster.state("p-long")?], ["Failed", "Canceled"]);
     let why = cluster.run("p-late")?["result"].to_string();

@@ -147,5 +147,9 @@ fn a_step_runs_again_if_a_secret_has_changed_its_outputs_are_gone_or_it_is_asked
     assert_eq!(run("e", &only, false)?, "reused from run d-s");
     only["is_deterministic"] = false.into();
     assert_eq!(run("f", &only, false)?, "not reused: it has `is_deterministic: false`");
+    only["environment_variables"]["NEW"] = "1".into();
+    run("g", &only, false)?;
+    only["is_deterministic"] = true.into();
+    assert_eq!(run("h", &only, false)?, "not reused: run g-s was not deterministic");
     Ok(())
 }

@@ -103,6 +103,7 @@ fn a_dry_run_foretells_what_a_stream_shows() -> Result<()> {
         second.stdout == "c: four\n" && second.stderr.contains("step a reused from run p-a"),
         "{second:?}"
     );
+    assert!(second.stderr.contains("`tidegate run logs q` also prints"), "{second:?}");
     assert_eq!(said(&cluster, "run logs q")?, "a: one\na: two\nc: four\n");
     assert!(
         said(&cluster, "run explain q-c")?.ends_with("not reused: it differs from run p-c in `command`\n")

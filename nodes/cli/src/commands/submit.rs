@@ -310,6 +310,12 @@ impl SubmitArgs {
         } else {
             follow::wait(client, name)?
         };
+        if is_pipeline && self.stream && client.run_tree(name)?.iter().any(|step| step.reused_from.is_some())
+        {
+            note(format_args!(
+                "`tidegate run logs {name}{workspace_option}` also prints the logs of reused steps"
+            ));
+        }
         if self.wait && format != OutputFormat::Table {
             let details = client.run(name, None)?;
             format.print(&details, |_| String::new())?;

@@ -40,6 +40,11 @@ pub(crate) fn label(child: &ChildView) -> &str {
     first.as_ref().or(second.as_ref()).map_or("", String::as_str)
 }
 
+/// Says at which attempt a child has completed, unless that was its first.
+pub(crate) fn late_attempt(child: &ChildView) -> Option<&String> {
+    child.result.as_ref().filter(|result| result.starts_with("at attempt "))
+}
+
 /// Waits until a pipeline has ended, and says when each step starts and ends.
 pub(crate) fn wait(
     client: &Client,
@@ -126,5 +131,6 @@ fn ending(child: &ChildView, state: RunState, client: Option<&Client>) -> String
     let log = client.zip(child.name.as_ref()).filter(|_| state == RunState::Failed && child.pool.is_some());
     let log =
         log.map(|(client, run)| format!("; see `tidegate run logs {run}{}`", client.workspace_option()));
-    [Some(state.to_string()), took, why, log].into_iter().flatten().collect()
+    let attempt = late_attempt(child).map(|attempt| format!(" {attempt}"));
+    [Some(state.to_string()), attempt, took, why, log].into_iter().flatten().collect()
 }

@@ -14,7 +14,7 @@ use tidegate_scheduler::asset::{AssetKey, AssetKind, LATEST};
 use tidegate_scheduler::state::assets::AssetVersion;
 use tidegate_spec::ModelToRegister;
 
-/// Returns the version that stands for the output, as `NAME:VERSION`.
+/// Says which version stands for the output.
 pub(super) async fn register(
     pipeline: &OpenPipeline<'_>,
     position: u32,
@@ -22,10 +22,11 @@ pub(super) async fn register(
 ) -> ApiResult<String> {
     let (app, parent) = (pipeline.app, pipeline.id);
     let look = move |core: &Core| {
-        let step = core.state().run(core.state().trees().step_at(parent, position)?)?;
-        Some((step.name.to_string(), core.state().assets().clone()))
+        let step = core.state().trees().step_at(parent, position)?;
+        let is_reused = core.state().trees().step(step)?.reused_from.is_some();
+        Some((core.state().run(step)?.name.to_string(), is_reused, core.state().assets().clone()))
     };
-    let (run, assets) = app.read(look).await?.ok_or_else(|| internal("the step is gone"))?;
+    let (run, is_reused, assets) = app.read(look).await?.ok_or_else(|| internal("the step is gone"))?;
     let key = AssetKey::new(&pipeline.submit.workspace, AssetKind::MODEL, &wanted.name);
     let caller = Caller(Requester { user: pipeline.owner.clone(), from: format!("run {run}") });
     let path = format!("azureml://jobs/{run}/outputs/{}", wanted.output.as_deref().unwrap_or("artifacts"));
@@ -43,16 +44,22 @@ pub(super) async fn register(
     let known = assets.find(&key);
     let meant = known.and_then(|known| known.version(wanted.version.as_deref().unwrap_or(LATEST)));
     let stands_for_it = |version: &AssetVersion| {
-        let Ok(stored) = model::stored(version) else { return false };
+        let stored = model::stored(version).ok()?;
         let is_meant = meant.is_some_and(|meant| meant.version == version.version);
         let is_own = stored.lineage.is_some_and(|lineage| lineage.run.as_ref() == Some(&run));
-        stored.path.as_deref() == put.definition["path"].as_str()
-            && (is_meant || is_own && wanted.version.is_none())
+        let stands = stored.path.as_deref() == put.definition["path"].as_str()
+            && (is_meant || (is_own || is_reused) && wanted.version.is_none());
+        let model = format!("model {}:{}", wanted.name, version.version);
+        stands.then(|| {
+            if is_own {
+                format!("registered as {model}")
+            } else {
+                format!("{model} has these files, so no version was added")
+            }
+        })
     };
-    if let Some(found) =
-        known.and_then(|known| known.versions().iter().find(|version| stands_for_it(version)))
-    {
-        return Ok(format!("{}:{}", wanted.name, found.version));
+    if let Some(found) = known.and_then(|known| known.versions().iter().rev().find_map(stands_for_it)) {
+        return Ok(found);
     }
     let change =
         app.admission.admit_asset(caller.user(), &AdmittedKind::MODEL, put, SubmitPurpose::Run).await?;
@@ -60,5 +67,5 @@ pub(super) async fn register(
         app.controller.ask(None, command(key.clone(), change).requested_by(caller.requester())).await?;
     let (version, _) = added(outcome)?;
     models::owners::sign(app, &caller, &key, &version).await?;
-    Ok(format!("{}:{version}", wanted.name))
+    Ok(format!("registered as model {}:{version}", wanted.name))
 }

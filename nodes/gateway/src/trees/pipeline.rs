@@ -6,6 +6,7 @@ use crate::app::App;
 use crate::history_view;
 use crate::problem::{ApiResult, internal};
 use futures_util::{StreamExt, stream};
+use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tidegate_scheduler::command::{ClientCommand, RunResult, Submit, TreeCommand};
@@ -13,7 +14,7 @@ use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::tree::{ChildState, StepGraph, TreeAction};
 use tidegate_scheduler::{Core, Refusal, State};
-use tidegate_spec::PipelinePlan;
+use tidegate_spec::{ModelToRegister, PipelinePlan};
 use tidegate_wire::artifacts::Artifacts;
 use tokio::sync::watch;
 
@@ -32,8 +33,10 @@ pub(super) struct OpenPipeline<'a> {
     pub(super) owner: String,
     pub(super) plan: PipelinePlan,
     graph: StepGraph,
-    /// The steps whose models are known to be registered, each with `NAME:VERSION` of those.
-    registered: BTreeMap<usize, Vec<String>>,
+    /// The `outputs` of its file.
+    outputs: Value,
+    /// What is said of each model that is known to be registered, by its step and its position there.
+    registered: BTreeMap<(usize, usize), String>,
 }
 
 /// Acts after each change of the pipeline, until no more changes are sent.
@@ -70,7 +73,7 @@ async fn advance<'a>(app: &'a App, id: RunId, known: &mut Option<OpenPipeline<'a
     let look =
         move |core: &Core| Some((core.state().steered_revision(id)?, core.state().child_states(id, steps)));
     let Some((revision, children)) = app.read(look).await? else { return Ok(()) };
-    let unregistered = pipeline.register_models(&children).await?;
+    let mut unregistered = pipeline.register_models(&children, false).await?;
     match pipeline.graph.next(&children) {
         None => Ok(()),
         Some(TreeAction::Submit(positions)) => {
@@ -81,6 +84,9 @@ async fn advance<'a>(app: &'a App, id: RunId, known: &mut Option<OpenPipeline<'a
             send(app, TreeCommand::Cancel { parent: id, revision, positions }).await
         }
         Some(TreeAction::End(ending)) => {
+            if ending == Ending::Completed && unregistered.is_empty() {
+                unregistered = pipeline.register_models(&children, true).await?;
+            }
             let result = pipeline.result(ending, &children, unregistered).await?;
             send(app, TreeCommand::End { parent: id, revision, result }).await
         }
@@ -129,7 +135,17 @@ impl<'a> OpenPipeline<'a> {
         let plan = plan_of(app, &body).await?;
         let graph = graph_of(&plan);
         let owner = app.read(move |core| core.state().owner(id).to_owned()).await?;
-        Ok(OpenPipeline { app, id, submit: row.submit, owner, plan, graph, registered: BTreeMap::new() })
+        let outputs = serde_json::from_slice::<Value>(&body).map_err(internal)?["outputs"].take();
+        Ok(OpenPipeline {
+            app,
+            id,
+            submit: row.submit,
+            owner,
+            plan,
+            graph,
+            outputs,
+            registered: BTreeMap::new(),
+        })
     }
 
     /// The results of these steps, by position.
@@ -143,26 +159,32 @@ impl<'a> OpenPipeline<'a> {
         Ok(steps.into_iter().zip(results_of(self.app, runs).await?).collect())
     }
 
-    /// Registers the models of completed steps. Returns why some could not be.
-    async fn register_models(&mut self, children: &[ChildState]) -> ApiResult<Vec<String>> {
+    /// Whether the pipeline names this model in its own `outputs`. Then a later step can be a gate for it.
+    fn is_own(&self, step: usize, model: &ModelToRegister) -> bool {
+        self.plan.outputs.iter().any(|(name, from)| {
+            from.step == step
+                && from.output == model.output
+                && self.outputs[name]["name"] == model.name.as_str()
+        })
+    }
+
+    /// Registers the pipeline's own models, or else those of completed steps. Returns why some could not be.
+    async fn register_models(&mut self, children: &[ChildState], own: bool) -> ApiResult<Vec<String>> {
         let mut refused = Vec::new();
         for (position, step) in self.plan.steps.iter().enumerate() {
-            if children[position] != ChildState::Ended(Ending::Completed)
-                || self.registered.contains_key(&position)
-            {
-                continue;
-            }
-            let (before, mut versions) = (refused.len(), Vec::new());
-            for model in &step.models {
+            for (index, model) in step.models.iter().enumerate() {
+                if children[position] != ChildState::Ended(Ending::Completed)
+                    || self.registered.contains_key(&(position, index))
+                    || self.is_own(position, model) != own
+                {
+                    continue;
+                }
                 match models::register(self, position as u32, model).await {
                     Err(problem) if !is_passing(&problem) => {
                         refused.push(format!("model {} was not registered: {}", model.name, problem.detail));
                     }
-                    done => versions.push(done?),
+                    done => self.registered.extend([((position, index), done?)]),
                 }
-            }
-            if refused.len() == before {
-                self.registered.insert(position, versions);
             }
         }
         Ok(refused)
@@ -198,9 +220,7 @@ impl<'a> OpenPipeline<'a> {
             why.push(if is_reused { "all steps were reused" } else { "all steps completed" }.to_owned());
         }
         why.extend(failed_below.map(|run| format!("run {run} below a step failed")));
-        why.extend(
-            self.registered.values().flatten().map(|version| format!("registered as model {version}")),
-        );
+        why.extend(self.registered.values().cloned());
         Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })
     }
 }

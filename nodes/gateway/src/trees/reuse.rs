@@ -37,7 +37,7 @@ struct EarlierStep {
     /// The run that computed its result.
     original: String,
     ending: Option<Ending>,
-    is_same: bool,
+    marks: Vec<ContentId>,
     has_children: bool,
 }
 
@@ -63,16 +63,18 @@ pub(crate) async fn look_up(
         let state = core.state();
         let set: Vec<_> =
             secrets.iter().map(|name| state.secrets().get(&workspace, name).map(|it| it.set)).collect();
-        let same = mark(json!([described, set]));
-        let earlier = |run| EarlierStep::of(state, run, same);
+        let (same, once) = (mark(json!([described, set])), mark(json!([described, set, "once"])));
+        let earlier = |run| EarlierStep::of(state, run);
         let completed = state.trees().marked(same).take(SEARCHED);
         let completed =
             completed.filter(|run| state.run(*run).and_then(Run::ending) == Some(Ending::Completed));
-        let last = [same].iter().chain(&of_step).find_map(|mark| state.trees().marked(*mark).next());
-        (same, completed.take(TRIED).filter_map(earlier).collect::<Vec<_>>(), last.and_then(earlier))
+        let last = [same, once].iter().chain(&of_step).find_map(|mark| state.trees().marked(*mark).next());
+        ([same, once], completed.take(TRIED).filter_map(earlier).collect::<Vec<_>>(), last.and_then(earlier))
     };
-    let (same, completed, last) = app.read(search).await?;
-    let record = StepRecord { position, marks: [&[same][..], &of_step].concat(), ..StepRecord::default() };
+    let ([same, once], completed, last) = app.read(search).await?;
+    // No search for a result finds the other mark.
+    let own = if step.is_deterministic && step.why_it_differs().is_none() { same } else { once };
+    let record = StepRecord { position, marks: [&[own][..], &of_step].concat(), ..StepRecord::default() };
     let why = if plan.force_rerun {
         "the pipeline has `force_rerun`".to_owned()
     } else if !step.is_deterministic {
@@ -94,20 +96,28 @@ pub(crate) async fn look_up(
         return Ok((StepRecord { reused_from: Some(earlier.original.clone()), ..record }, Some(result)));
     } else if let Some(earlier) = completed.first() {
         format!("the outputs of run {} are incomplete or no longer stored", earlier.name)
+    } else if let Some(last) = last.as_ref().filter(|last| last.marks.contains(&once)) {
+        format!("run {} was not deterministic", last.name)
     } else {
-        difference(app, &parts, last).await?
+        difference(app, &parts, same, last).await?
     };
     Ok((StepRecord { why_run: Some(why), ..record }, None))
 }
 
 impl EarlierStep {
-    fn of(state: &State, id: RunId, content: ContentId) -> Option<EarlierStep> {
+    fn of(state: &State, id: RunId) -> Option<EarlierStep> {
         let (run, step) = (state.run(id)?, state.trees().step(id)?);
         let name = run.name.to_string();
         let original = step.reused_from.clone().unwrap_or_else(|| name.clone());
-        let (is_same, has_children) =
-            (step.marks.contains(&content), state.trees().children(id).next().is_some());
-        Some(EarlierStep { id, name, original, ending: run.ending(), is_same, has_children })
+        let has_children = state.trees().children(id).next().is_some();
+        Some(EarlierStep {
+            id,
+            name,
+            original,
+            ending: run.ending(),
+            marks: step.marks.clone(),
+            has_children,
+        })
     }
 }
 
@@ -163,12 +173,13 @@ async fn first_with_outputs<'a>(
 async fn difference(
     app: &App,
     parts: &BTreeMap<String, Value>,
+    same: ContentId,
     last: Option<EarlierStep>,
 ) -> ApiResult<String> {
-    let Some(EarlierStep { id, name, ending, is_same, .. }) = last else {
+    let Some(EarlierStep { id, name, ending, marks, .. }) = last else {
         return Ok("no earlier run of this step is known".to_owned());
     };
-    if is_same {
+    if marks.contains(&same) {
         return Ok(format!(
             "run {name} has {}",
             if ending.is_some() { "not completed" } else { "not ended yet" }

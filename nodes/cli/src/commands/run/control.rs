@@ -3,6 +3,7 @@
 use super::tracked::{is_unknown_run, runs_of};
 use crate::duration::{clock_time, duration};
 use crate::error::CliError;
+use crate::follow::steps::is_pipeline;
 use crate::output::{OutputFormat, note};
 use crate::table::count;
 use clap::Args;
@@ -51,7 +52,12 @@ impl RunNamesArgs {
 
     pub(crate) fn delete(&self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
         self.change(format, client, |name| {
+            let had_steps = is_pipeline(client, name);
             match client.delete_run(name) {
+                Ok(()) if had_steps => note(format_args!(
+                    "pipeline {name} is deleted, with its steps. Pipelines that reused a step keep its results, which may be \
+                     reused again; to replace them, submit with `--set settings.force_rerun=true`"
+                )),
                 Ok(()) => note(format_args!(
                     "run {name} is deleted, with its logs and outputs, and all that it has logged"
                 )),

@@ -24,10 +24,7 @@ impl RunRetryArgs {
         for name in &self.names {
             let touched = client.retry_run(name, element_at(client, name, self.element)?)?;
             match touched.elements {
-                _ if is_pipeline(client, name) => note(format_args!(
-                    "pipeline {name} goes on with the steps that have not completed, as they were submitted; to run changed \
-                     code, submit it again"
-                )),
+                _ if is_pipeline(client, name) => note_pipeline(client, name)?,
                 1 => note(format_args!("run {name} is queued again")),
                 many => note(format_args!("{many} elements of run {name} are queued again")),
             }
@@ -44,4 +41,16 @@ impl RunRetryArgs {
         }
         format.print(&all, |_| String::new())
     }
+}
+
+fn note_pipeline(client: &Client, name: &str) -> Result<(), CliError> {
+    let held = client.run(name, None)?.summary.held.then(|| {
+        format!("is still held; after `tidegate run release {name}{}` it ", client.workspace_option())
+    });
+    note(format_args!(
+        "pipeline {name} {}goes on with the steps that have not completed, as they were submitted; to run changed code, \
+         submit it again",
+        held.unwrap_or_default()
+    ));
+    Ok(())
 }

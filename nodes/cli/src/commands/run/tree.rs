@@ -1,6 +1,7 @@
 //! Shows the runs and steps below a run.
 
 use crate::commands::capacity::cost::of_run;
+use crate::follow::steps::late_attempt;
 use crate::table::{between, table_without_empty};
 use std::collections::HashMap;
 use tidegate_api::{ChildView, RunState, RunSummary};
@@ -32,14 +33,18 @@ pub(super) fn table(root: &RunSummary, tree: &[ChildView]) -> String {
             None if parents.get(&child.parent).is_some_and(|state| state.is_over()) => {
                 ("not started".to_owned(), needs)
             }
-            None => ("waiting".to_owned(), needs),
+            None => (
+                "waiting".to_owned(),
+                needs.or_else(|| root.held.then(|| format!("run {} is held", root.name))),
+            ),
             Some(RunState::Completed) if child.reused_from.is_some() => {
                 ("Completed".to_owned(), child.result.clone())
             }
             Some(state) => {
                 let result = child.result.clone().filter(|_| state != RunState::Completed);
                 let why = child.not_reused.as_ref().map(|why| format!("not reused: {why}"));
-                (format!("{state}{}", if child.held { " (held)" } else { "" }), result.or(why))
+                let attempt = late_attempt(child).map(|attempt| format!(" {attempt}")).unwrap_or_default();
+                (format!("{state}{attempt}{}", if child.held { " (held)" } else { "" }), result.or(why))
             }
         };
         let indent = "  ".repeat(child.depth.saturating_sub(1) as usize);

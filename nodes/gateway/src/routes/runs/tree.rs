@@ -11,7 +11,7 @@ use crate::trees::pipeline::plan_of_run;
 use actix_web::{HttpResponse, get, web};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use tidegate_api::{ChildView, Page, Timestamp};
+use tidegate_api::{ChildView, Page, RunState, Timestamp};
 use tidegate_scheduler::ids::RunId;
 use tidegate_scheduler::{Core, State};
 use tidegate_spec::PipelinePlan;
@@ -97,18 +97,28 @@ async fn add_states(app: &App, page: &mut [(Option<RunId>, ChildView)]) -> ApiRe
     };
     let live = app.read(look).await?;
     let rows = history_view::query(app, move |history| {
-        Ok(of_history.into_iter().map(|run| history.run(run)).collect::<Result<Vec<_>, _>>()?)
+        let mut rows = Vec::new();
+        for run in of_history {
+            let row = history.run(run)?;
+            let fence = row.as_ref().and_then(|row| row.report.as_ref()).map(|last| last.fence);
+            let last = fence.map(|fence| history.attempt(fence)).transpose()?.flatten();
+            rows.push(row.map(|row| (row, last.map_or(1, |last| last.attempt))));
+        }
+        Ok(rows)
     });
     let known = live.into_iter().zip(rows.await?).zip(costs::of_runs(app, runs).await?);
     for ((_, view), ((live, row), cost)) in page.iter_mut().filter(|(run, _)| run.is_some()).zip(known) {
         // Retrying a step that was refused removes its run.
-        let Some((live, row)) = live.zip(row) else { continue };
+        let Some((live, (row, attempt))) = live.zip(row) else { continue };
         let mut run = summary(&live, &row);
         // The time of the last attempt, without the pause before a retry.
         if run.count == 1 && !run.pool.is_empty() {
             let last = row.report.as_ref().filter(|_| run.state.is_over());
             run.started_at = last.map(|last| last.started).or(live.started).and_then(Timestamp::of);
             run.ended_at = last.and_then(|last| Timestamp::of(last.ended)).or(run.ended_at);
+            if run.state == RunState::Completed && attempt > 1 {
+                run.result = Some(format!("at attempt {attempt}"));
+            }
         }
         (view.state, view.held, view.result, view.cost) = (Some(run.state), run.held, run.result, cost);
         (view.started_at, view.ended_at) = (run.started_at, run.ended_at);
