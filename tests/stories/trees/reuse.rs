@@ -60,7 +60,7 @@ fn a_changed_step_and_those_behind_it_run_and_a_copy_of_the_project_runs_nothing
         caller.get("/tracked-runs/copy-e/metrics")?.json::<Value>()?["metrics"]["loss"][0]["value"],
         0.5
     );
-    assert!(caller.list("/runs?filter=metrics.loss%3D0.5")?.iter().any(|run| run["name"] == "copy-e"));
+    assert!(caller.list("/tracked-runs?filter=metrics.loss%3D0.5")?.iter().any(|run| run["job"] == "copy-e"));
     assert!(said(&cluster, "run compare mended copy")?.contains("metrics.e.loss"));
     assert_eq!(cluster.run("copy")?["result"], "all steps were reused");
     Ok(())

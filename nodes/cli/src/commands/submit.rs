@@ -310,11 +310,8 @@ impl SubmitArgs {
         } else {
             follow::wait(client, name)?
         };
-        if is_pipeline && self.stream && client.run_tree(name)?.iter().any(|step| step.reused_from.is_some())
-        {
-            note(format_args!(
-                "`tidegate run logs {name}{workspace_option}` also prints the logs of reused steps"
-            ));
+        if is_pipeline && self.stream {
+            follow::steps::note_reused_logs(client, name)?;
         }
         if self.wait && format != OutputFormat::Table {
             let details = client.run(name, None)?;

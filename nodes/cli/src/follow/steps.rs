@@ -72,6 +72,15 @@ pub(crate) fn wait(
     })
 }
 
+/// The stream of a submission has only the logs of the steps that ran.
+pub(crate) fn note_reused_logs(client: &Client, name: &str) -> Result<(), CliError> {
+    if client.run_tree(name)?.iter().any(|step| step.reused_from.is_some()) {
+        let workspace = client.workspace_option();
+        note(format_args!("`tidegate run logs {name}{workspace}` also prints the logs of reused steps"));
+    }
+    Ok(())
+}
+
 struct FollowedSteps<'scope, 'env> {
     logs: Option<StepLogPrinter<'env>>,
     scope: &'scope Scope<'scope, 'env>,
