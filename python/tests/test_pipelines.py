@@ -2,6 +2,7 @@
 
 import dataclasses
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -78,6 +79,39 @@ def test_a_path_in_a_list_is_an_input_and_a_global_one_warns(client, folder, cap
     assert f"only the name {data}" in caplog.text
 
 
+def test_a_result_is_unpacked_and_a_changed_argument_or_module_is_named(client, folder, monkeypatch):
+    monkeypatch.setattr("tidegate.functions.modules._own_folder", lambda: folder)
+
+    @tidegate.function
+    def split(lr, label, whole=2.0, small=1e-7, flag=True) -> "tuple[str, dict]":
+        import knob
+
+        return repr((lr, label, whole, small, flag)), {"knob": knob.K}
+
+    @tidegate.pipeline
+    def parts(changes):
+        text, more = both = split(*changes)
+        both.outputs.result.register("split")
+        return tidegate.function(lambda both: both, name="join")([text, more["knob"]]).outputs.result.register("joined")
+
+    for knob, lr, label in (1, 0.1, "a"), (2, 0.2, "${{b}}"):
+        (folder / "knob.py").write_text(f"K = {knob}")
+        run = client.submit(job := parts([lr, label]))
+        assert run.result() == [repr((lr, label, 2.0, 1e-7, True)), knob]
+    assert job._keys["outputs"]["result"]["name"] == "joined"
+    (why,) = run.steps()["split"].details()["notes"]
+    assert re.findall("`inputs.(.*?)`", why) == ["arg_label", "arg_lr", "module_knob"] and "(0.1, now 0.2)" in why, why
+
+
+def test_a_refusal_names_the_line_of_the_call(client, folder):
+    (folder / "copy.yml").write_text(COPY)
+    inner = tidegate.pipeline(lambda: tidegate.load_component("copy.yml")(file="data"))
+    for wrong in inner, tidegate.pipeline(lambda: inner()):
+        with pytest.raises(tidegate.UsageError) as raised:
+            client.submit(wrong())
+        assert re.fullmatch(rf"{__file__}:{inner.__wrapped__.__code__.co_firstlineno}: .*pass `Path.*", str(raised.value))
+
+
 def test_a_failed_function_shows_its_line(client, capsys):
     @tidegate.function
     def invert(x):
@@ -108,6 +142,8 @@ def test_only_a_change_of_what_a_function_uses_changes_its_step(folder):
     [
         (lambda step, n: 1 if step else 2, "the result of step copy has no value while"),
         (lambda step, n: f"{step.outputs.to}/file", "`copy.outputs.to` has no value"),
+        (lambda step, n: [*tidegate.function(abs)(n)], "annotate its function"),
+        (lambda step, n: tidegate.function(abs)(n)[0], "item 0 of the result of step abs can only be passed to a function"),
         (lambda step, n: n == 1, "`inputs.n` has no value"),
         (lambda step, n: step.outputs.too, "no output `too`; it has: to"),
         (lambda step, n: setattr(step, "compute", "gpu"), "options"),

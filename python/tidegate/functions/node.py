@@ -39,11 +39,16 @@ def input_name(digest: str) -> str:
     return f"part_{digest[:32]}"
 
 
+def _result_file(path: str) -> str:
+    """A result that is registered has the type of a model, which is a folder."""
+    return os.path.join(path, "result") if os.path.isdir(path) else path
+
+
 def step_value(variable: str, kind: str) -> object:
     """An argument that a pipeline gives to a step."""
     text = os.environ[f"AZURE_ML_{variable}"]
     if kind == "result":
-        with open(text, "rb") as file:
+        with open(_result_file(text), "rb") as file:
             return pickle.load(file)
     if kind == "boolean":
         return {"true": True, "false": False}[text.lower()]
@@ -187,13 +192,17 @@ def run_one() -> None:
             cloudpickle.dump(result, file, 5)
         # The next steps get the result without the logs. The store keeps both files as one.
         if named := os.environ.get("AZURE_ML_OUTPUT_result"):
-            shutil.copyfile(outputs / RESULT_FILE, named)
+            shutil.copyfile(outputs / RESULT_FILE, _result_file(named))
 
     outputs = Path("outputs").absolute()
-    calls = _mapped(given("calls"))
+    calls = _mapped(given("function") or given("calls"))
     start, length = INDEX_ENTRY.unpack_from(calls, int(os.environ.get("TIDEGATE_ARRAY_INDEX", "0")) * INDEX_ENTRY.size)
     Here.checkpoint = os.path.join(os.environ["TIDEGATE_CHECKPOINT_DIR"], "state.pickle")
-    failure = Caller(read_part).call(calls[start : start + length], write)
+    caller = Caller(read_part)
+    for name, path in os.environ.items() if given("function") else ():
+        if name.startswith("AZURE_ML_INPUT_module_"):
+            shutil.unpack_archive(path, caller._folder, "zip")
+    failure = caller.call(calls[start : start + length], write)
     if failure or Here.is_stopping:
         (outputs / RESULT_FILE).unlink(missing_ok=True)
     if Here.is_stopping:

@@ -7,12 +7,14 @@ import inspect
 import linecache
 import operator
 import os
+import pickle
+import re
 import zlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
-from typing import Any, cast
+from typing import Any, cast, get_args, get_origin
 
 from cloudpickle.cloudpickle import _DYNAMIC_CLASS_TRACKER_BY_CLASS, _DYNAMIC_CLASS_TRACKER_BY_ID
 
@@ -24,7 +26,7 @@ from ..functions.jobs import CallOptions, _runtime, _start_script, start_command
 from ..functions.outcomes import step_classes
 from ..functions.pickling import _ATOMS, Part, Request, _Pickler, name_of, pack_function
 from .graph import Graph, Step
-from .values import Input, Output, Port, Promise, annotations
+from .values import LITERALS, Input, Item, Output, Port, Promise, annotations, evaluated
 
 
 class _Made:
@@ -49,8 +51,13 @@ class _StepPickler(_Pickler):
         super().__init__(*args, **how)
         self._graph, self._names, self._inputs, self._needs = graph, names, inputs, needs
 
-    def _given(self, value: object) -> _Made:
-        name, port = "arg_" + self._names.get(id(value), str(len(self._inputs))), self._graph.port(value)
+    def _given(self, value: object, title: str = "") -> _Made:
+        title = title or self._names.get(id(value), "in_function")
+        if isinstance(value, Item):
+            return _Made(operator.getitem, self._given(value._whole, title), value._key)
+        name, port, number = f"arg_{title}", self._graph.port(value), 1
+        while name in self._inputs:
+            name = f"arg_{title}_{(number := number + 1)}"
         self._inputs[name], kind = self._graph.input(name, port), "string" if isinstance(port, str) else "path"
         if isinstance(port, Port):
             kind = port._kind if port._modules is None else "result"
@@ -103,8 +110,8 @@ def _identify(kind: type) -> None:
         delattr(kind, "__slotnames__")
 
 
-def _own_modules(needs: set[str]) -> Part:
-    """Of the user's modules and packages, these and all that they import. The others must not spoil the reuse."""
+def _own_modules(needs: set[str]) -> dict[str, Part]:
+    """An input for each of these modules and packages of the user, and all that they import. Others must not spoil the reuse."""
     modules._warn_of_edits()
     left, files, names = modules._sources(), dict[str, bytes](), {name.partition(".")[0] for name in needs} - {"__main__"}
     while found := [file for file in left if file.partition(os.sep)[0].partition(".")[0] in names]:
@@ -117,7 +124,31 @@ def _own_modules(needs: set[str]) -> Part:
                         names.update(alias.name.partition(".")[0] for alias in item.names)
                     elif isinstance(item, ast.ImportFrom) and item.module and not item.level:
                         names.add(item.module.partition(".")[0])
-    return modules.zipped(files)
+    inputs: dict[str, dict[str, bytes]] = {}
+    for file in sorted(files):
+        inputs.setdefault("module_" + re.sub("[^a-z0-9]", "_", re.split("[./]", file.lower())[0]), {})[file] = files[file]
+    return {name: modules.zipped(own) for name, own in inputs.items()}
+
+
+def _within(value: Any, depth: int = 4) -> Iterator[object]:
+    """The items of nested lists, tuples and dictionaries, or else the value."""
+    if depth and type(value) in (list, tuple, dict):
+        for item in [*value, *value.values()] if isinstance(value, dict) else value:
+            yield from _within(item, depth - 1)
+    else:
+        yield value
+
+
+def _plain_input(name: str, value: Any, inputs: dict[str, Any]) -> Any:
+    """Makes plain data an input of its own, so that the reason for a new run can name it. Other values stay in the call."""
+    if not all(type(item) in _ATOMS and not (type(item) is str and "${{parent." in item) for item in _within(value)):
+        return value
+    # Other numbers might not come back from their text as they are.
+    is_literal = type(value) in (bool, int, float) and (
+        repr(value) in ("False", "0", "0.0") or (1e-9 < abs(value) < 1e12 and float(f"{value:.12g}") == value)
+    )
+    inputs[f"arg_{name}"] = value if is_literal else {"type": "uri_file", "path": Part.of(pickle.dumps(value, 5))}
+    return _Made(node.step_value, f"INPUT_arg_{name}", LITERALS[type(value)] if is_literal else "result")
 
 
 def _with_inputs(value: Any, depth: int = 4) -> Any:
@@ -149,13 +180,18 @@ def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any,
         raise TypeError(f"{title}(): {error}") from None
     call.apply_defaults()
     given = {name: _with_inputs(value) for name, value in call.arguments.items()}
+    inputs, needs, names = dict[str, Any](), set[str](), dict[int, str]()
+    for name in filter(str.isascii, given):
+        names |= {id(item): name for item in _within(given[name]) if isinstance(item, Promise | Input | str)}
+        if signature.parameters[name].kind not in (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD):
+            given[name] = _plain_input(name, given[name], inputs)
     given |= {name: _Made(node.step_value, f"OUTPUT_{name}", "path") for name in written}
     call = inspect.BoundArguments(signature, cast(Any, given))
     whole = functools.update_wrapper(functools.partial(function, *call.args, **call.kwargs), function, ["__name__"], ())
-    inputs, needs, names = dict[str, Any](), set[str](), {id(value): name for name, value in given.items() if name.isascii()}
     packed = pack_function(whole, functools.partial(_StepPickler, graph, names, inputs, needs))
     parts = {"start": _start_script(cast(CallOptions, options)), "runtime": _runtime()}
-    parts |= _inputs([Request(_own_modules(needs), function, packed, (), {})])
+    parts |= _inputs([Request(modules.zipped({}), function, packed, (), {})]) | _own_modules(needs)
+    parts["function"] = parts.pop("calls")
     inputs |= {name: {"type": "uri_file", "path": part} for name, part in parts.items()}
     keys = {"command": start_command("call", title), "inputs": inputs, "tidegate": {"keep_files": "10Gi"}}
     keys |= {"code": graph.input("code", Input(os.path.abspath(code)))["path"]} if (code := options.get("code")) else {}
@@ -165,4 +201,7 @@ def add_call(graph: Graph, function: Any, options: Mapping[str, Any], args: Any,
         "python": None,
         "code": None,
     }
-    return graph.add(title, options, keys, {"result": ("uri_file", needs)} | {name: (kind, None) for name, kind in written.items()})
+    step = graph.add(title, options, keys, {"result": ("uri_file", needs)} | {name: (kind, None) for name, kind in written.items()})
+    if get_origin(returned := evaluated(signature.return_annotation, function)) is tuple and ... not in get_args(returned):
+        vars(step)["_length"] = len(get_args(returned))
+    return step

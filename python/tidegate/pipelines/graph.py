@@ -5,6 +5,7 @@ import inspect
 import os
 import re
 import tempfile
+import traceback
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -14,14 +15,21 @@ import yaml
 from typing_extensions import Self, Unpack
 
 from .._submit import SubmitOptions
-from ..errors import UsageError
+from ..errors import Refused, UsageError
 from ..functions.inside import building
 from ..functions.pickling import Part
 from .options import EnvironmentFile, put, step_keys
-from .values import LITERALS, Input, Port, Promise, annotations
+from .values import LITERALS, Input, Item, Port, Promise, annotations
 
 if TYPE_CHECKING:
     from ..client import Client
+
+#: The program advises the author of a file.
+ADVICE = {
+    "write a file or folder as a map with `path`": "pass `Path(...)`, or `tidegate.Input(...)` for an address",
+    "give a literal, or change the input's `type` in the component": "the result of a step is a file, so give a plain value "
+    "or an input of the pipeline, or change the input's `type` in the component",
+}
 
 
 class Outputs:
@@ -47,12 +55,21 @@ class Step(Promise):
 
     name: str
     outputs: Outputs
+    #: Of the tuple that its function is annotated to return.
+    _length = 0
 
     def __init__(self, name: str, ports: dict[str, Port]) -> None:
         vars(self).update(name=name, outputs=Outputs(name, ports))
 
     def __repr__(self) -> str:
         return f"the result of step {self.name}"
+
+    def __getitem__(self, key: object) -> Item:  # type: ignore[override]
+        result = self.outputs._ports_by_name().get("result")
+        return self._refuse() if result is None or result._modules is None else Item(self, key)
+
+    def __iter__(self) -> Iterator[Item]:  # type: ignore[override]
+        return (self[at] for at in range(self._length or self._refuse()))
 
     def __setattr__(self, name: str, value: object) -> NoReturn:
         raise UsageError(f"`{name}` of a step cannot be set; give settings before the call, as in `f.options(pool='gpu')(x)`")
@@ -63,9 +80,13 @@ class Graph:
 
     def __init__(self) -> None:
         self.jobs: dict[str, Any] = {}
+        #: The file and line of each step's call, by its key.
+        self.places: dict[str, str] = {}
 
     def port(self, value: Any) -> Any:
         """The port that a value stands for, or its `Input`, or else the value."""
+        if isinstance(value, Item):
+            raise UsageError(f"{value!r} can only be passed to a function; use the whole result, or an `Output` parameter")
         if isinstance(value, Step):
             if "result" not in (ports := value.outputs._ports_by_name()) and len(ports) != 1:
                 raise UsageError(f"step {value.name} has {len(ports)} outputs; name one by `.outputs.NAME`: {', '.join(ports)}")
@@ -97,6 +118,11 @@ class Graph:
         number = 1
         while name in self.jobs:
             name = f"{start}_{(number := number + 1)}"
+        frames = traceback.walk_stack(inspect.currentframe())
+        frame, line = next(
+            it for it in frames if not it[0].f_code.co_filename.startswith(os.path.join(Path(__file__).parents[1], ""))
+        )
+        self.places[f"jobs.{name}"] = f"{frame.f_code.co_filename}:{line}"
         written = {output: {} if "component" in keys else {"type": kind} for output, (kind, _) in outputs.items()}
         self.jobs[name] = keys | {"outputs": written}
         for key, value in step_keys(name, options):
@@ -156,8 +182,8 @@ def load_component(source: str | os.PathLike[str], *, client: "Client | None" = 
 class PipelineJob:
     """A pipeline with the values of its inputs, for `Client.submit`."""
 
-    def __init__(self, keys: dict[str, Any]) -> None:
-        self._keys = keys
+    def __init__(self, keys: dict[str, Any], places: dict[str, str]) -> None:
+        self._keys, self._places = keys, places
 
     def _json(self, files: Path, locate: Callable[[Path], str]) -> Any:
         """The keys of the file. What functions need is written to `files`."""
@@ -181,7 +207,23 @@ class PipelineJob:
     @contextmanager
     def _as_job(self) -> Iterator[Any]:
         with tempfile.TemporaryDirectory() as files:
-            yield self._json(Path(files), str)
+            try:
+                yield self._json(Path(files), str)
+            except (UsageError, Refused) as error:
+                error.args = (self._for_python(str(error)),)
+                raise
+
+    def _for_python(self, text: str) -> str:
+        """The user has not seen the file that was submitted, so an error in it names the call of its step."""
+
+        def place(found: re.Match[str]) -> str:
+            steps = [at for key, at in self._places.items() if f"{found[1]}.".startswith(f"{key}.")]
+            return f"{steps[-1]}: " if steps else ""
+
+        text = re.sub(r"(?s)\n *╭─+\n.*?\n *╰─+(?=\n|$)", "", text)
+        for of_file, of_python in ADVICE.items():
+            text = text.replace(of_file, of_python)
+        return re.sub(r"standard input:[\d:]* (?=([\w.-]*))", place, text)
 
     def write(self, file: str | os.PathLike[str]) -> Path:
         """Writes the pipeline file, with paths that start at its folder. Functions go into the folder `NAME.files` beside it."""
@@ -220,14 +262,19 @@ class Pipeline(Configurable):
             ports = self._bind(graph, self._function(*call.args, **call.kwargs))
         finally:
             building.reset(token)
-        keys = {"type": "pipeline", "inputs": given, "outputs": {name: {} for name in ports}, "jobs": graph.jobs}
+        keys: dict[str, Any] = {"type": "pipeline", "inputs": given, "outputs": {name: {} for name in ports}, "jobs": graph.jobs}
         if outer is None:
+            for name, port in ports.items():
+                if "name" in port._keys:
+                    keys["outputs"][name] = {"type": port._keys["type"], "name": port._keys.pop("name")}
             about = {"display_name": self.name, "experiment_name": self.name, "description": inspect.getdoc(self._function)}
-            return PipelineJob({key: value for key, value in about.items() if value} | dict(self._keys) | keys)
+            return PipelineJob({key: value for key, value in about.items() if value} | dict(self._keys) | keys, graph.places)
         keys |= {"inputs": declared, "outputs": {name: {"type": port._kind} for name, port in ports.items()}}
         options = {"pool": self._keys.get("settings", {}).get("default_compute"), **self._options}
         outputs = {name: (port._kind, port._modules) for name, port in ports.items()}
-        return outer.add(self.name, options, {"component": keys, "inputs": given}, outputs)
+        step = outer.add(self.name, options, {"component": keys, "inputs": given}, outputs)
+        outer.places |= {f"jobs.{step.name}.component.{key}": place for key, place in graph.places.items()}
+        return step
 
     def _checked(self, name: str, value: Any, wanted: Any) -> Any:
         if wanted in (Path, Input) and isinstance(value, str):

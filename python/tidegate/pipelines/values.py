@@ -34,7 +34,7 @@ class Promise:
     def _refuse(self, *_: object) -> NoReturn:
         raise UsageError(
             f"{self!r} has no value while the pipeline is built; pass it to a step, and decide or compute there. "
-            "So unpack, index, format or join it within that step, or write separate results to `Output` parameters. "
+            "So format or join it within that step. To unpack a result, annotate its function, as in `-> tuple[int, str]`. "
             "An `if` or a loop that chooses steps can use variables from outside the pipeline's function"
         )
 
@@ -49,6 +49,19 @@ class Promise:
     __eq__ = __ne__ = __lt__ = __le__ = __gt__ = __ge__ = __neg__ = __abs__ = __pow__ = __rpow__ = __mod__ = __rmod__ = _refuse
     __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = __truediv__ = __rtruediv__ = __floordiv__ = _refuse
     __str__ = __format__ = __hash__ = _refuse
+
+
+class Item(Promise):
+    """A part of a function's result. The step that gets it loads the whole, and takes the part."""
+
+    def __init__(self, whole: Promise, key: object) -> None:
+        self._whole, self._key = whole, key
+
+    def __repr__(self) -> str:
+        return f"item {self._key!r} of {self._whole!r}"
+
+    def __getitem__(self, key: object) -> "Item":  # type: ignore[override]
+        return Item(self, key)
 
 
 class Port(Promise):
@@ -67,21 +80,26 @@ class Port(Promise):
     __str__ = __format__  # type: ignore[assignment]
 
     def register(self, name: str, *, type: str | None = None) -> "Port":
-        """Makes this output the next version of a model, when its step has completed."""
+        """Makes this output the next version of a model, when its step has completed, or the pipeline if that returns it."""
         if self._keys is None:
             raise UsageError(f"{self!r} is an input; only the output of a step can be registered")
         self._keys.update(name=name, type=type or (self._kind if self._kind.endswith("_model") else "custom_model"))
         return self
 
 
+def evaluated(kind: Any, function: Callable[..., object]) -> Any:
+    """An annotation of the function, also if it is written as text."""
+    # A type that only a type checker imports is none of ours.
+    with suppress(NameError, AttributeError):
+        return eval(kind, inspect.unwrap(function).__globals__) if isinstance(kind, str) else kind
+    return kind
+
+
 def annotations(function: Callable[..., object]) -> dict[str, Any]:
     """The types of the parameters, also of those that are written as text or as `Annotated[Path, Output()]`."""
     found = {}
     for name, parameter in inspect.signature(function).parameters.items():
-        kind = parameter.annotation
-        # A type that only a type checker imports is none of ours.
-        with suppress(NameError, AttributeError):
-            kind = eval(kind, inspect.unwrap(function).__globals__) if isinstance(kind, str) else kind
+        kind = evaluated(parameter.annotation, function)
         marks = [mark for mark in (kind, *getattr(kind, "__metadata__", ())) if mark is Output or isinstance(mark, Output)]
         found[name] = Output(marks[0].type) if marks else kind
     return found
