@@ -310,6 +310,9 @@ impl SubmitArgs {
         } else {
             follow::wait(client, name)?
         };
+        if is_pipeline && self.stream {
+            follow::steps::note_reused_logs(client, name)?;
+        }
         if self.wait && format != OutputFormat::Table {
             let details = client.run(name, None)?;
             format.print(&details, |_| String::new())?;
