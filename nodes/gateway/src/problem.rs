@@ -428,7 +428,7 @@ mod tests {
         let job = tidegate_spec::CommandJob::from_json(&job).unwrap();
         let problem = bad_spec("job.", &tidegate_spec::unsupported(&job));
         assert_eq!(problem.word(), "unsupported");
-        assert_eq!(problem.key.as_deref(), Some("job.identity"));
+        assert_eq!(problem.key.as_deref(), Some("job.compute"));
         assert_eq!(problem.findings.len(), 2);
     }
 }

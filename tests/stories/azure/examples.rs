@@ -137,7 +137,18 @@ fn every_example_job_ends_as_described() -> Result<()> {
         host["notes"].to_string().contains("python:3.11-slim"),
         "a note must name the image that is not used: {host}"
     );
+    child(&cluster)?;
     outputs(&cluster)
+}
+
+fn child(cluster: &TestCluster) -> Result<()> {
+    cluster.tidegate(["submit", "--name", "driver", "--hold", "--", "true"])?.succeeded()?;
+    let file = folder().join("child.yml").display().to_string();
+    cluster.tidegate(["submit", &file, "--name", "child"])?.succeeded()?;
+    cluster.tidegate(["run", "release", "driver"])?.succeeded()?;
+    cluster.tidegate(["run", "wait", "driver"])?.succeeded()?;
+    assert_eq!(cluster.tidegate(["logs", "child"])?.succeeded()?.stdout, "a part of driver\n");
+    Ok(())
 }
 
 fn attempts(run: &Value) -> usize {
@@ -188,6 +199,8 @@ fn every_example_job_is_tested() -> Result<()> {
     let mut expected: Vec<_> = EXPECTED.iter().map(|expected| expected.file.to_owned()).collect();
     // It needs a machine with a GPU that has joined.
     expected.push("gpu-model.yml".to_owned());
+    // It needs its parent, so `child` submits it.
+    expected.push("child.yml".to_owned());
     // They need Open MPI and Ray; other tests start their programs on several hosts.
     expected.extend(["mpi.yml".to_owned(), "ray.yml".to_owned()]);
     expected.sort();
