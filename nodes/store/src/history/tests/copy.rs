@@ -328,7 +328,7 @@ fn damaged_or_invalid_pieces_are_refused_completely() {
     let new = HistoryReplica::new();
     let empty = dump(new.folder.path(), &["applied"]);
     for changes in [
-        &rmp_serde::to_vec(&(9, [0; 0], [(); 0])).unwrap()[..],
+        &rmp_serde::to_vec(&(99, [0; 0], [(); 0])).unwrap()[..],
         &rmp_serde::to_vec(&(0, [1, 2], [(); 0])).unwrap(),
         &rmp_serde::to_vec(&(0, [1, 2, -3], [(); 0])).unwrap(),
         &rmp_serde::to_vec(&(0, (1, 2, "x"), [(); 0])).unwrap(),
