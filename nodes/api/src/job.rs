@@ -83,6 +83,9 @@ pub(crate) struct Job {
     /// Settings that Azure ML does not have.
     #[schema(required = false)]
     tidegate: JobSettings,
+    /// The open run that this one is a child of.
+    #[schema(required = false)]
+    parent_job_name: String,
     /// The steps of a pipeline by name. A step has the keys of a command job, or `component` in place of `command` and `code`.
     /// Its inputs may be `${{parent.inputs.NAME}}` or `${{parent.jobs.STEP.outputs.NAME}}`, its outputs
     /// `${{parent.outputs.NAME}}`. A `component` is `azureml:NAME:VERSION`, `azureml:NAME@latest` or a definition.
