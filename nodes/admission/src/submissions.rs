@@ -65,10 +65,17 @@ impl<'a> Submissions<'a> {
     /// Checks a job, and pins what it refers to. `default_name` names a run that has no name, and must always give the same.
     pub async fn admit(
         &self,
-        request: SubmitRequest,
+        mut request: SubmitRequest,
         default_name: impl Fn() -> String,
     ) -> Result<AdmittedJob, AdmissionError> {
         self.check_role(request.workspace.as_deref().unwrap_or(DEFAULT_WORKSPACE))?;
+        // Generated clients send an empty map for one that was not set, also if it belongs to the other kind of job.
+        if let Some(job) = request.job.as_object_mut() {
+            let other = if job.contains_key("command") { "jobs" } else { "environment_variables" };
+            if job.get(other).and_then(|map| map.as_object()).is_some_and(|map| map.is_empty()) {
+                job.remove(other);
+            }
+        }
         let mut admitted = if PipelineDocument::is_pipeline(&request.job) {
             Box::pin(self.admit_pipeline(request, default_name())).await?
         } else {
