@@ -110,9 +110,12 @@ fn the_schema_of_a_job_has_every_supported_key() -> Result<()> {
             supported.extend(["parameter_server_count", "worker_count"].map(str::to_owned));
         }
         // One schema describes command jobs and pipelines.
-        if place.is_empty() {
-            supported.extend(["component", "jobs", "settings"].map(str::to_owned));
-        }
+        let of_pipelines: &[&str] = match place {
+            "" => &["component", "jobs", "settings"],
+            "outputs" => &["name", "version"],
+            _ => &[],
+        };
+        supported.extend(of_pipelines.iter().map(|&key| key.to_owned()));
         assert_eq!(described, supported, "{schema}");
     }
     Ok(())
