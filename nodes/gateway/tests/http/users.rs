@@ -58,10 +58,11 @@ fn changes() -> Vec<(&'static str, &'static str, Value, Option<&'static str>)> {
             json!({"definition": {"trigger": {"type": "cron", "expression": "0 0 29 2 *"}, "create_job": job()}}),
             Some("contributor"),
         ),
+        // That run belongs to its caller, and the schedule does not change.
+        ("POST", "/schedules/s/trigger", nothing(), Some("contributor")),
         // The schedule now belongs to the owner, who has applied it last.
         ("POST", "/schedules/s/pause", nothing(), Some("operator")),
         ("POST", "/schedules/s/resume", nothing(), Some("operator")),
-        ("POST", "/schedules/s/trigger", nothing(), Some("operator")),
         ("DELETE", "/schedules/s", Value::Null, Some("operator")),
         ("POST", "/models/m/dry-run", json!({"definition": {}}), Some("contributor")),
         ("DELETE", "/models/m/versions/9", Value::Null, Some("contributor")),

@@ -330,7 +330,7 @@ fn damaged_or_invalid_pieces_are_refused_completely() {
     for changes in [
         &rmp_serde::to_vec(&(99, [0; 0], [(); 0])).unwrap()[..],
         &rmp_serde::to_vec(&(0, [1, 2], [(); 0])).unwrap(),
-        &rmp_serde::to_vec(&(0, [1, 2, -3], [(); 0])).unwrap(),
+        &rmp_serde::to_vec(&(0, [1, 2, -99], [(); 0])).unwrap(),
         &rmp_serde::to_vec(&(0, (1, 2, "x"), [(); 0])).unwrap(),
         &rmp_serde::to_vec(&(0, (1, 2, ()), [(); 0])).unwrap(),
         b"\xc1",
