@@ -58,7 +58,7 @@ pub(crate) fn beside_array(report: &mut BenchReport) -> Result<()> {
     let (before, mut points) = (array("before")?, 0);
     let loaded = thread::scope(|scope| {
         let (began, arrays) =
-            (Instant::now(), scope.spawn(|| anyhow::Ok(array("first")? + array("second")?)));
+            (Instant::now(), scope.spawn(|| anyhow::Ok(array("under-1")? + array("under-2")?)));
         while !arrays.is_finished() {
             let point =
                 |n: u64| json!({"key": format!("m{}", n % 10), "value": 0.5, "timestamp": n, "step": n / 10});
