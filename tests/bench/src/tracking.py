@@ -62,6 +62,8 @@ def fill_by_copies(client):
             columns = ", ".join(new.get(name, f'"{name}"') for _, name, *_ in db.execute(f"PRAGMA table_info({table})"))
             copy = f"INSERT INTO {table} SELECT {columns} FROM {table} WHERE run_uuid = :original"
             db.executemany(copy, ({"run": run, "loss": loss, "original": original} for run, loss in copies))
+        # Without statistics SQLite chooses a plan with which MLflow's search takes minutes.
+        db.execute("ANALYZE")
 
 
 def figures(calls):
