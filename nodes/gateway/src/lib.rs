@@ -26,6 +26,7 @@ mod history_view;
 mod https;
 mod idempotency_key;
 mod last_lines;
+mod leading;
 mod live_view;
 mod log_position;
 mod log_tail;

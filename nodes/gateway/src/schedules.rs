@@ -31,21 +31,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const KEPT_TIMES: usize = 10;
 const REASON_LENGTH: usize = 300;
 
-/// Runs until it is dropped.
-pub(crate) async fn drive(app: &App) {
-    let mut leadership = app.controller.leadership();
-    while leadership.wait_for(|now| now.leading).await.is_ok() {
-        tokio::select! {
-            _ = leadership.changed() => {}
-            () = lead(app) => break,
-        }
-    }
-    // The controller has stopped, and the server answers its last requests.
-    std::future::pending::<()>().await;
-}
-
 /// A slow admission delays no other schedule. Returns when the controller stops.
-async fn lead(app: &App) {
+pub(crate) async fn lead(app: &App) {
     // For each schedule, the revision that has nothing to do before a time.
     let mut waits: BTreeMap<AssetKey, (u64, i64)> = BTreeMap::new();
     let (mut busy, mut tasks) = (BTreeSet::new(), FuturesUnordered::new());

@@ -5,6 +5,7 @@ use crate::body_pace::abandon;
 use crate::caller::Caller;
 use crate::config::{GatewayConfig, HttpsConfig, ListenError};
 use crate::https::{self, Connections, PortCertificates};
+use crate::leading::while_leading;
 use crate::problem::{ApiError, internal};
 use crate::relay::{self, ForwardedRequests, LocalRoutes};
 use crate::request_span;
@@ -183,8 +184,8 @@ impl Gateway {
             let server = async {
                 tokio::select! {
                     ended = server => ended,
-                    () = crate::trees::drive(&of_trees) => Ok(()),
-                    () = crate::schedules::drive(&of_trees) => Ok(()),
+                    () = while_leading(&of_trees, crate::trees::lead) => Ok(()),
+                    () = while_leading(&of_trees, crate::schedules::lead) => Ok(()),
                 }
             };
             let ended = match renewal {

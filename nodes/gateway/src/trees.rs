@@ -23,22 +23,8 @@ use tidegate_scheduler::ids::RunId;
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::watch;
 
-/// Runs until it is dropped.
-pub(crate) async fn drive(app: &App) {
-    let mut leadership = app.controller.leadership();
-    while leadership.wait_for(|now| now.leading).await.is_ok() {
-        // Any change ends all work, since this controller may have lost the lead and won it again.
-        tokio::select! {
-            _ = leadership.changed() => {}
-            () = lead(app) => break,
-        }
-    }
-    // The controller has stopped, and the server answers its last requests.
-    std::future::pending::<()>().await;
-}
-
 /// Keeps one task for each open parent, so a slow one delays no other. Returns when the controller stops.
-async fn lead(app: &App) {
+pub(crate) async fn lead(app: &App) {
     let mut events = app.controller.watch_events();
     let mut revisions: BTreeMap<RunId, watch::Sender<u64>> = BTreeMap::new();
     let mut tasks = FuturesUnordered::new();
