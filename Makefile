@@ -87,6 +87,8 @@ lint-python: $(PYTHON_TOOLS)
 	cd python && $(PYTHON_BIN)/ruff check --no-cache --config pyproject.toml . ../packaging
 	cd python && $(PYTHON_BIN)/ruff format --no-cache --config pyproject.toml --check --quiet . ../packaging
 	cd python && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy
+	cd nodes/admission/programs && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
+	cd nodes/admission/programs && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy-programs
 
 test-python:
 	if [ -e $(PYTHON_TOOLS) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
@@ -163,7 +165,7 @@ $(ZIG)/installed:
 
 # `sudo make install` after `make build` must not run cargo, which root may not have. So make compares the times, and
 # `build` sets that of the program, which cargo leaves as it is when nothing is linked.
-$(TARGET)/release/tidegate: $(shell find Cargo.* scheduler transport nodes sim -name '*.rs' -o -name 'Cargo.*' -o -name '*.txt')
+$(TARGET)/release/tidegate: $(shell find Cargo.* scheduler transport nodes sim -name '*.rs' -o -name 'Cargo.*' -o -name '*.txt' -o -name '*.py')
 	$(MAKE) build
 
 install: $(PROGRAM) ## Install the program, man pages, completions and systemd unit below PREFIX (/usr/local)

@@ -19,6 +19,7 @@ mod local_inputs;
 mod model_inputs;
 mod passwords;
 mod pipeline;
+mod programs;
 mod provided;
 mod reference;
 mod registry;
@@ -34,5 +35,6 @@ pub use error::{
     AdmissionError, AdmissionFault, LocalCopyError, PathError, TreeFault, UnusableEnvironment, UnusableImage,
 };
 pub use pipeline::fill_name;
+pub use programs::PROGRAMS_INPUT;
 pub use reference::{ContentReference, references_of_any};
 pub use submissions::{AdmittedJob, Submissions, SubmitPurpose};

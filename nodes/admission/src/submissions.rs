@@ -11,7 +11,7 @@ use crate::passwords::password_warning;
 use crate::reference::ContentReference;
 use crate::rented_sizes::RentedSizes;
 use crate::this_machine::choose_this_machine;
-use crate::{local_inputs, model_inputs, serverless};
+use crate::{local_inputs, model_inputs, programs, serverless};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
 use tidegate_api::SubmitRequest;
@@ -100,6 +100,9 @@ impl<'a> Submissions<'a> {
         }
         if model_inputs::may_have_models(&request.job) {
             Box::pin(model_inputs::pin(admission, &mut request, &default_name)).await?;
+        }
+        if programs::are_wanted(&request.job) {
+            Box::pin(programs::fill(admission, self.user, &mut request.job)).await?;
         }
         let password = password_warning(&request.job);
         let image =

@@ -1,0 +1,38 @@
+//! Gives runs the Python programs that Tidegate ships.
+//!
+//! They reach a run as any folder of data does. So they work in every environment and container, agents know nothing of them,
+//! and a run keeps the programs that it was admitted with.
+
+use crate::admission::Admission;
+use crate::error::AdmissionError;
+use serde_json::{Value, json};
+use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
+
+/// The name of the input that gets the programs, and the text that it has until then.
+pub const PROGRAMS_INPUT: (&str, &str) = ("tidegate_programs", "tidegate:programs");
+
+macro_rules! files {
+    ($($name:literal,)*) => { &[$(($name, include_str!(concat!("../programs/", $name))),)*] };
+}
+
+/// They stand first in `sys.path`, so their names must not hide a user's modules.
+const FILES: &[(&str, &str)] = files!["tidegate_script.py",];
+
+pub(crate) fn are_wanted(job: &Value) -> bool {
+    job["inputs"][PROGRAMS_INPUT.0] == PROGRAMS_INPUT.1
+}
+
+/// Stores the programs, and puts their address into the job. A dry run stores them too, as they are not the user's content.
+pub(crate) async fn fill(admission: &Admission, user: &str, job: &mut Value) -> Result<(), AdmissionError> {
+    let entry = |(name, text): &(&str, &str)| {
+        let (digest, size) = (Digest::of(text.as_bytes()), text.len() as u64);
+        TreeEntry { path: (*name).to_owned(), kind: TreeKind::File { digest, size, executable: false } }
+    };
+    let tree = FolderTree::new(FILES.iter().map(entry).collect()).map_err(AdmissionError::internal)?;
+    let blobs = FILES.iter().map(|(_, text)| text.as_bytes().to_vec()).chain([tree.encode()]).collect();
+    let stored = admission.controller.blobs().put_many(blobs).await?;
+    admission.note_upload(user, None, stored).await?;
+    job["inputs"][PROGRAMS_INPUT.0] =
+        json!({"type": "uri_folder", "path": format!("tree:{}", tree.digest())});
+    Ok(())
+}
