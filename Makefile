@@ -20,6 +20,8 @@ PYTHON_BIN := $(TOOLS)/python/bin
 TYPESCRIPT := $(TOOLS)/bin/tsc
 # One environment for each of MLflow's clients.
 MLFLOW_CLIENTS := $(TOOLS)/mlflow2/installed $(TOOLS)/mlflow3/installed
+# Azure ML's inference server, with which a test compares ours.
+INFERENCE_SERVER := $(TOOLS)/inference/installed
 
 # Servers from Debian that some tests start: a registry of container images, and Prometheus.
 SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus
@@ -92,7 +94,7 @@ lint-python: $(PYTHON_TOOLS)
 
 test-python:
 	if [ -e $(PYTHON_TOOLS) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
-		$(MAKE) --no-print-directory lint-python python-package; $(PYTHON_BIN)/pytest -p no:cacheprovider python/tests; \
+		$(MAKE) --no-print-directory lint-python python-package $(INFERENCE_SERVER); $(PYTHON_BIN)/pytest -p no:cacheprovider python/tests; \
 	else \
 		echo "python/tests: the tools of tests/requirements.txt are missing" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
 	fi
@@ -246,6 +248,13 @@ $(TYPESCRIPT):
 $(TOOLS)/mlflow%/installed: tests/requirements-mlflow%.txt
 	mkdir -p $(TOOLS)
 	if .ci/needs venv && python3 -m venv --clear $(@D) && $(@D)/bin/pip install --quiet --disable-pip-version-check -r $<; then \
+		touch $@; \
+	else \
+		echo "the tools of $< cannot be installed; tests that need them are skipped" >&2; \
+	fi
+
+$(INFERENCE_SERVER): tests/requirements-inference.txt $(PYTHON_TOOLS)
+	if python3 -m venv --clear --without-pip $(@D) && $(PYTHON_BIN)/uv pip install --quiet --python $(@D) -r $<; then \
 		touch $@; \
 	else \
 		echo "the tools of $< cannot be installed; tests that need them are skipped" >&2; \

@@ -57,6 +57,14 @@ def skipped(why: str, *, even_in_ci: bool = False) -> None:
     pytest.skip(why)
 
 
+def tool(environment: str, program: str = "python") -> str:
+    """A program of an environment that `make` has installed."""
+    folder = Path(OUTSIDE.get("CARGO_TARGET_DIR", REPOSITORY / "target"), "tools", environment)
+    if not (folder / "installed").exists():
+        skipped(f"{folder} is missing; `make test-clients` installs it")
+    return str(folder / "bin" / program)
+
+
 def blocks(page: str, kind: str) -> list[str]:
     """The blocks of one kind in a page of the manual, except those that are marked as not run."""
     found = re.findall(rf"(?ms)^(<!-- not run: [^\n]*\n)?```{kind}\n(.*?)^```", (REPOSITORY / "docs" / page).read_text())

@@ -5,6 +5,8 @@ from __future__ import annotations
 import importlib.util
 import os
 import sys
+import tempfile
+import traceback
 from types import ModuleType
 
 
@@ -27,3 +29,27 @@ def load_script(path: str) -> ModuleType:
     if not callable(getattr(module, "run", None)):
         raise ScriptError(f"{os.path.relpath(path)} has no function run(); a scoring script defines init() and run(data)")
     return module
+
+
+def offer_model(path: str, name: str | None) -> None:
+    """Sets AZUREML_MODEL_DIR. Azure ML keeps a model's folder below it under `name`, so the files are found in both places."""
+    path = os.path.abspath(path)
+    if os.path.isfile(path):
+        path = os.path.dirname(path)
+    elif name and not os.path.lexists(os.path.join(path, name)):
+        links = tempfile.mkdtemp(prefix="model-")
+        for entry in os.listdir(path):
+            os.symlink(os.path.join(path, entry), os.path.join(links, entry))
+        os.symlink(path, os.path.join(links, name))
+        path = links
+    os.environ["AZUREML_MODEL_DIR"] = path
+
+
+def describe(error: BaseException) -> str:
+    """The traceback, from the first frame that is not in these programs."""
+    if isinstance(error, ScriptError):
+        return f"error: {error}\n"
+    frames, own = error.__traceback__, (os.path.dirname(__file__), "<frozen")
+    while frames and frames.tb_next and frames.tb_frame.f_code.co_filename.startswith(own):
+        frames = frames.tb_next
+    return "".join(traceback.format_exception(type(error), error, frames))

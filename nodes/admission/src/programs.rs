@@ -16,7 +16,13 @@ macro_rules! files {
 }
 
 /// They stand first in `sys.path`, so their names must not hide a user's modules.
-const FILES: &[(&str, &str)] = files!["tidegate_script.py",];
+#[rustfmt::skip]
+const FILES: &[(&str, &str)] = files![
+    "tidegate_http.py",
+    "tidegate_mlflow.py",
+    "tidegate_script.py",
+    "tidegate_serve.py",
+];
 
 pub(crate) fn are_wanted(job: &Value) -> bool {
     job["inputs"][PROGRAMS_INPUT.0] == PROGRAMS_INPUT.1
