@@ -1,6 +1,7 @@
 //! The way into a run: `ssh`, `scp`, `rsync` and `sftp` as people have them, over a controller that does not lead.
 
 mod revoked;
+mod services;
 
 use std::{
     fs,

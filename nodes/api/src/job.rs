@@ -80,6 +80,10 @@ pub(crate) struct Job {
     /// How the instances of a distributed run find each other.
     #[schema(required = false)]
     distribution: JobDistribution,
+    /// What the run's owner can open with `tidegate run open`, by name. Each has a `type`: `jupyter_lab`, `tensor_board` with
+    /// `log_dir`, `vs_code`, `ssh`, or `custom` with the `port` at which the command listens.
+    #[schema(required = false, value_type = BTreeMap<String, Object>)]
+    services: serde_json::Value,
     /// Settings that Azure ML does not have.
     #[schema(required = false)]
     tidegate: JobSettings,

@@ -13,6 +13,7 @@
 mod descendants;
 mod parent;
 pub mod protocol;
+pub mod service;
 pub mod sftp;
 mod signals;
 pub mod ssh;

@@ -31,6 +31,8 @@ names! {
     /// Read by an agent: the Unix user of runs whose owner has none.
     TIDEGATE_UNIX_USER;
 
+    /// Set for the Jupyter server of `tidegate run open`: the token that it asks for.
+    JUPYTER_TOKEN;
     /// Set for a run: its name, its number, and the number of its node.
     TIDEGATE_RUN, TIDEGATE_RUN_ID, TIDEGATE_NODE;
     /// Set for a run: the number of the attempt from 1, and its fencing token.

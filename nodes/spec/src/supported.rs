@@ -38,8 +38,18 @@ pub fn unsupported(job: &CommandJob) -> Vec<SpecError> {
         check_resources(resources, job.pool().is_some(), &mut findings);
     }
     check_placement(job, &mut findings);
-    if job.services.as_ref().is_some_and(|services| !services.is_empty()) {
-        findings.add("services", "interactive services", Some("remove `services`"));
+    for (name, service) in job.services.iter().flatten() {
+        if service.ssh_public_keys.is_some() {
+            let advice = "remove `ssh_public_keys`: the run's owner enters it without a key";
+            findings.add(&format!("services.{name}.ssh_public_keys"), "keys that may log in", Some(advice));
+        }
+        if service.properties.as_ref().is_some_and(|properties| !properties.is_empty()) {
+            findings.add(
+                &format!("services.{name}.properties"),
+                "properties of a service",
+                Some("remove `properties`"),
+            );
+        }
     }
     if job.identity.is_some() {
         findings.add("identity", "an identity for a single run", Some("remove `identity`"));

@@ -22,7 +22,7 @@ const fn completes(file: &'static str, prints: fn(&str) -> bool) -> ExampleJob {
 }
 
 /// All example job files. Some are checked further in the tests below.
-const EXPECTED: [ExampleJob; 30] = [
+const EXPECTED: &[ExampleJob] = &[
     ExampleJob { file: "values.yml", more: &[], code: 0, prints: |text| text == "values\n" },
     ExampleJob {
         file: "array.yml",
@@ -79,6 +79,7 @@ const EXPECTED: [ExampleJob; 30] = [
     completes("prepare.yml", |text| text == "prepared\n"),
     completes("priority.yml", |text| text == "important\n"),
     completes("retries.yml", |text| text.ends_with("attempt 3\nsucceeded\n")),
+    completes("services.yml", |text| text == "waiting for visitors\n"),
     completes("several-processes.yml", |text| text.contains("member 0 of 4 had 0, and all have 15.0\n")),
     ExampleJob {
         file: "timeout.yml",
@@ -107,7 +108,7 @@ fn submit(cluster: &TestCluster, expected: &ExampleJob) -> Result<CommandResult>
 #[test]
 fn every_example_job_ends_as_described() -> Result<()> {
     let cluster = TestCluster::up()?;
-    for expected in &EXPECTED {
+    for expected in EXPECTED {
         let ended = submit(&cluster, expected)?.ended_with(expected.code)?;
         assert!((expected.prints)(&ended.stdout), "{}: {ended}", expected.file);
     }

@@ -5,7 +5,7 @@ use tidegate_spec::{Document, read_str, unsupported, unsupported_pool};
 
 /// Place, key, and a part of a job that is refused only because of this key.
 pub(crate) const JOB: [(&str, &str, &str); 10] = [
-    ("", "services", "services: {a: {type: vs_code}}"),
+    ("services", "ssh_public_keys", "services: {a: {type: ssh, ssh_public_keys: k}}"),
     ("", "identity", "identity: {type: user_identity}"),
     ("resources", "locations", "resources: {locations: [westus]}"),
     ("resources", "properties", "resources: {properties: {a: {b: 1}}}"),

@@ -12,6 +12,7 @@ pub(super) mod list;
 mod logs;
 mod metrics;
 pub(super) mod names;
+mod open;
 mod retry;
 mod show;
 pub(super) mod tracked;
@@ -30,6 +31,7 @@ use self::list::RunListArgs;
 use self::logs::RunLogsArgs;
 use self::metrics::RunMetricsArgs;
 use self::names::{NameUse, resolve_name, resolve_tracked_name};
+use self::open::RunOpenArgs;
 use self::retry::RunRetryArgs;
 use self::show::RunShowArgs;
 use self::wait::RunWaitArgs;
@@ -59,6 +61,8 @@ pub(crate) enum RunCommand {
     Exec(RunExecArgs),
     /// Copy files into a running run, or out of it
     Cp(RunCopyArgs),
+    /// Open Jupyter, TensorBoard, VS Code or a port of a running run
+    Open(RunOpenArgs),
     /// Cancel runs by name, or all that match a filter
     Cancel(RunCancelArgs),
     /// Queue the failed and cancelled elements of a run again
@@ -124,6 +128,7 @@ impl RunCommand {
             | RunCommand::Download(RunDownloadArgs { name, .. })
             | RunCommand::Wait(RunWaitArgs { name, .. }) => (std::slice::from_mut(name), NameUse::Read),
             RunCommand::Exec(RunExecArgs { name, .. })
+            | RunCommand::Open(RunOpenArgs { name, .. })
             | RunCommand::Set(RunSetArgs { name, .. })
             | RunCommand::Keep(RunKeepArgs { name, .. }) => (std::slice::from_mut(name), NameUse::Change),
             RunCommand::Cancel(RunCancelArgs { names, .. })
@@ -160,6 +165,7 @@ impl RunCommand {
             RunCommand::Logs(logs) => logs.run(format, client),
             RunCommand::Exec(exec) => exec.run(format, client),
             RunCommand::Cp(copy) => copy.run(format, client),
+            RunCommand::Open(open) => open.run(format, client),
             RunCommand::Cancel(cancel) => cancel.run(format, client),
             RunCommand::Retry(retry) => retry.run(format, client),
             RunCommand::Hold(runs) => runs.hold(format, client),

@@ -25,7 +25,7 @@ fn wrong_files_are_refused_with_their_line_without_a_server() {
     refused(&home, "submit type.yml", &["type.yml:3", "limits.timeout"]);
     home.write(
         "two.yml",
-        "command: echo\nenvironment: azureml:e\nidentity: {type: managed}\nservices: {a: {type: vs_code}}\n",
+        "command: echo\nenvironment: azureml:e\nidentity: {type: managed}\nservices: {a: {ssh_public_keys: k}}\n",
     );
     refused(&home, "submit two.yml", &["identity", "services", "not supported yet"]);
     File::create(home.path().join("big.yml")).unwrap().set_len(50_000_000).unwrap();

@@ -1,17 +1,17 @@
 //! Interactive services that run beside the command.
 
 use indexmap::IndexMap;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use crate::error::SpecError;
 use crate::fields::{Field, MapSchema};
 use crate::tree::Value;
 
 /// An interactive service that runs beside the command.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct Service {
-    /// None for a service that Azure ML itself adds to downloaded files.
-    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    /// None for `custom`: a port of the run's own command, or a service that Azure ML itself adds to downloaded files.
+    #[serde(rename = "type", serialize_with = "kind_or_custom")]
     pub kind: Option<ServiceKind>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
@@ -43,7 +43,7 @@ const KINDS: [(&str, ServiceKind); 4] = [
     ("vs_code", ServiceKind::VsCode),
     ("jupyter_lab", ServiceKind::JupyterLab),
 ];
-/// Services that Azure ML itself adds to downloaded files. They are valid and ignored.
+/// Tidegate starts nothing for these. Azure ML itself adds the last three to downloaded files.
 const SYSTEM_KINDS: [&str; 4] = ["custom", "tracking", "studio", "raydashboard"];
 
 pub(crate) const SCHEMA: MapSchema = MapSchema {
@@ -56,7 +56,35 @@ pub(crate) fn read_all(field: &Field<'_>) -> Result<IndexMap<String, Service>, S
     field.entries()?.into_iter().map(service).collect()
 }
 
+/// Without a type, it would be read back as `ssh`.
+fn kind_or_custom<S: Serializer>(kind: &Option<ServiceKind>, serializer: S) -> Result<S::Ok, S::Error> {
+    match kind {
+        Some(kind) => kind.serialize(serializer),
+        None => serializer.serialize_str(SYSTEM_KINDS[0]),
+    }
+}
+
 impl Service {
+    /// The service that a type, its everyday name or a port stands for.
+    pub fn named(word: &str) -> Option<Service> {
+        let kind = match word.to_lowercase().replace(['_', '-'], "").as_str() {
+            "jupyter" | "jupyterlab" => ServiceKind::JupyterLab,
+            "tensorboard" => ServiceKind::TensorBoard,
+            "vscode" | "code" => ServiceKind::VsCode,
+            "ssh" => ServiceKind::Ssh,
+            port => {
+                return Some(Service { port: Some(port.parse().ok()?), ..Service::default() })
+                    .filter(Service::can_be_opened);
+            }
+        };
+        Some(Service { kind: Some(kind), ..Service::default() })
+    }
+
+    /// False for those that Azure ML itself adds to downloaded files.
+    pub fn can_be_opened(&self) -> bool {
+        self.kind.is_some() || self.port.is_some_and(|port| port > 0)
+    }
+
     fn read(field: &Field<'_>) -> Result<Service, SpecError> {
         let fields = field.read_map(&SCHEMA)?;
         let system = matches!(

@@ -172,7 +172,12 @@ impl PipelineDocument {
                 return Err(self.error_at(&joined(map, key), SpecProblem::Contradiction { what }));
             }
         }
-        CommandJob::from_json(&head.into()).map_err(|error| self.locate("", error))
+        let head = CommandJob::from_json(&head.into()).map_err(|error| self.locate("", error))?;
+        if head.services.iter().flatten().any(|(_, service)| service.can_be_opened()) {
+            let what = "a pipeline runs on no node; give `services` to a step".to_owned();
+            return Err(self.error_at("services", SpecProblem::Contradiction { what }));
+        }
+        Ok(head)
     }
 
     /// Checks a pipeline job, and makes its plan. Local paths and addresses of inputs stay as they are.

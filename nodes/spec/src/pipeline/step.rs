@@ -36,19 +36,11 @@ pub(super) const DEFAULTS: &[&str] = &["environment_variables", "resources", "li
 /// The keys that a job gets from its component, or else from the step.
 const PROGRAM: &[&str] = &["command", "code"];
 /// The keys that a job gets only from the step.
-const OF_STEP: &[&str] = &["display_name", "description", "tags", "properties", "compute", "identity"];
+const OF_STEP: &[&str] =
+    &["display_name", "description", "tags", "properties", "compute", "identity", "services"];
 /// The keys of every step that do not go into a job as they are.
-const STRUCTURE: &[&str] = &[
-    "$schema",
-    "type",
-    "component",
-    "inputs",
-    "outputs",
-    "comment",
-    "services",
-    "is_deterministic",
-    "depends_on",
-];
+const STRUCTURE: &[&str] =
+    &["$schema", "type", "component", "inputs", "outputs", "comment", "is_deterministic", "depends_on"];
 
 /// An output with this name that the command does not mention is all that it writes to `outputs/` and `logs/`.
 const ARTIFACTS: &str = "artifacts";
@@ -125,11 +117,6 @@ impl PlanCompiler<'_> {
         for (name, input) in entries_of(&fields, "inputs")? {
             check_for_parent(&input)?;
             draft.inputs.insert(name.to_owned(), pipeline.values.input(&input)?);
-        }
-        // Published pipelines offer these to who watches a step, and their results do not depend on them.
-        if let Some(services) = present(&fields, "services") {
-            let why = "no service is started; use `tidegate run exec` or `tidegate tensorboard` with the step's run";
-            self.warn(services.error(SpecProblem::NoEffect { why }));
         }
         let Some(component) = present(&fields, "component") else {
             if says_pipeline {

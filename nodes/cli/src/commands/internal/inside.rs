@@ -5,8 +5,9 @@ use crate::copy::{pack, unpack};
 use crate::error::CliError;
 use anyhow::Context as _;
 use clap::Subcommand;
-use std::io;
+use std::io::{self, Write};
 use std::path::PathBuf;
+use tidegate_client::new_key;
 use tidegate_launch::enter;
 
 #[derive(Debug, Subcommand)]
@@ -23,6 +24,10 @@ pub(crate) enum InsideCommand {
     Unpack { target: PathBuf, name: PathBuf },
     /// Write the images, histograms and graphs of TensorBoard's event files to standard output, as they appear
     Events,
+    /// Start a service, given as JSON, and write its address to standard output
+    Service { service: String },
+    /// Connect standard input and output to a port
+    Connect { port: u16 },
 }
 
 impl InsideCommand {
@@ -32,6 +37,8 @@ impl InsideCommand {
             InsideCommand::Ssh => enter::ssh::serve().context("the SSH connection broke"),
             InsideCommand::Sftp => enter::sftp::serve().context("the SFTP connection broke"),
             InsideCommand::Events => send_events(io::stdout().lock()).context("cannot send the event files"),
+            InsideCommand::Service { service } => start_service(service),
+            InsideCommand::Connect { port } => enter::service::connect(*port).map_err(Into::into),
             InsideCommand::Pack { path } => {
                 pack(path, io::stdout().lock()).with_context(|| format!("cannot read {}", path.display()))
             }
@@ -40,4 +47,11 @@ impl InsideCommand {
         };
         Ok(done?)
     }
+}
+
+fn start_service(service: &str) -> anyhow::Result<()> {
+    let service =
+        serde_json::from_str(service).context("the node's agent does not know this service; upgrade it")?;
+    let tell = |address: &_| writeln!(io::stdout(), "{}", serde_json::to_string(address)?);
+    Ok(enter::service::serve(&service, &new_key(), tell)?)
 }

@@ -158,6 +158,20 @@ fn array_value(details: &RunDetails) -> Option<String> {
     Some(format!("{} (element {index})", one_line(&value)))
 }
 
+fn command(details: &RunDetails) -> Option<String> {
+    let text = details.job.get("command")?.as_str()?;
+    Some(with_inputs(text, &details.summary.name, &details.job).trim().to_owned())
+}
+
+fn services(details: &RunDetails) -> Option<String> {
+    let services = CommandJob::from_json(&details.job).ok()?.services?;
+    let names =
+        services.iter().filter(|(_, service)| service.can_be_opened()).map(|(name, _)| one_line(name));
+    let (names, run) = (names.collect::<Vec<_>>().join(", "), &details.summary);
+    let line = format!("{names}; `tidegate run open {} SERVICE` opens one", run.name);
+    (!names.is_empty()).then(|| in_workspace(&line, &run.workspace))
+}
+
 /// A run with what it has logged; an array or distributed run also with the causes of its failures.
 #[derive(Serialize)]
 struct ShownRun {
@@ -174,8 +188,6 @@ struct ShownRun {
 fn page(details: &RunDetails) -> String {
     let run = &details.summary;
     let moment = |moment: &Option<Timestamp>| moment.as_ref().map(|moment| moment.0.clone());
-    let command = details.job.get("command").and_then(Value::as_str);
-    let command = command.map(|text| with_inputs(text, &run.name, &details.job).trim().to_owned());
     let last = details.attempts.last();
     let element_result = last.filter(|_| run.count > 1).and_then(|attempt| attempt.result.as_ref());
     let release = format!("yes; `tidegate run release {}` lets it start", run.name);
@@ -191,9 +203,10 @@ fn page(details: &RunDetails) -> String {
         ("elements", (run.count > 1).then(|| elements(run.count, &run.elements))),
         ("experiment", Some(one_line(&run.experiment).into_owned())),
         ("pool", Some(run.pool.clone())),
-        ("command", command),
+        ("command", command(details)),
         ("inputs", run.steps.map(|_| inputs(&details.job))),
         ("array value", array_value(details)),
+        ("services", services(details)),
         ("git commit", commit_of(details)),
         ("models", Some(crate::commands::assets::model::models_of(details))),
         ("resources", (!run.pool.is_empty()).then(|| need(&details.need))),
