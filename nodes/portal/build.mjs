@@ -1,0 +1,20 @@
+// Builds the files that the program embeds: into dist/, or into the folder that is named.
+import { copyFile, mkdir } from "node:fs/promises";
+import { build } from "esbuild";
+
+const folder = process.argv[2] ?? "dist";
+await mkdir(folder, { recursive: true });
+await build({
+  entryPoints: { portal: "web/main.tsx" },
+  outdir: folder,
+  bundle: true,
+  minify: true,
+  format: "esm",
+  target: ["chrome123", "firefox120", "safari17.5"],
+  external: ["/assets/*"],
+  banner: { js: "/*! Contains Preact, its signals, and Anser (MIT). The font is Inter (OFL-1.1). See nodes/portal/NOTICE. */" },
+  logLevel: "warning",
+});
+await copyFile("web/index.html", `${folder}/index.html`);
+await copyFile("web/icon.svg", `${folder}/icon.svg`);
+await copyFile("node_modules/@fontsource-variable/inter/files/inter-latin-wght-normal.woff2", `${folder}/inter.woff2`);

@@ -1,0 +1,32 @@
+import { useState } from "preact/hooks";
+import { Command, Notice } from "../parts";
+import { asError } from "./api";
+import { signIn } from "./session";
+
+export function SignIn({ refusal }: { refusal?: string }) {
+  const [problem, setProblem] = useState(refusal);
+  const submit = (event: SubmitEvent) => {
+    event.preventDefault();
+    const token = String(new FormData(event.target as HTMLFormElement).get("token")).trim();
+    if (!/^[!-~]+$/.test(token)) return setProblem("That is not a token: a token is one word of letters, digits and signs.");
+    signIn({ token }).catch((thrown) => setProblem(asError(thrown).message));
+  };
+  return (
+    <main class="sign-in">
+      <form class="card stack" onSubmit={submit}>
+        <img src="/assets/icon.svg" alt="" width="40" height="40" />
+        <h1>Sign in to Tidegate</h1>
+        <p class="muted">This command opens the portal, signed in as you:</p>
+        <Command text="tidegate ui" />
+        <label class="field">
+          Or paste your token
+          <input name="token" type="password" autocomplete="off" required />
+        </label>
+        {problem && <Notice tone="bad">{problem}</Notice>}
+        <button type="submit" class="primary">
+          Sign in
+        </button>
+      </form>
+    </main>
+  );
+}

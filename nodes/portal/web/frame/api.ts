@@ -1,0 +1,100 @@
+// Requests to the REST API. Paths are below /api/v1.
+import type { components } from "../schema";
+import { type Query, withQuery } from "./router";
+import { stored } from "./stored";
+
+/** A body of the API, by its name in /openapi.json. */
+export type Schema<Name extends keyof components["schemas"]> = components["schemas"][Name];
+export type Paged<Item> = { items: Item[]; next_cursor?: string | null };
+
+export const sessionKey = stored("key");
+
+/** A refusal of the server. The status is 0 if no answer came. */
+export class ApiError extends Error {
+  constructor(
+    readonly status: number,
+    detail: string,
+    readonly problem?: Schema<"Problem">,
+  ) {
+    super(detail);
+  }
+
+  /** Whether the same request may succeed later. */
+  get isPassing() {
+    return [0, 429, 502, 503, 504].includes(this.status);
+  }
+}
+
+export function asError(thrown: unknown): ApiError {
+  if (thrown instanceof ApiError) return thrown;
+  return thrown instanceof TypeError ? new ApiError(0, "The server does not answer.") : new ApiError(400, String(thrown));
+}
+
+export async function request(path: string, query: Query = {}, init: RequestInit = {}): Promise<Response> {
+  const key = sessionKey.peek();
+  const headers = { ...(key && { Authorization: `Bearer ${key}` }), ...init.headers };
+  const response = await fetch(withQuery(`/api/v1${path}`, query), { ...init, headers, cache: "no-store" });
+  if (response.ok) return response;
+  if (response.status === 401 && key === sessionKey.peek()) sessionKey.value = "";
+  // A proxy in between answers with other bodies.
+  const problem: Schema<"Problem"> | undefined = await response.json().catch(() => undefined);
+  throw new ApiError(response.status, problem?.detail ?? `The server answered with status ${response.status}.`, problem);
+}
+
+export async function get<Answer>(path: string, query?: Query, signal?: AbortSignal): Promise<Answer> {
+  return (await request(path, query, { signal })).json();
+}
+
+export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    const wake = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", wake);
+      resolve();
+    };
+    const timer = setTimeout(wake, signal?.aborted ? 0 : ms);
+    signal?.addEventListener("abort", wake);
+  });
+}
+
+/** Sends a change. While the server is unavailable it is sent again with the same key, so it is made once. */
+export async function send<Answer>(method: string, path: string, body?: unknown, query?: Query): Promise<Answer> {
+  const headers = { "Idempotency-Key": crypto.randomUUID(), "Content-Type": "application/json" };
+  for (let tries = 1; ; tries++) {
+    try {
+      const text = await (await request(path, query, { method, headers, body: JSON.stringify(body) })).text();
+      return text ? JSON.parse(text) : (undefined as Answer);
+    } catch (thrown) {
+      if (tries === 5 || !asError(thrown).isPassing) throw asError(thrown);
+      await sleep(1000);
+    }
+  }
+}
+
+export type ServerEvent = { kind: string; id?: string; data: string };
+
+/** Reads server-sent events until the stream ends. `EventSource` cannot send a key. */
+export async function readEvents(response: Response, each: (event: ServerEvent) => void) {
+  const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = "";
+  for (let part = await reader?.read(); part && !part.done; part = await reader?.read()) {
+    const blocks = (rest + part.value).split("\n\n");
+    rest = blocks.pop() ?? "";
+    for (const block of blocks) {
+      const lines = block.split("\n");
+      const field = (name: string) => lines.find((line) => line.startsWith(`${name}: `))?.slice(name.length + 2);
+      const kind = field("event");
+      if (kind) each({ kind, id: field("id"), data: field("data") ?? "{}" });
+    }
+  }
+}
+
+/** Lets the browser save what a path returns, by a ticket: a link cannot send the key. */
+export async function download(path: string, query: Query, name: string) {
+  const { url } = await send<{ url: string }>("POST", "/tickets", { path: withQuery(`/api/v1${path}`, query) });
+  save(url, name);
+}
+
+export function save(url: string, name: string) {
+  Object.assign(document.createElement("a"), { href: url, download: name }).click();
+}

@@ -1,0 +1,61 @@
+// Tells pages when to ask again. A browser has six connections for a server, so all tabs share one stream of changes: a visible
+// tab holds it and tells the others. A hidden tab has no connection and no timer.
+import { effect, signal } from "@preact/signals";
+import { readEvents, request, sessionKey, sleep } from "./api";
+
+export const isVisible = signal(!document.hidden);
+/** Counts up when something has changed in the cluster. */
+export const changes = signal(0);
+/** The time, every five seconds. */
+export const clock = signal(Date.now());
+export const isConnected = signal(true);
+
+const tabs = new BroadcastChannel("changes");
+
+export function refresh() {
+  changes.value = changes.peek() + 1;
+}
+
+function hear(connected: boolean) {
+  isConnected.value = connected;
+  if (isVisible.peek()) refresh();
+}
+
+async function listen(signal: AbortSignal) {
+  const tell = (connected: boolean) => {
+    hear(connected);
+    tabs.postMessage(connected);
+  };
+  while (!signal.aborted) {
+    try {
+      const response = await request("/changes", {}, { signal, headers: { Accept: "text/event-stream" } });
+      tell(true);
+      await readEvents(response, () => tell(true));
+    } catch {
+      if (!signal.aborted) tell(false);
+    }
+    await sleep(1000, signal);
+  }
+}
+
+tabs.onmessage = (message) => hear(message.data);
+document.addEventListener("visibilitychange", () => {
+  isVisible.value = !document.hidden;
+});
+
+effect(() => {
+  if (!isVisible.value || !sessionKey.value) return;
+  const stop = new AbortController();
+  const tick = () => {
+    clock.value = Date.now();
+  };
+  const timer = setInterval(tick, 5000);
+  tick();
+  navigator.locks
+    .request("changes", { signal: stop.signal }, () => listen(stop.signal))
+    .catch((thrown) => stop.signal.aborted || reportError(thrown));
+  return () => {
+    stop.abort();
+    clearInterval(timer);
+  };
+});

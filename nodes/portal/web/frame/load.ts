@@ -1,0 +1,77 @@
+// What a page has of the server, and when it asks again.
+import { signal } from "@preact/signals";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { type ApiError, asError, get } from "./api";
+import { changes, isVisible } from "./live";
+import { type Query, withQuery } from "./router";
+
+export type Loaded<Data> = {
+  data?: Data;
+  error?: ApiError;
+  /** When `data` arrived. */
+  at?: number;
+  reload: () => void;
+};
+
+export type Pace = {
+  /** Ask again when the cluster changes, at most once in so many seconds (1 if absent). `false`: not on changes. */
+  live?: number | false;
+  /** Also ask again after so many seconds, for what changes outside the cluster's state: metrics, use. */
+  every?: number;
+};
+
+/** When the data on the page was last right, while requests fail for a passing cause. */
+export const staleSince = signal<number | undefined>(undefined);
+
+/** Calls `ask` whenever `key` changes, and at the given pace. One call is under way at a time. No key, no call. */
+export function useLoad<Data>(
+  key: string | undefined,
+  ask: (signal: AbortSignal) => Promise<Data>,
+  pace: Pace = {},
+): Loaded<Data> {
+  const [state, setState] = useState<Omit<Loaded<Data>, "reload"> & { key?: string }>({});
+  const latest = useRef({ ask, pace, reload: () => {} });
+  Object.assign(latest.current, { ask, pace });
+  useEffect(() => {
+    if (key === undefined) return;
+    const stop = new AbortController();
+    let [timer, asked, seen, at] = [0, 0, -1, 0];
+    let [isBusy, isFailing] = [false, false];
+    const plan = () => {
+      clearTimeout(timer);
+      if (isBusy || stop.signal.aborted || !isVisible.peek()) return;
+      const { live = 1, every = Infinity } = latest.current.pace;
+      const seconds = Math.min(every, isFailing ? 2 : Infinity, live !== false && seen !== changes.peek() ? live : Infinity);
+      if (seconds < Infinity) timer = window.setTimeout(load, asked + seconds * 1000 - Date.now());
+    };
+    const load = async () => {
+      if (isBusy) return;
+      [isBusy, asked, seen] = [true, Date.now(), changes.peek()];
+      try {
+        const data = await latest.current.ask(stop.signal);
+        if (stop.signal.aborted) return;
+        [isFailing, at, staleSince.value] = [false, Date.now(), undefined];
+        setState({ key, data, at });
+      } catch (thrown) {
+        if (stop.signal.aborted) return;
+        const error = asError(thrown);
+        isFailing = error.isPassing;
+        if (isFailing && at) staleSince.value ??= at;
+        setState((old) => (error.isPassing && old.key === key ? { ...old, error } : { key, error }));
+      }
+      isBusy = false;
+      plan();
+    };
+    latest.current.reload = load;
+    load();
+    const ends = [changes.subscribe(plan), isVisible.subscribe(plan), () => stop.abort(), () => clearTimeout(timer)];
+    return () => {
+      for (const end of ends) end();
+    };
+  }, [key]);
+  return { ...(state.key === key ? state : {}), reload: () => latest.current.reload() };
+}
+
+export function useGet<Data>(path: string | undefined, query?: Query, pace?: Pace): Loaded<Data> {
+  return useLoad(path && withQuery(path, query), (signal) => get<Data>(path ?? "", query, signal), pace);
+}

@@ -1,0 +1,21 @@
+import "./style/base.css";
+import "./style/frame.css";
+import "./style/parts.css";
+import { render } from "preact";
+import { App } from "./frame/App";
+import { asError, sessionKey } from "./frame/api";
+import { go } from "./frame/router";
+import { signIn } from "./frame/session";
+
+let refusal: string | undefined;
+const code = new URLSearchParams(location.hash.slice(1)).get("code");
+if (code) {
+  go(location.pathname + location.search, { replace: true });
+  // A code that fails must not leave an earlier user signed in.
+  sessionKey.value = "";
+  refusal = await signIn({ code }).then(
+    () => undefined,
+    (thrown) => asError(thrown).message,
+  );
+}
+render(<App refusal={refusal} />, document.body);

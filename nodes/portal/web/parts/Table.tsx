@@ -1,0 +1,103 @@
+import type { ComponentChildren } from "preact";
+import { useRef } from "preact/hooks";
+import { changed, param } from "../frame/router";
+import { visible } from "./format";
+
+export type Column<Row> = {
+  title: string;
+  cell: (row: Row) => ComponentChildren;
+  /** `number` stands right; `text` wraps and takes the free width; `name` is cut with an ellipsis. */
+  kind?: "number" | "text" | "name";
+  /** Its title sets `sort` in the address to this key, and then to `-key`. The page does the sorting. */
+  sort?: string;
+  /** Left out on a narrow screen. */
+  minor?: boolean;
+};
+
+type TableProps<Row> = {
+  label: string;
+  columns: (Column<Row> | false | undefined)[];
+  rows: Row[];
+  rowKey: (row: Row) => string | number;
+  /** The order that holds while the address names none. */
+  sorted?: string;
+  faded?: (row: Row) => boolean;
+  ticks?: { keys: Set<string>; set: (keys: Set<string>) => void; name?: (row: Row) => string };
+};
+
+export function Table<Row>({ label, columns, rows, rowKey, sorted, faded, ticks }: TableProps<Row>) {
+  const shown = columns.filter((column) => !!column);
+  const keys = rows.map((row) => String(rowKey(row)));
+  const last = useRef(0);
+  const ticked = useRef(new Set<string>());
+  ticked.current = ticks?.keys ?? ticked.current;
+  const tick = (from: number, to: number, on: boolean) => {
+    ticked.current = new Set(ticked.current);
+    for (const key of keys.slice(Math.min(from, to), Math.max(from, to) + 1)) ticked.current[on ? "add" : "delete"](key);
+    last.current = to;
+    ticks?.set(ticked.current);
+  };
+  const classes = (column: Column<Row>) => `${column.kind ?? ""} ${column.minor ? "minor" : ""}`;
+  const isAll = keys.length > 0 && keys.every((key) => ticks?.keys.has(key));
+  return (
+    // biome-ignore lint/a11y/useSemanticElements: it scrolls, so the keyboard must reach it, and it is no set of fields
+    <div class="table" tabIndex={0} role="group" aria-label={label}>
+      <table>
+        <thead>
+          <tr>
+            {ticks && (
+              <th class="tick">
+                <input
+                  type="checkbox"
+                  aria-label="Tick all on this page"
+                  checked={isAll}
+                  onClick={() => tick(0, keys.length, !isAll)}
+                />
+              </th>
+            )}
+            {shown.map((column) => (
+              <Heading key={column.title} {...column} class={classes(column)} order={param("sort") ?? sorted} />
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map((row, at) => (
+            <tr key={keys[at]} class={faded?.(row) ? "faded" : undefined}>
+              {ticks && (
+                <td class="tick">
+                  <input
+                    type="checkbox"
+                    aria-label={`Tick ${ticks.name?.(row) ?? keys[at]}`}
+                    checked={ticks.keys.has(keys[at] ?? "")}
+                    onClick={(event) => tick(event.shiftKey ? last.current : at, at, event.currentTarget.checked)}
+                  />
+                </td>
+              )}
+              {shown.map((column) => {
+                const content = column.cell(row);
+                return (
+                  <td key={column.title} class={classes(column)}>
+                    {typeof content === "string" ? visible(content) : content}
+                  </td>
+                );
+              })}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  );
+}
+
+function Heading({ title, sort, order, class: classes }: { title: string; sort?: string; order?: string; class: string }) {
+  const direction = sort && order === sort ? "ascending" : sort && order === `-${sort}` ? "descending" : undefined;
+  return (
+    <th scope="col" class={classes} aria-sort={direction}>
+      {sort ? (
+        <a href={changed({ sort: order === sort ? `-${sort}` : sort, cursor: undefined })}>{visible(title)}</a>
+      ) : (
+        visible(title)
+      )}
+    </th>
+  );
+}

@@ -1,0 +1,101 @@
+// Controls whose value is a parameter of the address. Each leads back to the first page of a list.
+import { useEffect, useRef, useState } from "preact/hooks";
+import { changed, param, setParams } from "../frame/router";
+import { count } from "./format";
+
+export function Search({ name, label }: { name: string; label: string }) {
+  const [text, setText] = useState(param(name) ?? "");
+  const timer = useRef(0);
+  useEffect(() => setText(param(name) ?? ""), [param(name)]);
+  useEffect(() => () => clearTimeout(timer.current), []);
+  const type = (value: string) => {
+    setText(value);
+    clearTimeout(timer.current);
+    timer.current = window.setTimeout(() => setParams({ [name]: value, cursor: undefined }, { replace: true }), 250);
+  };
+  return (
+    <input
+      type="search"
+      aria-label={label}
+      placeholder={label}
+      value={text}
+      onInput={(event) => type(event.currentTarget.value)}
+    />
+  );
+}
+
+/** The option with the empty value is the default. */
+export function Choice({ name, label, options }: { name: string; label: string; options: [value: string, text: string][] }) {
+  const value = param(name) ?? "";
+  const all = options.some(([known]) => known === value) ? options : [...options, [value, value]];
+  return (
+    <select
+      aria-label={label}
+      value={value}
+      onChange={(event) => setParams({ [name]: event.currentTarget.value, cursor: undefined })}
+    >
+      {all.map(([key, text]) => (
+        <option key={key} value={key}>
+          {text}
+        </option>
+      ))}
+    </select>
+  );
+}
+
+export function Chips({
+  name,
+  label,
+  options,
+}: {
+  name: string;
+  label: string;
+  options: [value: string, text: string, amount?: number][];
+}) {
+  return (
+    <nav class="chips" aria-label={label}>
+      {options.map(([value, text, amount]) => (
+        <a
+          key={value}
+          href={changed({ [name]: value, cursor: undefined })}
+          aria-current={value === (param(name) ?? "") ? "true" : undefined}
+        >
+          {text} {amount !== undefined && <small>{count(amount)}</small>}
+        </a>
+      ))}
+    </nav>
+  );
+}
+
+export function Switch({ name, label }: { name: string; label: string }) {
+  return (
+    <label class="row tight">
+      <input
+        type="checkbox"
+        checked={!!param(name)}
+        onChange={() => setParams({ [name]: !param(name), cursor: undefined }, { replace: true })}
+      />
+      {label}
+    </label>
+  );
+}
+
+/** Leads through a list by the parameter `cursor`. `total` must have been counted with the list's own filter. */
+export function Pager({ shown, total, next }: { shown: number; total?: number | null; next?: string | null }) {
+  if (!next && !param("cursor")) return null;
+  return (
+    <div class="pager">
+      <span class="muted">{total == null ? `${count(shown)} on this page` : `${count(shown)} of ${count(total)}`}</span>
+      {param("cursor") && (
+        <a class="button" href={changed({ cursor: undefined })}>
+          First page
+        </a>
+      )}
+      {next && (
+        <a class="button" href={changed({ cursor: next })} onClick={() => scrollTo(0, 0)}>
+          Next page
+        </a>
+      )}
+    </div>
+  );
+}

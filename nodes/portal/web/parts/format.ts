@@ -1,0 +1,49 @@
+// Numbers and texts as people read them.
+
+export const count = (value: number) => value.toLocaleString("en-US", { maximumFractionDigits: 1 });
+
+export const plural = (amount: number, noun: string) => `${count(amount)} ${noun}${amount === 1 ? "" : "s"}`;
+
+/** Four digits that matter. */
+export function figure(value: number): string {
+  const size = Math.abs(value);
+  if (!Number.isFinite(value)) return String(value);
+  if (size !== 0 && (size < 1e-4 || size >= 1e9)) return Number(value.toPrecision(3)).toExponential();
+  return value.toLocaleString("en-US", size >= 1000 ? { maximumFractionDigits: 0 } : { maximumSignificantDigits: 4 });
+}
+
+export function duration(seconds: number): string {
+  if (seconds < 9.95) return `${count(Math.max(seconds, 0))} s`;
+  const whole = Math.round(seconds);
+  const two = (large: number, unit: string, small: number, next: string) => {
+    const rest = Math.floor((whole % large) / small);
+    return `${Math.floor(whole / large)} ${unit}${rest ? ` ${rest} ${next}` : ""}`;
+  };
+  if (whole < 60) return `${whole} s`;
+  if (whole < 3600) return two(60, "min", 1, "s");
+  return whole < 86400 ? two(3600, "h", 60, "min") : two(86400, "d", 3600, "h");
+}
+
+export function bytes(size: number): string {
+  const power = Math.min(Math.floor(Math.log2(Math.max(size, 1)) / 10), 4);
+  return `${count(size / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+export function money(dollars: number): string {
+  return dollars > 0 && dollars < 0.005 ? "< $0.01" : dollars.toLocaleString("en-US", { style: "currency", currency: "USD" });
+}
+
+/** Shows control and direction characters as their codes, so that a text cannot pose as another. */
+export function visible(text: string): string {
+  const code = (char: string) => `‹U+${char.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0")}›`;
+  return text.replace(/(?![\t\n])[\p{Cc}\p{Bidi_Control}]/gu, code);
+}
+
+/** A command of `tidegate`, with its words quoted for a shell. Absent words are left out. */
+export function command(...words: (string | number | false | null | undefined)[]): string {
+  const quoted = (word: string) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+  return ["tidegate", ...words.filter((word) => word || word === 0).map((word) => quoted(String(word)))].join(" ");
+}
+
+/** The words that name a workspace in a command. */
+export const inWorkspace = (name?: string) => (name && name !== "default" ? ["--workspace", name] : []);

@@ -1,0 +1,16 @@
+// All that a page needs, in one import.
+export * from "../frame/api";
+export { useKeys } from "../frame/keys";
+export { clock, refresh } from "../frame/live";
+export * from "../frame/load";
+export * from "../frame/router";
+export { may, user } from "../frame/session";
+export * from "./Action";
+export * from "./Chart";
+export * from "./controls";
+export * from "./format";
+export * from "./Icon";
+export * from "./layout";
+export * from "./marks";
+export * from "./states";
+export * from "./Table";

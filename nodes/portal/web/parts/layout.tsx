@@ -1,0 +1,110 @@
+// The parts that arrange a page.
+import type { ComponentChildren } from "preact";
+import { useEffect, useRef } from "preact/hooks";
+import { changed, link } from "../frame/router";
+import { visible } from "./format";
+import type { Tone } from "./marks";
+
+type PageProps = {
+  title: string;
+  /** A line below the title. */
+  about?: ComponentChildren;
+  /** Titles and paths of the pages above this one. */
+  above?: [string, string][];
+  badge?: ComponentChildren;
+  actions?: ComponentChildren;
+  children?: ComponentChildren;
+};
+
+export function Page({ title, about, above, badge, actions, children }: PageProps) {
+  const heading = useRef<HTMLHeadingElement>(null);
+  useEffect(() => {
+    document.title = `${visible(title)} · Tidegate`;
+  }, [title]);
+  // Tells a screen reader that the page is another.
+  useEffect(() => heading.current?.focus({ preventScroll: true }), []);
+  return (
+    <>
+      <div class="page-head">
+        <div>
+          {above && (
+            <nav class="above" aria-label="Pages above">
+              {above.map(([text, path]) => (
+                <a key={path} href={link(path)}>
+                  {text}
+                </a>
+              ))}
+            </nav>
+          )}
+          <div class="row">
+            <h1 ref={heading} tabIndex={-1}>
+              {visible(title)}
+            </h1>
+            {badge}
+          </div>
+          {about && <p class="muted">{about}</p>}
+        </div>
+        {actions && <div class="row">{actions}</div>}
+      </div>
+      {children}
+    </>
+  );
+}
+
+/** A part of a page. A table or a list directly inside reaches its edges. */
+export function Card({ title, actions, children }: { title?: string; actions?: ComponentChildren; children: ComponentChildren }) {
+  return (
+    <section class="card">
+      {(title || actions) && (
+        <div class="card-head">
+          {title && <h2>{visible(title)}</h2>}
+          {actions && <div class="row">{actions}</div>}
+        </div>
+      )}
+      {children}
+    </section>
+  );
+}
+
+type StatProps = { label: string; value: ComponentChildren; note?: ComponentChildren; href?: string; tone?: Tone };
+
+/** One large number. Several stand in `<div class="stats">`. */
+export function Stat({ label, value, note, href, tone }: StatProps) {
+  const Tag = href ? "a" : "div";
+  return (
+    <Tag class="stat" href={href} data-tone={tone}>
+      <span class="muted">{label}</span>
+      <strong>{value}</strong>
+      {note && <small>{note}</small>}
+    </Tag>
+  );
+}
+
+/** Names with values. Those without a value are left out. */
+export function Facts({ items }: { items: [string, ComponentChildren][] }) {
+  return (
+    <dl class="facts">
+      {items
+        .filter(([, value]) => value || value === 0)
+        .map(([name, value]) => (
+          <div key={name}>
+            <dt>{visible(name)}</dt>
+            <dd>{typeof value === "string" ? visible(value) : value}</dd>
+          </div>
+        ))}
+    </dl>
+  );
+}
+
+/** Links that set `tab` in the address. */
+export function Tabs({ tabs, current }: { tabs: [key: string, title: string][]; current: string }) {
+  return (
+    <nav class="tabs" aria-label="Parts of this page">
+      {tabs.map(([key, title]) => (
+        <a key={key} href={changed({ tab: key })} aria-current={key === current ? "true" : undefined}>
+          {title}
+        </a>
+      ))}
+    </nav>
+  );
+}

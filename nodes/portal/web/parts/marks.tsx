@@ -1,0 +1,138 @@
+// Small things that stand in a line or a cell.
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+import type { Schema } from "../frame/api";
+import { clock } from "../frame/live";
+import { link, type Query, route } from "../frame/router";
+import { duration, visible } from "./format";
+import { Icon } from "./Icon";
+
+export type Tone = "good" | "bad" | "warn" | "busy" | "wait" | "idle";
+
+/** A state is an icon and a word, never a colour alone. */
+export function Badge({ tone, children }: { tone: Tone; children: ComponentChildren }) {
+  return (
+    <span class="badge" data-tone={tone}>
+      <Icon name={tone} />
+      {children}
+    </span>
+  );
+}
+
+export const RUN_TONES: Record<Schema<"RunState">, Tone> = {
+  Queued: "wait",
+  Preparing: "busy",
+  Starting: "busy",
+  Running: "busy",
+  Finalizing: "busy",
+  NotResponding: "warn",
+  CancelRequested: "idle",
+  Completed: "good",
+  Failed: "bad",
+  Canceled: "idle",
+};
+
+export const hasEnded = (state?: string | null) => state === "Completed" || state === "Failed" || state === "Canceled";
+
+export function RunBadge({ state, held }: { state: Schema<"RunState">; held?: boolean }) {
+  const words = state.replace(/(?<=.)[A-Z]/, (letter) => ` ${letter.toLowerCase()}`);
+  return <Badge tone={RUN_TONES[state]}>{held && state === "Queued" ? "Held" : words}</Badge>;
+}
+
+export function RunLink({ name, children, ...query }: { name: string; children?: string | null } & Query) {
+  return <a href={link(route`/runs/${name}`, query)}>{visible(children ?? name)}</a>;
+}
+
+export function Time({ at }: { at?: string | number | null }) {
+  if (at == null) return null;
+  const date = new Date(at);
+  const ago = (Math.max(clock.value, Date.now()) - date.getTime()) / 1000;
+  const span = duration(Math.abs(ago)).split(" ").slice(0, 2).join(" ");
+  return (
+    <time dateTime={date.toISOString()} title={`${date.toLocaleString()}\n${date.toISOString()}`}>
+      {Math.abs(ago) < 10 ? "just now" : ago > 0 ? `${span} ago` : `in ${span}`}
+    </time>
+  );
+}
+
+/** A sentence of the server, which has commands between backticks. */
+export function Sentence({ text }: { text: string }) {
+  return (
+    <span class="sentence">
+      {visible(text)
+        .split(/`([^`]*)`/)
+        .map((part, at) => (at % 2 ? <code key={part}>{part}</code> : part))}
+    </span>
+  );
+}
+
+/** A user's text. It is a link if it is an address of the web. */
+export function UserText({ text }: { text: string }) {
+  if (!/^https?:\/\/[!-~]+$/.test(text)) return <>{visible(text)}</>;
+  return (
+    <a href={text} target="_blank" rel="noreferrer">
+      {text}
+    </a>
+  );
+}
+
+export function Tags({ tags }: { tags?: Record<string, string | null> }) {
+  return (
+    <span class="row tight">
+      {Object.entries(tags ?? {}).map(([key, value]) => (
+        <span key={key} class="tag">
+          {visible(value ? `${key}: ${value}` : key)}
+        </span>
+      ))}
+    </span>
+  );
+}
+
+export function Command({ text }: { text: string }) {
+  const [said, say] = useState("");
+  const copy = () =>
+    navigator.clipboard.writeText(text).then(
+      () => say("Copied"),
+      () => say("The browser refused"),
+    );
+  return (
+    <div class="command">
+      <code>{visible(text)}</code>
+      <button type="button" class="plain" onClick={copy} onBlur={() => say("")}>
+        <Icon name="copy" />
+        <span aria-live="polite">{said || "Copy"}</span>
+      </button>
+    </div>
+  );
+}
+
+/** A tone, or the number of one of the colours for series. */
+export type Paint = Tone | number;
+
+export const colour = (paint: Paint) => (typeof paint === "number" ? `var(--series-${paint % 8})` : `var(--${paint}-fill)`);
+
+type MeterProps = {
+  /** The sentence that says the same. */
+  label: string;
+  parts: { value: number; paint: Paint }[];
+  /** The sum of the parts if absent. */
+  max?: number;
+  marks?: number[];
+};
+
+export function Meter({ label, parts, max, marks = [] }: MeterProps) {
+  const whole = max ?? parts.reduce((sum, part) => sum + part.value, 0);
+  const share = (value: number) => `${Math.min(100, (100 * value) / (whole || 1))}%`;
+  return (
+    <span class="meter" role="img" aria-label={label} title={label}>
+      {parts.map(({ value, paint }) => value > 0 && <i key={paint} style={{ width: share(value), background: colour(paint) }} />)}
+      {marks.map((value) => (
+        <b key={value} style={{ left: share(value) }} />
+      ))}
+    </span>
+  );
+}
+
+export function Swatch({ paint }: { paint: Paint }) {
+  return <i class="swatch" style={{ background: colour(paint) }} />;
+}

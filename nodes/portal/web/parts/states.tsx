@@ -1,0 +1,47 @@
+// What stands in the place of data: that it loads, that there is none, or why it did not come.
+import type { ComponentChildren } from "preact";
+import type { ApiError } from "../frame/api";
+import type { Loaded } from "../frame/load";
+import { Icon } from "./Icon";
+import { Command, Sentence, type Tone } from "./marks";
+
+export function Show<Data>({ of, children }: { of: Loaded<Data>; children: (data: Data) => ComponentChildren }) {
+  if (of.data !== undefined) return <>{children(of.data)}</>;
+  if (of.error) return <Failure error={of.error} retry={of.reload} />;
+  return <div class="loading" role="status" aria-label="Loading" />;
+}
+
+export function Failure({ error, retry }: { error: ApiError; retry?: () => void }) {
+  return (
+    <Notice tone="bad">
+      <Sentence text={error.message} />{" "}
+      {retry && (
+        <button type="button" onClick={retry}>
+          Try again
+        </button>
+      )}
+    </Notice>
+  );
+}
+
+export function Notice({ tone = "info", children }: { tone?: Tone | "info"; children: ComponentChildren }) {
+  return (
+    <div class="notice" data-tone={tone} role={tone === "bad" ? "alert" : "status"}>
+      <Icon name={tone} />
+      <div>{children}</div>
+    </div>
+  );
+}
+
+export function Empty({ title, commands = [], children }: { title: string; commands?: string[]; children?: ComponentChildren }) {
+  return (
+    <div class="empty">
+      <Icon name="empty" />
+      <strong>{title}</strong>
+      {children && <p class="muted">{children}</p>}
+      {commands.map((text) => (
+        <Command key={text} text={text} />
+      ))}
+    </div>
+  );
+}
