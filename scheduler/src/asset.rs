@@ -59,6 +59,28 @@ impl AssetKind {
         is_registry: false,
     };
 
+    /// A place where data lies, with the names of the secrets that open it. The server keeps one version of each.
+    pub const DATASTORE: AssetKind = AssetKind {
+        name: "datastore",
+        plural: "datastores",
+        since: version::DATA,
+        role: AccessRole::Contributor,
+        max_versions: 500,
+        max_definition_bytes: 16 << 10,
+        is_registry: false,
+    };
+
+    /// A file, a folder or a table that jobs read: stored content, or a path in a datastore.
+    pub const DATA: AssetKind = AssetKind {
+        name: "data",
+        plural: "data",
+        since: version::DATA,
+        role: AccessRole::Contributor,
+        max_versions: 20_000,
+        max_definition_bytes: 8 << 10,
+        is_registry: false,
+    };
+
     /// The files of a trained model.
     pub const MODEL: AssetKind = AssetKind {
         name: "model",
@@ -96,6 +118,8 @@ impl AssetKind {
     pub const ALL: &[AssetKind] = &[
         AssetKind::ENVIRONMENT,
         AssetKind::WEBHOOK,
+        AssetKind::DATASTORE,
+        AssetKind::DATA,
         AssetKind::MODEL,
         AssetKind::COMPONENT,
         AssetKind::SCHEDULE,
@@ -104,7 +128,7 @@ impl AssetKind {
     /// Such as `an environment`.
     pub fn with_article(self) -> String {
         let article = if self.name.starts_with(['a', 'e', 'i', 'o']) { "an" } else { "a" };
-        format!("{article} {self}")
+        format!("{article} {self}{}", if self == AssetKind::DATA { " asset" } else { "" })
     }
 }
 

@@ -76,6 +76,9 @@ pub const WEBHOOKS: u32 = 3;
 /// From this version on workspaces have models.
 pub const MODELS: u32 = 3;
 
+/// From this version on workspaces have datastores and data assets.
+pub const DATA: u32 = 3;
+
 /// From this version on workspaces have components.
 pub const COMPONENTS: u32 = 3;
 
