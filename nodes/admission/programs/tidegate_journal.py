@@ -1,0 +1,111 @@
+"""Keeps the results of a shard's mini-batches, and the files that its script writes, in the run's checkpoint folder.
+
+Results are in numbered segments. A segment is a line of JSON, which describes it, and then the rows of its mini-batches.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import time
+from pathlib import Path
+from typing import Any, Iterator
+
+# What is known of one mini-batch: its `index`, the items `read` and `scored`, the `bytes` of its rows, and any `error`.
+Record = Any
+
+
+def segments(folder: Path) -> Iterator[tuple[Path, dict[str, Any], int]]:
+    """Each segment up to the first gap, with its description and the position of its rows."""
+    number = 0
+    while (path := folder / "segments" / str(number)).exists():
+        with path.open("rb") as file:
+            line = file.readline()
+        yield path, json.loads(line), len(line)
+        number += 1
+
+
+def files_below(folder: Path) -> Iterator[Path]:
+    for parent, folders, files in os.walk(folder):
+        folders.sort()
+        yield from (Path(parent, name) for name in sorted(files))
+
+
+def link_or_copy(source: str | Path, target: str | Path) -> None:
+    try:
+        os.link(os.path.realpath(source), target)
+    except OSError:
+        shutil.copy2(source, target)
+
+
+class Journal:
+    def __init__(self, folder: Path, plan: str) -> None:
+        """Takes up what earlier attempts have left of the same `plan`."""
+        self.folder, self.plan, self.outputs = folder, plan, folder / "outputs"
+        self.records: dict[int, Record] = {}
+        self.sizes: dict[str, int] = {}
+        self.unsaved: list[tuple[Record, bytes]] = []
+        self.began = self.saved_at = time.monotonic()
+        (folder / "segments").mkdir(parents=True, exist_ok=True)
+        found = [head for _, head, _ in segments(folder)]
+        if found and found[0]["plan"] != plan:
+            print("the input has changed since the last attempt, so all mini-batches are scored again")
+            shutil.rmtree(self.outputs, ignore_errors=True)
+            found = []
+        self.count = self.whole_segments(found)
+        for head in found[: self.count]:
+            # A mini-batch that has failed gets another chance.
+            self.records.update({record["index"]: record for record in head["records"] if "error" not in record})
+            self.sizes.update(head["files"])
+        for path in (folder / "segments").iterdir():
+            if int(path.name) >= self.count:
+                path.unlink()
+
+    def whole_segments(self, heads: list[dict[str, Any]]) -> int:
+        """A checkpoint is not taken in one instant. So a segment counts only if the files that were there before it are too."""
+        present, missing, whole = self.output_sizes(), set(), 0
+        for count, head in enumerate(heads, 1):
+            for name, size in head["files"].items():
+                missing.add(name) if present.get(name, -1) < size else missing.discard(name)
+            whole = whole if missing else count
+        return whole
+
+    def output_sizes(self) -> dict[str, int]:
+        sizes = {}
+        for path in files_below(self.outputs):
+            try:
+                sizes[str(path.relative_to(self.outputs))] = path.lstat().st_size
+            except FileNotFoundError:
+                continue
+        return sizes
+
+    def add(self, record: Record, rows: bytes) -> None:
+        record["bytes"] = len(rows)
+        self.records[record["index"]] = record
+        self.unsaved.append((record, rows))
+
+    def is_due(self) -> bool:
+        """The pause grows with the run, so that a long one has few segments and loses at most a hundredth of its time."""
+        now = time.monotonic()
+        return now - self.saved_at >= max(0.2, (now - self.began) / 100)
+
+    def save(self) -> None:
+        if not self.unsaved:
+            return
+        # A file that is gone has the size -1.
+        sizes = {**dict.fromkeys(self.sizes, -1), **self.output_sizes()}
+        changed = {name: size for name, size in sizes.items() if self.sizes.get(name) != size}
+        head = {"plan": self.plan, "files": changed, "records": [record for record, _ in self.unsaved]}
+        # Names with a dot are not stored.
+        with open(self.folder / ".segment", "wb") as file:
+            file.write(json.dumps(head).encode() + b"\n")
+            file.writelines(rows for _, rows in self.unsaved)
+        os.replace(file.name, self.folder / "segments" / str(self.count))
+        self.count, self.sizes, self.unsaved, self.saved_at = self.count + 1, sizes, [], time.monotonic()
+
+    def publish(self, target: Path) -> None:
+        """The checkpoint stays whole, because the attempt may still be lost."""
+        for name in ["segments", "outputs"]:
+            if (self.folder / name).exists():
+                shutil.copytree(self.folder / name, target / name, copy_function=link_or_copy)

@@ -1,0 +1,115 @@
+"""Ends a parallel step: joins the rows of its shards in the order of the input, gathers their files, and counts."""
+
+from __future__ import annotations
+
+import argparse
+import filecmp
+import json
+import os
+import shutil
+import sys
+from pathlib import Path
+from typing import Any, Iterable
+
+from tidegate_journal import Record, files_below, segments
+
+# The log names so many failed mini-batches.
+NAMED = 10
+
+
+class Totals:
+    def __init__(self, records: Iterable[Record]) -> None:
+        self.read = self.scored = self.failed_batches = 0
+        for record in records:
+            self.add(record)
+
+    def add(self, record: Record) -> None:
+        self.read += record["read"]
+        self.scored += record["scored"]
+        self.failed_batches += "error" in record
+
+    def __str__(self) -> str:
+        return f"{self.read} items read, {self.scored} scored, {self.read - self.scored} failed"
+
+    def excess(self, limits: dict[str, Any], batches: int) -> str | None:
+        """Says which limit the failures have passed."""
+        if 0 <= limits["items"] < self.read - self.scored:
+            return f"more items failed than `error_threshold` allows ({limits['items']}); an item without a row counts as failed"
+        if 0 <= limits["mini_batches"] < self.failed_batches:
+            return f"more mini-batches failed than `mini_batch_error_threshold` allows ({limits['mini_batches']})"
+        if self.failed_batches * 100 > limits["percent"] * batches:
+            return f"more mini-batches failed than --allowed_failed_percent allows ({limits['percent']:g})"
+        return None
+
+
+def gather_files(shards: list[Path]) -> list[str]:
+    """Copies what the scripts wrote to the step's outputs. Returns warnings."""
+    clashes = []
+    for shard in shards:
+        for source in files_below(shard / "outputs"):
+            below = source.relative_to(shard / "outputs")
+            target = Path(os.environ[f"AZURE_ML_OUTPUT_{below.parts[0]}"], *below.parts[1:])
+            if target.exists() and not filecmp.cmp(source, target, shallow=False):
+                clashes.append(below)
+                target = Path("outputs", f"shard-{shard.name}", below)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(source, target)
+    return [f"several shards wrote {clashes[0]}, so {len(clashes)} files are in outputs/shard-N"] if clashes else []
+
+
+def join_rows(records: list[Record], target: Path) -> None:
+    target.parent.mkdir(parents=True, exist_ok=True)
+    with target.open("ab") as rows:
+        rows.write(next((record["header"] for record in records if "header" in record), "").encode())
+        for record in records:
+            with open(record["segment"], "rb") as segment:
+                segment.seek(record["position"])
+                rows.write(segment.read(record["bytes"]))
+
+
+def report_failures(records: list[Record]) -> None:
+    failed = [record for record in records if record["scored"] < record["read"]]
+    if not failed:
+        return
+    with open("outputs/failed.jsonl", "w") as file:
+        for number, record in enumerate(failed):
+            why = record.get("error", f"run() returned {record['scored']} rows for {record['read']} items")
+            print(json.dumps({"mini_batch": record["index"], "items": record["items"], "error": why}), file=file)
+            if number < NAMED:
+                print(f"mini-batch {record['index']} ({', '.join(record['items'])[:200]}): {why}", file=sys.stderr)
+    print("outputs/failed.jsonl lists all that failed", file=sys.stderr)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("results", type=Path)
+    parser.add_argument("--rows", type=Path)
+    options = parser.parse_args()
+    shards = sorted(options.results.iterdir(), key=lambda shard: int(shard.name))
+    plans = [json.loads((shard / "shard.json").read_text()) for shard in shards]
+    by_index = {}
+    for shard in shards:
+        for segment, head, position in segments(shard):
+            for record in head["records"]:
+                # After a loss, a mini-batch that had failed has a later record too.
+                by_index[record["index"]] = {**record, "segment": segment, "position": position}
+                position += record["bytes"]
+    if any(plan != plans[0] for plan in plans) or len(by_index) != plans[0]["batches"]:
+        sys.exit("error: the shards did not see the same input; submit the step again with `force_rerun` once it stays unchanged")
+    records = [by_index[index] for index in range(len(by_index))]
+    os.makedirs("outputs", exist_ok=True)
+    warnings, totals = gather_files(shards), Totals(records)
+    if options.rows:
+        join_rows(records, options.rows)
+    report_failures(records)
+    fault = totals.excess(plans[0], len(records))
+    fault = fault or (None if totals.scored else "nothing was scored" if records else "the input is empty")
+    text = "; ".join([str(totals), *warnings, *filter(None, [fault])])
+    counts = {"read": totals.read, "scored": totals.scored, "failed": totals.read - totals.scored}
+    Path("outputs/summary.json").write_text(json.dumps({**counts, "text": text}) + "\n")
+    print(text, file=sys.stderr if fault else sys.stdout)
+    return 1 if fault else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
