@@ -1,0 +1,279 @@
+//! `tidegate batch-endpoint` and `tidegate batch-deployment`. Each has one version, so its commands name none.
+
+use crate::commands::submit::BatchInvokeOptions;
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use crate::output::{OutputFormat, note};
+use crate::table::table;
+use crate::upload::{gather_pipeline, send_files};
+use clap::{Command, Subcommand};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use tidegate_api::{AssetPut, AssetView, MODEL_PROPERTY};
+use tidegate_client::{Client, ClientError, Upload};
+use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_spec::{BatchDeploymentFile, PipelineDocument, SpecError, SpecProblem, read_keys};
+
+const ENDPOINT: AssetKind = AssetKind::BATCH_ENDPOINT;
+const DEPLOYMENT: AssetKind = AssetKind::BATCH_DEPLOYMENT;
+
+const EXAMPLE: &str = "\
+A file:
+  endpoint_name: churn
+  name: v1
+  type: model
+  model: azureml:churn@champion       # pinned now
+  code_configuration: {code: src, scoring_script: score.py}
+  resources: {instance_count: 4}
+  settings: {mini_batch_size: 10, error_threshold: 0}
+
+The first deployment of an endpoint becomes its default.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BatchEndpointSubcommand {
+    /// Create or change a batch endpoint
+    #[command(aliases = ["create", "update"])]
+    Apply {
+        /// YAML file with the endpoint
+        #[arg(required_unless_present = "name")]
+        file: Option<PathBuf>,
+        /// Name of the endpoint; overrides the name in the file
+        #[arg(short, long)]
+        name: Option<String>,
+    },
+    /// Score data by a deployment of an endpoint, as a run of your own
+    Invoke {
+        /// Name of the endpoint
+        name: String,
+        /// Deployment that scores [default: that of the endpoint]
+        #[arg(short, long, alias = "deployment-name")]
+        deployment: Option<String>,
+        #[command(flatten)]
+        options: Box<BatchInvokeOptions>,
+    },
+    /// Choose the deployment that an invocation gets unless it names another
+    Default {
+        /// Name of the endpoint
+        name: String,
+        /// Name of the deployment
+        deployment: String,
+    },
+    /// List batch endpoints with their deployments
+    List,
+    /// Show what a batch endpoint is
+    Show {
+        /// Name of the endpoint
+        name: String,
+    },
+    /// Delete a batch endpoint with its deployments; their runs stay
+    Delete {
+        /// Name of the endpoint
+        name: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BatchDeploymentSubcommand {
+    /// Create or change a batch deployment from a file
+    #[command(aliases = ["create", "update"], after_help = EXAMPLE)]
+    Apply {
+        /// YAML file with the deployment
+        file: PathBuf,
+        /// Name of the deployment; overrides the name in the file
+        #[arg(short, long)]
+        name: Option<String>,
+        /// Name of its endpoint; overrides the one in the file
+        #[arg(short, long, alias = "endpoint-name")]
+        endpoint: Option<String>,
+        /// Model such as `azureml:NAME:3`; overrides the one in the file
+        #[arg(long)]
+        model: Option<String>,
+        /// Make it the default of its endpoint
+        #[arg(long)]
+        set_default: bool,
+    },
+    /// List batch deployments with their models
+    List,
+    /// Show the job of a batch deployment
+    Show {
+        /// Names of the endpoint and the deployment
+        #[arg(value_name = "ENDPOINT.NAME")]
+        name: String,
+    },
+    /// Delete a batch deployment; its runs stay
+    Delete {
+        /// Names of the endpoint and the deployment
+        #[arg(value_name = "ENDPOINT.NAME")]
+        name: String,
+    },
+}
+
+pub(super) fn command(kind: AssetKind) -> Command {
+    let command = if kind == ENDPOINT {
+        BatchEndpointSubcommand::augment_subcommands(Command::new(kind.name)).about("Score files and tables by name")
+    } else {
+        BatchDeploymentSubcommand::augment_subcommands(Command::new(kind.name))
+            .about("Give a batch endpoint a model or a pipeline")
+    };
+    command.subcommand_required(true).arg_required_else_help(true)
+}
+
+impl BatchEndpointSubcommand {
+    pub(super) fn run(self, format: OutputFormat, global: &GlobalOptions) -> Result<(), CliError> {
+        let client = &global.client()?;
+        match self {
+            Self::Apply { file, name } => {
+                let (written, definition) = file.as_deref().map_or(Ok((None, json!({}))), read_endpoint)?;
+                put(ENDPOINT, &name.or(written).ok_or_else(|| nameless("name", "--name"))?, definition, format, client)
+            }
+            Self::Invoke { name, deployment, options } => options.run((&name, deployment), format, global),
+            Self::Default { name, deployment } => set_default(&name, &deployment, client),
+            Self::List => list_endpoints(format, client),
+            Self::Show { name } => show(ENDPOINT, &name, format, client),
+            Self::Delete { name } => {
+                let default = default_of(&client.asset(ENDPOINT, &name, LATEST)?);
+                let mut own = deployments_of(&name, &client.assets(DEPLOYMENT)?.items);
+                own.sort_by_key(|deployment| *deployment == default);
+                own.iter().try_for_each(|own| delete(DEPLOYMENT, &format!("{name}.{own}"), client))?;
+                delete(ENDPOINT, &name, client)
+            }
+        }
+    }
+}
+
+impl BatchDeploymentSubcommand {
+    pub(super) fn run(self, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+        match self {
+            Self::Apply { file, name, endpoint, model, set_default: is_default } => {
+                let (file, definition, upload) = read_deployment(&file, model.as_deref())?;
+                let name = name.or(file.name.clone()).ok_or_else(|| nameless("name", "--name"))?;
+                let endpoint = endpoint.or(file.endpoint.clone()).ok_or_else(|| nameless("endpoint_name", "--endpoint"))?;
+                send_files(&upload, client)?;
+                put(DEPLOYMENT, &format!("{endpoint}.{name}"), definition, format, client).map_err(|error| located(&file, error))?;
+                let default = default_of(&client.asset(ENDPOINT, &endpoint, LATEST)?);
+                if is_default {
+                    set_default(&endpoint, &name, client)?;
+                }
+                let other = if is_default || default == name { String::new() } else { format!(" --deployment {name}") };
+                let workspace = client.workspace_option();
+                note(format_args!("`tidegate batch-endpoint invoke {endpoint}{other}{workspace} --input PATH` scores with it"));
+                Ok(())
+            }
+            Self::List => format.print(&with_definitions(DEPLOYMENT, client)?, |page| {
+                table(["NAME", "SCORES WITH", "APPLIED"], page.items.iter().map(deployment_row))
+            }),
+            Self::Show { name } => show(DEPLOYMENT, &name, format, client),
+            Self::Delete { name } => delete(DEPLOYMENT, &name, client),
+        }
+    }
+}
+
+fn nameless(key: &str, option: &str) -> CliError {
+    CliError::Usage(format!("the file has no `{key}`; give one with `{option} NAME`"))
+}
+
+/// The name in the file, and the definition.
+pub(super) fn read_endpoint(file: &Path) -> Result<(Option<String>, Value), CliError> {
+    let mut keys = read_keys(file)?;
+    if keys.shift_remove("identity").is_some_and(|it| it["type"].as_str() != Some("none")) {
+        let file = file.display();
+        return Err(CliError::Usage(format!("{file}: identity: Azure's identities are not supported; remove it, and use secrets")));
+    }
+    if keys.contains_key("auth_mode") || keys.contains_key("location") {
+        note("`auth_mode` and `location` have no effect: contributors of the workspace invoke with their own tokens");
+    }
+    let name = keys.shift_remove("name").map(|name| name.as_str().map_or_else(|| name.to_string(), str::to_owned));
+    keys.retain(|key, _| !["$schema", "type", "auth_mode", "location"].contains(&key.as_str()));
+    Ok((name, keys.into()))
+}
+
+/// The file, its definition, and the local content that this names.
+pub(super) fn read_deployment(path: &Path, model: Option<&str>) -> Result<(BatchDeploymentFile, Value, Upload), CliError> {
+    let mut file = BatchDeploymentFile::read(path, model)?;
+    let upload = gather_pipeline(&mut file.job, path.parent().unwrap_or(Path::new("")));
+    let upload = upload.map_err(|error| located(&file, error))?;
+    let mut definition = Value::Object(file.labels.clone());
+    definition["job"] = file.job.json.clone();
+    Ok((file, definition, upload))
+}
+
+/// Gives an error at a key of the job its line in the deployment's file.
+fn located(file: &BatchDeploymentFile, error: CliError) -> CliError {
+    match error {
+        CliError::Spec(errors) => CliError::Spec(errors.into_iter().map(|error| file.locate(error)).collect()),
+        CliError::Refused(mut problem) => {
+            if let Some(key) = problem.key.clone().and_then(|key| Some(key.strip_prefix("definition.job.")?.to_owned())) {
+                let what = problem.detail.strip_prefix(&format!("{key}: ")).unwrap_or(&problem.detail).to_owned();
+                let error: SpecError = file.job.error_at(&key, SpecProblem::Contradiction { what });
+                (problem.detail, problem.key) = (file.locate(error).to_string(), None);
+            }
+            CliError::Refused(problem)
+        }
+        other => other,
+    }
+}
+
+fn put(kind: AssetKind, name: &str, definition: Value, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    let before = match client.asset(kind, name, LATEST) {
+        Err(ClientError::Refused(problem)) if problem.status == 404 => None,
+        found => Some(found?.version),
+    };
+    let applied = client.put_asset(kind, name, &AssetPut { version: None, definition })?;
+    let effect = before.map_or("created", |it| if it == applied.version { "unchanged" } else { "changed" });
+    format.print(&applied, |_| format!("{kind} {name} {effect}"))
+}
+
+fn default_of(endpoint: &AssetView) -> String {
+    let name = endpoint.definition.as_ref().and_then(|it| it["defaults"]["deployment_name"].as_str());
+    name.unwrap_or_default().to_owned()
+}
+
+fn set_default(endpoint: &str, deployment: &str, client: &Client) -> Result<(), CliError> {
+    let mut definition = client.asset(ENDPOINT, endpoint, LATEST)?.definition.unwrap_or_default();
+    definition["defaults"] = json!({"deployment_name": deployment});
+    client.put_asset(ENDPOINT, endpoint, &AssetPut { version: None, definition })?;
+    note(format_args!("{deployment} is the default deployment of {endpoint}"));
+    Ok(())
+}
+
+fn deployments_of(endpoint: &str, all: &[AssetView]) -> Vec<String> {
+    all.iter().filter_map(|it| Some(it.name.strip_prefix(endpoint)?.strip_prefix('.')?.to_owned())).collect()
+}
+
+fn with_definitions(kind: AssetKind, client: &Client) -> Result<tidegate_api::Page<AssetView>, CliError> {
+    let mut page = client.assets(kind)?;
+    for asset in &mut page.items {
+        *asset = client.asset(kind, &asset.name, LATEST)?;
+    }
+    Ok(page)
+}
+
+fn list_endpoints(format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    let deployments = client.assets(DEPLOYMENT)?.items;
+    let row = |it: &AssetView| [it.name.clone(), default_of(it), deployments_of(&it.name, &deployments).join(", ")];
+    format.print(&with_definitions(ENDPOINT, client)?, |page| table(["NAME", "DEFAULT", "DEPLOYMENTS"], page.items.iter().map(row)))
+}
+
+fn deployment_row(deployment: &AssetView) -> [String; 3] {
+    let job = &deployment.definition.as_ref().unwrap_or(&Value::Null)["job"];
+    let what = match job["properties"][format!("{MODEL_PROPERTY}model")].as_str() {
+        Some(model) => format!("model {model}"),
+        None if PipelineDocument::is_parallel(job) => "an uploaded model".to_owned(),
+        None => "a pipeline".to_owned(),
+    };
+    [deployment.name.clone(), what, deployment.added_at.as_ref().map(|it| it.0.clone()).unwrap_or_default()]
+}
+
+fn show(kind: AssetKind, name: &str, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+    let found = client.asset(kind, name, LATEST)?;
+    match format {
+        OutputFormat::Table => OutputFormat::Yaml.print(&found.definition, |_| String::new()),
+        _ => format.print(&found, |_| String::new()),
+    }
+}
+
+fn delete(kind: AssetKind, name: &str, client: &Client) -> Result<(), CliError> {
+    client.delete_asset(kind, name, &client.asset(kind, name, LATEST)?.version)?;
+    note(format_args!("{kind} {name} is deleted"));
+    Ok(())
+}

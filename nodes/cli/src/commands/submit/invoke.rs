@@ -1,0 +1,123 @@
+//! `tidegate batch-endpoint invoke` submits the job of a deployment, as `tidegate submit` submits a file.
+
+use super::SubmitArgs;
+use super::change::scalar;
+use crate::error::CliError;
+use crate::global_options::GlobalOptions;
+use crate::output::OutputFormat;
+use clap::Args;
+use serde_json::{Map, Value, json};
+use std::path::{Path, PathBuf};
+use tidegate_scheduler::asset::{AssetKind, LATEST};
+use tidegate_spec::{DataPath, PipelineDocument, read_keys};
+
+const LITERAL_TYPES: [&str; 4] = ["string", "integer", "number", "boolean"];
+
+/// The options of an invocation of a batch endpoint.
+#[derive(Debug, Default, Args)]
+pub(crate) struct BatchInvokeOptions {
+    /// File, folder or address to score; for a pipeline also NAME=VALUE, which can be repeated
+    #[arg(long, value_name = "[NAME=]PATH")]
+    pub(crate) input: Vec<String>,
+    /// Type of the data, if it is not a local file or folder [default: uri_folder]
+    #[arg(long, value_name = "TYPE", value_parser = ["uri_file", "uri_folder", "mltable"])]
+    input_type: Option<String>,
+    /// YAML file with `inputs` and `outputs`, as a job has them
+    #[arg(short, long, value_name = "FILE")]
+    pub(crate) file: Option<PathBuf>,
+    /// Name of the run [default: a random name]
+    #[arg(long, value_name = "NAME", alias = "job-name")]
+    run_name: Option<String>,
+    /// Files in a mini-batch, or a part of a table such as `500 rows`
+    #[arg(long, value_name = "SIZE")]
+    mini_batch_size: Option<String>,
+    /// Number of shards
+    #[arg(long, value_name = "N")]
+    instance_count: Option<u32>,
+    /// Set a key of the deployment's job, such as `compute=big` or `error_threshold=0`; can be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Wait until the run ends, and exit with its result
+    #[arg(long, conflicts_with = "stream")]
+    wait: bool,
+    /// Print the output of the run until it ends, and exit with its result
+    #[arg(long)]
+    stream: bool,
+    /// Submit nothing; show where and when the run would start, and its price
+    #[arg(long, conflicts_with_all = ["wait", "stream"])]
+    dry_run: bool,
+}
+
+impl BatchInvokeOptions {
+    pub(crate) fn run(
+        self,
+        (endpoint, deployment): (&str, Option<String>),
+        format: OutputFormat,
+        global: &GlobalOptions,
+    ) -> Result<(), CliError> {
+        let client = global.client()?;
+        let defaults = client.asset(AssetKind::BATCH_ENDPOINT, endpoint, LATEST)?.definition.unwrap_or_default();
+        let Some(deployment) = deployment.as_deref().or(defaults["defaults"]["deployment_name"].as_str()) else {
+            return Err(CliError::Usage(format!(
+                "batch endpoint {endpoint} has no deployment; `tidegate batch-deployment apply FILE` adds one"
+            )));
+        };
+        let found = client.asset(AssetKind::BATCH_DEPLOYMENT, &format!("{endpoint}.{deployment}"), LATEST)?;
+        let mut job = PipelineDocument::from_json(found.definition.unwrap_or_default()["job"].take());
+        let mut given = self.file.as_deref().map(read_keys).transpose()?.unwrap_or_default();
+        if let Some(key) = given.keys().find(|key| !["$schema", "inputs", "outputs"].contains(&key.as_str())) {
+            return Err(CliError::Usage(format!("--file has only `inputs` and `outputs`; give `{key}` by --set")));
+        }
+        let mut map = |key| given.shift_remove(key).and_then(|map| map.as_object().cloned()).unwrap_or_default();
+        let (mut inputs, outputs) = (map("inputs"), map("outputs"));
+        self.add_inputs(&job, &mut inputs)?;
+        if inputs.is_empty() && PipelineDocument::is_parallel(&job.json) {
+            return Err(CliError::Usage("give the file or folder to score by --input PATH".to_owned()));
+        }
+        job.invoke(endpoint, deployment, inputs)?;
+        outputs.into_iter().for_each(|(name, output)| job.json["outputs"][name] = output);
+        let mut set = self.set;
+        set.extend(self.mini_batch_size.map(|size| format!("mini_batch_size={size}")));
+        set.extend(self.instance_count.map(|count| format!("resources.instance_count={count}")));
+        let (name, wait, stream, dry_run) = (self.run_name, self.wait, self.stream, self.dry_run);
+        let folder = self.file.as_deref().and_then(Path::parent).filter(|it| *it != Path::new(""));
+        let submit = SubmitArgs { name, set, wait, stream, dry_run, ..SubmitArgs::default() };
+        submit.submit_pipeline(job, folder.unwrap_or(Path::new(".")), format, global)
+    }
+
+    fn add_inputs(&self, job: &PipelineDocument, inputs: &mut Map<String, Value>) -> Result<(), CliError> {
+        let open = job.open_inputs();
+        let data: Vec<_> = open.iter().filter(|(_, kind)| !LITERAL_TYPES.contains(kind)).collect();
+        for written in &self.input {
+            // A path may have `=` too, as the folders of partitions do.
+            let named = written.split_once('=').filter(|(name, _)| !name.contains(['/', ':']) && !Path::new(written).exists());
+            let (name, value) = match (named, &data[..]) {
+                (Some(named), _) => named,
+                (None, [(name, _)]) => (*name, written.as_str()),
+                (None, _) => {
+                    let known = open.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
+                    return Err(CliError::Usage(format!("write --input NAME={written}; the inputs are: {known}")));
+                }
+            };
+            let input = match open.iter().find(|(known, _)| *known == name) {
+                Some((_, "string")) => json!(value),
+                Some((_, kind)) if LITERAL_TYPES.contains(kind) => scalar(value),
+                _ => self.data(value)?,
+            };
+            if inputs.insert(name.to_owned(), input).is_some() {
+                return Err(CliError::Usage(format!("the input `{name}` is given twice; put several files into one folder")));
+            }
+        }
+        Ok(())
+    }
+
+    fn data(&self, path: &str) -> Result<Value, CliError> {
+        let here = std::env::current_dir().map_err(anyhow::Error::from)?;
+        let local = DataPath::parse(path).resolve(&here).filter(|local| local.exists() || !path.contains('@'));
+        let mut input = json!({"path": local.as_ref().map_or(path.into(), |local| local.to_string_lossy())});
+        if let Some(kind) = self.input_type.as_deref().or(local.filter(|it| it.is_file()).map(|_| "uri_file")) {
+            input["type"] = kind.into();
+        }
+        Ok(input)
+    }
+}

@@ -1,0 +1,228 @@
+//! A batch deployment is a job that lacks only its data: a parallel job for a model, or a pipeline.
+
+use std::path::Path;
+
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::data_path::DataPath;
+use crate::error::{SpecError, SpecProblem};
+use crate::fields::{Field, Fields, MapSchema};
+use crate::job::malformed;
+use crate::load::read_source;
+use crate::pipeline::{MINI_BATCH_SETTINGS, PipelineDocument};
+use crate::source::SourceText;
+use crate::source_map::SourceMap;
+use crate::tree::{YamlNode, parse_yaml};
+
+/// The input of a model's deployment that each invocation gives.
+pub const BATCH_INPUT: &str = "data";
+
+const COMMON: &[&str] = &["$schema", "type", "name", "endpoint_name", "description", "tags", "properties", "settings"];
+const OF_MODEL: &[&str] = &["model", "code_configuration", "environment", "compute", "resources", "tidegate"];
+/// These stand under `settings`, or in older files at the top.
+const OF_SCORING: &[&str] = &["environment_variables", "output_action", "output_file_name", "instance_count"];
+const CODE: MapSchema = MapSchema { known: &["code", "scoring_script"], read_only: &[] };
+
+/// Azure ML's file of a batch deployment.
+#[derive(Debug, Clone)]
+pub struct BatchDeploymentFile {
+    pub name: Option<String>,
+    pub endpoint: Option<String>,
+    /// Its `description`, `tags` and `properties`.
+    pub labels: Map<String, Value>,
+    /// Its local paths start at the file's folder.
+    pub job: PipelineDocument,
+    /// Keys of the job with their keys in the file.
+    moved: Vec<(String, String)>,
+    positions: SourceMap,
+}
+
+impl BatchDeploymentFile {
+    /// Reads and checks a file. `model` overrides its model.
+    ///
+    /// # Errors
+    /// When it or a file that it names cannot be read or is wrong.
+    pub fn read(path: &Path, model: Option<&str>) -> Result<BatchDeploymentFile, SpecError> {
+        let (source, folder) = (read_source(path)?, path.parent().unwrap_or(Path::new("")));
+        let tree = parse_yaml(&source)?;
+        let root = Field::root(&tree, &source);
+        let (fields, mut labels) = (Fields::of(&root)?, root.object()?);
+        labels.retain(|key, _| ["description", "tags", "properties"].contains(&key.as_str()));
+        let mut file = BatchDeploymentFile {
+            name: fields.text("name")?,
+            endpoint: fields.text("endpoint_name")?,
+            labels,
+            job: PipelineDocument::from_json(json!({})),
+            moved: Vec::new(),
+            positions: SourceMap::of(&root),
+        };
+        let types = [("model", false), ("pipeline", true)];
+        let is_pipeline = fields.read("type", |field| field.choice(&types, str::to_lowercase))?;
+        if is_pipeline.unwrap_or(fields.get("component").is_some()) {
+            check_keys(&root, &[COMMON, &["component"]].concat())?;
+            file.job.json = json!({"type": "pipeline"});
+            file.take("component", Some(fields.required("component")?));
+            file.take("settings", fields.get("settings"));
+        } else {
+            file.read_scoring(&fields)?;
+            file.read_model(&fields, model, folder)?;
+        }
+        let (node, nowhere) = (YamlNode::deserialize(&file.job.json).map_err(malformed)?, SourceText::new("", ""));
+        let loaded = PipelineDocument::load(&Field::root(&node, &nowhere), folder);
+        file.job = loaded.map_err(|error| file.locate(error))?;
+        file.job.check_deployment().map_err(|error| file.locate(error))?;
+        Ok(file)
+    }
+
+    /// Gives an error at a key of the job its line in the file.
+    pub fn locate(&self, error: SpecError) -> SpecError {
+        let is_placed = error.place().file.as_ref().is_some_and(|file| !file.is_empty());
+        let Some(key) = error.place().key.as_ref().filter(|_| !is_placed) else { return error };
+        let in_file = self.moved.iter().rev().find_map(|(of_job, in_file)| {
+            let rest = key.strip_prefix(of_job).filter(|rest| rest.is_empty() || rest.starts_with('.'))?;
+            Some(format!("{in_file}{rest}"))
+        });
+        self.positions.error(in_file.as_ref().unwrap_or(key), error.problem().clone())
+    }
+
+    fn take(&mut self, key: &str, field: Option<Field<'_>>) {
+        if let Some(field) = field {
+            *key.split('.').fold(&mut self.job.json, |map, key| &mut map[key]) = field.node.to_json();
+            self.moved.push((key.to_owned(), field.key));
+        }
+    }
+
+    fn read_scoring(&mut self, fields: &Fields<'_>) -> Result<(), SpecError> {
+        check_keys(&fields.map, &[COMMON, OF_MODEL, OF_SCORING, MINI_BATCH_SETTINGS].concat())?;
+        let settings = fields.read("settings", |it| check_keys(it, &[OF_SCORING, MINI_BATCH_SETTINGS].concat()))?;
+        let setting = |key: &str| settings.as_ref().and_then(|it| it.get(key)).or_else(|| fields.get(key));
+        self.job.json = json!({
+            "type": "parallel",
+            "inputs": {},
+            "input_data": format!("${{{{inputs.{BATCH_INPUT}}}}}"),
+            "outputs": {"score": {"type": "uri_folder"}},
+            "task": {"model": "${{inputs.model}}"},
+        });
+        for key in ["compute", "resources", "tidegate", "environment_variables"].iter().chain(MINI_BATCH_SETTINGS) {
+            self.take(key, setting(key));
+        }
+        for key in ["resources", "environment_variables"] {
+            setting(key).as_ref().map(Fields::of).transpose()?;
+        }
+        self.take("resources.instance_count", setting("instance_count"));
+        self.job.json["environment_variables"]["AZUREML_BI_OUTPUT_PATH"] = "${{outputs.score}}".into();
+        self.take("task.environment", fields.get("environment"));
+        if let Some(code) = fields.read("code_configuration", |field| field.read_map(&CODE))? {
+            self.take("task.code", Some(code.required("code")?));
+            self.take("task.entry_script", Some(code.required("scoring_script")?));
+        }
+        let actions = [("append_row", true), ("summary_only", false)];
+        if setting("output_action").map_or(Ok(true), |field| field.choice(&actions, str::to_lowercase))? {
+            let name = setting("output_file_name");
+            let file = name.as_ref().map_or(Ok("predictions.csv".to_owned()), Field::text)?;
+            self.take("task.append_row_to", name);
+            self.job.json["task"]["append_row_to"] = format!("${{{{outputs.score}}}}/{file}").into();
+        }
+        Ok(())
+    }
+
+    fn read_model(&mut self, fields: &Fields<'_>, given: Option<&str>, folder: &Path) -> Result<(), SpecError> {
+        let written = fields.get("model").map(|field| if field.entries().is_ok() { Fields::of(&field)?.required("path") } else { Ok(field) });
+        let written = written.transpose()?;
+        self.moved.extend(written.iter().map(|field| ("inputs.model.path".to_owned(), field.key.clone())));
+        let path = given.map(str::to_owned).or(written.as_ref().map(Field::text).transpose()?).ok_or_else(|| {
+            fields.map.contradiction("the deployment has no `model`; add one, or give it as `--model azureml:NAME:VERSION`")
+        })?;
+        if path.starts_with("azureml://registries/") {
+            let what = format!("the model `{path}` of Azure's catalogue");
+            let advice = Some("get its files, and register them with `tidegate model register`");
+            return Err(written.unwrap_or(fields.map.clone()).error(SpecProblem::Unsupported { what, advice }));
+        }
+        let local = DataPath::parse(&path).resolve(folder);
+        let kind = if local.as_ref().is_some_and(|path| path.is_file()) { "uri_file" } else { "custom_model" };
+        self.job.json["inputs"]["model"] = json!({"type": kind, "path": path});
+        if let Some(name) = local.as_ref().and_then(|path| path.file_name()?.to_str()) {
+            self.job.json["task"]["model_name"] = name.into();
+        }
+        Ok(())
+    }
+}
+
+fn check_keys<'a>(map: &Field<'a>, known: &[&'static str]) -> Result<Fields<'a>, SpecError> {
+    let Some((key, field)) = map.entries()?.into_iter().find(|(key, _)| !known.contains(key)) else {
+        return Fields::of(map);
+    };
+    let nearest = crate::nearest(key, known.iter().copied()).map(str::to_owned);
+    Err(field.error(SpecProblem::UnknownKey { nearest, known: known.to_vec() }))
+}
+
+impl PipelineDocument {
+    /// Checks the job of a batch deployment, as far as that needs no cluster and no data.
+    ///
+    /// # Errors
+    /// As [`PipelineDocument::compile`].
+    pub fn check_deployment(&self) -> Result<(), SpecError> {
+        let is_no_map = |key: &&str| !self.json[key].is_null() && !self.json[key].is_object();
+        if let Some(key) = ["inputs", "outputs"].into_iter().find(is_no_map) {
+            return Err(self.error_at(key, SpecProblem::Contradiction { what: "must be a map".to_owned() }));
+        }
+        if PipelineDocument::is_parallel(&self.json) {
+            return self.with_any_data().check_alone().map(drop);
+        }
+        match &self.json["component"] {
+            Value::String(_) => Ok(()),
+            component if component["jobs"].is_object() => {
+                let checked = PipelineDocument::from_json(component.clone()).check_component();
+                checked.map(drop).map_err(|error| self.locate("component", error))
+            }
+            _ => {
+                let what = "a batch deployment runs a parallel job, or a pipeline component".to_owned();
+                Err(self.error_at("component", SpecProblem::Contradiction { what }))
+            }
+        }
+    }
+
+    /// The job of a model's deployment with an address in place of its data, so that it can be checked.
+    pub fn with_any_data(&self) -> PipelineDocument {
+        let mut job = self.clone();
+        if let Some(Value::Object(inputs)) = job.json.get_mut("inputs") {
+            inputs.insert(BATCH_INPUT.to_owned(), json!({"path": format!("tree:sha256-{:064}", 0)}));
+        }
+        job
+    }
+
+    /// The inputs that an invocation of this deployment can give, with their types.
+    pub fn open_inputs(&self) -> Vec<(&str, &str)> {
+        if PipelineDocument::is_parallel(&self.json) {
+            return vec![(BATCH_INPUT, "path")];
+        }
+        let declared = self.json["component"]["inputs"].as_object().into_iter().flatten();
+        declared.map(|(name, port)| (name.as_str(), port["type"].as_str().unwrap_or_default())).collect()
+    }
+
+    /// Makes the job of a deployment into that of an invocation.
+    ///
+    /// # Errors
+    /// When the deployment has no such input, or lacks its data.
+    pub fn invoke(&mut self, endpoint: &str, deployment: &str, inputs: Map<String, Value>) -> Result<(), SpecError> {
+        let refuse = |what| Err(SpecError::at_key("inputs", SpecProblem::Contradiction { what }));
+        let known: Vec<&str> = self.open_inputs().into_iter().map(|(name, _)| name).collect();
+        if let Some(name) = inputs.keys().find(|name| !known.contains(&name.as_str())) {
+            return refuse(format!("deployment {deployment} has no input `{name:.80}`; it has: {}", known.join(", ")));
+        }
+        if inputs.is_empty() && PipelineDocument::is_parallel(&self.json) {
+            return refuse(format!("give the files to score as the input `{BATCH_INPUT}`"));
+        }
+        // `check_deployment` has found these to be maps.
+        for (name, input) in inputs {
+            self.json["inputs"][name] = input;
+        }
+        for name in self.json["component"]["outputs"].clone().as_object().into_iter().flat_map(Map::keys) {
+            self.json["outputs"][name] = json!({});
+        }
+        self.json["experiment_name"] = endpoint.into();
+        self.json["tags"] = json!({"endpoint": endpoint, "deployment": deployment});
+        Ok(())
+    }
+}

@@ -1,0 +1,167 @@
+//! Compiles a parallel step to two ordinary ones: an array of shards, and a command that merges their results.
+
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::{DEFAULTS, OF_STEP, STRUCTURE, StepDraft, output_kind};
+use crate::error::{SpecError, SpecProblem};
+use crate::fields::{Field, Fields};
+use crate::job::{DataKind, malformed};
+use crate::literal::Literal;
+use crate::nearest::nearest;
+use crate::pipeline::compile::{COMPONENT_KEYS, OF_PARENT, PipelineDraft, PlanCompiler};
+use crate::pipeline::expression::{InputValue, InputValues, ParentValues};
+use crate::pipeline::mini_batches::{self, MiniBatchTask, OUTPUTS, SETTINGS, SHARDS};
+use crate::pipeline::{entries_of, not_yet, present};
+use crate::tree::YamlNode;
+
+/// The keys that both a parallel component and its step can have, beside [`SETTINGS`] and [`DEFAULTS`].
+const TASK: &[&str] = &["task", "input_data", "queue_settings"];
+/// The keys that a parallel job has beyond those of a step.
+const OF_JOB: &[&str] = &["name", "experiment_name", "parent_job_name", "settings"];
+
+impl PlanCompiler<'_> {
+    /// A step with a `task` of its own. Without a name, it is the whole job.
+    pub(super) fn parallel_step(
+        &mut self,
+        step: &Fields<'_>,
+        mut draft: StepDraft,
+        pipeline: &PipelineDraft,
+    ) -> Result<[InputValues; 2], SpecError> {
+        let is_job = draft.inherited.name.is_empty();
+        let mut keys = [TASK, SETTINGS, DEFAULTS, OF_STEP].concat();
+        let known = [&keys[..], STRUCTURE, if is_job { OF_JOB } else { &[] }].concat();
+        if let Some((key, field)) = step.map.entries()?.into_iter().find(|(key, _)| !known.contains(key)) {
+            let nearest = nearest(key, known.iter().copied()).map(str::to_owned);
+            return Err(field.error(SpecProblem::UnknownKey { nearest, known }));
+        }
+        for (name, output) in entries_of(step, "outputs")? {
+            draft.outputs.insert(name.to_owned(), output_kind(&output, pipeline)?);
+        }
+        // The pool of a job is among its settings, where `--pool` overrides it.
+        keys.retain(|key| !is_job || !["compute", "display_name", "description"].contains(key));
+        draft.take(step, &keys, &pipeline.values)?;
+        for (map, of_parent) in OF_PARENT.into_iter().filter(|_| is_job) {
+            if let Some(Value::Object(map)) = draft.job.get_mut(map) {
+                map.retain(|key, _| !of_parent.contains(&key.as_str()));
+            }
+        }
+        self.split(&step.map, draft)
+    }
+
+    /// A parallel component, with the step that uses it if there is one.
+    pub(super) fn parallel_component(
+        &mut self,
+        component: &Field<'_>,
+        caller: Option<(&Field<'_>, &PipelineDraft)>,
+        mut draft: StepDraft,
+    ) -> Result<[InputValues; 2], SpecError> {
+        let keys = [TASK, SETTINGS, DEFAULTS].concat();
+        if present(&Fields::of(component)?, "task").is_none() {
+            let what = "a parallel component without a `task`, such as a prompt flow";
+            return Err(not_yet(component, what, "write a `task` with an `entry_script`"));
+        }
+        let fields = self.lenient(component, &[COMPONENT_KEYS, &keys].concat())?;
+        let given = std::mem::take(&mut draft.inputs);
+        draft.inherited.always_runs |= fields.read("is_deterministic", Field::boolean)? == Some(false);
+        draft.inputs = self.bind_inputs(&fields, caller.map(|(step, _)| (step, &given)))?;
+        draft.outputs = self.declared_outputs(&fields)?;
+        draft.take(&fields, &keys, &ParentValues::default())?;
+        let Some((step, pipeline)) = caller else { return self.split(component, draft) };
+        let fields = self.lenient(step, &[STRUCTURE, &keys, OF_STEP].concat())?;
+        draft.take(&fields, &[&keys, OF_STEP].concat(), &pipeline.values)?;
+        self.split(step, draft)
+    }
+
+    fn split(&mut self, step: &Field<'_>, mut shards: StepDraft) -> Result<[InputValues; 2], SpecError> {
+        let (task, given) = (shards.take_task(step)?, shards.inputs.clone());
+        let name = std::mem::take(&mut shards.inherited.name);
+        let mut merge = shards.merging(&task);
+        (shards.inherited.name, merge.inherited.name) = match name.as_str() {
+            "" => ("shards".to_owned(), "merge".to_owned()),
+            _ => (format!("{name}-shards"), name),
+        };
+        shards.score(&task);
+        let [_, mut made] = self.finish(step, shards)?;
+        // A file cannot make a step an array, so this comes after the check.
+        if let Some(planned) = self.steps.last_mut() {
+            planned.job["tidegate"]["array"] = format!("0-{}", task.shards - 1).into();
+        }
+        merge.inputs.extend(made.shift_remove_entry(SHARDS));
+        let [_, made] = self.finish(step, merge)?;
+        Ok([given, made])
+    }
+}
+
+fn programs() -> (String, InputValue) {
+    let (name, text) = mini_batches::PROGRAMS_INPUT;
+    (name.to_owned(), InputValue::Literal(Literal::Text(text.to_owned())))
+}
+
+impl StepDraft {
+    /// Reads the keys that a command job lacks, and leaves the job with the code and environment of its task.
+    fn take_task(&mut self, step: &Field<'_>) -> Result<MiniBatchTask, SpecError> {
+        let node = YamlNode::deserialize(&json!(self.job)).map_err(malformed)?;
+        let task = MiniBatchTask::read(&Field::root(&node, step.source()), &self.inputs, &self.outputs);
+        let task = task.map_err(|error| {
+            let key = self.origin.key_of(error.place().key.as_deref().unwrap_or_default());
+            SpecError::at_key(&key, error.problem().clone())
+        })?;
+        for (of_job, of_task) in
+            [("code", "code"), ("environment", "environment"), ("command", "program_arguments")]
+        {
+            self.origin.moved.push((of_job.to_owned(), self.origin.key_of(&format!("task.{of_task}"))));
+            let value = self.job["task"][of_task].clone();
+            self.job.extend(Some((of_job.to_owned(), value)).filter(|(_, value)| !value.is_null()));
+        }
+        self.job.retain(|key, _| !SETTINGS.contains(&key.as_str()) && key != "task" && key != "input_data");
+        if let Some(Value::Object(resources)) = self.job.get_mut("resources") {
+            resources.shift_remove("instance_count");
+        }
+        Ok(task)
+    }
+
+    /// The step that merges takes the outputs. It has the same environment, which is known to have Python.
+    fn merging(&self, task: &MiniBatchTask) -> StepDraft {
+        let mut merge = StepDraft {
+            job: self.job.clone(),
+            origin: self.origin.clone(),
+            inputs: InputValues::from_iter([programs()]),
+            outputs: self.outputs.clone(),
+            inherited: self.inherited.clone(),
+            component: self.component.clone(),
+        };
+        merge.inherited.depends_on.clear();
+        merge.job.insert("command".to_owned(), task.merge_command.as_str().into());
+        if let Some(Value::Object(variables)) = merge.job.get_mut("environment_variables") {
+            variables.retain(|_, value| !value.to_string().contains("${{"));
+        }
+        if let Some(Value::Object(settings)) = merge.job.get_mut("tidegate") {
+            settings.retain(|key, _| !["prepare", "max_concurrent", "expected_time"].contains(&key.as_str()));
+        }
+        merge
+    }
+
+    fn score(&mut self, task: &MiniBatchTask) {
+        let mut variables = Map::new();
+        for name in self.outputs.keys() {
+            variables.insert(format!("AZURE_ML_OUTPUT_{name}"), format!("{OUTPUTS}/{name}").into());
+        }
+        for (name, value) in self.job.get("environment_variables").and_then(Value::as_object).into_iter().flatten() {
+            let moved = value.as_str().map(|text| mini_batches::redirected(text, &self.outputs).into());
+            variables.insert(name.clone(), moved.unwrap_or_else(|| value.clone()));
+        }
+        self.job.insert("environment_variables".to_owned(), variables.into());
+        self.job.insert("command".to_owned(), task.shard_command.as_str().into());
+        // The shards read the table themselves, so they need its folder.
+        if let Some(InputValue::Data(data)) = self.inputs.get_mut(&task.input) {
+            data.mode = data.mode.take().map(|mode| match mode.as_str() {
+                "direct" | "eval_mount" => "ro_mount".to_owned(),
+                "eval_download" => "download".to_owned(),
+                _ => mode,
+            });
+        }
+        self.inputs.extend([programs()]);
+        self.outputs = [(SHARDS.to_owned(), Some(DataKind::UriFolder))].into();
+    }
+}
