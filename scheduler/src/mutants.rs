@@ -212,11 +212,25 @@ pub enum Mutant {
     EndBeforeChildren,
     /// A child is dropped while its parent is remembered.
     ForgetChild,
+    /// A trial that is still stopping leaves room for another.
+    StoppingTrialIsFree,
+    /// A sweep goes on beyond its limit on money.
+    SweepOverspends,
+    /// NaN counts in the means of trials.
+    NanIsAValue,
+    /// The trial with the best value can be stopped.
+    StopBestTrial,
+    /// A young trial is compared with the last reports of older ones.
+    CompareUnequalReports,
+    /// The retry of a sweep resumes trials that were stopped as poor.
+    RetryPoorTrial,
+    /// The retry of a sweep opens all its failed trials at once.
+    RetryAllTrials,
 }
 
 impl Mutant {
     /// All mutants, in order of declaration.
-    pub const ALL: [Mutant; 104] = [
+    pub const ALL: [Mutant; 111] = [
         Mutant::DropFence,
         Mutant::AcknowledgeBeforeSync,
         Mutant::SkipRefund,
@@ -321,6 +335,13 @@ impl Mutant {
         Mutant::ShallowHold,
         Mutant::EndBeforeChildren,
         Mutant::ForgetChild,
+        Mutant::StoppingTrialIsFree,
+        Mutant::SweepOverspends,
+        Mutant::NanIsAValue,
+        Mutant::StopBestTrial,
+        Mutant::CompareUnequalReports,
+        Mutant::RetryPoorTrial,
+        Mutant::RetryAllTrials,
     ];
 }
 

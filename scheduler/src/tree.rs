@@ -3,6 +3,9 @@
 //!
 //! The decision follows from the graph and the present states alone, so a new leader goes on without any memory.
 
+pub mod stopping;
+pub mod sweep;
+
 use crate::job::Ending;
 use crate::mutants::{self, Mutant};
 

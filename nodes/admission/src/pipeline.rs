@@ -18,6 +18,22 @@ use tidegate_store::Digest;
 
 /// The keys of a pipeline that its run shows, beside those that a command job has too.
 const SHOWN: [&str; 4] = ["inputs", "outputs", "settings", "compute"];
+/// Those of a sweep. Its run shows them unless they are long.
+const OF_SWEEP: [&str; 13] = [
+    "trial",
+    "sampling_algorithm",
+    "search_space",
+    "objective",
+    "early_termination",
+    "limits",
+    "environment",
+    "environment_variables",
+    "resources",
+    "distribution",
+    "queue_settings",
+    "is_deterministic",
+    "tidegate",
+];
 /// The longest name of a run, less the room for a number that avoids a name that is taken.
 const STEP_NAME_LIMIT: usize = 255 - 3;
 
@@ -28,7 +44,8 @@ impl Submissions<'_> {
         default_name: String,
     ) -> Result<AdmittedJob, AdmissionError> {
         if request.count.is_some_and(|count| count != 1) {
-            let why = "a pipeline cannot be an array; leave `count` out, and submit it several times";
+            let why =
+                "a pipeline or a sweep cannot be an array; leave `count` out, and submit it several times";
             return Err(AdmissionError::new(AdmissionFault::Definition(why.to_owned()), "count"));
         }
         check_passwords(&request.job, "job")?;
@@ -124,6 +141,7 @@ impl Submissions<'_> {
             let AdmittedJob { job, warnings: more, .. } =
                 admitted.map_err(|it| in_step(&compiled, position, it))?;
             let Submit { body, pool, need, count, scheduling, .. } = &job.submit;
+            warnings.extend(cost_is_not_counted(&compiled.plan.steps[position], &job.submit, &state));
             let mut pinned: Value = serde_json::from_slice(body).map_err(AdmissionError::internal)?;
             if tried.insert(json!([pool, need, count, scheduling, job.settings.require]).to_string()) {
                 let key = if pool.is_some() { "job.compute" } else { "job" };
@@ -166,6 +184,20 @@ fn taken_versions(step: &PlannedStep, parent: &Submit, state: &State) -> Vec<Str
     taken.collect()
 }
 
+/// Only rented VMs have a bill.
+fn cost_is_not_counted(step: &PlannedStep, trial: &Submit, state: &State) -> Option<String> {
+    step.sweep.as_ref()?.rules.max_cost?;
+    let pool = state.workspace(&trial.workspace).and_then(|workspace| match &trial.pool {
+        Some(name) => state.find_pool(workspace, name),
+        None => state.default_pool(workspace).filter(|_| trial.scheduling.serverless.is_none()),
+    });
+    let is_rented = pool
+        .map_or(state.rentals().accounts().next().is_some(), |(id, _)| state.rentals().pool(id).is_some());
+    let why =
+        "`limits.max_cost` counts only rented VMs, and the pool of the trials has none; set `limits.timeout`";
+    (!is_rented).then(|| why.to_owned())
+}
+
 fn wrong(error: SpecError) -> AdmissionError {
     AdmissionFault::Spec { prefix: "job.", errors: vec![error] }.into()
 }
@@ -175,9 +207,22 @@ fn body_of(head: &Submit, document: &PipelineDocument) -> Result<Value, Admissio
     let mut body: serde_json::Map<String, Value> =
         serde_json::from_slice(&head.body).map_err(AdmissionError::internal)?;
     body.retain(|key, _| key != "command" && key != "environment");
-    body.insert("type".to_owned(), "pipeline".into());
+    let is_sweep = PipelineDocument::is_sweep(&document.json);
+    body.insert("type".to_owned(), if is_sweep { "sweep" } else { "pipeline" }.into());
     body.extend(SHOWN.iter().filter_map(|key| Some(((*key).to_owned(), document.json.get(key)?.clone()))));
     let mut whole = json!([body, document.json["jobs"], document.json["component"]]);
+    if is_sweep {
+        let keys = document.json.as_object().into_iter().flatten();
+        let own: serde_json::Map<_, _> = keys
+            .filter(|(key, _)| OF_SWEEP.contains(&key.as_str()))
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect();
+        whole[1] = own.clone().into();
+        body.extend(
+            own.into_iter()
+                .filter(|(key, value)| key != "tidegate" && value.to_string().len() <= BODY_BYTES / 4),
+        );
+    }
     // Another commit alone makes no other pipeline.
     if let Some(properties) = whole[0].as_object_mut().and_then(|body| body.remove("properties")) {
         let own =

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// A command job or a pipeline, with the keys of Azure ML's YAML files and the map `tidegate`.
+/// A command job, a pipeline or a sweep, with the keys of Azure ML's YAML files and the map `tidegate`.
 #[derive(Deserialize, ToSchema)]
 #[schema(examples(json!({
     "command": "python3 train.py --epochs ${{inputs.epochs}} --model ${{outputs.model}}/model.json",
@@ -25,7 +25,7 @@ pub(crate) struct Job {
     #[serde(rename = "$schema")]
     #[schema(required = false)]
     schema: String,
-    /// `command` or `pipeline`. If absent, a job with `jobs` is a pipeline.
+    /// `command`, `pipeline` or `sweep`. If absent, a job with `jobs` is a pipeline, and one with `trial` a sweep.
     #[serde(rename = "type")]
     #[schema(required = false)]
     kind: String,
@@ -47,7 +47,7 @@ pub(crate) struct Job {
     /// Properties by name. A property may have no value.
     #[schema(required = false)]
     properties: BTreeMap<String, Option<String>>,
-    /// The shell command. `${{inputs.NAME}}` and `${{outputs.NAME}}` stand for inputs and outputs. Only a pipeline has none.
+    /// The shell command. `${{inputs.NAME}}` and `${{outputs.NAME}}` stand for inputs and outputs. A pipeline or a sweep has none.
     #[schema(required = false)]
     command: String,
     /// Address of the folder in which the command starts: `tree:sha256-` and 64 hexadecimal digits.
@@ -97,6 +97,21 @@ pub(crate) struct Job {
     /// How the steps of a pipeline run.
     #[schema(required = false)]
     settings: JobPipelineSettings,
+    /// What each trial of a sweep runs: `command`, `code` and `environment`, or a component. `${{search_space.NAME}}` is a value.
+    #[schema(required = false, value_type = Object)]
+    trial: serde_json::Value,
+    /// The parameters of a sweep by name, such as `{"lr": {"type": "uniform", "min_value": 0.01, "max_value": 0.1}}`.
+    #[schema(required = false, value_type = Object)]
+    search_space: serde_json::Value,
+    /// How a sweep chooses values: `type` is `grid`, `random` or `bayesian`. It may have `seed`, and `random` also `rule: sobol`.
+    #[schema(required = false, value_type = Object)]
+    sampling_algorithm: serde_json::Value,
+    /// What makes a trial good: `primary_metric`, and `goal`, which is `minimize` or `maximize`.
+    #[schema(required = false, value_type = Object)]
+    objective: serde_json::Value,
+    /// Which trials a sweep stops: `type` is `bandit`, `median_stopping` or `truncation_selection`, with the keys of Azure ML.
+    #[schema(required = false, value_type = Object)]
+    early_termination: serde_json::Value,
 }
 
 /// How the steps of a pipeline run.
@@ -297,9 +312,24 @@ enum JobDockerArgs {
 /// Limits on a run.
 #[derive(Deserialize, ToSchema)]
 struct JobLimits {
-    /// The longest run time of one attempt in seconds. 0 means no limit.
+    /// The longest run time of one attempt in seconds. 0 means no limit. For a sweep, that of all its trials together.
     #[schema(required = false)]
     timeout: u64,
+    /// Of a sweep: the longest run time of one attempt of a trial, in seconds.
+    #[schema(required = false)]
+    trial_timeout: u64,
+    /// Of a sweep: the most trials.
+    #[schema(required = false)]
+    max_total_trials: u32,
+    /// Of a sweep: the most trials that are open at once.
+    #[schema(required = false)]
+    max_concurrent_trials: u32,
+    /// Of a sweep: the dollars for rented VMs at which it stops.
+    #[schema(required = false)]
+    max_cost: f64,
+    /// Of a sweep: it ends once a completed trial has so good a value.
+    #[schema(required = false)]
+    target: f64,
 }
 
 /// Azure ML's settings for the queue.

@@ -66,6 +66,7 @@ pub use provider::{
 pub use quota::{QuotaAllowance, QuotaBudget, QuotaPeriod, QuotaPut, QuotaView};
 pub use resource_use::{AttemptUseView, GaugeView, GpuUseView, NodeGpuView, NodeUseView, TopItem};
 pub use run::tree::{ChildView, StepPreview};
+pub use run::trials::{SweepView, TrialCounts, TrialOrder, TrialState, TrialView, TrialsQuery};
 pub use run::{
     AfterView, AttemptView, BandName, DependsOnName, ElementCounts, ElementView, NeedView, ProgressView,
     Reason, RunDetails, RunSettings, RunState, RunStatus, RunSummary, Touched,

@@ -1,6 +1,7 @@
 //! Types for runs, their elements and their attempts.
 
 pub(crate) mod tree;
+pub(crate) mod trials;
 
 use crate::resource_use::AttemptUseView;
 use crate::spelling::UnknownWord;

@@ -59,7 +59,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         show::show, elements::elements, explain::explain, logs::logs, wait::wait, outputs::list,
         outputs::file, pools::show, secrets::list, webhooks::status, tracked::list, tracked::metrics,
         schedules::statuses, schedules::status,
-        tree::tree,
+        tree::tree, runs::trials::list,
         runs::artifacts::list,
     ],
     InWorkspace(Contributor) => [

@@ -1,4 +1,4 @@
-//! Runs the steps of pipelines while this controller leads.
+//! Runs the steps of pipelines and the trials of sweeps while this controller leads.
 //!
 //! Events only say when to look. What is done follows from the state and from history, so nothing is stored here.
 
@@ -10,6 +10,7 @@ mod results;
 pub(crate) mod reuse;
 pub(crate) mod run_token;
 mod step;
+pub(crate) mod sweep;
 
 use crate::app::App;
 use crate::problem::ApiError;

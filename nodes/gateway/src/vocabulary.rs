@@ -70,8 +70,14 @@ pub(crate) fn run_state(core: &Core, run: &Run) -> RunState {
     if !run.has_pool() {
         let id = core.state().runs().find(run.workspace, &run.name).map(|(id, _)| id);
         let steps = id.into_iter().flat_map(|id| core.state().trees().children(id));
-        let has_started =
-            |step: &Run| step.has_pool() && step.elements.counts().waiting < step.elements.count();
+        let has_started = |step: &Run| {
+            let is_running_sweep = || step.ended.is_none() && run_state(core, step) != RunState::Queued;
+            if step.has_pool() {
+                step.elements.counts().waiting < step.elements.count()
+            } else {
+                is_running_sweep()
+            }
+        };
         let has_begun = steps.filter_map(|step| core.state().run(step)).any(has_started);
         return if has_begun { RunState::Running } else { RunState::Queued };
     }

@@ -130,7 +130,7 @@ pub enum SpecProblem {
     /// A document of a known kind that cannot be read here.
     #[error("the file is of kind `{kind}`, which is {}; {}", if kind == "schedule" { "no job" } else { "not supported yet" }, alternative(kind))]
     UnsupportedKind {
-        /// The kind's name, such as `job.sweep`.
+        /// The kind's name, such as `job.spark`.
         kind: String,
     },
     #[error("{what}")]
@@ -288,7 +288,7 @@ impl Diagnostic for SpecError {
 /// What to do instead of using a document of an unsupported kind.
 fn alternative(kind: &str) -> &'static str {
     match kind {
-        "job.sweep" | "job.parallel" | "component.parallel" => {
+        "job.parallel" | "component.parallel" => {
             "instead, submit a command job with `--count N`, whose elements have `$TIDEGATE_ARRAY_INDEX` (examples/array.yml)"
         }
         kind if kind.starts_with("component.") => "the types of components are `command` and `pipeline`",
@@ -306,6 +306,6 @@ fn alternative(kind: &str) -> &'static str {
         kind if kind.starts_with("compute.") => {
             "instead, write a pool with `type: amlcompute` (examples/pools)"
         }
-        _ => "supported kinds: `job.command`, `job.pipeline`, `compute.amlcompute`",
+        _ => "supported kinds: `job.command`, `job.pipeline`, `job.sweep`, `compute.amlcompute`",
     }
 }

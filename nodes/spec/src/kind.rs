@@ -6,6 +6,7 @@ use crate::tree::Value;
 
 pub(crate) const COMMAND_JOB: &str = "job.command";
 pub(crate) const PIPELINE_JOB: &str = "job.pipeline";
+pub(crate) const SWEEP_JOB: &str = "job.sweep";
 pub(crate) const COMMAND_COMPONENT: &str = "component.command";
 pub(crate) const PIPELINE_COMPONENT: &str = "component.pipeline";
 pub(crate) const POOL: &str = "compute.amlcompute";
@@ -14,7 +15,7 @@ pub(crate) const POOL: &str = "compute.amlcompute";
 const SCHEMAS: [(&str, &str); 45] = [
     ("commandjob", COMMAND_JOB),
     ("pipelinejob", PIPELINE_JOB),
-    ("sweepjob", "job.sweep"),
+    ("sweepjob", SWEEP_JOB),
     ("automljob", "job.automl"),
     ("sparkjob", "job.spark"),
     ("paralleljob", "job.parallel"),
@@ -65,7 +66,7 @@ const TYPES: [(&str, &str); 43] = [
     ("webhook", "webhook"),
     ("quota", "quota"),
     ("pipeline", PIPELINE_JOB),
-    ("sweep", "job.sweep"),
+    ("sweep", SWEEP_JOB),
     ("automl", "job.automl"),
     ("spark", "job.spark"),
     ("parallel", "job.parallel"),
@@ -107,7 +108,8 @@ const TYPES: [(&str, &str); 43] = [
 ];
 
 /// Kinds by a key, for documents with neither `$schema` nor `type`. The first key that the document has decides.
-const KEYS: [(&str, &str); 12] = [
+const KEYS: [(&str, &str); 13] = [
+    ("trial", SWEEP_JOB),
     ("command", COMMAND_JOB),
     ("jobs", PIPELINE_JOB),
     ("create_job", "schedule"),

@@ -73,7 +73,7 @@ pub use nearest::nearest;
 pub use outside::{OutsideAccess, OutsideForbidden};
 pub use pipeline::{
     CompiledPipeline, FindComponent, ModelToRegister, PipelineDocument, PipelinePart, PipelinePlan,
-    PlannedStep, STEP_LIMIT, StepInput, StepOutput,
+    PlannedStep, STEP_LIMIT, StepInput, StepOutput, SweepSettings, TRIAL_LIMIT, short_number,
 };
 pub use plan::{
     PlanCheckpoints, PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanPrice, PlanQuota,

@@ -1,4 +1,4 @@
-//! Pipelines and components.
+//! Pipelines, sweeps and components.
 //!
 //! A file becomes one JSON document, in which the files of components stand inline. A client replaces its local paths, and the
 //! server compiles it to a plan. Errors name a key of that document; only who has read the files can turn it into a line.
@@ -11,12 +11,15 @@ mod outputs;
 mod parts;
 mod plan;
 mod ports;
+mod search_space;
 mod step;
+mod sweep;
 
 pub use compile::{CompiledPipeline, FindComponent};
 pub(crate) use expression::is_expression;
 pub use parts::PipelinePart;
 pub use plan::{ModelToRegister, PipelinePlan, PlannedStep, STEP_LIMIT, StepInput, StepOutput};
+pub use sweep::{SweepSettings, TRIAL_LIMIT, short_number};
 
 use serde_json::Value;
 
@@ -44,9 +47,18 @@ impl PipelineDocument {
         PipelineDocument { json, files: Vec::new() }
     }
 
-    /// Whether a job in JSON is a pipeline.
+    /// Whether a job in JSON is a sweep.
+    pub fn is_sweep(job: &Value) -> bool {
+        match job.get("type").and_then(Value::as_str) {
+            Some(kind) => kind.eq_ignore_ascii_case("sweep"),
+            None => job.get("trial").is_some(),
+        }
+    }
+
+    /// Whether a job in JSON is such a document: a pipeline or a sweep.
     pub fn is_pipeline(job: &Value) -> bool {
         match job.get("type").and_then(Value::as_str) {
+            _ if PipelineDocument::is_sweep(job) => true,
             Some(kind) => kind.eq_ignore_ascii_case("pipeline"),
             None => job.get("jobs").is_some(),
         }

@@ -3,6 +3,7 @@
 mod job;
 mod pipeline;
 mod pool;
+mod sweep;
 
 use serde_json::{Map, Value};
 
@@ -26,6 +27,9 @@ impl RestBody for Document {
         match self {
             Document::Command(job) => job.rest_body(),
             Document::Pool(pool) => pool.rest_body(),
+            Document::Pipeline(document) if self.kind() == crate::kind::SWEEP_JOB => {
+                sweep::job(document, pipeline::job(document))
+            }
             Document::Pipeline(document) => pipeline::job(document),
             Document::Component(document) => pipeline::component(document),
         }

@@ -230,7 +230,10 @@ impl ClientCommand {
             ClientCommand::Requested(request) => request.command.submission(),
             ClientCommand::Tree(command) => match &**command {
                 TreeCommand::Step { job, .. } => Some(&job.submit),
-                TreeCommand::Cancel { .. } | TreeCommand::End { .. } => None,
+                TreeCommand::Cancel { .. }
+                | TreeCommand::End { .. }
+                | TreeCommand::Stop { .. }
+                | TreeCommand::Resume { .. } => None,
             },
             ClientCommand::Cancel(_)
             | ClientCommand::Retry(_)

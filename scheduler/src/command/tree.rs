@@ -20,6 +20,10 @@ pub enum TreeCommand {
     Cancel { parent: RunId, revision: u64, positions: Vec<u32> },
     /// Ends the parent. Does nothing if it has another revision by now.
     End { parent: RunId, revision: u64, result: RunResult },
+    /// Cancels those of these trials that are open, and notes why.
+    Stop { parent: RunId, trials: Vec<(u32, TrialVerdict)> },
+    /// Retries those of these trials that are [asked for again](TrialVerdict::Again).
+    Resume { parent: RunId, positions: Vec<u32> },
 }
 
 /// What is known of a step beyond its run.
@@ -33,6 +37,28 @@ pub struct StepRecord {
     pub reused_from: Option<String>,
     /// Why it was not reused.
     pub why_run: Option<String>,
+    /// Only for the trial of a sweep.
+    #[serde(default)]
+    pub trial: Option<TrialRecord>,
+}
+
+/// What is known of a trial beyond its run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrialRecord {
+    /// Its point of the search space, in the driver's words.
+    pub values: String,
+    pub verdict: Option<TrialVerdict>,
+}
+
+/// What a sweep has decided about a trial. The texts are for people.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TrialVerdict {
+    /// It was stopped, and a retry of the sweep leaves it so.
+    Poor(String),
+    /// It was stopped because the sweep reached a limit.
+    OverLimit(String),
+    /// The sweep was retried. The trial goes on once the limit on concurrency has room for it.
+    Again,
 }
 
 /// The end of a run that is never placed.

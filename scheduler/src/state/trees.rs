@@ -2,12 +2,13 @@
 
 use super::State;
 use super::runs::Run;
-use crate::command::StepRecord;
+use crate::command::{StepRecord, TrialRecord, TrialVerdict};
 use crate::ids::{ContentId, RunId};
 use crate::job::Ending;
 use crate::mutants::{self, Mutant};
 use crate::page_map::PageMap;
 use crate::tree::ChildState;
+use crate::tree::sweep::TrialPhase;
 use serde::{Deserialize, Serialize};
 
 /// All trees of runs.
@@ -64,6 +65,18 @@ impl Trees {
     /// The record of a run that is a step.
     pub fn step(&self, run: RunId) -> Option<&StepRecord> {
         self.links.get(&run)?.step.as_ref()
+    }
+
+    /// The record of a run that is the trial of a sweep.
+    pub fn trial(&self, run: RunId) -> Option<&TrialRecord> {
+        self.step(run)?.trial.as_ref()
+    }
+
+    /// Does nothing for a run that is no trial.
+    pub(super) fn judge(&mut self, run: RunId, verdict: Option<TrialVerdict>) {
+        if let Some(trial) = self.links.get_mut(&run).and_then(|link| link.step.as_mut()?.trial.as_mut()) {
+            trial.verdict = verdict;
+        }
     }
 
     /// How many of its children have not ended.
@@ -173,6 +186,28 @@ impl State {
             },
         };
         (0..).take(steps).map(state).collect()
+    }
+
+    /// The trials of a sweep by position, up to the last one that was submitted.
+    pub fn trials(&self, sweep: RunId) -> Vec<(TrialPhase, Option<RunId>)> {
+        let mut all = Vec::new();
+        for ((_, position), id) in self.trees.children.range((sweep, 0)..=(sweep, u32::MAX.into())) {
+            let Some(run) = self.runs.get(*id) else { continue };
+            let verdict = || self.trees.trial(*id).and_then(|trial| trial.verdict.as_ref());
+            let phase = match run.ending() {
+                None if run.cancel_requested => TrialPhase::Stopping,
+                None => TrialPhase::Open,
+                Some(Ending::Completed) => TrialPhase::Ended(Ending::Completed),
+                Some(ending) => match verdict() {
+                    Some(TrialVerdict::Again) => TrialPhase::Again,
+                    Some(_) => TrialPhase::Stopped,
+                    None => TrialPhase::Ended(ending),
+                },
+            };
+            all.resize(position as usize, (TrialPhase::Absent, None));
+            all.push((phase, Some(*id)));
+        }
+        all
     }
 
     pub(super) fn check_trees(&self, broken: &mut Vec<String>) {

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tidegate_api::{
     ChildView, ElementView, Explanation, KeepAnswer, KeepRequest, OutputList, Page, Preview, RunChange,
-    RunDetails, RunState, RunSummary, SubmitAnswer, SubmitRequest, Touched,
+    RunDetails, RunState, RunSummary, SubmitAnswer, SubmitRequest, SweepView, Touched, TrialsQuery,
 };
 
 /// Which runs are listed. The fields are the query parameters of `GET /runs`.
@@ -87,6 +87,17 @@ impl Client {
                 return Ok(all);
             }
         }
+    }
+
+    /// A sweep, with one page of its trials.
+    pub fn trials(&self, name: &str, query: &TrialsQuery) -> Result<SweepView, ClientError> {
+        let query = present([
+            ("order", query.order.map(|order| format!("{order:?}").to_lowercase())),
+            ("state", query.state.map(|state| state.to_string())),
+            ("limit", query.limit.map(|limit| limit.to_string())),
+            ("cursor", query.cursor.clone()),
+        ]);
+        self.get(&format!("/runs/{}/trials", segment(name)), &query)
     }
 
     pub fn keep_run(&self, name: &str, body: &KeepRequest) -> Result<KeepAnswer, ClientError> {

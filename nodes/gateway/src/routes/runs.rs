@@ -17,4 +17,5 @@ pub(crate) mod submit;
 pub(crate) mod top;
 pub(crate) mod tracked;
 pub(crate) mod tree;
+pub(crate) mod trials;
 pub(crate) mod wait;

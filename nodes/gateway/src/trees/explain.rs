@@ -2,6 +2,8 @@
 
 use super::pipeline::{graph_of, named_steps, plan_of_run};
 use super::reuse;
+use super::sweep::facts::SweepSnapshot;
+use super::sweep::words;
 use crate::app::App;
 use crate::problem::{ApiError, ApiResult};
 use crate::vocabulary::run_state;
@@ -30,6 +32,12 @@ pub(crate) async fn explain(app: &App, state: &State, id: RunId) -> ApiResult<Tr
     told.notes.extend(trees.step(id).and_then(reuse::note));
     let has_steps = !run.has_pool() && trees.children(id).next().is_some();
     let plan = if has_steps { Some(plan_of_run(app, id).await?) } else { None };
+    if let Some((sweep, _)) = plan.as_ref().and_then(|plan| plan.sweep()).filter(|_| run.ended.is_none()) {
+        let now = SweepSnapshot::take(app, id).await?;
+        told.notes.extend(words::progress(sweep, &now.counts(), now.elapsed));
+        told.notes.extend(now.lack(app, sweep, &now.values(app, sweep).await?).await?);
+    }
+    let plan = plan.filter(|plan| !plan.is_sweep);
     let needs = plan.as_ref().map(|plan| graph_of(plan).needs).unwrap_or_default();
     let step_name = |position: u32| Some(plan.as_ref()?.steps.get(position as usize)?.name.as_str());
     let not_reused = trees.children(id).filter_map(|child| {
@@ -49,6 +57,7 @@ pub(crate) async fn explain(app: &App, state: &State, id: RunId) -> ApiResult<Tr
     let which = match position.and_then(step_name) {
         Some(step) if child == holder => format!("step {step} (run {name})"),
         Some(step) => format!("run {name} below step {step}"),
+        None if trees.trial(holder).is_some() => format!("its trial {name}"),
         None => format!("run {name} below it"),
     };
     let mut behind = BTreeSet::from_iter(position);
@@ -86,7 +95,7 @@ impl UnknownName {
         let Some((id, at)) = self.pipeline else { return problem };
         let (pipeline, step) = (&self.name[..at], &self.name[at + 1..]);
         if let Ok(plan) = plan_of_run(app, id).await
-            && let Some(planned) = plan.steps.iter().find(|planned| planned.name == step)
+            && let Some(planned) = plan.steps.iter().find(|planned| planned.name == step && !plan.is_sweep)
         {
             let needs: Vec<&str> =
                 planned.needs().into_iter().map(|need| plan.steps[need].name.as_str()).collect();

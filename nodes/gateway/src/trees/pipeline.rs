@@ -1,6 +1,7 @@
 //! Carries out what the core's graph decides for one pipeline.
 
 use super::results::{output_of, results_of};
+use super::sweep::{self, SweepMemory};
 use super::{is_passing, models, step};
 use crate::app::App;
 use crate::history_view;
@@ -25,7 +26,7 @@ const AT_ONCE: usize = 32;
 /// A sentence names at most so many steps.
 const NAMED_STEPS: usize = 5;
 
-/// A pipeline that has not ended.
+/// A pipeline or a sweep that has not ended.
 pub(super) struct OpenPipeline<'a> {
     pub(super) app: &'a App,
     pub(super) id: RunId,
@@ -41,10 +42,10 @@ pub(super) struct OpenPipeline<'a> {
 
 /// Acts after each change of the pipeline, until no more changes are sent.
 pub(super) async fn follow(app: &App, id: RunId, mut changes: watch::Receiver<u64>) {
-    let (mut pipeline, mut last_problem) = (None, None);
+    let (mut pipeline, mut memory, mut last_problem) = (None, SweepMemory::default(), None);
     while changes.has_changed().is_ok() {
         let revision = *changes.borrow_and_update();
-        let done = match advance(app, id, &mut pipeline).await {
+        let done = match advance(app, id, &mut pipeline, &mut memory).await {
             // An accepted pipeline always ends.
             Err(problem) if !is_passing(&problem) => {
                 let result = RunResult::new(Ending::Failed, problem.detail.clone());
@@ -58,17 +59,30 @@ pub(super) async fn follow(app: &App, id: RunId, mut changes: watch::Receiver<u6
             }
             last_problem = Some(problem);
             tokio::time::sleep(RETRY_AFTER).await;
-        } else if changes.changed().await.is_err() {
-            return;
+        } else {
+            let ticks =
+                pipeline.as_ref().and_then(|it| it.plan.sweep()).is_some_and(|(it, _)| sweep::ticks(it));
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = tokio::time::sleep(sweep::TICK), if ticks => {}
+            }
         }
     }
 }
 
-async fn advance<'a>(app: &'a App, id: RunId, known: &mut Option<OpenPipeline<'a>>) -> ApiResult<()> {
+async fn advance<'a>(
+    app: &'a App,
+    id: RunId,
+    known: &mut Option<OpenPipeline<'a>>,
+    memory: &mut SweepMemory,
+) -> ApiResult<()> {
     let pipeline = match known {
         Some(pipeline) => pipeline,
         None => known.insert(OpenPipeline::load(app, id).await?),
     };
+    if pipeline.plan.is_sweep {
+        return sweep::advance(pipeline, memory).await;
+    }
     let steps = pipeline.plan.steps.len();
     let look =
         move |core: &Core| Some((core.state().steered_revision(id)?, core.state().child_states(id, steps)));
@@ -230,6 +244,8 @@ fn below(state: &State, pipeline: RunId) -> (bool, Option<String>) {
     let steps = || state.trees().children(pipeline);
     let is_reused =
         steps().all(|step| state.trees().step(step).is_some_and(|step| step.reused_from.is_some()));
-    let mut runs = steps().flat_map(|step| state.descendants(step)).filter_map(|run| state.run(run));
+    let runs = steps().flat_map(|step| state.descendants(step));
+    // A sweep has said itself which of its trials failed.
+    let mut runs = runs.filter(|run| state.trees().trial(*run).is_none()).filter_map(|run| state.run(run));
     (is_reused, runs.find(|run| run.ending() == Some(Ending::Failed)).map(|run| run.name.to_string()))
 }

@@ -22,8 +22,17 @@ pub(crate) async fn preview(
     app: &App,
     submissions: &Submissions<'_>,
     (parent, plan): (Job, &PipelinePlan),
-    warnings: Vec<String>,
+    mut warnings: Vec<String>,
 ) -> ApiResult<Preview> {
+    warnings.extend(plan.steps.iter().filter_map(|step| {
+        let rules = &step.sweep.as_ref()?.rules;
+        let (which, at_once) =
+            (if plan.is_sweep { "the sweep" } else { &step.name }, rules.concurrent.min(rules.trials));
+        Some(format!(
+            "time and price count one trial of {which}, which has up to {}, {at_once} at once",
+            rules.trials
+        ))
+    }));
     let (mut steps, jobs) = admit_steps(app, submissions, &parent.submit, plan).await?;
     let (fork, graph) = (app.read(explain::forecast_fork).await?, graph_of(plan));
     let (state, workspace) = (fork.state().fork(), parent.submit.workspace.clone());

@@ -6,7 +6,7 @@ use crate::history_view;
 use crate::problem::{ApiResult, internal};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
-use tidegate_scheduler::command::{RunResult, StepRecord, Submit};
+use tidegate_scheduler::command::{RunResult, StepRecord, Submit, TrialVerdict};
 use tidegate_scheduler::ids::{ContentId, RunId};
 use tidegate_scheduler::job::Ending;
 use tidegate_scheduler::state::runs::Run;
@@ -22,23 +22,23 @@ const NO_CONTENT: &str = "display_name description experiment_name tags properti
     tidegate.grace_period tidegate.priority tidegate.team tidegate.after tidegate.expected_time tidegate.topology \
     tidegate.dedicated_after tidegate.deadline tidegate.preemptible tidegate.keep_until tidegate.prepare_timeout";
 /// So many earlier runs with the same content are looked at.
-const SEARCHED: usize = 1000;
+pub(super) const SEARCHED: usize = 1000;
 /// Of those that have completed, so many are tried until one still has all its outputs.
-const TRIED: usize = 4;
+pub(super) const TRIED: usize = 4;
 /// A reason names at most so many keys.
 const NAMED_KEYS: usize = 8;
 /// And so many files of one folder.
 const NAMED_FILES: usize = 2;
 
 /// A run that an earlier pipeline has as a step.
-struct EarlierStep {
-    id: RunId,
+pub(super) struct EarlierStep {
+    pub(super) id: RunId,
     name: String,
     /// The run that computed its result.
-    original: String,
-    ending: Option<Ending>,
+    pub(super) original: String,
+    pub(super) ending: Option<Ending>,
     marks: Vec<ContentId>,
-    has_children: bool,
+    pub(super) has_children: bool,
 }
 
 /// The record of a step with this admitted job, and the result that stands for it if there is one.
@@ -105,7 +105,7 @@ pub(crate) async fn look_up(
 }
 
 impl EarlierStep {
-    fn of(state: &State, id: RunId) -> Option<EarlierStep> {
+    pub(super) fn of(state: &State, id: RunId) -> Option<EarlierStep> {
         let (run, step) = (state.run(id)?, state.trees().step(id)?);
         let name = run.name.to_string();
         let original = step.reused_from.clone().unwrap_or_else(|| name.clone());
@@ -121,12 +121,12 @@ impl EarlierStep {
     }
 }
 
-fn mark(described: Value) -> ContentId {
+pub(super) fn mark(described: Value) -> ContentId {
     Digest::of(described.to_string().as_bytes()).into()
 }
 
 /// What decides a job's result, by dotted key. Code, inputs and images are digests by now.
-fn content(body: &[u8]) -> ApiResult<BTreeMap<String, Value>> {
+pub(super) fn content(body: &[u8]) -> ApiResult<BTreeMap<String, Value>> {
     let counts = |key: &String| !NO_CONTENT.split(' ').any(|other| other == key);
     let job: BTreeMap<String, Value> = serde_json::from_slice(body).map_err(internal)?;
     let mut parts = BTreeMap::new();
@@ -143,7 +143,7 @@ fn content(body: &[u8]) -> ApiResult<BTreeMap<String, Value>> {
 }
 
 /// The first of these runs whose logs and outputs are all stored. They are protected until the step refers to them.
-async fn first_with_outputs<'a>(
+pub(super) async fn first_with_outputs<'a>(
     app: &App,
     job: &CommandJob,
     runs: &'a [EarlierStep],
@@ -151,12 +151,14 @@ async fn first_with_outputs<'a>(
     let results = results_of(app, runs.iter().map(|run| run.id).collect()).await?;
     for (run, artifacts) in runs.iter().zip(results) {
         let mut digests: Vec<Digest> = artifacts.digests().collect();
-        let mut is_whole = job.outputs.iter().all(|(name, output)| {
-            let is_written = |tree: Digest| {
-                output.kind != Some(DataKind::UriFile) || tree != FolderTree::default().digest()
-            };
-            output_of(&artifacts, Some(name)).is_some_and(is_written)
-        });
+        // A trial that was stopped has only what it had written by then.
+        let mut is_whole = run.ending != Some(Ending::Completed)
+            || job.outputs.iter().all(|(name, output)| {
+                let is_written = |tree: Digest| {
+                    output.kind != Some(DataKind::UriFile) || tree != FolderTree::default().digest()
+                };
+                output_of(&artifacts, Some(name)).is_some_and(is_written)
+            });
         for tree in artifacts.default.into_iter().chain(artifacts.named.iter().map(|(_, tree)| *tree)) {
             let found = app.admission.read_tree(tree).await?;
             is_whole &= found.is_some();
@@ -246,8 +248,15 @@ pub(super) async fn last_duration(app: &App, record: &StepRecord) -> ApiResult<O
     Ok(span.map(|(started, ended)| Millis(ended.0.saturating_sub(started.0).div_ceil(1000).max(1))))
 }
 
-/// Says whether a step was reused: from which run, or why not.
+/// Says why a trial was stopped, or whether a step was reused: from which run, or why not.
 pub(crate) fn note(step: &StepRecord) -> Option<String> {
+    match step.trial.as_ref().and_then(|trial| trial.verdict.as_ref()) {
+        Some(TrialVerdict::Poor(why) | TrialVerdict::OverLimit(why)) => return Some(why.clone()),
+        Some(TrialVerdict::Again) => {
+            return Some("its sweep was retried, and resumes it when there is room".to_owned());
+        }
+        None => {}
+    }
     let reused = step.reused_from.as_ref().map(|run| format!("reused from run {run}"));
     reused.or_else(|| step.why_run.as_ref().map(|why| format!("not reused: {why}")))
 }

@@ -5,11 +5,11 @@ use super::results::output_of;
 use super::{is_passing, reuse};
 use crate::app::App;
 use crate::problem::{ApiResult, internal, not_found};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tidegate_admission::{Submissions, SubmitPurpose};
 use tidegate_api::SubmitRequest;
-use tidegate_scheduler::Core;
+use tidegate_scheduler::State;
 use tidegate_scheduler::command::{RunResult, Scheduling, StepRecord, Submit, TreeCommand};
 use tidegate_scheduler::job::{Ending, Job};
 use tidegate_scheduler::resources::Need;
@@ -35,23 +35,30 @@ pub(super) async fn submit(pipeline: &OpenPipeline<'_>, position: u32) -> ApiRes
     send(pipeline.app, TreeCommand::Step { parent: pipeline.id, job, record, result }).await
 }
 
-/// `PARENT-STEP`, with a number if another run has that name.
 pub(super) async fn free_name(app: &App, parent: &Submit, step: &PlannedStep) -> ApiResult<String> {
-    let (workspace, usual) = (parent.workspace.clone(), format!("{}-{}", parent.name, step.name));
-    let find = move |core: &Core| {
-        let (mut name, mut number) = (usual.clone(), 1);
-        while core.state().find_run(&workspace, &name).is_some() {
-            number += 1;
-            name = format!("{usual}-{number}");
-        }
-        name
-    };
-    app.read(find).await
+    let (parent, step) = (parent.clone(), step.name.clone());
+    app.read(move |core| unused_name(core.state(), &parent, &step)).await
+}
+
+/// `PARENT-STEP`, with a number if another run has that name.
+pub(super) fn unused_name(state: &State, parent: &Submit, step: &str) -> String {
+    let usual = format!("{}-{step}", parent.name);
+    let (mut name, mut number) = (usual.clone(), 1);
+    while state.find_run(&parent.workspace, &name).is_some() {
+        number += 1;
+        name = format!("{usual}-{number}");
+    }
+    name
 }
 
 async fn admit_and_send(pipeline: &OpenPipeline<'_>, position: u32, name: &str) -> ApiResult<()> {
     let (app, step) = (pipeline.app, &pipeline.plan.steps[position as usize]);
     let job = (name, filled(pipeline, step).await?);
+    if step.sweep.is_some() {
+        let (job, record) =
+            (sweep_run(pipeline, step, job).await?, StepRecord { position, ..StepRecord::default() });
+        return send(app, TreeCommand::Step { parent: pipeline.id, job, record, result: None }).await;
+    }
     let submissions = Submissions::new(&app.admission, &pipeline.owner, SubmitPurpose::Run);
     let (job, record, result) =
         admit(app, &submissions, (&pipeline.submit, &pipeline.plan), position, job).await?;
@@ -67,17 +74,64 @@ pub(super) async fn admit(
     (name, mut job): (&str, Value),
 ) -> ApiResult<(Box<Job>, StepRecord, Option<RunResult>)> {
     tidegate_admission::fill_name(&mut job, name);
+    let mut job = admit_below(submissions, parent, (name, job)).await?;
+    // The dry run of a sweep shows one trial.
+    if plan.steps[position as usize].sweep.is_some() {
+        let why_run = Some("it is a sweep, whose trials are reused one by one".to_owned());
+        return Ok((job, StepRecord { position, why_run, ..StepRecord::default() }, None));
+    }
+    let (record, result) = reuse::look_up(app, plan, position, &job.submit).await?;
+    if result.is_some() {
+        take_off_queue(&mut job.submit);
+    }
+    Ok((job, record, result))
+}
+
+pub(super) async fn admit_below(
+    submissions: &Submissions<'_>,
+    parent: &Submit,
+    (name, mut job): (&str, Value),
+) -> ApiResult<Box<Job>> {
     job["parent_job_name"] = parent.name.as_str().into();
     let (workspace, experiment) = (Some(parent.workspace.clone()), Some(parent.experiment.clone()));
     let request = SubmitRequest { name: Some(name.to_owned()), job, count: None, experiment, workspace };
-    let mut job = submissions.admit(request, || name.to_owned()).await?.job;
-    let (record, result) = reuse::look_up(app, plan, position, &job.submit).await?;
-    if result.is_some() {
-        let submit = &mut job.submit;
-        submit.scheduling = Scheduling { team: submit.scheduling.team.take(), ..Scheduling::default() };
-        (submit.count, submit.pool) = (1, None);
-    }
-    Ok((job, record, result))
+    Ok(submissions.admit(request, || name.to_owned()).await?.job)
+}
+
+/// A run that is reused needs no node.
+pub(super) fn take_off_queue(submit: &mut Submit) {
+    submit.scheduling = Scheduling { team: submit.scheduling.team.take(), ..Scheduling::default() };
+    (submit.count, submit.pool) = (1, None);
+}
+
+/// The run of a step that is a sweep. It has a plan of its own, as any sweep has, and the pipeline registers its models.
+async fn sweep_run(
+    pipeline: &OpenPipeline<'_>,
+    step: &PlannedStep,
+    (name, trial): (&str, Value),
+) -> ApiResult<Box<Job>> {
+    let mut body = step.sweep.as_ref().map(|sweep| sweep.shown.clone()).unwrap_or_default();
+    let labels = ["display_name", "description", "tags", "compute", "outputs"];
+    body.extend(labels.iter().filter_map(|key| Some(((*key).to_owned(), trial.get(key)?.clone()))));
+    body.insert("trial".to_owned(), json!({"command": trial["command"]}));
+    let is_deterministic = step.is_deterministic && step.why_it_differs().is_none();
+    let (holes, depends_on, models, outputs) = Default::default();
+    let steps = vec![PlannedStep { job: trial, holes, depends_on, models, is_deterministic, ..step.clone() }];
+    let force_rerun = pipeline.plan.force_rerun;
+    let plan = PipelinePlan { steps, outputs, continue_on_step_failure: true, force_rerun, is_sweep: true };
+    let plan = serde_json::to_vec(&plan).map_err(internal)?;
+    body.extend([
+        ("type".to_owned(), "sweep".into()),
+        ("plan".to_owned(), Digest::of(&plan).to_string().into()),
+    ]);
+    pipeline.app.controller.blobs().put_many(vec![plan]).await?;
+    let (body, parent) = (Value::Object(body).to_string().into_bytes(), &pipeline.submit);
+    let (workspace, experiment, digest) =
+        (parent.workspace.clone(), parent.experiment.clone(), Digest::of(&body).into());
+    let mut job =
+        Job::from(Submit { workspace, experiment, body, ..Submit::new(name, Need::WholeNode, digest) });
+    (job.settings.tree.parent, job.settings.tree.has_steps) = (Some(parent.name.clone()), true);
+    Ok(Box::new(job))
 }
 
 /// The step's job with the addresses of the outputs that it reads. No file is copied.

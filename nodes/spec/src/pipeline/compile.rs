@@ -38,6 +38,10 @@ const HEAD: [&str; 11] = [
     "tidegate",
 ];
 
+/// The settings that a parent has itself, and passes on to its children.
+pub(super) const OF_PARENT: [(&str, &[&str]); 2] =
+    [("tidegate", &["priority", "team", "hold", "after", "keep_until"]), ("queue_settings", &["priority"])];
+
 const SCHEMA: MapSchema = MapSchema {
     known: &[
         "$schema",
@@ -158,11 +162,14 @@ impl PipelineDocument {
         let mut head: Map<String, Value> = Map::from_iter([("command".to_owned(), json!("pipeline"))]);
         let given = HEAD.iter().map(|key| ((*key).to_owned(), self.json[key].clone()));
         head.extend(given.filter(|(_, value)| !value.is_null()));
-        let of_all: [(&str, &[&str]); 2] = [
-            ("tidegate", &["priority", "team", "hold", "after", "keep_until"]),
-            ("queue_settings", &["priority"]),
-        ];
-        for (map, known) in of_all {
+        for (map, known) in OF_PARENT {
+            // The other keys of a sweep are for its trials.
+            if PipelineDocument::is_sweep(&self.json) {
+                if let Some(Value::Object(map)) = head.get_mut(map) {
+                    map.retain(|key, _| known.contains(&key.as_str()));
+                }
+                continue;
+            }
             let mut keys = self.json[map].as_object().into_iter().flat_map(Map::keys);
             if let Some(key) = keys.find(|key| !known.contains(&key.as_str())) {
                 let what = format!(
@@ -182,7 +189,9 @@ impl PipelineDocument {
     pub fn compile(&self, find: FindComponent<'_>) -> Result<CompiledPipeline, SpecError> {
         let head = self.head()?;
         supported(&head).map_err(|error| self.locate("", error))?;
-        let (plan, compiler) = self.with_compiler(find, |compiler, root| compiler.job(root))?;
+        let (plan, compiler) = self.with_compiler(find, |compiler, root| {
+            if PipelineDocument::is_sweep(&self.json) { compiler.sweep(root) } else { compiler.job(root) }
+        })?;
         let plan = PipelinePlan { steps: compiler.steps, ..plan };
         Ok(CompiledPipeline { head, plan, warnings: compiler.warnings, origins: compiler.origins })
     }
@@ -306,6 +315,21 @@ impl PlanCompiler<'_> {
         Ok(plan)
     }
 
+    /// The same for a sweep that is no step.
+    fn sweep(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
+        let mut draft = PipelineDraft::default();
+        let [_, made] = self.step("trial", root, &draft)?;
+        self.bind_outputs(&Fields::of(root)?, &made, &mut draft)?;
+        let (steps, outputs) = Default::default();
+        Ok(PipelinePlan {
+            steps,
+            outputs,
+            continue_on_step_failure: true,
+            force_rerun: false,
+            is_sweep: true,
+        })
+    }
+
     fn settings(
         &mut self,
         job: &Fields<'_>,
@@ -339,6 +363,7 @@ impl PlanCompiler<'_> {
             outputs: indexmap::IndexMap::new(),
             continue_on_step_failure: flag("continue_on_step_failure")?.unwrap_or(true),
             force_rerun: flag("force_rerun")?.unwrap_or(false),
+            is_sweep: false,
         })
     }
 

@@ -53,10 +53,14 @@ impl PipelineDocument {
         }
     }
 
-    pub(crate) fn load_job(root: &Field<'_>, folder: &Path) -> Result<PipelineDocument, SpecError> {
+    pub(crate) fn load_job(
+        root: &Field<'_>,
+        folder: &Path,
+        kind: &str,
+    ) -> Result<PipelineDocument, SpecError> {
         let mut document = PipelineDocument::load(root, folder)?;
         // The server never sees `$schema` as the only sign of the kind.
-        document.json["type"] = "pipeline".into();
+        document.json["type"] = kind.into();
         if let Some(experiment) = experiment_of(folder).filter(|_| document.json["experiment_name"].is_null())
         {
             document.json["experiment_name"] = experiment.into();
@@ -81,7 +85,10 @@ impl FileLoader<'_> {
     fn map(&mut self, field: &Field<'_>, place: PlaceInFiles<'_>) -> Result<Value, SpecError> {
         let (fields, mut json) = (Fields::of(field)?, field.node.to_json());
         // The compiler refuses other types by name, which helps more than an error in their files.
-        if json["type"].as_str().is_some_and(|it| !["command", "pipeline"].contains(&&*it.to_lowercase())) {
+        if json["type"]
+            .as_str()
+            .is_some_and(|it| !["command", "pipeline", "sweep"].contains(&&*it.to_lowercase()))
+        {
             return Ok(json);
         }
         // As a number, version 1.10 would become 1.1.
@@ -97,8 +104,10 @@ impl FileLoader<'_> {
         for (name, step) in entries_of(&fields, "jobs")? {
             json["jobs"][name] = self.map(&step, place)?;
         }
-        if let Some(component) = present(&fields, "component") {
-            json["component"] = self.component(&component, place)?;
+        for key in ["component", "trial"] {
+            if let Some(component) = present(&fields, key) {
+                json[key] = self.component(&component, place)?;
+            }
         }
         Ok(json)
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::expression::expressions;
+use super::sweep::SweepSettings;
 
 /// The most steps of a pipeline, with those of the pipelines in it.
 pub const STEP_LIMIT: usize = 2000;
@@ -22,6 +23,9 @@ pub struct PipelinePlan {
     pub continue_on_step_failure: bool,
     /// No step is taken from an earlier run.
     pub force_rerun: bool,
+    /// The run is a sweep, and its children are the trials of its only step.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_sweep: bool,
 }
 
 /// One command of a pipeline.
@@ -42,6 +46,9 @@ pub struct PlannedStep {
     pub component: Option<String>,
     /// What is registered once the step has completed.
     pub models: Vec<ModelToRegister>,
+    /// The step is a sweep, and `job` is its first trial.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sweep: Option<Box<SweepSettings>>,
 }
 
 /// An output of a step.
@@ -77,6 +84,17 @@ pub struct ModelToRegister {
 }
 
 impl PipelinePlan {
+    /// The settings and the trial, if the run is a sweep.
+    pub fn sweep(&self) -> Option<(&SweepSettings, &PlannedStep)> {
+        let step = self.steps.first().filter(|_| self.is_sweep)?;
+        Some((step.sweep.as_deref()?, step))
+    }
+
+    /// The number of its steps, or the most trials.
+    pub fn children(&self) -> u32 {
+        self.sweep().map_or(self.steps.len() as u32, |(sweep, _)| sweep.rules.trials)
+    }
+
     /// The digest of the plan that the stored body of a run names, if the run is a pipeline.
     pub fn address_in(body: &[u8]) -> Option<String> {
         #[derive(Deserialize)]

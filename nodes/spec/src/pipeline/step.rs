@@ -1,5 +1,7 @@
 //! Compiles one step of a pipeline to a command job.
 
+mod sweep;
+
 use indexmap::IndexMap;
 use serde_json::{Map, Value, json};
 
@@ -7,8 +9,8 @@ use super::compile::{COMPONENT_KEYS, Inherited, PipelineDraft, PlanCompiler};
 use super::expression::{GivenData, GivenSource, InputValue, InputValues, ParentValues, expressions};
 use super::ports::OutputKinds;
 use super::{
-    PlannedStep, STEP_LIMIT, StepInput, StepOutput, entries_of, joined, not_yet, order, outputs, present,
-    too_many_steps,
+    PipelineDocument, PlannedStep, STEP_LIMIT, StepInput, StepOutput, entries_of, joined, not_yet, order,
+    outputs, present, too_many_steps,
 };
 use crate::error::{SpecError, SpecProblem};
 use crate::expand::Template;
@@ -53,6 +55,8 @@ const STRUCTURE: &[&str] = &[
 /// An output with this name that the command does not mention is all that it writes to `outputs/` and `logs/`.
 const ARTIFACTS: &str = "artifacts";
 
+const NO_COMPONENT: &str = "a step that is a pipeline needs a `component`: a file or a map with its `jobs`";
+
 /// Where the keys of a step's job stand in the document.
 #[derive(Debug, Clone, Default)]
 pub(super) struct StepOrigin {
@@ -94,7 +98,7 @@ pub(super) fn is_pipeline(field: &Field<'_>, what: &str) -> Result<bool, SpecErr
         (_, Some(near)) => Err(kind.contradiction(format!("unknown type; did you mean `{near}`?"))),
         _ => {
             let what = format!("{what} of type `{}`", shorten(&written));
-            Err(not_yet(&kind, what, "the types are `command` and `pipeline`"))
+            Err(not_yet(&kind, what, "the types are `command` and `pipeline`, and for a step `sweep`"))
         }
     }
 }
@@ -107,7 +111,8 @@ impl PlanCompiler<'_> {
         step: &Field<'_>,
         pipeline: &PipelineDraft,
     ) -> Result<[InputValues; 2], SpecError> {
-        let (says_pipeline, fields) = (is_pipeline(step, "a step")?, Fields::of(step)?);
+        let is_sweep = PipelineDocument::is_sweep(&step.node.to_json());
+        let (says_pipeline, fields) = (!is_sweep && is_pipeline(step, "a step")?, Fields::of(step)?);
         let mut draft = StepDraft { inherited: pipeline.inherited.clone(), ..StepDraft::default() };
         (draft.job, draft.origin) = pipeline.inherited.defaults.clone();
         for name in order::depends_on(&fields)? {
@@ -131,12 +136,11 @@ impl PlanCompiler<'_> {
             let why = "no service is started; use `tidegate run exec` or `tidegate tensorboard` with the step's run";
             self.warn(services.error(SpecProblem::NoEffect { why }));
         }
-        let Some(component) = present(&fields, "component") else {
-            if says_pipeline {
-                let what = "a step that is a pipeline needs a `component`: a file or a map with its `jobs`";
-                return Err(step.contradiction(what));
-            }
-            return self.inline_step(&fields, draft, pipeline);
+        let component = match present(&fields, "component") {
+            _ if is_sweep => return self.sweep_step(&fields, draft, pipeline),
+            Some(component) => component,
+            None if says_pipeline => return Err(step.contradiction(NO_COMPONENT)),
+            None => return self.inline_step(&fields, draft, pipeline),
         };
         self.with_component(&component, |this, component, registered| {
             if is_pipeline(component, "a component")? {
@@ -236,6 +240,7 @@ impl PlanCompiler<'_> {
             is_deterministic: !draft.inherited.always_runs,
             component: draft.component.take(),
             models: Vec::new(),
+            sweep: None,
         };
         check(&planned, &draft.inputs).map_err(|error| {
             SpecError::at_key(

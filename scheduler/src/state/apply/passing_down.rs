@@ -2,12 +2,13 @@
 
 use super::client::CommandReply;
 use super::{ApplyContext, IndexUpdate, State};
-use crate::command::{Outcome, RunSelector};
+use crate::command::{Outcome, RunSelector, TrialVerdict};
 use crate::event::{Ending, What};
 use crate::ids::RunId;
 use crate::job::RunSetting;
 use crate::mutants::{self, Mutant};
 use crate::refusal::Refusal;
+use crate::state::elements::Tries;
 use crate::state::runs::{Band, Run};
 use std::collections::BTreeSet;
 
@@ -95,18 +96,47 @@ impl State {
             Err(refusal) => return Err(refusal),
         };
         // Its own command has completed.
-        if self.runs.get(id).is_some_and(|run| run.ended.is_some()) {
+        let (has_steps, now) = (self.has_steps(id), self.now);
+        if let Some(run) = self.runs.get_mut(id).filter(|run| run.ended.is_some()) {
+            // A sweep completes although trials have failed. It gets a new result.
+            if has_steps {
+                run.elements.reopen(Tries::default());
+                run.waits_since = now;
+            }
             self.reopen(id);
-            context.event(What::Retried { run: id, element: None });
+            context.event(What::Retried { run: id, element: has_steps.then_some(0) });
         }
         for child in below {
             // A child whose prerequisite is still not met stays cancelled.
-            if self.stopped_ancestors(child).next().is_none() {
+            if self.stopped_ancestors(child).next().is_some() {
+                continue;
+            }
+            let has_ended = self.runs.get(child).is_some_and(|run| run.ended.is_some());
+            if has_ended && self.trees.trial(child).is_some() && !mutants::is(Mutant::RetryAllTrials) {
+                self.trees.judge(child, Some(TrialVerdict::Again));
+                self.trees.revise(self.trees.parent(child), self.applied);
+                elements += 1;
+            } else {
                 elements += self.retry_member(child, None, context).unwrap_or(0);
             }
         }
         self.close_if_over(id, context);
         Ok(Outcome::Touched { elements })
+    }
+
+    /// A trial that cannot be retried, for example because its pool is gone, stays as it has ended.
+    pub(super) fn resume_trial(&mut self, sweep: RunId, position: u32, context: &mut ApplyContext<'_>) {
+        let is_due =
+            |id: &RunId| self.trees.trial(*id).is_some_and(|it| it.verdict == Some(TrialVerdict::Again));
+        let Some(id) = self.trees.step_at(sweep, position).filter(is_due) else { return };
+        let Some(run) = self.runs.get(id) else { return };
+        let workspace = self.workspace_name(run.workspace).to_owned();
+        if self
+            .retry_tree(id, &RunSelector { workspace, run: run.name.to_string(), element: None }, context)
+            .is_err()
+        {
+            self.trees.judge(id, None);
+        }
     }
 
     fn stopped_ancestors(&self, id: RunId) -> impl Iterator<Item = &Run> {
@@ -116,7 +146,14 @@ impl State {
     /// Parents come before their children. What is still stopping is left out.
     fn not_completed_below(&self, id: RunId) -> Vec<RunId> {
         let is_due = |run: &Run| run.ending().map_or(run.takes_children(), |end| end != Ending::Completed);
-        let due = self.trees.children(id).filter(|child| self.runs.get(*child).is_some_and(is_due));
+        let is_poor = |child: &RunId| {
+            let verdict = self.trees.trial(*child).and_then(|trial| trial.verdict.as_ref());
+            matches!(verdict, Some(TrialVerdict::Poor(_))) && !mutants::is(Mutant::RetryPoorTrial)
+        };
+        let due = self
+            .trees
+            .children(id)
+            .filter(|child| self.runs.get(*child).is_some_and(is_due) && !is_poor(child));
         due.flat_map(|child| [child].into_iter().chain(self.not_completed_below(child))).collect()
     }
 
@@ -126,11 +163,12 @@ impl State {
         element: Option<u32>,
         context: &mut ApplyContext<'_>,
     ) -> Result<u64, Refusal> {
-        let is_refused = |run: &Run| !run.has_pool() && run.ending() == Some(Ending::Failed);
+        let is_refused =
+            |run: &Run| !run.has_pool() && run.ending().is_some_and(|it| it != Ending::Completed);
         if self.has_steps(id) || !self.runs.get(id).is_some_and(is_refused) {
             return self.retry_elements(id, element, context);
         }
-        // The step could not be submitted. Without its run it is submitted anew.
+        // The step could not be submitted, or stands for a trial that was stopped. Without its run it is submitted anew.
         self.trees.revise(self.trees.parent(id), self.applied);
         self.forget_runs(vec![id], context);
         Ok(1)
@@ -145,6 +183,7 @@ impl State {
         self.count_open_run(workspace, pool);
         self.wait_for_prerequisites(id);
         self.trees.set_open(id, true);
+        self.trees.judge(id, None);
         self.trees.revise(self.trees.parent(id), self.applied);
         if self.has_steps(id) {
             self.trees.revisions.insert(id, self.applied);

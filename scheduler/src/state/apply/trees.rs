@@ -100,7 +100,9 @@ impl State {
     pub(super) fn steer(&mut self, command: &TreeCommand, context: &mut ApplyContext<'_>) -> CommandReply {
         let (TreeCommand::Step { parent, .. }
         | TreeCommand::Cancel { parent, .. }
-        | TreeCommand::End { parent, .. }) = *command;
+        | TreeCommand::End { parent, .. }
+        | TreeCommand::Stop { parent, .. }
+        | TreeCommand::Resume { parent, .. }) = *command;
         let run = self.runs.get(parent).ok_or_else(|| Refusal::UnknownRun(parent.to_string()))?;
         let now = self.trees.revisions.get(&parent).copied().filter(|_| run.takes_children());
         let now = now.ok_or_else(|| Refusal::AlreadyEnded(run.name.to_string()))?;
@@ -121,6 +123,21 @@ impl State {
             TreeCommand::End { result, .. } => {
                 let fence = result_fence(context)?;
                 self.conclude(parent, fence, result, context);
+            }
+            TreeCommand::Stop { trials, .. } => {
+                for (position, verdict) in trials {
+                    let goes_on =
+                        |trial: &RunId| self.runs.get(*trial).is_some_and(|run| run.takes_children());
+                    if let Some(trial) = self.trees.step_at(parent, *position).filter(goes_on) {
+                        self.trees.judge(trial, Some(verdict.clone()));
+                        self.cancel_elements(trial, None, context);
+                    }
+                }
+                self.trees.revise(Some(parent), self.applied);
+            }
+            TreeCommand::Resume { positions, .. } => {
+                positions.iter().for_each(|position| self.resume_trial(parent, *position, context));
+                self.trees.revise(Some(parent), self.applied);
             }
         }
         Ok(Outcome::Done)

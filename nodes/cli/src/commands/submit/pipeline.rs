@@ -1,6 +1,6 @@
-//! `tidegate submit` of a pipeline.
+//! `tidegate submit` of a pipeline or a sweep.
 
-use super::change::{mentions, scalar, set, set_all, with_variables};
+use super::change::{mentions, scalar, set, set_all, with_labels, with_variables};
 use super::git_commit::record_commit;
 use super::{SubmitArgs, dry_run, run_warnings, send};
 use crate::commands::run::names::{NameUse, resolve_name};
@@ -29,7 +29,9 @@ impl SubmitArgs {
         format: OutputFormat,
         global: &GlobalOptions,
     ) -> Result<(), CliError> {
-        let changed = self.change_pipeline(&mut document)?;
+        let is_sweep = PipelineDocument::is_sweep(&document.json);
+        let changed =
+            if is_sweep { self.change_sweep(&mut document) } else { self.change_pipeline(&mut document) }?;
         let upload = gather(&mut document, folder)?;
         let client = global.client_for_child_of(document.json["parent_job_name"].as_str())?;
         let CompiledPipeline { mut head, plan, warnings, .. } = compile(&document, &client)?;
@@ -45,8 +47,13 @@ impl SubmitArgs {
             resolve_name(&client, &mut after.run, NameUse::Change)?;
         }
         if !self.after.is_empty() {
-            document.json["tidegate"] = json!(head.tidegate);
+            document.json["tidegate"]["after"] = json!(head.tidegate.after);
         }
+        plan.steps
+            .iter()
+            .filter_map(|step| step.sweep.as_ref())
+            .flat_map(|sweep| sweep.log_ranges())
+            .for_each(note);
         let name = self.name.clone().or_else(|| head.name.clone()).unwrap_or_else(friendly_name);
         let request = SubmitRequest {
             name: Some(name),
@@ -130,12 +137,62 @@ impl SubmitArgs {
                 "--set inputs.{name}: the pipeline has no input `{name}`, and no step uses one; existing inputs: {known}"
             )));
         }
-        if !self.after.is_empty() {
-            let mut settings = document.head()?.tidegate;
-            settings.after.extend(self.after.iter().map(|after| after.0.clone()));
-            document.json["tidegate"] = json!(settings);
-        }
+        self.add_after(document)?;
         Ok(changed)
+    }
+
+    /// The same for a sweep, whose trials get the options of a command.
+    fn change_sweep(&self, document: &mut PipelineDocument) -> Result<Vec<String>, CliError> {
+        let mut changes = self.keys.changes()?;
+        let of_array = changes
+            .iter()
+            .map(|(option, ..)| (*option, ["--array", "--each", "--each-line"].contains(option)));
+        let others = [
+            ("--count", self.count.is_some()),
+            ("--from-checkpoint", self.from_checkpoint.is_some()),
+            ("--rank", self.rank.is_some()),
+        ];
+        if let Some((option, _)) = of_array.chain(others).find(|(_, is_given)| *is_given) {
+            return Err(CliError::Usage(format!(
+                "{option} is for one command, not for a sweep; leave it out"
+            )));
+        }
+        changes.extend(self.team.as_ref().map(|team| ("--team", "tidegate.team", json!(team))));
+        changes.extend(
+            self.max_concurrent.map(|most| ("--max-concurrent", "limits.max_concurrent_trials", json!(most))),
+        );
+        if let Some(named) = &self.environment {
+            changes.push(("--environment", "environment", json!(super::environment::named(named)?)));
+        }
+        let given = with_labels(with_variables(document.head()?, &self.env)?, &self.require)?;
+        let variables = given
+            .environment_variables
+            .iter()
+            .map(|(name, it)| ("--env", format!("environment_variables.{name}"), json!(it)));
+        let labels = given
+            .tidegate
+            .require
+            .iter()
+            .map(|(name, it)| ("--require", format!("tidegate.require.{name}"), json!(it)));
+        let changes = changes.into_iter().map(|(option, key, value)| {
+            (option, if option == "--time" { "limits.trial_timeout" } else { key }.to_owned(), value)
+        });
+        for (option, key, value) in changes.chain(variables).chain(labels) {
+            set(&mut document.json, &key, value)
+                .map_err(|what| CliError::Usage(format!("{option}: {what}")))?;
+        }
+        set_all(&mut document.json, &self.set, scalar)?;
+        self.add_after(document)?;
+        Ok(self.set.iter().filter_map(|change| Some(change.split_once('=')?.0.to_owned())).collect())
+    }
+
+    fn add_after(&self, document: &mut PipelineDocument) -> Result<(), CliError> {
+        if !self.after.is_empty() {
+            let mut all = document.head()?.tidegate.after;
+            all.extend(self.after.iter().map(|after| after.0.clone()));
+            document.json["tidegate"]["after"] = json!(all);
+        }
+        Ok(())
     }
 }
 

@@ -49,7 +49,7 @@ pub(crate) async fn show(
     details.cost = crate::routes::pools::costs::of_run(&app, run.id).await?;
     details.summary.children = app.read(move |core| live_view::children(core, slot.run)).await?;
     if run.settings.tree.has_steps {
-        details.summary.steps = Some(trees::pipeline::plan_of(&app, &body).await?.steps.len() as u32);
+        details.summary.steps = Some(trees::pipeline::plan_of(&app, &body).await?.children());
     }
     details.after = live_view::dependencies(&app, run.id).await?;
     let expire = app.controller.outputs_retention().and_then(|span| removed_after(&run, &row, span));

@@ -79,8 +79,9 @@ fn walk(
         all.push((run, view));
         run.into_iter().for_each(|run| walk(state, plans, (run, depth + 1), all));
     };
-    let Some(plan) = plans.get(&parent) else {
-        return state.trees().children(parent).for_each(|child| add(Some(child), None, Vec::new()));
+    let Some(plan) = plans.get(&parent).filter(|plan| !plan.is_sweep) else {
+        let number = |trial| Some((state.trees().step(trial)?.position + 1).to_string());
+        return state.trees().children(parent).for_each(|child| add(Some(child), number(child), Vec::new()));
     };
     for (position, step) in (0..).zip(&plan.steps) {
         let needs = step.needs().into_iter().map(|need| plan.steps[need].name.clone());

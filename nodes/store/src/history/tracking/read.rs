@@ -2,10 +2,14 @@
 
 use std::collections::HashSet;
 
-use rusqlite::Connection;
+use rusqlite::{Connection, OptionalExtension};
+use tidegate_scheduler::ids::RunId;
 
 use super::item::{self, STORED};
-use super::{ItemKind, ItemValues, LoggedPoint, StoredFile, TrackedItem, ValueKind, points, values};
+use super::{
+    ItemKind, ItemValues, LoggedPoint, PointSummary, StoredFile, TrackedItem, ValueKind, job_run_id, points,
+    values,
+};
 use crate::Digest;
 use crate::history::rows::unpack;
 use crate::history::{HistoryError, RunHistory};
@@ -75,6 +79,23 @@ impl RunHistory {
         })?;
         all.sort_by(|a, b| a.0.order(&b.0));
         Ok(all)
+    }
+
+    /// The summary of one metric for each of these jobs, from their own runs. It reads no point.
+    pub fn metric_of_jobs(
+        &self,
+        workspace: &str,
+        jobs: &[RunId],
+        key: &str,
+    ) -> Result<Vec<Option<PointSummary>>, HistoryError> {
+        self.read_at_once(|db| {
+            let mut query = db.prepare_cached(
+                "SELECT v.data FROM tracked t JOIN tracked_values v ON v.item = t.id AND v.kind = 2 AND v.key = ?3
+                 WHERE t.workspace = ?1 AND t.kind = 1 AND t.key = ?2 AND v.data IS NOT NULL",
+            )?;
+            let of_job = |job: &RunId| query.query_row((workspace, job_run_id(*job, 0), key), |row| unpack(row, 0)).optional();
+            jobs.iter().map(of_job).collect()
+        })
     }
 
     /// The artifact at `path`, or all below it, sorted. The empty path is the top folder.

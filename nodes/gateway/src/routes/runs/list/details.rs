@@ -25,8 +25,10 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
     }
     for (id, run) in runs.iter_mut().filter(|(_, run)| run.pool.is_empty()) {
         run.steps = match run.children {
-            Some(steps) if run.state == RunState::Completed => Some(steps.completed),
-            Some(_) => Some(plan_of_run(app, *id).await?.steps.len() as u32),
+            Some(steps) if run.state == RunState::Completed => {
+                Some(steps.completed + steps.failed + steps.canceled)
+            }
+            Some(_) => Some(plan_of_run(app, *id).await?.children()),
             None => None,
         };
     }
@@ -56,7 +58,8 @@ pub(super) async fn add(app: &App, runs: &mut [(RunId, RunSummary)]) -> Result<(
 
 fn command(body: &[u8]) -> Option<String> {
     let job: Value = serde_json::from_slice(body).ok()?;
-    let command = tidegate_spec::hide_passwords(job["command"].as_str()?.trim());
+    let command =
+        tidegate_spec::hide_passwords(job["command"].as_str().or(job["trial"]["command"].as_str())?.trim());
     Some(command.chars().take(COMMAND_CHARACTERS).collect())
 }
 

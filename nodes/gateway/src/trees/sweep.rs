@@ -1,0 +1,139 @@
+//! Carries out what the core's rules decide for one sweep.
+
+pub(crate) mod facts;
+mod start;
+pub(crate) mod words;
+
+use super::pipeline::{OpenPipeline, send};
+use super::{is_passing, models};
+use crate::problem::{ApiResult, internal};
+use crate::routes::pools::costs;
+use facts::{SweepSnapshot, TrialCurves};
+use start::TrialStarter;
+use std::time::Duration;
+use tidegate_scheduler::command::{RunResult, TreeCommand, TrialVerdict};
+use tidegate_scheduler::job::Ending;
+use tidegate_scheduler::tree::sweep::{SweepAction, SweepFacts, SweepLimit, TrialPhase};
+use tidegate_spec::SweepSettings;
+use tidegate_wire::artifacts::Artifacts;
+
+/// Reports, time and cost change no revision, so they are looked at this often.
+pub(super) const TICK: Duration = Duration::from_secs(1);
+/// While so many trials wait for nodes, a decision can wait this long, and then starts many at once.
+const LONG_QUEUE: (usize, Duration) = (256, Duration::from_millis(20));
+
+/// What the leader has computed for a sweep. A new leader computes it again.
+#[derive(Default)]
+pub(super) struct SweepMemory {
+    curves: TrialCurves,
+    starter: TrialStarter,
+}
+
+/// Whether the sweep must be looked at although no trial has ended.
+pub(super) fn ticks(sweep: &SweepSettings) -> bool {
+    sweep.rules.policy.is_some() || sweep.rules.timeout.is_some() || sweep.rules.max_cost.is_some()
+}
+
+pub(super) async fn advance(parent: &OpenPipeline<'_>, memory: &mut SweepMemory) -> ApiResult<()> {
+    let (app, id) = (parent.app, parent.id);
+    let (sweep, _) = parent.plan.sweep().ok_or_else(|| internal("the plan has no sweep"))?;
+    let now = SweepSnapshot::take(app, id).await?;
+    let Some(revision) = now.state.steered_revision(id) else { return Ok(()) };
+    memory.curves.refresh(app, sweep, &now).await?;
+    let cost = if sweep.rules.max_cost.is_some() { costs::of_run(app, id).await? } else { None };
+    let facts = SweepFacts {
+        phases: &now.phases,
+        curves: &memory.curves.curves,
+        is_misnamed: memory.curves.is_misnamed,
+        elapsed: now.elapsed,
+        cost: cost.map_or(0, |cost| (cost.total * 1e6).round() as u64),
+    };
+    let command = match sweep.rules.next(&facts) {
+        None => return Ok(()),
+        Some(SweepAction::Start(positions)) => {
+            match memory.starter.start(parent, &now, facts.curves, positions).await {
+                // It would be the same for each further trial. Those that run may finish.
+                Err(problem) if !is_passing(&problem) && now.phases.iter().any(|it| it.is_open()) => {
+                    return Ok(());
+                }
+                Err(problem) if !is_passing(&problem) => {
+                    let why = format!(
+                        "a trial could not be submitted: {}; `tidegate run retry` goes on",
+                        problem.detail
+                    );
+                    TreeCommand::End { parent: id, revision, result: RunResult::new(Ending::Failed, why) }
+                }
+                done => {
+                    if now.queued() >= LONG_QUEUE.0 {
+                        tokio::time::sleep(LONG_QUEUE.1).await;
+                    }
+                    return done;
+                }
+            }
+        }
+        Some(SweepAction::StopPoor(poor)) => {
+            let trials = poor.iter().map(|(at, poor)| (*at, TrialVerdict::Poor(words::poor(sweep, poor))));
+            TreeCommand::Stop { parent: id, trials: trials.collect() }
+        }
+        Some(SweepAction::StopAll(positions, limit)) => {
+            let verdict = TrialVerdict::OverLimit(format!("stopped, since {}", words::limit(sweep, limit)));
+            TreeCommand::Stop {
+                parent: id,
+                trials: positions.into_iter().map(|at| (at, verdict.clone())).collect(),
+            }
+        }
+        Some(SweepAction::End(limit)) => {
+            // A limit that has stopped the last trials has ended the sweep, too.
+            let limit = limit.or(sweep.rules.limit_reached(&facts).filter(|_| now.has_stopped_at_limit()));
+            TreeCommand::End { parent: id, revision, result: result(parent, sweep, &now, limit).await? }
+        }
+    };
+    send(app, command).await
+}
+
+/// A sweep has the outputs of its best trial, and registers that trial's models.
+async fn result(
+    parent: &OpenPipeline<'_>,
+    sweep: &SweepSettings,
+    now: &SweepSnapshot,
+    limit: Option<SweepLimit>,
+) -> ApiResult<RunResult> {
+    let (counts, app) = (now.counts(), parent.app);
+    let mut why = vec![words::counts(&counts)];
+    why.extend(limit.filter(|limit| *limit != SweepLimit::NoValue).map(|limit| words::limit(sweep, limit)));
+    let failed = now.phases.iter().position(|phase| *phase == TrialPhase::Ended(Ending::Failed));
+    why.extend(
+        failed.map(|at| format!("`tidegate run show {}` says why the first has failed", now.name(at as u32))),
+    );
+    let Some(metric) = &sweep.metric else {
+        let ending = [(counts.failed, Ending::Failed), (counts.canceled, Ending::Canceled)]
+            .into_iter()
+            .find(|(count, _)| *count > 0);
+        return Ok(RunResult::new(ending.map_or(Ending::Completed, |(_, ending)| ending), why.join("; ")));
+    };
+    let values = now.values(app, sweep).await?;
+    let is_usable = |at: &u32| {
+        matches!(now.phases[*at as usize], TrialPhase::Ended(Ending::Completed) | TrialPhase::Stopped)
+    };
+    let Some(best) = now.best(sweep, &values).filter(is_usable) else {
+        let lack = now.lack(app, sweep, &values).await?;
+        why.insert(0, lack.unwrap_or_else(|| format!("no trial has completed with a value of `{metric}`")));
+        return Ok(RunResult::new(Ending::Failed, why.join("; ")));
+    };
+    let value = words::number(values[best as usize].0);
+    why.insert(0, format!("the best trial is {} with {metric} {value}", now.name(best)));
+    let mut ending = Ending::Completed;
+    for model in parent.plan.steps.iter().flat_map(|trial| &trial.models) {
+        match models::register(parent, best, model).await {
+            Err(problem) if !is_passing(&problem) => {
+                ending = Ending::Failed;
+                why.insert(0, format!("model {} was not registered: {}", model.name, problem.detail));
+            }
+            done => why.push(done?),
+        }
+    }
+    let Artifacts { default, named, .. } =
+        parent.results([best as usize].into()).await?.into_values().next().unwrap_or_default();
+    let artifacts = Artifacts { default, named, ..Artifacts::default() }.encode();
+    Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })
+}

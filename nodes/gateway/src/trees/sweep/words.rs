@@ -1,0 +1,82 @@
+//! What a sweep says to people.
+
+use tidegate_api::TrialCounts;
+use tidegate_scheduler::duration::span;
+use tidegate_scheduler::time::Millis;
+use tidegate_scheduler::tree::stopping::{Goal, Poor, StoppingRule};
+use tidegate_scheduler::tree::sweep::SweepLimit;
+use tidegate_spec::{SweepSettings, short_number};
+
+pub(crate) fn number(value: Option<f64>) -> String {
+    value.map_or_else(|| "NaN".to_owned(), short_number)
+}
+
+pub(super) fn poor(sweep: &SweepSettings, Poor { reports, value, bar, among }: &Poor) -> String {
+    let (which, rule) = match sweep.rules.policy.map(|policy| policy.rule) {
+        Some(StoppingRule::Truncation(percent)) => {
+            ("last", format!("not to be in the worst {percent}% of {among} trials"))
+        }
+        Some(StoppingRule::Median) => ("best", format!("the median of the means of {among} trials")),
+        _ => ("best", format!("the best of {among} trials with the slack")),
+    };
+    let (metric, bound) = (
+        sweep.metric.as_deref().unwrap_or_default(),
+        if sweep.rules.goal == Goal::Minimize { "most" } else { "least" },
+    );
+    format!(
+        "stopped early: at report {reports} its {which} {metric} was {}; it needed at {bound} {}, {rule}",
+        number(*value),
+        short_number(*bar)
+    )
+}
+
+pub(super) fn limit(sweep: &SweepSettings, limit: SweepLimit) -> String {
+    let (rules, metric) = (&sweep.rules, sweep.metric.as_deref().unwrap_or_default());
+    match limit {
+        SweepLimit::Time => {
+            format!("the sweep reached its time limit of {}", time(rules.timeout.unwrap_or_default()))
+        }
+        SweepLimit::Cost => {
+            format!("the sweep reached its limit of ${}", rules.max_cost.unwrap_or(0) as f64 / 1e6)
+        }
+        SweepLimit::Target => format!("a trial reached the target of {}", number(rules.target)),
+        SweepLimit::NoValue => format!("no trial logs `{metric}`"),
+    }
+}
+
+fn time(time: Millis) -> String {
+    span(time.0 as f64 / 1000.0)
+}
+
+pub(super) fn counts(counts: &TrialCounts) -> String {
+    let TrialCounts { queued, running, completed, stopped, failed, canceled, reused } = *counts;
+    let all = [
+        (completed, "completed"),
+        (stopped, "stopped"),
+        (failed, "failed"),
+        (canceled, "canceled"),
+        (running, "running"),
+        (queued, "queued"),
+    ];
+    let parts: Vec<String> =
+        all.iter().filter(|(count, _)| *count > 0).map(|(count, is)| format!("{count} {is}")).collect();
+    let reused = if reused > 0 { format!(" ({reused} reused from earlier sweeps)") } else { String::new() };
+    format!("trials: {}{reused}", if parts.is_empty() { "none".to_owned() } else { parts.join(", ") })
+}
+
+/// What keeps an open sweep from starting more trials, and how long it may go on.
+pub(crate) fn progress(sweep: &SweepSettings, now: &TrialCounts, elapsed: Millis) -> Vec<String> {
+    let (rules, open) = (&sweep.rules, now.queued + now.running);
+    let left = rules.trials.saturating_sub(open + now.completed + now.stopped + now.failed + now.canceled);
+    let mut notes = vec![counts(now)];
+    if left > 0 && open >= rules.concurrent {
+        notes.push(format!(
+            "up to {left} more start as others end, since `limits.max_concurrent_trials` is {}",
+            rules.concurrent
+        ));
+    }
+    notes.extend(rules.timeout.map(|limit| {
+        format!("{} of its time limit are left; waiting for nodes counts", time(limit.since(elapsed)))
+    }));
+    notes
+}

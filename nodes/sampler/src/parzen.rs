@@ -1,0 +1,152 @@
+//! The tree-structured Parzen estimator (Bergstra and others, 2011), with one kernel over all axes for each trial.
+//!
+//! It estimates where the best trials lie and where the others lie, and proposes places at which the ratio is high.
+
+use crate::normal;
+use crate::random::SplitMix;
+use crate::space::AxisCell;
+use std::f64::consts::TAU;
+
+/// The part of the trials that count as good, and the most.
+const GOOD_PART: f64 = 0.12;
+const MOST_GOOD: usize = 25;
+/// The most of the other trials that are looked at, so that a proposal takes a bounded time.
+const MOST_OTHERS: usize = 500;
+
+/// A trial's cell on each axis.
+pub(crate) type AxisCells = Vec<Option<AxisCell>>;
+
+pub(crate) struct ParzenEstimator {
+    good: Mixture,
+    others: Mixture,
+}
+
+/// Kernels with weights that add up to one. The first is the uniform one, which keeps all places possible.
+struct Mixture(Vec<(f64, Vec<Kernel>)>);
+
+#[derive(Clone, Copy)]
+enum Kernel {
+    Uniform,
+    /// A normal distribution, cut to the axis, of which `mass` lies on it.
+    Bell {
+        centre: f64,
+        width: f64,
+        mass: f64,
+    },
+    /// One value of a choice has this probability, and the rest is uniform.
+    Peak {
+        cell: AxisCell,
+        share: f64,
+    },
+}
+
+impl ParzenEstimator {
+    /// `ranked` has the trials with a value, the best first. `rest` have none, since they failed or still run: the estimator
+    /// stays away from them, so trials that run together differ.
+    pub(crate) fn new(axes: &[Option<usize>], ranked: &[AxisCells], rest: &[AxisCells]) -> ParzenEstimator {
+        let count = ranked.len() + rest.len();
+        let (good, others) =
+            ranked.split_at(((ranked.len() as f64 * GOOD_PART).ceil() as usize).min(MOST_GOOD));
+        let stride = (others.len() + rest.len()).div_ceil(MOST_OTHERS).max(1);
+        let others: Vec<&AxisCells> = rest.iter().chain(others).step_by(stride).collect();
+        let by_rank = |rank: usize| 2.0 * (good.len() - rank) as f64 / (good.len() + 1) as f64;
+        ParzenEstimator {
+            good: Mixture::new(axes, &good.iter().collect::<Vec<_>>(), count, by_rank),
+            others: Mixture::new(axes, &others, count, |_| 1.0),
+        }
+    }
+
+    /// A place near a good trial.
+    pub(crate) fn draw(&self, random: &mut SplitMix) -> Vec<f64> {
+        let mut left = random.unit();
+        let chosen = self.good.0.iter().find(|(weight, _)| {
+            left -= weight;
+            left < 0.0
+        });
+        chosen.unwrap_or(&self.good.0[0]).1.iter().map(|kernel| kernel.draw(random)).collect()
+    }
+
+    pub(crate) fn promise(&self, cells: &AxisCells) -> f64 {
+        self.good.density(cells) / self.others.density(cells)
+    }
+}
+
+impl Mixture {
+    fn new(
+        axes: &[Option<usize>],
+        trials: &[&AxisCells],
+        count: usize,
+        weight: impl Fn(usize) -> f64,
+    ) -> Mixture {
+        let mut parts = vec![(1.0, vec![Kernel::Uniform; axes.len()])];
+        parts.extend((0..trials.len()).map(|rank| (weight(rank), Vec::new())));
+        // Kernels narrow as the trials get more, and more slowly in many dimensions.
+        let least = (0.5 * (axes.len() as f64).sqrt() / count as f64).clamp(0.01, 0.5);
+        for (axis, choices) in axes.iter().enumerate() {
+            let mut centres: Vec<f64> = trials.iter().filter_map(|it| it[axis]).map(middle).collect();
+            centres.sort_by(f64::total_cmp);
+            for (trial, (_, kernels)) in trials.iter().zip(&mut parts[1..]) {
+                kernels.push(match (trial[axis], choices) {
+                    (None, _) => Kernel::Uniform,
+                    (Some(cell), Some(choices)) => {
+                        Kernel::Peak { cell, share: centres.len() as f64 / (centres.len() + choices) as f64 }
+                    }
+                    (Some(cell), None) => {
+                        // As wide as the larger gap to a neighbour.
+                        let (centre, at) = (middle(cell), centres.partition_point(|it| *it < middle(cell)));
+                        let neighbours =
+                            [centres.get(at.wrapping_sub(1)), centres.get(at + 1)].into_iter().flatten();
+                        let gaps = neighbours.map(|it| (it - centre).abs());
+                        let width = gaps.fold(least.max((cell.1 - cell.0) / 2.0), f64::max);
+                        let mass = normal::below((1.0 - centre) / width) - normal::below(-centre / width);
+                        Kernel::Bell { centre, width, mass }
+                    }
+                });
+            }
+        }
+        let sum: f64 = parts.iter().map(|(weight, _)| weight).sum();
+        Mixture(parts.into_iter().map(|(weight, kernels)| (weight / sum, kernels)).collect())
+    }
+
+    fn density(&self, cells: &AxisCells) -> f64 {
+        let of_part = |kernels: &[Kernel]| -> f64 {
+            kernels.iter().zip(cells).filter_map(|(kernel, cell)| Some(kernel.density((*cell)?))).product()
+        };
+        self.0.iter().map(|(weight, kernels)| weight * of_part(kernels)).sum()
+    }
+}
+
+fn middle((low, high): AxisCell) -> f64 {
+    f64::midpoint(low, high)
+}
+
+impl Kernel {
+    fn draw(self, random: &mut SplitMix) -> f64 {
+        match self {
+            Kernel::Bell { centre, width, mass } => {
+                centre + width * normal::quantile(normal::below(-centre / width) + mass * random.unit())
+            }
+            Kernel::Peak { cell, share } if random.unit() < share => middle(cell),
+            Kernel::Uniform | Kernel::Peak { .. } => random.unit(),
+        }
+    }
+
+    /// The mean over the cell.
+    fn density(self, (low, high): AxisCell) -> f64 {
+        match self {
+            Kernel::Uniform => 1.0,
+            Kernel::Bell { centre, width, mass } => {
+                let [from, to] = [low, high].map(|end| (end - centre) / width);
+                let mean = if to - from < 0.01 {
+                    (-from * from / 2.0).exp() / TAU.sqrt()
+                } else {
+                    (normal::below(to) - normal::below(from)) / (to - from)
+                };
+                mean / (width * mass)
+            }
+            Kernel::Peak { cell, share } => {
+                1.0 - share + if cell.0 == low { share / (high - low) } else { 0.0 }
+            }
+        }
+    }
+}

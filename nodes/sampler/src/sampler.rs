@@ -1,0 +1,119 @@
+//! The four ways to choose the next point. None gives a point twice while it finds another.
+
+use crate::parzen::ParzenEstimator;
+use crate::random::SplitMix;
+use crate::space::SearchSpace;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::HashSet;
+
+/// The Bayesian sampler begins with points of Sobol's sequence, until so many trials have a value.
+const STARTUP: usize = 8;
+/// It proposes the most promising of so many places.
+const CANDIDATES: usize = 24;
+/// After so many points that were tried already, a new one is taken from the grid.
+const DRAWS: usize = 64;
+
+/// How a sweep chooses its points.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Sampling {
+    Grid,
+    Random,
+    Sobol,
+    Bayesian,
+}
+
+/// A trial's point and its value, of which less is better. A trial that runs or has failed has none.
+pub type TrialOutcome = (Value, Option<f64>);
+
+/// The sampler of one sweep. It remembers only what it can compute again.
+#[derive(Clone, Debug)]
+pub struct Sampler {
+    space: SearchSpace,
+    sampling: Sampling,
+    seed: u64,
+    /// The points that do not depend on results, by position.
+    sequence: Vec<Value>,
+    seen: HashSet<Value>,
+    draws: u64,
+    /// The points of the grid before this one are all seen.
+    unseen: u64,
+}
+
+impl Sampler {
+    pub fn new(space: SearchSpace, sampling: Sampling, seed: u64) -> Sampler {
+        Sampler { space, sampling, seed, sequence: Vec::new(), seen: HashSet::new(), draws: 0, unseen: 0 }
+    }
+
+    /// The point of the trial at a position. Only the Bayesian sampler looks at the other trials.
+    pub fn propose(&mut self, position: u32, trials: &[TrialOutcome]) -> Value {
+        match self.sampling {
+            Sampling::Grid => self.space.point(position.into()),
+            Sampling::Random | Sampling::Sobol => self.in_sequence(position as usize),
+            Sampling::Bayesian => {
+                let tried: HashSet<&Value> = trials.iter().map(|(point, _)| point).collect();
+                self.most_promising(position, trials, &tried).unwrap_or_else(|| {
+                    let mut points = (0..=tried.len()).map(|at| self.in_sequence(at));
+                    let new = points.find(|point| !tried.contains(point));
+                    new.unwrap_or_else(|| self.in_sequence(position as usize))
+                })
+            }
+        }
+    }
+
+    fn in_sequence(&mut self, position: usize) -> Value {
+        while self.sequence.len() <= position {
+            let mut point = self.draw();
+            for _ in 0..DRAWS {
+                if !self.seen.contains(&point) {
+                    break;
+                }
+                point = self.draw();
+            }
+            while self.seen.contains(&point) && self.space.size().is_some_and(|size| self.unseen < size) {
+                (point, self.unseen) = (self.space.point(self.unseen), self.unseen + 1);
+            }
+            self.seen.insert(point.clone());
+            self.sequence.push(point);
+        }
+        self.sequence[position].clone()
+    }
+
+    fn draw(&mut self) -> Value {
+        let (number, seed) = (self.draws, self.seed);
+        self.draws += 1;
+        if self.sampling == Sampling::Random {
+            let mut random = SplitMix::new(seed, number);
+            return self.space.values(&mut std::iter::repeat_with(|| random.unit()));
+        }
+        // The sequence has 2^16 points and 256 axes. Beyond them, it begins again with another seed.
+        let sobol = |axis: u32| {
+            let seed = SplitMix::new(seed, (number >> 16) << 32 | u64::from(axis / 256)).bits();
+            f64::from(sobol_burley::sample(u32::from(number as u16), axis % 256, seed as u32))
+        };
+        self.space.values(&mut (0..).map(sobol))
+    }
+
+    fn most_promising(
+        &self,
+        position: u32,
+        trials: &[TrialOutcome],
+        tried: &HashSet<&Value>,
+    ) -> Option<Value> {
+        let mut all: Vec<_> = trials
+            .iter()
+            .filter_map(|(point, loss)| Some((loss.unwrap_or(f64::INFINITY), self.space.cells(point)?)))
+            .collect();
+        all.sort_by(|a, b| a.0.total_cmp(&b.0));
+        let valued = Some(all.partition_point(|(loss, _)| loss.is_finite())).filter(|it| *it >= STARTUP)?;
+        let all: Vec<_> = all.into_iter().map(|(_, cells)| cells).collect();
+        let estimator = ParzenEstimator::new(&self.space.axes(), &all[..valued], &all[valued..]);
+        let mut random = SplitMix::new(!self.seed, position.into());
+        let drawn =
+            (0..CANDIDATES * 4).map(|_| self.space.values(&mut estimator.draw(&mut random).into_iter()));
+        let new = drawn.filter(|point| !tried.contains(point)).take(CANDIDATES);
+        let judged = new.filter_map(|point| Some((estimator.promise(&self.space.cells(&point)?), point)));
+        judged.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, point)| point)
+    }
+}

@@ -1,0 +1,160 @@
+//! Reads the `search_space` of a sweep.
+
+use std::collections::HashSet;
+
+use serde_json::Value;
+use tidegate_sampler::{NumberScale, NumberSpread, Parameter, SearchSpace};
+
+use crate::error::SpecError;
+use crate::fields::{Field, Fields, MapSchema};
+use crate::job::check_name;
+use crate::literal::Literal;
+use crate::tree;
+
+const CHOICE: MapSchema = MapSchema { known: &["type", "values"], read_only: &[] };
+const RANDINT: MapSchema = MapSchema { known: &["type", "upper"], read_only: &[] };
+const UNIFORM: MapSchema = MapSchema { known: &["type", "min_value", "max_value"], read_only: &[] };
+const Q_UNIFORM: MapSchema = MapSchema { known: &["type", "min_value", "max_value", "q"], read_only: &[] };
+const NORMAL: MapSchema = MapSchema { known: &["type", "mu", "sigma"], read_only: &[] };
+const Q_NORMAL: MapSchema = MapSchema { known: &["type", "mu", "sigma", "q"], read_only: &[] };
+
+const TYPES: [(&str, &MapSchema); 10] = [
+    ("choice", &CHOICE),
+    ("randint", &RANDINT),
+    ("uniform", &UNIFORM),
+    ("loguniform", &UNIFORM),
+    ("quniform", &Q_UNIFORM),
+    ("qloguniform", &Q_UNIFORM),
+    ("normal", &NORMAL),
+    ("lognormal", &NORMAL),
+    ("qnormal", &Q_NORMAL),
+    ("qlognormal", &Q_NORMAL),
+];
+const MOST_PARAMETERS: usize = 256;
+
+/// Reads parameters. `log_base` is the natural logarithm of the base of exponents.
+pub(super) struct SpaceReader {
+    pub(super) log_base: f64,
+    pub(super) warnings: Vec<SpecError>,
+}
+
+/// A finite number. YAML 1.1 reads `1e-5` as text, and the Azure ML client takes that too.
+pub(super) fn number(field: &Field<'_>) -> Result<f64, SpecError> {
+    let number = field.text().ok().and_then(|text| text.trim().parse::<f64>().ok());
+    number.filter(|number| number.is_finite()).ok_or_else(|| field.invalid("a finite number"))
+}
+
+pub(super) fn positive(field: &Field<'_>) -> Result<f64, SpecError> {
+    Some(number(field)?).filter(|number| *number > 0.0).ok_or_else(|| field.invalid("a number above 0"))
+}
+
+fn lower_case(word: &str) -> String {
+    word.to_lowercase().replace('_', "")
+}
+
+impl SpaceReader {
+    pub(super) fn space(&mut self, field: &Field<'_>) -> Result<SearchSpace, SpecError> {
+        let entries = field.entries()?;
+        if !(1..=MOST_PARAMETERS).contains(&entries.len()) {
+            return Err(field.contradiction(format!(
+                "a sweep has 1 to {MOST_PARAMETERS} parameters, such as `lr: {{type: choice, values: [0.1, 0.01]}}`"
+            )));
+        }
+        let parameter = |(name, field): (&str, Field<'_>)| {
+            check_name(name, &field)?;
+            if !matches!(field.node.value, tree::Value::Map(_)) {
+                return Err(field.invalid("a distribution, such as `{type: choice, values: [16, 32]}`"));
+            }
+            Ok((name.to_owned(), self.distribution(&field)?))
+        };
+        entries.into_iter().map(parameter).collect::<Result<_, _>>().map(SearchSpace)
+    }
+
+    fn distribution(&mut self, field: &Field<'_>) -> Result<Parameter, SpecError> {
+        let keys = Fields::of(field)?;
+        if keys.get("type").is_none() && keys.get("values").is_some() {
+            return self.choice(&field.read_map(&CHOICE)?.required("values")?);
+        }
+        let kind = keys.required("type")?;
+        let fields = field.read_map(kind.choice(&TYPES, lower_case)?)?;
+        let kind = lower_case(&kind.text()?);
+        let is_log = kind.contains("log");
+        let base = if is_log { self.log_base } else { 1.0 };
+        let mut q = kind.starts_with('q').then(|| positive(&fields.required("q")?)).transpose()?;
+        let spread = match kind.as_str() {
+            "choice" => return self.choice(&fields.required("values")?),
+            "randint" => {
+                q = Some(1.0);
+                NumberSpread::Uniform {
+                    low: -0.5,
+                    high: f64::from(fields.required("upper")?.count(1)?) - 0.5,
+                }
+            }
+            _ if kind.ends_with("normal") => NumberSpread::Normal {
+                mu: base * number(&fields.required("mu")?)?,
+                sigma: base * positive(&fields.required("sigma")?)?,
+            },
+            _ => {
+                let (low, high) = (number(&fields.required("min_value")?)?, fields.required("max_value")?);
+                let high = Some(number(&high)?)
+                    .filter(|high| *high > low)
+                    .ok_or_else(|| high.invalid(format!("a number above `min_value`, which is {low}")))?;
+                if is_log && low > 0.0 && (high <= 1.0 || base * high > 30.0) {
+                    let [from, to] = [low, high].map(|value| value.ln() / base);
+                    let slip = field.contradiction(format!(
+                        "these bounds are exponents, as on Azure ML; for values from {low} to {high}, write `min_value: {from:.4}` \
+                         and `max_value: {to:.4}`"
+                    ));
+                    if !(base * high).exp().is_finite() {
+                        return Err(slip);
+                    }
+                    self.warnings.push(slip);
+                }
+                NumberSpread::Uniform { low: base * low, high: base * high }
+            }
+        };
+        let scale = NumberScale { spread, is_log, q };
+        let (low, high) = scale.ends();
+        if !((high - low) / q.unwrap_or(1.0)).is_finite() {
+            let hint = if is_log { "; its numbers are exponents" } else { "" };
+            return Err(field.contradiction(format!("this distribution has values that are too large{hint}")));
+        }
+        Ok(Parameter::Number(scale))
+    }
+
+    fn choice(&mut self, values: &Field<'_>) -> Result<Parameter, SpecError> {
+        let (values, mut seen) = (
+            Some(values.list()?)
+                .filter(|all| !all.is_empty())
+                .ok_or_else(|| values.invalid("a list with a value"))?,
+            HashSet::<Value>::new(),
+        );
+        if let Some(twice) = values.iter().find(|value| !seen.insert(value.node.to_json())) {
+            return Err(twice.contradiction(
+                "this value is in the list twice, and no point runs twice; to repeat trials, add a parameter such as `seed`",
+            ));
+        }
+        values.iter().map(|value| self.value(value)).collect::<Result<_, _>>().map(Parameter::Choice)
+    }
+
+    /// A value of a choice. A map may have distributions in it.
+    fn value(&mut self, field: &Field<'_>) -> Result<Parameter, SpecError> {
+        let json = field.node.to_json();
+        match &field.node.value {
+            tree::Value::Map(_)
+                if TYPES
+                    .iter()
+                    .any(|(kind, _)| json["type"].as_str().map(lower_case).as_deref() == Some(kind)) =>
+            {
+                self.distribution(field)
+            }
+            tree::Value::Map(_) => {
+                let entries =
+                    field.entries()?.into_iter().map(|(name, it)| Ok((name.to_owned(), self.value(&it)?)));
+                Ok(Parameter::Map(SearchSpace(entries.collect::<Result<_, SpecError>>()?)))
+            }
+            tree::Value::List(_) | tree::Value::Null => Ok(Parameter::Fixed(json)),
+            _ => Literal::read(field).map(|_| Parameter::Fixed(json)),
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The REST body of a sweep.
+
+use serde_json::{Map, Value, json};
+
+use super::{Object, RestBody};
+use crate::duration::iso8601;
+use crate::job::CommandJob;
+use crate::pipeline::PipelineDocument;
+
+/// `whole` is the body that the document would have as a pipeline.
+pub(super) fn job(document: &PipelineDocument, mut whole: Value) -> Value {
+    let json = &document.json;
+    let mut body = Object(whole["properties"].as_object().cloned().unwrap_or_default());
+    body.0.retain(|key, _| !["jobs", "settings", "environmentId"].contains(&key.as_str()));
+    let space = json["search_space"].as_object().into_iter().flatten();
+    body.put("searchSpace", space.map(|(name, it)| (name.clone(), distribution(it))).collect::<Map<_, _>>());
+    let sampling = &json["sampling_algorithm"];
+    let sampling = if sampling.is_string() { &json!({"type": sampling}) } else { sampling };
+    body.put_some("samplingAlgorithm", typed(sampling, "samplingAlgorithmType"));
+    body.put_some("earlyTermination", typed(&json["early_termination"], "policyType"));
+    body.put_some("objective", typed(&json["objective"], ""));
+    let mut limits = typed(&json["limits"], "").unwrap_or_default();
+    limits.retain(|key, _| key != "maxCost" && key != "target");
+    for key in ["timeout", "trialTimeout"] {
+        let seconds =
+            limits.get(key).and_then(|it| it.as_u64().or_else(|| crate::parse_duration(it.as_str()?)));
+        limits.extend(seconds.map(|seconds| (key.to_owned(), iso8601(seconds).into())));
+    }
+    limits.insert("jobLimitsType".to_owned(), "Sweep".into());
+    body.put("limits", limits);
+    if let Ok(trial) = CommandJob::from_json(&json["trial"]) {
+        let mut trial = trial.rest_body()["properties"].as_object().cloned().unwrap_or_default();
+        let kept =
+            ["codeId", "environmentId", "command", "environmentVariables", "distribution", "resources"];
+        trial.retain(|key, _| kept.contains(&key.as_str()));
+        body.put("trial", trial);
+    }
+    body.put("jobType", "Sweep");
+    whole["properties"] = body.into();
+    whole
+}
+
+/// The type and a list of its arguments.
+fn distribution(keys: &Value) -> Value {
+    let arguments = ["values", "upper", "min_value", "max_value", "mu", "sigma", "q"]
+        .iter()
+        .filter_map(|key| keys.get(key));
+    json!([keys["type"].as_str().unwrap_or("choice"), arguments.collect::<Vec<_>>()])
+}
+
+/// A map with its keys in camel case, and its `type` under another key.
+fn typed(map: &Value, type_key: &str) -> Option<Map<String, Value>> {
+    let capitals = |words: &str| -> String {
+        let mut words: Vec<String> = words.split('_').map(str::to_owned).collect();
+        words.iter_mut().filter_map(|word| word.get_mut(..1)).for_each(str::make_ascii_uppercase);
+        words.concat()
+    };
+    let entry = |(key, value): (&String, &Value)| match key.split_once('_') {
+        None if key == "type" => (type_key.to_owned(), capitals(value.as_str().unwrap_or_default()).into()),
+        None => (key.clone(), value.clone()),
+        Some((first, rest)) => (format!("{first}{}", capitals(rest)), value.clone()),
+    };
+    Some(map.as_object()?.iter().map(entry).collect())
+}

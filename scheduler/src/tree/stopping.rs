@@ -1,0 +1,165 @@
+//! Azure ML's three policies that stop poor trials. They compare trials after equally many reports.
+//!
+//! Floats are fine here, since only the decisions enter the log.
+
+use crate::mutants::{self, Mutant};
+use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+/// Which values are the better ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Goal {
+    #[default]
+    Minimize,
+    Maximize,
+}
+
+impl Goal {
+    /// The value with a sign that makes less better. Applied twice, it gives the value again.
+    pub fn loss(self, value: f64) -> f64 {
+        if self == Goal::Minimize { value } else { -value }
+    }
+
+    /// Whether the first value is better than the second.
+    pub fn prefers(self, one: f64, other: f64) -> bool {
+        self.loss(one) < self.loss(other)
+    }
+
+    /// The better value first, and no value last.
+    pub fn order(self, one: Option<f64>, other: Option<f64>) -> Ordering {
+        let loss = |value: Option<f64>| value.map_or(f64::INFINITY, |value| self.loss(value));
+        loss(one).total_cmp(&loss(other))
+    }
+}
+
+/// What a trial has reported of the objective. NaN and infinity are reports without a value.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Curve(Vec<TrialStanding>);
+
+/// A trial after some reports.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct TrialStanding {
+    last: Option<f64>,
+    best: Option<f64>,
+    mean: Option<f64>,
+}
+
+impl Curve {
+    /// `reports` are in the order of their steps.
+    pub fn new(goal: Goal, reports: impl IntoIterator<Item = f64>) -> Curve {
+        let (mut best, mut sum, mut count) = (None, 0.0, 0.0);
+        let standing = |value: f64| {
+            let last = Some(value).filter(|value| value.is_finite() || mutants::is(Mutant::NanIsAValue));
+            if last.is_some() {
+                (sum, count) = (sum + value, count + 1.0);
+                best = std::cmp::min_by(best, last, |a, b| goal.order(*a, *b));
+            }
+            TrialStanding { last, best, mean: best.map(|_| sum / count) }
+        };
+        Curve(reports.into_iter().map(standing).collect())
+    }
+
+    /// The trial's value: the best that it has reported.
+    pub fn best(&self) -> Option<f64> {
+        self.0.last()?.best
+    }
+}
+
+/// When trials are compared, and by which rule.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StoppingPolicy {
+    pub rule: StoppingRule,
+    /// Trials are compared at each multiple of so many reports.
+    pub interval: u32,
+    /// And not before so many.
+    pub delay: u32,
+}
+
+/// What makes a trial poor.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoppingRule {
+    /// Its best value is further from the best of all than this part of the smaller one.
+    SlackFactor(f64),
+    /// Its best value is further from the best of all than this.
+    SlackAmount(f64),
+    /// Its best value is worse than the median of all trials' means.
+    Median,
+    /// Its last value is among the worst so many percent.
+    Truncation(u32),
+}
+
+/// The numbers that stopped a trial.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Poor {
+    pub reports: usize,
+    /// The trial's own value after so many reports.
+    pub value: Option<f64>,
+    /// The worst value that would have passed.
+    pub bar: f64,
+    /// How many trials had so many reports.
+    pub among: usize,
+}
+
+impl StoppingPolicy {
+    /// Those of the running trials that are to stop.
+    pub(super) fn poor(self, goal: Goal, curves: &[Curve], running: &[u32]) -> Vec<(u32, Poor)> {
+        // The trial that is ahead of all is judged where the second one is, or the first trial would never be stopped.
+        let lengths = curves.iter().map(|curve| curve.0.len());
+        let (_, second) = lengths.fold((0, 0), |(a, b), length| (a.max(length), b.max(a.min(length))));
+        let best = curves.iter().map(Curve::best).min_by(|a, b| goal.order(*a, *b)).flatten();
+        let mut bars = BTreeMap::new();
+        let judge = |position: &u32| {
+            let curve = curves.get(*position as usize)?;
+            let reports = curve.0.len().min(second);
+            let reports = reports - reports % self.interval.max(1) as usize;
+            if reports < self.delay.max(1) as usize
+                || (curve.best() == best && !mutants::is(Mutant::StopBestTrial))
+            {
+                return None;
+            }
+            let (bar, among) =
+                (*bars.entry(reports).or_insert_with(|| self.rule.bar(goal, curves, reports)))?;
+            let own = curve.0[reports - 1];
+            let value = if matches!(self.rule, StoppingRule::Truncation(_)) { own.last } else { own.best };
+            goal.order(value, Some(bar)).is_gt().then_some((*position, Poor { reports, value, bar, among }))
+        };
+        running.iter().filter_map(judge).collect()
+    }
+}
+
+impl StoppingRule {
+    /// The worst value that passes after so many reports, and the number of trials that have so many.
+    fn bar(self, goal: Goal, curves: &[Curve], reports: usize) -> Option<(f64, usize)> {
+        let at = |curve: &Curve| {
+            let last = curve.0.last().filter(|_| mutants::is(Mutant::CompareUnequalReports));
+            last.or(curve.0.get(reports - 1)).copied()
+        };
+        let all: Vec<TrialStanding> = curves.iter().filter_map(at).collect();
+        let sorted = |part: fn(&TrialStanding) -> Option<f64>| {
+            let mut values: Vec<f64> = all.iter().filter_map(part).collect();
+            values.sort_by(|a, b| goal.order(Some(*a), Some(*b)));
+            values
+        };
+        let best = || sorted(|it| it.best).first().copied();
+        let bar = match self {
+            StoppingRule::SlackAmount(amount) => best()? + goal.loss(amount),
+            // The bar is worse than the best value also if that is negative.
+            StoppingRule::SlackFactor(factor) => match best()? {
+                best if goal.loss(best) >= 0.0 => best * (1.0 + factor),
+                best => best / (1.0 + factor),
+            },
+            StoppingRule::Median => {
+                let means = sorted(|it| it.mean);
+                f64::midpoint(*means.get(means.len() / 2)?, means[(means.len() - 1) / 2])
+            }
+            StoppingRule::Truncation(percent) => {
+                let (values, cut) = (sorted(|it| it.last), all.len() * percent.min(99) as usize / 100);
+                *values.get(all.len() - cut - 1).or(values.last()).filter(|_| cut > 0)?
+            }
+        };
+        Some((bar, all.len()))
+    }
+}

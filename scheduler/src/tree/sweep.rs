@@ -1,0 +1,140 @@
+//! Decides what comes next in a sweep: which trials start, which are stopped, and when it ends.
+
+use super::stopping::{Curve, Goal, Poor, StoppingPolicy};
+use crate::job::Ending;
+use crate::mutants::{self, Mutant};
+use crate::time::Millis;
+use serde::{Deserialize, Serialize};
+
+/// The state of the trial at one position of a sweep.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TrialPhase {
+    /// It was not submitted.
+    Absent,
+    /// It has ended, and a retry of the sweep has asked for it again.
+    Again,
+    Open,
+    /// It was cancelled or stopped, and has not ended yet.
+    Stopping,
+    /// Its sweep has stopped it, which is no failure.
+    Stopped,
+    Ended(Ending),
+}
+
+impl TrialPhase {
+    /// Whether it counts for the limit on concurrency.
+    pub fn is_open(self) -> bool {
+        matches!(self, TrialPhase::Open | TrialPhase::Stopping)
+    }
+}
+
+/// The limits of a sweep, and how it judges trials. Plans store this as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct SweepRules {
+    /// The most trials; no more than the search space has points.
+    pub trials: u32,
+    pub concurrent: u32,
+    pub timeout: Option<Millis>,
+    /// In millionths of a dollar.
+    pub max_cost: Option<u64>,
+    pub goal: Goal,
+    /// A completed trial with such a value ends the sweep.
+    pub target: Option<f64>,
+    pub policy: Option<StoppingPolicy>,
+}
+
+/// What is known of a sweep now.
+#[derive(Clone, Copy, Debug)]
+pub struct SweepFacts<'a> {
+    /// By position. Later positions are absent.
+    pub phases: &'a [TrialPhase],
+    /// What the trials have reported, by position, as far as it was read.
+    pub curves: &'a [Curve],
+    /// A trial has reported other metrics than the objective's, and none has reported that.
+    pub is_misnamed: bool,
+    pub elapsed: Millis,
+    pub cost: u64,
+}
+
+/// Why a sweep ends before its last trial.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SweepLimit {
+    Time,
+    Cost,
+    Target,
+    NoValue,
+}
+
+/// What a sweep does next. Trials are named by their positions.
+#[derive(Clone, Debug, PartialEq)]
+pub enum SweepAction {
+    /// Submits those that are absent, and resumes the others.
+    Start(Vec<u32>),
+    StopPoor(Vec<(u32, Poor)>),
+    StopAll(Vec<u32>, SweepLimit),
+    End(Option<SweepLimit>),
+}
+
+/// So many trials complete without the objective before its name counts as wrong.
+pub const SILENT_TRIALS: usize = 3;
+
+impl SweepRules {
+    /// The next action, or `None` until a trial changes or reports, or time passes.
+    pub fn next(&self, facts: &SweepFacts<'_>) -> Option<SweepAction> {
+        let phase =
+            |position: u32| facts.phases.get(position as usize).copied().unwrap_or(TrialPhase::Absent);
+        let running: Vec<u32> =
+            (0..facts.phases.len() as u32).filter(|it| phase(*it) == TrialPhase::Open).collect();
+        let open = facts.phases.iter().filter(|phase| phase.is_open()).count();
+        let mut due =
+            (0..self.trials).filter(|it| matches!(phase(*it), TrialPhase::Absent | TrialPhase::Again));
+        if open == 0 && due.clone().next().is_none() {
+            return Some(SweepAction::End(None));
+        }
+        if let Some(limit) = self.limit_reached(facts) {
+            if !running.is_empty() {
+                return Some(SweepAction::StopAll(running, limit));
+            }
+            return (open == 0).then_some(SweepAction::End(Some(limit)));
+        }
+        let poor = self.policy.map(|policy| policy.poor(self.goal, facts.curves, &running));
+        if let Some(poor) = poor.filter(|poor| !poor.is_empty()) {
+            return Some(SweepAction::StopPoor(poor));
+        }
+        let taken = if mutants::is(Mutant::StoppingTrialIsFree) { running.len() } else { open };
+        let starting: Vec<u32> =
+            due.by_ref().take((self.concurrent as usize).saturating_sub(taken)).collect();
+        (!starting.is_empty()).then_some(SweepAction::Start(starting))
+    }
+
+    /// The first limit that is reached.
+    pub fn limit_reached(&self, facts: &SweepFacts<'_>) -> Option<SweepLimit> {
+        let is_completed = |phase: &&TrialPhase| **phase == TrialPhase::Ended(Ending::Completed);
+        let is_on_target = |target: f64| {
+            let completed = facts.phases.iter().zip(facts.curves).filter(|(phase, _)| is_completed(phase));
+            completed.filter_map(|(_, curve)| curve.best()).any(|value| !self.goal.prefers(target, value))
+        };
+        if self.timeout.is_some_and(|timeout| facts.elapsed >= timeout) {
+            Some(SweepLimit::Time)
+        } else if self.max_cost.is_some_and(|most| facts.cost >= most)
+            && !mutants::is(Mutant::SweepOverspends)
+        {
+            Some(SweepLimit::Cost)
+        } else if self.target.is_some_and(is_on_target) {
+            Some(SweepLimit::Target)
+        } else {
+            let is_hopeless =
+                facts.is_misnamed && facts.phases.iter().filter(is_completed).count() >= SILENT_TRIALS;
+            is_hopeless.then_some(SweepLimit::NoValue)
+        }
+    }
+
+    /// The position of the best trial, given each one's best value. One that completed has all its outputs, so it comes before
+    /// one that was stopped, and that before any other. Of equal ones the first wins.
+    pub fn best(&self, trials: impl IntoIterator<Item = (TrialPhase, Option<f64>)>) -> Option<u32> {
+        let class = |phase| [TrialPhase::Ended(Ending::Completed), TrialPhase::Stopped].map(|it| it != phase);
+        let valued = (0..).zip(trials).filter_map(|(at, (phase, value))| Some((at, class(phase), value?)));
+        let best = valued.min_by(|a, b| a.1.cmp(&b.1).then(self.goal.order(Some(a.2), Some(b.2))));
+        best.map(|(position, ..)| position)
+    }
+}
