@@ -20,6 +20,8 @@ PYTHON_BIN := $(TOOLS)/python/bin
 TYPESCRIPT := $(TOOLS)/bin/tsc
 # One environment for each of MLflow's clients.
 MLFLOW_CLIENTS := $(TOOLS)/mlflow2/installed $(TOOLS)/mlflow3/installed
+# Azure ML's inference server, with which a test compares ours.
+INFERENCE_SERVER := $(TOOLS)/inference/installed
 
 # Servers from Debian that some tests start: a registry of container images, and Prometheus.
 SERVERS := $(TOOLS)/bin/docker-registry $(TOOLS)/bin/prometheus
@@ -87,10 +89,12 @@ lint-python: $(PYTHON_TOOLS)
 	cd python && $(PYTHON_BIN)/ruff check --no-cache --config pyproject.toml . ../packaging
 	cd python && $(PYTHON_BIN)/ruff format --no-cache --config pyproject.toml --check --quiet . ../packaging
 	cd python && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy
+	cd nodes/admission/programs && $(PYTHON_BIN)/ruff check --no-cache && $(PYTHON_BIN)/ruff format --no-cache --check --quiet
+	cd nodes/admission/programs && $(PYTHON_BIN)/mypy --cache-dir $(TARGET)/mypy-programs
 
 test-python:
 	if [ -e $(PYTHON_TOOLS) ] || [ "$${TIDEGATE_FAULTS:-}" = required ]; then \
-		$(MAKE) --no-print-directory lint-python python-package; $(PYTHON_BIN)/pytest -p no:cacheprovider python/tests; \
+		$(MAKE) --no-print-directory lint-python python-package $(INFERENCE_SERVER); $(PYTHON_BIN)/pytest -p no:cacheprovider python/tests; \
 	else \
 		echo "python/tests: the tools of tests/requirements.txt are missing" | tee -a "$${TIDEGATE_SKIPPED:-/dev/null}"; \
 	fi
@@ -163,7 +167,7 @@ $(ZIG)/installed:
 
 # `sudo make install` after `make build` must not run cargo, which root may not have. So make compares the times, and
 # `build` sets that of the program, which cargo leaves as it is when nothing is linked.
-$(TARGET)/release/tidegate: $(shell find Cargo.* scheduler transport nodes sim -name '*.rs' -o -name 'Cargo.*' -o -name '*.txt')
+$(TARGET)/release/tidegate: $(shell find Cargo.* scheduler transport nodes sim -name '*.rs' -o -name 'Cargo.*' -o -name '*.txt' -o -name '*.py')
 	$(MAKE) build
 
 install: $(PROGRAM) ## Install the program, man pages, completions and systemd unit below PREFIX (/usr/local)
@@ -244,6 +248,13 @@ $(TYPESCRIPT):
 $(TOOLS)/mlflow%/installed: tests/requirements-mlflow%.txt
 	mkdir -p $(TOOLS)
 	if .ci/needs venv && python3 -m venv --clear $(@D) && $(@D)/bin/pip install --quiet --disable-pip-version-check -r $<; then \
+		touch $@; \
+	else \
+		echo "the tools of $< cannot be installed; tests that need them are skipped" >&2; \
+	fi
+
+$(INFERENCE_SERVER): tests/requirements-inference.txt $(PYTHON_TOOLS)
+	if python3 -m venv --clear --without-pip $(@D) && $(PYTHON_BIN)/uv pip install --quiet --python $(@D) -r $<; then \
 		touch $@; \
 	else \
 		echo "the tools of $< cannot be installed; tests that need them are skipped" >&2; \
