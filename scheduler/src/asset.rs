@@ -103,6 +103,28 @@ impl AssetKind {
         is_registry: false,
     };
 
+    /// A name under which data is scored by one of its deployments. The server keeps one version of each.
+    pub const BATCH_ENDPOINT: AssetKind = AssetKind {
+        name: "batch-endpoint",
+        plural: "batch-endpoints",
+        since: version::TREES,
+        role: AccessRole::Contributor,
+        max_versions: 500,
+        max_definition_bytes: 16 << 10,
+        is_registry: false,
+    };
+
+    /// A job that lacks only its data, named `ENDPOINT.NAME`. The server keeps one version of each.
+    pub const BATCH_DEPLOYMENT: AssetKind = AssetKind {
+        name: "batch-deployment",
+        plural: "batch-deployments",
+        since: version::TREES,
+        role: AccessRole::Contributor,
+        max_versions: 1000,
+        max_definition_bytes: 256 << 10,
+        is_registry: false,
+    };
+
     /// A job that the leader submits at given times. The server keeps one version of each.
     pub const SCHEDULE: AssetKind = AssetKind {
         name: "schedule",
@@ -123,6 +145,8 @@ impl AssetKind {
         AssetKind::MODEL,
         AssetKind::COMPONENT,
         AssetKind::SCHEDULE,
+        AssetKind::BATCH_ENDPOINT,
+        AssetKind::BATCH_DEPLOYMENT,
     ];
 
     /// Such as `an environment`.

@@ -1,5 +1,6 @@
 //! Admits versions of assets, and lists their kinds.
 
+mod batch;
 mod component;
 pub(crate) mod environment;
 pub(crate) mod kind;
@@ -25,6 +26,8 @@ pub const KINDS: &[AdmittedKind] = &[
     AdmittedKind::MODEL,
     AdmittedKind::of::<component::Component>(),
     AdmittedKind::of::<tidegate_api::ScheduleDefinition>(),
+    AdmittedKind::of::<tidegate_api::BatchEndpointDefinition>(),
+    AdmittedKind::of::<tidegate_api::BatchDeploymentDefinition>(),
 ];
 
 impl Admission {

@@ -223,6 +223,10 @@ fn body_of(head: &Submit, document: &PipelineDocument) -> Result<Value, Admissio
                 .filter(|(key, value)| key != "tidegate" && value.to_string().len() <= BODY_BYTES / 4),
         );
     }
+    if PipelineDocument::is_parallel(&document.json) {
+        whole[1] = document.json.clone();
+        whole[1]["properties"].take();
+    }
     // Another commit alone makes no other pipeline.
     if let Some(properties) = whole[0].as_object_mut().and_then(|body| body.remove("properties")) {
         let own =

@@ -8,8 +8,7 @@ use crate::error::AdmissionError;
 use serde_json::{Value, json};
 use tidegate_store::{Digest, FolderTree, TreeEntry, TreeKind};
 
-/// The name of the input that gets the programs, and the text that it has until then.
-pub const PROGRAMS_INPUT: (&str, &str) = ("tidegate_programs", "tidegate:programs");
+pub use tidegate_spec::PROGRAMS_INPUT;
 
 macro_rules! files {
     ($($name:literal,)*) => { &[$(($name, include_str!(concat!("../programs/", $name))),)*] };
@@ -19,9 +18,13 @@ macro_rules! files {
 #[rustfmt::skip]
 const FILES: &[(&str, &str)] = files![
     "tidegate_http.py",
+    "tidegate_journal.py",
+    "tidegate_merge.py",
     "tidegate_mlflow.py",
+    "tidegate_parallel.py",
     "tidegate_script.py",
     "tidegate_serve.py",
+    "tidegate_worker.py",
 ];
 
 pub(crate) fn are_wanted(job: &Value) -> bool {

@@ -36,6 +36,7 @@ mod webhook;
 mod workspace;
 
 pub use advice::{AdviceView, EstimateView, Explanation, PositionView, Preview, PriceView, SuggestionView};
+pub use asset::batch::{BatchDefaults, BatchDeploymentDefinition, BatchEndpointDefinition, BatchInvocation};
 pub use asset::schedule::{
     ScheduleDefinition, ScheduleSettings, ScheduleStatus, ScheduleTriggered, ScheduledTime,
 };

@@ -67,6 +67,7 @@ static ROUTES: LazyLock<Vec<Route>> = table::routes! {
         control::delete, exec::exec, secrets::put, secrets::delete, pools::dry_run, models::set,
         tracked::move_run, tracked::delete, schedules::pause, schedules::resume, schedules::remove,
         schedules::run_now,
+        assets::batch::invoke,
     ],
     InWorkspace(Operator) => [
         pools::put, pools::delete, pools::drain, pools::resume, tokens::create, webhooks::send_test,

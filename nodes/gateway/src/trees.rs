@@ -3,6 +3,7 @@
 //! Events only say when to look. What is done follows from the state and from history, so nothing is stored here.
 
 pub(crate) mod explain;
+mod item_counts;
 mod models;
 pub(crate) mod pipeline;
 pub(crate) mod preview;

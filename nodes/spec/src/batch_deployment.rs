@@ -16,9 +16,10 @@ use crate::source_map::SourceMap;
 use crate::tree::{YamlNode, parse_yaml};
 
 /// The input of a model's deployment that each invocation gives.
-pub const BATCH_INPUT: &str = "data";
+const BATCH_INPUT: &str = "data";
 
-const COMMON: &[&str] = &["$schema", "type", "name", "endpoint_name", "description", "tags", "properties", "settings"];
+const COMMON: &[&str] =
+    &["$schema", "type", "name", "endpoint_name", "description", "tags", "properties", "settings"];
 const OF_MODEL: &[&str] = &["model", "code_configuration", "environment", "compute", "resources", "tidegate"];
 /// These stand under `settings`, or in older files at the top.
 const OF_SCORING: &[&str] = &["environment_variables", "output_action", "output_file_name", "instance_count"];
@@ -68,7 +69,8 @@ impl BatchDeploymentFile {
             file.read_scoring(&fields)?;
             file.read_model(&fields, model, folder)?;
         }
-        let (node, nowhere) = (YamlNode::deserialize(&file.job.json).map_err(malformed)?, SourceText::new("", ""));
+        let (node, nowhere) =
+            (YamlNode::deserialize(&file.job.json).map_err(malformed)?, SourceText::new("", ""));
         let loaded = PipelineDocument::load(&Field::root(&node, &nowhere), folder);
         file.job = loaded.map_err(|error| file.locate(error))?;
         file.job.check_deployment().map_err(|error| file.locate(error))?;
@@ -95,7 +97,8 @@ impl BatchDeploymentFile {
 
     fn read_scoring(&mut self, fields: &Fields<'_>) -> Result<(), SpecError> {
         check_keys(&fields.map, &[COMMON, OF_MODEL, OF_SCORING, MINI_BATCH_SETTINGS].concat())?;
-        let settings = fields.read("settings", |it| check_keys(it, &[OF_SCORING, MINI_BATCH_SETTINGS].concat()))?;
+        let settings =
+            fields.read("settings", |it| check_keys(it, &[OF_SCORING, MINI_BATCH_SETTINGS].concat()))?;
         let setting = |key: &str| settings.as_ref().and_then(|it| it.get(key)).or_else(|| fields.get(key));
         self.job.json = json!({
             "type": "parallel",
@@ -104,7 +107,9 @@ impl BatchDeploymentFile {
             "outputs": {"score": {"type": "uri_folder"}},
             "task": {"model": "${{inputs.model}}"},
         });
-        for key in ["compute", "resources", "tidegate", "environment_variables"].iter().chain(MINI_BATCH_SETTINGS) {
+        for key in
+            ["compute", "resources", "tidegate", "environment_variables"].iter().chain(MINI_BATCH_SETTINGS)
+        {
             self.take(key, setting(key));
         }
         for key in ["resources", "environment_variables"] {
@@ -127,20 +132,33 @@ impl BatchDeploymentFile {
         Ok(())
     }
 
-    fn read_model(&mut self, fields: &Fields<'_>, given: Option<&str>, folder: &Path) -> Result<(), SpecError> {
-        let written = fields.get("model").map(|field| if field.entries().is_ok() { Fields::of(&field)?.required("path") } else { Ok(field) });
+    fn read_model(
+        &mut self,
+        fields: &Fields<'_>,
+        given: Option<&str>,
+        folder: &Path,
+    ) -> Result<(), SpecError> {
+        let written = fields.get("model").map(|field| {
+            if field.entries().is_ok() { Fields::of(&field)?.required("path") } else { Ok(field) }
+        });
         let written = written.transpose()?;
         self.moved.extend(written.iter().map(|field| ("inputs.model.path".to_owned(), field.key.clone())));
-        let path = given.map(str::to_owned).or(written.as_ref().map(Field::text).transpose()?).ok_or_else(|| {
-            fields.map.contradiction("the deployment has no `model`; add one, or give it as `--model azureml:NAME:VERSION`")
-        })?;
+        let path =
+            given.map(str::to_owned).or(written.as_ref().map(Field::text).transpose()?).ok_or_else(|| {
+                fields.map.contradiction(
+                    "the deployment has no `model`; add one, or give it as `--model azureml:NAME:VERSION`",
+                )
+            })?;
         if path.starts_with("azureml://registries/") {
             let what = format!("the model `{path}` of Azure's catalogue");
             let advice = Some("get its files, and register them with `tidegate model register`");
-            return Err(written.unwrap_or(fields.map.clone()).error(SpecProblem::Unsupported { what, advice }));
+            return Err(written
+                .unwrap_or(fields.map.clone())
+                .error(SpecProblem::Unsupported { what, advice }));
         }
         let local = DataPath::parse(&path).resolve(folder);
-        let kind = if local.as_ref().is_some_and(|path| path.is_file()) { "uri_file" } else { "custom_model" };
+        let kind =
+            if local.as_ref().is_some_and(|path| path.is_file()) { "uri_file" } else { "custom_model" };
         self.job.json["inputs"]["model"] = json!({"type": kind, "path": path});
         if let Some(name) = local.as_ref().and_then(|path| path.file_name()?.to_str()) {
             self.job.json["task"]["model_name"] = name.into();
@@ -205,11 +223,19 @@ impl PipelineDocument {
     ///
     /// # Errors
     /// When the deployment has no such input, or lacks its data.
-    pub fn invoke(&mut self, endpoint: &str, deployment: &str, inputs: Map<String, Value>) -> Result<(), SpecError> {
+    pub fn invoke(
+        &mut self,
+        endpoint: &str,
+        deployment: &str,
+        inputs: Map<String, Value>,
+    ) -> Result<(), SpecError> {
         let refuse = |what| Err(SpecError::at_key("inputs", SpecProblem::Contradiction { what }));
         let known: Vec<&str> = self.open_inputs().into_iter().map(|(name, _)| name).collect();
         if let Some(name) = inputs.keys().find(|name| !known.contains(&name.as_str())) {
-            return refuse(format!("deployment {deployment} has no input `{name:.80}`; it has: {}", known.join(", ")));
+            return refuse(format!(
+                "deployment {deployment} has no input `{name:.80}`; it has: {}",
+                known.join(", ")
+            ));
         }
         if inputs.is_empty() && PipelineDocument::is_parallel(&self.json) {
             return refuse(format!("give the files to score as the input `{BATCH_INPUT}`"));

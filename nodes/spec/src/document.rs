@@ -33,6 +33,8 @@ impl Document {
             Document::Command(_) => kind::COMMAND_JOB,
             Document::Pool(_) => kind::POOL,
             Document::Pipeline(it) if PipelineDocument::is_sweep(&it.json) => kind::SWEEP_JOB,
+            Document::Pipeline(it) if PipelineDocument::is_parallel(&it.json) => kind::PARALLEL_JOB,
+            Document::Component(it) if PipelineDocument::is_parallel(&it.json) => kind::PARALLEL_COMPONENT,
             Document::Pipeline(_) => kind::PIPELINE_JOB,
             Document::Component(it) if PipelineDocument::is_pipeline(&it.json) => kind::PIPELINE_COMPONENT,
             Document::Component(_) => kind::COMMAND_COMPONENT,
@@ -71,6 +73,9 @@ pub fn file_kind(path: &Path) -> Result<Option<FileKind>, SpecError> {
         Ok((kind, _)) => Ok(Some(match kind.as_str() {
             kind::COMMAND_JOB | kind::PIPELINE_JOB | kind::SWEEP_JOB => FileKind::Job,
             kind::POOL => FileKind::Pool,
+            kind::PARALLEL_JOB => FileKind::Job,
+            "endpoint.batch" => FileKind::Other("batch-endpoint".to_owned()),
+            other if other.starts_with("deployment.batch") => FileKind::Other("batch-deployment".to_owned()),
             other => FileKind::Other(other.split_once('.').map_or(other, |(main, _)| main).to_owned()),
         })),
         Err(error) if kind::is_told(&root) => Err(error),
@@ -129,12 +134,12 @@ pub(crate) fn read_root(root: &Field<'_>, folder: &Path) -> Result<Document, Spe
     match kind.as_str() {
         kind::COMMAND_JOB => CommandJob::read(root, Some(folder)).map(|job| Document::Command(Box::new(job))),
         kind::POOL => PoolSpec::read(root).map(|pool| Document::Pool(Box::new(pool))),
-        kind::PIPELINE_JOB | kind::SWEEP_JOB => {
+        kind::PIPELINE_JOB | kind::SWEEP_JOB | kind::PARALLEL_JOB => {
             PipelineDocument::load_job(root, folder, kind.trim_start_matches("job."))
                 .map(Box::new)
                 .map(Document::Pipeline)
         }
-        kind::COMMAND_COMPONENT | kind::PIPELINE_COMPONENT => {
+        kind::COMMAND_COMPONENT | kind::PIPELINE_COMPONENT | kind::PARALLEL_COMPONENT => {
             PipelineDocument::load(root, folder).map(Box::new).map(Document::Component)
         }
         other => Err(decided_by.error(SpecProblem::UnsupportedKind { kind: other.to_owned() })),

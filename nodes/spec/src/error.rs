@@ -128,7 +128,7 @@ pub enum SpecProblem {
     #[error("has no effect here: {why}")]
     NoEffect { why: &'static str },
     /// A document of a known kind that cannot be read here.
-    #[error("the file is of kind `{kind}`, which is {}; {}", if kind == "schedule" { "no job" } else { "not supported yet" }, alternative(kind))]
+    #[error("the file is of kind `{kind}`, which is {}; {}", if kind == "schedule" || kind.contains(".batch") { "no job" } else { "not supported yet" }, alternative(kind))]
     UnsupportedKind {
         /// The kind's name, such as `job.spark`.
         kind: String,
@@ -288,10 +288,13 @@ impl Diagnostic for SpecError {
 /// What to do instead of using a document of an unsupported kind.
 fn alternative(kind: &str) -> &'static str {
     match kind {
-        "job.parallel" | "component.parallel" => {
-            "instead, submit a command job with `--count N`, whose elements have `$TIDEGATE_ARRAY_INDEX` (examples/array.yml)"
+        "endpoint.batch" => "apply it with `tidegate batch-endpoint apply FILE`",
+        kind if kind.starts_with("deployment.batch") => {
+            "apply it with `tidegate batch-deployment apply FILE`"
         }
-        kind if kind.starts_with("component.") => "the types of components are `command` and `pipeline`",
+        kind if kind.starts_with("component.") => {
+            "the types of components are `command`, `parallel` and `pipeline`"
+        }
         "environment" => {
             "register it with `tidegate environment apply FILE`, and name it under `environment` in a job"
         }

@@ -7,6 +7,8 @@ use crate::tree::Value;
 pub(crate) const COMMAND_JOB: &str = "job.command";
 pub(crate) const PIPELINE_JOB: &str = "job.pipeline";
 pub(crate) const SWEEP_JOB: &str = "job.sweep";
+pub(crate) const PARALLEL_JOB: &str = "job.parallel";
+pub(crate) const PARALLEL_COMPONENT: &str = "component.parallel";
 pub(crate) const COMMAND_COMPONENT: &str = "component.command";
 pub(crate) const PIPELINE_COMPONENT: &str = "component.pipeline";
 pub(crate) const POOL: &str = "compute.amlcompute";
@@ -18,14 +20,14 @@ const SCHEMAS: [(&str, &str); 45] = [
     ("sweepjob", SWEEP_JOB),
     ("automljob", "job.automl"),
     ("sparkjob", "job.spark"),
-    ("paralleljob", "job.parallel"),
+    ("paralleljob", PARALLEL_JOB),
     ("importjob", "job.import"),
     ("finetuningjob", "job.finetuning"),
     ("distillationjob", "job.distillation"),
     ("commandcomponent", COMMAND_COMPONENT),
     ("pipelinecomponent", PIPELINE_COMPONENT),
     ("sparkcomponent", "component.spark"),
-    ("parallelcomponent", "component.parallel"),
+    ("parallelcomponent", PARALLEL_COMPONENT),
     ("importcomponent", "component.import"),
     ("automlcomponent", "component.automl"),
     ("amlcompute", POOL),
@@ -69,7 +71,7 @@ const TYPES: [(&str, &str); 43] = [
     ("sweep", SWEEP_JOB),
     ("automl", "job.automl"),
     ("spark", "job.spark"),
-    ("parallel", "job.parallel"),
+    ("parallel", PARALLEL_JOB),
     ("import", "job.import"),
     ("finetuning", "job.finetuning"),
     ("fine_tuning", "job.finetuning"),
@@ -152,6 +154,13 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
         (Some(("schedule", field)), _) if has("import_data") => ("schedule.import", field),
         (Some((schema, _)), Some((kind, field))) if is_more_specific(schema, kind) => (kind, field),
         (Some(decided), _) => decided,
+        (None, _)
+            if has("endpoint_name")
+                && let Some(("model" | "pipeline", field)) = written.clone() =>
+        {
+            ("deployment.batch", field)
+        }
+        (None, Some((PARALLEL_JOB, field))) if has("version") => (PARALLEL_COMPONENT, field),
         (None, Some((COMMAND_JOB, field))) if COMPONENT_KEYS.iter().any(|key| has(key)) => {
             (COMMAND_COMPONENT, field)
         }
@@ -169,7 +178,8 @@ pub(crate) fn detect<'a>(root: &Field<'a>) -> Result<(String, Field<'a>), SpecEr
 
 /// Files of components need not say that they are ones, and then look like jobs.
 pub(crate) fn can_be_component(kind: &str) -> bool {
-    [COMMAND_COMPONENT, PIPELINE_COMPONENT, COMMAND_JOB, PIPELINE_JOB].contains(&kind)
+    [COMMAND_COMPONENT, PIPELINE_COMPONENT, COMMAND_JOB, PIPELINE_JOB, PARALLEL_COMPONENT, PARALLEL_JOB]
+        .contains(&kind)
 }
 
 /// Whether the document has a key that tells a kind, be its value right or wrong.

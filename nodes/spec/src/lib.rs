@@ -13,6 +13,7 @@
 //! These are accepted: a job without `environment`, an environment without an image, and numbers and booleans where only text can be meant.
 
 mod azure_environments;
+mod batch_deployment;
 mod credentials;
 mod data_path;
 mod document;
@@ -48,6 +49,7 @@ mod supported;
 mod tree;
 
 pub use azure_environments::{AzureEnvironment, azure_environment};
+pub use batch_deployment::BatchDeploymentFile;
 pub use credentials::{has_hidden_password, hide_passwords, hide_passwords_in};
 pub use data_path::DataPath;
 pub use document::{Document, FileKind, file_kind, read_file, read_keys, read_str};
@@ -75,6 +77,7 @@ pub use pipeline::{
     CompiledPipeline, FindComponent, ModelToRegister, PipelineDocument, PipelinePart, PipelinePlan,
     PlannedStep, STEP_LIMIT, StepInput, StepOutput, SweepSettings, TRIAL_LIMIT, short_number,
 };
+pub use pipeline::{PROGRAMS_INPUT, SHARDS};
 pub use plan::{
     PlanCheckpoints, PlanEvictions, PlanFile, PlanGenerator, PlanJobSize, PlanPool, PlanPrice, PlanQuota,
     PlanRunTimes, PlanSize, PlanSpec, PlanStockOuts, PlanWorkload, read_plan, read_plan_str, read_prices,

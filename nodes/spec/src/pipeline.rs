@@ -6,6 +6,7 @@
 mod compile;
 mod expression;
 mod load;
+mod mini_batches;
 mod order;
 mod outputs;
 mod parts;
@@ -17,6 +18,8 @@ mod sweep;
 
 pub use compile::{CompiledPipeline, FindComponent};
 pub(crate) use expression::is_expression;
+pub(crate) use mini_batches::SETTINGS as MINI_BATCH_SETTINGS;
+pub use mini_batches::{PROGRAMS_INPUT, SHARDS};
 pub use parts::PipelinePart;
 pub use plan::{ModelToRegister, PipelinePlan, PlannedStep, STEP_LIMIT, StepInput, StepOutput};
 pub use sweep::{SweepSettings, TRIAL_LIMIT, short_number};
@@ -55,10 +58,15 @@ impl PipelineDocument {
         }
     }
 
-    /// Whether a job in JSON is such a document: a pipeline or a sweep.
+    /// Whether a job, a step or a component in JSON is a parallel one.
+    pub fn is_parallel(job: &Value) -> bool {
+        job["type"].as_str().map_or(job["task"].is_object(), |kind| kind.eq_ignore_ascii_case("parallel"))
+    }
+
+    /// Whether a job in JSON is such a document: a pipeline, a sweep or a parallel job.
     pub fn is_pipeline(job: &Value) -> bool {
         match job.get("type").and_then(Value::as_str) {
-            _ if PipelineDocument::is_sweep(job) => true,
+            _ if PipelineDocument::is_sweep(job) || PipelineDocument::is_parallel(job) => true,
             Some(kind) => kind.eq_ignore_ascii_case("pipeline"),
             None => job.get("jobs").is_some(),
         }

@@ -1,5 +1,6 @@
 //! `tidegate KIND apply|list|show|delete`, for every kind of asset.
 
+mod batch;
 mod environment;
 mod file;
 pub(super) mod model;

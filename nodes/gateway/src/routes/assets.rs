@@ -1,5 +1,6 @@
 //! Lists, shows, adds and deletes versions of assets. The handlers are written once, and each kind has its own routes to them.
 
+pub(crate) mod batch;
 mod document;
 pub(crate) mod models;
 mod route;
@@ -62,6 +63,7 @@ async fn put(
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     let mut wanted = wanted.into_inner().0;
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
+    batch::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::Run).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::Run).await?;
     let (version, known) = added(app.ask(&caller, key, command(asset.clone(), change)).await?)?;
@@ -72,6 +74,7 @@ async fn put(
         app.ask(&caller, key.part(1), command(asset.clone(), change)).await?;
     }
     schedules::drop_earlier(&app, &asset).await?;
+    batch::after_put(&app, &caller, key, &asset).await?;
     let found = app.read(move |core| find(core.state(), &asset, &version)).await??;
     let mut response = if known { HttpResponse::Ok() } else { HttpResponse::Created() };
     Ok(response.json(found))
@@ -88,6 +91,7 @@ async fn dry_run(
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     let mut wanted = wanted.into_inner().0;
     schedules::complete(&app, &caller, &asset, &mut wanted).await?;
+    batch::complete(&app, &caller, &asset, &mut wanted, SubmitPurpose::DryRun).await?;
     let labels = models::complete(&app, &caller, &asset, &mut wanted).await?;
     let change = app.admission.admit_asset(caller.user(), &kind, wanted, SubmitPurpose::DryRun).await?;
     let (version, known) = added(app.try_out(&caller, command(asset.clone(), change)).await?.outcome)?;
@@ -113,6 +117,7 @@ async fn delete(
     let (name, version) = path.into_inner();
     let asset = AssetKey::new(&scope.name(), kind.rules, &name);
     schedules::check_owner(&app, &caller, &asset).await?;
+    batch::before_delete(&app, &caller, key, &asset).await?;
     let change = AssetChange::Delete { version: Some(version) };
     models::owners::permit(&app, &caller, &asset, &change).await?;
     app.ask(&caller, key, command(asset, change)).await?;

@@ -22,7 +22,11 @@ pub(super) async fn of(pipeline: &OpenPipeline<'_>) -> ApiResult<Vec<String>> {
         let Some((_, digest, _)) = found else { continue };
         let summary = app.controller.blobs().get(digest).await?.unwrap_or_default();
         if let Some(text) = serde_json::from_slice::<Value>(&summary).unwrap_or_default()["text"].as_str() {
-            said.push(if steps.len() == 2 { text.to_owned() } else { format!("step {}: {text}", steps[step].name) });
+            said.push(if steps.len() == 2 {
+                text.to_owned()
+            } else {
+                format!("step {}: {text}", steps[step].name)
+            });
         }
     }
     Ok(said)

@@ -233,6 +233,7 @@ impl<'a> OpenPipeline<'a> {
         if why.is_empty() {
             why.push(if is_reused { "all steps were reused" } else { "all steps completed" }.to_owned());
         }
+        why.extend(super::item_counts::of(self).await?);
         why.extend(failed_below.map(|run| format!("run {run} below a step failed")));
         why.extend(self.registered.values().cloned());
         Ok(RunResult { artifacts, ..RunResult::new(ending, why.join("; ")) })

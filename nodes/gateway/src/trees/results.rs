@@ -1,4 +1,4 @@
-//! The logs and outputs of steps. An output of a distributed step has the files of all its instances.
+//! The logs and outputs of steps. An output has the files of all instances of a distributed step, or of all shards.
 
 use crate::app::App;
 use crate::history_view::{self, HistoryAttempt};
@@ -18,9 +18,9 @@ pub(super) async fn results_of(app: &App, runs: Vec<RunId>) -> ApiResult<Vec<Art
     }
     let look = move |core: &Core| {
         let of_run = |id| {
-            let gang = core.state().run(id).filter(|run| run.gang().is_some());
-            let workspace = gang.map(|run| core.state().workspace_name(run.workspace).to_owned());
-            (id, gang.map_or(1, |run| run.elements.count()), workspace.unwrap_or_default())
+            let run = core.state().run(id);
+            let workspace = run.map(|run| core.state().workspace_name(run.workspace).to_owned());
+            (id, run.map_or(1, |run| run.elements.count()), workspace.unwrap_or_default())
         };
         runs.into_iter().map(of_run).collect::<Vec<_>>()
     };

@@ -81,8 +81,6 @@ pub(crate) async fn look_up(
         "it has `is_deterministic: false`".to_owned()
     } else if let Some(why) = step.why_it_differs() {
         why.to_owned()
-    } else if submit.count > 1 && submit.scheduling.gang.is_none() {
-        "it is an array".to_owned()
     } else if let Some(image) = app.admission.unpinned_image(&submit.workspace, &job).await? {
         format!("the digest of the image {image} is not known, so it may have changed")
     } else if let Some(earlier) = completed.iter().find(|earlier| earlier.has_children) {

@@ -163,8 +163,8 @@ impl PipelineDocument {
         let given = HEAD.iter().map(|key| ((*key).to_owned(), self.json[key].clone()));
         head.extend(given.filter(|(_, value)| !value.is_null()));
         for (map, known) in OF_PARENT {
-            // The other keys of a sweep are for its trials.
-            if PipelineDocument::is_sweep(&self.json) {
+            // The other keys of a sweep are for its trials, and those of a parallel job for its shards.
+            if PipelineDocument::is_sweep(&self.json) || PipelineDocument::is_parallel(&self.json) {
                 if let Some(Value::Object(map)) = head.get_mut(map) {
                     map.retain(|key, _| known.contains(&key.as_str()));
                 }
@@ -195,6 +195,9 @@ impl PipelineDocument {
         let head = self.head()?;
         supported(&head).map_err(|error| self.locate("", error))?;
         let (plan, compiler) = self.with_compiler(find, |compiler, root| {
+            if PipelineDocument::is_parallel(&self.json) {
+                return compiler.parallel_job(root);
+            }
             if PipelineDocument::is_sweep(&self.json) { compiler.sweep(root) } else { compiler.job(root) }
         })?;
         let plan = PipelinePlan { steps: compiler.steps, ..plan };
@@ -333,6 +336,20 @@ impl PlanCompiler<'_> {
             force_rerun: false,
             is_sweep: true,
         })
+    }
+
+    /// The same for a parallel job. Its own outputs are those of the step that merges.
+    fn parallel_job(&mut self, root: &Field<'_>) -> Result<PipelinePlan, SpecError> {
+        let (fields, mut pipeline) = (Fields::of(root)?, PipelineDraft::default());
+        let mut plan = self.settings(&fields, &mut pipeline)?;
+        let [_, made] = self.step("", root, &pipeline)?;
+        self.bind_outputs(&fields, &made, &mut pipeline)?;
+        for (name, value) in made {
+            if let InputValue::Data(GivenData { source: GivenSource::Step(from), .. }) = value {
+                plan.outputs.insert(name, from);
+            }
+        }
+        Ok(plan)
     }
 
     fn settings(

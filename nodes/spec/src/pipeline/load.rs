@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
+use super::mini_batches::TASK_TYPES;
 use super::{
     NESTING_LIMIT, PipelineDocument, STEP_LIMIT, entries_of, joined, present, too_deep, too_many_steps,
 };
@@ -85,10 +86,11 @@ impl FileLoader<'_> {
     fn map(&mut self, field: &Field<'_>, place: PlaceInFiles<'_>) -> Result<Value, SpecError> {
         let (fields, mut json) = (Fields::of(field)?, field.node.to_json());
         // The compiler refuses other types by name, which helps more than an error in their files.
-        if json["type"]
-            .as_str()
-            .is_some_and(|it| !["command", "pipeline", "sweep"].contains(&&*it.to_lowercase()))
-        {
+        if json["type"].as_str().is_some_and(|it| {
+            ![TASK_TYPES, &["command", "pipeline", "sweep", "parallel"]]
+                .concat()
+                .contains(&&*it.to_lowercase())
+        }) {
             return Ok(json);
         }
         // As a number, version 1.10 would become 1.1.
@@ -103,6 +105,9 @@ impl FileLoader<'_> {
         rebase_paths(&mut json, place.folder);
         for (name, step) in entries_of(&fields, "jobs")? {
             json["jobs"][name] = self.map(&step, place)?;
+        }
+        if let Some(task) = present(&fields, "task").filter(|_| json["task"].is_object()) {
+            json["task"] = self.map(&task, place)?;
         }
         for key in ["component", "trial"] {
             if let Some(component) = present(&fields, key) {

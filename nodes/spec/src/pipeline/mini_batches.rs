@@ -27,8 +27,18 @@ pub(crate) const SETTINGS: &[&str] = &[
     "logging_level",
 ];
 
+pub(super) const TASK_TYPES: &[&str] = &["run_function", "function", "model"];
 const TASK: MapSchema = MapSchema {
-    known: &["type", "code", "entry_script", "environment", "program_arguments", "append_row_to", "model", "model_name"],
+    known: &[
+        "type",
+        "code",
+        "entry_script",
+        "environment",
+        "program_arguments",
+        "append_row_to",
+        "model",
+        "model_name",
+    ],
     read_only: &[],
 };
 const RETRIES: MapSchema = MapSchema { known: &["max_retries", "timeout"], read_only: &[] };
@@ -50,7 +60,8 @@ impl MiniBatchTask {
     ) -> Result<MiniBatchTask, SpecError> {
         let step = Fields::of(step)?;
         let task = step.required("task")?.read_map(&TASK)?;
-        task.read("type", |it| it.choice(&[("run_function", ()), ("function", ()), ("model", ())], str::to_lowercase))?;
+        let types: Vec<_> = TASK_TYPES.iter().map(|word| (*word, ())).collect();
+        task.read("type", |field| field.choice(&types, str::to_lowercase))?;
         let input = data_input(&step.required("input_data")?, inputs)?;
         let program = |name| format!("python3 \"${{{{inputs.{}}}}}/tidegate_{name}.py\"", PROGRAMS_INPUT.0);
         let mut options = vec![("input", format!("\"${{{{inputs.{input}}}}}\""))];
@@ -100,7 +111,9 @@ fn data_input(field: &Field<'_>, inputs: &InputValues) -> Result<String, SpecErr
     };
     match inputs.get(name) {
         Some(InputValue::Data(_) | InputValue::Open) => Ok(name.to_owned()),
-        Some(_) => Err(field.contradiction(format!("the input `{name}` is no file or folder; give it a `path`"))),
+        Some(_) => {
+            Err(field.contradiction(format!("the input `{name}` is no file or folder; give it a `path`")))
+        }
         None => {
             let known = instead(name, inputs.keys().map(String::as_str));
             Err(field.contradiction(format!("the step has no input `{name}`; {known}")))
@@ -167,11 +180,15 @@ fn cut_options(step: &Fields<'_>, input: &InputValue) -> Result<ShardOptions, Sp
     let (mut unit, mut size) = if is_table { ("bytes", 1 << 20) } else { ("files", 10) };
     if let Some(field) = present(step, "mini_batch_size") {
         if !keys.is_empty() {
-            return Err(field.contradiction("each partition is one mini-batch; remove this key, or `partition_keys`"));
+            return Err(
+                field.contradiction("each partition is one mini-batch; remove this key, or `partition_keys`")
+            );
         }
         let text = field.text()?.to_lowercase();
         let (number, word) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-        let wrong = || field.invalid("a number of files such as 10, or a part of a table such as `500 rows` or `10kb`");
+        let wrong = || {
+            field.invalid("a number of files such as 10, or a part of a table such as `500 rows` or `10kb`")
+        };
         let factor: u64;
         (unit, factor) = match word.trim() {
             "" => (unit, 1),
@@ -184,7 +201,9 @@ fn cut_options(step: &Fields<'_>, input: &InputValue) -> Result<ShardOptions, Sp
             _ => return Err(wrong()),
         };
         size = u64::from(number.parse::<u32>().ok().filter(|it| *it > 0).ok_or_else(wrong)?) * factor;
-    } else if !keys.is_empty() && matches!(input, InputValue::Data(data) if data.kind == Some(DataKind::UriFile)) {
+    } else if !keys.is_empty()
+        && matches!(input, InputValue::Data(data) if data.kind == Some(DataKind::UriFile))
+    {
         unit = "rows";
     }
     let mut options = vec![("unit", unit.to_owned()), ("size", size.to_string())];
@@ -201,13 +220,17 @@ fn fault_options(step: &Fields<'_>) -> Result<ShardOptions, SpecError> {
         field.map_or(Ok(default), |field| field.integer(least, most)).map(|number| number.to_string())
     };
     let levels = ["debug", "info", "warning"].map(|level| (level, level));
-    let level = present(step, "logging_level").map_or(Ok("info"), |it| it.choice(&levels, str::to_lowercase))?;
+    let level =
+        present(step, "logging_level").map_or(Ok("info"), |it| it.choice(&levels, str::to_lowercase))?;
     Ok(vec![
         ("concurrency", number(present(step, "max_concurrency_per_instance"), 1, 1024, 1)?),
         ("retries", number(retry("max_retries"), 0, 1000, 2)?),
         ("timeout", retry("timeout").map_or(Ok(0), |field| field.duration(1))?.to_string()),
         ("error-threshold", number(present(step, "error_threshold"), -1, i64::MAX, -1)?),
-        ("mini-batch-error-threshold", number(present(step, "mini_batch_error_threshold"), -1, i64::MAX, -1)?),
+        (
+            "mini-batch-error-threshold",
+            number(present(step, "mini_batch_error_threshold"), -1, i64::MAX, -1)?,
+        ),
         ("logging-level", level.to_uppercase()),
     ])
 }

@@ -76,7 +76,7 @@ fn collect(map: &Value, path: &[String], parts: &mut Vec<PipelinePart>) {
     for (name, step) in map["jobs"].as_object().into_iter().flatten() {
         collect(step, &[path, &["jobs".to_owned(), name.clone()]].concat(), parts);
     }
-    for key in ["component", "trial"].into_iter().filter(|key| map[key].is_object()) {
+    for key in ["component", "trial", "task"].into_iter().filter(|key| map[key].is_object()) {
         collect(&map[key], &[path, &[key.to_owned()]].concat(), parts);
     }
 }

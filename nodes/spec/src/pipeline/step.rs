@@ -1,5 +1,6 @@
 //! Compiles one step of a pipeline to a command job.
 
+mod parallel;
 mod sweep;
 
 use indexmap::IndexMap;
@@ -85,14 +86,22 @@ pub(super) fn is_pipeline(field: &Field<'_>, what: &str) -> Result<bool, SpecErr
     let fields = Fields::of(field)?;
     let Some(kind) = present(&fields, "type") else { return Ok(fields.get("jobs").is_some()) };
     let written = kind.text()?;
-    match (written.to_lowercase().as_str(), nearest(&written, ["command", "pipeline"])) {
-        (known @ ("command" | "pipeline"), _) => Ok(known == "pipeline"),
+    match (written.to_lowercase().as_str(), nearest(&written, ["command", "pipeline", "parallel"])) {
+        (known @ ("command" | "pipeline" | "parallel"), _) => Ok(known == "pipeline"),
         (_, Some(near)) => Err(kind.contradiction(format!("unknown type; did you mean `{near}`?"))),
         _ => {
             let what = format!("{what} of type `{}`", shorten(&written));
-            Err(not_yet(&kind, what, "the types are `command` and `pipeline`, and for a step `sweep`"))
+            Err(not_yet(
+                &kind,
+                what,
+                "the types are `command`, `parallel` and `pipeline`, and for a step `sweep`",
+            ))
         }
     }
+}
+
+fn is_parallel(field: &Field<'_>) -> bool {
+    PipelineDocument::is_parallel(&field.node.to_json())
 }
 
 impl PlanCompiler<'_> {
@@ -127,9 +136,14 @@ impl PlanCompiler<'_> {
             _ if is_sweep => return self.sweep_step(&fields, draft, pipeline),
             Some(component) => component,
             None if says_pipeline => return Err(step.contradiction(NO_COMPONENT)),
+            None if is_parallel(step) => return self.parallel_step(&fields, draft, pipeline),
             None => return self.inline_step(&fields, draft, pipeline),
         };
         self.with_component(&component, |this, component, registered| {
+            draft.component = registered;
+            if is_parallel(component) || is_parallel(step) {
+                return this.parallel_component(component, Some((step, pipeline)), draft);
+            }
             if is_pipeline(component, "a component")? {
                 this.lenient(step, &[STRUCTURE, DEFAULTS, &["compute"]].concat())?;
                 draft.inherited.add_defaults(&fields, &pipeline.values)?;
@@ -141,7 +155,6 @@ impl PlanCompiler<'_> {
             }
             this.lenient(step, &[STRUCTURE, SHARED, OF_STEP].concat())?;
             let given = std::mem::take(&mut draft.inputs);
-            draft.component = registered;
             this.command_component(component, Some((step, &given)), &mut draft)?;
             for (name, output) in entries_of(&fields, "outputs")? {
                 if let Some(kind @ None) = draft.outputs.get_mut(name) {
@@ -203,6 +216,9 @@ impl PlanCompiler<'_> {
             return self.pipeline_component(component, None, Inherited::default()).map(drop);
         }
         let mut draft = StepDraft::default();
+        if is_parallel(component) {
+            return self.parallel_component(component, None, draft).map(drop);
+        }
         self.command_component(component, None, &mut draft)?;
         self.finish(component, draft).map(drop)
     }
@@ -305,8 +321,9 @@ impl StepDraft {
     fn take(&mut self, from: &Fields<'_>, keys: &[&str], parent: &ParentValues) -> Result<(), SpecError> {
         for (key, field) in keys.iter().filter_map(|key| Some((*key, present(from, key)?))) {
             // The node fills in the inputs elsewhere, since only it knows their paths.
-            let is_early =
-                ["resources", "distribution", "limits", "queue_settings", "compute"].contains(&key);
+            let is_early = ["resources", "distribution", "limits", "queue_settings", "compute"]
+                .contains(&key)
+                || super::MINI_BATCH_SETTINGS.contains(&key);
             let Some(value) = parent.setting(&field, is_early.then_some(&self.inputs))? else { continue };
             let is_whole = key == "environment" || (key == "distribution" && !value["type"].is_null());
             match (self.job.get_mut(key), value) {

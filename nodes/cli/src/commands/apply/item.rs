@@ -58,7 +58,7 @@ impl fmt::Display for ItemReport {
         let version = self
             .version
             .as_ref()
-            .filter(|_| self.kind != AssetKind::SCHEDULE.name)
+            .filter(|_| self.kind != AssetKind::SCHEDULE.name && !self.kind.starts_with("batch-"))
             .map(|version| format!(":{version}"))
             .unwrap_or_default();
         let result = match self.result {

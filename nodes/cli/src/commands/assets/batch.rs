@@ -110,7 +110,8 @@ pub(crate) enum BatchDeploymentSubcommand {
 
 pub(super) fn command(kind: AssetKind) -> Command {
     let command = if kind == ENDPOINT {
-        BatchEndpointSubcommand::augment_subcommands(Command::new(kind.name)).about("Score files and tables by name")
+        BatchEndpointSubcommand::augment_subcommands(Command::new(kind.name))
+            .about("Score files and tables by name")
     } else {
         BatchDeploymentSubcommand::augment_subcommands(Command::new(kind.name))
             .about("Give a batch endpoint a model or a pipeline")
@@ -124,7 +125,13 @@ impl BatchEndpointSubcommand {
         match self {
             Self::Apply { file, name } => {
                 let (written, definition) = file.as_deref().map_or(Ok((None, json!({}))), read_endpoint)?;
-                put(ENDPOINT, &name.or(written).ok_or_else(|| nameless("name", "--name"))?, definition, format, client)
+                put(
+                    ENDPOINT,
+                    &name.or(written).ok_or_else(|| nameless("name", "--name"))?,
+                    definition,
+                    format,
+                    client,
+                )
             }
             Self::Invoke { name, deployment, options } => options.run((&name, deployment), format, global),
             Self::Default { name, deployment } => set_default(&name, &deployment, client),
@@ -147,16 +154,25 @@ impl BatchDeploymentSubcommand {
             Self::Apply { file, name, endpoint, model, set_default: is_default } => {
                 let (file, definition, upload) = read_deployment(&file, model.as_deref())?;
                 let name = name.or(file.name.clone()).ok_or_else(|| nameless("name", "--name"))?;
-                let endpoint = endpoint.or(file.endpoint.clone()).ok_or_else(|| nameless("endpoint_name", "--endpoint"))?;
+                let endpoint = endpoint
+                    .or(file.endpoint.clone())
+                    .ok_or_else(|| nameless("endpoint_name", "--endpoint"))?;
                 send_files(&upload, client)?;
-                put(DEPLOYMENT, &format!("{endpoint}.{name}"), definition, format, client).map_err(|error| located(&file, error))?;
+                put(DEPLOYMENT, &format!("{endpoint}.{name}"), definition, format, client)
+                    .map_err(|error| located(&file, error))?;
                 let default = default_of(&client.asset(ENDPOINT, &endpoint, LATEST)?);
                 if is_default {
                     set_default(&endpoint, &name, client)?;
                 }
-                let other = if is_default || default == name { String::new() } else { format!(" --deployment {name}") };
+                let other = if is_default || default == name {
+                    String::new()
+                } else {
+                    format!(" --deployment {name}")
+                };
                 let workspace = client.workspace_option();
-                note(format_args!("`tidegate batch-endpoint invoke {endpoint}{other}{workspace} --input PATH` scores with it"));
+                note(format_args!(
+                    "`tidegate batch-endpoint invoke {endpoint}{other}{workspace} --input PATH` scores with it"
+                ));
                 Ok(())
             }
             Self::List => format.print(&with_definitions(DEPLOYMENT, client)?, |page| {
@@ -172,23 +188,46 @@ fn nameless(key: &str, option: &str) -> CliError {
     CliError::Usage(format!("the file has no `{key}`; give one with `{option} NAME`"))
 }
 
+/// The asset's name, its definition and its content, if the kind is one of these two.
+pub(super) fn read(
+    kind: AssetKind,
+    path: &Path,
+) -> Result<Option<(Option<String>, Value, Upload)>, CliError> {
+    if kind == DEPLOYMENT {
+        let (file, definition, upload) = read_deployment(path, None)?;
+        let endpoint =
+            file.endpoint.ok_or_else(|| CliError::Usage("it has no `endpoint_name`; add one".to_owned()))?;
+        return Ok(Some((file.name.map(|name| format!("{endpoint}.{name}")), definition, upload)));
+    }
+    let endpoint = (kind == ENDPOINT).then(|| read_endpoint(path)).transpose()?;
+    Ok(endpoint.map(|(name, definition)| (name, definition, Upload::default())))
+}
+
 /// The name in the file, and the definition.
-pub(super) fn read_endpoint(file: &Path) -> Result<(Option<String>, Value), CliError> {
+fn read_endpoint(file: &Path) -> Result<(Option<String>, Value), CliError> {
     let mut keys = read_keys(file)?;
     if keys.shift_remove("identity").is_some_and(|it| it["type"].as_str() != Some("none")) {
         let file = file.display();
-        return Err(CliError::Usage(format!("{file}: identity: Azure's identities are not supported; remove it, and use secrets")));
+        return Err(CliError::Usage(format!(
+            "{file}: identity: Azure's identities are not supported; remove it, and use secrets"
+        )));
     }
     if keys.contains_key("auth_mode") || keys.contains_key("location") {
-        note("`auth_mode` and `location` have no effect: contributors of the workspace invoke with their own tokens");
+        note(
+            "`auth_mode` and `location` have no effect: contributors of the workspace invoke with their own tokens",
+        );
     }
-    let name = keys.shift_remove("name").map(|name| name.as_str().map_or_else(|| name.to_string(), str::to_owned));
+    let name =
+        keys.shift_remove("name").map(|name| name.as_str().map_or_else(|| name.to_string(), str::to_owned));
     keys.retain(|key, _| !["$schema", "type", "auth_mode", "location"].contains(&key.as_str()));
     Ok((name, keys.into()))
 }
 
 /// The file, its definition, and the local content that this names.
-pub(super) fn read_deployment(path: &Path, model: Option<&str>) -> Result<(BatchDeploymentFile, Value, Upload), CliError> {
+fn read_deployment(
+    path: &Path,
+    model: Option<&str>,
+) -> Result<(BatchDeploymentFile, Value, Upload), CliError> {
     let mut file = BatchDeploymentFile::read(path, model)?;
     let upload = gather_pipeline(&mut file.job, path.parent().unwrap_or(Path::new("")));
     let upload = upload.map_err(|error| located(&file, error))?;
@@ -200,10 +239,15 @@ pub(super) fn read_deployment(path: &Path, model: Option<&str>) -> Result<(Batch
 /// Gives an error at a key of the job its line in the deployment's file.
 fn located(file: &BatchDeploymentFile, error: CliError) -> CliError {
     match error {
-        CliError::Spec(errors) => CliError::Spec(errors.into_iter().map(|error| file.locate(error)).collect()),
+        CliError::Spec(errors) => {
+            CliError::Spec(errors.into_iter().map(|error| file.locate(error)).collect())
+        }
         CliError::Refused(mut problem) => {
-            if let Some(key) = problem.key.clone().and_then(|key| Some(key.strip_prefix("definition.job.")?.to_owned())) {
-                let what = problem.detail.strip_prefix(&format!("{key}: ")).unwrap_or(&problem.detail).to_owned();
+            if let Some(key) =
+                problem.key.clone().and_then(|key| Some(key.strip_prefix("definition.job.")?.to_owned()))
+            {
+                let what =
+                    problem.detail.strip_prefix(&format!("{key}: ")).unwrap_or(&problem.detail).to_owned();
                 let error: SpecError = file.job.error_at(&key, SpecProblem::Contradiction { what });
                 (problem.detail, problem.key) = (file.locate(error).to_string(), None);
             }
@@ -213,7 +257,13 @@ fn located(file: &BatchDeploymentFile, error: CliError) -> CliError {
     }
 }
 
-fn put(kind: AssetKind, name: &str, definition: Value, format: OutputFormat, client: &Client) -> Result<(), CliError> {
+fn put(
+    kind: AssetKind,
+    name: &str,
+    definition: Value,
+    format: OutputFormat,
+    client: &Client,
+) -> Result<(), CliError> {
     let before = match client.asset(kind, name, LATEST) {
         Err(ClientError::Refused(problem)) if problem.status == 404 => None,
         found => Some(found?.version),
@@ -250,8 +300,11 @@ fn with_definitions(kind: AssetKind, client: &Client) -> Result<tidegate_api::Pa
 
 fn list_endpoints(format: OutputFormat, client: &Client) -> Result<(), CliError> {
     let deployments = client.assets(DEPLOYMENT)?.items;
-    let row = |it: &AssetView| [it.name.clone(), default_of(it), deployments_of(&it.name, &deployments).join(", ")];
-    format.print(&with_definitions(ENDPOINT, client)?, |page| table(["NAME", "DEFAULT", "DEPLOYMENTS"], page.items.iter().map(row)))
+    let row =
+        |it: &AssetView| [it.name.clone(), default_of(it), deployments_of(&it.name, &deployments).join(", ")];
+    format.print(&with_definitions(ENDPOINT, client)?, |page| {
+        table(["NAME", "DEFAULT", "DEPLOYMENTS"], page.items.iter().map(row))
+    })
 }
 
 fn deployment_row(deployment: &AssetView) -> [String; 3] {

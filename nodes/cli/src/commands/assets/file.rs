@@ -43,6 +43,15 @@ impl AssetFile {
                 job,
             });
         }
+        if let Some((name, definition, upload)) = super::batch::read(kind, file)? {
+            return Ok(AssetFile {
+                kind,
+                name,
+                put: AssetPut { version: None, definition },
+                upload,
+                job: None,
+            });
+        }
         let (mut keys, upload) = if kind == AssetKind::COMPONENT {
             read_component(file)?
         } else {

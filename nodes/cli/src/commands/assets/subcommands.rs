@@ -1,5 +1,6 @@
 //! Gives each kind in the core's table a command. Clap cannot derive commands from a table.
 
+use super::batch::{self, BatchDeploymentSubcommand, BatchEndpointSubcommand};
 use super::{AssetApplyArgs, AssetDeleteArgs, AssetShowArgs, environment, list, model, schedule, webhook};
 use crate::commands::submit::EnvironmentBuildArgs;
 use crate::error::CliError;
@@ -15,6 +16,8 @@ pub(crate) enum AssetSubcommand {
     List(AssetKind, Option<String>),
     Show(AssetKind, AssetShowArgs),
     Delete(AssetKind, AssetDeleteArgs),
+    BatchEndpoint(BatchEndpointSubcommand),
+    BatchDeployment(BatchDeploymentSubcommand),
     BuildEnvironment(EnvironmentBuildArgs),
     Model(model::ModelSubcommand),
     Schedule(schedule::ScheduleSubcommand),
@@ -33,6 +36,8 @@ impl AssetSubcommand {
             AssetSubcommand::List(kind, name) => list(kind, name, format, &global.client()?),
             AssetSubcommand::Show(kind, show) => show.run(kind, format, &global.client()?),
             AssetSubcommand::Delete(kind, delete) => delete.run(kind, &global.client()?),
+            AssetSubcommand::BatchEndpoint(command) => command.run(format, global),
+            AssetSubcommand::BatchDeployment(command) => command.run(format, &global.client()?),
             AssetSubcommand::BuildEnvironment(build) => build.run(format, global),
             AssetSubcommand::Model(command) => command.run(format, &global.client()?),
             AssetSubcommand::Schedule(command) => command.run(format, &global.client()?),
@@ -45,6 +50,9 @@ impl AssetSubcommand {
 fn command_of(kind: AssetKind) -> Command {
     if kind == AssetKind::SCHEDULE {
         return schedule::command();
+    }
+    if [AssetKind::BATCH_ENDPOINT, AssetKind::BATCH_DEPLOYMENT].contains(&kind) {
+        return batch::command(kind);
     }
     let (one, all) = (kind.with_article(), kind.plural);
     // `create` is the verb of the `az` command line.
@@ -101,6 +109,12 @@ impl FromArgMatches for AssetSubcommand {
     fn from_arg_matches(matches: &ArgMatches) -> Result<AssetSubcommand, clap::Error> {
         if let Some(args) = matches.subcommand_matches(AssetKind::SCHEDULE.name) {
             return FromArgMatches::from_arg_matches(args).map(AssetSubcommand::Schedule);
+        }
+        if let Some(args) = matches.subcommand_matches(AssetKind::BATCH_ENDPOINT.name) {
+            return FromArgMatches::from_arg_matches(args).map(AssetSubcommand::BatchEndpoint);
+        }
+        if let Some(args) = matches.subcommand_matches(AssetKind::BATCH_DEPLOYMENT.name) {
+            return FromArgMatches::from_arg_matches(args).map(AssetSubcommand::BatchDeployment);
         }
         let chosen =
             matches.subcommand().and_then(|(name, rest)| Some((kind_named(name)?, rest.subcommand()?)));

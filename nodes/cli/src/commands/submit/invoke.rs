@@ -56,8 +56,10 @@ impl BatchInvokeOptions {
         global: &GlobalOptions,
     ) -> Result<(), CliError> {
         let client = global.client()?;
-        let defaults = client.asset(AssetKind::BATCH_ENDPOINT, endpoint, LATEST)?.definition.unwrap_or_default();
-        let Some(deployment) = deployment.as_deref().or(defaults["defaults"]["deployment_name"].as_str()) else {
+        let defaults =
+            client.asset(AssetKind::BATCH_ENDPOINT, endpoint, LATEST)?.definition.unwrap_or_default();
+        let Some(deployment) = deployment.as_deref().or(defaults["defaults"]["deployment_name"].as_str())
+        else {
             return Err(CliError::Usage(format!(
                 "batch endpoint {endpoint} has no deployment; `tidegate batch-deployment apply FILE` adds one"
             )));
@@ -65,10 +67,14 @@ impl BatchInvokeOptions {
         let found = client.asset(AssetKind::BATCH_DEPLOYMENT, &format!("{endpoint}.{deployment}"), LATEST)?;
         let mut job = PipelineDocument::from_json(found.definition.unwrap_or_default()["job"].take());
         let mut given = self.file.as_deref().map(read_keys).transpose()?.unwrap_or_default();
-        if let Some(key) = given.keys().find(|key| !["$schema", "inputs", "outputs"].contains(&key.as_str())) {
-            return Err(CliError::Usage(format!("--file has only `inputs` and `outputs`; give `{key}` by --set")));
+        if let Some(key) = given.keys().find(|key| !["$schema", "inputs", "outputs"].contains(&key.as_str()))
+        {
+            return Err(CliError::Usage(format!(
+                "--file has only `inputs` and `outputs`; give `{key}` by --set"
+            )));
         }
-        let mut map = |key| given.shift_remove(key).and_then(|map| map.as_object().cloned()).unwrap_or_default();
+        let mut map =
+            |key| given.shift_remove(key).and_then(|map| map.as_object().cloned()).unwrap_or_default();
         let (mut inputs, outputs) = (map("inputs"), map("outputs"));
         self.add_inputs(&job, &mut inputs)?;
         if inputs.is_empty() && PipelineDocument::is_parallel(&job.json) {
@@ -90,13 +96,17 @@ impl BatchInvokeOptions {
         let data: Vec<_> = open.iter().filter(|(_, kind)| !LITERAL_TYPES.contains(kind)).collect();
         for written in &self.input {
             // A path may have `=` too, as the folders of partitions do.
-            let named = written.split_once('=').filter(|(name, _)| !name.contains(['/', ':']) && !Path::new(written).exists());
+            let named = written
+                .split_once('=')
+                .filter(|(name, _)| !name.contains(['/', ':']) && !Path::new(written).exists());
             let (name, value) = match (named, &data[..]) {
                 (Some(named), _) => named,
                 (None, [(name, _)]) => (*name, written.as_str()),
                 (None, _) => {
                     let known = open.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
-                    return Err(CliError::Usage(format!("write --input NAME={written}; the inputs are: {known}")));
+                    return Err(CliError::Usage(format!(
+                        "write --input NAME={written}; the inputs are: {known}"
+                    )));
                 }
             };
             let input = match open.iter().find(|(known, _)| *known == name) {
@@ -105,7 +115,9 @@ impl BatchInvokeOptions {
                 _ => self.data(value)?,
             };
             if inputs.insert(name.to_owned(), input).is_some() {
-                return Err(CliError::Usage(format!("the input `{name}` is given twice; put several files into one folder")));
+                return Err(CliError::Usage(format!(
+                    "the input `{name}` is given twice; put several files into one folder"
+                )));
             }
         }
         Ok(())
@@ -113,9 +125,11 @@ impl BatchInvokeOptions {
 
     fn data(&self, path: &str) -> Result<Value, CliError> {
         let here = std::env::current_dir().map_err(anyhow::Error::from)?;
-        let local = DataPath::parse(path).resolve(&here).filter(|local| local.exists() || !path.contains('@'));
+        let local =
+            DataPath::parse(path).resolve(&here).filter(|local| local.exists() || !path.contains('@'));
         let mut input = json!({"path": local.as_ref().map_or(path.into(), |local| local.to_string_lossy())});
-        if let Some(kind) = self.input_type.as_deref().or(local.filter(|it| it.is_file()).map(|_| "uri_file")) {
+        if let Some(kind) = self.input_type.as_deref().or(local.filter(|it| it.is_file()).map(|_| "uri_file"))
+        {
             input["type"] = kind.into();
         }
         Ok(input)

@@ -41,7 +41,9 @@ impl BatchEndpoint {
     fn definition(&self) -> ApiResult<Value> {
         self.definition_of(&self.key).ok_or_else(|| {
             let name = &self.key.name;
-            not_found(format!("there is no batch endpoint {name:.100}; `tidegate batch-endpoint apply FILE` creates one"))
+            not_found(format!(
+                "there is no batch endpoint {name:.100}; `tidegate batch-endpoint apply FILE` creates one"
+            ))
         })
     }
 
@@ -88,9 +90,11 @@ pub(crate) async fn invoke(
     endpoint.definition()?;
     let chosen = deployment.as_deref().or(endpoint.chosen()).ok_or_else(|| endpoint.lacks(None))?;
     let found = endpoint.definition_of(&endpoint.deployment_key(chosen));
-    let mut job = PipelineDocument::from_json(found.ok_or_else(|| endpoint.lacks(Some(chosen)))?["job"].take());
+    let mut job =
+        PipelineDocument::from_json(found.ok_or_else(|| endpoint.lacks(Some(chosen)))?["job"].take());
     job.invoke(&endpoint.key.name, chosen, inputs).map_err(|error| bad_spec("", &[error]))?;
-    let request = pin_logged(&app, &caller, SubmitRequest { name: run, ..request(&endpoint.key, job) }).await?;
+    let request =
+        pin_logged(&app, &caller, SubmitRequest { name: run, ..request(&endpoint.key, job) }).await?;
     let submissions = Submissions::new(&app.admission, caller.user(), SubmitPurpose::Run);
     let admitted = submissions.admit(request, || key.run_name(0)).await?;
     Ok(HttpResponse::Ok().json(queue_run(&app, &caller, key, admitted).await?))
@@ -113,11 +117,15 @@ pub(super) async fn complete(
         return Ok(());
     }
     if wanted.version.is_some() {
-        return Err(bad_request(format!("{} has one version; leave it out", asset.kind.with_article())).at("version"));
+        return Err(
+            bad_request(format!("{} has one version; leave it out", asset.kind.with_article())).at("version")
+        );
     }
     let parts: Vec<&str> = asset.name.split('.').collect();
     if parts.len() != 1 + usize::from(asset.kind == DEPLOYMENT) || parts.contains(&"") {
-        return Err(bad_request("the name of a batch endpoint has no dot, and that of a deployment is ENDPOINT.NAME"));
+        return Err(bad_request(
+            "the name of a batch endpoint has no dot, and that of a deployment is ENDPOINT.NAME",
+        ));
     }
     let endpoint = BatchEndpoint::of(app, &asset.workspace, &asset.name).await?;
     if asset.kind == ENDPOINT {
@@ -140,7 +148,12 @@ pub(super) async fn complete(
     };
     match Box::pin(pinned).await {
         // `tidegate apply` tries all files before it applies any, so an earlier one may yet bring what is missing.
-        Err(problem) if purpose == SubmitPurpose::DryRun && (problem.status == 404 || problem.word().starts_with("unknown-")) => Ok(()),
+        Err(problem)
+            if purpose == SubmitPurpose::DryRun
+                && (problem.status == 404 || problem.word().starts_with("unknown-")) =>
+        {
+            Ok(())
+        }
         Err(mut problem) => {
             problem.0.key = problem.0.key.take().map(|key| format!("definition.{key}"));
             Err(problem)
@@ -155,7 +168,8 @@ async fn pin(app: &App, caller: &Caller, endpoint: &BatchEndpoint, job: &mut Val
         let named = named.strip_prefix("azureml:").unwrap_or(named);
         let (name, version) = named.split_once([':', '@']).unwrap_or((named, LATEST));
         let key = AssetKey::new(&endpoint.key.workspace, AssetKind::COMPONENT, name);
-        let (_, found) = super::locate(&endpoint.assets, &key, version).map_err(|it| it.at("job.component"))?;
+        let (_, found) =
+            super::locate(&endpoint.assets, &key, version).map_err(|it| it.at("job.component"))?;
         job["component"] = serde_json::from_slice(&found.definition).map_err(internal)?;
     }
     let document = PipelineDocument::from_json(job.clone());
@@ -184,8 +198,15 @@ async fn pin(app: &App, caller: &Caller, endpoint: &BatchEndpoint, job: &mut Val
 }
 
 /// Makes a deployment the default of an endpoint that has none.
-pub(super) async fn after_put(app: &App, caller: &Caller, key: IdempotencyKey, asset: &AssetKey) -> ApiResult<()> {
-    let Some((_, name)) = asset.name.split_once('.').filter(|_| asset.kind == DEPLOYMENT) else { return Ok(()) };
+pub(super) async fn after_put(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    asset: &AssetKey,
+) -> ApiResult<()> {
+    let Some((_, name)) = asset.name.split_once('.').filter(|_| asset.kind == DEPLOYMENT) else {
+        return Ok(());
+    };
     let endpoint = BatchEndpoint::of(app, &asset.workspace, &asset.name).await?;
     let mut definition = endpoint.definition()?;
     // An endpoint that has named its default waits for that one.
@@ -196,14 +217,26 @@ pub(super) async fn after_put(app: &App, caller: &Caller, key: IdempotencyKey, a
     set_definition(app, caller, key, &endpoint.key, &definition).await
 }
 
-async fn set_definition(app: &App, caller: &Caller, key: IdempotencyKey, endpoint: &AssetKey, to: &Value) -> ApiResult<()> {
-    let change = AssetChange::Put { version: None, definition: to.to_string().into_bytes(), blobs: Vec::new() };
+async fn set_definition(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    endpoint: &AssetKey,
+    to: &Value,
+) -> ApiResult<()> {
+    let change =
+        AssetChange::Put { version: None, definition: to.to_string().into_bytes(), blobs: Vec::new() };
     app.ask(caller, key.part(2), command(endpoint.clone(), change)).await?;
     schedules::drop_earlier(app, endpoint).await
 }
 
 /// An endpoint goes after its deployments, and its default goes last of them.
-pub(super) async fn before_delete(app: &App, caller: &Caller, key: IdempotencyKey, asset: &AssetKey) -> ApiResult<()> {
+pub(super) async fn before_delete(
+    app: &App,
+    caller: &Caller,
+    key: IdempotencyKey,
+    asset: &AssetKey,
+) -> ApiResult<()> {
     if ![ENDPOINT, DEPLOYMENT].contains(&asset.kind) {
         return Ok(());
     }
@@ -211,7 +244,9 @@ pub(super) async fn before_delete(app: &App, caller: &Caller, key: IdempotencyKe
     let (name, all) = (&endpoint.key.name, endpoint.deployments());
     let is_default = endpoint.chosen().is_some_and(|chosen| endpoint.deployment_key(chosen) == *asset);
     let why = match all.len() {
-        1.. if *asset == endpoint.key => format!("batch endpoint {name} has deployments; delete {} first", all.join(", ")),
+        1.. if *asset == endpoint.key => {
+            format!("batch endpoint {name} has deployments; delete {} first", all.join(", "))
+        }
         2.. if is_default => format!(
             "this is the default deployment of {name}; choose another by `tidegate batch-endpoint default {name} DEPLOYMENT`"
         ),

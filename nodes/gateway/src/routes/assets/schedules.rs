@@ -264,10 +264,11 @@ fn overlay(value: &mut Value, over: Value) {
     }
 }
 
-/// Frees the content of the versions that a schedule had before.
+/// Frees the content of the versions that an asset had before, if its kind keeps only one.
 pub(super) async fn drop_earlier(app: &App, asset: &AssetKey) -> ApiResult<()> {
     let assets = app.read(|core| core.state().assets().clone()).await?;
-    let schedule = assets.find(asset).filter(|_| asset.kind == AssetKind::SCHEDULE);
+    let single = [AssetKind::SCHEDULE, AssetKind::BATCH_ENDPOINT, AssetKind::BATCH_DEPLOYMENT];
+    let schedule = assets.find(asset).filter(|_| single.contains(&asset.kind));
     for earlier in schedule.iter().flat_map(|it| it.versions().iter().rev().skip(1)) {
         let change = AssetChange::Delete { version: Some(earlier.version.clone()) };
         match app.controller.ask_leader(None, command(asset.clone(), change)).await {

@@ -41,7 +41,7 @@ pub(crate) async fn submit_run(
     Ok(response.insert_header(("Location", answer.url.clone())).json(answer))
 }
 
-pub(super) async fn queue_run(
+pub(crate) async fn queue_run(
     app: &App,
     caller: &Caller,
     key: IdempotencyKey,

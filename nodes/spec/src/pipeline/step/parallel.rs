@@ -147,7 +147,9 @@ impl StepDraft {
         for name in self.outputs.keys() {
             variables.insert(format!("AZURE_ML_OUTPUT_{name}"), format!("{OUTPUTS}/{name}").into());
         }
-        for (name, value) in self.job.get("environment_variables").and_then(Value::as_object).into_iter().flatten() {
+        for (name, value) in
+            self.job.get("environment_variables").and_then(Value::as_object).into_iter().flatten()
+        {
             let moved = value.as_str().map(|text| mini_batches::redirected(text, &self.outputs).into());
             variables.insert(name.clone(), moved.unwrap_or_else(|| value.clone()));
         }
